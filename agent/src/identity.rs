@@ -10,12 +10,11 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_model::{ClusterId, ErrorCode, Fault, HostId, Invalid, Role, Secret, hex};
-use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Trust};
+use dunlin_model::{ClusterId, ErrorCode, Fault, HostId, Invalid, Role, Secret};
+use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Sha256, Trust};
 use dunlin_proto::{OrFault as _, v1};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::config::Config;
@@ -221,7 +220,7 @@ async fn rejoin(
 }
 
 fn digest(token: &Secret) -> String {
-    hex::encode(&Sha256::digest(token.expose().trim().as_bytes()))
+    Sha256::hex(token.expose().trim().as_bytes())
 }
 
 impl Identity {

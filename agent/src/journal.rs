@@ -17,10 +17,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_model::{VmId, hex};
+use dunlin_model::VmId;
+use dunlin_pki::Sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use crate::durable;
@@ -245,7 +245,7 @@ fn unpack(envelope: &Envelope<'_>, path: &Path) -> Result<Record, String> {
 }
 
 fn digest(text: &str) -> String {
-    hex::encode(&Sha256::digest(text.as_bytes()))
+    Sha256::hex(text.as_bytes())
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Key pairs, and certificates with their keys.
 
-use dunlin_model::{Invalid, Secret, Timestamp, hex};
+use dunlin_model::{Invalid, Secret, Timestamp};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use sha2::{Digest as _, Sha256};
 
 use crate::PkiError;
+use crate::sha256::Sha256;
 
 /// Bytes of a public key as it is sent: an uncompressed point of P-256 (SEC 1, 2.3.3).
 const PUBLIC_KEY_BYTES: usize = 65;
@@ -66,7 +66,7 @@ impl PublicKey {
     /// SHA-256 of the key, hex, by which the cluster recognises it.
     #[must_use]
     pub fn sha256(&self) -> String {
-        hex::encode(&Sha256::digest(&self.0))
+        Sha256::hex(&self.0)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use sha2::{Digest as _, Sha256};
+
+use crate::sha256::Sha256;
 
 /// How a nonce begins that is the hash of a secret.
 pub const HASHED_NONCE: &str = "sha256.";

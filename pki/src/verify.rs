@@ -5,14 +5,14 @@
 //! he has the certificate's key. So a caller with an old or foreign certificate gets an answer with an error code, and not just a
 //! connection that breaks.
 
-use dunlin_model::{Identity, Timestamp, hex};
+use dunlin_model::{Identity, Timestamp};
 use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::PkiError;
+use crate::sha256::Sha256;
 
 /// Stands before the identity, in the alternative name of a certificate.
 const SCHEME: &str = "dunlin:";
@@ -125,7 +125,7 @@ pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
 /// SHA-256 of a certificate, hex.
 #[must_use]
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
-    hex::encode(&Sha256::digest(certificate.as_ref()))
+    Sha256::hex(certificate.as_ref())
 }
 
 /// All certificates in a PEM text.

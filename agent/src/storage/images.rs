@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime};
 
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::{ErrorCode, Fault, Kind, Name, hex};
+use dunlin_pki::Sha256;
 use dunlin_proto::{OrFault as _, v1};
-use sha2::{Digest, Sha256};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -442,7 +442,7 @@ impl From<io::Error> for FetchError {
 /// The SHA-256 of a file.
 pub(crate) fn hash(path: &Path) -> io::Result<String> {
     let mut file = std::fs::File::open(path)?;
-    let mut hasher = Sha256::new();
+    let mut hasher = Sha256::default();
     let mut buffer = vec![0; HASH_BUFFER_BYTES];
     loop {
         let read = file.read(&mut buffer)?;

@@ -2,10 +2,9 @@ use std::fs;
 use std::process::Command;
 use std::sync::Arc;
 
-use dunlin_model::hex;
 use dunlin_model::image::ImageFormat;
 use dunlin_model::vm::DiskBus;
-use sha2::{Digest, Sha256};
+use dunlin_pki::Sha256;
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -61,7 +60,7 @@ impl TestHost {
 
     /// Puts an image where a download would have put it.
     fn image(&mut self, name: &str, format: ImageFormat, bytes: &[u8]) {
-        let sha256 = hex::encode(&Sha256::digest(bytes));
+        let sha256 = Sha256::hex(bytes);
         fs::write(self.dir.path().join("images").join(&sha256), bytes).unwrap();
         let spec = ImageSpec {
             format,

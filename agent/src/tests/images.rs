@@ -3,18 +3,18 @@ use std::process::Command;
 
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::qemu::{Qemu, QemuConfig};
+use dunlin_model::Name;
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::{AccelChoice, Disk, DiskBus, DiskFormat, DiskSource};
-use dunlin_model::{Name, hex};
+use dunlin_pki::Sha256;
 use dunlin_proto::v1::to_agent::Message;
-use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::controllers::Controllers;
 use crate::storage::images::{ImageError, Images};
 
 fn image(fake: &Fake, format: ImageFormat, bytes: &[u8]) -> ImageSpec {
-    let sha256 = hex::encode(&Sha256::digest(bytes));
+    let sha256 = Sha256::hex(bytes);
     fake.with(|state| state.blobs.kept.insert(sha256.clone(), bytes.to_vec()));
     ImageSpec {
         format,

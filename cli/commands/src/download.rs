@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use dunlin_drivers::files::{ThisMachine, rename_durably};
 use dunlin_model::{Invalid, hex};
+use dunlin_pki::Sha256;
 use rustix::fs::{FlockOperation, flock};
-use sha2::{Digest as _, Sha256};
 
 use crate::failure::Failure;
 
@@ -122,7 +122,7 @@ impl Here {
     fn on_stdout(sha256: &str) -> Result<Self, Failure> {
         let own = io::stdout().as_fd().try_clone_to_owned();
         let file = own.map_err(Failure::io("opening standard output"))?.into();
-        Ok(Self { wanted: sha256.to_owned(), hash: Sha256::new(), bytes: 0, file, path: None })
+        Ok(Self { wanted: sha256.to_owned(), hash: Sha256::default(), bytes: 0, file, path: None })
     }
 
     /// Opens the incomplete file, which only its owner can read, and hashes its contents.
@@ -134,7 +134,7 @@ impl Here {
             let problem = format!("{} is being written by another command", path.display());
             return Err(Invalid::new("FILE", problem, "another file").into());
         }
-        let (mut hash, mut bytes, mut buffer) = (Sha256::new(), 0, vec![0; BUFFER_BYTES]);
+        let (mut hash, mut bytes, mut buffer) = (Sha256::default(), 0, vec![0; BUFFER_BYTES]);
         loop {
             let count = file.read(&mut buffer).map_err(failed())?;
             if count == 0 {
@@ -181,8 +181,7 @@ mod tests {
     fn a_download_goes_on() {
         let folder = tempfile::tempdir().unwrap();
         let target = folder.path().join("a.qcow2");
-        let (whole, other) =
-            (hex::encode(&Sha256::digest(b"hello world")), hex::encode(&Sha256::digest(b"other")));
+        let (whole, other) = (Sha256::hex(b"hello world"), Sha256::hex(b"other"));
 
         let mut first = Download::to_file(&target).unwrap();
         assert_eq!(first.here(), (String::new(), 0));

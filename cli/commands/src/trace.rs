@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dunlin_model::Invalid;
+use dunlin_pki::Sha256;
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState, TracerProvider as _,
 };
@@ -21,7 +22,6 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
     BatchConfigBuilder, BatchSpanProcessor, IdGenerator, RandomIdGenerator, SdkTracerProvider,
 };
-use sha2::{Digest as _, Sha256};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Instrument as _, Subscriber};
@@ -140,7 +140,7 @@ pub async fn command(
 
 /// The ids of a command's trace and of its own span.
 pub fn trace_of(correlation: &str) -> (TraceId, SpanId) {
-    let sum: [u8; 32] = Sha256::digest(correlation.as_bytes()).into();
+    let sum = Sha256::digest(correlation.as_bytes());
     let (mut trace, mut span) = ([0; 16], [0; 8]);
     trace.copy_from_slice(&sum[..16]);
     span.copy_from_slice(&sum[16..24]);

@@ -4,7 +4,7 @@
 
 use dunlin_model::hex;
 use dunlin_model::vm::Mac;
-use sha2::{Digest as _, Sha256};
+use dunlin_pki::Sha256;
 use uuid::Uuid;
 
 use crate::clock;
@@ -57,7 +57,7 @@ pub fn nonce() -> u64 {
 
 /// SHA-256 of a secret, hex: what is stored in its place.
 pub fn sha256_hex(text: &str) -> String {
-    hex::encode(&Sha256::digest(text.as_bytes()))
+    Sha256::hex(text.as_bytes())
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::hex;
+use dunlin_pki::Sha256;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use rustix::io::Errno;
-use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::collect::doomed;
@@ -44,7 +44,7 @@ const DEFLATED: u8 = 1;
 pub(super) type Digest = [u8; 32];
 
 pub(super) fn digest(data: &[u8]) -> Digest {
-    Sha256::digest(data).into()
+    Sha256::digest(data)
 }
 
 /// The first 8 bytes of a digest, for where very many are kept in memory: no two pieces in a pool share them.

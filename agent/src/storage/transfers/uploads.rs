@@ -26,9 +26,9 @@ use dunlin_model::image::ImageFormat;
 use dunlin_model::vm::DiskFormat;
 use dunlin_model::volume::VolumeUpload;
 use dunlin_model::{ErrorCode, hex};
+use dunlin_pki::Sha256;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
-use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -383,7 +383,7 @@ impl Writing {
 }
 
 fn digest(file: &File, whole_bytes: u64, progress: &Progress) -> Result<String, BackupError> {
-    let (mut hash, mut at, mut piece) = (Sha256::new(), 0, vec![0; PIECE_BYTES]);
+    let (mut hash, mut at, mut piece) = (Sha256::default(), 0, vec![0; PIECE_BYTES]);
     loop {
         let count = file.read_at(&mut piece, at).map_err(BackupError::Disk)?;
         if count == 0 {

@@ -13,9 +13,9 @@ use dunlin_model::causes::chain;
 use dunlin_model::image::Image;
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::{ErrorCode, Fault, ImageId, Invalid, Kind, Labels, Metadata, Name, Object, Resource};
+use dunlin_pki::Sha256;
 use dunlin_proto::{GrpcFault as _, v1};
 use futures_util::StreamExt;
-use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Session, host, listing, pool_image, snapshot_disk};
@@ -291,7 +291,7 @@ async fn digest(given: &LocalFile, told: &str, progress: &mut Progress) -> Resul
     let file = tokio::fs::File::open(&given.path).await.map_err(failed())?;
     let length = file.metadata().await.map_err(failed())?.len();
     let mut file = file.take(given.bytes_max);
-    let (mut hash, mut buffer, mut size) = (Sha256::new(), vec![0; CHUNK_BYTES], 0_u64);
+    let (mut hash, mut buffer, mut size) = (Sha256::default(), vec![0; CHUNK_BYTES], 0_u64);
     loop {
         let count = file.read(&mut buffer).await.map_err(failed())?;
         if count == 0 {

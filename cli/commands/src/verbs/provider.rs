@@ -12,10 +12,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_client::Fleet;
 use dunlin_model::Secret;
 use dunlin_model::causes::chain;
+use dunlin_pki::Sha256;
 use dunlin_proto::v1;
 use reqwest::Url;
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
+use dunlin_pki::Sha256;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinHandle;
 
@@ -79,7 +79,7 @@ fn write(dir: &Path, limit: u64, mut steps: mpsc::Receiver<Step>) -> Result<Blob
     let path = dir.join(format!("tmp-{}", mint::suffix()));
     let mut file = File::create_new(&path).map_err(BlobError::io("create", &path))?;
     let mut temporary = Temporary { path: path.clone(), kept: false };
-    let (mut hasher, mut size_bytes, mut looked_at) = (Sha256::new(), 0, 0);
+    let (mut hasher, mut size_bytes, mut looked_at) = (Sha256::default(), 0, 0);
     let room = DiskReserve::new(dir);
     let wanted = loop {
         match steps.blocking_recv() {

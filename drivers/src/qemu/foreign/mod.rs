@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use dunlin_model::vm::{Power, VncPort};
 use dunlin_model::{Incarnation, VmId};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -151,8 +151,8 @@ fn guess_format(disk: &Path) -> &'static str {
 
 /// The uid for a guest that has none in its command line. It stays the same as long as its process lives.
 fn uid_of(id: &ProcessId) -> VmId {
-    let sum = Sha256::digest(format!("{} {} {}", id.boot_id, id.pid, id.start_ticks));
-    let bytes = std::array::from_fn(|at| sum[at]);
+    let sum = digest(&SHA256, format!("{} {} {}", id.boot_id, id.pid, id.start_ticks).as_bytes());
+    let bytes = std::array::from_fn(|at| sum.as_ref()[at]);
     VmId(uuid::Builder::from_custom_bytes(bytes).into_uuid())
 }
 

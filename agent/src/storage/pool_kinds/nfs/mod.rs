@@ -13,10 +13,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::desired::PoolOrder;
-use dunlin_model::hex;
 use dunlin_model::nfs::NfsShare;
+use dunlin_pki::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::directory::{self, run};
 use super::{HostView, LOOK_INTERVAL, PoolVerbs, away, silent};
@@ -69,7 +68,7 @@ struct Mounted {
 
 impl Mounted {
     fn file(&self, folder: &Path) -> PathBuf {
-        folder.join(hex::encode(&Sha256::digest(self.path.as_bytes())))
+        folder.join(Sha256::hex(self.path.as_bytes()))
     }
 
     fn is_noted(&self, folder: &Path) -> bool {

@@ -12,9 +12,9 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use dunlin_model::{ClusterId, Incarnation, hex};
+use dunlin_model::{ClusterId, Incarnation};
+use dunlin_pki::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::write;
 use crate::durable;
@@ -112,7 +112,7 @@ fn read(bytes: &[u8]) -> Result<FirmwareCopy, String> {
     if version > VERSION {
         return Err("a newer release of Dunlin wrote it".to_owned());
     }
-    if hex::encode(&Sha256::digest(state)) != sha256 {
+    if Sha256::hex(state) != sha256 {
         return Err("its checksum does not match".to_owned());
     }
     Ok(FirmwareCopy { cluster, incarnation, is_last, state: state.to_vec() })
@@ -128,7 +128,7 @@ pub(crate) fn save(folder: &Path, copy: &FirmwareCopy) -> io::Result<()> {
         return Ok(());
     }
     let FirmwareCopy { cluster, incarnation, is_last, .. } = *copy;
-    let sha256 = hex::encode(&Sha256::digest(&copy.state));
+    let sha256 = Sha256::hex(&copy.state);
     let mut bytes = serde_json::to_vec(&Head { version: VERSION, cluster, incarnation, is_last, sha256 })?;
     bytes.push(b'\n');
     bytes.extend_from_slice(&copy.state);
