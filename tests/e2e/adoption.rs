@@ -18,6 +18,8 @@ const GUESTS: [&str; 3] = ["old-1", "old-2", "old-3"];
 /// system.
 fn xml(fleet: &Fleet, number: usize) -> anyhow::Result<String> {
     let files = guest_dir()?;
+    let cmdline = std::fs::read_to_string(files.join("cmdline"))?;
+    let cmdline = cmdline.trim();
     let disk = fleet.scratch().join(format!("old-{number}.raw"));
     std::fs::File::create(&disk)?.set_len(4 << 20)?;
     let disk = format!(
@@ -29,7 +31,7 @@ fn xml(fleet: &Fleet, number: usize) -> anyhow::Result<String> {
         "<domain type='qemu'><name>old-{number}</name><uuid>00000000-0000-4000-9200-00000000000{number}</uuid>\
          <title>of somebody else</title><memory unit='MiB'>128</memory><vcpu>1</vcpu>\
          <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{0}/vmlinux</kernel><initrd>{0}/initrd.img</initrd>\
-         <cmdline>console=ttyS0 panic=-1</cmdline></os><features><acpi/></features>\
+         <cmdline>{cmdline}</cmdline></os><features><acpi/></features>\
          <devices>{1}<serial type='pty'/><console type='pty'/><memballoon model='none'/>\
          <rng model='virtio'><backend model='random'>/dev/urandom</backend></rng></devices></domain>",
         files.display(),

@@ -113,10 +113,8 @@ impl Machine {
             "768",
         ]);
         qemu.arg("-kernel").arg(guest.join("vmlinux")).arg("-initrd").arg(site.path("initrd.img"));
-        qemu.args([
-            "-append",
-            "console=ttyS0 panic=-1 quiet rdinit=/serve random.trust_cpu=on mitigations=off",
-        ]);
+        let cmdline = std::fs::read_to_string(guest.join("cmdline"))?;
+        qemu.args(["-append", &format!("{} rdinit=/serve random.trust_cpu=on", cmdline.trim())]);
         qemu.arg("-serial").arg(format!("file:{}", console.display()));
         qemu.args(["-drive", &format!("{},readonly=on", image("program.img")), "-drive", &image("data.img")]);
         qemu.args([
