@@ -2,6 +2,9 @@
 
 .PHONY: help demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
 
+# The end-to-end tests as `make test` builds them, against a release build of the program.
+E2E_OF_RELEASE = DUNLIN_PROGRAM=$(CURDIR)/target/release/dunlin cargo test --locked --workspace --test e2e
+
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1 \t/p' $(MAKEFILE_LIST) | expand -t 12
 
@@ -58,12 +61,12 @@ chaos: install ## kill, stop and cut off controllers and agents under load for M
 	cargo bench --locked --package dunlin-tests -- chaos
 
 power-cuts: install guest ## cut the power of a controller's machine under load CUTS=200 times, then look what is lost
-	cargo build --locked --release
-	DUNLIN_CUTS=$(or $(CUTS),200) cargo test --locked --release --package dunlin-tests --test e2e a_power_cut -- --nocapture
+	cargo build --locked --release --package dunlin
+	DUNLIN_CUTS=$(or $(CUTS),200) $(E2E_OF_RELEASE) a_power_cut -- --nocapture
 
 storage-kills: install guest ## cut off creating, cloning, moving, backing up and restoring disks KILLS=50 times each, half of them by a power cut; as root
-	cargo build --locked --release
-	DUNLIN_KILLS=$(or $(KILLS),50) cargo test --locked --release --package dunlin-tests --test e2e storage_kills -- --nocapture --test-threads 3
+	cargo build --locked --release --package dunlin
+	DUNLIN_KILLS=$(or $(KILLS),50) $(E2E_OF_RELEASE) storage_kills -- --nocapture --test-threads 3
 
 fuzz: install ## every reader of bytes from outside against mutated files, for MINUTES (20) each; ONLY=qmp,body FROM=1500
 	FUZZ_MINUTES=$(or $(MINUTES),20) FUZZ_ONLY=$(ONLY) FUZZ_FROM=$(or $(FROM),1500) \

@@ -314,7 +314,7 @@ impl Output {
     }
 }
 
-/// Path of the `dunlin` program of this build.
+/// Path of the `dunlin` program under test.
 pub fn binary() -> anyhow::Result<PathBuf> {
     static FOUND: LazyLock<Result<PathBuf, String>> =
         LazyLock::new(|| program::find().map_err(|e| format!("{e:#}")));

@@ -9,18 +9,27 @@ use anyhow::{Context, bail};
 use rustix::param::clock_ticks_per_second;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The program of this build. It is in a folder above that of the test.
+/// The program that `DUNLIN_PROGRAM` names, or else that of this build. Long runs name a release build there, and need none of the tests.
 pub(crate) fn find() -> anyhow::Result<PathBuf> {
-    let me = std::env::current_exe()?;
-    let folder = me.ancestors().find(|folder| folder.join("dunlin").is_file());
-    let folder = folder.context("the dunlin binary is not built: cargo build --workspace --bins")?;
-    let program = folder.join("dunlin");
+    let program = match std::env::var_os("DUNLIN_PROGRAM") {
+        Some(named) => {
+            std::fs::canonicalize(&named).with_context(|| format!("DUNLIN_PROGRAM is {}", named.display()))?
+        }
+        None => of_this_build()?,
+    };
     // The parent process is cargo or nextest.
     if let Some(source) = began(parent_id()).and_then(|run| newer_source(&program, run)) {
         let (program, source) = (program.display(), source.display());
-        bail!("{program} is older than {source}: cargo build --workspace --bins, in the test's profile");
+        bail!("{program} is older than {source}: cargo build --workspace --bins, in its profile");
     }
     Ok(program)
+}
+
+/// It is in a folder above that of the test.
+fn of_this_build() -> anyhow::Result<PathBuf> {
+    let me = std::env::current_exe()?;
+    let found = me.ancestors().map(|folder| folder.join("dunlin")).find(|program| program.is_file());
+    found.context("the dunlin binary is not built: cargo build --workspace --bins")
 }
 
 /// A source that was changed after the program was built, but before this run. Later changes do not disturb the run.
