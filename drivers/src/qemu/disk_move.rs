@@ -33,6 +33,9 @@ use crate::hypervisor::{DeviceName, DiskMove, DiskMoveState, LaunchDisk};
 
 /// Suffix of the block node of a copy. When the disk moves again, the new copy has the name without it.
 const OTHER: &str = "-b";
+/// Data of a copy that is on its way at a time, bytes: one of QEMU's requests of 1 MiB is read while another is written. Each write of the
+/// guest waits behind all of it, so QEMU's 16 MiB almost stop a guest on storage that the copy keeps busy.
+const IN_FLIGHT_BYTES: u64 = 2 << 20;
 /// How long the copy of a stopped guest may take for the last writes. It needs milliseconds.
 const EQUAL_DEADLINE: Duration = Duration::from_secs(5);
 /// How often QEMU is asked whether it uses the new file, in case its event was lost.
@@ -177,7 +180,7 @@ impl Owner {
         let job = json!({
             "job-id": moving.job(), "device": moving.from, "target": moving.to, "sync": "full",
             "copy-mode": "write-blocking", "on-source-error": "stop", "on-target-error": "stop",
-            "auto-dismiss": false, "speed": max_mib_s << 20,
+            "auto-dismiss": false, "speed": max_mib_s << 20, "buf-size": IN_FLIGHT_BYTES,
         });
         self.qmp.run("blockdev-mirror", job).await?;
         Ok(())
