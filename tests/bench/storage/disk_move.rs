@@ -12,7 +12,7 @@ use super::{MEM_MIB, data_disk, start};
 use crate::median_and_worst;
 use crate::sides::{Ours, Side, Theirs};
 
-/// Moves by each side, alternating: so many with an idle guest, and as many with one that writes.
+/// Moves by each side, alternating: so many with an idle guest, with one that writes, and with one that writes and a limit.
 const MOVES: usize = 3;
 /// Size of the disk, which is full, MiB.
 const DISK_MIB: u64 = 512;
@@ -27,8 +27,19 @@ const COPY_LIMIT_S: u64 = 120;
 /// The disk starts in the first pool and moves back and forth.
 const POOLS: [&str; 2] = ["old", "new"];
 
-/// Moves the disk. The arguments are the number of the move, from 0, and whether the guest writes. Returns the time, s.
-type Move<'a> = &'a dyn Fn(usize, bool) -> anyhow::Result<f64>;
+/// One move of the disk.
+#[derive(Clone, Copy)]
+struct Order {
+    /// Number of the move, from 0.
+    number: usize,
+    /// Writes of the guest per second.
+    per_s: u64,
+    /// Limit of the copy, MiB/s. 0: none.
+    limit_mib_s: u64,
+}
+
+/// Moves the disk, and removes its old file. Returns the time, s.
+type Move<'a> = &'a dyn Fn(Order) -> anyhow::Result<f64>;
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 1, drivers: "qemu" })?;
@@ -43,36 +54,40 @@ pub(crate) fn run() -> anyhow::Result<()> {
     start(&fleet, &mut ours, DISK_MIB)?;
     start(&fleet, &mut theirs, DISK_MIB)?;
 
-    let by_us = |number: usize, _: bool| move_ours(&fleet, number);
-    let by_them = |number: usize, is_busy: bool| move_theirs(&fleet, &theirs, number, is_busy);
-    let sides: [(&dyn Side, Move); 2] = [(&ours, &by_us), (&theirs, &by_them)];
+    let by_us = |order: Order| move_ours(&fleet, order);
+    let by_them = |order: Order| move_theirs(&fleet, &theirs, order);
+    compare([(&ours, &by_us), (&theirs, &by_them)])
+}
+
+fn compare(sides: [(&dyn Side, Move); 2]) -> anyhow::Result<()> {
     println!("| a full disk of {DISK_MIB} MiB moves | dunlin s | worst | virsh s | worst | ratio |");
     println!("| --- | --- | --- | --- | --- | --- |");
     let mut idle = [Vec::new(), Vec::new()];
     for number in 0..MOVES {
         for ((_, move_disk), times) in sides.iter().zip(&mut idle) {
-            times.push(move_disk(number, false)?);
+            times.push(move_disk(Order { number, per_s: 0, limit_mib_s: 0 })?);
         }
     }
     row("under an idle guest", idle);
     let fastest = |side: &dyn Side| anyhow::Ok(Written::by(side, BLOCKS_KIB, FAST_COUNT, 0)?.blocks_per_s);
-    // Half of what the slower side can write.
-    let per_s = (fastest(&ours)?.min(fastest(&theirs)?) / 2.0).max(1.0) as u64;
-    let mut busy = [Busy::default(), Busy::default()];
-    for number in MOVES..2 * MOVES {
-        for (side, busy) in sides.iter().zip(&mut busy) {
-            busy.add(*side, number, per_s)?;
+    // Half of what the slower side can write. The limit of the copy is the other half.
+    let per_s = (fastest(sides[0].0)?.min(fastest(sides[1].0)?) / 2.0).max(1.0) as u64;
+    let half_mib_s = (per_s * BLOCKS_KIB.0 / 1024).max(1);
+    let mut guests = String::new();
+    for (first, limit_mib_s) in [(MOVES, 0), (2 * MOVES, half_mib_s)] {
+        let mut busy = [Busy::default(), Busy::default()];
+        for number in first..first + MOVES {
+            for (side, busy) in sides.iter().zip(&mut busy) {
+                busy.add(*side, Order { number, per_s, limit_mib_s })?;
+            }
         }
+        let limit =
+            if limit_mib_s > 0 { format!("limit {limit_mib_s} MiB/s") } else { "no limit".to_owned() };
+        row(&format!("under one that writes, {limit}"), busy.each_ref().map(|busy| busy.times.clone()));
+        guests.extend(["dunlin", "virsh"].iter().zip(busy).map(|(by, busy)| busy.row(by, &limit)));
     }
-    row("under one that writes", busy.each_ref().map(|busy| busy.times.clone()));
-
     println!("\n| a guest writes | MiB/s | p99 ms | MiB/s while its disk moves | p99 ms | ratio of p99 |");
-    println!("| --- | --- | --- | --- | --- | --- |");
-    for (by, Busy { alone, moving, .. }) in ["dunlin", "virsh"].iter().zip(busy) {
-        let [(alone_mib_s, alone_ms), (mib_s, ms)] = [&alone, &moving].map(|written| middle(written));
-        let ratio = ms / alone_ms;
-        println!("| {by} | {alone_mib_s:.1} | {alone_ms:.2} | {mib_s:.1} | {ms:.2} | {ratio:.2} |");
-    }
+    print!("| --- | --- | --- | --- | --- | --- |\n{guests}");
     Ok(())
 }
 
@@ -92,12 +107,20 @@ struct Busy {
 }
 
 impl Busy {
-    fn add(&mut self, (side, move_disk): (&dyn Side, Move), number: usize, per_s: u64) -> anyhow::Result<()> {
+    fn add(&mut self, (side, move_disk): (&dyn Side, Move), order: Order) -> anyhow::Result<()> {
+        let per_s = order.per_s;
         self.alone.push(Written::by(side, BLOCKS_KIB, ALONE_S * per_s, per_s)?);
-        let (written, s) = Written::during(side, BLOCKS_KIB, per_s, || move_disk(number, true))?;
+        let (written, s) = Written::during(side, BLOCKS_KIB, per_s, || move_disk(order))?;
         self.moving.push(written);
         self.times.push(s);
         Ok(())
+    }
+
+    /// What the guest has seen, as a row of the table.
+    fn row(&self, by: &str, limit: &str) -> String {
+        let ((alone_mib_s, alone_ms), (mib_s, ms)) = (middle(&self.alone), middle(&self.moving));
+        let ratio = ms / alone_ms;
+        format!("| {by}, {limit} | {alone_mib_s:.1} | {alone_ms:.2} | {mib_s:.1} | {ms:.2} | {ratio:.2} |\n")
     }
 }
 
@@ -107,28 +130,33 @@ fn middle(written: &[Written]) -> (f64, f64) {
     (median(|written| written.blocks_per_s) * BLOCKS_KIB.0 as f64 / 1024.0, median(|written| written.p99_ms))
 }
 
-fn move_ours(fleet: &Fleet, number: usize) -> anyhow::Result<f64> {
-    let to = POOLS[(number + 1) % POOLS.len()];
+fn move_ours(fleet: &Fleet, order: Order) -> anyhow::Result<f64> {
+    let (to, limit) = (POOLS[(order.number + 1) % POOLS.len()], order.limit_mib_s.to_string());
+    let mut words = vec!["vm", "migrate", "ours", "--pool", to, "--disk", "vdb", "--wait"];
+    if order.limit_mib_s > 0 {
+        words.extend(["--bandwidth-mib-s", &limit]);
+    }
     let began = Instant::now();
-    fleet.ok(&["vm", "migrate", "ours", "--pool", to, "--disk", "vdb", "--wait"])?;
+    fleet.ok(&words)?;
     Ok(began.elapsed().as_secs_f64())
 }
 
 /// `blockcopy --pivot` checks only twice a second whether the copy is complete. Therefore virsh waits for the event instead.
-fn move_theirs(fleet: &Fleet, theirs: &Theirs, number: usize, is_busy: bool) -> anyhow::Result<f64> {
+fn move_theirs(fleet: &Fleet, theirs: &Theirs, order: Order) -> anyhow::Result<f64> {
+    let Order { number, per_s, limit_mib_s } = order;
     let (old, new) = (their_file(fleet, number), their_file(fleet, number + 1));
     // Our moves always do this. Without it, the copy of a disk that is being written to may never end.
-    let ends = if is_busy { "--synchronous-writes" } else { "" };
+    let ends = if per_s > 0 { "--synchronous-writes" } else { "" };
     let words = format!(
-        "blockcopy theirs vdb --dest {} --transient-job {ends}; event theirs block-job-2 --timeout {COPY_LIMIT_S}; \
-         blockjob theirs vdb --pivot",
+        "blockcopy theirs vdb --dest {} --transient-job --bandwidth {limit_mib_s} {ends}; \
+         event theirs block-job-2 --timeout {COPY_LIMIT_S}; blockjob theirs vdb --pivot",
         new.display()
     );
     let began = Instant::now();
     theirs.virsh(&[&words])?;
-    let s = began.elapsed().as_secs_f64();
+    // Our moves do this too, and it may take a fifth of the time.
     std::fs::remove_file(old)?;
-    Ok(s)
+    Ok(began.elapsed().as_secs_f64())
 }
 
 /// File of virsh's disk after this number of moves.

@@ -1,7 +1,8 @@
 //! The second backup of a VM after part of its disk has changed, compared with `virsh backup-begin` since a checkpoint. Measures how much
 //! of the disk is read, and the time.
 //!
-//! The changed part is the number of 64 KiB blocks that QEMU has marked for virsh.
+//! Both sides back up the whole VM: the changes of its qcow2 disk, and all of its small raw disk, which cannot record any. What has to be
+//! read is what virsh reads: that raw disk, and the blocks of 64 KiB that QEMU has marked.
 
 use std::time::{Duration, Instant};
 
@@ -63,7 +64,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let [ours_whole, theirs_whole] = back_up()?;
     println!("The first backups took {:.1} s, and with virsh {:.1} s.\n", ours_whole.s, theirs_whole.s);
     println!(
-        "| written since the last backup | MiB | dunlin reads MiB | ratio | dunlin s | virsh s | ratio |"
+        "| written since the last backup | virsh reads MiB | dunlin reads MiB | ratio | dunlin s | virsh s | ratio |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
     for case in &CASES {
@@ -109,8 +110,11 @@ fn by_virsh(fleet: &Fleet, theirs: &Theirs, number: u32) -> anyhow::Result<Made>
     std::fs::write(
         &backup,
         format!(
-            "<domainbackup>{since}<disks><disk name='vda' backup='no'/><disk name='vdb' backup='yes' type='file'>\
-             <driver type='qcow2'/><target file='{}'/></disk></disks></domainbackup>",
+            "<domainbackup>{since}<disks>\
+             <disk name='vda' backup='yes' backupmode='full' type='file'><driver type='qcow2'/><target file='{}'/></disk>\
+             <disk name='vdb' backup='yes' type='file'><driver type='qcow2'/><target file='{}'/></disk>\
+             </disks></domainbackup>",
+            file("vda.qcow2"),
             file("qcow2")
         ),
     )?;
