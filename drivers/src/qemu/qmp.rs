@@ -140,10 +140,13 @@ struct Wire {
 }
 
 impl Wire {
+    /// Waits for the greeting. Before it, QEMU may send an event or a reply that was meant for its last client. That is dropped: whoever
+    /// connects asks for the whole state anyway.
     async fn greeting(&mut self) -> Result<Value, QmpError> {
-        match parse(&self.line().await?)? {
-            Message::Greeting(greeting) => Ok(greeting["version"].clone()),
-            other => Err(QmpError::Malformed(format!("{other:?} instead of a greeting"))),
+        loop {
+            if let Message::Greeting(greeting) = parse(&self.line().await?)? {
+                return Ok(greeting["version"].clone());
+            }
         }
     }
 

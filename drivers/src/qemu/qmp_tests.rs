@@ -53,6 +53,25 @@ fn lines_are_bounded_and_independent_of_how_the_bytes_arrive() {
     assert!(matches!(endless.next_line(), Err(QmpError::Malformed(_))));
 }
 
+/// A new connection works even if it first gets what QEMU still had to send on the last one.
+#[tokio::test]
+async fn lines_before_the_greeting_are_dropped() {
+    let (ours, theirs) = UnixStream::pair().expect("pair");
+    let qemu = async {
+        let mut theirs = BufReader::new(theirs);
+        let left = "{\"event\":\"BLOCK_JOB_READY\"}\r\n{\"error\":{\"desc\":\"old\"},\"id\":0}\r\n";
+        let greeting = "{\"QMP\":{\"version\":{\"qemu\":{\"major\":7}}}}\r\n";
+        theirs.write_all([left, greeting].concat().as_bytes()).await.expect("greet");
+        theirs.read_line(&mut String::new()).await.expect("command");
+        theirs.write_all(b"{\"return\":{},\"id\":0}\r\n").await.expect("answer");
+        theirs
+    };
+    let (connected, _theirs) = tokio::join!(Qmp::over(ours, soon()), qemu);
+    let (qmp, mut events) = connected.expect("handshake");
+    assert_eq!(qmp.greeting["qemu"]["major"], 7);
+    assert!(events.try_recv().is_err(), "the old event was passed on");
+}
+
 /// Each reply reaches its caller, also out of order and between events. A command without a reply fails at its
 /// deadline, and all others fail when the connection is closed.
 #[tokio::test]
