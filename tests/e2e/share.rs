@@ -19,6 +19,8 @@ use super::snapshot::{last, later};
 const LOOK_LIMIT: Duration = Duration::from_secs(60);
 /// Limit for one migration and the next tick of the guest.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
+/// Limit for a guest to fill its disk. It starts three programs for each cluster, which takes minutes where its host is emulated too.
+const FILL_LIMIT: Duration = Duration::from_secs(480);
 /// Variable with the folder that this machine's own NFS server exports, if there is one.
 const EXPORT: &str = "DUNLIN_NFS_EXPORT";
 const HOSTS: [&str; 2] = ["host-1", "host-2"];
@@ -212,7 +214,7 @@ fn real_qemu_a_growing_disk_moves_on_a_share() -> anyhow::Result<()> {
         fleet.ok(&["vm", "migrate", "web", "--wait"])?;
     }
     let wait = "sh until [ -e /tmp/full ]; do sleep 1; done; echo full-$((40+7))";
-    console(&fleet, "web", wait, "full-47", BOOT_LIMIT)?;
+    console(&fleet, "web", wait, "full-47", FILL_LIMIT)?;
     let written = last(&fleet)?;
     fleet.ok(&["vm", "destroy", "web", "--wait"])?;
 
