@@ -140,12 +140,14 @@ struct Wire {
 }
 
 impl Wire {
-    /// Waits for the greeting. Before it, QEMU may send an event or a reply that was meant for its last client. That is dropped: whoever
-    /// connects asks for the whole state anyway.
+    /// Waits for the greeting. Before it, QEMU may send events that were meant for its last client. They are dropped: whoever connects
+    /// asks for the whole state anyway.
     async fn greeting(&mut self) -> Result<Value, QmpError> {
         loop {
-            if let Message::Greeting(greeting) = parse(&self.line().await?)? {
-                return Ok(greeting["version"].clone());
+            match parse(&self.line().await?)? {
+                Message::Greeting(greeting) => return Ok(greeting["version"].clone()),
+                Message::Event(_) => {}
+                other => return Err(QmpError::Malformed(format!("{other:?} instead of a greeting"))),
             }
         }
     }

@@ -55,11 +55,11 @@ fn lines_are_bounded_and_independent_of_how_the_bytes_arrive() {
 
 /// A new connection works even if it first gets what QEMU still had to send on the last one.
 #[tokio::test]
-async fn lines_before_the_greeting_are_dropped() {
+async fn events_before_the_greeting_are_dropped() {
     let (ours, theirs) = UnixStream::pair().expect("pair");
     let qemu = async {
         let mut theirs = BufReader::new(theirs);
-        let left = "{\"event\":\"BLOCK_JOB_READY\"}\r\n{\"error\":{\"desc\":\"old\"},\"id\":0}\r\n";
+        let left = "{\"event\":\"BLOCK_JOB_READY\"}\r\n{\"event\":\"STOP\"}\r\n";
         let greeting = "{\"QMP\":{\"version\":{\"qemu\":{\"major\":7}}}}\r\n";
         theirs.write_all([left, greeting].concat().as_bytes()).await.expect("greet");
         theirs.read_line(&mut String::new()).await.expect("command");
