@@ -1,7 +1,7 @@
 //! SHA-256, for fingerprints of keys and for the content of images, disks and backups.
 //!
-//! It is that of ring, which TLS brings anyway. On processors without instructions for SHA, its assembly code is twice as fast as portable
-//! code, and hashing is what imports and backups spend most of their time on.
+//! It is that of ring, which TLS brings anyway, and which has assembly code also for processors without instructions for SHA. Imports and
+//! backups hash every byte.
 
 use std::fmt;
 
