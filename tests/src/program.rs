@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use rustix::param::clock_ticks_per_second;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The program that `DUNLIN_PROGRAM` names, or else that of this build. Long runs name a release build there, and need none of the tests.
+/// The program that `DUNLIN_PROGRAM` names, or else that of this build. Long runs name a release build there.
 pub(crate) fn find() -> anyhow::Result<PathBuf> {
     let program = match std::env::var_os("DUNLIN_PROGRAM") {
         Some(named) => {
