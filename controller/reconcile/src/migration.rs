@@ -14,7 +14,8 @@ use super::observed::{Observed, Sight};
 use super::task::HOST_DOWN_MAX_MS;
 use super::vm::has_process;
 
-/// How long a destination may take until it listens, ms. It makes disks and starts a process; no image is fetched for it.
+/// How long a destination may take until it listens, ms. It makes disks and starts a process. One that may have to fetch
+/// an image, which can be a whole DVD, has as long as the copy has.
 pub(super) const RESERVED_MAX_MS: u64 = 120_000;
 /// How long a source may take until it begins to send, ms.
 pub(super) const PREPARED_MAX_MS: u64 = 60_000;
@@ -193,13 +194,27 @@ impl<'a> Moment<'a> {
 
     fn too_long(&self, grace_ms: u64) -> Option<(&'static str, String)> {
         let in_phase_ms = self.now.millis_since(since(self.migration));
+        let copy_max_ms = self.migration.spec.limits.timeout_s.saturating_mul(1_000);
+        let doing = self.destination_doing();
+        let may_fetch = doing.is_some() && self.vm.spec.images_in_use().next().is_some();
+        let reserved_max_ms = if may_fetch { RESERVED_MAX_MS.max(copy_max_ms) } else { RESERVED_MAX_MS };
         let (max_ms, what) = match self.migration.status.phase {
-            MigrationPhase::Reserved => (RESERVED_MAX_MS, "the destination was not ready"),
+            MigrationPhase::Reserved => (reserved_max_ms, "the destination was not ready"),
             MigrationPhase::Prepared => (PREPARED_MAX_MS, "the source did not start to send"),
-            _ => (self.migration.spec.limits.timeout_s.saturating_mul(1_000), "the copy did not finish"),
+            _ => (copy_max_ms, "the copy did not finish"),
         };
-        (in_phase_ms > max_ms.saturating_add(grace_ms))
-            .then(|| ("Timeout", format!("{what} within {} s", max_ms / 1_000)))
+        (in_phase_ms > max_ms.saturating_add(grace_ms)).then(|| {
+            let doing = doing.map(|doing| format!(" ({doing})")).unwrap_or_default();
+            ("Timeout", format!("{what} within {} s{doing}", max_ms / 1_000))
+        })
+    }
+
+    /// What the destination does to get a process for the VM. None: it has one, has not begun, or cannot be seen.
+    fn destination_doing(&self) -> Option<&'a str> {
+        match &self.destination().vm(self.vm.metadata.uid)?.process {
+            Process::Starting { doing } => Some(doing),
+            _ => None,
+        }
     }
 
     fn forward(&self) -> Option<MigrationEvent> {

@@ -1,17 +1,18 @@
 //! Tests of migrations whose hosts are lost at the worst moments, as the leader sees them.
 
+use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::migration::{
     Endpoint, MigrationCause, MigrationFigures, MigrationLimits, MigrationOutcome, MigrationPhase,
     MigrationSpec, UNSEEN, WhenStuck,
 };
 use dunlin_model::observed::{EndCause, ObservedVm, Process, Report, SendProgress, SendState};
-use dunlin_model::vm::VmPhase;
-use dunlin_model::{MigrationId, Timestamp};
+use dunlin_model::vm::{Cdrom, FileRef, VmPhase};
+use dunlin_model::{ImageId, Labels, MigrationId, Name, Timestamp};
 use dunlin_state::{Command, MigrationEvent, Write};
 use uuid::Uuid;
 
 use super::switching::UNSEEN_SAID_MS;
-use super::{BLIND_AT_SWITCH_MAX_MS, HOST_DOWN_MAX_MS, step};
+use super::{BLIND_AT_SWITCH_MAX_MS, HOST_DOWN_MAX_MS, RESERVED_MAX_MS, step};
 use crate::balance_tests::{Fleet, host, runs, vm};
 
 use dunlin_model::cluster::BalanceMode;
@@ -33,7 +34,11 @@ fn unknown() -> Process {
 impl Fleet {
     /// v0 migrates from h0 to h1, and the first `events` steps are done.
     fn moving(when_stuck: WhenStuck, events: usize) -> Self {
-        let mut fleet = Self::new(BalanceMode::Off);
+        Self::new(BalanceMode::Off).with_migration(when_stuck, events)
+    }
+
+    fn with_migration(self, when_stuck: WhenStuck, events: usize) -> Self {
+        let mut fleet = self;
         let limits = MigrationLimits { when_stuck, ..MigrationLimits::default() };
         let (cause, to) = (MigrationCause::User, Some("h1".parse().unwrap()));
         let vm_name = "v0".parse().unwrap();
@@ -55,6 +60,21 @@ impl Fleet {
         for event in all.into_iter().take(events) {
             fleet.ok(&Command::Migrate { migration: MOVE, event });
         }
+        fleet
+    }
+
+    /// v0 has an image in its CD drive.
+    fn with_medium() -> Self {
+        let mut fleet = Self::new(BalanceMode::Off);
+        let name: Name = "dvd".parse().unwrap();
+        let (format, sha256, source) = (ImageFormat::Raw, "7".repeat(64), String::new());
+        let spec = ImageSpec { cloned_from: None, format, sha256, size_bytes: 5 << 30, source, pool: None };
+        let uid = ImageId(Uuid::from_u128(91));
+        fleet.write(Write::CreateImage { uid, name: name.clone(), labels: Labels::new(), spec });
+        let before = fleet.state.vm(vm(0)).unwrap();
+        let (revision, mut spec) = (before.metadata.revision, (*before.spec).clone());
+        spec.cdroms.push(Cdrom { name: "cd".parse().unwrap(), medium: Some(FileRef::Image(name)) });
+        fleet.write(Write::UpdateVm { uid: vm(0), revision, labels: Labels::new(), spec });
         fleet
     }
 
@@ -195,4 +215,35 @@ fn a_migration_ends_without_its_source() {
         assert_eq!(ended.outcome, Some(MigrationOutcome::StayedOnSource), "after {events} steps");
         assert_eq!(fleet.state.vm(vm(0)).unwrap().status.host, Some(host(0)));
     }
+}
+
+/// A destination that may have to fetch an image has as long as the copy has. One that is too late is quoted.
+#[test]
+fn a_destination_has_time_to_fetch_an_image() {
+    let aborted = |fleet: Fleet, doing: Option<&str>, after_ms: u64| {
+        let mut fleet = fleet.with_migration(WhenStuck::Throttle, 1);
+        let starting = doing.map(|doing| seen(2, Process::Starting { doing: doing.to_owned() }, None));
+        fleet.hear(0, vec![seen(1, Process::Running, None)]);
+        fleet.hear(1, starting.into_iter().collect());
+        fleet.now += after_ms;
+        fleet.next().map(|event| match event {
+            MigrationEvent::Abort { message, .. } => message,
+            other => panic!("{other:?}"),
+        })
+    };
+    let (fetching, copy_max_ms) =
+        (Some("fetching image dvd, 40 %"), MigrationLimits::default().timeout_s * 1_000);
+    assert_eq!(aborted(Fleet::with_medium(), fetching, copy_max_ms), None);
+    assert_eq!(
+        aborted(Fleet::with_medium(), fetching, copy_max_ms + 1).unwrap(),
+        "the destination was not ready within 600 s (fetching image dvd, 40 %)"
+    );
+    assert_eq!(
+        aborted(Fleet::with_medium(), None, RESERVED_MAX_MS + 1).unwrap(),
+        "the destination was not ready within 120 s"
+    );
+    assert_eq!(
+        aborted(Fleet::new(BalanceMode::Off), Some("preparing"), RESERVED_MAX_MS + 1).unwrap(),
+        "the destination was not ready within 120 s (preparing)"
+    );
 }

@@ -55,12 +55,16 @@ impl VmSpec {
     /// All images that the spec names, without duplicates.
     #[must_use]
     pub fn images(&self) -> BTreeSet<&Name> {
+        self.disks.iter().filter_map(|disk| disk.source.image()).chain(self.images_in_use()).collect()
+    }
+
+    /// The images that every host of the VM needs, also when the disks exist: kernel, initial RAM disk and media.
+    pub fn images_in_use(&self) -> impl Iterator<Item = &Name> {
         let kernel = match &self.boot {
             Boot::Kernel { kernel, initrd, .. } => [kernel.image(), initrd.as_ref().and_then(FileRef::image)],
             Boot::Disk | Boot::Cdrom => [None, None],
         };
-        let media = self.media().map(FileRef::image);
-        self.disks.iter().map(|disk| disk.source.image()).chain(media).chain(kernel).flatten().collect()
+        self.media().map(FileRef::image).chain(kernel).flatten()
     }
 
     /// The same references, to be changed.
