@@ -31,6 +31,21 @@ pub fn lower_priority(pid: Option<u32>) {
     }
 }
 
+/// Has the kernel kill the program when this process ends, also by `kill -9`. The kernel goes by the thread that
+/// starts the program (prctl(2), `PR_SET_PDEATHSIG`), so that must be one of the runtime's workers, which stay.
+pub(super) fn end_with_this_process(command: &mut Command) {
+    let parent = rustix::process::getpid();
+    let prepare = move || {
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        // No signal comes for a parent that has ended already.
+        let is_orphan = rustix::process::getppid() != Some(parent);
+        if is_orphan { Err(rustix::io::Errno::SRCH.into()) } else { Ok(()) }
+    };
+    // SAFETY: the closure runs between fork and exec and makes only system calls (prctl, getppid) through rustix,
+    // which neither allocate nor take locks.
+    unsafe { command.pre_exec(prepare) };
+}
+
 /// Identifies a process, also after its pid was given to another one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProcessId {
@@ -296,6 +311,21 @@ mod tests {
         assert_eq!(adopted.gone().await, "ended");
         adopted.kill();
         assert!(Process::adopt(&id, &token).is_none());
+    }
+
+    /// The kernel acts on the end of a thread as on that of its whole process.
+    #[tokio::test]
+    async fn a_program_ends_with_its_parent() {
+        let start = || {
+            let mut command = Command::new("sleep");
+            end_with_this_process(command.arg("1000"));
+            command.spawn().map(|child| child.id())
+        };
+        let pid = std::thread::spawn(start).join().expect("no panic").expect("spawn");
+        let child = Process::hold(pid).expect("it is not reaped yet");
+        let end = tokio::time::timeout(Duration::from_secs(10), child.gone()).await;
+        child.kill();
+        assert_eq!(end.expect("dies"), "killed by signal 9");
     }
 
     /// A process whose owner has given up is killed.

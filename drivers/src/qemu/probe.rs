@@ -144,16 +144,20 @@ async fn offers(site: &Site) -> Result<Offers, String> {
     Err(if words.is_empty() { error.to_string() } else { words.to_owned() })
 }
 
+/// The command for a QEMU that ends with its probe, and with the agent. It never ends by itself.
+fn short_lived(site: &Site) -> Command {
+    let mut qemu = Command::new(&site.config.binary);
+    qemu.args(["-nodefaults", "-no-user-config", "-display", "none"]).kill_on_drop(true);
+    crate::process::end_with_this_process(qemu.as_std_mut());
+    qemu
+}
+
 /// Starts a QEMU without a machine, and returns the connection to its monitor.
 fn start_without_machine(site: &Site, on_kvm: bool) -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     // Its monitor is on its standard input, which is a socket that only we can use.
-    let mut qemu = Command::new(&site.config.binary);
+    let mut qemu = short_lived(site);
     qemu.args([
-        "-nodefaults",
-        "-no-user-config",
-        "-display",
-        "none",
         "-S",
         "-machine",
         "none",
@@ -165,7 +169,7 @@ fn start_without_machine(site: &Site, on_kvm: bool) -> io::Result<(Child, UnixSt
     ]);
     qemu.args(["-chardev", "socket,id=qmp,fd=0", "-mon", "chardev=qmp,mode=control"]);
     qemu.stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs))).stdout(Stdio::null()).stderr(Stdio::piped());
-    let child = qemu.kill_on_drop(true).spawn()?;
+    let child = qemu.spawn()?;
     // The command keeps QEMU's end of the socket open. Without this the stream would never end.
     drop(qemu);
     ours.set_nonblocking(true)?;
@@ -236,19 +240,8 @@ fn powers(commands: &Value, has_else: &[(DriverPower, bool)]) -> BTreeSet<Driver
 /// Waits for the first output of the firmware, which proves that a vCPU runs.
 async fn boots(site: &Site, accel: Accel) -> AccelProbe {
     let name = if accel == Accel::Kvm { "kvm" } else { "tcg" };
-    let mut qemu = Command::new(&site.config.binary);
-    qemu.args([
-        "-nodefaults",
-        "-no-user-config",
-        "-display",
-        "none",
-        "-machine",
-        "pc",
-        "-m",
-        "16",
-        "-accel",
-        name,
-    ]);
+    let mut qemu = short_lived(site);
+    qemu.args(["-machine", "pc", "-m", "16", "-accel", name]);
     // SeaBIOS writes its log to this port if the machine has one.
     qemu.args([
         "-chardev",
@@ -256,7 +249,7 @@ async fn boots(site: &Site, accel: Accel) -> AccelProbe {
         "-device",
         "isa-debugcon,iobase=0x402,chardev=words",
     ]);
-    qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let told = timeout(PROBE_DEADLINE, first_words(qemu)).await;
     let (usable, evidence) = match told {
         Ok(Ok(words)) => (true, format!("QEMU's firmware ran under {name} and printed {words:?}")),
