@@ -35,7 +35,7 @@ test: ## every test, the ones with real guests included, and the checks of the H
 	@tests/install charts
 	tests/package/charts
 
-test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a machine that QEMU emulates; an hour
+test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a nested machine; up to an hour
 	tests/nested/kvm
 	tests/nested/nfs
 	tests/nested/xen

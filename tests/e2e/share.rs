@@ -19,8 +19,8 @@ use super::snapshot::{last, later};
 const LOOK_LIMIT: Duration = Duration::from_secs(60);
 /// Limit for one migration and the next tick of the guest.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
-/// Limit for a guest to fill its disk. It starts three programs for each cluster, which takes minutes where its host is emulated too.
-const FILL_LIMIT: Duration = Duration::from_secs(480);
+/// Limit for a guest to fill its disk. It starts three programs for each cluster, which takes longer than a boot on a nested host.
+const FILL_LIMIT: Duration = Duration::from_secs(240);
 /// Variable with the folder that this machine's own NFS server exports, if there is one.
 const EXPORT: &str = "DUNLIN_NFS_EXPORT";
 const HOSTS: [&str; 2] = ["host-1", "host-2"];
