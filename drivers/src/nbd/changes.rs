@@ -5,21 +5,10 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use super::{ACKNOWLEDGED, Client, WORDS_BYTES_MAX, option, option_answer, wrong};
+use super::Client;
+use super::status::Extents;
 
-const SET_META_CONTEXT: u32 = 10;
-const META_CONTEXT: u32 = 4;
-const BLOCK_STATUS: u16 = 7;
-/// Type of the chunk with the block status.
-const STATUS: u16 = 5;
 const DIRTY: u32 = 1;
-
-/// How much of a disk one request is about, bytes: the maximum of the protocol in whole MiB.
-const ASKED_BYTES_MAX: u32 = 4095 << 20;
-/// Size of the description of a part in the answer, bytes: its length and its status.
-const EXTENT_BYTES: usize = 8;
-/// Maximum size of an answer, bytes. The protocol allows 2^20 parts in one.
-const STATUS_BYTES_MAX: u32 = 4 + (8 << 20);
 
 /// Number of blocks in a word of [`Changes`].
 const WORD_BLOCKS: u64 = 64;
@@ -73,63 +62,19 @@ impl FromIterator<Range<u64>> for Changes {
     }
 }
 
-/// Chooses the dirty bitmap that the server will report, for the export without a name.
-pub(super) fn choose(stream: &mut (impl Read + Write), bitmap: &str) -> io::Result<()> {
-    let context = format!("qemu:dirty-bitmap:{bitmap}");
-    let length = u32::try_from(context.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    // Length of the export's name, number of contexts, and length of the context's name.
-    let lengths = [0, 1, length].map(u32::to_be_bytes).concat();
-    stream.write_all(&option(SET_META_CONTEXT, &[&lengths[..], context.as_bytes()].concat()))?;
-    let mut is_there = false;
-    loop {
-        let (answer, length) = option_answer(stream)?;
-        if length > WORDS_BYTES_MAX {
-            return Err(wrong(format_args!("{length} bytes about a dirty bitmap")));
-        }
-        stream.read_exact(&mut vec![0; length as usize])?;
-        match answer {
-            META_CONTEXT => is_there = true,
-            ACKNOWLEDGED if is_there => return Ok(()),
-            _ => return Err(io::Error::new(io::ErrorKind::NotFound, "the disk has no such dirty bitmap")),
-        }
-    }
-}
-
 impl<S: Read + Write> Client<S> {
     /// All dirty parts in the chosen bitmap.
     pub(super) fn changes(&mut self) -> io::Result<Changes> {
         let (mut changes, mut at) = (Changes::default(), 0);
         while at < self.size_bytes {
-            let length = u32::try_from(self.size_bytes - at).unwrap_or(u32::MAX).min(ASKED_BYTES_MAX);
-            self.request(BLOCK_STATUS, at, length, &[])?;
-            let before = at;
-            self.answer(|stream, kind, size| {
-                if kind != STATUS || size > STATUS_BYTES_MAX {
-                    return Err(wrong(format_args!("a chunk of type {kind} with {size} bytes")));
+            at = self.status(at, Extents::Many, |extent, status| {
+                if status & DIRTY != 0 {
+                    changes.add(&extent);
                 }
-                let mut told = vec![0; size as usize];
-                stream.read_exact(&mut told)?;
-                // The first four bytes are the number of the context, which is the only one.
-                for extent in told.get(4..).unwrap_or_default().chunks_exact(EXTENT_BYTES) {
-                    let (length, flags) = (number(&extent[..4]), number(&extent[4..]));
-                    let end = at + u64::from(length);
-                    if flags & DIRTY != 0 {
-                        changes.add(&(at..end));
-                    }
-                    at = end;
-                }
-                Ok(())
             })?;
-            if at == before {
-                return Err(wrong("nothing about the dirty bitmap"));
-            }
         }
         Ok(changes)
     }
-}
-
-fn number(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0, |number, byte| (number << 8) | u32::from(*byte))
 }
 
 #[cfg(test)]

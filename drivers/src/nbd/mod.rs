@@ -2,11 +2,13 @@
 //! open. For the disk of a running guest, its QEMU reports where it was written to, or what was on it at an earlier time.
 //!
 //! This client has the necessary parts of NBD (doc/proto.md of its reference implementation): the fixed newstyle
-//! handshake, and structured replies, in which holes are sent without their zeros. Only reads are sent several at a
+//! handshake, structured replies, in which holes are sent without their zeros, and block status. Only reads are sent several at a
 //! time. All calls block, so they belong on a thread of their own.
 
 mod changes;
 mod serve;
+mod status;
+mod zeros;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -14,6 +16,7 @@ use std::io::{self, Read, Write};
 pub use changes::Changes;
 pub use serve::{Access, NbdDisk, serve};
 pub(crate) use serve::{connect, read_changes, serve_image};
+use status::Context;
 
 const INIT: u64 = u64::from_be_bytes(*b"NBDMAGIC");
 const OPTION: u64 = u64::from_be_bytes(*b"IHAVEOPT");
@@ -81,8 +84,8 @@ fn wrong(what: impl std::fmt::Display) -> io::Error {
 }
 
 impl<S: Read + Write> Client<S> {
-    /// Does the handshake, and learns the size of the disk. `bitmap` is a dirty bitmap that will be read.
-    fn open(mut stream: S, bitmap: Option<&str>) -> io::Result<Self> {
+    /// Does the handshake, and learns the size of the disk. `context` is what its status will be about.
+    fn open(mut stream: S, context: Option<Context<'_>>) -> io::Result<Self> {
         if (u64::from_be_bytes(take(&mut stream)?), u64::from_be_bytes(take(&mut stream)?)) != (INIT, OPTION)
         {
             return Err(wrong("another greeting than that of NBD"));
@@ -97,8 +100,8 @@ impl<S: Read + Write> Client<S> {
         if (answer, length) != (ACKNOWLEDGED, 0) {
             return Err(wrong(format_args!("{answer:#x} to a request for structured replies")));
         }
-        if let Some(bitmap) = bitmap {
-            changes::choose(&mut stream, bitmap)?;
+        if let Some(context) = context {
+            status::choose(&mut stream, context)?;
         }
         // The only export has no name.
         stream.write_all(&option(EXPORT_NAME, &[]))?;
@@ -110,11 +113,17 @@ impl<S: Read + Write> Client<S> {
         Ok(Self { stream, size_bytes, handle: 0 })
     }
 
-    fn request(&mut self, kind: u16, offset: u64, length: u32, data: &[u8]) -> io::Result<()> {
+    fn request(
+        &mut self,
+        (kind, flags): (u16, u16),
+        offset: u64,
+        length: u32,
+        data: &[u8],
+    ) -> io::Result<()> {
         self.handle += 1;
         let mut request = Vec::with_capacity(28 + data.len());
         request.extend(REQUEST.to_be_bytes());
-        request.extend(0_u16.to_be_bytes());
+        request.extend(flags.to_be_bytes());
         request.extend(kind.to_be_bytes());
         request.extend(self.handle.to_be_bytes());
         request.extend(offset.to_be_bytes());
@@ -146,7 +155,7 @@ impl<S: Read + Write> Client<S> {
             while waiting.len() < READS_MAX
                 && let Some((part, data)) = parts.next()
             {
-                self.request(READ, part.0, part.1, &[])?;
+                self.request((READ, 0), part.0, part.1, &[])?;
                 waiting.insert(self.handle, (part, data, u64::from(part.1)));
             }
             if waiting.is_empty() {
@@ -176,17 +185,17 @@ impl<S: Read + Write> Client<S> {
 
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let length = u32::try_from(data.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-        self.request(WRITE, offset, length, data)?;
+        self.request((WRITE, 0), offset, length, data)?;
         self.answer(|_, kind, _| Err(wrong(format_args!("a chunk of type {kind} after a write"))))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.request(FLUSH, 0, 0, &[])?;
+        self.request((FLUSH, 0), 0, 0, &[])?;
         self.answer(|_, kind, _| Err(wrong(format_args!("a chunk of type {kind} after a flush"))))
     }
 
     fn disconnect(&mut self) -> io::Result<()> {
-        self.request(DISCONNECT, 0, 0, &[])
+        self.request((DISCONNECT, 0), 0, 0, &[])
     }
 
     /// Reads the whole answer to the last request. `content` is called for chunks with content, with their type and size.
@@ -432,12 +441,14 @@ mod tests {
         let answers = status.iter().zip(1..).map(|(status, handle)| chunk(DONE, 5, handle, status));
         let says = [greeting(&[context, told(10, ACKNOWLEDGED, b"")].concat(), SIZE_BYTES)];
         let says = io::Cursor::new(says.into_iter().chain(answers).collect::<Vec<_>>().concat());
-        let mut client = Client::open(ScriptedServer { says, heard: Vec::new() }, Some("one")).unwrap();
+        let mut client =
+            Client::open(ScriptedServer { says, heard: Vec::new() }, Some(Context::Bitmap("one"))).unwrap();
         let changed: Changes = std::iter::once(1 << 30..(1 << 30) + (4 << 20)).collect();
         assert_eq!(client.changes().unwrap(), changed);
 
         let says = io::Cursor::new(greeting(&told(10, ACKNOWLEDGED, b""), SIZE_BYTES));
-        let refused = Client::open(ScriptedServer { says, heard: Vec::new() }, Some("two")).unwrap_err();
+        let refused = Client::open(ScriptedServer { says, heard: Vec::new() }, Some(Context::Bitmap("two")))
+            .unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::NotFound);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::ops::Range;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{Changes, Client};
+use super::{Changes, Client, Context};
 use crate::process::lower_priority;
 
 /// How long `qemu-nbd` may take to open the file and listen: a tenth of a second, or a few seconds on a busy host.
@@ -43,6 +44,8 @@ pub struct NbdDisk {
     client: Client<UnixStream>,
     /// `None`: the process of a guest serves the disk, and goes on.
     server: Option<Server>,
+    /// A part that is known to have only zeros. `None`: the server is not asked for that.
+    zeros: Option<Range<u64>>,
 }
 
 #[derive(Debug)]
@@ -75,8 +78,12 @@ pub fn serve(file: &Path, access: Access<'_>, folder: &Path) -> io::Result<NbdDi
         options.push_str(",force-share=on");
     }
     words.extend(["--image-opts".to_owned(), options]);
-    let bitmap = if let Access::Bitmap(name) = access { Some(name) } else { None };
-    start_server(&words, Stdio::null(), folder, bitmap)
+    let context = match access {
+        Access::Snapshot(_) => Some(Context::Allocation),
+        Access::Bitmap(name) => Some(Context::Bitmap(name)),
+        Access::Write => None,
+    };
+    start_server(&words, Stdio::null(), folder, context)
 }
 
 /// Starts a server for a disk of any kind, to read its current content. `image` is its block node as options of QEMU.
@@ -92,15 +99,20 @@ pub(crate) fn serve_image(
         input = password.into();
     }
     words.push(format!("json:{image}"));
-    start_server(&words, input, folder, None)
+    start_server(&words, input, folder, Some(Context::Allocation))
 }
 
 /// Connects to a disk that the process of a guest serves at the other end of `stream`.
 pub(crate) fn connect(stream: UnixStream) -> io::Result<NbdDisk> {
-    Ok(NbdDisk { client: handshake(stream, None)?, server: None })
+    handshake(stream, Some(Context::Allocation))
 }
 
-fn start_server(words: &[String], input: Stdio, folder: &Path, bitmap: Option<&str>) -> io::Result<NbdDisk> {
+fn start_server(
+    words: &[String],
+    input: Stdio,
+    folder: &Path,
+    context: Option<Context<'_>>,
+) -> io::Result<NbdDisk> {
     let name = format!("nbd-{}", Uuid::new_v4().simple());
     let mut command = Command::new("qemu-nbd");
     // The address of a socket has limited space, so both ends use a path relative to an open folder.
@@ -112,24 +124,25 @@ fn start_server(words: &[String], input: Stdio, folder: &Path, bitmap: Option<&s
     let mut server = Server { process, socket: folder.join(&name) };
     let anchor = File::open(folder)?;
     let stream = server.reach(&PathBuf::from(format!("/proc/self/fd/{}/{name}", anchor.as_raw_fd())))?;
-    match handshake(stream, bitmap) {
-        Ok(client) => Ok(NbdDisk { client, server: Some(server) }),
+    match handshake(stream, context) {
+        Ok(disk) => Ok(NbdDisk { server: Some(server), ..disk }),
         // The server listens before it has opened the file, so the file may be the reason.
         Err(error) => Err(server.failure(&error)),
     }
 }
 
-fn handshake(stream: UnixStream, bitmap: Option<&str>) -> io::Result<Client<UnixStream>> {
+fn handshake(stream: UnixStream, context: Option<Context<'_>>) -> io::Result<NbdDisk> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-    Client::open(stream, bitmap)
+    let zeros = matches!(context, Some(Context::Allocation)).then_some(0..0);
+    Ok(NbdDisk { client: Client::open(stream, context)?, server: None, zeros })
 }
 
 /// Reads a dirty bitmap from a server that exports only one disk.
 pub(crate) fn read_changes(stream: UnixStream, bitmap: &str) -> io::Result<Changes> {
     stream.set_read_timeout(Some(STATUS_TIMEOUT))?;
     stream.set_write_timeout(Some(STATUS_TIMEOUT))?;
-    Client::open(stream, Some(bitmap))?.changes()
+    Client::open(stream, Some(Context::Bitmap(bitmap)))?.changes()
 }
 
 impl Server {
@@ -178,7 +191,10 @@ impl NbdDisk {
 
     /// Reads several parts of the disk, given by offset and length. This is faster than one after the other.
     pub fn read_parts(&mut self, parts: &[(u64, u32)]) -> io::Result<Vec<Option<Vec<u8>>>> {
-        self.client.read_parts(parts)
+        match &mut self.zeros {
+            Some(zeros) => self.client.read_parts_around(zeros, parts),
+            None => self.client.read_parts(parts),
+        }
     }
 
     /// All dirty parts in the bitmap for which the disk was opened.
@@ -247,5 +263,30 @@ mod tests {
         assert!(refused.contains("'two'"), "{refused}");
         let left = std::fs::read_dir(folder.path()).unwrap().count();
         assert_eq!(left, 1, "no socket stays");
+    }
+
+    /// All data of a large, nearly empty disk is found with few requests: also a byte at either end of a MiB, and data behind more zeros than
+    /// one answer can report.
+    #[test]
+    fn zeros_are_not_read() {
+        const SIZE_MIB: u64 = 20 << 10;
+        let written =
+            [(3 << 20) - 1, 7 << 20, (7 << 20) + (1 << 19), (9 << 30) + 70_000, (SIZE_MIB << 20) - 1];
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("disk.qcow2");
+        qemu("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &format!("size={SIZE_MIB}M")], &file);
+        let mut disk = serve(&file, Access::Write, folder.path()).unwrap();
+        written.iter().for_each(|offset| disk.write(*offset, b"x").unwrap());
+        disk.finish().unwrap();
+        qemu("qemu-img", &["snapshot", "-c", "one"], &file);
+
+        let mut disk = serve(&file, Access::Snapshot("one"), folder.path()).unwrap();
+        let mut found = Vec::new();
+        for offset in (0..SIZE_MIB).map(|mib| mib << 20) {
+            let data = disk.read_parts(&[(offset, 1 << 20)]).unwrap().remove(0).unwrap_or_default();
+            found.extend((offset..).zip(data).filter(|(_, byte)| *byte != 0).map(|(at, _)| at));
+        }
+        assert_eq!(found, written);
+        assert!(disk.client.handle < 30, "{} requests", disk.client.handle);
     }
 }
