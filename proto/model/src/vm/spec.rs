@@ -367,7 +367,7 @@ pub struct GuestAgent {
 pub enum RestartPolicy {
     /// The VM stays down, in the phase Failed.
     Never,
-    /// It is started again on its host. A guest that shuts itself down stays off.
+    /// It is started again, on a host that has its disks. A guest that shuts itself down stays off.
     #[default]
     OnCrash,
 }
