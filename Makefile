@@ -1,15 +1,21 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
+.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
 
+# The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
+# dependencies the features that the tests add.
+BUILD = cargo build --locked --workspace --bins --examples
 # The end-to-end tests as `make test` builds them, against a release build of the program.
 E2E_OF_RELEASE = DUNLIN_PROGRAM=$(CURDIR)/target/release/dunlin cargo test --locked --workspace --test e2e
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1 \t/p' $(MAKEFILE_LIST) | expand -t 12
 
+build: install ## the program for tests and demos, target/debug/dunlin
+	$(BUILD)
+
 demo: install guest ## three controllers, three hosts, six real guests, on this machine; leaves them running
-	cargo build --locked --workspace --bins
+	$(BUILD)
 	tests/demo
 
 demo-down: ## remove every process, namespace and file of the demo
@@ -17,14 +23,14 @@ demo-down: ## remove every process, namespace and file of the demo
 
 demo-drivers: guest ## a QEMU, a libvirt, a container and a user mode host in one fleet, by the same verbs; as root
 	@tests/install drivers
-	cargo build --locked --workspace --bins
+	$(BUILD)
 	tests/demo-drivers
 
 demo-drivers-down: ## remove every process and file of that demo
 	tests/demo-drivers down
 
 demo-storage: install guest ## a VM on shared storage: migrated, backed up, cloned, moved and restored while it writes; as root
-	cargo build --locked --workspace --bins
+	$(BUILD)
 	tests/demo-storage
 
 demo-storage-down: ## remove every process, namespace and file of that demo
@@ -42,7 +48,7 @@ test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS serve
 
 test-package: install guest ## packages, image, chart and alert rules: built, judged, installed by the manual; as root, two minutes
 	@tests/install test-package
-	cargo build --locked --workspace --bins
+	$(BUILD)
 	tests/package/run target/debug/dunlin
 
 test-install: install guest ## `cargo install --git` and the main job without a checkout; a quarter of an hour

@@ -20,7 +20,7 @@ pub(crate) fn find() -> anyhow::Result<PathBuf> {
     // The parent process is cargo or nextest.
     if let Some(source) = began(parent_id()).and_then(|run| newer_source(&program, run)) {
         let (program, source) = (program.display(), source.display());
-        bail!("{program} is older than {source}: cargo build --workspace --bins, in its profile");
+        bail!("{program} is older than {source}: build it again, by `make build` or in its profile");
     }
     Ok(program)
 }
@@ -29,7 +29,7 @@ pub(crate) fn find() -> anyhow::Result<PathBuf> {
 fn of_this_build() -> anyhow::Result<PathBuf> {
     let me = std::env::current_exe()?;
     let found = me.ancestors().map(|folder| folder.join("dunlin")).find(|program| program.is_file());
-    found.context("the dunlin binary is not built: cargo build --workspace --bins")
+    found.context("the dunlin binary is not built: make build")
 }
 
 /// A source that was changed after the program was built, but before this run. Later changes do not disturb the run.
