@@ -1,5 +1,6 @@
 //! Disks, images and backups of this host, and the storage pools that it has. Each part knows only those above it:
 //!
+//! - [`zeros`]: which data need not be written
 //! - [`disks`]: files that are disks, whoever made them
 //! - [`limits`]: how much work on storage goes on at a time
 //! - [`pools`]: storage pools, and what they keep beside disks and backups
@@ -21,3 +22,4 @@ pub(crate) mod pool_search;
 pub(crate) mod pools;
 pub(crate) mod transfers;
 pub(crate) mod volumes;
+pub(crate) mod zeros;

@@ -9,6 +9,7 @@ use super::blocks::Blocks;
 use super::piece::Digest;
 use super::reading::ReadPiece;
 use super::{BackupError, Store, StoredDisk};
+use crate::storage::zeros::are_zeros;
 
 /// The blocks that have changed on a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Store {
     }
 
     fn put_whole(&self, piece: &[u8]) -> Result<Put, BackupError> {
-        if piece.iter().all(|byte| *byte == 0) {
+        if are_zeros(piece) {
             return Ok(Put::Empty);
         }
         let (digest, added_bytes) = self.put(piece)?;

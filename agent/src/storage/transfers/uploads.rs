@@ -41,6 +41,7 @@ use crate::storage::disks::targets;
 use crate::storage::pools::bases;
 use crate::storage::pools::pool_record::{self, PoolRecord};
 use crate::storage::volumes;
+use crate::storage::zeros::are_zeros;
 use locked_file::LockedFile;
 
 /// Name of a file of which a part has arrived, beside that of its volume.
@@ -352,7 +353,7 @@ impl Writing {
         }
         // Zeros stay a hole. The file does not get longer for them yet: after a power cut it could have that length without the data before
         // it.
-        let add = move || match data.iter().all(|byte| *byte == 0) {
+        let add = move || match are_zeros(&data) {
             true => Ok(()),
             false => file.file()?.write_all_at(&data, at),
         };

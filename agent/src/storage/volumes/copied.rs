@@ -10,6 +10,7 @@ use rustix::io::Errno;
 
 use crate::storage::backups::{BackupError, Progress};
 use crate::storage::limits::rate_limit::RateLimit;
+use crate::storage::zeros::are_zeros;
 
 /// Size of a piece, bytes: large enough for the speed of a share, and small enough to cancel the copy soon.
 const PIECE_BYTES: usize = 1 << 20;
@@ -51,7 +52,7 @@ pub(crate) fn copy(
         let part = &mut piece[..rest];
         source.read_exact_at(part, data).map_err(at(from))?;
         // Zeros stay a hole, whatever the file system says of them.
-        if part.iter().any(|byte| *byte != 0) {
+        if !are_zeros(part) {
             target.write_all_at(part, data).map_err(at(to))?;
         }
         done = data + rest as u64;
