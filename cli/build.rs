@@ -1,3 +1,5 @@
+//! What differs between a shipped program and a development build.
+//!
 //! Adds the commit to the version that `dunlin --version` prints. Development builds and builds outside of a git repository have only the
 //! release, so that a new commit does not recompile anything.
 
@@ -10,6 +12,10 @@ fn main() {
     let ships = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let commit = if ships { commit() } else { None };
     println!("cargo::rustc-env=DUNLIN_VERSION={version}{}", commit.unwrap_or_default());
+    // An unoptimised program has 400,000 addresses to relocate, which is half the time of a command. Tests run thousands of commands.
+    if !ships && std::env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|libc| libc == "gnu") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
 }
 
 fn commit() -> Option<String> {
