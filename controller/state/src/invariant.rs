@@ -18,6 +18,7 @@ use crate::{State, addresses};
 
 /// Checks all rules. The error names the object and what is wrong with it.
 pub fn check(state: &State) -> Result<(), String> {
+    names(state)?;
     indexes(state)?;
     check_trust(state)?;
     state.hosts().try_for_each(|host| check_host(state, host))?;
@@ -62,8 +63,16 @@ fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(broken()) }
 }
 
-fn indexes(state: &State) -> Result<(), String> {
+/// There are as many names as objects, and each leads to an object of that name. So every object is found by its name.
+fn names(state: &State) -> Result<(), String> {
     ensure(state.names.len() == state.objects.len(), || "names and objects differ in number".to_owned())?;
+    state.names.iter().try_for_each(|((kind, Listed(name)), uid)| {
+        let is_its = state.objects.get(&(*kind, *uid)).is_some_and(|object| object.name() == name);
+        ensure(is_its, || format!("{kind} {name} is not found by its name"))
+    })
+}
+
+fn indexes(state: &State) -> Result<(), String> {
     let (mut by_host, mut moves, mut active, mut kept) =
         (imbl::OrdSet::new(), imbl::OrdSet::new(), imbl::OrdSet::new(), imbl::OrdSet::new());
     let (mut labels, mut macs, mut own_names) =
@@ -72,8 +81,6 @@ fn indexes(state: &State) -> Result<(), String> {
         labels.follow(None, Some(object));
         addresses::follow(&mut macs, None, Some(object));
         own_names::follow(&mut own_names, None, Some(object));
-        let named = state.names.get(&(key.0, Listed(object.name().clone())));
-        ensure(named == Some(&key.1), || format!("{} is not found by its name", object.name()))?;
         ensure(object.revision() <= state.revision(), || {
             format!("{} has a later revision than the state", object.name())
         })?;
