@@ -20,6 +20,14 @@ const BEHIND_TICKS_BYTES: usize = 34 << 20;
 /// Size of an image that takes a moment to store, bytes.
 const IMAGE_BYTES: usize = 96 << 20;
 
+/// The content of such an image, another for each number. No part of it is empty, and its period is prime: a misplaced block shows.
+fn image_data(number: u8) -> Vec<u8> {
+    let period: Vec<u8> = (0..251).map(|byte| byte ^ number).collect();
+    let mut data = period.repeat(IMAGE_BYTES.div_ceil(period.len()));
+    data.truncate(IMAGE_BYTES);
+    data
+}
+
 /// A cluster with the storage pool `nas`, and the directory of the pool.
 fn fleet(hosts: u8) -> anyhow::Result<(Fleet, PathBuf)> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts, drivers: "qemu" })?;
@@ -179,11 +187,9 @@ fn real_qemu_vms_are_made_from_templates() -> anyhow::Result<()> {
 fn real_qemu_an_image_is_stored_whole_or_not() -> anyhow::Result<()> {
     let (fleet, share) = fleet(1)?;
     for number in 0..3_u8 {
-        // No part of the data can be left out as empty.
-        let mut data = vec![0; IMAGE_BYTES];
-        for (at, byte) in data.iter_mut().enumerate().skip(BEHIND_TICKS_BYTES) {
-            *byte = u8::try_from(at % 251)? ^ number ^ 0x80;
-        }
+        let mut data = image_data(number);
+        // The guest writes only to a disk that is empty where its ticks go.
+        data[..BEHIND_TICKS_BYTES].copy_from_slice(&vec![0; BEHIND_TICKS_BYTES]);
         let (name, file) = (format!("image-{number}"), fleet.scratch().join("image.raw"));
         let images = share.join("images");
         let before = names(&images).map_or(0, |names| names.len());
@@ -242,7 +248,7 @@ fn real_qemu_an_image_is_imported_into_its_pool() -> anyhow::Result<()> {
 
 /// An interrupted import continues with the data that have arrived.
 fn it_goes_on(fleet: &Fleet, images: &Path) -> anyhow::Result<()> {
-    let data: Vec<u8> = (0..IMAGE_BYTES).map(|at| u8::try_from(at % 251)).collect::<Result<_, _>>()?;
+    let data = image_data(0);
     let file = fleet.scratch().join("large.raw").display().to_string();
     std::fs::write(&file, &data)?;
     let words = ["image", "import", "large", &file, "--format", "raw", "--pool", "nas"];
@@ -331,7 +337,7 @@ fn real_qemu_clones_build_on_their_vm() -> anyhow::Result<()> {
 fn real_qemu_a_clone_needs_no_other_command() -> anyhow::Result<()> {
     let (fleet, _) = fleet(1)?;
     // Copying this disk takes a moment. By then the first command has made the image of the other disk.
-    let data: Vec<u8> = (0..IMAGE_BYTES).map(|at| u8::try_from(at % 251)).collect::<Result<_, _>>()?;
+    let data = image_data(0);
     let file = fleet.scratch().join("image.raw");
     std::fs::write(&file, &data)?;
     fleet.ok(&["image", "import", "data", &file.display().to_string(), "--format", "raw"])?;

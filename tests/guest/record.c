@@ -77,6 +77,9 @@ static int ring_scan(struct ring *ring)
             return errno ? errno : EIO;
         if (at == 0 && slot_is_foreign(buffer))
             return EMEDIUMTYPE;
+        /* The ring fills from its start. Whether records are missing is for the host to find. */
+        if (memcmp(buffer, MAGIC, 8) != 0 && memcmp(buffer + want - RECORD_BYTES, MAGIC, 8) != 0)
+            break;
         for (size_t i = 0; i < want; i += RECORD_BYTES) {
             const struct record *r = (const void *)(buffer + i);
             if (memcmp(r->magic, MAGIC, 8) != 0 || r->seq < ring->next_seq || !record_is_whole(r))

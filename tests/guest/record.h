@@ -27,7 +27,7 @@
 
 #define RECORD_BYTES 512
 #define RING_START (1024 * 1024)
-/* 65536 ticks are 109 minutes at ten a second, and 32 MiB to read at boot. */
+/* 65536 ticks are 109 minutes at ten a second, and 32 MiB. */
 #define RING_SLOTS 65536
 
 struct ring {

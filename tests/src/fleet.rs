@@ -234,7 +234,7 @@ impl Fleet {
     /// The same with another initial RAM disk.
     pub fn import_guest_with(&self, initrd: &str) -> anyhow::Result<()> {
         let guest = guest_dir()?;
-        for (name, file) in [("kernel", "vmlinux"), ("initrd", initrd), ("disk", "disk.raw")] {
+        for (name, file) in [("kernel", "vmlinux"), ("initrd", initrd), ("disk", "disk.qcow2")] {
             self.ok(&["image", "import", name, &guest.join(file).display().to_string()])?;
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! Reads the ring of ticks that a test guest writes to its disk. The format is in tests/guest/record.h.
 
+use std::fs::File;
+use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::Command;
 
@@ -9,6 +11,8 @@ const RECORD_BYTES: usize = 512;
 const RING_START: usize = 1 << 20;
 const RING_SLOTS: usize = 65_536;
 const MAGIC: &[u8; 8] = b"DUNTICK1";
+/// How much of a ring is read at once. Tests read it several times a second, and memory for all of it takes longer to get than to fill.
+const READ_BYTES: usize = 256 << 10;
 
 /// The ticks on one disk. None is missing or repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +28,12 @@ pub struct Ring {
 impl Ring {
     /// Reads a raw disk. If a guest is writing to it, an incomplete newest record is ignored.
     pub fn read(disk: &Path) -> anyhow::Result<Self> {
-        let bytes = std::fs::read(disk).with_context(|| format!("reading {}", disk.display()))?;
-        ensure!(bytes.len() > RING_START, "{} is too short for a ring", disk.display());
-        Self::parse(&bytes[RING_START..])
+        let reading = || format!("reading {}", disk.display());
+        let mut file = File::open(disk).with_context(reading)?;
+        let size_bytes = usize::try_from(file.metadata().with_context(reading)?.len())?;
+        ensure!(size_bytes > RING_START, "{} is too short for a ring", disk.display());
+        file.seek(SeekFrom::Start(RING_START as u64)).with_context(reading)?;
+        Self::parse(BufReader::with_capacity(READ_BYTES, file), size_bytes - RING_START)
     }
 
     /// Reads a raw or qcow2 disk that no process has open.
@@ -43,13 +50,17 @@ impl Ring {
         Self::read(raw.path())
     }
 
-    fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
-        let slots = RING_SLOTS.min(bytes.len() / RECORD_BYTES);
-        let written = bytes.chunks_exact(RECORD_BYTES).take(slots).enumerate();
+    fn parse(mut ring: impl Read, size_bytes: usize) -> anyhow::Result<Self> {
+        let slots = RING_SLOTS.min(size_bytes / RECORD_BYTES);
+        let mut record = [0; RECORD_BYTES];
         let mut records = Vec::new();
         let mut torn = Vec::new();
-        for (slot, record) in written.filter(|(_, record)| record.starts_with(MAGIC)) {
-            match check(record) {
+        for slot in 0..slots {
+            ring.read_exact(&mut record).context("reading the ring")?;
+            if !record.starts_with(MAGIC) {
+                continue;
+            }
+            match check(&record) {
                 Ok(found) => {
                     ensure!(found.0 % slots as u64 == slot as u64, "record {} lies in slot {slot}", found.0);
                     records.push(found);
@@ -108,6 +119,10 @@ mod tests {
         record
     }
 
+    fn parse(ring: &[u8]) -> anyhow::Result<Ring> {
+        Ring::parse(ring, ring.len())
+    }
+
     fn disk(seqs: &[u64]) -> Vec<u8> {
         let mut bytes = vec![0; 16 * RECORD_BYTES];
         for seq in seqs {
@@ -120,23 +135,21 @@ mod tests {
     /// A complete ring is accepted, also if it has wrapped around. A missing start, a gap, a damaged record and a misplaced one are found.
     #[test]
     fn gaps_repeats_and_tears_are_found() {
-        let whole = Ring::parse(&disk(&[0, 1, 2, 3])).unwrap();
+        let whole = parse(&disk(&[0, 1, 2, 3])).unwrap();
         assert_eq!((whole.first_seq, whole.last_seq, whole.boots), (0, 3, 1));
         let wrapped: Vec<u64> = (5..21).collect();
-        assert_eq!(Ring::parse(&disk(&wrapped)).unwrap().first_seq, 5);
-        assert!(
-            Ring::parse(&disk(&[0, 1, 3])).unwrap_err().to_string().contains("after tick 1 comes tick 3")
-        );
-        assert!(Ring::parse(&disk(&[2, 3])).unwrap_err().to_string().contains("tick 2 is the first"));
+        assert_eq!(parse(&disk(&wrapped)).unwrap().first_seq, 5);
+        assert!(parse(&disk(&[0, 1, 3])).unwrap_err().to_string().contains("after tick 1 comes tick 3"));
+        assert!(parse(&disk(&[2, 3])).unwrap_err().to_string().contains("tick 2 is the first"));
         let mut torn = disk(&[0, 1, 2, 3]);
         torn[RECORD_BYTES + 100] ^= 1;
-        assert!(Ring::parse(&torn).is_err());
+        assert!(parse(&torn).is_err());
         let mut newest_torn = disk(&[0, 1, 2, 3]);
         newest_torn[3 * RECORD_BYTES + 100] ^= 1;
-        assert_eq!(Ring::parse(&newest_torn).unwrap().last_seq, 2);
+        assert_eq!(parse(&newest_torn).unwrap().last_seq, 2);
         let mut misplaced = disk(&[0, 1]);
         misplaced[5 * RECORD_BYTES..6 * RECORD_BYTES].copy_from_slice(&record(2, 1));
-        assert!(Ring::parse(&misplaced).unwrap_err().to_string().contains("lies in slot 5"));
-        assert!(Ring::parse(&disk(&[])).is_err());
+        assert!(parse(&misplaced).unwrap_err().to_string().contains("lies in slot 5"));
+        assert!(parse(&disk(&[])).is_err());
     }
 }
