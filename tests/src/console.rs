@@ -49,12 +49,17 @@ fn listen<T>(
     let mut heard = String::new();
     let found = eventually(&format!("{wanted} on the console of {vm}"), limit, || {
         heard.extend(lines.try_iter());
-        answer(&heard)
-            .ok_or_else(|| format!("heard {:?}", heard.lines().rev().take(HEARD_LAST).collect::<Vec<_>>()))
+        answer(&heard).ok_or_else(|| summary(&heard))
     });
     console.kill()?;
     console.wait()?;
     drop(lines);
     let _ = reader.join();
     found
+}
+
+/// What an error shows of the output. Ticks are only counted, because they would push out the guest's answer.
+fn summary(heard: &str) -> String {
+    let (ticks, others): (Vec<_>, Vec<_>) = heard.lines().rev().partition(|line| line.starts_with("tick "));
+    format!("heard {} ticks and {:?}", ticks.len(), &others[..others.len().min(HEARD_LAST)])
 }

@@ -19,6 +19,8 @@ use crate::snapshot::{last, later};
 const FOLLOW_LIMIT: Duration = Duration::from_secs(60);
 /// What the guest writes to the volume `data`.
 const WRITTEN: &str = "kept-42";
+/// Waits in the guest for a disk that was attached. Linux shows its device file a moment before it can be opened.
+const UNTIL_ATTACHED: &str = "until head -c 1 /dev/vdb >/dev/null 2>&1; do sleep 1; done";
 
 /// Checks that a file starts with the data that the guest has written to the volume.
 pub(super) fn begins_as_written(file: &Path) -> anyhow::Result<()> {
@@ -60,7 +62,7 @@ pub(super) fn create_volume(setup: &mut Setup) -> anyhow::Result<()> {
 
 pub(super) fn attach(setup: &mut Setup) -> anyhow::Result<()> {
     setup.fleet.ok(&["volume", "attach", "data", "--vm", "web", "--wait"])?;
-    let write = "until [ -b /dev/vdb ]; do sleep 1; done; echo kept-$((40+2)) >/dev/vdb && sync";
+    let write = format!("{UNTIL_ATTACHED}; echo kept-$((40+2)) >/dev/vdb && sync");
     in_guest(setup, &format!("{write} && echo wrote-$((40+1))"), "wrote-41")
 }
 
@@ -102,7 +104,7 @@ pub(super) fn read_by_two(setup: &mut Setup) -> anyhow::Result<()> {
     fleet.ok(&["volume", "attach", "data", "--vm", "web", "--read-only", "--wait"])?;
     let words = ["--mem-mib", "128", "--disk", "volume=data,ro", "--start", "--wait"];
     fleet.ok(&[&["vm", "create", "reader"], &words[..]].concat())?;
-    in_guest(setup, "until [ -b /dev/vdb ]; do sleep 1; done; head -c 7 /dev/vdb", WRITTEN)?;
+    in_guest(setup, &format!("{UNTIL_ATTACHED}; head -c 7 /dev/vdb"), WRITTEN)?;
     let listed = fleet.ok(&["volume", "list"])?;
     ensure!(listed.contains("reader, web (read-only)"), "{listed}");
     fleet.ok(&["vm", "delete", "reader", "--wait"])?;
@@ -125,7 +127,7 @@ pub(super) fn write_by_two(setup: &mut Setup) -> anyhow::Result<()> {
     fleet.ok(&["volume", "attach", volume, "--vm", "web", "--wait"])?;
     let disk = format!("volume={volume}");
     fleet.ok(&["vm", "create", "writer", "--mem-mib", "128", "--disk", &disk, "--start", "--wait"])?;
-    let write = "until [ -b /dev/vdb ]; do sleep 1; done; dd if=/dev/zero of=/dev/vdb bs=4096 seek=1 count=1";
+    let write = format!("{UNTIL_ATTACHED}; dd if=/dev/zero of=/dev/vdb bs=4096 seek=1 count=1");
     in_guest(setup, &format!("{write} && sync && echo both-$((40+6))"), "both-46")?;
     let listed = fleet.ok(&["volume", "list"])?;
     ensure!(listed.contains("web, writer (shareable)"), "{listed}");
