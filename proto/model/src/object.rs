@@ -239,8 +239,17 @@ impl<'de> Visitor<'de> for Fields {
             while let Some((field, value)) = map.next_entry()? {
                 before.insert(field, value);
             }
-            return Object::read(kind, Value::Object(before)).map_err(A::Error::custom);
+            before.shift_insert(0, field, json!(kind));
+            let text = Value::Object(before).to_string();
+            // By way of a text: reading the buffer itself would compile the readers of all kinds a second time.
+            return serde_json::from_slice(text.as_bytes()).map_err(|e| A::Error::custom(without_place(&e)));
         }
         Err(A::Error::missing_field("kind"))
     }
+}
+
+/// The message of an error in a text that the user has not seen.
+fn without_place(error: &serde_json::Error) -> String {
+    let place = format!(" at line {} column {}", error.line(), error.column());
+    error.to_string().trim_end_matches(&place).to_owned()
 }

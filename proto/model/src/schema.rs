@@ -84,30 +84,35 @@ impl<Id> JsonSchema for Metadata<Id> {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let name = generator.subschema_for::<Name>();
-        let created = generator.subschema_for::<Timestamp>();
-        json_schema!({
-            "type": "object",
-            "description": "Name, labels and counters of an object.",
-            "properties": {
-                "name": name,
-                "uid": { "type": "string", "format": "uuid", "description": "Assigned once, never reused." },
-                "labels": {
-                    "type": "object",
-                    "description": "Keys and values chosen by users, for selectors.",
-                    "additionalProperties": { "type": "string" },
-                },
-                "generation": { "type": "integer", "minimum": 0, "description": "Counts the changes of the spec." },
-                "revision": {
-                    "type": "integer",
-                    "minimum": 0,
-                    "description": "Revision of the last write to this object.",
-                },
-                "created": created,
-            },
-            "required": ["name", "uid", "generation", "revision", "created"],
-        })
+        metadata(generator)
     }
+}
+
+/// Not generic, like [`resource`], so that it is compiled once and not for each kind.
+fn metadata(generator: &mut SchemaGenerator) -> Schema {
+    let name = generator.subschema_for::<Name>();
+    let created = generator.subschema_for::<Timestamp>();
+    json_schema!({
+        "type": "object",
+        "description": "Name, labels and counters of an object.",
+        "properties": {
+            "name": name,
+            "uid": { "type": "string", "format": "uuid", "description": "Assigned once, never reused." },
+            "labels": {
+                "type": "object",
+                "description": "Keys and values chosen by users, for selectors.",
+                "additionalProperties": { "type": "string" },
+            },
+            "generation": { "type": "integer", "minimum": 0, "description": "Counts the changes of the spec." },
+            "revision": {
+                "type": "integer",
+                "minimum": 0,
+                "description": "Revision of the last write to this object.",
+            },
+            "created": created,
+        },
+        "required": ["name", "uid", "generation", "revision", "created"],
+    })
 }
 
 /// The schema of `{metadata, spec, status}`. The caller adds the field `kind`.
@@ -118,21 +123,24 @@ impl<Id, Spec: JsonSchema, Status: JsonSchema> JsonSchema for Resource<Id, Spec,
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let metadata = generator.subschema_for::<Metadata<Id>>();
+        let metadata = generator.subschema_for::<Metadata<()>>();
         let spec = generator.subschema_for::<Spec>();
         let status = generator.subschema_for::<Status>();
-        let kind = Self::schema_name();
-        json_schema!({
-            "type": "object",
-            "properties": {
-                "kind": { "const": kind },
-                "metadata": metadata,
-                "spec": spec,
-                "status": status,
-            },
-            "required": ["kind", "metadata", "spec", "status"],
-        })
+        resource(&Self::schema_name(), &metadata, &spec, &status)
     }
+}
+
+fn resource(kind: &str, metadata: &Schema, spec: &Schema, status: &Schema) -> Schema {
+    json_schema!({
+        "type": "object",
+        "properties": {
+            "kind": { "const": kind },
+            "metadata": metadata,
+            "spec": spec,
+            "status": status,
+        },
+        "required": ["kind", "metadata", "spec", "status"],
+    })
 }
 
 /// The schema of objects of that kind. The types to which it refers are under `$defs`.

@@ -115,6 +115,22 @@ status: {phase: Stopped, incarnation: 0, restarts: 0, since: "1970-01-01T00:00:0
     assert_eq!(spec.trim(), "!empty_mib 64");
 }
 
+/// The kind may follow the other fields, and an error in them names no place in another text.
+#[test]
+fn the_kind_may_come_last() {
+    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(GOLDEN).unwrap();
+    let kind = fields.shift_remove("kind").unwrap();
+    fields.insert("kind".to_owned(), kind);
+    let mut value = serde_json::Value::Object(fields);
+    assert_eq!(
+        serde_json::from_value::<Object>(value.clone()).unwrap(),
+        serde_json::from_str(GOLDEN).unwrap()
+    );
+    value["spec"]["mem_mib"] = json!("much");
+    let error = serde_json::from_value::<Object>(value).unwrap_err();
+    assert_eq!(error.to_string(), r#"invalid type: string "much", expected u64"#);
+}
+
 /// An unknown field in a spec is refused by name, and not ignored.
 #[test]
 fn unknown_spec_fields_are_refused() {

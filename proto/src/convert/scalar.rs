@@ -185,17 +185,21 @@ impl<M: Wire<W> + Ord, W> Wire<Vec<W>> for BTreeSet<M> {
     }
 }
 
+/// Without `collect`, which sorts, and so would compile a sort for each type of item.
 impl<M: Wire<W>, W> Wire<BTreeMap<String, W>> for BTreeMap<Name, M> {
     fn to_wire(self) -> BTreeMap<String, W> {
-        self.into_iter().map(|(name, item)| (name.to_wire(), item.to_wire())).collect()
+        let mut wire = BTreeMap::new();
+        wire.extend(self.into_iter().map(|(name, item)| (name.to_wire(), item.to_wire())));
+        wire
     }
 
     fn from_wire(wire: BTreeMap<String, W>) -> Result<Self, Invalid> {
-        let entry = |(key, item): (String, W)| {
+        let mut items = Self::new();
+        for (key, item) in wire {
             let value = at(&key, M::from_wire(item))?;
-            Ok((at(&key, Name::from_wire(key.clone()))?, value))
-        };
-        wire.into_iter().map(entry).collect()
+            items.insert(at(&key, Name::from_wire(key.clone()))?, value);
+        }
+        Ok(items)
     }
 }
 
