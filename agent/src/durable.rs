@@ -110,6 +110,8 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     if IN_PLACE.get() {
         return work();
     }
+    // So that Tokio's task is compiled for each type of result, and not for each caller.
+    let work: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(work);
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| Err(io::Error::other(e)))
 }
 

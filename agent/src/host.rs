@@ -8,6 +8,7 @@ use dunlin_drivers::Hypervisor;
 use dunlin_model::Name;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName};
 use dunlin_model::observed::{Sample, UnmanagedVm};
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -130,6 +131,11 @@ impl Host {
 
     /// Runs a task that ends with the agent.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Not generic, so that Tokio's task is compiled once and not for each caller.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             stop.run_until_cancelled(task).await;

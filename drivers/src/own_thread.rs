@@ -16,14 +16,20 @@ use tokio::sync::oneshot;
 pub async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let (runtime, (end, ended)) = (Handle::current(), oneshot::channel());
+    let (end, ended) = oneshot::channel();
+    // The caller may have given up.
+    start(Box::new(move || drop(end.send(work()))))?;
+    ended.await.unwrap_or_else(|e| Err(io::Error::other(e)))
+}
+
+/// Takes a box, so that the start of a thread is compiled once and not for each of a hundred callers.
+fn start(work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+    let runtime = Handle::current();
     let work = move || {
         let _inside = runtime.enter();
-        // The caller may have given up.
-        drop(end.send(work()));
+        work();
     };
-    std::thread::Builder::new().name("storage".to_owned()).spawn(work)?;
-    ended.await.unwrap_or_else(|e| Err(io::Error::other(e)))
+    std::thread::Builder::new().name("storage".to_owned()).spawn(work).map(drop)
 }
 
 #[cfg(test)]

@@ -51,13 +51,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
     let _guard = own.clone().drop_guard();
     let (percent, mut told) = watch::channel(0);
     let (end, mut ended) = oneshot::channel();
-    let work = move || {
-        dunlin_drivers::lower_priority(None);
-        // Nobody may wait for the result any more.
-        let _ = end.send(work(&Progress::new(own, percent)));
-    };
-    let begun = std::thread::Builder::new().name("backup".to_owned()).spawn(work);
-    begun.map_err(|e| BackupError::Missing(format!("no thread could be started: {e}")))?;
+    // Nobody may wait for the result any more.
+    start(Box::new(move || drop(end.send(work(&Progress::new(own, percent))))))?;
     let hangs = async {
         cancel.cancelled().await;
         tokio::time::sleep(END_MAX).await;
@@ -73,6 +68,15 @@ pub(crate) async fn in_background<T: Send + 'static>(
             }
         }
     }
+}
+
+/// Takes a box, so that the start of a thread is compiled once.
+fn start(work: Box<dyn FnOnce() + Send>) -> Result<(), BackupError> {
+    let begun = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
+        dunlin_drivers::lower_priority(None);
+        work();
+    });
+    begun.map(drop).map_err(|e| BackupError::Missing(format!("no thread could be started: {e}")))
 }
 
 /// Does the same work for each element, on at most so many threads, which have the priority of this one. Returns the results in the same
