@@ -12,7 +12,7 @@ fn main() {
     let ships = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let commit = if ships { commit() } else { None };
     println!("cargo::rustc-env=DUNLIN_VERSION={version}{}", commit.unwrap_or_default());
-    // An unoptimised program has 400,000 addresses to relocate, which is half the time of a command. Tests run thousands of commands.
+    // An unoptimised program has 400,000 addresses to relocate, which is a third of the time of a command. Tests run thousands.
     if !ships && std::env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|libc| libc == "gnu") {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
