@@ -10,6 +10,8 @@
 //! - Level 3: separate log files of controllers, reports about halted VMs, agents in trouble, lost data and guests unknown after a restore,
 //!   idempotency keys for each caller, storage pools, volumes, backups, clones and templates of VMs, moving disks to other storage, linked
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
+//! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, several backup
+//!   schedules, and more kinds of problems that hosts report.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -31,7 +33,7 @@ impl Level {
     /// The level of a cluster whose level was never raised.
     pub const OLDEST: Self = Self(1);
     /// The highest level that this release reads.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// Hosts have resources besides CPUs and memory, which VMs can request.
     pub const RESOURCES: Self = Self(2);
@@ -138,6 +140,25 @@ impl Level {
 
     /// Events that release 0.2 writes too have other texts.
     pub const EVENT_TEXTS: Self = Self(3);
+
+    /// Images and templates can belong to a project.
+    pub const PROJECT_IMAGES: Self = Self(4);
+    /// A disk from a backup refers to that backup by its uid, and counts with its real size.
+    pub const BACKUP_UIDS: Self = Self(4);
+    /// A restored VM keeps its identity, and no write replaces the data of a disk unless it says so.
+    pub const SAFE_RESTORES: Self = Self(4);
+    /// A stopped VM whose disks are in shared storage pools needs no particular host, and such pools can be deleted when they are gone.
+    pub const HOSTLESS_DISKS: Self = Self(4);
+    /// Storage pools have several backup schedules, and report backups that were skipped.
+    pub const BACKUP_SCHEDULES: Self = Self(4);
+    /// Damage marks backups wherever it is met, and fails a verification.
+    pub const BACKUP_DAMAGE: Self = Self(4);
+    /// VMs show that they are halted because their locks on NFS were lost.
+    pub const LOST_LOCKS: Self = Self(4);
+    /// A reboot starts a new process if a change waits for one.
+    pub const COLD_REBOOTS: Self = Self(4);
+    /// The problems that hosts report have a kind.
+    pub const PROBLEM_KINDS: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]
