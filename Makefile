@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
+.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -36,10 +36,13 @@ demo-storage: install guest ## a VM on shared storage: migrated, backed up, clon
 demo-storage-down: ## remove every process, namespace and file of that demo
 	tests/demo-storage down
 
-test: ## every test, the ones with real guests included, and the checks of the Helm chart and the alert rules
+test: ## the gate: every feature once, with real guests, and the checks of the Helm chart and the alert rules; as root
 	tests/run
 	@tests/install charts
 	tests/package/charts
+
+test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation faults storage drivers rest other-qemu
+	tests/run long $(PART)
 
 test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a nested machine; up to an hour
 	tests/nested/kvm

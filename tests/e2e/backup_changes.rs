@@ -162,40 +162,44 @@ fn real_qemu_a_backup_reads_only_changes() -> anyhow::Result<()> {
     guest.check(false)
 }
 
-/// After a revert to a snapshot, or after its process was killed, the changes on a disk are not known. The next backup then reads
-/// everything and reports that. After a shutdown the changes are still known.
-#[test]
-fn real_qemu_doubt_leads_to_a_complete_read() -> anyhow::Result<()> {
-    let mut guest = Guest::start()?;
-    guest.write(40)?;
-    guest.fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
-    let before = guest.data.clone();
-    back_up(&guest.fleet)?;
-    eventually("the backup's snapshot is gone", HEAL_LIMIT, || {
-        let left = guest.fleet.json(&["snapshot", "list", "web"]).map_err(|e| e.to_string())?;
-        let count = left["items"].as_array().map_or(0, Vec::len);
-        if count == 1 { Ok(()) } else { Err(left.to_string()) }
-    })?;
-    guest.write(40)?;
-    guest.write(50)?;
-    guest.fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
-    guest.data = before;
-    guest.booted(2)?;
-    guest.write(60)?;
-    guest.check(true)?;
+mod long {
+    use super::*;
 
-    let vm = guest.fleet.vm("web")?;
-    guest.fleet.guests(&vm).first().context("it has no process")?.kill()?;
-    guest.booted(3)?;
-    guest.write(61)?;
-    guest.check(true)?;
+    /// After a revert to a snapshot, or after its process was killed, the changes on a disk are not known. The next backup then reads
+    /// everything and reports that. After a shutdown the changes are still known.
+    #[test]
+    fn real_qemu_doubt_leads_to_a_complete_read() -> anyhow::Result<()> {
+        let mut guest = Guest::start()?;
+        guest.write(40)?;
+        guest.fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
+        let before = guest.data.clone();
+        back_up(&guest.fleet)?;
+        eventually("the backup's snapshot is gone", HEAL_LIMIT, || {
+            let left = guest.fleet.json(&["snapshot", "list", "web"]).map_err(|e| e.to_string())?;
+            let count = left["items"].as_array().map_or(0, Vec::len);
+            if count == 1 { Ok(()) } else { Err(left.to_string()) }
+        })?;
+        guest.write(40)?;
+        guest.write(50)?;
+        guest.fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
+        guest.data = before;
+        guest.booted(2)?;
+        guest.write(60)?;
+        guest.check(true)?;
 
-    guest.write(62)?;
-    guest.fleet.ok(&["vm", "shutdown", "web", "--wait"])?;
-    guest.fleet.wait_phase("web", VmPhase::Stopped, BOOT_LIMIT)?;
-    guest.check(false)?;
-    guest.fleet.ok(&["vm", "start", "web", "--wait"])?;
-    guest.booted(4)?;
-    guest.write(63)?;
-    guest.check(false)
+        let vm = guest.fleet.vm("web")?;
+        guest.fleet.guests(&vm).first().context("it has no process")?.kill()?;
+        guest.booted(3)?;
+        guest.write(61)?;
+        guest.check(true)?;
+
+        guest.write(62)?;
+        guest.fleet.ok(&["vm", "shutdown", "web", "--wait"])?;
+        guest.fleet.wait_phase("web", VmPhase::Stopped, BOOT_LIMIT)?;
+        guest.check(false)?;
+        guest.fleet.ok(&["vm", "start", "web", "--wait"])?;
+        guest.booted(4)?;
+        guest.write(63)?;
+        guest.check(false)
+    }
 }

@@ -15,46 +15,6 @@ const UEFI_LIMIT: Duration = Duration::from_secs(120);
 /// Start of a guest command that uses the UEFI variables in /tmp, and the TPM.
 const BEGIN: &str = "sh insmod /modules.d/efivarfs.ko; mount -t efivarfs none /tmp; exec 3<>/dev/tpm0; a() { dd bs=99 count=1 <&3; }";
 
-/// A guest sets a mark in a UEFI variable and in its TPM. Then it is saved in a snapshot and a backup, and sets two more marks. After a
-/// revert or a restore, also to another VM, it has only the first ones.
-#[test]
-fn real_qemu_firmware_comes_back() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    let cmdline = import_kernel(&fleet)?;
-    let share = fleet.scratch().join("nas");
-    std::fs::create_dir(&share)?;
-    pool::create(&fleet, "nas", &share)?;
-    pool::ready_on(&fleet, "nas", 1)?;
-    let machine = ["vm", "create", "web", "--mem-mib", "256", "--uefi", "--tpm", "--start"];
-    let boot = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
-    fleet.ok(&[&machine[..], &boot[..], &["--disk", "empty=64,format=qcow2"][..]].concat())?;
-    is_up(&fleet, "web", 1)?;
-    mark(&fleet, 1)?;
-    let backup = back_up(&fleet)?;
-    no_snapshot_is_left(&fleet)?;
-    fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
-    mark(&fleet, 2)?;
-    has_marks(&fleet, "web", 1, true)?;
-
-    fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
-    is_up(&fleet, "web", 2)?;
-    has_marks(&fleet, "web", 2, false)?;
-    fleet.ok(&["snapshot", "delete", "before", "--wait"])?;
-    no_snapshot_is_left(&fleet)?;
-    let saves = fleet.dir().join("host-1/data/saves");
-    ensure!(std::fs::read_dir(&saves)?.next().is_none(), "something is left in {}", saves.display());
-
-    mark(&fleet, 2)?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    fleet.ok(&["vm", "restore", "web", "--backup", &backup, "--start", "--wait"])?;
-    is_up(&fleet, "web", 3)?;
-    has_marks(&fleet, "web", 3, false)?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    fleet.ok(&["vm", "restore", "web", "--backup", &backup, "--as", "copy", "--start", "--wait"])?;
-    is_up(&fleet, "copy", 1)?;
-    has_marks(&fleet, "copy", 4, false)
-}
-
 /// Imports kernel and initial RAM disk, because UEFI cannot start a plain ELF file. Returns the arguments of the kernel.
 pub(crate) fn import_kernel(fleet: &Fleet) -> anyhow::Result<String> {
     let guest = guest_dir()?;
@@ -93,4 +53,48 @@ pub(crate) fn has_marks(fleet: &Fleet, vm: &str, look: u32, both: bool) -> anyho
     );
     let found = if both { "2 00000000 00000000" } else { "1 00000000 0000018b" };
     console(fleet, vm, &line, &format!("{} {found}", 1000 + look), UEFI_LIMIT)
+}
+
+mod long {
+    use super::*;
+
+    /// A guest sets a mark in a UEFI variable and in its TPM. Then it is saved in a snapshot and a backup, and sets two more marks. After a
+    /// revert or a restore, also to another VM, it has only the first ones.
+    #[test]
+    fn real_qemu_firmware_comes_back() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        let cmdline = import_kernel(&fleet)?;
+        let share = fleet.scratch().join("nas");
+        std::fs::create_dir(&share)?;
+        pool::create(&fleet, "nas", &share)?;
+        pool::ready_on(&fleet, "nas", 1)?;
+        let machine = ["vm", "create", "web", "--mem-mib", "256", "--uefi", "--tpm", "--start"];
+        let boot = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
+        fleet.ok(&[&machine[..], &boot[..], &["--disk", "empty=64,format=qcow2"][..]].concat())?;
+        is_up(&fleet, "web", 1)?;
+        mark(&fleet, 1)?;
+        let backup = back_up(&fleet)?;
+        no_snapshot_is_left(&fleet)?;
+        fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
+        mark(&fleet, 2)?;
+        has_marks(&fleet, "web", 1, true)?;
+
+        fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
+        is_up(&fleet, "web", 2)?;
+        has_marks(&fleet, "web", 2, false)?;
+        fleet.ok(&["snapshot", "delete", "before", "--wait"])?;
+        no_snapshot_is_left(&fleet)?;
+        let saves = fleet.dir().join("host-1/data/saves");
+        ensure!(std::fs::read_dir(&saves)?.next().is_none(), "something is left in {}", saves.display());
+
+        mark(&fleet, 2)?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        fleet.ok(&["vm", "restore", "web", "--backup", &backup, "--start", "--wait"])?;
+        is_up(&fleet, "web", 3)?;
+        has_marks(&fleet, "web", 3, false)?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        fleet.ok(&["vm", "restore", "web", "--backup", &backup, "--as", "copy", "--start", "--wait"])?;
+        is_up(&fleet, "copy", 1)?;
+        has_marks(&fleet, "copy", 4, false)
+    }
 }

@@ -67,54 +67,6 @@ const LEAVING: [(&str, &str); 5] =
 /// Limit for draining this many emulated guests one after the other, while a leader is lost.
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 
-/// A drain of a busy host has the result of its dry run although the leader is killed meanwhile, and it reports its progress. After a
-/// cancelled drain the host is used as before. No guest misses a tick.
-#[test]
-fn real_qemu_a_drain_outlives_its_leader_and_can_be_called_back() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 3, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    // One migration at a time, and no measured load in the scores, so that the plan does not change.
-    fleet.ok(&["cluster", "set", "--migrations-per-host", "1", "--weight", "load=0"])?;
-    for host in ["host-2", "host-3"] {
-        fleet.ok(&["host", "cordon", host])?;
-    }
-    for (name, knobs) in LEAVING {
-        fleet.create_guest(name, "image=disk,format=raw", knobs, &[])?;
-    }
-    for (name, _) in LEAVING {
-        fleet.wait_phase(name, VmPhase::Running, BOOT_LIMIT)?;
-    }
-    for host in ["host-2", "host-3"] {
-        fleet.ok(&["host", "uncordon", host])?;
-    }
-    let names = LEAVING.map(|(name, _)| name);
-    let before = ticks(&fleet, &names)?;
-
-    let plan = fleet.json(&["host", "drain", "host-1", "--dry-run"])?;
-    let mut foretold = BTreeMap::new();
-    for planned in plan["moves"].as_array().context("moves")? {
-        foretold.insert(planned["vm"].as_str().context("vm")?.to_owned(), planned["to"].clone());
-    }
-    ensure!(foretold.len() == LEAVING.len(), "{plan}");
-    fleet.ok(&["host", "drain", "host-1"])?;
-    moved_off(&fleet, "host-1", 1)?;
-    let leader = fleet.leader()?;
-    fleet.controller(leader)?.kill()?;
-    fleet.up()?;
-    eventually("host-1 is empty", DRAIN_LIMIT, || {
-        let task = drain_of(&fleet, "host-1").map_err(|e| e.to_string())?;
-        if task["status"]["phase"] == "Succeeded" { Ok(()) } else { Err(task.to_string()) }
-    })?;
-    for name in names {
-        let vm = fleet.vm(name)?;
-        let (host, wanted) = (vm.status.host_name.context("it runs")?, &foretold[name]);
-        ensure!(wanted == host.as_str(), "{name} went to {host}, and was to go to {wanted}: {plan}");
-    }
-    nobody_was_stopped(&fleet, &before)?;
-    a_drain_is_called_back(&fleet)?;
-    nobody_was_stopped(&fleet, &before)
-}
-
 /// host-2 is drained, and the drain is cancelled after the first migration. The other VMs stay, and the host takes new ones again. host-1
 /// was cordoned before its drain and stays cordoned.
 fn a_drain_is_called_back(fleet: &Fleet) -> anyhow::Result<()> {
@@ -237,4 +189,56 @@ fn explanations_name_numbers(fleet: &Fleet) -> anyhow::Result<()> {
     let told = fleet.json(&["cluster", "capacity", "--mem-mib", "128"])?;
     ensure!(told["fits"].as_u64().is_some_and(|fits| fits > 0) && told["survives"] == true, "{told}");
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// A drain of a busy host has the result of its dry run although the leader is killed meanwhile, and it reports its progress. After a
+    /// cancelled drain the host is used as before. No guest misses a tick.
+    #[test]
+    fn real_qemu_a_drain_outlives_its_leader_and_can_be_called_back() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 3, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        // One migration at a time, and no measured load in the scores, so that the plan does not change.
+        fleet.ok(&["cluster", "set", "--migrations-per-host", "1", "--weight", "load=0"])?;
+        for host in ["host-2", "host-3"] {
+            fleet.ok(&["host", "cordon", host])?;
+        }
+        for (name, knobs) in LEAVING {
+            fleet.create_guest(name, "image=disk,format=raw", knobs, &[])?;
+        }
+        for (name, _) in LEAVING {
+            fleet.wait_phase(name, VmPhase::Running, BOOT_LIMIT)?;
+        }
+        for host in ["host-2", "host-3"] {
+            fleet.ok(&["host", "uncordon", host])?;
+        }
+        let names = LEAVING.map(|(name, _)| name);
+        let before = ticks(&fleet, &names)?;
+
+        let plan = fleet.json(&["host", "drain", "host-1", "--dry-run"])?;
+        let mut foretold = BTreeMap::new();
+        for planned in plan["moves"].as_array().context("moves")? {
+            foretold.insert(planned["vm"].as_str().context("vm")?.to_owned(), planned["to"].clone());
+        }
+        ensure!(foretold.len() == LEAVING.len(), "{plan}");
+        fleet.ok(&["host", "drain", "host-1"])?;
+        moved_off(&fleet, "host-1", 1)?;
+        let leader = fleet.leader()?;
+        fleet.controller(leader)?.kill()?;
+        fleet.up()?;
+        eventually("host-1 is empty", DRAIN_LIMIT, || {
+            let task = drain_of(&fleet, "host-1").map_err(|e| e.to_string())?;
+            if task["status"]["phase"] == "Succeeded" { Ok(()) } else { Err(task.to_string()) }
+        })?;
+        for name in names {
+            let vm = fleet.vm(name)?;
+            let (host, wanted) = (vm.status.host_name.context("it runs")?, &foretold[name]);
+            ensure!(wanted == host.as_str(), "{name} went to {host}, and was to go to {wanted}: {plan}");
+        }
+        nobody_was_stopped(&fleet, &before)?;
+        a_drain_is_called_back(&fleet)?;
+        nobody_was_stopped(&fleet, &before)
+    }
 }

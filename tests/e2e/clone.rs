@@ -49,34 +49,6 @@ fn real_qemu_a_running_vm_is_cloned() -> anyhow::Result<()> {
     nothing_is_left(&fleet, &["disk", "initrd", "kernel"])
 }
 
-/// The data of a volume are copied to a disk that belongs to the clone, in the same storage pool. The volume stays with its VM.
-#[test]
-fn real_qemu_a_volume_is_cloned() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let share = fleet.scratch().join("share");
-    std::fs::create_dir(&share)?;
-    pool::create(&fleet, "share", &share)?;
-    pool::ready_on(&fleet, "share", 1)?;
-    fleet.ok(&["volume", "create", "data", "--pool", "share", "--size", "16"])?;
-    fleet.create_ticking("web", "empty=64,format=qcow2", &["--disk", "volume=data"])?;
-    later(&fleet, 3)?;
-    // The console also echoes the command, so the guest has to compute the answer.
-    let write = "sh echo kept-$((40+2)) >/dev/vdb && sync && echo wrote-$((40+1))";
-    console(&fleet, "web", write, "wrote-41", BOOT_LIMIT)?;
-
-    fleet.ok(&["vm", "clone", "web", "web-2", "--start", "--wait"])?;
-    booted(&fleet, "web-2")?;
-    console(&fleet, "web-2", "sh head -c 7 /dev/vdb", "kept-42", BOOT_LIMIT)?;
-    let copy = fleet.vm("web-2")?;
-    let disk = copy.spec.disks.get(1).context("it has one disk")?;
-    ensure!(disk.source == DiskSource::EmptyMib(16), "{disk:?}");
-    ensure!(disk.pool.as_ref().map(Name::as_str) == Some("share"), "{disk:?}");
-    let volume = fleet.json(&["volume", "show", "data"])?;
-    ensure!(volume["status"]["vms"] == serde_json::json!(["web"]), "{volume}");
-    nothing_is_left(&fleet, &["disk", "initrd", "kernel"])
-}
-
 /// Waits until a VM has booted, and returns its console output.
 fn booted(fleet: &Fleet, vm: &str) -> anyhow::Result<String> {
     eventually("the clone has booted", BOOT_LIMIT, || {
@@ -135,4 +107,36 @@ pub(crate) fn names(fleet: &Fleet, kind: &str) -> anyhow::Result<Vec<String>> {
     let items = fleet.json(&[kind, "list"])?["items"].clone();
     let name = |item: &Value| item["metadata"]["name"].as_str().map(str::to_owned);
     items.as_array().into_iter().flatten().map(name).collect::<Option<_>>().context("one without a name")
+}
+
+mod long {
+    use super::*;
+
+    /// The data of a volume are copied to a disk that belongs to the clone, in the same storage pool. The volume stays with its VM.
+    #[test]
+    fn real_qemu_a_volume_is_cloned() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let share = fleet.scratch().join("share");
+        std::fs::create_dir(&share)?;
+        pool::create(&fleet, "share", &share)?;
+        pool::ready_on(&fleet, "share", 1)?;
+        fleet.ok(&["volume", "create", "data", "--pool", "share", "--size", "16"])?;
+        fleet.create_ticking("web", "empty=64,format=qcow2", &["--disk", "volume=data"])?;
+        later(&fleet, 3)?;
+        // The console also echoes the command, so the guest has to compute the answer.
+        let write = "sh echo kept-$((40+2)) >/dev/vdb && sync && echo wrote-$((40+1))";
+        console(&fleet, "web", write, "wrote-41", BOOT_LIMIT)?;
+
+        fleet.ok(&["vm", "clone", "web", "web-2", "--start", "--wait"])?;
+        booted(&fleet, "web-2")?;
+        console(&fleet, "web-2", "sh head -c 7 /dev/vdb", "kept-42", BOOT_LIMIT)?;
+        let copy = fleet.vm("web-2")?;
+        let disk = copy.spec.disks.get(1).context("it has one disk")?;
+        ensure!(disk.source == DiskSource::EmptyMib(16), "{disk:?}");
+        ensure!(disk.pool.as_ref().map(Name::as_str) == Some("share"), "{disk:?}");
+        let volume = fleet.json(&["volume", "show", "data"])?;
+        ensure!(volume["status"]["vms"] == serde_json::json!(["web"]), "{volume}");
+        nothing_is_left(&fleet, &["disk", "initrd", "kernel"])
+    }
 }

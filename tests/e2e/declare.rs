@@ -106,51 +106,6 @@ fn a_fleet_is_as_its_files_say() -> anyhow::Result<()> {
     what_is_not_said_again(&fleet)
 }
 
-/// One file of more than 1 MiB has more VMs than one call takes. All valid ones are created, each invalid one is named, and a second
-/// `apply` changes nothing.
-#[test]
-fn a_file_has_hundreds_of_vms() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 0, drivers: "test" })?;
-    let note = "x".repeat(250);
-    let vm = |number: usize| {
-        let labels: String = (0..16).map(|label| format!("note-{label}: {note}, ")).collect();
-        let mem_mib = if number % 100 == 7 { 1 } else { 64 };
-        format!(
-            "kind: Vm\nmetadata: {{name: w{number}, labels: {{{labels}}}}}\nspec: {{mem_mib: {mem_mib}}}\n"
-        )
-    };
-    let file: Vec<String> = (0..300).map(vm).collect();
-    let file = file.join("---\n");
-    ensure!(file.len() > 1 << 20, "{} bytes", file.len());
-    // Without `--keep-going` the first error stops the command. The output lists exactly what was created.
-    let told = fleet.run_with_input(&["apply", "-f", "-"], &file.replace("name: w", "name: x"))?;
-    let is_there = fleet.json(&["get", "vm"])?["items"].as_array().map_or(0, Vec::len);
-    ensure!(told.status == 2 && told.stdout.lines().count() == is_there, "{is_there}: {}", told.stdout);
-    // The JSON output lists the same.
-    let told =
-        fleet.run_with_input(&["apply", "-o", "json", "-f", "-"], &file.replace("name: w", "name: y"))?;
-    let listed: serde_json::Value = serde_json::from_str(&told.stdout)?;
-    let listed = listed["items"].as_array().map_or(0, Vec::len);
-    let are_there = fleet.json(&["get", "vm"])?["items"].as_array().map_or(0, Vec::len) - is_there;
-    ensure!(
-        told.status == 2 && listed > 0 && listed == are_there,
-        "{listed} of {are_there}: {}",
-        told.stderr
-    );
-    for did in ["created", "unchanged"] {
-        let told = fleet.run_with_input(&["apply", "--keep-going", "-f", "-"], &file)?;
-        ensure!(told.status == 2, "{} {}", told.status, told.stderr);
-        let lines: Vec<&str> = told.stdout.lines().collect();
-        ensure!(lines.len() == 297 && lines.iter().all(|line| line.ends_with(did)), "{:?}", lines.first());
-        ensure!(lines.first() == Some(&format!("vm w0 {did}").as_str()), "{:?}", lines.first());
-        for number in [8, 108, 208] {
-            let named = format!("standard input, document {number}: spec.mem_mib: ");
-            ensure!(told.stderr.contains(&named), "{}", told.stderr);
-        }
-    }
-    Ok(())
-}
-
 /// An image from a URL is unchanged when it is applied again. A different secret is found, but no secret is shown.
 fn what_is_not_said_again(fleet: &Fleet) -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -197,4 +152,57 @@ fn files(fleet: &Fleet) -> anyhow::Result<PathBuf> {
 fn quiet(text: &str) -> String {
     let told = text.lines().filter(|line| !["reading", "sending"].contains(line));
     told.map(|line| format!("{line}\n")).collect()
+}
+
+mod long {
+    use super::*;
+
+    /// One file of more than 1 MiB has more VMs than one call takes. All valid ones are created, each invalid one is named, and a second
+    /// `apply` changes nothing.
+    #[test]
+    fn a_file_has_hundreds_of_vms() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 0, drivers: "test" })?;
+        let note = "x".repeat(250);
+        let vm = |number: usize| {
+            let labels: String = (0..16).map(|label| format!("note-{label}: {note}, ")).collect();
+            let mem_mib = if number % 100 == 7 { 1 } else { 64 };
+            format!(
+                "kind: Vm\nmetadata: {{name: w{number}, labels: {{{labels}}}}}\nspec: {{mem_mib: {mem_mib}}}\n"
+            )
+        };
+        let file: Vec<String> = (0..300).map(vm).collect();
+        let file = file.join("---\n");
+        ensure!(file.len() > 1 << 20, "{} bytes", file.len());
+        // Without `--keep-going` the first error stops the command. The output lists exactly what was created.
+        let told = fleet.run_with_input(&["apply", "-f", "-"], &file.replace("name: w", "name: x"))?;
+        let is_there = fleet.json(&["get", "vm"])?["items"].as_array().map_or(0, Vec::len);
+        ensure!(told.status == 2 && told.stdout.lines().count() == is_there, "{is_there}: {}", told.stdout);
+        // The JSON output lists the same.
+        let told =
+            fleet.run_with_input(&["apply", "-o", "json", "-f", "-"], &file.replace("name: w", "name: y"))?;
+        let listed: serde_json::Value = serde_json::from_str(&told.stdout)?;
+        let listed = listed["items"].as_array().map_or(0, Vec::len);
+        let are_there = fleet.json(&["get", "vm"])?["items"].as_array().map_or(0, Vec::len) - is_there;
+        ensure!(
+            told.status == 2 && listed > 0 && listed == are_there,
+            "{listed} of {are_there}: {}",
+            told.stderr
+        );
+        for did in ["created", "unchanged"] {
+            let told = fleet.run_with_input(&["apply", "--keep-going", "-f", "-"], &file)?;
+            ensure!(told.status == 2, "{} {}", told.status, told.stderr);
+            let lines: Vec<&str> = told.stdout.lines().collect();
+            ensure!(
+                lines.len() == 297 && lines.iter().all(|line| line.ends_with(did)),
+                "{:?}",
+                lines.first()
+            );
+            ensure!(lines.first() == Some(&format!("vm w0 {did}").as_str()), "{:?}", lines.first());
+            for number in [8, 108, 208] {
+                let named = format!("standard input, document {number}: spec.mem_mib: ");
+                ensure!(told.stderr.contains(&named), "{}", told.stderr);
+            }
+        }
+        Ok(())
+    }
 }

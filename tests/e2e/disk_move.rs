@@ -55,58 +55,6 @@ pub(crate) fn settled(fleet: &Fleet) -> anyhow::Result<()> {
     })
 }
 
-/// A guest ticks while its disk moves from its host to a pool, to another pool, and back. No tick is lost. Then the agent is killed during
-/// moves, and a move is cancelled. The disk is always complete, and there is only one copy.
-#[test]
-fn real_qemu_a_disk_moves_under_its_guest() -> anyhow::Result<()> {
-    let fleet = fleet()?;
-    let vm = fleet.create_ticking("web", "image=disk,format=raw", &[])?;
-    let (uid, here) = (vm.metadata.uid.to_string(), fleet.disk_file(&vm)?);
-    let file =
-        |vm: &Vm| place(vm).map_or_else(|| here.clone(), |pool| in_pool(&fleet, pool, &uid, "vda.raw"));
-    let mut last = fleet.ticks_beyond(&here, None, BOOT_LIMIT)?.last_seq;
-    for to in ["old", "new", "local"] {
-        let before = file(&fleet.vm("web")?);
-        fleet.ok(&["vm", "migrate", "web", "--pool", to, "--wait"])?;
-        let moved = fleet.vm("web")?;
-        assert_eq!(place(&moved).unwrap_or("local"), to);
-        last = goes_on(&fleet, &file(&moved), last)?;
-        assert!(!before.exists(), "{} is left", before.display());
-    }
-    let again = fleet.run(&["vm", "migrate", "web", "--pool", "local"])?;
-    assert!(
-        again.status != 0 && again.stderr.contains("no disk that can be moved there"),
-        "{}",
-        again.stderr
-    );
-
-    let host = fleet.vm("web")?.status.host_name.context("it is on a host")?.to_string();
-    for after_ms in [0, 100, 400] {
-        let to = if place(&fleet.vm("web")?).is_none() { "old" } else { "local" };
-        fleet.ok(&["vm", "migrate", "web", "--pool", to])?;
-        std::thread::sleep(Duration::from_millis(after_ms));
-        fleet.agent(&host)?.kill()?;
-        fleet.up()?;
-        settled(&fleet)?;
-        let now = fleet.vm("web")?;
-        println!("killed {after_ms} ms after it was begun: on its way to {to}, it is in {:?}", place(&now));
-        last = goes_on(&fleet, &file(&now), last)?;
-        let copies = [here.clone(), in_pool(&fleet, "old", &uid, "vda.raw")];
-        assert_eq!(copies.iter().filter(|copy| copy.exists()).count(), 1, "{copies:?}");
-    }
-
-    a_slow_move_is_called_off(&fleet)?;
-    let started = fleet.json(&["vm", "migrate", "web", "--pool", "new"])?;
-    let task = started["metadata"]["name"].as_str().context("a name")?.to_owned();
-    // Refused if the new copy is already in use.
-    let cancelled = fleet.run(&["task", "cancel", &task])?.status == 0;
-    settled(&fleet)?;
-    let now = fleet.vm("web")?;
-    let phase = fleet.json(&["task", "show", &task])?["status"]["phase"].clone();
-    assert_eq!(place(&now) == Some("new"), phase == "Succeeded", "cancelled: {cancelled}, {phase}");
-    goes_on(&fleet, &file(&now), last).map(drop)
-}
-
 /// A move with a speed limit takes its time. If it is cancelled, the disk stays where it was.
 fn a_slow_move_is_called_off(fleet: &Fleet) -> anyhow::Result<()> {
     let before = fleet.vm("web")?;
@@ -158,38 +106,101 @@ fn real_qemu_a_vm_changes_host_and_storage() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The disk of a stopped VM moves with its snapshots. Then its pool is drained, including disks of running VMs and volumes, and can be
-/// deleted.
-#[test]
-fn real_qemu_a_pool_is_drained() -> anyhow::Result<()> {
-    let fleet = fleet()?;
-    fleet.create_ticking("kept", "image=disk,format=qcow2", &[])?;
-    fleet.ok(&["snapshot", "create", "kept", "before", "--wait"])?;
-    let refused = fleet.run(&["vm", "migrate", "kept", "--pool", "old"])?;
-    assert!(refused.status != 0 && refused.stderr.contains("has snapshots (before)"), "{}", refused.stderr);
-    fleet.ok(&["vm", "destroy", "kept", "--wait"])?;
-    fleet.ok(&["vm", "migrate", "kept", "--pool", "old", "--wait"])?;
-    assert_eq!(place(&fleet.vm("kept")?), Some("old"));
+mod long {
+    use super::*;
 
-    let web = fleet.create_ticking("web", "image=disk,format=raw,pool=old", &[])?;
-    fleet.ok(&["volume", "create", "data", "--pool", "old", "--size", "8"])?;
-    let uid = web.metadata.uid.to_string();
-    let last = fleet.ticks_beyond(&in_pool(&fleet, "old", &uid, "vda.raw"), None, BOOT_LIMIT)?.last_seq;
-    fleet.ok(&["pool", "drain", "old", "--to", "new", "--wait"])?;
-    let disk = in_pool(&fleet, "new", &uid, "vda.raw");
-    goes_on(&fleet, &disk, last)?;
-    assert_eq!(fleet.json(&["volume", "show", "data"])?["spec"]["pool"], "new");
-    assert_eq!(place(&fleet.vm("kept")?), Some("new"));
-    fleet.ok(&["pool", "delete", "old"])?;
+    /// A guest ticks while its disk moves from its host to a pool, to another pool, and back. No tick is lost. Then the agent is killed
+    /// during moves, and a move is cancelled. The disk is always complete, and there is only one copy.
+    #[test]
+    fn real_qemu_a_disk_moves_under_its_guest() -> anyhow::Result<()> {
+        let fleet = fleet()?;
+        let vm = fleet.create_ticking("web", "image=disk,format=raw", &[])?;
+        let (uid, here) = (vm.metadata.uid.to_string(), fleet.disk_file(&vm)?);
+        let file =
+            |vm: &Vm| place(vm).map_or_else(|| here.clone(), |pool| in_pool(&fleet, pool, &uid, "vda.raw"));
+        let mut last = fleet.ticks_beyond(&here, None, BOOT_LIMIT)?.last_seq;
+        for to in ["old", "new", "local"] {
+            let before = file(&fleet.vm("web")?);
+            fleet.ok(&["vm", "migrate", "web", "--pool", to, "--wait"])?;
+            let moved = fleet.vm("web")?;
+            assert_eq!(place(&moved).unwrap_or("local"), to);
+            last = goes_on(&fleet, &file(&moved), last)?;
+            assert!(!before.exists(), "{} is left", before.display());
+        }
+        let again = fleet.run(&["vm", "migrate", "web", "--pool", "local"])?;
+        assert!(
+            again.status != 0 && again.stderr.contains("no disk that can be moved there"),
+            "{}",
+            again.stderr
+        );
 
-    fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
-    fleet.ok(&["vm", "start", "kept", "--wait"])?;
-    fleet.ok(&["vm", "destroy", "web"])?;
-    fleet.wait_phase("web", VmPhase::Stopped, MOVE_LIMIT)?;
-    let stopped = Ring::read(&disk)?;
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    let again = fleet.ticks_beyond(&disk, Some(stopped.last_seq), BOOT_LIMIT)?;
-    assert_eq!((again.first_seq, again.boots), (0, 2), "it lost its past");
-    assert!(Ring::read(&disk)?.last_seq >= again.last_seq);
-    Ok(())
+        let host = fleet.vm("web")?.status.host_name.context("it is on a host")?.to_string();
+        for after_ms in [0, 100, 400] {
+            let to = if place(&fleet.vm("web")?).is_none() { "old" } else { "local" };
+            fleet.ok(&["vm", "migrate", "web", "--pool", to])?;
+            std::thread::sleep(Duration::from_millis(after_ms));
+            fleet.agent(&host)?.kill()?;
+            fleet.up()?;
+            settled(&fleet)?;
+            let now = fleet.vm("web")?;
+            println!(
+                "killed {after_ms} ms after it was begun: on its way to {to}, it is in {:?}",
+                place(&now)
+            );
+            last = goes_on(&fleet, &file(&now), last)?;
+            let copies = [here.clone(), in_pool(&fleet, "old", &uid, "vda.raw")];
+            assert_eq!(copies.iter().filter(|copy| copy.exists()).count(), 1, "{copies:?}");
+        }
+
+        a_slow_move_is_called_off(&fleet)?;
+        let started = fleet.json(&["vm", "migrate", "web", "--pool", "new"])?;
+        let task = started["metadata"]["name"].as_str().context("a name")?.to_owned();
+        // Refused if the new copy is already in use.
+        let cancelled = fleet.run(&["task", "cancel", &task])?.status == 0;
+        settled(&fleet)?;
+        let now = fleet.vm("web")?;
+        let phase = fleet.json(&["task", "show", &task])?["status"]["phase"].clone();
+        assert_eq!(place(&now) == Some("new"), phase == "Succeeded", "cancelled: {cancelled}, {phase}");
+        goes_on(&fleet, &file(&now), last).map(drop)
+    }
+
+    /// The disk of a stopped VM moves with its snapshots. Then its pool is drained, including disks of running VMs and volumes, and can be
+    /// deleted.
+    #[test]
+    fn real_qemu_a_pool_is_drained() -> anyhow::Result<()> {
+        let fleet = fleet()?;
+        fleet.create_ticking("kept", "image=disk,format=qcow2", &[])?;
+        fleet.ok(&["snapshot", "create", "kept", "before", "--wait"])?;
+        let refused = fleet.run(&["vm", "migrate", "kept", "--pool", "old"])?;
+        assert!(
+            refused.status != 0 && refused.stderr.contains("has snapshots (before)"),
+            "{}",
+            refused.stderr
+        );
+        fleet.ok(&["vm", "destroy", "kept", "--wait"])?;
+        fleet.ok(&["vm", "migrate", "kept", "--pool", "old", "--wait"])?;
+        assert_eq!(place(&fleet.vm("kept")?), Some("old"));
+
+        let web = fleet.create_ticking("web", "image=disk,format=raw,pool=old", &[])?;
+        fleet.ok(&["volume", "create", "data", "--pool", "old", "--size", "8"])?;
+        let uid = web.metadata.uid.to_string();
+        let last = fleet.ticks_beyond(&in_pool(&fleet, "old", &uid, "vda.raw"), None, BOOT_LIMIT)?.last_seq;
+        fleet.ok(&["pool", "drain", "old", "--to", "new", "--wait"])?;
+        let disk = in_pool(&fleet, "new", &uid, "vda.raw");
+        goes_on(&fleet, &disk, last)?;
+        assert_eq!(fleet.json(&["volume", "show", "data"])?["spec"]["pool"], "new");
+        assert_eq!(place(&fleet.vm("kept")?), Some("new"));
+        fleet.ok(&["pool", "delete", "old"])?;
+
+        fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
+        fleet.ok(&["vm", "start", "kept", "--wait"])?;
+        fleet.ok(&["vm", "destroy", "web"])?;
+        fleet.wait_phase("web", VmPhase::Stopped, MOVE_LIMIT)?;
+        let stopped = Ring::read(&disk)?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        let again = fleet.ticks_beyond(&disk, Some(stopped.last_seq), BOOT_LIMIT)?;
+        assert_eq!((again.first_seq, again.boots), (0, 2), "it lost its past");
+        assert!(Ring::read(&disk)?.last_seq >= again.last_seq);
+        Ok(())
+    }
 }

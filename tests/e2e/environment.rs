@@ -97,122 +97,136 @@ fn strange_agents(site: &Site, used: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A controller with the folder of another cluster's controller with the same number ends and says so. Its own cluster does not accept it,
-/// and accepts it again with its own folder.
-#[test]
-fn a_controller_with_another_clusters_folder_ends() -> anyhow::Result<()> {
-    let options = || FleetOptions { controllers: 3, hosts: 0, drivers: "test" };
-    let (ours, theirs) = (Fleet::start(options())?, Fleet::start(options())?);
-    ours.ok(&["vm", "create", "mine", "--driver", "test"])?;
-    let (mine, other) = (ours.controller(3)?, theirs.controller(3)?);
-    mine.kill()?;
-    other.kill()?;
-    let gone = |fleet: &Fleet| {
-        eventually("the controller is gone", LIMIT, || match fleet.controller(3) {
-            Ok(_) => Err("it is there".to_owned()),
-            Err(_) => Ok(()),
-        })
-    };
-    gone(&ours)?;
-    gone(&theirs)?;
-    let site = Site::new()?;
-    let copy = site.path("foreign");
-    copied(&theirs.dir().join("controller-3/data"), &copy)?;
-    let home = ours.dir().join("controller-3/data").display().to_string();
-    let there = copy.display().to_string();
-    let words = mine.words[1..].iter().filter(|word| !word.is_empty() && *word != "--own-session");
-    let words: Vec<_> =
-        words.map(|word| if *word == home { there.as_str() } else { word.as_str() }).collect();
-    ensure!(words.contains(&there.as_str()), "{words:?}");
-    site.start("foreign", &words, &[])?.ends_saying(&[
-        "belongs to cluster",
-        "another authority",
-        "point this controller at its own",
-    ])?;
-    ours.ok(&["vm", "create", "still", "--driver", "test"])?;
-    ours.up()?;
-    eventually("three controllers again", LIMIT, || ours.controller(3).map_err(|e| e.to_string()))?;
-    assert_eq!(ours.json(&["vm", "list"])?["items"].as_array().map(Vec::len), Some(2));
-    Ok(())
-}
-
-/// A VM fails if a disk or kernel is not on the host, or if its display port is taken. The message names the file, or has QEMU's own error.
-/// When the cause is gone, the VM starts. A deleted VM leaves nothing behind.
-#[test]
-fn real_qemu_guests_without_their_files_or_ports() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let disk = fleet.scratch().join("late.raw");
-    let path = disk.display().to_string();
-    let from_path = format!("path={path},format=raw");
-    let failed = |name: &str, says: &[&str]| -> anyhow::Result<()> {
-        let vm = fleet.wait_phase(name, VmPhase::Failed, BOOT_LIMIT)?;
-        for part in says {
-            let message = &vm.status.message;
-            ensure!(message.contains(part), "{name} does not say {part:?}: {message}");
-        }
-        println!("{name}: {}", vm.status.message);
-        Ok(())
-    };
-    let cmdline = std::fs::read_to_string(dunlin_tests::fleet::guest_dir()?.join("cmdline"))?;
-    let usual = ["--mem-mib", "128", "--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
-    fleet.ok(&[&["vm", "create", "late", "--disk", &from_path, "--start"], &usual[..]].concat())?;
-    failed("late", &["disk vda", &path, "is not on this host"])?;
-    fleet.ok(&["vm", "create", "kernel", "--kernel", "/nowhere/vmlinux", "--mem-mib", "64", "--start"])?;
-    failed("kernel", &["kernel", "/nowhere/vmlinux", "is not on this host"])?;
-    std::fs::write(&disk, "no disk")?;
-    fleet.ok(&[
-        "vm",
-        "create",
-        "odd",
-        "--disk",
-        &format!("path={path},format=qcow2"),
-        "--mem-mib",
-        "64",
-        "--start",
-    ])?;
-    failed("odd", &["disk vda", &path, "is not a qcow2 file"])?;
-
-    let display = ["--vnc", "5950"];
-    fleet.create_ticking("first", "image=disk,format=raw", &display)?;
-    fleet.ok(&[&["vm", "create", "second", "--start"], &usual[..], &display[..]].concat())?;
-    // QEMU counts displays from port 5900.
-    failed("second", &["-vnc 127.0.0.1:50", "Address already in use"])?;
-    fleet.ok(&["vm", "destroy", "first", "--wait"])?;
-    fleet.ok(&["vm", "start", "second", "--wait"])?;
-
-    std::fs::copy(dunlin_tests::fleet::guest_dir()?.join("disk.raw"), &disk)?;
-    fleet.ok(&["vm", "start", "late", "--wait"])?;
-    fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
-    for name in ["late", "kernel", "odd", "first", "second"] {
-        fleet.ok(&["vm", "delete", name, "--wait"])?;
-    }
-    let left = std::fs::read_dir(fleet.dir().join("host-1/data/volumes"))?.count();
-    assert_eq!((left, disk.exists()), (0, true), "what was made goes with the VM, what was given stays");
-    Ok(())
-}
-
-/// A disk that does not answer prevents the start of its own VM, which reports it. All other VMs on the host work.
-#[test]
-fn real_qemu_a_silent_disk_holds_up_no_other_vm() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    // Opening this pipe to read blocks until it is opened to write, like a file on a share whose server is gone.
-    let pipe = fleet.scratch().join("silent");
-    ensure!(Command::new("mkfifo").arg(&pipe).status().context("running mkfifo")?.success());
-    fleet.create_guest("silent", &format!("path={}", pipe.display()), "", &[])?;
-    fleet.wait_phase("silent", VmPhase::Starting, LIMIT)?;
-    fleet.create_ticking("web", "image=disk", &[])?;
-    eventually("the reason", LIMIT, || {
-        let message = fleet.vm("silent").map_err(|e| e.to_string())?.status.message;
-        if message.contains("no answer within") { Ok(()) } else { Err(message) }
-    })?;
-    fleet.ok(&["vm", "delete", "silent", "--wait"])?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"]).map(drop)
-}
-
 fn copied(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().context("running cp")?;
     ensure!(status.success(), "cp failed");
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// A controller with the folder of another cluster's controller with the same number ends and says so. Its own cluster does not accept
+    /// it, and accepts it again with its own folder.
+    #[test]
+    fn a_controller_with_another_clusters_folder_ends() -> anyhow::Result<()> {
+        let options = || FleetOptions { controllers: 3, hosts: 0, drivers: "test" };
+        let (ours, theirs) = (Fleet::start(options())?, Fleet::start(options())?);
+        ours.ok(&["vm", "create", "mine", "--driver", "test"])?;
+        let (mine, other) = (ours.controller(3)?, theirs.controller(3)?);
+        mine.kill()?;
+        other.kill()?;
+        let gone = |fleet: &Fleet| {
+            eventually("the controller is gone", LIMIT, || match fleet.controller(3) {
+                Ok(_) => Err("it is there".to_owned()),
+                Err(_) => Ok(()),
+            })
+        };
+        gone(&ours)?;
+        gone(&theirs)?;
+        let site = Site::new()?;
+        let copy = site.path("foreign");
+        copied(&theirs.dir().join("controller-3/data"), &copy)?;
+        let home = ours.dir().join("controller-3/data").display().to_string();
+        let there = copy.display().to_string();
+        let words = mine.words[1..].iter().filter(|word| !word.is_empty() && *word != "--own-session");
+        let words: Vec<_> =
+            words.map(|word| if *word == home { there.as_str() } else { word.as_str() }).collect();
+        ensure!(words.contains(&there.as_str()), "{words:?}");
+        site.start("foreign", &words, &[])?.ends_saying(&[
+            "belongs to cluster",
+            "another authority",
+            "point this controller at its own",
+        ])?;
+        ours.ok(&["vm", "create", "still", "--driver", "test"])?;
+        ours.up()?;
+        eventually("three controllers again", LIMIT, || ours.controller(3).map_err(|e| e.to_string()))?;
+        assert_eq!(ours.json(&["vm", "list"])?["items"].as_array().map(Vec::len), Some(2));
+        Ok(())
+    }
+
+    /// A VM fails if a disk or kernel is not on the host, or if its display port is taken. The message names the file, or has QEMU's own
+    /// error. When the cause is gone, the VM starts. A deleted VM leaves nothing behind.
+    #[test]
+    fn real_qemu_guests_without_their_files_or_ports() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let disk = fleet.scratch().join("late.raw");
+        let path = disk.display().to_string();
+        let from_path = format!("path={path},format=raw");
+        let failed = |name: &str, says: &[&str]| -> anyhow::Result<()> {
+            let vm = fleet.wait_phase(name, VmPhase::Failed, BOOT_LIMIT)?;
+            for part in says {
+                let message = &vm.status.message;
+                ensure!(message.contains(part), "{name} does not say {part:?}: {message}");
+            }
+            println!("{name}: {}", vm.status.message);
+            Ok(())
+        };
+        let cmdline = std::fs::read_to_string(dunlin_tests::fleet::guest_dir()?.join("cmdline"))?;
+        let usual =
+            ["--mem-mib", "128", "--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
+        fleet.ok(&[&["vm", "create", "late", "--disk", &from_path, "--start"], &usual[..]].concat())?;
+        failed("late", &["disk vda", &path, "is not on this host"])?;
+        fleet.ok(&[
+            "vm",
+            "create",
+            "kernel",
+            "--kernel",
+            "/nowhere/vmlinux",
+            "--mem-mib",
+            "64",
+            "--start",
+        ])?;
+        failed("kernel", &["kernel", "/nowhere/vmlinux", "is not on this host"])?;
+        std::fs::write(&disk, "no disk")?;
+        fleet.ok(&[
+            "vm",
+            "create",
+            "odd",
+            "--disk",
+            &format!("path={path},format=qcow2"),
+            "--mem-mib",
+            "64",
+            "--start",
+        ])?;
+        failed("odd", &["disk vda", &path, "is not a qcow2 file"])?;
+
+        let display = ["--vnc", "5950"];
+        fleet.create_ticking("first", "image=disk,format=raw", &display)?;
+        fleet.ok(&[&["vm", "create", "second", "--start"], &usual[..], &display[..]].concat())?;
+        // QEMU counts displays from port 5900.
+        failed("second", &["-vnc 127.0.0.1:50", "Address already in use"])?;
+        fleet.ok(&["vm", "destroy", "first", "--wait"])?;
+        fleet.ok(&["vm", "start", "second", "--wait"])?;
+
+        std::fs::copy(dunlin_tests::fleet::guest_dir()?.join("disk.raw"), &disk)?;
+        fleet.ok(&["vm", "start", "late", "--wait"])?;
+        fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
+        for name in ["late", "kernel", "odd", "first", "second"] {
+            fleet.ok(&["vm", "delete", name, "--wait"])?;
+        }
+        let left = std::fs::read_dir(fleet.dir().join("host-1/data/volumes"))?.count();
+        assert_eq!((left, disk.exists()), (0, true), "what was made goes with the VM, what was given stays");
+        Ok(())
+    }
+
+    /// A disk that does not answer prevents the start of its own VM, which reports it. All other VMs on the host work.
+    #[test]
+    fn real_qemu_a_silent_disk_holds_up_no_other_vm() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        // Opening this pipe to read blocks until it is opened to write, like a file on a share whose server is gone.
+        let pipe = fleet.scratch().join("silent");
+        ensure!(Command::new("mkfifo").arg(&pipe).status().context("running mkfifo")?.success());
+        fleet.create_guest("silent", &format!("path={}", pipe.display()), "", &[])?;
+        fleet.wait_phase("silent", VmPhase::Starting, LIMIT)?;
+        fleet.create_ticking("web", "image=disk", &[])?;
+        eventually("the reason", LIMIT, || {
+            let message = fleet.vm("silent").map_err(|e| e.to_string())?.status.message;
+            if message.contains("no answer within") { Ok(()) } else { Err(message) }
+        })?;
+        fleet.ok(&["vm", "delete", "silent", "--wait"])?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"]).map(drop)
+    }
 }

@@ -1,17 +1,17 @@
 //! Tests `kill -9` at random moments of a migration.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use dunlin_model::dice::Dice;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_tests::fleet::{BOOT_LIMIT, guest_dir};
+use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, HostFolders, Ring, eventually};
 
-/// Number of runs. Each kills one process once.
-const RUNS: u64 = 30;
 /// Limit for the cluster to recover: a restarted guest has to boot, and a killed controller is started again.
 const HEAL_LIMIT: Duration = Duration::from_secs(120);
 /// The latest moment of a kill after the request. A migration takes about as long.
@@ -22,7 +22,7 @@ const BANDWIDTH_MIB_S: &str = "150";
 const RESTARTS_MAX: u32 = 3;
 
 /// The process to kill.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Victim {
     Leader,
     SourceAgent,
@@ -30,51 +30,55 @@ enum Victim {
     DestinationQemu,
 }
 
-/// Thirty migrations, each with a `kill -9` of the leader, an agent, or the QEMU at the destination at a random moment. One guest has a
-/// disk made from an image, the other one a file of its host. In the end the VM always runs on exactly one host, with one intact disk, and
-/// the Migration object has the true result.
+const VICTIMS: [Victim; 4] =
+    [Victim::Leader, Victim::SourceAgent, Victim::DestinationAgent, Victim::DestinationQemu];
+
+/// A `kill -9` of the leader, of each agent, and of the QEMU at the destination, each at a random moment of a migration. In the end the VM
+/// always runs on exactly one host, with one intact disk, and the Migration object has the true result.
 #[test]
 fn real_qemu_migrations_survive_kill_nine() -> anyhow::Result<()> {
+    migrate_and_kill(VICTIMS.len())
+}
+
+/// Kills one process in each run. One guest has a disk made from an image, the other one a file of its host.
+fn migrate_and_kill(runs: usize) -> anyhow::Result<()> {
     let seed = std::env::var("DUNLIN_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0x00d0_711a);
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest()?;
     let folders = HostFolders::make(&fleet)?;
     fleet.create_ticking("phoenix", "image=disk,format=raw", &[])?;
-    if let Some(folders) = &folders {
-        let file = guest_dir()?.join("disk.raw");
-        std::fs::copy(file, folders.behind("host-1")?.join("ash.raw"))?;
-        fleet.ok(&["host", "cordon", "host-2"])?;
-        fleet.create_ticking(
-            "ash",
-            &format!("path={},format=raw", folders.path("ash.raw").display()),
-            &[],
-        )?;
-        fleet.ok(&["host", "uncordon", "host-2"])?;
-    }
+    std::fs::copy(guest_dir()?.join("disk.raw"), folders.behind("host-1")?.join("ash.raw"))?;
+    fleet.ok(&["host", "cordon", "host-2"])?;
+    fleet.create_ticking("ash", &format!("path={},format=raw", folders.path("ash.raw").display()), &[])?;
+    fleet.ok(&["host", "uncordon", "host-2"])?;
     let mut random = Dice::new(seed);
-    let victims = [Victim::Leader, Victim::SourceAgent, Victim::DestinationAgent, Victim::DestinationQemu];
-    let mut outcomes = std::collections::BTreeMap::<String, u32>::new();
-    for run in 0..RUNS {
-        let victim = victims[usize::try_from(run % 4)?];
+    let mut missed = BTreeSet::from(VICTIMS);
+    for (run, victim) in VICTIMS.into_iter().cycle().take(runs).enumerate() {
         let delay_ms = random.throw() % KILL_WITHIN_MS;
-        // Each kind of victim is combined with both guests.
-        let carried = folders.as_ref().filter(|_| run / 4 % 2 == 1);
-        let told = one_run(&fleet, carried, victim, delay_ms)
+        // The guests alternate, and two rounds combine each victim with both.
+        let carried = ((run + run / VICTIMS.len()) % 2 == 1).then_some(&folders);
+        let has_hit = one_run(&fleet, carried, victim, delay_ms)
             .with_context(|| format!("seed {seed} run {run}: {victim:?} killed after {delay_ms} ms"))?;
-        let kind = if carried.is_some() { "a file" } else { "a volume" };
-        println!("run {run}, {kind}: {victim:?} killed after {delay_ms} ms: {told}");
-        *outcomes.entry(told).or_default() += 1;
+        if has_hit {
+            missed.remove(&victim);
+        }
     }
-    println!("outcomes: {outcomes:?}");
+    // On a fast machine a migration may be over before the random moment.
+    for victim in missed {
+        let has_hit =
+            one_run(&fleet, None, victim, 0).with_context(|| format!("{victim:?} killed at once"))?;
+        anyhow::ensure!(has_hit, "no kill of {victim:?} has hit a migration");
+    }
     Ok(())
 }
 
+/// Returns whether the process was killed before the migration ended.
 fn one_run(
     fleet: &Fleet,
     carried: Option<&HostFolders>,
     victim: Victim,
     delay_ms: u64,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<bool> {
     let name = if carried.is_some() { "ash" } else { "phoenix" };
     let mut before = fleet.wait_phase(name, VmPhase::Running, HEAL_LIMIT)?;
     if before.status.restarts >= RESTARTS_MAX {
@@ -88,22 +92,18 @@ fn one_run(
     let ring = fleet.ticks_beyond(&disk, known, BOOT_LIMIT)?;
     let source = before.status.host_name.clone().context("no host")?;
     let destination = if source.as_str() == "host-1" { "host-2" } else { "host-1" };
+    let daemon = match victim {
+        Victim::Leader => Some(fleet.controller(fleet.leader()?)?),
+        Victim::SourceAgent => Some(fleet.agent(source.as_str())?),
+        Victim::DestinationAgent => Some(fleet.agent(destination)?),
+        Victim::DestinationQemu => None,
+    };
     fleet.ok(&["vm", "migrate", name, "--bandwidth-mib-s", BANDWIDTH_MIB_S])?;
     // The test chooses this moment, so there is no condition to wait for.
     std::thread::sleep(Duration::from_millis(delay_ms));
-    match victim {
-        Victim::Leader => fleet.controller(fleet.leader()?)?.kill()?,
-        Victim::SourceAgent => fleet.agent(source.as_str())?.kill()?,
-        Victim::DestinationAgent => fleet.agent(destination)?.kill()?,
-        Victim::DestinationQemu => {
-            let there =
-                |process: &&dunlin_tests::process::Process| process.mentions(&format!("{destination}/data"));
-            // The process may not exist yet, or already be the guest itself. Both are valid moments.
-            if let Some(process) = fleet.guests(&before).iter().find(there) {
-                process.kill()?;
-            }
-        }
-    }
+    let process = daemon.map_or_else(|| qemu_on(fleet, &before, destination), Ok)?;
+    let killed_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis();
+    process.kill()?;
     fleet.up()?;
     let migration = eventually("the migration ends", HEAL_LIMIT, || {
         let last = fleet.migrations().map_err(|e| e.to_string())?.pop().ok_or("no migration")?;
@@ -123,7 +123,18 @@ fn one_run(
         the_only_one(folders, host.as_str())?;
     }
     truthful(migration.status.phase, migration.status.outcome, &ring, &now, host.as_str(), source.as_str())?;
-    Ok(format!("{:?} {:?} {}", migration.status.phase, migration.status.outcome, migration.status.reason))
+    let (_, ended) = migration.status.history.last().context("no history")?;
+    let has_hit = killed_ms < u128::from(ended.0);
+    println!("{name}: {victim:?} killed after {delay_ms} ms, hit: {has_hit}: {:?}", migration.status.outcome);
+    Ok(has_hit)
+}
+
+/// Waits for the process of a VM on a host. It may already be the guest itself.
+fn qemu_on(fleet: &Fleet, vm: &Vm, host: &str) -> anyhow::Result<Process> {
+    eventually("QEMU at the destination", HEAL_LIMIT, || {
+        let there = fleet.guests(vm).into_iter().find(|process| process.mentions(&format!("{host}/data")));
+        there.ok_or_else(|| format!("none on {host}"))
+    })
 }
 
 /// The raw disk that the guest writes to.
@@ -178,4 +189,11 @@ fn truthful(
         after.boots
     );
     Ok(())
+}
+
+mod long {
+    #[test]
+    fn real_qemu_thirty_migrations_survive_kill_nine() -> anyhow::Result<()> {
+        super::migrate_and_kill(30)
+    }
 }

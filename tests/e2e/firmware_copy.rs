@@ -19,57 +19,6 @@ const COPY_LIMIT: Duration = Duration::from_secs(60);
 /// Limit for a host with a killed agent to count as down, or for a host that is back to delete outdated files.
 const HOST_LIMIT: Duration = Duration::from_secs(60);
 
-/// A VM can start on another host while its own is down, but only if its latest state was copied. There it is reverted to a snapshot from
-/// the first host. Back on the first host it has the newest state, and not the old one that was there.
-#[test]
-fn real_qemu_firmware_is_on_no_host() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
-    let share = fleet.scratch().join("share");
-    std::fs::create_dir(&share)?;
-    pool::create(&fleet, "share", &share)?;
-    pool::ready_on(&fleet, "share", 2)?;
-    create(&fleet)?;
-    mark(&fleet, 1)?;
-    fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
-    let first = set_free(&fleet)?;
-    fleet.agent(&first)?.kill()?;
-    eventually("its host is down", HOST_LIMIT, || {
-        let host = fleet.json(&["host", "show", &first]).map_err(|e| e.to_string())?;
-        if host["status"]["phase"] == "Down" { Ok(()) } else { Err(host["status"]["phase"].to_string()) }
-    })?;
-
-    let copy = share.join(format!("volumes/{}/vm.firmware", fleet.vm("web")?.metadata.uid));
-    let aside = copy.with_extension("aside");
-    std::fs::rename(&copy, &aside)?;
-    fleet.ok(&["vm", "start", "web"])?;
-    eventually("it waits for the copy", HOST_LIMIT, || {
-        let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
-        let waits = status.message.contains("are in none of its storage pools");
-        if waits { Ok(()) } else { Err(format!("{status:?}")) }
-    })?;
-    std::fs::rename(&aside, &copy)?;
-    is_up(&fleet, "web", 1)?;
-    has_marks(&fleet, "web", 1, false)?;
-    mark(&fleet, 2)?;
-    fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
-    is_up(&fleet, "web", 2)?;
-    has_marks(&fleet, "web", 2, false)?;
-    mark(&fleet, 2)?;
-    let second = set_free(&fleet)?;
-    ensure!(second != first, "it ran on a host that was down");
-
-    fleet.up()?;
-    let old = fleet.dir().join(&first).join("data/qemu/nvram");
-    eventually("the first host has let go of it", HOST_LIMIT, || {
-        let mut left = std::fs::read_dir(&old).map_err(|e| e.to_string())?;
-        left.next().map_or(Ok(()), |left| Err(format!("{left:?} is still there")))
-    })?;
-    fleet.ok(&["host", "cordon", &second])?;
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    is_up(&fleet, "web", 1)?;
-    has_marks(&fleet, "web", 3, true)
-}
-
 /// Stops `web`, and waits until it can start on any host. Returns the host that it was on.
 fn set_free(fleet: &Fleet) -> anyhow::Result<String> {
     let host = fleet.vm("web")?.status.host_name.context("no host")?.to_string();
@@ -145,4 +94,59 @@ fn stop(fleet: &Fleet, share: &Path) -> anyhow::Result<String> {
         Ok(())
     })?;
     Ok(host)
+}
+
+mod long {
+    use super::*;
+
+    /// A VM can start on another host while its own is down, but only if its latest state was copied. There it is reverted to a snapshot
+    /// from the first host. Back on the first host it has the newest state, and not the old one that was there.
+    #[test]
+    fn real_qemu_firmware_is_on_no_host() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        let share = fleet.scratch().join("share");
+        std::fs::create_dir(&share)?;
+        pool::create(&fleet, "share", &share)?;
+        pool::ready_on(&fleet, "share", 2)?;
+        create(&fleet)?;
+        mark(&fleet, 1)?;
+        fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
+        let first = set_free(&fleet)?;
+        fleet.agent(&first)?.kill()?;
+        eventually("its host is down", HOST_LIMIT, || {
+            let host = fleet.json(&["host", "show", &first]).map_err(|e| e.to_string())?;
+            if host["status"]["phase"] == "Down" { Ok(()) } else { Err(host["status"]["phase"].to_string()) }
+        })?;
+
+        let copy = share.join(format!("volumes/{}/vm.firmware", fleet.vm("web")?.metadata.uid));
+        let aside = copy.with_extension("aside");
+        std::fs::rename(&copy, &aside)?;
+        fleet.ok(&["vm", "start", "web"])?;
+        eventually("it waits for the copy", HOST_LIMIT, || {
+            let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
+            let waits = status.message.contains("are in none of its storage pools");
+            if waits { Ok(()) } else { Err(format!("{status:?}")) }
+        })?;
+        std::fs::rename(&aside, &copy)?;
+        is_up(&fleet, "web", 1)?;
+        has_marks(&fleet, "web", 1, false)?;
+        mark(&fleet, 2)?;
+        fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
+        is_up(&fleet, "web", 2)?;
+        has_marks(&fleet, "web", 2, false)?;
+        mark(&fleet, 2)?;
+        let second = set_free(&fleet)?;
+        ensure!(second != first, "it ran on a host that was down");
+
+        fleet.up()?;
+        let old = fleet.dir().join(&first).join("data/qemu/nvram");
+        eventually("the first host has let go of it", HOST_LIMIT, || {
+            let mut left = std::fs::read_dir(&old).map_err(|e| e.to_string())?;
+            left.next().map_or(Ok(()), |left| Err(format!("{left:?} is still there")))
+        })?;
+        fleet.ok(&["host", "cordon", &second])?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        is_up(&fleet, "web", 1)?;
+        has_marks(&fleet, "web", 3, true)
+    }
 }

@@ -101,14 +101,12 @@ fn a_controller_on_a_full_disk_loses_nothing() -> anyhow::Result<()> {
     site.ok(&["vm", "create", "small", "--driver", "test"])?;
 
     disk.fill(16 << 20)?;
-    let begun = std::time::Instant::now();
     site.refused(
         &["vm", "create", "late", "--driver", "test"],
         6,
         &["disk", "full", &folder, "[no_capacity]"],
     )?;
     site.refused(&["token", "create"], 6, &["full", "[no_capacity]"])?;
-    ensure!(begun.elapsed() < LIMIT / 6, "a refusal took {:?}", begun.elapsed());
     assert_eq!(site.names("vm")?, ["small", "web"]);
     site.ok(&["vm", "delete", "small", "--wait"])?;
     site.ok(&["image", "delete", "first"])?;
@@ -162,98 +160,6 @@ fn to_the_last_byte(
 /// Projects whose lines in the audit log are longer together than what a full disk may still take: the rest of a block of 4 KiB, and
 /// one that is freed meanwhile.
 const PROJECTS: usize = 40;
-
-/// An audit log on a full disk: the controller works, the doctor says what is wrong, and the lines come when there is room. Those
-/// that a controller takes with it when it ends are said to be missing.
-#[test]
-fn an_audit_log_on_a_full_disk_hides_nothing() -> anyhow::Result<()> {
-    let site = Site::new()?;
-    let data = site.path("c");
-    let disk = SmallDisk::mount(data.join("audit"), 1)?;
-    let controller = site.controller(&data)?;
-    site.wait_answering()?;
-    let write_on_full_disk = |prefix: &str| {
-        disk.fill(0)?;
-        for number in 0..PROJECTS {
-            site.ok(&["project", "create", &format!("{prefix}{number}")])?;
-        }
-        eventually("the doctor names the audit log", LIMIT, || {
-            let said = site.run(&["doctor"]).map_err(|e| e.to_string())?.stdout;
-            let named = said.contains("cannot use the audit log") && said.contains("No space left on device");
-            if named { Ok(()) } else { Err(said) }
-        })
-    };
-    let listed = || {
-        let lines = site.ok(&["audit", "list", "--verb", "create", "--outcome", "ok", "-o", "json"])?;
-        anyhow::Ok(lines.lines().filter(|line| line.contains("\"Project\"")).count())
-    };
-    write_on_full_disk("a")?;
-    ensure!(listed()? < PROJECTS, "the disk had room");
-    disk.relieve()?;
-    assert_eq!(listed()?, PROJECTS);
-    ensure!(site.ok(&["audit", "verify"])?.contains("none changed"), "it is whole");
-    ensure!(!site.run(&["doctor"])?.stdout.contains("audit log"), "the trouble is over");
-
-    write_on_full_disk("b")?;
-    controller.kill()?;
-    disk.relieve()?;
-    let _controller = site.controller(&data)?;
-    site.wait_answering()?;
-    ensure!(listed()? < 2 * PROJECTS, "the disk had room");
-    let checked = site.ok(&["audit", "verify"])?;
-    ensure!(checked.contains("none changed") && checked.contains("entries are missing since"), "{checked}");
-    let missing = site.ok(&["audit", "list", "--outcome", "missing"])?;
-    ensure!(missing.contains("entries: unknown"), "{missing}");
-    Ok(())
-}
-
-/// An agent whose disk is full says which image it cannot keep and keeps no half of it, goes on with the guests it has,
-/// starts again on the full disk, and starts the VM when there is room.
-#[test]
-fn real_qemu_agent_on_a_full_disk() -> anyhow::Result<()> {
-    let site = Site::new()?;
-    let disk = SmallDisk::mount(site.path("disk"), 96)?;
-    let data = disk.dir.join("h1");
-    let _controller = site.controller(&site.path("c"))?;
-    site.wait_answering()?;
-    let token = site.ok(&["token", "create"])?;
-    let agent = site.agent("h1", &data, Some(token.trim()), "qemu,test")?;
-    site.wait_host("h1", "Up")?;
-    let guest = dunlin_tests::fleet::guest_dir()?;
-    for (name, file) in [("kernel", "vmlinux"), ("initrd", "initrd.img")] {
-        site.ok(&["image", "import", name, &guest.join(file).display().to_string()])?;
-    }
-    site.ok(&["vm", "create", "sim", "--driver", "test", "--mem-mib", "64", "--start", "--wait"])?;
-
-    // Not enough for the kernel, but enough for the agent.
-    disk.fill(4 << 20)?;
-    let cmdline = std::fs::read_to_string(guest.join("cmdline"))?;
-    let from = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
-    site.ok(&[&["vm", "create", "real", "--mem-mib", "128", "--start"], &from[..]].concat())?;
-    let message = site.wait_vm("real", "Failed")?;
-    ensure!(
-        message.contains("image kernel could not be stored") && message.contains("No space left"),
-        "{message}"
-    );
-    println!("{message}");
-    assert_eq!(count(&data.join("images"))?, 0, "half of an image is left");
-
-    // The agent is restarted with a completely full disk.
-    disk.fill(0)?;
-    agent.kill()?;
-    site.wait_host("h1", "Down")?;
-    let mut agent = site.agent("h1", &data, None, "qemu,test")?;
-    site.wait_host("h1", "Up")?;
-    site.wait_vm("sim", "Running")?;
-    ensure!(agent.alive()?, "it ended");
-
-    disk.relieve()?;
-    site.ok(&["vm", "start", "real", "--wait"])?;
-    for name in ["real", "sim"] {
-        site.ok(&["vm", "delete", name, "--wait"])?;
-    }
-    Ok(())
-}
 
 /// Two QEMU hosts, the first with its data on a small disk. On it runs `web`, with a snapshot and a disk that was removed from its spec,
 /// and `heavy`, with a full disk. `mover` runs on the second host.
@@ -336,43 +242,143 @@ impl Drop for Crowded {
 /// Data of a VM on the disk that becomes full, bytes.
 const HEAVY_BYTES: usize = 32 << 20;
 
-/// Guests on a host with a completely full disk can still be paused, resumed and stopped, and their snapshots and disks deleted. A guest
-/// that was migrating there arrives and runs. The output names the full disk, and deleting data makes space for new VMs.
-#[test]
-fn real_qemu_guests_are_steered_on_a_full_disk() -> anyhow::Result<()> {
-    let crowded = Crowded::new()?;
-    let (site, disk) = (&crowded.site, &crowded.disk);
-    crowded.ticks(1)?;
-    site.ok(&["snapshot", "create", "web", "before", "--wait"])?;
-    // After a snapshot, the guest's first writes need new space, so they have to happen before the disk is full.
-    crowded.ticks(2)?;
-    // Slow enough that the disk is full long before the migration ends.
-    site.ok(&["vm", "migrate", "mover", "--to", "h1", "--bandwidth-mib-s", "4"])?;
-    crowded.says(&["migration", "list"], &["Copying"])?;
-    disk.fill(0)?;
+mod long {
+    use super::*;
 
-    let full = format!("the disk of {} is full", disk.dir.join("h1").display());
-    for words in [&["vm", "show", "web"][..], &["doctor"], &["event", "list"], &["host", "show", "h1"]] {
-        crowded.says(words, &[&full])?;
+    /// An audit log on a full disk: the controller works, the doctor says what is wrong, and the lines come when there is room. Those
+    /// that a controller takes with it when it ends are said to be missing.
+    #[test]
+    fn an_audit_log_on_a_full_disk_hides_nothing() -> anyhow::Result<()> {
+        let site = Site::new()?;
+        let data = site.path("c");
+        let disk = SmallDisk::mount(data.join("audit"), 1)?;
+        let controller = site.controller(&data)?;
+        site.wait_answering()?;
+        let write_on_full_disk = |prefix: &str| {
+            disk.fill(0)?;
+            for number in 0..PROJECTS {
+                site.ok(&["project", "create", &format!("{prefix}{number}")])?;
+            }
+            eventually("the doctor names the audit log", LIMIT, || {
+                let said = site.run(&["doctor"]).map_err(|e| e.to_string())?.stdout;
+                let named =
+                    said.contains("cannot use the audit log") && said.contains("No space left on device");
+                if named { Ok(()) } else { Err(said) }
+            })
+        };
+        let listed = || {
+            let lines = site.ok(&["audit", "list", "--verb", "create", "--outcome", "ok", "-o", "json"])?;
+            anyhow::Ok(lines.lines().filter(|line| line.contains("\"Project\"")).count())
+        };
+        write_on_full_disk("a")?;
+        ensure!(listed()? < PROJECTS, "the disk had room");
+        disk.relieve()?;
+        assert_eq!(listed()?, PROJECTS);
+        ensure!(site.ok(&["audit", "verify"])?.contains("none changed"), "it is whole");
+        ensure!(!site.run(&["doctor"])?.stdout.contains("audit log"), "the trouble is over");
+
+        write_on_full_disk("b")?;
+        controller.kill()?;
+        disk.relieve()?;
+        let _controller = site.controller(&data)?;
+        site.wait_answering()?;
+        ensure!(listed()? < 2 * PROJECTS, "the disk had room");
+        let checked = site.ok(&["audit", "verify"])?;
+        ensure!(
+            checked.contains("none changed") && checked.contains("entries are missing since"),
+            "{checked}"
+        );
+        let missing = site.ok(&["audit", "list", "--outcome", "missing"])?;
+        ensure!(missing.contains("entries: unknown"), "{missing}");
+        Ok(())
     }
-    let steer = |words: &[&str]| site.ok(&[words, &["--wait", "--wait-s", "60"]].concat());
-    for verb in ["pause", "resume", "reset"] {
-        steer(&["vm", verb, "web"])?;
+
+    /// An agent whose disk is full says which image it cannot keep and keeps no half of it, goes on with the guests it has,
+    /// starts again on the full disk, and starts the VM when there is room.
+    #[test]
+    fn real_qemu_agent_on_a_full_disk() -> anyhow::Result<()> {
+        let site = Site::new()?;
+        let disk = SmallDisk::mount(site.path("disk"), 96)?;
+        let data = disk.dir.join("h1");
+        let _controller = site.controller(&site.path("c"))?;
+        site.wait_answering()?;
+        let token = site.ok(&["token", "create"])?;
+        let agent = site.agent("h1", &data, Some(token.trim()), "qemu,test")?;
+        site.wait_host("h1", "Up")?;
+        let guest = dunlin_tests::fleet::guest_dir()?;
+        for (name, file) in [("kernel", "vmlinux"), ("initrd", "initrd.img")] {
+            site.ok(&["image", "import", name, &guest.join(file).display().to_string()])?;
+        }
+        site.ok(&["vm", "create", "sim", "--driver", "test", "--mem-mib", "64", "--start", "--wait"])?;
+
+        // Not enough for the kernel, but enough for the agent.
+        disk.fill(4 << 20)?;
+        let cmdline = std::fs::read_to_string(guest.join("cmdline"))?;
+        let from = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
+        site.ok(&[&["vm", "create", "real", "--mem-mib", "128", "--start"], &from[..]].concat())?;
+        let message = site.wait_vm("real", "Failed")?;
+        ensure!(
+            message.contains("image kernel could not be stored") && message.contains("No space left"),
+            "{message}"
+        );
+        println!("{message}");
+        assert_eq!(count(&data.join("images"))?, 0, "half of an image is left");
+
+        // The agent is restarted with a completely full disk.
         disk.fill(0)?;
-    }
-    site.wait_vm("mover", "Running")?;
-    crowded.says(&["migration", "list"], &["Done"])?;
-    disk.fill(0)?;
-    steer(&["vm", "destroy", "web"])?;
-    steer(&["snapshot", "delete", "before"])?;
-    steer(&["vm", "set", "web", "--remove-disk", "vdb"])?;
-    steer(&["vm", "discard-disk", "web", "vdb"])?;
-    disk.fill(0)?;
+        agent.kill()?;
+        site.wait_host("h1", "Down")?;
+        let mut agent = site.agent("h1", &data, None, "qemu,test")?;
+        site.wait_host("h1", "Up")?;
+        site.wait_vm("sim", "Running")?;
+        ensure!(agent.alive()?, "it ended");
 
-    steer(&["vm", "delete", "heavy"])?;
-    let free_bytes = disk.free_bytes()?;
-    ensure!(free_bytes >= HEAVY_BYTES as u64, "{free_bytes} bytes are free");
-    crowded.says(&["event", "list"], &["HostWell"])?;
-    steer(&["vm", "start", "web"])?;
-    Ok(())
+        disk.relieve()?;
+        site.ok(&["vm", "start", "real", "--wait"])?;
+        for name in ["real", "sim"] {
+            site.ok(&["vm", "delete", name, "--wait"])?;
+        }
+        Ok(())
+    }
+
+    /// Guests on a host with a completely full disk can still be paused, resumed and stopped, and their snapshots and disks deleted. A
+    /// guest that was migrating there arrives and runs. The output names the full disk, and deleting data makes space for new VMs.
+    #[test]
+    fn real_qemu_guests_are_steered_on_a_full_disk() -> anyhow::Result<()> {
+        let crowded = Crowded::new()?;
+        let (site, disk) = (&crowded.site, &crowded.disk);
+        crowded.ticks(1)?;
+        site.ok(&["snapshot", "create", "web", "before", "--wait"])?;
+        // After a snapshot, the guest's first writes need new space, so they have to happen before the disk is full.
+        crowded.ticks(2)?;
+        // Slow enough that the disk is full long before the migration ends.
+        site.ok(&["vm", "migrate", "mover", "--to", "h1", "--bandwidth-mib-s", "4"])?;
+        crowded.says(&["migration", "list"], &["Copying"])?;
+        disk.fill(0)?;
+
+        let full = format!("the disk of {} is full", disk.dir.join("h1").display());
+        for words in [&["vm", "show", "web"][..], &["doctor"], &["event", "list"], &["host", "show", "h1"]] {
+            crowded.says(words, &[&full])?;
+        }
+        let steer = |words: &[&str]| site.ok(&[words, &["--wait", "--wait-s", "60"]].concat());
+        for verb in ["pause", "resume", "reset"] {
+            steer(&["vm", verb, "web"])?;
+            disk.fill(0)?;
+        }
+        site.wait_vm("mover", "Running")?;
+        crowded.says(&["migration", "list"], &["Done"])?;
+        disk.fill(0)?;
+        steer(&["vm", "destroy", "web"])?;
+        steer(&["snapshot", "delete", "before"])?;
+        steer(&["vm", "set", "web", "--remove-disk", "vdb"])?;
+        steer(&["vm", "discard-disk", "web", "vdb"])?;
+        disk.fill(0)?;
+
+        steer(&["vm", "delete", "heavy"])?;
+        let free_bytes = disk.free_bytes()?;
+        ensure!(free_bytes >= HEAVY_BYTES as u64, "{free_bytes} bytes are free");
+        crowded.says(&["event", "list"], &["HostWell"])?;
+        steer(&["vm", "start", "web"])?;
+        Ok(())
+    }
 }

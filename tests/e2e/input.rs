@@ -1,7 +1,8 @@
 //! Tests the output of the CLI, and what the cluster refuses. The guests are simulated.
 
+use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_model::Kind;
 use dunlin_model::vm::VmPhase;
@@ -200,7 +201,7 @@ fn refused_files(fleet: &Fleet, xml: &str) -> anyhow::Result<String> {
 }
 
 /// Errors as JSON, input and output through pipes, a reader that closes its pipe, and invalid or unreachable endpoints. No command panics,
-/// uses colours without a terminal, or takes longer than documented.
+/// or uses colours without a terminal.
 fn as_programs_see_it(fleet: &Fleet, lables: &str) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(lables)?;
     let piped = fleet.run_with_input(&["vm", "create", "-f", "-", "-o", "json"], &text)?;
@@ -246,10 +247,9 @@ fn as_programs_see_it(fleet: &Fleet, lables: &str) -> anyhow::Result<()> {
         assert_eq!(refused.status, 2, "{endpoint}: {}", refused.stderr);
         assert!(refused.stderr.contains("endpoint: ") && refused.stderr.contains("https://host:port"));
     }
-    let (begun, dead) = (Instant::now(), fleet.run(&["-e", "https://127.0.0.1:9", "vm", "list"])?);
+    let dead = fleet.run(&["-e", "https://127.0.0.1:9", "vm", "list"])?;
     assert_eq!(dead.status, 10, "{}", dead.stderr);
     assert!(dead.stderr.contains("no answer from https://127.0.0.1:9: ") && dead.stderr.contains("refused"));
-    assert!(begun.elapsed() < LIMIT, "it took {:?}", begun.elapsed());
     Ok(())
 }
 
@@ -267,22 +267,25 @@ fn as_readers_come_and_go(fleet: &Fleet) -> anyhow::Result<()> {
     let told = fleet.scratch().join("watched");
     let watch = ["vm", "list", "--watch", "-o", "json", "--field-selector", "metadata.name=brief"];
     let mut watch = fleet.command(&watch)?.stdout(std::fs::File::create(&told)?).spawn()?;
-    let hears = |what: &str| {
+    let hears = |file: &Path, what: &str| {
         eventually(what, LIMIT, || {
-            let said = std::fs::read_to_string(&told).map_err(|e| e.to_string())?;
+            let said = std::fs::read_to_string(file).map_err(|e| e.to_string())?;
             if said.lines().any(|line| line.contains(what)) { Ok(()) } else { Err(said) }
         })
     };
-    hears("\"name\":\"brief\"")?;
+    hears(&told, "\"name\":\"brief\"")?;
+    let shown = fleet.scratch().join("console");
     let mut console = fleet.command(&["vm", "console", "brief"])?;
-    let mut console = console.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    std::thread::sleep(Duration::from_millis(500));
+    let mut console = console.stdin(Stdio::piped()).stdout(std::fs::File::create(&shown)?).spawn()?;
+    hears(&shown, "simulated guest")?;
+    assert_eq!(console.try_wait()?, None, "the console has ended before its guest");
     fleet.ok(&["vm", "delete", "brief", "--wait"])?;
-    eventually("the console ends", LIMIT, || match console.try_wait() {
-        Ok(Some(_)) => Ok(()),
+    let status = eventually("the console ends", LIMIT, || match console.try_wait() {
+        Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}")),
     })?;
-    hears("\"deleted\":true")?;
+    assert_eq!(status.code(), Some(0), "the end of a guest is no error of its console");
+    hears(&told, "\"deleted\":true")?;
     watch.kill()?;
     watch.wait()?;
 

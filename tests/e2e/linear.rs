@@ -29,62 +29,6 @@ const LABEL: &str = "value";
 
 type History = Arc<Vec<Mutex<Vec<linear::Call>>>>;
 
-/// Eight clients send reads and compare-and-swap requests to all three controllers, while leaders are killed with `kill -9` and restarted.
-/// There must be an order of all calls in which a single register would have given the same answers.
-#[test]
-fn answers_are_linearizable_while_leaders_die() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 0, drivers: "test" })?;
-    for register in 0..REGISTERS {
-        fleet.ok(&["vm", "create", &format!("register-{register}"), "--label", &format!("{LABEL}=0")])?;
-    }
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let clients = {
-        let _inside = runtime.enter();
-        client::of_each(&fleet)?
-    };
-    let history: History = Arc::new((0..REGISTERS).map(|_| Mutex::default()).collect());
-    let (done, began) = (Arc::new(AtomicU64::new(0)), Instant::now());
-    let running: Vec<_> = (0..CLIENTS)
-        .map(|number| {
-            let client = Caller { number, clients: clients.clone(), history: Arc::clone(&history), began };
-            runtime.spawn(client.run(Arc::clone(&done)))
-        })
-        .collect();
-    for kill in 1..=KILLS {
-        let share = CLIENTS * CALLS * kill / (KILLS + 1);
-        eventually("calls are answered", LIMIT, || {
-            let so_far = done.load(Ordering::Relaxed);
-            if so_far >= share { Ok(()) } else { Err(format!("{so_far} of {share}")) }
-        })?;
-        fleet.controller(fleet.leader()?)?.kill()?;
-        fleet.up()?;
-    }
-    for client in running {
-        runtime.block_on(client)??;
-    }
-    let mut tally = [0_usize; 4];
-    for (register, calls) in history.iter().enumerate() {
-        let calls = calls.lock().unwrap_or_else(PoisonError::into_inner);
-        for call in calls.iter() {
-            let index = match call.act {
-                Act::Read(_) => 0,
-                Act::Swapped { .. } => 1,
-                Act::Refused { .. } => 2,
-                Act::Unknown { .. } => 3,
-            };
-            tally[index] += 1;
-        }
-        let order = linear::order(0, &calls);
-        anyhow::ensure!(order.is_some(), "register {register} is not linearizable: {calls:#?}");
-    }
-    let [read, swapped, refused, unknown] = tally;
-    println!(
-        "{read} reads, {swapped} writes, {refused} refused, {unknown} without an answer, {KILLS} leaders killed"
-    );
-    anyhow::ensure!(read > 0 && swapped > 0 && refused > 0, "the history says nothing: {tally:?}");
-    Ok(())
-}
-
 /// One client.
 struct Caller {
     number: u64,
@@ -174,4 +118,65 @@ fn metadata(object: &mut v1::Object) -> anyhow::Result<&mut v1::Metadata> {
 fn value_of(object: &v1::Object) -> anyhow::Result<u64> {
     let text = metadata(&mut object.clone())?.labels.get(LABEL).cloned().context("the label is gone")?;
     Ok(text.parse()?)
+}
+
+mod long {
+    use super::*;
+
+    /// Eight clients send reads and compare-and-swap requests to all three controllers, while leaders are killed with `kill -9` and
+    /// restarted. There must be an order of all calls in which a single register would have given the same answers.
+    #[test]
+    fn answers_are_linearizable_while_leaders_die() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 0, drivers: "test" })?;
+        for register in 0..REGISTERS {
+            fleet.ok(&["vm", "create", &format!("register-{register}"), "--label", &format!("{LABEL}=0")])?;
+        }
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        let clients = {
+            let _inside = runtime.enter();
+            client::of_each(&fleet)?
+        };
+        let history: History = Arc::new((0..REGISTERS).map(|_| Mutex::default()).collect());
+        let (done, began) = (Arc::new(AtomicU64::new(0)), Instant::now());
+        let running: Vec<_> = (0..CLIENTS)
+            .map(|number| {
+                let client =
+                    Caller { number, clients: clients.clone(), history: Arc::clone(&history), began };
+                runtime.spawn(client.run(Arc::clone(&done)))
+            })
+            .collect();
+        for kill in 1..=KILLS {
+            let share = CLIENTS * CALLS * kill / (KILLS + 1);
+            eventually("calls are answered", LIMIT, || {
+                let so_far = done.load(Ordering::Relaxed);
+                if so_far >= share { Ok(()) } else { Err(format!("{so_far} of {share}")) }
+            })?;
+            fleet.controller(fleet.leader()?)?.kill()?;
+            fleet.up()?;
+        }
+        for client in running {
+            runtime.block_on(client)??;
+        }
+        let mut tally = [0_usize; 4];
+        for (register, calls) in history.iter().enumerate() {
+            let calls = calls.lock().unwrap_or_else(PoisonError::into_inner);
+            for call in calls.iter() {
+                let index = match call.act {
+                    Act::Read(_) => 0,
+                    Act::Swapped { .. } => 1,
+                    Act::Refused { .. } => 2,
+                    Act::Unknown { .. } => 3,
+                };
+                tally[index] += 1;
+            }
+            let order = linear::order(0, &calls);
+            anyhow::ensure!(order.is_some(), "register {register} is not linearizable: {calls:#?}");
+        }
+        let [read, swapped, refused, unknown] = tally;
+        println!(
+            "{read} reads, {swapped} writes, {refused} refused, {unknown} without an answer, {KILLS} leaders killed"
+        );
+        anyhow::ensure!(read > 0 && swapped > 0 && refused > 0, "the history says nothing: {tally:?}");
+        Ok(())
+    }
 }

@@ -72,42 +72,6 @@ fn has_the_past(fleet: &Fleet, name: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Two VMs use one copy of an image, and neither sees the changes of the other one. They can be migrated, backed up and reverted like other
-/// VMs. When a disk gets a full copy of its data, with the VM running or stopped, its link is removed.
-#[test]
-fn real_qemu_two_vms_build_on_one_image() -> anyhow::Result<()> {
-    let (fleet, share) = fleet(2)?;
-    let mut folders = Vec::new();
-    for name in ["web", "db"] {
-        let vm = fleet.create_ticking(name, "image=disk,pool=nas,linked", &[])?;
-        folders.push(share.join("volumes").join(vm.metadata.uid.to_string()));
-    }
-    ensure!(names(&share.join("images"))?.len() == 1, "the pool has the image more than once");
-    later(&fleet, 3)?;
-    refused(&fleet, &["image", "delete", "disk"], "image disk is used by db, web")
-        .or_else(|_| refused(&fleet, &["image", "delete", "disk"], "image disk is used by web, db"))?;
-
-    fleet.ok(&["vm", "migrate", "web", "--wait"])?;
-    later(&fleet, last(&fleet)? + 3)?;
-    it_goes_back(&fleet)?;
-    it_is_backed_up(&fleet)?;
-
-    fleet.ok(&["vm", "migrate", "web", "--pool", "nas", "--wait"])?;
-    later(&fleet, last(&fleet)? + 3)?;
-    fleet.ok(&["vm", "destroy", "db", "--wait"])?;
-    fleet.ok(&["vm", "migrate", "db", "--pool", "nas", "--wait"])?;
-    for (name, folder) in ["web", "db"].iter().zip(&folders) {
-        ensure!(!fleet.vm(name)?.spec.disks[0].linked, "{name} still builds on the image");
-        // The folder also has the description of the VM.
-        let files: Vec<String> = names(folder)?.into_iter().filter(|file| file.starts_with("vda")).collect();
-        ensure!(files == ["vda.qcow2"], "{files:?} is left of {name}");
-    }
-    let found = ticks(&fleet, &folders[1].join("vda.qcow2"))?;
-    ensure!((found.first_seq, found.boots) == (0, 1), "it has lost its past: {found:?}");
-    fleet.ok(&["vm", "start", "db", "--wait"])?;
-    refused(&fleet, &["vm", "migrate", "db", "--pool", "nas"], "no disk that can be moved there")
-}
-
 /// Snapshots also need the image, so they must be deleted before the disk gets a full copy of its data.
 fn it_goes_back(fleet: &Fleet) -> anyhow::Result<()> {
     fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
@@ -182,37 +146,6 @@ fn real_qemu_vms_are_made_from_templates() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An agent is killed while it stores an image in the pool. After its restart it stores the whole image, and the VM starts.
-#[test]
-fn real_qemu_an_image_is_stored_whole_or_not() -> anyhow::Result<()> {
-    let (fleet, share) = fleet(1)?;
-    for number in 0..3_u8 {
-        let mut data = image_data(number);
-        // The guest writes only to a disk that is empty where its ticks go.
-        data[..BEHIND_TICKS_BYTES].copy_from_slice(&vec![0; BEHIND_TICKS_BYTES]);
-        let (name, file) = (format!("image-{number}"), fleet.scratch().join("image.raw"));
-        let images = share.join("images");
-        let before = names(&images).map_or(0, |names| names.len());
-        std::fs::write(&file, &data)?;
-        fleet.ok(&["image", "import", &name, &file.display().to_string(), "--format", "raw"])?;
-        let vm = format!("vm-{number}");
-        fleet.create_guest(&vm, &format!("image={name},pool=nas,linked"), "", &[])?;
-        eventually("it is being stored", VERB_LIMIT, || {
-            let count = names(&images).map_or(0, |names| names.len());
-            if count > before { Ok(()) } else { Err(format!("{count} files")) }
-        })?;
-        fleet.agent("host-1")?.kill()?;
-        fleet.up()?;
-        fleet.wait_phase(&vm, VmPhase::Running, BOOT_LIMIT)?;
-        let stored = names(&images)?.into_iter().filter(|name| !name.ends_with(".half-made"));
-        let is_it = |name: &String| std::fs::read(images.join(name)).is_ok_and(|stored| stored == data);
-        let stored: Vec<String> = stored.collect();
-        ensure!(stored.iter().filter(|name| is_it(name)).count() == 1, "{stored:?}");
-        fleet.ok(&["vm", "delete", &vm, "--wait"])?;
-    }
-    Ok(())
-}
-
 /// Checks that the data of an image are in the pool, and not on the controller.
 fn only_the_pool_has(fleet: &Fleet, share: &Path, image: &str) -> anyhow::Result<()> {
     let image = fleet.json(&["image", "show", image])?;
@@ -224,26 +157,6 @@ fn only_the_pool_has(fleet: &Fleet, share: &Path, image: &str) -> anyhow::Result
     let found = Command::new("find").arg(&controller).args(["-name", &format!("*{sha256}*")]).output()?;
     ensure!(found.status.success() && found.stdout.is_empty(), "{}", String::from_utf8_lossy(&found.stdout));
     Ok(())
-}
-
-/// A file is imported only into the pool, and VMs that use the image have all of its data.
-#[test]
-fn real_qemu_an_image_is_imported_into_its_pool() -> anyhow::Result<()> {
-    let (fleet, share) = fleet(2)?;
-    fleet.create_ticking("web", "empty=64,format=qcow2", &[])?;
-    later(&fleet, 3)?;
-    fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
-    let file = fleet.scratch().join("web.qcow2").display().to_string();
-    fleet.ok(&["snapshot", "download", "golden", &file])?;
-    fleet.ok(&["image", "import", "site", &file, "--pool", "nas"])?;
-    only_the_pool_has(&fleet, &share, "site")?;
-    for (name, disk) in [("linked", "image=site,pool=nas,linked"), ("full", "image=site")] {
-        fleet.create_ticking(name, disk, &[])?;
-        has_the_past(&fleet, name)?;
-    }
-    refused(&fleet, &["image", "delete", "site"], "image site is used by")?;
-    refused(&fleet, &["image", "import", "disk", &file, "--pool", "nas"], "an image called disk exists")?;
-    it_goes_on(&fleet, &share.join("images"))
 }
 
 /// An interrupted import continues with the data that have arrived.
@@ -269,119 +182,211 @@ fn it_goes_on(fleet: &Fleet, images: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A template stays in its pool, and its data do not pass through a controller. A VM that is linked to it has the data of the first one.
-/// Disks elsewhere can be made from it too, and it cannot be deleted while a VM uses it.
-#[test]
-fn real_qemu_a_template_stays_in_its_pool() -> anyhow::Result<()> {
-    let (fleet, share) = fleet(1)?;
-    fleet.create_ticking("web", "image=disk,pool=nas,linked", &[])?;
-    later(&fleet, 3)?;
-    fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
-    fleet.ok(&["image", "create", "template", "--snapshot", "golden", "--pool", "nas"])?;
-    only_the_pool_has(&fleet, &share, "template")?;
-    for (name, disk) in [("linked", "image=template,pool=nas,linked"), ("full", "image=template")] {
-        fleet.create_ticking(name, disk, &[])?;
-        has_the_past(&fleet, name)?;
-    }
-    refused(&fleet, &["pool", "delete", "nas"], "cannot delete pool nas: it has")?;
-    refused(&fleet, &["image", "delete", "template"], "image template is used by")?;
-    fleet.ok(&["vm", "delete", "linked", "full", "--wait"])?;
-    fleet.ok(&["image", "delete", "template"])?;
-    later(&fleet, last(&fleet)? + 1)
-}
-
 /// The images that linked clones use.
 fn bases(fleet: &Fleet) -> anyhow::Result<Vec<String>> {
     let names = clone::names(fleet, "image")?;
     Ok(names.into_iter().filter(|name| name.starts_with("clone-")).collect())
 }
 
-/// A linked clone boots with the data of its VM, which keeps running. Clones of the same snapshot share an image, whether the VM runs or
-/// not, and unused images are deleted.
-#[test]
-fn real_qemu_clones_build_on_their_vm() -> anyhow::Result<()> {
-    let (fleet, share) = fleet(1)?;
-    let web = fleet.create_ticking("web", "empty=64,format=qcow2", &[])?;
-    later(&fleet, 3)?;
-    refused(&fleet, &["vm", "clone", "web", "x", "--linked"], "a linked disk is in a storage pool")?;
-    fleet.ok(&["vm", "clone", "web", "one", "--linked", "--pool", "nas", "--start", "--wait"])?;
-    has_the_past(&fleet, "one")?;
-    later(&fleet, last(&fleet)? + 1)?;
-    ensure!(fleet.vm("web")?.status.incarnation == web.status.incarnation, "it was started again");
-    let disk = fleet.vm("one")?.spec.disks.remove(0);
-    ensure!(disk.linked && disk.asked_mib() == Some(64), "{disk:?}");
+mod long {
+    use super::*;
 
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
-    let more = ["--linked", "--pool", "nas", "--snapshot", "golden", "--start", "--wait"];
-    let mut stored = Vec::new();
-    for name in ["two", "three"] {
-        fleet.ok(&[&["vm", "clone", "web", name], &more[..]].concat())?;
-        has_the_past(&fleet, name)?;
-        // The folder also has descriptions of the data.
-        let data = names(&share.join("images"))?.into_iter().filter(|file| file.ends_with(".qcow2"));
-        stored.push((bases(&fleet)?, data.collect::<Vec<_>>()));
+    /// Two VMs use one copy of an image, and neither sees the changes of the other one. They can be migrated, backed up and reverted like
+    /// other VMs. When a disk gets a full copy of its data, with the VM running or stopped, its link is removed.
+    #[test]
+    fn real_qemu_two_vms_build_on_one_image() -> anyhow::Result<()> {
+        let (fleet, share) = fleet(2)?;
+        let mut folders = Vec::new();
+        for name in ["web", "db"] {
+            let vm = fleet.create_ticking(name, "image=disk,pool=nas,linked", &[])?;
+            folders.push(share.join("volumes").join(vm.metadata.uid.to_string()));
+        }
+        ensure!(names(&share.join("images"))?.len() == 1, "the pool has the image more than once");
+        later(&fleet, 3)?;
+        refused(&fleet, &["image", "delete", "disk"], "image disk is used by db, web")
+            .or_else(|_| refused(&fleet, &["image", "delete", "disk"], "image disk is used by web, db"))?;
+
+        fleet.ok(&["vm", "migrate", "web", "--wait"])?;
+        later(&fleet, last(&fleet)? + 3)?;
+        it_goes_back(&fleet)?;
+        it_is_backed_up(&fleet)?;
+
+        fleet.ok(&["vm", "migrate", "web", "--pool", "nas", "--wait"])?;
+        later(&fleet, last(&fleet)? + 3)?;
+        fleet.ok(&["vm", "destroy", "db", "--wait"])?;
+        fleet.ok(&["vm", "migrate", "db", "--pool", "nas", "--wait"])?;
+        for (name, folder) in ["web", "db"].iter().zip(&folders) {
+            ensure!(!fleet.vm(name)?.spec.disks[0].linked, "{name} still builds on the image");
+            // The folder also has the description of the VM.
+            let files: Vec<String> =
+                names(folder)?.into_iter().filter(|file| file.starts_with("vda")).collect();
+            ensure!(files == ["vda.qcow2"], "{files:?} is left of {name}");
+        }
+        let found = ticks(&fleet, &folders[1].join("vda.qcow2"))?;
+        ensure!((found.first_seq, found.boots) == (0, 1), "it has lost its past: {found:?}");
+        fleet.ok(&["vm", "start", "db", "--wait"])?;
+        refused(&fleet, &["vm", "migrate", "db", "--pool", "nas"], "no disk that can be moved there")
     }
-    ensure!(stored[0].0.len() == 2 && stored[0] == stored[1], "the disk was copied again: {stored:?}");
 
-    fleet.ok(&["vm", "delete", "one", "two", "three", "--wait"])?;
-    fleet.ok(&["snapshot", "delete", "golden", "--wait"])?;
-    eventually("no image is left of the clones", VERB_LIMIT, || match bases(&fleet) {
-        Ok(left) if left.is_empty() => Ok(()),
-        left => Err(format!("{left:?}")),
-    })
-}
+    /// An agent is killed while it stores an image in the pool. After its restart it stores the whole image, and the VM starts.
+    #[test]
+    fn real_qemu_an_image_is_stored_whole_or_not() -> anyhow::Result<()> {
+        let (fleet, share) = fleet(1)?;
+        for number in 0..3_u8 {
+            let mut data = image_data(number);
+            // The guest writes only to a disk that is empty where its ticks go.
+            data[..BEHIND_TICKS_BYTES].copy_from_slice(&vec![0; BEHIND_TICKS_BYTES]);
+            let (name, file) = (format!("image-{number}"), fleet.scratch().join("image.raw"));
+            let images = share.join("images");
+            let before = names(&images).map_or(0, |names| names.len());
+            std::fs::write(&file, &data)?;
+            fleet.ok(&["image", "import", &name, &file.display().to_string(), "--format", "raw"])?;
+            let vm = format!("vm-{number}");
+            fleet.create_guest(&vm, &format!("image={name},pool=nas,linked"), "", &[])?;
+            eventually("it is being stored", VERB_LIMIT, || {
+                let count = names(&images).map_or(0, |names| names.len());
+                if count > before { Ok(()) } else { Err(format!("{count} files")) }
+            })?;
+            fleet.agent("host-1")?.kill()?;
+            fleet.up()?;
+            fleet.wait_phase(&vm, VmPhase::Running, BOOT_LIMIT)?;
+            let stored = names(&images)?.into_iter().filter(|name| !name.ends_with(".half-made"));
+            let is_it = |name: &String| std::fs::read(images.join(name)).is_ok_and(|stored| stored == data);
+            let stored: Vec<String> = stored.collect();
+            ensure!(stored.iter().filter(|name| is_it(name)).count() == 1, "{stored:?}");
+            fleet.ok(&["vm", "delete", &vm, "--wait"])?;
+        }
+        Ok(())
+    }
 
-/// Two commands clone the same snapshot, and the first is interrupted. The second one uses the images that the first has made.
-#[test]
-fn real_qemu_a_clone_needs_no_other_command() -> anyhow::Result<()> {
-    let (fleet, _) = fleet(1)?;
-    // Copying this disk takes a moment. By then the first command has made the image of the other disk.
-    let data = image_data(0);
-    let file = fleet.scratch().join("image.raw");
-    std::fs::write(&file, &data)?;
-    fleet.ok(&["image", "import", "data", &file.display().to_string(), "--format", "raw"])?;
-    fleet.create_ticking("web", "empty=64,format=qcow2", &["--disk", "image=data,format=qcow2"])?;
-    later(&fleet, 3)?;
-    fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+    /// A file is imported only into the pool, and VMs that use the image have all of its data.
+    #[test]
+    fn real_qemu_an_image_is_imported_into_its_pool() -> anyhow::Result<()> {
+        let (fleet, share) = fleet(2)?;
+        fleet.create_ticking("web", "empty=64,format=qcow2", &[])?;
+        later(&fleet, 3)?;
+        fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+        let file = fleet.scratch().join("web.qcow2").display().to_string();
+        fleet.ok(&["snapshot", "download", "golden", &file])?;
+        fleet.ok(&["image", "import", "site", &file, "--pool", "nas"])?;
+        only_the_pool_has(&fleet, &share, "site")?;
+        for (name, disk) in [("linked", "image=site,pool=nas,linked"), ("full", "image=site")] {
+            fleet.create_ticking(name, disk, &[])?;
+            has_the_past(&fleet, name)?;
+        }
+        refused(&fleet, &["image", "delete", "site"], "image site is used by")?;
+        refused(&fleet, &["image", "import", "disk", &file, "--pool", "nas"], "an image called disk exists")?;
+        it_goes_on(&fleet, &share.join("images"))
+    }
 
-    let clone = |name: &'static str| {
-        ["vm", "clone", "web", name, "--linked", "--pool", "nas", "--snapshot", "golden"]
-    };
-    let mut first = fleet.command(&clone("one"))?.spawn()?;
-    let made = eventually("there is an image to build on", VERB_LIMIT, || match bases(&fleet) {
-        Ok(made) if !made.is_empty() => Ok(made),
-        none => Err(format!("{none:?}")),
-    })?;
-    let mut second = fleet.command(&[&clone("two")[..], &["--start"]].concat())?.spawn()?;
-    Command::new("kill").args(["-INT", &first.id().to_string()]).output()?;
-    // The command may already have ended. Then there are two clones.
-    first.wait()?;
-    ensure!(second.wait()?.success(), "it has failed with the first one");
-    has_the_past(&fleet, "two")?;
-    let left = bases(&fleet)?;
-    ensure!(made.iter().all(|image| left.contains(image)), "{made:?} were there, and {left:?} are left");
-    Ok(())
-}
+    /// A template stays in its pool, and its data do not pass through a controller. A VM that is linked to it has the data of the first
+    /// one. Disks elsewhere can be made from it too, and it cannot be deleted while a VM uses it.
+    #[test]
+    fn real_qemu_a_template_stays_in_its_pool() -> anyhow::Result<()> {
+        let (fleet, share) = fleet(1)?;
+        fleet.create_ticking("web", "image=disk,pool=nas,linked", &[])?;
+        later(&fleet, 3)?;
+        fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+        fleet.ok(&["image", "create", "template", "--snapshot", "golden", "--pool", "nas"])?;
+        only_the_pool_has(&fleet, &share, "template")?;
+        for (name, disk) in [("linked", "image=template,pool=nas,linked"), ("full", "image=template")] {
+            fleet.create_ticking(name, disk, &[])?;
+            has_the_past(&fleet, name)?;
+        }
+        refused(&fleet, &["pool", "delete", "nas"], "cannot delete pool nas: it has")?;
+        refused(&fleet, &["image", "delete", "template"], "image template is used by")?;
+        fleet.ok(&["vm", "delete", "linked", "full", "--wait"])?;
+        fleet.ok(&["image", "delete", "template"])?;
+        later(&fleet, last(&fleet)? + 1)
+    }
 
-/// A template has all disks of its VM in the requested pool, including volumes, and also if the VM is stopped.
-#[test]
-fn real_qemu_a_template_has_all_disks() -> anyhow::Result<()> {
-    let (fleet, _) = fleet(1)?;
-    fleet.ok(&["volume", "create", "data", "--pool", "nas", "--size", "16"])?;
-    let more = ["--disk", "pool=nas,size=16", "--disk", "volume=data"];
-    fleet.create_ticking("web", "empty=64,format=qcow2", &more)?;
-    later(&fleet, 3)?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    let create = ["template", "create", "site", "--vm", "web", "--pool"];
-    let local = [&create[..], &["local"]].concat();
-    refused(&fleet, &local, "pool local is the storage of each host itself")?;
-    let events = fleet.ok(&["event", "list"])?;
-    ensure!(!events.contains("SnapshotTaken"), "a snapshot was taken for nothing: {events}");
-    fleet.ok(&[&create[..], &["nas"]].concat())?;
-    fleet.ok(&["vm", "create", "copy", "--template", "site", "--start"])?;
-    has_the_past(&fleet, "copy")?;
-    let disks = fleet.vm("copy")?.spec.disks.clone();
-    ensure!(disks.len() == 3 && disks.iter().all(|disk| disk.linked), "{disks:?}");
-    Ok(())
+    /// A linked clone boots with the data of its VM, which keeps running. Clones of the same snapshot share an image, whether the VM runs
+    /// or not, and unused images are deleted.
+    #[test]
+    fn real_qemu_clones_build_on_their_vm() -> anyhow::Result<()> {
+        let (fleet, share) = fleet(1)?;
+        let web = fleet.create_ticking("web", "empty=64,format=qcow2", &[])?;
+        later(&fleet, 3)?;
+        refused(&fleet, &["vm", "clone", "web", "x", "--linked"], "a linked disk is in a storage pool")?;
+        fleet.ok(&["vm", "clone", "web", "one", "--linked", "--pool", "nas", "--start", "--wait"])?;
+        has_the_past(&fleet, "one")?;
+        later(&fleet, last(&fleet)? + 1)?;
+        ensure!(fleet.vm("web")?.status.incarnation == web.status.incarnation, "it was started again");
+        let disk = fleet.vm("one")?.spec.disks.remove(0);
+        ensure!(disk.linked && disk.asked_mib() == Some(64), "{disk:?}");
+
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+        let more = ["--linked", "--pool", "nas", "--snapshot", "golden", "--start", "--wait"];
+        let mut stored = Vec::new();
+        for name in ["two", "three"] {
+            fleet.ok(&[&["vm", "clone", "web", name], &more[..]].concat())?;
+            has_the_past(&fleet, name)?;
+            // The folder also has descriptions of the data.
+            let data = names(&share.join("images"))?.into_iter().filter(|file| file.ends_with(".qcow2"));
+            stored.push((bases(&fleet)?, data.collect::<Vec<_>>()));
+        }
+        ensure!(stored[0].0.len() == 2 && stored[0] == stored[1], "the disk was copied again: {stored:?}");
+
+        fleet.ok(&["vm", "delete", "one", "two", "three", "--wait"])?;
+        fleet.ok(&["snapshot", "delete", "golden", "--wait"])?;
+        eventually("no image is left of the clones", VERB_LIMIT, || match bases(&fleet) {
+            Ok(left) if left.is_empty() => Ok(()),
+            left => Err(format!("{left:?}")),
+        })
+    }
+
+    /// Two commands clone the same snapshot, and the first is interrupted. The second one uses the images that the first has made.
+    #[test]
+    fn real_qemu_a_clone_needs_no_other_command() -> anyhow::Result<()> {
+        let (fleet, _) = fleet(1)?;
+        // Copying this disk takes a moment. By then the first command has made the image of the other disk.
+        let data = image_data(0);
+        let file = fleet.scratch().join("image.raw");
+        std::fs::write(&file, &data)?;
+        fleet.ok(&["image", "import", "data", &file.display().to_string(), "--format", "raw"])?;
+        fleet.create_ticking("web", "empty=64,format=qcow2", &["--disk", "image=data,format=qcow2"])?;
+        later(&fleet, 3)?;
+        fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+
+        let clone = |name: &'static str| {
+            ["vm", "clone", "web", name, "--linked", "--pool", "nas", "--snapshot", "golden"]
+        };
+        let mut first = fleet.command(&clone("one"))?.spawn()?;
+        let made = eventually("there is an image to build on", VERB_LIMIT, || match bases(&fleet) {
+            Ok(made) if !made.is_empty() => Ok(made),
+            none => Err(format!("{none:?}")),
+        })?;
+        let mut second = fleet.command(&[&clone("two")[..], &["--start"]].concat())?.spawn()?;
+        Command::new("kill").args(["-INT", &first.id().to_string()]).output()?;
+        // The command may already have ended. Then there are two clones.
+        first.wait()?;
+        ensure!(second.wait()?.success(), "it has failed with the first one");
+        has_the_past(&fleet, "two")?;
+        let left = bases(&fleet)?;
+        ensure!(made.iter().all(|image| left.contains(image)), "{made:?} were there, and {left:?} are left");
+        Ok(())
+    }
+
+    /// A template has all disks of its VM in the requested pool, including volumes, and also if the VM is stopped.
+    #[test]
+    fn real_qemu_a_template_has_all_disks() -> anyhow::Result<()> {
+        let (fleet, _) = fleet(1)?;
+        fleet.ok(&["volume", "create", "data", "--pool", "nas", "--size", "16"])?;
+        let more = ["--disk", "pool=nas,size=16", "--disk", "volume=data"];
+        fleet.create_ticking("web", "empty=64,format=qcow2", &more)?;
+        later(&fleet, 3)?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        let create = ["template", "create", "site", "--vm", "web", "--pool"];
+        let local = [&create[..], &["local"]].concat();
+        refused(&fleet, &local, "pool local is the storage of each host itself")?;
+        let events = fleet.ok(&["event", "list"])?;
+        ensure!(!events.contains("SnapshotTaken"), "a snapshot was taken for nothing: {events}");
+        fleet.ok(&[&create[..], &["nas"]].concat())?;
+        fleet.ok(&["vm", "create", "copy", "--template", "site", "--start"])?;
+        has_the_past(&fleet, "copy")?;
+        let disks = fleet.vm("copy")?.spec.disks.clone();
+        ensure!(disks.len() == 3 && disks.iter().all(|disk| disk.linked), "{disks:?}");
+        Ok(())
+    }
 }

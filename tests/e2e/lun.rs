@@ -197,33 +197,37 @@ fn real_qemu_a_lun_is_a_volume() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The server of a LUN is killed while a guest uses it. The guest waits for the next server and loses nothing.
-#[test]
-fn real_qemu_a_lun_is_away() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let mut server = Server::start(&fleet, true)?;
-    let disk = format!("url={}/1,user={USER},password={PASSWORD}", server.url());
-    fleet.create_ticking("web", &disk, &[])?;
-    let before = fleet.ticks_beyond(&server.luns[0], None, BOOT_LIMIT)?;
-    server.restart()?;
-    // At most one tick was being written at that moment.
-    let after = fleet.ticks_beyond(&server.luns[0], Some(before.last_seq + 2), RETURN_LIMIT)?;
-    assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
-    Ok(())
-}
+mod long {
+    use super::*;
 
-/// A guest can use a LUN by its URL, with a login if the target requires one.
-#[test]
-fn real_qemu_a_lun_is_a_disk() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    for (name, wants_login) in [("open", false), ("closed", true)] {
-        let server = Server::start(&fleet, wants_login)?;
-        let login = if wants_login { format!(",user={USER},password={PASSWORD}") } else { String::new() };
-        fleet.create_ticking(name, &format!("url={}/2{login}", server.url()), &[])?;
-        fleet.ticks_beyond(&server.luns[1], None, BOOT_LIMIT)?;
-        fleet.ok(&["vm", "delete", name, "--wait"])?;
+    /// The server of a LUN is killed while a guest uses it. The guest waits for the next server and loses nothing.
+    #[test]
+    fn real_qemu_a_lun_is_away() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let mut server = Server::start(&fleet, true)?;
+        let disk = format!("url={}/1,user={USER},password={PASSWORD}", server.url());
+        fleet.create_ticking("web", &disk, &[])?;
+        let before = fleet.ticks_beyond(&server.luns[0], None, BOOT_LIMIT)?;
+        server.restart()?;
+        // At most one tick was being written at that moment.
+        let after = fleet.ticks_beyond(&server.luns[0], Some(before.last_seq + 2), RETURN_LIMIT)?;
+        assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
+        Ok(())
     }
-    Ok(())
+
+    /// A guest can use a LUN by its URL, with a login if the target requires one.
+    #[test]
+    fn real_qemu_a_lun_is_a_disk() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        for (name, wants_login) in [("open", false), ("closed", true)] {
+            let server = Server::start(&fleet, wants_login)?;
+            let login = if wants_login { format!(",user={USER},password={PASSWORD}") } else { String::new() };
+            fleet.create_ticking(name, &format!("url={}/2{login}", server.url()), &[])?;
+            fleet.ticks_beyond(&server.luns[1], None, BOOT_LIMIT)?;
+            fleet.ok(&["vm", "delete", name, "--wait"])?;
+        }
+        Ok(())
+    }
 }

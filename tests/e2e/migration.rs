@@ -9,8 +9,8 @@ use dunlin_model::vm::VmPhase;
 use dunlin_tests::fleet::{BOOT_LIMIT, guest_dir};
 use dunlin_tests::{Fleet, FleetOptions, Follower, HostFolders, Ring, eventually};
 
-/// Migrations of each guest. One has a disk made from an image, one a disk at a path that is separate on each host, and one a shared disk.
-const IN_A_ROW: usize = 10;
+/// One guest has a disk made from an image, one a shared disk, and one a disk at a path that is separate on each host.
+const GUESTS: [&str; 3] = ["mover", "sharer", "carrier"];
 /// Byte that fills the guest's CD.
 const CD: u8 = 0xcd;
 /// Byte that fills the CD of the same name on the other host.
@@ -18,11 +18,16 @@ const OTHER_CD: u8 = 0xdc;
 /// Limit for one migration and the next tick of the guest.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Ten live migrations in a row for each kind of disk, two that are copied and one that is shared. None fails, no tick is lost or written
-/// twice, and the guest is never rebooted. In the end exactly one process runs it, a reader of its console has seen every line once, and no
-/// copy is left that could be mistaken for the disk.
+/// A live migration there and back for each kind of disk, two that are copied and one that is shared. None fails, no tick is lost or
+/// written twice, and the guest is never rebooted. In the end exactly one process runs it, a reader of its console has seen every line once,
+/// and no copy is left that could be mistaken for the disk.
 #[test]
-fn real_qemu_thirty_migrations_in_a_row_lose_nothing() -> anyhow::Result<()> {
+fn real_qemu_migrations_lose_nothing() -> anyhow::Result<()> {
+    migrate_in_a_row(2)
+}
+
+/// Migrates each guest an even number of times.
+fn migrate_in_a_row(rounds: usize) -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest()?;
     let folders = HostFolders::make(&fleet)?;
@@ -30,18 +35,11 @@ fn real_qemu_thirty_migrations_in_a_row_lose_nothing() -> anyhow::Result<()> {
     std::fs::copy(guest_dir()?.join("disk.raw"), &shared)?;
     fleet.create_ticking("mover", "image=disk,format=raw", &[])?;
     fleet.create_ticking("sharer", &format!("path={},format=raw,shared", shared.display()), &[])?;
-    let mut names = vec!["mover", "sharer"];
-    match &folders {
-        Some(folders) => {
-            a_path_disk(&fleet, folders)?;
-            names.push("carrier");
-        }
-        None => one_folder_is_not_two(&fleet)?,
-    }
+    a_path_disk(&fleet, &folders)?;
     let follower = Follower::start(&fleet, "mover")?;
-    for round in 0..IN_A_ROW {
-        for name in &names {
-            let file = || where_it_writes(&fleet, folders.as_ref(), name, &shared);
+    for round in 0..rounds {
+        for name in GUESTS {
+            let file = || where_it_writes(&fleet, &folders, name, &shared);
             let before = fleet.ticks_beyond(&file()?, None, BOOT_LIMIT)?;
             let from = fleet.vm(name)?.status.host_name;
             fleet.ok(&["vm", "migrate", name, "--wait"])?;
@@ -58,14 +56,12 @@ fn real_qemu_thirty_migrations_in_a_row_lose_nothing() -> anyhow::Result<()> {
             })?;
         }
     }
-    every_one_moved(&fleet, names.len() * IN_A_ROW)?;
+    every_one_moved(&fleet, GUESTS.len() * rounds)?;
     let disk = fleet.disk_file(&fleet.vm("mover")?)?;
     follower.reads_every_tick_until(Ring::read(&disk)?.last_seq, MOVE_LIMIT)?;
     the_source_keeps_nothing(&fleet)?;
-    if let Some(folders) = &folders {
-        one_disk_and_one_out_of_date(&fleet, folders)?;
-        a_taken_path_is_refused(&fleet, folders)?;
-    }
+    one_disk_and_one_out_of_date(&fleet, &folders)?;
+    a_taken_path_is_refused(&fleet, &folders)?;
     cancel_and_refusals(&fleet)
 }
 
@@ -95,13 +91,13 @@ fn every_one_moved(fleet: &Fleet, count: usize) -> anyhow::Result<()> {
 /// The raw disk that the guest writes to now.
 fn where_it_writes(
     fleet: &Fleet,
-    folders: Option<&HostFolders>,
+    folders: &HostFolders,
     name: &str,
     shared: &Path,
 ) -> anyhow::Result<PathBuf> {
-    match (name, folders) {
-        ("sharer", _) => Ok(shared.to_owned()),
-        ("carrier", Some(folders)) => {
+    match name {
+        "sharer" => Ok(shared.to_owned()),
+        "carrier" => {
             let host = fleet.vm(name)?.status.host_name.ok_or_else(|| anyhow::anyhow!("no host"))?;
             Ok(folders.behind(host.as_str())?.join("carrier.raw"))
         }
@@ -169,17 +165,6 @@ fn a_taken_path_is_refused(fleet: &Fleet, folders: &HostFolders) -> anyhow::Resu
     Ok(())
 }
 
-/// Without namespaces all hosts see the same files. A disk that is not marked as shared then finds its own file in the way.
-fn one_folder_is_not_two(fleet: &Fleet) -> anyhow::Result<()> {
-    let file = fleet.scratch().join("carrier.raw");
-    std::fs::copy(guest_dir()?.join("disk.raw"), &file)?;
-    fleet.create_ticking("carrier", &format!("path={},format=raw", file.display()), &[])?;
-    let refused = fleet.run(&["vm", "migrate", "carrier", "--wait"])?;
-    assert!(refused.stderr.contains("a file already exists"), "{}", refused.stderr);
-    fleet.ticks_beyond(&file, None, BOOT_LIMIT)?;
-    Ok(())
-}
-
 /// The source keeps no copy of the disk.
 fn the_source_keeps_nothing(fleet: &Fleet) -> anyhow::Result<()> {
     let vm = fleet.vm("mover")?;
@@ -225,4 +210,27 @@ fn cancel_and_refusals(fleet: &Fleet) -> anyhow::Result<()> {
     assert_eq!(nowhere.status, 3, "{}", nowhere.stderr);
     assert!(nowhere.stderr.contains("host-2"), "no near match: {}", nowhere.stderr);
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn real_qemu_thirty_migrations_in_a_row_lose_nothing() -> anyhow::Result<()> {
+        migrate_in_a_row(10)
+    }
+
+    /// If all hosts see the same file, a disk that is not marked as shared finds its own file in the way, and the guest stays.
+    #[test]
+    fn real_qemu_one_folder_is_not_two() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let file = fleet.scratch().join("carrier.raw");
+        std::fs::copy(guest_dir()?.join("disk.raw"), &file)?;
+        fleet.create_ticking("carrier", &format!("path={},format=raw", file.display()), &[])?;
+        let refused = fleet.run(&["vm", "migrate", "carrier", "--wait"])?;
+        assert!(refused.stderr.contains("a file already exists"), "{}", refused.stderr);
+        fleet.ticks_beyond(&file, None, BOOT_LIMIT)?;
+        Ok(())
+    }
 }

@@ -350,70 +350,6 @@ fn a_backup_is_brought_back() -> anyhow::Result<()> {
     as_another_cluster(&file)
 }
 
-/// A disk that was moved after the backup is not replaced by an empty one. Its VM starts when the file is back.
-#[test]
-fn a_restored_vm_gets_no_empty_disk() -> anyhow::Result<()> {
-    let mut all = Controllers::found(1)?;
-    let _agent = all.join_host()?;
-    for pool in ["old", "new"] {
-        let path = all.site.path(pool);
-        std::fs::create_dir(&path)?;
-        all.ok(&["pool", "create", pool, "--path", &path.display().to_string()])?;
-    }
-    let web = ["vm", "create", "web", "--driver", "test", "--mem-mib", "64", "--disk", "pool=new,size=8"];
-    all.ok(&[&web[..], &["--start", "--wait"]].concat())?;
-    all.ok(&["vm", "destroy", "web", "--wait"])?;
-    let move_to = |pool: &str| {
-        let words = ["vm", "migrate", "web", "--pool", pool, "--wait"];
-        // The host may not have checked the other pool yet.
-        eventually("the disk moves", LIMIT, || {
-            all.run(&words).and_then(Output::ok).map(drop).map_err(|e| e.to_string())
-        })
-    };
-    move_to("old")?;
-    let file = all.site.path("fleet.backup").display().to_string();
-    all.ok(&["backup", &file])?;
-    move_to("new")?;
-
-    all.bring_back(&file)?;
-    wait_host(&all, "Up")?;
-    all.ok(&["host", "uncordon", "h1"])?;
-    all.ok(&["vm", "start", "web"])?;
-    let vm: serde_json::Value = serde_json::from_str(&all.ok(&["vm", "show", "web", "-o", "json"])?)?;
-    let uid = vm["metadata"]["uid"].as_str().context("it has no uid")?;
-    let [old, new] = ["old", "new"].map(|pool| all.site.path(pool).join("volumes").join(uid));
-    let advice = format!("move {} there", new.join("vda.qcow2").display());
-    eventually("it does not start", LIMIT, || {
-        let told = all.run(&["vm", "show", "web", "-o", "json"]).and_then(Output::ok);
-        let told = told.map_err(|e| e.to_string())?;
-        if told.contains("\"phase\": \"Failed\"") && told.contains(&advice) { Ok(()) } else { Err(told) }
-    })?;
-    ensure!(!old.exists(), "something was made in {}", old.display());
-    std::fs::rename(&new, &old)?;
-    all.ok(&["vm", "start", "web", "--wait"]).map(drop)
-}
-
-/// A volume that a VM got after the backup stays in use. When the VM is adopted, the cluster knows that it has the volume.
-#[test]
-fn a_restored_volume_is_in_use() -> anyhow::Result<()> {
-    let mut all = Controllers::found(1)?;
-    let _agent = all.join_host()?;
-    all.ok(&["volume", "create", "data", "--pool", "local", "--host", "h1", "--size", "8"])?;
-    let file = all.site.path("fleet.backup").display().to_string();
-    all.ok(&["backup", &file])?;
-    let later = ["vm", "create", "later", "--driver", "test", "--mem-mib", "64", "--disk", "volume=data"];
-    all.ok(&[&later[..], &["--start", "--wait"]].concat())?;
-
-    all.bring_back(&file)?;
-    eventually("the host tells who has the volume", LIMIT, || {
-        let told = all.run(&["volume", "delete", "data"]).map_err(|e| e.to_string())?;
-        assert!(told.status != 0, "it was deleted under its VM");
-        if told.stderr.contains("guest later on host h1 has it") { Ok(()) } else { Err(told.stderr) }
-    })?;
-    all.ok(&["vm", "adopt", "later", "--wait"])?;
-    all.refused(&["volume", "delete", "data"], &["VM later has it"])
-}
-
 /// Guests that were started after the backup are left alone, and can be adopted while they run.
 fn take_in_what_outlived(all: &Controllers) -> anyhow::Result<()> {
     eventually("the host tells of what the backup does not know", LIMIT, || {
@@ -482,4 +418,72 @@ fn damaged(file: &str, site: &Site, restore: &Restore<'_>) -> anyhow::Result<()>
     check(&altered(whole.len() / 2, 1), "its checksum does not match")?;
     check(&altered(0, 1), "it is not a Dunlin backup")?;
     check(b"a letter to a friend, and not a short one either", "it is not a Dunlin backup")
+}
+
+mod long {
+    use super::*;
+
+    /// A disk that was moved after the backup is not replaced by an empty one. Its VM starts when the file is back.
+    #[test]
+    fn a_restored_vm_gets_no_empty_disk() -> anyhow::Result<()> {
+        let mut all = Controllers::found(1)?;
+        let _agent = all.join_host()?;
+        for pool in ["old", "new"] {
+            let path = all.site.path(pool);
+            std::fs::create_dir(&path)?;
+            all.ok(&["pool", "create", pool, "--path", &path.display().to_string()])?;
+        }
+        let web = ["vm", "create", "web", "--driver", "test", "--mem-mib", "64", "--disk", "pool=new,size=8"];
+        all.ok(&[&web[..], &["--start", "--wait"]].concat())?;
+        all.ok(&["vm", "destroy", "web", "--wait"])?;
+        let move_to = |pool: &str| {
+            let words = ["vm", "migrate", "web", "--pool", pool, "--wait"];
+            // The host may not have checked the other pool yet.
+            eventually("the disk moves", LIMIT, || {
+                all.run(&words).and_then(Output::ok).map(drop).map_err(|e| e.to_string())
+            })
+        };
+        move_to("old")?;
+        let file = all.site.path("fleet.backup").display().to_string();
+        all.ok(&["backup", &file])?;
+        move_to("new")?;
+
+        all.bring_back(&file)?;
+        wait_host(&all, "Up")?;
+        all.ok(&["host", "uncordon", "h1"])?;
+        all.ok(&["vm", "start", "web"])?;
+        let vm: serde_json::Value = serde_json::from_str(&all.ok(&["vm", "show", "web", "-o", "json"])?)?;
+        let uid = vm["metadata"]["uid"].as_str().context("it has no uid")?;
+        let [old, new] = ["old", "new"].map(|pool| all.site.path(pool).join("volumes").join(uid));
+        let advice = format!("move {} there", new.join("vda.qcow2").display());
+        eventually("it does not start", LIMIT, || {
+            let told = all.run(&["vm", "show", "web", "-o", "json"]).and_then(Output::ok);
+            let told = told.map_err(|e| e.to_string())?;
+            if told.contains("\"phase\": \"Failed\"") && told.contains(&advice) { Ok(()) } else { Err(told) }
+        })?;
+        ensure!(!old.exists(), "something was made in {}", old.display());
+        std::fs::rename(&new, &old)?;
+        all.ok(&["vm", "start", "web", "--wait"]).map(drop)
+    }
+
+    /// A volume that a VM got after the backup stays in use. When the VM is adopted, the cluster knows that it has the volume.
+    #[test]
+    fn a_restored_volume_is_in_use() -> anyhow::Result<()> {
+        let mut all = Controllers::found(1)?;
+        let _agent = all.join_host()?;
+        all.ok(&["volume", "create", "data", "--pool", "local", "--host", "h1", "--size", "8"])?;
+        let file = all.site.path("fleet.backup").display().to_string();
+        all.ok(&["backup", &file])?;
+        let later = ["vm", "create", "later", "--driver", "test", "--mem-mib", "64", "--disk", "volume=data"];
+        all.ok(&[&later[..], &["--start", "--wait"]].concat())?;
+
+        all.bring_back(&file)?;
+        eventually("the host tells who has the volume", LIMIT, || {
+            let told = all.run(&["volume", "delete", "data"]).map_err(|e| e.to_string())?;
+            assert!(told.status != 0, "it was deleted under its VM");
+            if told.stderr.contains("guest later on host h1 has it") { Ok(()) } else { Err(told.stderr) }
+        })?;
+        all.ok(&["vm", "adopt", "later", "--wait"])?;
+        all.refused(&["volume", "delete", "data"], &["VM later has it"])
+    }
 }

@@ -12,51 +12,6 @@ use dunlin_tests::{Fleet, FleetOptions, HostFolders, Ring, eventually};
 /// Limit for one migration or start, and the next tick of the guest.
 const MOVE_LIMIT: Duration = Duration::from_secs(60);
 
-/// A guest in a pool is migrated without a copy of its disk. It can start on another host with all of its data, and leaves nothing when it
-/// is deleted. Until then the pool cannot be deleted.
-#[test]
-fn real_qemu_a_vm_in_a_pool_is_on_no_host() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let share = fleet.scratch().join("share");
-    std::fs::create_dir(&share)?;
-    create(&fleet, "share", &share)?;
-    ready_on(&fleet, "share", 2)?;
-    let vm = fleet.create_ticking("web", "image=disk,format=raw,pool=share", &[])?;
-    let disk = share.join("volumes").join(vm.metadata.uid.to_string()).join("vda.raw");
-    let before = fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
-    let from = fleet.vm("web")?.status.host_name.context("no host")?;
-
-    fleet.ok(&["vm", "migrate", "web", "--wait"])?;
-    let after = fleet.ticks_beyond(&disk, Some(before.last_seq), MOVE_LIMIT)?;
-    assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
-    let migrations = fleet.migrations()?;
-    let figures = migrations.first().and_then(|migration| migration.status.figures).context("no figures")?;
-    assert_eq!(figures.disk_bytes, 0, "a disk was copied");
-
-    let on = fleet.vm("web")?.status.host_name.context("no host")?;
-    assert_ne!(on, from);
-    fleet.ok(&["vm", "destroy", "web"])?;
-    fleet.wait_phase("web", VmPhase::Stopped, MOVE_LIMIT)?;
-    let stopped = Ring::read(&disk)?;
-    fleet.ok(&["host", "cordon", on.as_str()])?;
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    assert_eq!(fleet.vm("web")?.status.host_name.as_ref(), Some(&from));
-    let again = fleet.ticks_beyond(&disk, Some(stopped.last_seq), BOOT_LIMIT)?;
-    assert_eq!((again.first_seq, again.boots), (0, 2), "it lost its past");
-
-    a_snapshot_is_on_no_host(&fleet, on.as_str())?;
-    let refused = fleet.run(&["pool", "delete", "share"])?.ok().expect_err("a VM has its disk there");
-    assert!(refused.to_string().contains("it has disks of VM"), "{refused}");
-    fleet.ok(&["vm", "delete", "web"])?;
-    eventually("its disk is gone", MOVE_LIMIT, || {
-        if disk.parent().is_some_and(Path::exists) { Err("it is there".to_owned()) } else { Ok(()) }
-    })?;
-    eventually("the pool can go", MOVE_LIMIT, || {
-        fleet.ok(&["pool", "delete", "share"]).map(drop).map_err(|e| e.to_string())
-    })
-}
-
 /// A snapshot is part of the disk, and can be reverted to on another host.
 fn a_snapshot_is_on_no_host(fleet: &Fleet, other: &str) -> anyhow::Result<()> {
     fleet.create_ticking("kept", "image=disk,format=qcow2,pool=share", &[])?;
@@ -76,9 +31,7 @@ fn a_snapshot_is_on_no_host(fleet: &Fleet, other: &str) -> anyhow::Result<()> {
 #[test]
 fn a_host_without_the_share_takes_no_vm() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
-    let Some(folders) = HostFolders::make(&fleet)? else {
-        anyhow::bail!("hosts have no file systems of their own: run the test as root");
-    };
+    let folders = HostFolders::make(&fleet)?;
     create(&fleet, "share", &folders.path(""))?;
     ready_on(&fleet, "share", 1)?;
     let told = fleet.ok(&["pool", "list", "-o", "wide"])?;
@@ -121,4 +74,54 @@ pub(crate) fn file_below(storage: &Path, vm: &Vm, disk: &Disk) -> PathBuf {
     let linked = if disk.linked { "+linked" } else { "" };
     let file = format!("{}{linked}.{}", disk.name, disk.format.as_str());
     storage.join("volumes").join(vm.metadata.uid.to_string()).join(file)
+}
+
+mod long {
+    use super::*;
+
+    /// A guest in a pool is migrated without a copy of its disk. It can start on another host with all of its data, and leaves nothing when
+    /// it is deleted. Until then the pool cannot be deleted.
+    #[test]
+    fn real_qemu_a_vm_in_a_pool_is_on_no_host() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let share = fleet.scratch().join("share");
+        std::fs::create_dir(&share)?;
+        create(&fleet, "share", &share)?;
+        ready_on(&fleet, "share", 2)?;
+        let vm = fleet.create_ticking("web", "image=disk,format=raw,pool=share", &[])?;
+        let disk = share.join("volumes").join(vm.metadata.uid.to_string()).join("vda.raw");
+        let before = fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
+        let from = fleet.vm("web")?.status.host_name.context("no host")?;
+
+        fleet.ok(&["vm", "migrate", "web", "--wait"])?;
+        let after = fleet.ticks_beyond(&disk, Some(before.last_seq), MOVE_LIMIT)?;
+        assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
+        let migrations = fleet.migrations()?;
+        let figures =
+            migrations.first().and_then(|migration| migration.status.figures).context("no figures")?;
+        assert_eq!(figures.disk_bytes, 0, "a disk was copied");
+
+        let on = fleet.vm("web")?.status.host_name.context("no host")?;
+        assert_ne!(on, from);
+        fleet.ok(&["vm", "destroy", "web"])?;
+        fleet.wait_phase("web", VmPhase::Stopped, MOVE_LIMIT)?;
+        let stopped = Ring::read(&disk)?;
+        fleet.ok(&["host", "cordon", on.as_str()])?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        assert_eq!(fleet.vm("web")?.status.host_name.as_ref(), Some(&from));
+        let again = fleet.ticks_beyond(&disk, Some(stopped.last_seq), BOOT_LIMIT)?;
+        assert_eq!((again.first_seq, again.boots), (0, 2), "it lost its past");
+
+        a_snapshot_is_on_no_host(&fleet, on.as_str())?;
+        let refused = fleet.run(&["pool", "delete", "share"])?.ok().expect_err("a VM has its disk there");
+        assert!(refused.to_string().contains("it has disks of VM"), "{refused}");
+        fleet.ok(&["vm", "delete", "web"])?;
+        eventually("its disk is gone", MOVE_LIMIT, || {
+            if disk.parent().is_some_and(Path::exists) { Err("it is there".to_owned()) } else { Ok(()) }
+        })?;
+        eventually("the pool can go", MOVE_LIMIT, || {
+            fleet.ok(&["pool", "delete", "share"]).map(drop).map_err(|e| e.to_string())
+        })
+    }
 }

@@ -108,31 +108,6 @@ fn is_empty(folder: &Path) -> anyhow::Result<bool> {
     Ok(entries.next().is_none())
 }
 
-/// The share of a pool is unmounted. A VM that needs it waits and says why, and nothing is written to the empty mount point. When the share
-/// is back, pool and VM continue automatically.
-#[test]
-fn a_pool_is_unmounted() -> anyhow::Result<()> {
-    let (site, _daemons) = cluster()?;
-    let share = Share::mount(&site)?;
-    create_pool(&site, "share", &share.at)?;
-    wait_ready(&site, "share")?;
-
-    share.unmount()?;
-    let problem = format!("{} has no marker of this pool", share.at.display());
-    wait_listed(&site, "share", &format!("h1: {problem}"))?;
-    let events = site.ok(&["event", "list"])?;
-    let is_it = |line: &&str| line.contains("PoolLost") && line.contains("host/h1");
-    let lost = events.lines().find(is_it).with_context(|| format!("no event: {events}"))?;
-    ensure!(lost.contains(&format!("storage pool share: {problem}")), "{lost}");
-
-    create_vm(&site, "late", "pool=share,size=8")?;
-    wait_reason(&site, "late", "no storage pool share")?;
-    ensure!(is_empty(&share.at)?, "something was written where the share was");
-    share.mount_again()?;
-    site.wait_vm("late", "Running")?;
-    wait_ready(&site, "share")
-}
-
 /// Maintenance of a pool is not an error, and nothing uses the pool. A VM that needs it waits, says why, and starts automatically
 /// afterwards.
 #[test]
@@ -154,34 +129,6 @@ fn a_pool_is_in_maintenance() -> anyhow::Result<()> {
     site.refused(&["pool", "set", "local", "--maintenance", "on"], 2, &["the storage of each host itself"])
 }
 
-/// A pool cannot be created on read-only storage. If a pool becomes read-only, new VMs get no disk in it. Both give the reason, and no part
-/// of the disk is left.
-#[test]
-fn a_pool_is_read_only() -> anyhow::Result<()> {
-    let (site, _daemons) = cluster()?;
-    let share = Share::mount(&site)?;
-    share.remount("ro")?;
-    create_pool(&site, "share", &share.at)?;
-    let problem = format!("h1: {} cannot be prepared: Read-only file system", share.at.display());
-    wait_listed(&site, "share", &problem)?;
-    for _ in 0..LOOKS {
-        // It remains until the host tries again in 10 s.
-        let line = listed(&site, "share")?;
-        ensure!(line.contains(&problem), "it is not said any more: {line}");
-    }
-    share.remount("rw")?;
-    wait_ready(&site, "share")?;
-
-    share.remount("ro")?;
-    create_vm(&site, "late", "pool=share,size=8")?;
-    let message = site.wait_vm("late", "Failed")?;
-    let says = "storage pool share on host h1: disk vda could not be made: Read-only file system";
-    ensure!(message.contains(says), "{message}");
-    ensure!(is_empty(&share.files.join("volumes"))?, "something is left of the disk");
-    share.remount("rw")?;
-    site.ok(&["vm", "start", "late", "--wait"]).map(drop)
-}
-
 /// A directory belongs to one pool of one cluster. A second pool is refused, and the error names the first one.
 #[test]
 fn a_directory_has_one_pool() -> anyhow::Result<()> {
@@ -200,18 +147,75 @@ fn a_directory_has_one_pool() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A server accepts connections but never answers. Its pool reports that, and VMs on other storage can start. No other pool may have the
-/// same target.
-#[test]
-fn a_server_is_silent() -> anyhow::Result<()> {
-    let (site, _daemons) = cluster()?;
-    let server = TcpListener::bind("127.0.0.1:0")?;
-    let target = format!("iscsi://{}/iqn.2026-01.org.example:tank", server.local_addr()?);
-    site.ok(&["pool", "create", "san", "--iscsi", &target])?;
-    create_vm(&site, "web", "empty=8")?;
-    site.wait_vm("web", "Running")?;
-    wait_listed(&site, "san", &format!("h1: {target} does not answer"))?;
-    let volume = ["volume", "create", "db", "--pool", "san", "--lun", "1"];
-    site.refused(&volume, 5, &["no host sees a LUN of pool san yet"])?;
-    site.refused(&["pool", "create", "twin", "--iscsi", &target], 2, &["is the target of pool san"])
+mod long {
+    use super::*;
+
+    /// The share of a pool is unmounted. A VM that needs it waits and says why, and nothing is written to the empty mount point. When the
+    /// share is back, pool and VM continue automatically.
+    #[test]
+    fn a_pool_is_unmounted() -> anyhow::Result<()> {
+        let (site, _daemons) = cluster()?;
+        let share = Share::mount(&site)?;
+        create_pool(&site, "share", &share.at)?;
+        wait_ready(&site, "share")?;
+
+        share.unmount()?;
+        let problem = format!("{} has no marker of this pool", share.at.display());
+        wait_listed(&site, "share", &format!("h1: {problem}"))?;
+        let events = site.ok(&["event", "list"])?;
+        let is_it = |line: &&str| line.contains("PoolLost") && line.contains("host/h1");
+        let lost = events.lines().find(is_it).with_context(|| format!("no event: {events}"))?;
+        ensure!(lost.contains(&format!("storage pool share: {problem}")), "{lost}");
+
+        create_vm(&site, "late", "pool=share,size=8")?;
+        wait_reason(&site, "late", "no storage pool share")?;
+        ensure!(is_empty(&share.at)?, "something was written where the share was");
+        share.mount_again()?;
+        site.wait_vm("late", "Running")?;
+        wait_ready(&site, "share")
+    }
+
+    /// A pool cannot be created on read-only storage. If a pool becomes read-only, new VMs get no disk in it. Both give the reason, and no
+    /// part of the disk is left.
+    #[test]
+    fn a_pool_is_read_only() -> anyhow::Result<()> {
+        let (site, _daemons) = cluster()?;
+        let share = Share::mount(&site)?;
+        share.remount("ro")?;
+        create_pool(&site, "share", &share.at)?;
+        let problem = format!("h1: {} cannot be prepared: Read-only file system", share.at.display());
+        wait_listed(&site, "share", &problem)?;
+        for _ in 0..LOOKS {
+            // It remains until the host tries again in 10 s.
+            let line = listed(&site, "share")?;
+            ensure!(line.contains(&problem), "it is not said any more: {line}");
+        }
+        share.remount("rw")?;
+        wait_ready(&site, "share")?;
+
+        share.remount("ro")?;
+        create_vm(&site, "late", "pool=share,size=8")?;
+        let message = site.wait_vm("late", "Failed")?;
+        let says = "storage pool share on host h1: disk vda could not be made: Read-only file system";
+        ensure!(message.contains(says), "{message}");
+        ensure!(is_empty(&share.files.join("volumes"))?, "something is left of the disk");
+        share.remount("rw")?;
+        site.ok(&["vm", "start", "late", "--wait"]).map(drop)
+    }
+
+    /// A server accepts connections but never answers. Its pool reports that, and VMs on other storage can start. No other pool may have
+    /// the same target.
+    #[test]
+    fn a_server_is_silent() -> anyhow::Result<()> {
+        let (site, _daemons) = cluster()?;
+        let server = TcpListener::bind("127.0.0.1:0")?;
+        let target = format!("iscsi://{}/iqn.2026-01.org.example:tank", server.local_addr()?);
+        site.ok(&["pool", "create", "san", "--iscsi", &target])?;
+        create_vm(&site, "web", "empty=8")?;
+        site.wait_vm("web", "Running")?;
+        wait_listed(&site, "san", &format!("h1: {target} does not answer"))?;
+        let volume = ["volume", "create", "db", "--pool", "san", "--lun", "1"];
+        site.refused(&volume, 5, &["no host sees a LUN of pool san yet"])?;
+        site.refused(&["pool", "create", "twin", "--iscsi", &target], 2, &["is the target of pool san"])
+    }
 }

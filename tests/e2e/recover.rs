@@ -16,107 +16,6 @@ use super::snapshot::later;
 /// Limit for a host to write the description of a VM next to its disks. It tries every 10 s.
 const RECORD_LIMIT: Duration = Duration::from_secs(60);
 
-/// A guest is killed with its cluster. In a new cluster it boots with all of its data.
-#[test]
-fn real_qemu_a_vm_comes_back_from_its_pool() -> anyhow::Result<()> {
-    let share = tempfile::tempdir()?;
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    pool::create(&fleet, "share", share.path())?;
-    pool::ready_on(&fleet, "share", 1)?;
-    let vm = fleet.create_ticking("web", "image=disk,format=raw,pool=share", &["--label", "tier=prod"])?;
-    let folder = share.path().join("volumes").join(vm.metadata.uid.to_string());
-    let disk = folder.join("vda.raw");
-    fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
-    written(&folder.join("vm.json"))?;
-    lose(fleet, &vm)?;
-    let last = Ring::read(&disk)?.last_seq;
-
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    adopt(&fleet, share.path())?;
-    let told = fleet.ok(&["pool", "recover", "old", "--dry-run"])?;
-    ensure!(told.contains("no image is called"), "{told}");
-    fleet.import_guest()?;
-    let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
-    ensure!(told.contains("1 of 1 objects came back"), "{told}");
-    let back = fleet.vm("web")?;
-    ensure!(back.metadata.uid == vm.metadata.uid && back.metadata.labels == vm.metadata.labels, "{back:?}");
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    let ring = fleet.ticks_beyond(&disk, Some(last), BOOT_LIMIT)?;
-    ensure!((ring.first_seq, ring.boots) == (0, 2), "it lost its past: {ring:?}");
-    Ok(())
-}
-
-/// A linked disk is recovered with the image that it needs, although the new cluster does not have that image. Then it can be moved like
-/// others.
-#[test]
-fn real_qemu_a_linked_disk_comes_back() -> anyhow::Result<()> {
-    let share = tempfile::tempdir()?;
-    let options = FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" };
-    let fleet = Fleet::start(options.clone())?;
-    fleet.import_guest()?;
-    pool::create(&fleet, "share", share.path())?;
-    pool::ready_on(&fleet, "share", 1)?;
-    let vm = fleet.create_ticking("web", "image=disk,pool=share,linked", &[])?;
-    later(&fleet, 3)?;
-    written(&share.path().join("volumes").join(vm.metadata.uid.to_string()).join("vm.json"))?;
-    lose(fleet, &vm)?;
-
-    let fleet = Fleet::start(options)?;
-    fleet.import_guest()?;
-    fleet.ok(&["image", "delete", "disk"])?;
-    adopt(&fleet, share.path())?;
-    let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
-    ensure!(told.contains("1 of 1 objects came back"), "{told}");
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    eventually("it has booted with what it had", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-    })?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    fleet.ok(&["vm", "migrate", "web", "--pool", "local", "--wait"])?;
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    eventually("it has booted with all of its data", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 3 ") { Ok(()) } else { Err(log) }
-    })
-}
-
-/// A template is recovered with its versions and their images. A VM that is created from it has the data of the first one.
-#[test]
-fn real_qemu_a_template_comes_back() -> anyhow::Result<()> {
-    let share = tempfile::tempdir()?;
-    let options = FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" };
-    let fleet = Fleet::start(options.clone())?;
-    fleet.import_guest()?;
-    pool::create(&fleet, "share", share.path())?;
-    pool::ready_on(&fleet, "share", 1)?;
-    let vm = fleet.create_ticking("web", "image=disk,pool=share", &[])?;
-    later(&fleet, 3)?;
-    for _ in 0..2 {
-        fleet.ok(&["template", "create", "site", "--vm", "web"])?;
-    }
-    let site = fleet.json(&["template", "show", "site"])?;
-    described(&fleet, share.path(), &site)?;
-    lose(fleet, &vm)?;
-
-    let fleet = Fleet::start(options)?;
-    adopt(&fleet, share.path())?;
-    let told = fleet.ok(&["pool", "recover", "old", "--dry-run"])?;
-    ensure!(told.contains("missing images: initrd, kernel; import them"), "{told}");
-    fleet.import_guest()?;
-    let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
-    ensure!(told.contains("4 of 4 objects came back"), "{told}");
-    let back = fleet.json(&["template", "show", "site"])?;
-    let numbers = |site: &Value| [0_usize, 1].map(|index| site["spec"]["versions"][index]["number"].clone());
-    ensure!(back["metadata"]["uid"] == site["metadata"]["uid"] && numbers(&back) == numbers(&site), "{back}");
-    fleet.ok(&["vm", "create", "copy", "--template", "site", "--start"])?;
-    eventually("it has booted with what was there", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "copy"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-    })
-}
-
 /// Waits until the pool has the descriptions of this template with two versions, and of all its images.
 fn described(fleet: &Fleet, share: &Path, template: &Value) -> anyhow::Result<()> {
     let folder = |object: &Value| {
@@ -204,4 +103,117 @@ pub(crate) fn lose(fleet: Fleet, vm: &Vm) -> anyhow::Result<()> {
 fn adopt(fleet: &Fleet, share: &Path) -> anyhow::Result<()> {
     fleet.ok(&["pool", "create", "old", "--path", &share.display().to_string(), "--adopt"])?;
     pool::ready_on(fleet, "old", 1)
+}
+
+mod long {
+    use super::*;
+
+    /// A guest is killed with its cluster. In a new cluster it boots with all of its data.
+    #[test]
+    fn real_qemu_a_vm_comes_back_from_its_pool() -> anyhow::Result<()> {
+        let share = tempfile::tempdir()?;
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        pool::create(&fleet, "share", share.path())?;
+        pool::ready_on(&fleet, "share", 1)?;
+        let vm =
+            fleet.create_ticking("web", "image=disk,format=raw,pool=share", &["--label", "tier=prod"])?;
+        let folder = share.path().join("volumes").join(vm.metadata.uid.to_string());
+        let disk = folder.join("vda.raw");
+        fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
+        written(&folder.join("vm.json"))?;
+        lose(fleet, &vm)?;
+        let last = Ring::read(&disk)?.last_seq;
+
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        adopt(&fleet, share.path())?;
+        let told = fleet.ok(&["pool", "recover", "old", "--dry-run"])?;
+        ensure!(told.contains("no image is called"), "{told}");
+        fleet.import_guest()?;
+        let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
+        ensure!(told.contains("1 of 1 objects came back"), "{told}");
+        let back = fleet.vm("web")?;
+        ensure!(
+            back.metadata.uid == vm.metadata.uid && back.metadata.labels == vm.metadata.labels,
+            "{back:?}"
+        );
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        let ring = fleet.ticks_beyond(&disk, Some(last), BOOT_LIMIT)?;
+        ensure!((ring.first_seq, ring.boots) == (0, 2), "it lost its past: {ring:?}");
+        Ok(())
+    }
+
+    /// A linked disk is recovered with the image that it needs, although the new cluster does not have that image. Then it can be moved
+    /// like others.
+    #[test]
+    fn real_qemu_a_linked_disk_comes_back() -> anyhow::Result<()> {
+        let share = tempfile::tempdir()?;
+        let options = FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" };
+        let fleet = Fleet::start(options.clone())?;
+        fleet.import_guest()?;
+        pool::create(&fleet, "share", share.path())?;
+        pool::ready_on(&fleet, "share", 1)?;
+        let vm = fleet.create_ticking("web", "image=disk,pool=share,linked", &[])?;
+        later(&fleet, 3)?;
+        written(&share.path().join("volumes").join(vm.metadata.uid.to_string()).join("vm.json"))?;
+        lose(fleet, &vm)?;
+
+        let fleet = Fleet::start(options)?;
+        fleet.import_guest()?;
+        fleet.ok(&["image", "delete", "disk"])?;
+        adopt(&fleet, share.path())?;
+        let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
+        ensure!(told.contains("1 of 1 objects came back"), "{told}");
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        eventually("it has booted with what it had", BOOT_LIMIT, || {
+            let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
+            if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
+        })?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        fleet.ok(&["vm", "migrate", "web", "--pool", "local", "--wait"])?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        eventually("it has booted with all of its data", BOOT_LIMIT, || {
+            let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
+            if log.contains("boot 3 ") { Ok(()) } else { Err(log) }
+        })
+    }
+
+    /// A template is recovered with its versions and their images. A VM that is created from it has the data of the first one.
+    #[test]
+    fn real_qemu_a_template_comes_back() -> anyhow::Result<()> {
+        let share = tempfile::tempdir()?;
+        let options = FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" };
+        let fleet = Fleet::start(options.clone())?;
+        fleet.import_guest()?;
+        pool::create(&fleet, "share", share.path())?;
+        pool::ready_on(&fleet, "share", 1)?;
+        let vm = fleet.create_ticking("web", "image=disk,pool=share", &[])?;
+        later(&fleet, 3)?;
+        for _ in 0..2 {
+            fleet.ok(&["template", "create", "site", "--vm", "web"])?;
+        }
+        let site = fleet.json(&["template", "show", "site"])?;
+        described(&fleet, share.path(), &site)?;
+        lose(fleet, &vm)?;
+
+        let fleet = Fleet::start(options)?;
+        adopt(&fleet, share.path())?;
+        let told = fleet.ok(&["pool", "recover", "old", "--dry-run"])?;
+        ensure!(told.contains("missing images: initrd, kernel; import them"), "{told}");
+        fleet.import_guest()?;
+        let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
+        ensure!(told.contains("4 of 4 objects came back"), "{told}");
+        let back = fleet.json(&["template", "show", "site"])?;
+        let numbers =
+            |site: &Value| [0_usize, 1].map(|index| site["spec"]["versions"][index]["number"].clone());
+        ensure!(
+            back["metadata"]["uid"] == site["metadata"]["uid"] && numbers(&back) == numbers(&site),
+            "{back}"
+        );
+        fleet.ok(&["vm", "create", "copy", "--template", "site", "--start"])?;
+        eventually("it has booted with what was there", BOOT_LIMIT, || {
+            let log = fleet.ok(&["vm", "logs", "copy"]).map_err(|e| e.to_string())?;
+            if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
+        })
+    }
 }

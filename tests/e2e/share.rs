@@ -141,98 +141,106 @@ fn mounts(fleet: &Fleet, host: &str, path: &Path) -> anyhow::Result<usize> {
     Ok(table.lines().filter(|line| line.split(' ').nth(4) == Some(path.as_str())).count())
 }
 
-/// The hosts mount the share of a pool. A guest on it is migrated without a copy of its disk, and nothing is written while the share is not
-/// mounted. The share is unmounted when the pool is deleted or in maintenance. If it does not exist, or the server has another name for it,
-/// the error says so.
-#[test]
-fn real_qemu_hosts_mount_the_share_of_a_pool() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let nas = Nas::start(&fleet)?;
-    let path = fleet.scratch().join("pools/share");
-    let create = |name: &str, share: &str, path: &Path| {
-        let at = path.display().to_string();
-        let words = ["pool", "create", name, "--nfs", share, "--path", &at, "--mount-options", "vers=4.1"];
-        fleet.ok(&words).map(drop)
-    };
-    create("share", &nas.share(), &path)?;
-    pool::ready_on(&fleet, "share", 2)?;
-    symlink(".", nas.files.join(LINK))?;
-    for (name, share, says) in [
-        ("wrong", format!("{}:/none", nas.address), "does not export /none".to_owned()),
-        ("linked", format!("{}/{LINK}", nas.share()), format!("its server calls it {}", nas.share())),
-    ] {
-        create(name, &share, &path.with_file_name(name))?;
-        eventually("the hosts say why", LOOK_LIMIT, || {
-            let shown = fleet.json(&["pool", "show", name]).map_err(|e| e.to_string())?.to_string();
-            if shown.matches(&says).count() == HOSTS.len() { Ok(()) } else { Err(shown) }
-        })?;
-        fleet.ok(&["pool", "delete", name])?;
-    }
+mod long {
+    use super::*;
 
-    let vm = fleet.create_ticking("web", "image=disk,format=raw,pool=share", &[])?;
-    let disk = nas.files.join("volumes").join(vm.metadata.uid.to_string()).join("vda.raw");
-    let before = fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
-    fleet.ok(&["vm", "migrate", "web", "--wait"])?;
-    let after = fleet.ticks_beyond(&disk, Some(before.last_seq), MOVE_LIMIT)?;
-    assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
-    let migrations = fleet.migrations()?;
-    let figures = migrations.first().and_then(|migration| migration.status.figures).context("no figures")?;
-    assert_eq!(figures.disk_bytes, 0, "a disk was copied");
-    assert_eq!(std::fs::read_dir(&path)?.count(), 0, "something was written below the share");
+    /// The hosts mount the share of a pool. A guest on it is migrated without a copy of its disk, and nothing is written while the share is
+    /// not mounted. The share is unmounted when the pool is deleted or in maintenance. If it does not exist, or the server has another name
+    /// for it, the error says so.
+    #[test]
+    fn real_qemu_hosts_mount_the_share_of_a_pool() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let nas = Nas::start(&fleet)?;
+        let path = fleet.scratch().join("pools/share");
+        let create = |name: &str, share: &str, path: &Path| {
+            let at = path.display().to_string();
+            let words =
+                ["pool", "create", name, "--nfs", share, "--path", &at, "--mount-options", "vers=4.1"];
+            fleet.ok(&words).map(drop)
+        };
+        create("share", &nas.share(), &path)?;
+        pool::ready_on(&fleet, "share", 2)?;
+        symlink(".", nas.files.join(LINK))?;
+        for (name, share, says) in [
+            ("wrong", format!("{}:/none", nas.address), "does not export /none".to_owned()),
+            ("linked", format!("{}/{LINK}", nas.share()), format!("its server calls it {}", nas.share())),
+        ] {
+            create(name, &share, &path.with_file_name(name))?;
+            eventually("the hosts say why", LOOK_LIMIT, || {
+                let shown = fleet.json(&["pool", "show", name]).map_err(|e| e.to_string())?.to_string();
+                if shown.matches(&says).count() == HOSTS.len() { Ok(()) } else { Err(shown) }
+            })?;
+            fleet.ok(&["pool", "delete", name])?;
+        }
 
-    fleet.ok(&["vm", "delete", "web", "--wait"])?;
-    fleet.ok(&["pool", "set", "share", "--maintenance", "on"])?;
-    unmounted(&fleet, &path)?;
-    fleet.ok(&["pool", "set", "share", "--maintenance", "off"])?;
-    pool::ready_on(&fleet, "share", 2)?;
-    eventually("the pool can go", LOOK_LIMIT, || {
-        fleet.ok(&["pool", "delete", "share"]).map(drop).map_err(|e| e.to_string())
-    })?;
-    unmounted(&fleet, &path)
-}
-
-/// A qcow2 file grows while its guest is migrated between hosts. Each host sees its current size. Otherwise it would overwrite what the
-/// last host has written.
-#[test]
-fn real_qemu_a_growing_disk_moves_on_a_share() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    let nas = Nas::start(&fleet)?;
-    let (share, path) = (nas.share(), fleet.scratch().join("pools/share").display().to_string());
-    let words = ["--nfs", &share, "--path", &path, "--mount-options", "vers=4.1"];
-    fleet.ok(&[&["pool", "create", "share"], &words[..]].concat())?;
-    pool::ready_on(&fleet, "share", 2)?;
-    let vm = fleet.create_ticking("web", "pool=share,size=64,format=qcow2", &[])?;
-    later(&fleet, 3)?;
-
-    let fill =
-        "yes $i | head -c 65536 >/tmp/c; dd if=/tmp/c of=/dev/vda bs=64k seek=$i conv=fsync 2>/dev/null";
-    let all = format!("i={}; while [ $i -lt {} ]; do {fill}; i=$((i+1)); done", FILLED.start, FILLED.end);
-    console(&fleet, "web", &format!("sh {all}; touch /tmp/full"), "heard sh i=", MOVE_LIMIT)?;
-    for _ in 0..3 {
+        let vm = fleet.create_ticking("web", "image=disk,format=raw,pool=share", &[])?;
+        let disk = nas.files.join("volumes").join(vm.metadata.uid.to_string()).join("vda.raw");
+        let before = fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
         fleet.ok(&["vm", "migrate", "web", "--wait"])?;
-    }
-    let wait = "sh until [ -e /tmp/full ]; do sleep 1; done; echo full-$((40+7))";
-    console(&fleet, "web", wait, "full-47", FILL_LIMIT)?;
-    let written = last(&fleet)?;
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        let after = fleet.ticks_beyond(&disk, Some(before.last_seq), MOVE_LIMIT)?;
+        assert_eq!((after.first_seq, after.boots), (0, 1), "it lost its past");
+        let migrations = fleet.migrations()?;
+        let figures =
+            migrations.first().and_then(|migration| migration.status.figures).context("no figures")?;
+        assert_eq!(figures.disk_bytes, 0, "a disk was copied");
+        assert_eq!(std::fs::read_dir(&path)?.count(), 0, "something was written below the share");
 
-    let disk = nas.files.join("volumes").join(vm.metadata.uid.to_string()).join("vda.qcow2");
-    let ring = Ring::at_rest(&disk)?;
-    ensure!(
-        (ring.first_seq, ring.boots) == (0, 1) && ring.last_seq >= written,
-        "{ring:?}, {written} written"
-    );
-    let raw = fleet.scratch().join("raw").display().to_string();
-    run("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", &disk.display().to_string(), &raw])?;
-    let content = std::fs::read(&raw)?;
-    for (number, cluster) in content.chunks(CLUSTER_BYTES).enumerate().skip(FILLED.start).take(FILLED.len()) {
-        let line = format!("{number}\n");
-        ensure!(
-            cluster.iter().eq(line.as_bytes().iter().cycle().take(CLUSTER_BYTES)),
-            "cluster {number} is another's"
-        );
+        fleet.ok(&["vm", "delete", "web", "--wait"])?;
+        fleet.ok(&["pool", "set", "share", "--maintenance", "on"])?;
+        unmounted(&fleet, &path)?;
+        fleet.ok(&["pool", "set", "share", "--maintenance", "off"])?;
+        pool::ready_on(&fleet, "share", 2)?;
+        eventually("the pool can go", LOOK_LIMIT, || {
+            fleet.ok(&["pool", "delete", "share"]).map(drop).map_err(|e| e.to_string())
+        })?;
+        unmounted(&fleet, &path)
     }
-    Ok(())
+
+    /// A qcow2 file grows while its guest is migrated between hosts. Each host sees its current size. Otherwise it would overwrite what the
+    /// last host has written.
+    #[test]
+    fn real_qemu_a_growing_disk_moves_on_a_share() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        let nas = Nas::start(&fleet)?;
+        let (share, path) = (nas.share(), fleet.scratch().join("pools/share").display().to_string());
+        let words = ["--nfs", &share, "--path", &path, "--mount-options", "vers=4.1"];
+        fleet.ok(&[&["pool", "create", "share"], &words[..]].concat())?;
+        pool::ready_on(&fleet, "share", 2)?;
+        let vm = fleet.create_ticking("web", "pool=share,size=64,format=qcow2", &[])?;
+        later(&fleet, 3)?;
+
+        let fill =
+            "yes $i | head -c 65536 >/tmp/c; dd if=/tmp/c of=/dev/vda bs=64k seek=$i conv=fsync 2>/dev/null";
+        let all = format!("i={}; while [ $i -lt {} ]; do {fill}; i=$((i+1)); done", FILLED.start, FILLED.end);
+        console(&fleet, "web", &format!("sh {all}; touch /tmp/full"), "heard sh i=", MOVE_LIMIT)?;
+        for _ in 0..3 {
+            fleet.ok(&["vm", "migrate", "web", "--wait"])?;
+        }
+        let wait = "sh until [ -e /tmp/full ]; do sleep 1; done; echo full-$((40+7))";
+        console(&fleet, "web", wait, "full-47", FILL_LIMIT)?;
+        let written = last(&fleet)?;
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+
+        let disk = nas.files.join("volumes").join(vm.metadata.uid.to_string()).join("vda.qcow2");
+        let ring = Ring::at_rest(&disk)?;
+        ensure!(
+            (ring.first_seq, ring.boots) == (0, 1) && ring.last_seq >= written,
+            "{ring:?}, {written} written"
+        );
+        let raw = fleet.scratch().join("raw").display().to_string();
+        run("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", &disk.display().to_string(), &raw])?;
+        let content = std::fs::read(&raw)?;
+        for (number, cluster) in
+            content.chunks(CLUSTER_BYTES).enumerate().skip(FILLED.start).take(FILLED.len())
+        {
+            let line = format!("{number}\n");
+            ensure!(
+                cluster.iter().eq(line.as_bytes().iter().cycle().take(CLUSTER_BYTES)),
+                "cluster {number} is another's"
+            );
+        }
+        Ok(())
+    }
 }

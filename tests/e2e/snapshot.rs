@@ -76,11 +76,14 @@ fn it_stays_where_they_are(fleet: &Fleet) -> anyhow::Result<()> {
 /// Kills the agent at different moments of a snapshot. The snapshot is then complete or has failed, and the guest keeps running.
 fn the_agent_dies_in_the_middle(fleet: &Fleet) -> anyhow::Result<()> {
     let host = fleet.vm("web")?.status.host_name.context("it is on a host")?.to_string();
+    let mut hits = 0;
     for (number, after_ms) in [0, 40, 120].into_iter().enumerate() {
         let name = format!("cut-{number}");
+        let agent = fleet.agent(&host)?;
         fleet.ok(&["snapshot", "create", "web", &name, "--memory"])?;
         std::thread::sleep(Duration::from_millis(after_ms));
-        fleet.agent(&host)?.kill()?;
+        agent.kill()?;
+        hits += u32::from(fleet.json(&["snapshot", "show", &name])?["status"]["phase"] == "Creating");
         fleet.up()?;
         let phase = eventually("it is decided", VERB_LIMIT, || {
             let snapshot = fleet.json(&["snapshot", "show", &name]).map_err(|e| e.to_string())?;
@@ -92,6 +95,7 @@ fn the_agent_dies_in_the_middle(fleet: &Fleet) -> anyhow::Result<()> {
         fleet.wait_phase("web", VmPhase::Running, BOOT_LIMIT)?;
         later(fleet, last(fleet)? + 1)?;
     }
+    assert!(hits > 0, "every snapshot was over before its agent was killed");
     Ok(())
 }
 

@@ -84,67 +84,6 @@ fn put(fleet: &Fleet, part: &str, range: &str, more: &[&str]) -> anyhow::Result<
     curl(fleet, &[&words[..], &["--header", &range], more].concat())
 }
 
-/// A file is sent in three parts. The second one is interrupted because the agents of all hosts are killed. The received data are kept and
-/// become the volume. Only then can a VM use it, with all data intact. When no guest writes to it any more, it is downloaded unchanged,
-/// also in two parts.
-#[test]
-fn real_qemu_a_volume_comes_and_goes_as_a_file() -> anyhow::Result<()> {
-    let (fleet, share) = start(3, 2, "qemu")?;
-    fleet.import_guest()?;
-    let mut content = vec![0; DISK_MIB * MIB];
-    content[KEPT_MIB * MIB..].copy_from_slice(&noise((DISK_MIB - KEPT_MIB) * MIB)?);
-    let whole = file(&fleet, "disk.raw", &content)?;
-    let folder = declare(&fleet, &share, &whole, "raw")?;
-    let early = fleet.run(&["vm", "create", "web", "--mem-mib", "64", "--disk", "volume=data"])?;
-    ensure!(early.status != 0 && early.stderr.contains("it is being uploaded"), "{}", early.stderr);
-
-    let (head, size) = (HEAD_MIB * MIB, content.len());
-    let first = file(&fleet, "head", &content[..head])?;
-    let told = put(&fleet, &first, &format!("0-{}/{size}", head - 1), &[])?.output()?;
-    let told = String::from_utf8(told.stdout)?;
-    ensure!(told.contains(&format!("\"received_bytes\":{head}")), "{told}");
-    let part = folder.join("upload");
-    let inode = part.metadata()?.ino();
-
-    let rest = file(&fleet, "rest", &content[head..])?;
-    let range = format!("{head}-{}/{size}", size - 1);
-    let mut slow = put(&fleet, &rest, &range, &["--limit-rate", "8M"])?.stdout(Stdio::null()).spawn()?;
-    eventually("more has come", VERB_LIMIT, || {
-        let bytes = part.metadata().map_err(|e| e.to_string())?.len();
-        if bytes > (head + 4 * MIB) as u64 { Ok(()) } else { Err(format!("{bytes} bytes are there")) }
-    })?;
-    ["host-1", "host-2"].iter().try_for_each(|host| fleet.agent(host)?.kill())?;
-    ensure!(!slow.wait()?.success(), "nobody was there to take it in");
-    fleet.up()?;
-    let words = ["volume", "upload", "data", &whole, "--pool", "share", "--format", "raw"];
-    fleet.ok(&words)?;
-    let volume = folder.join("volume.raw");
-    ensure!(volume.metadata()?.ino() == inode, "it was sent anew");
-    ensure!(std::fs::read(&volume)? == content, "it is another disk");
-    let record = std::fs::read_to_string(folder.join("volume.json"))?;
-    ensure!(record.contains("\"data\""), "the pool alone does not tell what it is: {record}");
-    fleet.ok(&words).context("it is there already")?;
-
-    fleet.create_ticking("web", "volume=data", &[])?;
-    fleet.ticks_beyond(&volume, None, BOOT_LIMIT)?;
-    snapshot::later(&fleet, 3)?;
-    let kept = sha256(&file(&fleet, "kept", &content[KEPT_MIB * MIB..])?)?;
-    let read = format!("sh dd if=/dev/vda bs=1M skip={KEPT_MIB} | sha256sum");
-    console(&fleet, "web", &read, &kept, BOOT_LIMIT)?;
-    let held = fleet.run(&["volume", "download", "data", "-"])?;
-    ensure!(held.status != 0 && held.stderr.contains("VM web writes to volume data"), "{}", held.stderr);
-    fleet.ok(&["vm", "destroy", "web", "--wait"])?;
-    fleet.wait_phase("web", VmPhase::Stopped, VERB_LIMIT)?;
-    for copy in download(&fleet)? {
-        let compared = Command::new("qemu-img")
-            .args(["compare", "-f", "qcow2", "-F", "raw"])
-            .args([&copy, &volume])
-            .output()?;
-        ensure!(compared.status.success(), "{}: {compared:?}", copy.display());
-    }
-    Ok(())
-}
-
 /// Downloads the whole volume with the CLI, and once in two parts: an interrupted download with the CLI, and the rest with REST.
 fn download(fleet: &Fleet) -> anyhow::Result<[PathBuf; 2]> {
     let [whole, parts] = ["whole.qcow2", "parts.qcow2"].map(|name| fleet.scratch().join(name));
@@ -195,4 +134,69 @@ fn half_a_volume_leaves_nothing() -> anyhow::Result<()> {
     ensure!(folder.join("upload").exists(), "nothing has come");
     fleet.ok(&["volume", "delete", "data"])?;
     gone(&folder)
+}
+
+mod long {
+    use super::*;
+
+    /// A file is sent in three parts. The second one is interrupted because the agents of all hosts are killed. The received data are kept
+    /// and become the volume. Only then can a VM use it, with all data intact. When no guest writes to it any more, it is downloaded
+    /// unchanged, also in two parts.
+    #[test]
+    fn real_qemu_a_volume_comes_and_goes_as_a_file() -> anyhow::Result<()> {
+        let (fleet, share) = start(3, 2, "qemu")?;
+        fleet.import_guest()?;
+        let mut content = vec![0; DISK_MIB * MIB];
+        content[KEPT_MIB * MIB..].copy_from_slice(&noise((DISK_MIB - KEPT_MIB) * MIB)?);
+        let whole = file(&fleet, "disk.raw", &content)?;
+        let folder = declare(&fleet, &share, &whole, "raw")?;
+        let early = fleet.run(&["vm", "create", "web", "--mem-mib", "64", "--disk", "volume=data"])?;
+        ensure!(early.status != 0 && early.stderr.contains("it is being uploaded"), "{}", early.stderr);
+
+        let (head, size) = (HEAD_MIB * MIB, content.len());
+        let first = file(&fleet, "head", &content[..head])?;
+        let told = put(&fleet, &first, &format!("0-{}/{size}", head - 1), &[])?.output()?;
+        let told = String::from_utf8(told.stdout)?;
+        ensure!(told.contains(&format!("\"received_bytes\":{head}")), "{told}");
+        let part = folder.join("upload");
+        let inode = part.metadata()?.ino();
+
+        let rest = file(&fleet, "rest", &content[head..])?;
+        let range = format!("{head}-{}/{size}", size - 1);
+        let mut slow = put(&fleet, &rest, &range, &["--limit-rate", "8M"])?.stdout(Stdio::null()).spawn()?;
+        eventually("more has come", VERB_LIMIT, || {
+            let bytes = part.metadata().map_err(|e| e.to_string())?.len();
+            if bytes > (head + 4 * MIB) as u64 { Ok(()) } else { Err(format!("{bytes} bytes are there")) }
+        })?;
+        ["host-1", "host-2"].iter().try_for_each(|host| fleet.agent(host)?.kill())?;
+        ensure!(!slow.wait()?.success(), "nobody was there to take it in");
+        fleet.up()?;
+        let words = ["volume", "upload", "data", &whole, "--pool", "share", "--format", "raw"];
+        fleet.ok(&words)?;
+        let volume = folder.join("volume.raw");
+        ensure!(volume.metadata()?.ino() == inode, "it was sent anew");
+        ensure!(std::fs::read(&volume)? == content, "it is another disk");
+        let record = std::fs::read_to_string(folder.join("volume.json"))?;
+        ensure!(record.contains("\"data\""), "the pool alone does not tell what it is: {record}");
+        fleet.ok(&words).context("it is there already")?;
+
+        fleet.create_ticking("web", "volume=data", &[])?;
+        fleet.ticks_beyond(&volume, None, BOOT_LIMIT)?;
+        snapshot::later(&fleet, 3)?;
+        let kept = sha256(&file(&fleet, "kept", &content[KEPT_MIB * MIB..])?)?;
+        let read = format!("sh dd if=/dev/vda bs=1M skip={KEPT_MIB} | sha256sum");
+        console(&fleet, "web", &read, &kept, BOOT_LIMIT)?;
+        let held = fleet.run(&["volume", "download", "data", "-"])?;
+        ensure!(held.status != 0 && held.stderr.contains("VM web writes to volume data"), "{}", held.stderr);
+        fleet.ok(&["vm", "destroy", "web", "--wait"])?;
+        fleet.wait_phase("web", VmPhase::Stopped, VERB_LIMIT)?;
+        for copy in download(&fleet)? {
+            let compared = Command::new("qemu-img")
+                .args(["compare", "-f", "qcow2", "-F", "raw"])
+                .args([&copy, &volume])
+                .output()?;
+            ensure!(compared.status.success(), "{}: {compared:?}", copy.display());
+        }
+        Ok(())
+    }
 }

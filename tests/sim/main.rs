@@ -38,10 +38,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub(crate) use world::World;
 use world::run;
 
-/// Seeds of a normal run, which takes half a minute on two CPUs without optimisation. `DUNLIN_SIM_SEEDS` sets their number
-/// (`make sim SEEDS=10000`), and `DUNLIN_SIM_SEED` the first one. A single seed replays a failure, and `DUNLIN_SIM_TRACE=1` prints its
-/// steps.
-const SEEDS: u64 = 120;
+/// Seeds in `make test`. `DUNLIN_SIM_SEEDS` sets their number (`make sim SEEDS=10000`), and `DUNLIN_SIM_SEED` the first one. A single seed
+/// replays a failure, and `DUNLIN_SIM_TRACE=1` prints its steps.
+const SEEDS: u64 = 16;
+
+/// Seeds in `make test-long`: enough for every outcome to occur.
+const LONG_SEEDS: u64 = 120;
 
 /// Number of seeds within which a deliberate fault must be found.
 const SEEDS_TO_FIND: u64 = 60;
@@ -76,7 +78,10 @@ fn run_all(seeds: impl Iterator<Item = u64>) -> Outcomes {
 /// tasks end. When the faults stop, the cluster settles as in the specs.
 #[test]
 fn whatever_breaks_the_fleet_heals() {
-    let (from, count) = (number("DUNLIN_SIM_SEED", 1), number("DUNLIN_SIM_SEEDS", SEEDS));
+    simulate(number("DUNLIN_SIM_SEED", 1), number("DUNLIN_SIM_SEEDS", SEEDS));
+}
+
+fn simulate(from: u64, count: u64) {
     let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64).min(4);
     let outcomes = std::thread::scope(|scope| {
         let share = |n: u64| move || run_all((from..from + count).filter(move |seed| seed % threads == n));
@@ -90,7 +95,7 @@ fn whatever_breaks_the_fleet_heals() {
         all
     });
     println!("{count} seeds from {from}: {outcomes:?}");
-    if count >= SEEDS {
+    if count >= LONG_SEEDS {
         for what in [
             "Moved",
             "StayedOnSource",
@@ -116,13 +121,23 @@ fn the_same_seed_goes_the_same_way() {
     }
 }
 
-/// Deliberate faults are found by some seed, which proves that the checks work.
-#[test]
-fn what_is_broken_is_found() {
-    for mutant in [Mutant::DisksLie, Mutant::LogLosesItsEnd] {
-        let found = |seed: &u64| catch_unwind(AssertUnwindSafe(|| drop(run(*seed, Some(mutant))))).is_err();
-        let seed = (1..=SEEDS_TO_FIND).find(found);
-        println!("{mutant:?}: found by seed {seed:?}");
-        assert!(seed.is_some(), "{mutant:?} was not found");
+mod long {
+    use super::*;
+
+    #[test]
+    fn every_outcome_occurs() {
+        simulate(1, LONG_SEEDS);
+    }
+
+    /// Deliberate faults are found by some seed, which proves that the checks work.
+    #[test]
+    fn what_is_broken_is_found() {
+        for mutant in [Mutant::DisksLie, Mutant::LogLosesItsEnd] {
+            let found =
+                |seed: &u64| catch_unwind(AssertUnwindSafe(|| drop(run(*seed, Some(mutant))))).is_err();
+            let seed = (1..=SEEDS_TO_FIND).find(found);
+            println!("{mutant:?}: found by seed {seed:?}");
+            assert!(seed.is_some(), "{mutant:?} was not found");
+        }
     }
 }

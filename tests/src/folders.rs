@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::Fleet;
 
@@ -19,14 +19,11 @@ pub struct HostFolders {
 }
 
 impl HostFolders {
-    /// Creates the folder, and restarts the agents so that they see it. None: the hosts have no namespaces, because the test does not run
-    /// as root.
-    pub fn make(fleet: &Fleet) -> anyhow::Result<Option<Self>> {
+    /// Creates the folder, and restarts the agents so that they see it. Fails without root, because the hosts then have no namespaces.
+    pub fn make(fleet: &Fleet) -> anyhow::Result<Self> {
         let text = std::fs::read(fleet.dir().join("fleet.json")).context("reading the fleet's record")?;
         let plan: serde_json::Value = serde_json::from_slice(&text)?;
-        if plan["namespaces"] != true {
-            return Ok(None);
-        }
+        ensure!(plan["namespaces"] == true, "hosts have no file systems of their own: run the test as root");
         let tag = plan["tag"].as_str().context("no tag")?;
         let path = PathBuf::from(format!("/etc/dunlin-test-{tag}"));
         let mut folders = Self { path: path.clone(), behind: Vec::new(), netns: Vec::new() };
@@ -42,7 +39,7 @@ impl HostFolders {
             fleet.agent(&format!("host-{number}"))?.kill()?;
         }
         fleet.up()?;
-        Ok(Some(folders))
+        Ok(folders)
     }
 
     /// The path of a file in it, which is the same on every host.

@@ -33,9 +33,11 @@ use uuid::Uuid;
 use self::agent::Host;
 use super::{Concerned, Memory, Observed, concerned, desired, step};
 
-/// Number of seeds in an ordinary run, which takes some ten seconds unoptimised. `DUNLIN_SIM_SEEDS` sets another number,
+/// Number of seeds in `make test`. `DUNLIN_SIM_SEEDS` sets another number,
 /// `DUNLIN_SIM_SEED` the first seed: the seed of a failure is enough to repeat it.
-const SEEDS: u64 = 120;
+const SEEDS: u64 = 16;
+/// Number of seeds in `make test-long`: enough for every outcome to occur.
+const LONG_SEEDS: u64 = 120;
 /// Length of a tick in phase 1, ms.
 const TICK_MS: u64 = 50;
 /// Number of ticks in phase 1.
@@ -432,6 +434,10 @@ fn a_vm_never_runs_twice_and_the_fleet_heals() {
     let from: u64 = std::env::var("DUNLIN_SIM_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     let count: u64 =
         std::env::var("DUNLIN_SIM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS);
+    simulate(from, count);
+}
+
+fn simulate(from: u64, count: u64) {
     let mut outcomes: BTreeMap<String, u32> = BTreeMap::new();
     for seed in from..from + count {
         let world = run(seed);
@@ -446,7 +452,7 @@ fn a_vm_never_runs_twice_and_the_fleet_heals() {
     }
     println!("{count} seeds from {from}: {outcomes:?}");
     // A simulation in which little happens proves nothing: each of these outcomes must have occurred.
-    if count >= SEEDS {
+    if count >= LONG_SEEDS {
         for outcome in [
             "Moved",
             "StayedOnSource",
@@ -460,5 +466,12 @@ fn a_vm_never_runs_twice_and_the_fleet_heals() {
         ] {
             assert!(outcomes.contains_key(outcome), "nothing ended {outcome}: {outcomes:?}");
         }
+    }
+}
+
+mod long {
+    #[test]
+    fn every_outcome_occurs() {
+        super::simulate(1, super::LONG_SEEDS);
     }
 }

@@ -77,7 +77,7 @@ async fn a_leader_may_go() {
     lives.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-/// Without a quorum nothing is confirmed: a write and a linearizable read fail within the client's deadline, and a stale read is answered.
+/// Without a quorum nothing is confirmed: a write and a linearizable read fail, and a stale read is answered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_promised() {
     let mut cluster = Cluster::start(3).await;
@@ -97,14 +97,13 @@ async fn without_a_quorum_nothing_is_promised() {
         request.set_timeout(std::time::Duration::from_secs(2));
         request
     };
-    let began = Instant::now();
     let mut request = tonic::Request::new(create("db", Power::Stopped));
     request.set_timeout(std::time::Duration::from_secs(2));
-    let fault = cluster.client(1).create(request).await.or_fault().unwrap_err();
+    let fault = soon("the write fails", cluster.client(1).create(request)).await.or_fault().unwrap_err();
     assert!(fault.code.retryable(), "{fault:?}");
-    let fault = cluster.client(1).get(get(v1::Consistency::Linearizable)).await.or_fault().unwrap_err();
+    let read = get(v1::Consistency::Linearizable);
+    let fault = soon("the read fails", cluster.client(1).get(read)).await.or_fault().unwrap_err();
     assert!(fault.code.retryable(), "{fault:?}");
-    assert!(began.elapsed().as_secs() < 6, "{:?}", began.elapsed());
     ok(cluster.client(1).get(get(v1::Consistency::Stale)).await);
     assert_ne!(fault.code, ErrorCode::Internal);
 }

@@ -27,40 +27,47 @@ pub(crate) fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
-/// After each cut the controller starts without help, in a later term than any it has voted in. It has everything that was acknowledged:
-/// objects with log records of 100 bytes to 1 MiB, and deletions.
-#[test]
-fn a_power_cut_loses_nothing_acknowledged() -> anyhow::Result<()> {
-    let cuts = usize::try_from(number("DUNLIN_CUTS", CUTS as u64))?;
-    let seed = number("DUNLIN_SEED", 0x00d0_711a);
-    let mut dice = Dice::new(seed);
-    let site = Site::new()?;
-    machine::prepare(&site)?;
-    let (mut ledger, mut term, mut acknowledged, mut bytes) = (Ledger::default(), 0, 0, 0);
-    for cut in 0..=cuts {
-        let machine = Machine::start(&site)?;
-        let (listed, now) = (load::names(&site)?, machine.term()?);
-        ensure!(now > term, "it leads in term {now}, and had voted in term {term}: run {cut}, seed {seed}");
-        ledger.judge(&listed).map_err(|lost| lost.context(format!("run {cut}, seed {seed}")))?;
-        term = now;
-        if cut == cuts {
-            break;
+mod long {
+    use super::*;
+
+    /// After each cut the controller starts without help, in a later term than any it has voted in. It has everything that was
+    /// acknowledged: objects with log records of 100 bytes to 1 MiB, and deletions.
+    #[test]
+    fn a_power_cut_loses_nothing_acknowledged() -> anyhow::Result<()> {
+        let cuts = usize::try_from(number("DUNLIN_CUTS", CUTS as u64))?;
+        let seed = number("DUNLIN_SEED", 0x00d0_711a);
+        let mut dice = Dice::new(seed);
+        let site = Site::new()?;
+        machine::prepare(&site)?;
+        let (mut ledger, mut term, mut acknowledged, mut bytes) = (Ledger::default(), 0, 0, 0);
+        for cut in 0..=cuts {
+            let machine = Machine::start(&site)?;
+            let (listed, now) = (load::names(&site)?, machine.term()?);
+            ensure!(
+                now > term,
+                "it leads in term {now}, and had voted in term {term}: run {cut}, seed {seed}"
+            );
+            ledger.judge(&listed).map_err(|lost| lost.context(format!("run {cut}, seed {seed}")))?;
+            term = now;
+            if cut == cuts {
+                break;
+            }
+            let writers = Writers::start(&site, listed, dice.throw())?;
+            writers.until_acknowledged(dice.below(LOAD_WRITES))?;
+            std::thread::sleep(Duration::from_millis(dice.below(AFTER_MS) as u64));
+            machine.cut_power()?;
+            ledger = writers.end()?;
+            acknowledged += ledger.acknowledged();
+            bytes += ledger.bytes;
+            if cut % 20 == 19 {
+                println!("{} cuts, {acknowledged} writes of {} MiB", cut + 1, bytes >> 20);
+            }
         }
-        let writers = Writers::start(&site, listed, dice.throw())?;
-        writers.until_acknowledged(dice.below(LOAD_WRITES))?;
-        std::thread::sleep(Duration::from_millis(dice.below(AFTER_MS) as u64));
-        machine.cut_power()?;
-        ledger = writers.end()?;
-        acknowledged += ledger.acknowledged();
-        bytes += ledger.bytes;
-        if cut % 20 == 19 {
-            println!("{} cuts, {acknowledged} writes of {} MiB", cut + 1, bytes >> 20);
-        }
+        println!(
+            "{cuts} power cuts, seed {seed}: {acknowledged} writes of {} MiB acknowledged, none lost, term {term}",
+            bytes >> 20
+        );
+        ensure!(acknowledged > cuts, "the load has hardly written");
+        Ok(())
     }
-    println!(
-        "{cuts} power cuts, seed {seed}: {acknowledged} writes of {} MiB acknowledged, none lost, term {term}",
-        bytes >> 20
-    );
-    ensure!(acknowledged > cuts, "the load has hardly written");
-    Ok(())
 }

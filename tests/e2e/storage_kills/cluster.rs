@@ -48,6 +48,14 @@ pub(super) struct Heard {
     pub(super) last: u64,
 }
 
+/// How the work went once.
+pub(super) struct Round {
+    pub(super) took: Duration,
+    pub(super) outcome: &'static str,
+    /// The command was still waiting for the work when the kill came.
+    pub(super) was_interrupted: bool,
+}
+
 pub(super) struct Cluster {
     /// Dropped first, because the folder of the cluster cannot be removed while this is mounted there.
     disk: HostDisk,
@@ -87,12 +95,8 @@ impl Cluster {
         heard(&String::from_utf8_lossy(&log)).context("web has not written since it booted")
     }
 
-    /// Does the work once. `blow`: what is killed, and when after the start. Returns how long the work took, and its outcome.
-    pub(super) fn round(
-        &mut self,
-        work: Work,
-        blow: Option<(Blow, Duration)>,
-    ) -> anyhow::Result<(Duration, &'static str)> {
+    /// Does the work once. `blow`: what is killed, and when after the start.
+    pub(super) fn round(&mut self, work: Work, blow: Option<(Blow, Duration)>) -> anyhow::Result<Round> {
         self.spare_restarts()?;
         let line = work.command(self)?;
         let words: Vec<&str> = line.split(' ').collect();
@@ -100,11 +104,12 @@ impl Cluster {
         let (known, begun) = (self.heard()?, Instant::now());
         let mut command = self.fleet.command(&words)?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let child = command.spawn().context("starting dunlin")?;
-        let mut before = known;
+        let mut child = command.spawn().context("starting dunlin")?;
+        let (mut before, mut was_interrupted) = (known, false);
         if let Some((blow, after)) = blow {
             // The test chooses this moment, so there is no condition to wait for.
             std::thread::sleep(after);
+            was_interrupted = child.try_wait()?.is_none();
             before = self.strike(blow, &leader, &agent)?;
             self.fleet.up()?;
         }
@@ -119,7 +124,7 @@ impl Cluster {
             Ok(outcome)
         };
         let said = || format!("dunlin {line}: {}, {}", told.status, String::from_utf8_lossy(&told.stderr));
-        Ok((took, check().with_context(said)?))
+        Ok(Round { took, outcome: check().with_context(said)?, was_interrupted })
     }
 
     /// Kills the processes. Returns what `web` had printed before that.

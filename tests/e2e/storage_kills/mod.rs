@@ -19,31 +19,6 @@ use crate::power::number;
 /// Default number: one killed process and one power cut.
 const KILLS: u64 = 2;
 
-#[test]
-fn real_qemu_a_creation_is_cut_off() -> anyhow::Result<()> {
-    cut_off(Work::Create)
-}
-
-#[test]
-fn real_qemu_a_clone_is_cut_off() -> anyhow::Result<()> {
-    cut_off(Work::Clone)
-}
-
-#[test]
-fn real_qemu_a_move_is_cut_off() -> anyhow::Result<()> {
-    cut_off(Work::Move)
-}
-
-#[test]
-fn real_qemu_a_backup_is_cut_off() -> anyhow::Result<()> {
-    cut_off(Work::BackUp)
-}
-
-#[test]
-fn real_qemu_a_restore_is_cut_off() -> anyhow::Result<()> {
-    cut_off(Work::Restore)
-}
-
 fn cut_off(work: Work) -> anyhow::Result<()> {
     let mut cluster = Cluster::start()?;
     let done = again_and_again(&mut cluster, work);
@@ -58,17 +33,54 @@ fn again_and_again(cluster: &mut Cluster, work: Work) -> anyhow::Result<()> {
     let (kills, seed) = (number("DUNLIN_KILLS", KILLS), number("DUNLIN_SEED", 0x00d0_711a));
     let mut dice = Dice::new(seed);
     work.prepare(cluster)?;
-    let (lasts, outcome) = cluster.round(work, None).with_context(|| format!("{work:?}, without a kill"))?;
-    println!("{work:?}: {outcome} after {lasts:.1?}");
-    let lasts_ms = u64::try_from(lasts.as_millis())?;
+    let calm = cluster.round(work, None).with_context(|| format!("{work:?}, without a kill"))?;
+    println!("{work:?}: {} after {:.1?}", calm.outcome, calm.took);
+    let lasts_ms = u64::try_from(calm.took.as_millis())?;
+    // An earlier kill may come before the command has sent its request.
+    let begun_ms = lasts_ms / 8;
+    let mut hits = |blow: Blow, after_ms: u64| -> anyhow::Result<bool> {
+        let kill = format!("{work:?}, seed {seed}: {blow:?} after {after_ms} ms");
+        let round = cluster.round(work, Some((blow, Duration::from_millis(after_ms))));
+        let round = round.with_context(|| kill.clone())?;
+        println!("{kill}: {} after {:.1?}", round.outcome, round.took);
+        Ok(round.was_interrupted && after_ms >= begun_ms)
+    };
+    let mut has_hit = false;
     for kill in 0..kills {
         let processes = [Blow::Agent, Blow::Leader, Blow::Both];
         let blow = if kill % 2 == 1 { Blow::Power } else { processes[dice.below(processes.len())] };
-        let after_ms = dice.within(0, lasts_ms);
-        let hit = format!("{work:?}, seed {seed}, kill {kill}: {blow:?} after {after_ms} ms");
-        let round = cluster.round(work, Some((blow, Duration::from_millis(after_ms))));
-        let (took, outcome) = round.with_context(|| hit.clone())?;
-        println!("{hit}: {outcome} after {took:.1?}");
+        has_hit |= hits(blow, dice.within(0, lasts_ms))?;
     }
+    // The work may have become faster than it was measured.
+    anyhow::ensure!(has_hit || hits(Blow::Both, begun_ms)?, "no kill has interrupted {work:?}");
     cluster.web_is_whole()
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn real_qemu_a_creation_is_cut_off() -> anyhow::Result<()> {
+        cut_off(Work::Create)
+    }
+
+    #[test]
+    fn real_qemu_a_clone_is_cut_off() -> anyhow::Result<()> {
+        cut_off(Work::Clone)
+    }
+
+    #[test]
+    fn real_qemu_a_move_is_cut_off() -> anyhow::Result<()> {
+        cut_off(Work::Move)
+    }
+
+    #[test]
+    fn real_qemu_a_backup_is_cut_off() -> anyhow::Result<()> {
+        cut_off(Work::BackUp)
+    }
+
+    #[test]
+    fn real_qemu_a_restore_is_cut_off() -> anyhow::Result<()> {
+        cut_off(Work::Restore)
+    }
 }

@@ -41,23 +41,8 @@ fn the_manual_has_the_same_table() -> anyhow::Result<()> {
 }
 
 #[test]
-fn real_qemu_the_storage_of_a_host() -> anyhow::Result<()> {
-    every_verb(Kind::Host)
-}
-
-#[test]
-fn real_qemu_a_directory() -> anyhow::Result<()> {
-    every_verb(Kind::Directory)
-}
-
-#[test]
 fn real_qemu_an_nfs_share() -> anyhow::Result<()> {
     every_verb(Kind::Share)
-}
-
-#[test]
-fn real_qemu_luns() -> anyhow::Result<()> {
-    every_verb(Kind::Luns)
 }
 
 /// The pool lists exactly the actions that work.
@@ -90,4 +75,23 @@ fn every_verb(kind: Kind) -> anyhow::Result<()> {
         setup.fleet.tell_logs();
     }
     done
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn real_qemu_the_storage_of_a_host() -> anyhow::Result<()> {
+        every_verb(Kind::Host)
+    }
+
+    #[test]
+    fn real_qemu_a_directory() -> anyhow::Result<()> {
+        every_verb(Kind::Directory)
+    }
+
+    #[test]
+    fn real_qemu_luns() -> anyhow::Result<()> {
+        every_verb(Kind::Luns)
+    }
 }

@@ -95,36 +95,6 @@ impl Drop for Frozen {
 /// libvirt gives up on a container that it cannot kill after some six seconds, and reports its end.
 const GIVES_UP_WITHIN: Duration = Duration::from_secs(15);
 
-/// A process that waits for its disk cannot be killed. libvirt gives up on such a container after some seconds,
-/// reports its end once, and then lists it as running; or it does not even notice that `libvirt_lxc` has ended. The
-/// driver still reports the end, once the disk answers.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_dies_slowly_is_told_of() {
-    let fixture = LibvirtFixture::new("lxc:///system");
-    let driver = fixture.open(0).await.expect("open");
-    let vm: VmId = "00000000-0000-4000-9300-000000000002".parse().expect("uid");
-    let started = driver.start(fixture.launch(0, vm, Incarnation(3))).await.expect("start");
-    let uri = fixture.uri(0).parse().expect("uri");
-    let (client, mut events) = Client::open(&uri, None).await.expect("somebody else who listens");
-    client.call(&RegisterDomainEvent { event: 0, domain: None }).await.expect("register");
-
-    say(&*driver, vm, "true", super::conforms::PATIENCE).await.expect("it is up, in its own root");
-    let frozen = Frozen::new(&first_process(&started));
-    say(&*driver, vm, "while :; do echo x >/waits; done", super::conforms::PATIENCE)
-        .await
-        .expect("it writes");
-    fixture.kill(0, vm).await;
-    let told = async {
-        while !matches!(events.recv().await, Ok(Event::Lifecycle(told)) if told.event == lifecycle::STOPPED) {
-        }
-    };
-    let noticed = tokio::time::timeout(GIVES_UP_WITHIN, told).await.is_ok();
-    println!("libvirt has noticed: {noticed}");
-    drop(frozen);
-    until(&*driver, "dead", |guest| matches!(guest.run, Run::Ended(EndCause::Died, _))).await;
-    driver.forget(vm).await.expect("forget");
-}
-
 /// On a busy machine libvirt misses one of forty reboots, so five in a row are no coincidence.
 const REBOOTS_MISSED_MAX: Incarnation = Incarnation(9);
 
@@ -141,67 +111,107 @@ async fn reboots(driver: &dyn Hypervisor, started: &Guest) -> bool {
     is_up
 }
 
-/// A container has the memory, CPUs and interfaces of its spec and no others. It can reboot itself, reacts to its
-/// power button, and its definition in libvirt is read as the same spec.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_container_is_what_its_spec_says() {
-    let fixture = LibvirtFixture::new("lxc:///system");
-    let driver = fixture.open(0).await.expect("open");
-    assert!(
-        driver.makes_ends().await.expect("connected"),
-        "a container's interfaces are its driver's to make"
-    );
-    let vm: VmId = "00000000-0000-4000-9300-000000000001".parse().expect("uid");
-    let mut launch = fixture.launch(0, vm, Incarnation(3));
-    let (mac, tap) = (Some("52:54:00:12:34:56".parse().expect("mac")), "dltest0".to_owned());
-    let network = NicNetwork::Tap(tap.clone());
-    launch.spec.nics = vec![Nic { mac, model: NicModel::default(), network, limits: NicLimits::default() }];
-    launch.spec.cpus = 2;
-    launch.nics = vec![LaunchNic::Veth { interface: tap, bridge: None }];
-    let mut spec = launch.spec.clone();
-    spec.disks[0].source = dunlin_model::vm::DiskSource::Path(launch.disks[0].path.display().to_string());
-    let started = driver.start(launch.clone()).await.expect("start");
+mod long {
+    use super::*;
 
-    let init = first_process(&started);
-    assert_eq!(memory_limit(&init), (spec.mem_mib << 20).to_string());
-    let shown = Command::new("nsenter").args(["--target", &init, "--net", "ip", "-brief", "link"]).output();
-    let shown = String::from_utf8(shown.expect("nsenter runs").stdout).expect("text");
-    let links: Vec<&str> = shown.lines().collect();
-    assert!(links.len() == 2 && links[1].starts_with("eth0@") && links[1].contains(",UP"), "{shown}");
+    /// A process that waits for its disk cannot be killed. libvirt gives up on such a container after some seconds,
+    /// reports its end once, and then lists it as running; or it does not even notice that `libvirt_lxc` has ended. The
+    /// driver still reports the end, once the disk answers.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_container_that_dies_slowly_is_told_of() {
+        let fixture = LibvirtFixture::new("lxc:///system");
+        let driver = fixture.open(0).await.expect("open");
+        let vm: VmId = "00000000-0000-4000-9300-000000000002".parse().expect("uid");
+        let started = driver.start(fixture.launch(0, vm, Incarnation(3))).await.expect("start");
+        let uri = fixture.uri(0).parse().expect("uri");
+        let (client, mut events) = Client::open(&uri, None).await.expect("somebody else who listens");
+        client.call(&RegisterDomainEvent { event: 0, domain: None }).await.expect("register");
 
-    let mut runs = 4..;
-    let mut last = started;
-    while !reboots(&*driver, &last).await {
-        driver.forget(vm).await.expect("forget");
-        let incarnation = Incarnation(runs.next().expect("a number"));
-        assert!(incarnation < REBOOTS_MISSED_MAX, "libvirt misses every reboot");
-        last = driver.start(Launch { incarnation, ..launch.clone() }).await.expect("start");
-    }
-
-    for incarnation in runs.take(3) {
+        say(&*driver, vm, "true", super::super::conforms::PATIENCE).await.expect("it is up, in its own root");
+        let frozen = Frozen::new(&first_process(&started));
+        say(&*driver, vm, "while :; do echo x >/waits; done", super::super::conforms::PATIENCE)
+            .await
+            .expect("it writes");
         fixture.kill(0, vm).await;
+        let told = async {
+            while !matches!(events.recv().await, Ok(Event::Lifecycle(told)) if told.event == lifecycle::STOPPED)
+            {
+            }
+        };
+        let noticed = tokio::time::timeout(GIVES_UP_WITHIN, told).await.is_ok();
+        println!("libvirt has noticed: {noticed}");
+        drop(frozen);
         until(&*driver, "dead", |guest| matches!(guest.run, Run::Ended(EndCause::Died, _))).await;
         driver.forget(vm).await.expect("forget");
-        driver
-            .start(Launch { incarnation: Incarnation(incarnation), ..launch.clone() })
-            .await
-            .expect("start");
     }
 
-    // A driver that does not know the container.
-    let config = LibvirtConfig::new(fixture.path(0, "another agent"), &fixture.uri(0)).expect("uri");
-    let other = Libvirt::open(config).expect("open");
-    let foreign = other.foreign().await.expect("foreign");
-    let found = foreign.iter().find(|foreign| foreign.vm == vm).expect("it is seen");
-    let read = found.spec.as_ref().expect("it has a spec");
-    assert_eq!((&read.disks[0].source, read.cpus, read.mem_mib), (&spec.disks[0].source, 2, spec.mem_mib));
-    assert_eq!((&read.nics, read.driver), (&spec.nics, spec.driver), "left out: {:?}", found.left_out);
-    drop(other);
+    /// A container has the memory, CPUs and interfaces of its spec and no others. It can reboot itself, reacts to its
+    /// power button, and its definition in libvirt is read as the same spec.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_container_is_what_its_spec_says() {
+        let fixture = LibvirtFixture::new("lxc:///system");
+        let driver = fixture.open(0).await.expect("open");
+        assert!(
+            driver.makes_ends().await.expect("connected"),
+            "a container's interfaces are its driver's to make"
+        );
+        let vm: VmId = "00000000-0000-4000-9300-000000000001".parse().expect("uid");
+        let mut launch = fixture.launch(0, vm, Incarnation(3));
+        let (mac, tap) = (Some("52:54:00:12:34:56".parse().expect("mac")), "dltest0".to_owned());
+        let network = NicNetwork::Tap(tap.clone());
+        launch.spec.nics =
+            vec![Nic { mac, model: NicModel::default(), network, limits: NicLimits::default() }];
+        launch.spec.cpus = 2;
+        launch.nics = vec![LaunchNic::Veth { interface: tap, bridge: None }];
+        let mut spec = launch.spec.clone();
+        spec.disks[0].source = dunlin_model::vm::DiskSource::Path(launch.disks[0].path.display().to_string());
+        let started = driver.start(launch.clone()).await.expect("start");
 
-    say(&*driver, vm, "true", super::conforms::PATIENCE).await.expect("it is up");
-    driver.shutdown(vm).await.expect("shutdown");
-    let off = |guest: &Guest| matches!(guest.run, Run::Ended(EndCause::GuestShutdown, _));
-    until(&*driver, "off", off).await;
-    driver.forget(vm).await.expect("forget");
-    assert!(!Path::new("/var/lib/dunlin/roots").join(vm.to_string()).exists(), "a link is left");
+        let init = first_process(&started);
+        assert_eq!(memory_limit(&init), (spec.mem_mib << 20).to_string());
+        let shown =
+            Command::new("nsenter").args(["--target", &init, "--net", "ip", "-brief", "link"]).output();
+        let shown = String::from_utf8(shown.expect("nsenter runs").stdout).expect("text");
+        let links: Vec<&str> = shown.lines().collect();
+        assert!(links.len() == 2 && links[1].starts_with("eth0@") && links[1].contains(",UP"), "{shown}");
+
+        let mut runs = 4..;
+        let mut last = started;
+        while !reboots(&*driver, &last).await {
+            driver.forget(vm).await.expect("forget");
+            let incarnation = Incarnation(runs.next().expect("a number"));
+            assert!(incarnation < REBOOTS_MISSED_MAX, "libvirt misses every reboot");
+            last = driver.start(Launch { incarnation, ..launch.clone() }).await.expect("start");
+        }
+
+        for incarnation in runs.take(3) {
+            fixture.kill(0, vm).await;
+            until(&*driver, "dead", |guest| matches!(guest.run, Run::Ended(EndCause::Died, _))).await;
+            driver.forget(vm).await.expect("forget");
+            driver
+                .start(Launch { incarnation: Incarnation(incarnation), ..launch.clone() })
+                .await
+                .expect("start");
+        }
+
+        // A driver that does not know the container.
+        let config = LibvirtConfig::new(fixture.path(0, "another agent"), &fixture.uri(0)).expect("uri");
+        let other = Libvirt::open(config).expect("open");
+        let foreign = other.foreign().await.expect("foreign");
+        let found = foreign.iter().find(|foreign| foreign.vm == vm).expect("it is seen");
+        let read = found.spec.as_ref().expect("it has a spec");
+        assert_eq!(
+            (&read.disks[0].source, read.cpus, read.mem_mib),
+            (&spec.disks[0].source, 2, spec.mem_mib)
+        );
+        assert_eq!((&read.nics, read.driver), (&spec.nics, spec.driver), "left out: {:?}", found.left_out);
+        drop(other);
+
+        say(&*driver, vm, "true", super::super::conforms::PATIENCE).await.expect("it is up");
+        driver.shutdown(vm).await.expect("shutdown");
+        let off = |guest: &Guest| matches!(guest.run, Run::Ended(EndCause::GuestShutdown, _));
+        until(&*driver, "off", off).await;
+        driver.forget(vm).await.expect("forget");
+        assert!(!Path::new("/var/lib/dunlin/roots").join(vm.to_string()).exists(), "a link is left");
+    }
 }

@@ -86,36 +86,41 @@ async fn a_raw_disk_is_read_as_it_was() {
     }
 }
 
-/// The copies for a snapshot do not prevent a move of the disk. The next snapshot is of the new file.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_moves_lets_go_of_its_snapshot() {
-    let fleet = Fleet::new();
-    let (qemu, launch) = (fleet.driver("a"), fleet.launch(&fleet.disk("a"), false));
-    qemu.start(launch.clone()).await.expect("start");
-    fleet.wait_tick("a", 2).await;
-    qemu.take_snapshot(fleet.vm, fleet.raw_snapshot("one")).await.expect("take");
-    let (old, new) = (fleet.path("a.raw"), fleet.disk("b"));
-    let to = LaunchDisk { path: new.clone(), ..launch.disks[0].clone() };
-    qemu.move_disk(fleet.vm, old.clone(), to, 0).await.expect("move");
-    let is_at = |guest: &Guest, state: fn(&DiskMoveState) -> bool| {
-        guest.disk_move.as_ref().is_some_and(|moving| state(&moving.state))
-    };
-    fleet.until(&qemu, "the copy", |guest| is_at(guest, |state| *state == DiskMoveState::Ready)).await;
-    qemu.hold_for_disk(fleet.vm).await.expect("hold");
-    let stands = |guest: &Guest| is_at(guest, |state| matches!(state, DiskMoveState::AtSwitchover { .. }));
-    fleet.until(&qemu, "the switch", stands).await;
-    qemu.switch_disk(fleet.vm).await.expect("switch");
-    qemu.end_disk_move(fleet.vm).await.expect("end");
-    std::fs::remove_file(old).expect("nobody needs it");
+mod long {
+    use super::*;
 
-    let gone =
-        qemu.read_snapshot_disk(fleet.vm, fleet.raw_disk("one", SnapshotSource::Process), fleet.path(""));
-    assert_eq!(gone.await.expect_err("it made way").kind, Refused);
-    let path = [("vda".parse().expect("name"), new.clone())].into();
-    let parts = SnapshotParts { copy_before_write: path, ..fleet.raw_snapshot("two") };
-    qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take another");
-    qemu.drop_snapshot(fleet.vm, parts).await.expect("drop");
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
-    fleet.assert_on_disk(&["a"], &new);
+    /// The copies for a snapshot do not prevent a move of the disk. The next snapshot is of the new file.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_disk_that_moves_lets_go_of_its_snapshot() {
+        let fleet = Fleet::new();
+        let (qemu, launch) = (fleet.driver("a"), fleet.launch(&fleet.disk("a"), false));
+        qemu.start(launch.clone()).await.expect("start");
+        fleet.wait_tick("a", 2).await;
+        qemu.take_snapshot(fleet.vm, fleet.raw_snapshot("one")).await.expect("take");
+        let (old, new) = (fleet.path("a.raw"), fleet.disk("b"));
+        let to = LaunchDisk { path: new.clone(), ..launch.disks[0].clone() };
+        qemu.move_disk(fleet.vm, old.clone(), to, 0).await.expect("move");
+        let is_at = |guest: &Guest, state: fn(&DiskMoveState) -> bool| {
+            guest.disk_move.as_ref().is_some_and(|moving| state(&moving.state))
+        };
+        fleet.until(&qemu, "the copy", |guest| is_at(guest, |state| *state == DiskMoveState::Ready)).await;
+        qemu.hold_for_disk(fleet.vm).await.expect("hold");
+        let stands =
+            |guest: &Guest| is_at(guest, |state| matches!(state, DiskMoveState::AtSwitchover { .. }));
+        fleet.until(&qemu, "the switch", stands).await;
+        qemu.switch_disk(fleet.vm).await.expect("switch");
+        qemu.end_disk_move(fleet.vm).await.expect("end");
+        std::fs::remove_file(old).expect("nobody needs it");
+
+        let gone =
+            qemu.read_snapshot_disk(fleet.vm, fleet.raw_disk("one", SnapshotSource::Process), fleet.path(""));
+        assert_eq!(gone.await.expect_err("it made way").kind, Refused);
+        let path = [("vda".parse().expect("name"), new.clone())].into();
+        let parts = SnapshotParts { copy_before_write: path, ..fleet.raw_snapshot("two") };
+        qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take another");
+        qemu.drop_snapshot(fleet.vm, parts).await.expect("drop");
+        fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
+        fleet.assert_on_disk(&["a"], &new);
+    }
 }

@@ -112,128 +112,132 @@ async fn a_disk_moves_under_its_guest() {
     fleet.assert_on_disk(&["a"], &files[2]);
 }
 
-/// If a copy is cancelled, or cannot begin, the guest continues with its file, and another copy can begin.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_copy_is_called_off() {
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking("a").await;
-    let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
-    let missing = disk(&fleet.path("no-such-file"));
-    let error = qemu.move_disk(fleet.vm, from.clone(), missing, 0).await.expect_err("no file");
-    assert!(error.kind == Refused && error.message.contains("no-such-file"), "{error}");
-    assert_eq!(qemu.hold_for_disk(fleet.vm).await.expect_err("nothing is copied").kind, Refused);
-    assert_eq!(qemu.switch_disk(fleet.vm).await.expect_err("nothing was copied").kind, Refused);
-    for (waits, stands) in [(false, false), (true, false), (true, true)] {
-        qemu.move_disk(fleet.vm, from.clone(), disk(&to), 0).await.expect("move");
-        if waits {
-            fleet.until_copied(&qemu).await;
+mod long {
+    use super::*;
+
+    /// If a copy is cancelled, or cannot begin, the guest continues with its file, and another copy can begin.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_copy_is_called_off() {
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking("a").await;
+        let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
+        let missing = disk(&fleet.path("no-such-file"));
+        let error = qemu.move_disk(fleet.vm, from.clone(), missing, 0).await.expect_err("no file");
+        assert!(error.kind == Refused && error.message.contains("no-such-file"), "{error}");
+        assert_eq!(qemu.hold_for_disk(fleet.vm).await.expect_err("nothing is copied").kind, Refused);
+        assert_eq!(qemu.switch_disk(fleet.vm).await.expect_err("nothing was copied").kind, Refused);
+        for (waits, stands) in [(false, false), (true, false), (true, true)] {
+            qemu.move_disk(fleet.vm, from.clone(), disk(&to), 0).await.expect("move");
+            if waits {
+                fleet.until_copied(&qemu).await;
+            }
+            if stands {
+                qemu.hold_for_disk(fleet.vm).await.expect("hold");
+                fleet.until_held(&qemu, 0).await;
+            }
+            qemu.end_disk_move(fleet.vm).await.expect("call off");
+            assert_eq!(fleet.guest(&qemu).await.disk_move, None);
+            fleet.assert_goes_on("a").await;
         }
-        if stands {
-            qemu.hold_for_disk(fleet.vm).await.expect("hold");
-            fleet.until_held(&qemu, 0).await;
+        fleet.end(&qemu).await;
+        fleet.assert_on_disk(&["a"], &from);
+    }
+
+    /// Copies can be cancelled at any moment under a guest that writes all the time. QEMU could crash from that: one of
+    /// a hundred did, with a simpler way to cancel.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_guest_that_writes_outlives_cancelled_copies() {
+        const COPIES: usize = 100;
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking("a").await;
+        let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
+        // Behind the ticks on the disk.
+        let writes = "dd if=/dev/zero of=/dev/vda bs=4k seek=9000 count=2000 oflag=direct";
+        fleet.shell(&qemu, &format!("while :; do {writes}; done >/dev/null 2>&1 &")).await;
+        for copy in 0..COPIES {
+            let begun = qemu.move_disk(fleet.vm, from.clone(), disk(&to), 1).await;
+            begun.unwrap_or_else(|error| panic!("copy {copy}: {error}"));
+            qemu.end_disk_move(fleet.vm).await.unwrap_or_else(|error| panic!("copy {copy}: {error}"));
         }
-        qemu.end_disk_move(fleet.vm).await.expect("call off");
-        assert_eq!(fleet.guest(&qemu).await.disk_move, None);
+        assert_eq!(fleet.guest(&qemu).await.run, Run::Running);
         fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
     }
-    fleet.end(&qemu).await;
-    fleet.assert_on_disk(&["a"], &from);
-}
 
-/// Copies can be cancelled at any moment under a guest that writes all the time. QEMU could crash from that: one of
-/// a hundred did, with a simpler way to cancel.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_writes_outlives_cancelled_copies() {
-    const COPIES: usize = 100;
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking("a").await;
-    let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
-    // Behind the ticks on the disk.
-    let writes = "dd if=/dev/zero of=/dev/vda bs=4k seek=9000 count=2000 oflag=direct";
-    fleet.shell(&qemu, &format!("while :; do {writes}; done >/dev/null 2>&1 &")).await;
-    for copy in 0..COPIES {
-        let begun = qemu.move_disk(fleet.vm, from.clone(), disk(&to), 1).await;
-        begun.unwrap_or_else(|error| panic!("copy {copy}: {error}"));
-        qemu.end_disk_move(fleet.vm).await.unwrap_or_else(|error| panic!("copy {copy}: {error}"));
+    /// If an agent dies while it cancels a copy, the next one completes that, and the guest continues.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_driver_cancels_a_copy() {
+        let fleet = Fleet::new();
+        let mut qemu = fleet.ticking("a").await;
+        let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
+        for has_stopped in [false, true] {
+            qemu.move_disk(fleet.vm, from.clone(), disk(&to), 1).await.expect("move");
+            close(qemu).await;
+            fleet.die_cancelling(has_stopped).await;
+            qemu = fleet.driver("a");
+            fleet.until_moving(&qemu, "its end", |state| matches!(state, DiskMoveState::Failed(_))).await;
+            qemu.end_disk_move(fleet.vm).await.expect("end");
+            fleet.assert_goes_on("a").await;
+        }
+        fleet.end(&qemu).await;
+        fleet.assert_on_disk(&["a"], &from);
     }
-    assert_eq!(fleet.guest(&qemu).await.run, Run::Running);
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
-}
 
-/// If an agent dies while it cancels a copy, the next one completes that, and the guest continues.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_driver_cancels_a_copy() {
-    let fleet = Fleet::new();
-    let mut qemu = fleet.ticking("a").await;
-    let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
-    for has_stopped in [false, true] {
-        qemu.move_disk(fleet.vm, from.clone(), disk(&to), 1).await.expect("move");
+    /// A paused guest stays paused, whether the copy is cancelled or becomes its disk.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_paused_guest_stays_paused() {
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking("a").await;
+        let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
+        qemu.pause(fleet.vm).await.expect("pause");
+        for is_cancelled in [true, false] {
+            qemu.move_disk(fleet.vm, from.clone(), disk(&to), 0).await.expect("move");
+            let is_ready =
+                |guest: &Guest| guest.disk_move.as_ref().is_some_and(|it| it.state == DiskMoveState::Ready);
+            fleet.until(&qemu, "the copy", is_ready).await;
+            if !is_cancelled {
+                qemu.hold_for_disk(fleet.vm).await.expect("hold");
+                qemu.switch_disk(fleet.vm).await.expect("switch");
+            }
+            qemu.end_disk_move(fleet.vm).await.expect("end");
+            let guest = fleet.guest(&qemu).await;
+            assert_eq!((guest.run, guest.disk_move), (Run::Paused, None));
+        }
+        qemu.resume(fleet.vm).await.expect("resume");
+        fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
+        fleet.assert_on_disk(&["a"], &to);
+    }
+
+    /// A guest that is stopped for the switch stays stopped under a new driver, even if the record has a migration that
+    /// was cancelled long before.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_old_migration_lets_no_guest_go_on() {
+        let fleet = Fleet::new();
+        let mut qemu = fleet.ticking("a").await;
+        let (other, endpoint) = fleet.receiving("b").await;
+        qemu.migrate_out(fleet.vm, endpoint, Terms::default()).await.expect("begin");
+        fleet.until_at_switchover(&qemu).await;
+        qemu.migrate_cancel(fleet.vm).await.expect("cancel");
+        fleet.until_ended(&other).await;
+        fleet.end(&other).await;
+        fleet.assert_goes_on("a").await;
+
+        let (from, to) = (fleet.path("a.raw"), fleet.disk("c"));
+        qemu.move_disk(fleet.vm, from, disk(&to), 0).await.expect("move");
+        fleet.until_copied(&qemu).await;
+        qemu.hold_for_disk(fleet.vm).await.expect("hold");
         close(qemu).await;
-        fleet.die_cancelling(has_stopped).await;
         qemu = fleet.driver("a");
-        fleet.until_moving(&qemu, "its end", |state| matches!(state, DiskMoveState::Failed(_))).await;
+        fleet.until_held(&qemu, 0).await;
+        qemu.migrate_cancel(fleet.vm).await.expect("there is none");
+        let told_ms = now_ms();
+        qemu.switch_disk(fleet.vm).await.expect("switch");
+        let resumed = fleet.until(&qemu, "it goes on", |guest| guest.resumed_at_ms.is_some()).await;
+        assert!(resumed.resumed_at_ms >= Some(told_ms), "it went on before it was told to: {resumed:?}");
         qemu.end_disk_move(fleet.vm).await.expect("end");
         fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
+        fleet.assert_on_disk(&["a"], &to);
     }
-    fleet.end(&qemu).await;
-    fleet.assert_on_disk(&["a"], &from);
-}
-
-/// A paused guest stays paused, whether the copy is cancelled or becomes its disk.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_paused_guest_stays_paused() {
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking("a").await;
-    let (from, to) = (fleet.path("a.raw"), fleet.disk("b"));
-    qemu.pause(fleet.vm).await.expect("pause");
-    for is_cancelled in [true, false] {
-        qemu.move_disk(fleet.vm, from.clone(), disk(&to), 0).await.expect("move");
-        let is_ready =
-            |guest: &Guest| guest.disk_move.as_ref().is_some_and(|it| it.state == DiskMoveState::Ready);
-        fleet.until(&qemu, "the copy", is_ready).await;
-        if !is_cancelled {
-            qemu.hold_for_disk(fleet.vm).await.expect("hold");
-            qemu.switch_disk(fleet.vm).await.expect("switch");
-        }
-        qemu.end_disk_move(fleet.vm).await.expect("end");
-        let guest = fleet.guest(&qemu).await;
-        assert_eq!((guest.run, guest.disk_move), (Run::Paused, None));
-    }
-    qemu.resume(fleet.vm).await.expect("resume");
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
-    fleet.assert_on_disk(&["a"], &to);
-}
-
-/// A guest that is stopped for the switch stays stopped under a new driver, even if the record has a migration that
-/// was cancelled long before.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_old_migration_lets_no_guest_go_on() {
-    let fleet = Fleet::new();
-    let mut qemu = fleet.ticking("a").await;
-    let (other, endpoint) = fleet.receiving("b").await;
-    qemu.migrate_out(fleet.vm, endpoint, Terms::default()).await.expect("begin");
-    fleet.until_at_switchover(&qemu).await;
-    qemu.migrate_cancel(fleet.vm).await.expect("cancel");
-    fleet.until_ended(&other).await;
-    fleet.end(&other).await;
-    fleet.assert_goes_on("a").await;
-
-    let (from, to) = (fleet.path("a.raw"), fleet.disk("c"));
-    qemu.move_disk(fleet.vm, from, disk(&to), 0).await.expect("move");
-    fleet.until_copied(&qemu).await;
-    qemu.hold_for_disk(fleet.vm).await.expect("hold");
-    close(qemu).await;
-    qemu = fleet.driver("a");
-    fleet.until_held(&qemu, 0).await;
-    qemu.migrate_cancel(fleet.vm).await.expect("there is none");
-    let told_ms = now_ms();
-    qemu.switch_disk(fleet.vm).await.expect("switch");
-    let resumed = fleet.until(&qemu, "it goes on", |guest| guest.resumed_at_ms.is_some()).await;
-    assert!(resumed.resumed_at_ms >= Some(told_ms), "it went on before it was told to: {resumed:?}");
-    qemu.end_disk_move(fleet.vm).await.expect("end");
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
-    fleet.assert_on_disk(&["a"], &to);
 }

@@ -17,57 +17,6 @@ fn with_firmware(vars: &str, mut launch: Launch) -> Launch {
     launch
 }
 
-/// UEFI variables and the TPM's data migrate with the guest. Nothing is left of them on the old host once the VM is erased there.
-#[tokio::test(flavor = "multi_thread")]
-async fn variables_and_a_tpm_move_along() {
-    let fleet = Fleet::new();
-    let a = fleet.driver("a");
-    a.start(with_firmware("", fleet.launch(&fleet.disk("a"), false))).await.expect("start");
-    fleet.wait_serial("a", "ready ").await;
-    let mount = "insmod /modules.d/efivarfs.ko; mount -t efivarfs none /tmp";
-    let told =
-        fleet.shell(&a, &format!("{mount}; printf '\\007\\000\\000\\000kept' > {VARIABLE}; echo $?")).await;
-    assert!(told.contains("\n0\r"), "{told}");
-    // Extending a register needs the TPM itself, not only what the kernel knows about it.
-    let version = "cat /sys/class/tpm/tpm0/tpm_version_major /sys/class/tpm/tpm0/pcr-sha256/16";
-    let told = fleet.shell(&a, version).await;
-    assert!(told.contains("\n2\r") && told.contains(&"0".repeat(64)), "{told}");
-
-    let b = fleet.move_to("b", a, with_firmware("", fleet.incoming(&fleet.disk("b"), false))).await;
-    let told = fleet.shell(&b, &format!("tail -c 4 {VARIABLE}; echo; {version}")).await;
-    assert!(told.contains("kept") && told.contains("\n2\r") && told.contains(&"0".repeat(64)), "{told}");
-    b.destroy(fleet.vm).await.expect("destroy");
-    b.forget(fleet.vm).await.expect("forget");
-    let (vars, tpm) = (fleet.run_dir("b").vars(), fleet.run_dir("b").tpm());
-    let kept = std::fs::read(&vars).expect("variables");
-    assert!(kept.windows(4).any(|part| part == b"kept") && tpm.join("tpm2-00.permall").is_file());
-    b.erase(fleet.vm).await.expect("erase");
-    assert!(!vars.exists() && !tpm.exists());
-}
-
-/// UEFI variables in a file that both hosts reach are used by the host that runs the guest, and kept when the VM is
-/// erased. They cannot be replaced while it runs.
-#[tokio::test(flavor = "multi_thread")]
-async fn variables_in_a_shared_file() {
-    let fleet = Fleet::new();
-    let (a, vars) = (fleet.driver("a"), fleet.path("shared vars.fd"));
-    let shared = vars.to_str().expect("text");
-    a.start(with_firmware(shared, fleet.launch(&fleet.disk("a"), false))).await.expect("start");
-    fleet.wait_serial("a", "ready ").await;
-    let b = fleet.move_to("b", a, with_firmware(shared, fleet.incoming(&fleet.disk("b"), false))).await;
-    let mount = "insmod /modules.d/efivarfs.ko; mount -t efivarfs none /tmp";
-    let told =
-        fleet.shell(&b, &format!("{mount}; printf '\\007\\000\\000\\000kept' > {VARIABLE}; echo $?")).await;
-    assert!(told.contains("\n0\r"), "{told}");
-    let others = br#"{"version":1,"uefi":"eA=="}"#.to_vec();
-    let refused = b.put_firmware(fleet.vm, shared.to_owned(), others).await.expect_err("the guest has them");
-    assert!(refused.message.contains("a guest has it open"), "{refused}");
-    fleet.end(&b).await;
-    b.erase(fleet.vm).await.expect("erase");
-    let kept = std::fs::read(&vars).expect("variables");
-    assert!(kept.windows(4).any(|part| part == b"kept") && !fleet.run_dir("b").vars().exists());
-}
-
 /// A snapshot of a VM that is off contains its UEFI variables, even if none of its disks can have a snapshot.
 #[tokio::test]
 async fn a_snapshot_without_disks_has_the_variables() {
@@ -93,4 +42,62 @@ async fn a_snapshot_without_disks_has_the_variables() {
     assert_eq!(std::fs::read(&vars).expect("read"), b"variables");
     qemu.drop_snapshot(fleet.vm, parts).await.expect("drop");
     assert!(!firmware.file.exists());
+}
+
+mod long {
+    use super::*;
+
+    /// UEFI variables and the TPM's data migrate with the guest. Nothing is left of them on the old host once the VM is erased there.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn variables_and_a_tpm_move_along() {
+        let fleet = Fleet::new();
+        let a = fleet.driver("a");
+        a.start(with_firmware("", fleet.launch(&fleet.disk("a"), false))).await.expect("start");
+        fleet.wait_serial("a", "ready ").await;
+        let mount = "insmod /modules.d/efivarfs.ko; mount -t efivarfs none /tmp";
+        let told = fleet
+            .shell(&a, &format!("{mount}; printf '\\007\\000\\000\\000kept' > {VARIABLE}; echo $?"))
+            .await;
+        assert!(told.contains("\n0\r"), "{told}");
+        // Extending a register needs the TPM itself, not only what the kernel knows about it.
+        let version = "cat /sys/class/tpm/tpm0/tpm_version_major /sys/class/tpm/tpm0/pcr-sha256/16";
+        let told = fleet.shell(&a, version).await;
+        assert!(told.contains("\n2\r") && told.contains(&"0".repeat(64)), "{told}");
+
+        let b = fleet.move_to("b", a, with_firmware("", fleet.incoming(&fleet.disk("b"), false))).await;
+        let told = fleet.shell(&b, &format!("tail -c 4 {VARIABLE}; echo; {version}")).await;
+        assert!(told.contains("kept") && told.contains("\n2\r") && told.contains(&"0".repeat(64)), "{told}");
+        b.destroy(fleet.vm).await.expect("destroy");
+        b.forget(fleet.vm).await.expect("forget");
+        let (vars, tpm) = (fleet.run_dir("b").vars(), fleet.run_dir("b").tpm());
+        let kept = std::fs::read(&vars).expect("variables");
+        assert!(kept.windows(4).any(|part| part == b"kept") && tpm.join("tpm2-00.permall").is_file());
+        b.erase(fleet.vm).await.expect("erase");
+        assert!(!vars.exists() && !tpm.exists());
+    }
+
+    /// UEFI variables in a file that both hosts reach are used by the host that runs the guest, and kept when the VM is
+    /// erased. They cannot be replaced while it runs.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn variables_in_a_shared_file() {
+        let fleet = Fleet::new();
+        let (a, vars) = (fleet.driver("a"), fleet.path("shared vars.fd"));
+        let shared = vars.to_str().expect("text");
+        a.start(with_firmware(shared, fleet.launch(&fleet.disk("a"), false))).await.expect("start");
+        fleet.wait_serial("a", "ready ").await;
+        let b = fleet.move_to("b", a, with_firmware(shared, fleet.incoming(&fleet.disk("b"), false))).await;
+        let mount = "insmod /modules.d/efivarfs.ko; mount -t efivarfs none /tmp";
+        let told = fleet
+            .shell(&b, &format!("{mount}; printf '\\007\\000\\000\\000kept' > {VARIABLE}; echo $?"))
+            .await;
+        assert!(told.contains("\n0\r"), "{told}");
+        let others = br#"{"version":1,"uefi":"eA=="}"#.to_vec();
+        let refused =
+            b.put_firmware(fleet.vm, shared.to_owned(), others).await.expect_err("the guest has them");
+        assert!(refused.message.contains("a guest has it open"), "{refused}");
+        fleet.end(&b).await;
+        b.erase(fleet.vm).await.expect("erase");
+        let kept = std::fs::read(&vars).expect("variables");
+        assert!(kept.windows(4).any(|part| part == b"kept") && !fleet.run_dir("b").vars().exists());
+    }
 }

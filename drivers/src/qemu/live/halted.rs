@@ -34,16 +34,20 @@ async fn a_full_disk_halts_a_guest_until_there_is_room() {
     fleet.end(&qemu).await;
 }
 
-/// A guest that has suspended itself is not reported as paused by a user, and `resume` wakes it up.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_sleeps_is_woken() {
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking("a").await;
-    fleet.wait_serial("a", "ready button").await;
-    fleet.say(&qemu, "sh echo mem > /sys/power/state").await;
-    fleet.until(&qemu, "its sleep", |guest| is_halted(guest, HaltCause::Suspended)).await;
-    let woken = qemu.resume(fleet.vm).await.expect("resume");
-    assert!(woken.run == Run::Running && woken.halted.is_none(), "{woken:?}");
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
+mod long {
+    use super::*;
+
+    /// A guest that has suspended itself is not reported as paused by a user, and `resume` wakes it up.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_guest_that_sleeps_is_woken() {
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking("a").await;
+        fleet.wait_serial("a", "ready button").await;
+        fleet.say(&qemu, "sh echo mem > /sys/power/state").await;
+        fleet.until(&qemu, "its sleep", |guest| is_halted(guest, HaltCause::Suspended)).await;
+        let woken = qemu.resume(fleet.vm).await.expect("resume");
+        assert!(woken.run == Run::Running && woken.halted.is_none(), "{woken:?}");
+        fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
+    }
 }

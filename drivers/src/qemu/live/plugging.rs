@@ -45,21 +45,6 @@ async fn unplug(fleet: &Fleet, qemu: &Qemu, name: DeviceName) {
     }
 }
 
-/// A disk that is added to a running guest is served by an I/O thread too, and can be removed.
-#[tokio::test(flavor = "multi_thread")]
-async fn plugged_disks_have_threads() {
-    let fleet = Fleet::new();
-    let a = fleet.driver("a");
-    let mut launch = fleet.launch(&fleet.disk("a"), false);
-    launch.spec.io_threads = 2;
-    a.start(launch).await.expect("start");
-    fleet.wait_tick("a", 0).await;
-    a.plug(fleet.vm, Device::Disk(disk(&fleet.disk("a-vdb"), DiskBus::Virtio))).await.expect("plug");
-    fleet.assert_goes_on("a").await;
-    unplug(&fleet, &a, vdb()).await;
-    fleet.end(&a).await;
-}
-
 /// A running guest gets a disk and a NIC, also if the driver is dropped at any moment. It migrates with both of
 /// them in their ports, and releases them on the other host. What cannot be added is refused and leaves nothing.
 #[tokio::test(flavor = "multi_thread")]
@@ -126,4 +111,23 @@ async fn devices_come_and_go_and_move_along() {
     b.plug(fleet.vm, Device::Disk(disk(&fleet.path("b-vdb.raw"), DiskBus::Virtio))).await.expect("plug");
     fleet.assert_goes_on("b").await;
     fleet.end(&b).await;
+}
+
+mod long {
+    use super::*;
+
+    /// A disk that is added to a running guest is served by an I/O thread too, and can be removed.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn plugged_disks_have_threads() {
+        let fleet = Fleet::new();
+        let a = fleet.driver("a");
+        let mut launch = fleet.launch(&fleet.disk("a"), false);
+        launch.spec.io_threads = 2;
+        a.start(launch).await.expect("start");
+        fleet.wait_tick("a", 0).await;
+        a.plug(fleet.vm, Device::Disk(disk(&fleet.disk("a-vdb"), DiskBus::Virtio))).await.expect("plug");
+        fleet.assert_goes_on("a").await;
+        unplug(&fleet, &a, vdb()).await;
+        fleet.end(&a).await;
+    }
 }

@@ -35,32 +35,6 @@ fn major(binary: &Path) -> u32 {
     version.unwrap_or_else(|| panic!("no version in {told:?}"))
 }
 
-/// A guest with a local disk migrates to the other release and back, with each tick once and in order.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_guest_moves_to_another_release_and_back() {
-    let fleet = Fleet::new();
-    let mut here = fleet.ticking("a").await;
-    let hosts = [("b", other()), ("c", Path::new("qemu-system-x86_64"))];
-    for (host, binary) in hosts {
-        let there = with(&fleet, host, binary);
-        let incarnation = fleet.guest(&here).await.incarnation.next();
-        let launch = Launch { incarnation, ..fleet.incoming(&fleet.disk(host), false) };
-        let endpoint = there.start(launch).await.expect("incoming").endpoint.expect("endpoint");
-        here.migrate_out(fleet.vm, endpoint, Default::default()).await.expect("begin");
-        fleet.until_at_switchover(&here).await;
-        here.migrate_switch(fleet.vm).await.expect("switch");
-        fleet.until_arrived(&there).await;
-        there.resume(fleet.vm).await.expect("resume");
-        fleet.until_sent(&here).await;
-        fleet.end(&here).await;
-        fleet.assert_goes_on(host).await;
-        here = there;
-    }
-    let ticks = fleet.ticks_across(&["a", "b", "c"]);
-    assert!(ticks.windows(2).all(|pair| pair[1] == pair[0] + 1), "every tick once, in order: {ticks:?}");
-    fleet.end(&here).await;
-}
-
 /// For a guest that writes faster than it is sent, the limits of the migration decide: the migration fails with the
 /// reason, or the guest is slowed down, or it continues on the destination and fetches the rest.
 #[tokio::test(flavor = "multi_thread")]
@@ -115,24 +89,54 @@ async fn a_guest_that_writes_too_fast_is_dealt_with() {
     fleet.end(&a).await;
 }
 
-/// Both releases save memory and restore it, although the newer one deprecates how the older one takes the file. No
-/// warning is shown for that.
-#[tokio::test(flavor = "multi_thread")]
-async fn each_release_saves_its_own_way() {
-    for (host, binary) in [("a", Path::new("qemu-system-x86_64")), ("b", other())] {
+mod long {
+    use super::*;
+
+    /// A guest with a local disk migrates to the other release and back, with each tick once and in order.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_guest_moves_to_another_release_and_back() {
         let fleet = Fleet::new();
-        let qemu = with(&fleet, host, binary);
-        let disk = fleet.disk(host);
-        qemu.start(fleet.launch(&disk, false)).await.expect("start");
-        let file = fleet.path("saved");
-        qemu.save(fleet.vm, file.clone()).await.expect("save");
-        let said = || std::fs::read_to_string(fleet.run_dir(host).file("qemu.log")).expect("its words");
-        assert!(!said().contains("deprecated"), "{}", said());
-        qemu.forget(fleet.vm).await.expect("forget");
-        let (incarnation, mode) = (Incarnation(2), LaunchMode::Restore(file));
-        let launch = Launch { incarnation, mode, ..fleet.launch(&disk, false) };
-        assert_eq!(qemu.start(launch).await.expect("restore").run, Run::Running);
-        assert!(!said().contains("deprecated"), "{}", said());
-        fleet.end(&qemu).await;
+        let mut here = fleet.ticking("a").await;
+        let hosts = [("b", other()), ("c", Path::new("qemu-system-x86_64"))];
+        for (host, binary) in hosts {
+            let there = with(&fleet, host, binary);
+            let incarnation = fleet.guest(&here).await.incarnation.next();
+            let launch = Launch { incarnation, ..fleet.incoming(&fleet.disk(host), false) };
+            let endpoint = there.start(launch).await.expect("incoming").endpoint.expect("endpoint");
+            here.migrate_out(fleet.vm, endpoint, Default::default()).await.expect("begin");
+            fleet.until_at_switchover(&here).await;
+            here.migrate_switch(fleet.vm).await.expect("switch");
+            fleet.until_arrived(&there).await;
+            there.resume(fleet.vm).await.expect("resume");
+            fleet.until_sent(&here).await;
+            fleet.end(&here).await;
+            fleet.assert_goes_on(host).await;
+            here = there;
+        }
+        let ticks = fleet.ticks_across(&["a", "b", "c"]);
+        assert!(ticks.windows(2).all(|pair| pair[1] == pair[0] + 1), "every tick once, in order: {ticks:?}");
+        fleet.end(&here).await;
+    }
+
+    /// Both releases save memory and restore it, although the newer one deprecates how the older one takes the file. No
+    /// warning is shown for that.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_release_saves_its_own_way() {
+        for (host, binary) in [("a", Path::new("qemu-system-x86_64")), ("b", other())] {
+            let fleet = Fleet::new();
+            let qemu = with(&fleet, host, binary);
+            let disk = fleet.disk(host);
+            qemu.start(fleet.launch(&disk, false)).await.expect("start");
+            let file = fleet.path("saved");
+            qemu.save(fleet.vm, file.clone()).await.expect("save");
+            let said = || std::fs::read_to_string(fleet.run_dir(host).file("qemu.log")).expect("its words");
+            assert!(!said().contains("deprecated"), "{}", said());
+            qemu.forget(fleet.vm).await.expect("forget");
+            let (incarnation, mode) = (Incarnation(2), LaunchMode::Restore(file));
+            let launch = Launch { incarnation, mode, ..fleet.launch(&disk, false) };
+            assert_eq!(qemu.start(launch).await.expect("restore").run, Run::Running);
+            assert!(!said().contains("deprecated"), "{}", said());
+            fleet.end(&qemu).await;
+        }
     }
 }

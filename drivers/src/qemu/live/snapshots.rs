@@ -64,87 +64,6 @@ fn tags(disk: &Path) -> String {
     String::from_utf8(told.stdout).expect("words")
 }
 
-/// Disk and memory are of the same instant: the reverted guest continues with the next tick, and its disk has all
-/// ticks until then. Without memory it boots from that disk.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_guest_goes_back_to_an_instant() {
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking_qcow2().await;
-    let parts = fleet.snapshot("one", true);
-    let (before, size) =
-        (fleet.last_tick("a"), qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take"));
-    let after = fleet.last_tick("a").expect("ticked");
-    assert!(size.memory_bytes > 1 << 20 && size.disk_bytes > 0, "{size:?}");
-    assert_eq!(fleet.guest(&qemu).await.run, Run::Running);
-    fleet.wait_tick("a", after + 5).await;
-
-    qemu.revert(fleet.vm, parts.clone()).await.expect("revert");
-    let (said, late) = (fleet.ticks("a").len(), fleet.last_tick("a").expect("ticked"));
-    let mode = LaunchMode::Restore(parts.memory.clone().expect("a file"));
-    qemu.forget(fleet.vm).await.expect("forget");
-    qemu.start(Launch { mode, ..fleet.launch_qcow2(2) }).await.expect("restore");
-    while fleet.ticks("a").len() < said + 3 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    let again = fleet.ticks("a")[said];
-    assert!(before < Some(again) && again <= after + 1 && again < late, "{before:?} {again} {after} {late}");
-    let log = std::fs::read_to_string(fleet.serial("a")).expect("log");
-    assert_eq!(log.matches("boot 1 ").count(), 1, "it did not boot");
-    qemu.destroy(fleet.vm).await.expect("destroy");
-    let found = ticks_on_disk(&fleet.raw());
-    let last = fleet.last_tick("a").expect("ticked");
-    assert!(
-        found.contains(&last) && found.last() <= Some(&(last + 1)),
-        "what came later is gone: {last} {found:?}"
-    );
-
-    // The snapshot is kept, and can also be used without its memory.
-    qemu.revert(fleet.vm, SnapshotParts { memory: None, ..parts.clone() }).await.expect("revert again");
-    let found = ticks_on_disk(&fleet.raw());
-    assert!(found.last() <= Some(&again), "{again} {found:?}");
-    qemu.drop_snapshot(fleet.vm, parts.clone()).await.expect("drop");
-    assert_eq!(
-        (tags(&fleet.path("a.qcow2")), parts.memory.expect("a file").exists()),
-        (String::new(), false)
-    );
-    fleet.end(&qemu).await;
-}
-
-/// If an agent is killed at any moment, the next one completes the snapshot, or deletes all of it, as it is asked
-/// to. A guest that ran continues, and a paused one stays paused.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_outlives_the_driver() {
-    let fleet = Fleet::new();
-    let mut qemu = fleet.ticking_qcow2().await;
-    for (number, after_ms) in [1, 15, 40, 80, 160].into_iter().enumerate() {
-        let parts = fleet.snapshot(&format!("s{number}"), true);
-        let limit = Duration::from_millis(after_ms);
-        let cut_off = tokio::time::timeout(limit, qemu.take_snapshot(fleet.vm, parts.clone())).await.is_err();
-        close(qemu).await;
-        qemu = fleet.driver("a");
-        println!("after {after_ms} ms: cut off {cut_off}");
-        if number % 2 == 0 {
-            let size = qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("it is finished");
-            assert!(size.memory_bytes > 1 << 20, "{size:?}");
-        }
-        qemu.drop_snapshot(fleet.vm, parts.clone()).await.expect("it is dropped");
-        assert_eq!(tags(&fleet.path("a.qcow2")), "");
-        let left: Vec<_> = std::fs::read_dir(fleet.path("")).expect("list").flatten().collect();
-        assert!(left.iter().all(|file| !file.file_name().to_string_lossy().contains("memory")), "{left:?}");
-        fleet.assert_goes_on("a").await;
-    }
-    qemu.pause(fleet.vm).await.expect("pause");
-    for tag in ["p1", "p2"] {
-        qemu.take_snapshot(fleet.vm, fleet.snapshot(tag, true))
-            .await
-            .expect("of a paused one, as often as you like");
-        assert_eq!(fleet.guest(&qemu).await.run, Run::Paused);
-    }
-    qemu.resume(fleet.vm).await.expect("resume");
-    fleet.assert_goes_on("a").await;
-    fleet.end(&qemu).await;
-}
-
 /// Makes the only snapshot of a disk unreadable, as a bad sector would: its L1 table gets an invalid offset.
 fn spoil_snapshot(disk: &Path) {
     let file = std::fs::File::options().read(true).write(true).open(disk).expect("the disk");
@@ -165,31 +84,6 @@ fn io(disk: &Path, command: &str) -> bool {
     done.status.success() && !said.contains("failed")
 }
 
-/// If the snapshot of one disk is unreadable, a revert is refused each time, and no disk changes.
-#[tokio::test]
-async fn a_revert_that_cannot_succeed_ends() {
-    let fleet = Fleet::new();
-    let qemu = fleet.driver("a");
-    let disks =
-        ["vda", "vdb"].map(|name| (name.parse().expect("name"), fleet.path(&format!("{name}.qcow2"))));
-    for (_, path) in &disks {
-        make_qcow2(path, "1M");
-        assert!(io(path, "write -P 1 0 64k"));
-    }
-    let parts = SnapshotParts { disks: disks.clone().into(), ..fleet.snapshot("one", false) };
-    qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take");
-    for (_, path) in &disks {
-        assert!(io(path, "write -P 2 0 64k"));
-    }
-    spoil_snapshot(&disks[1].1);
-    let refused = qemu.revert(fleet.vm, parts).await.expect_err("one of them cannot be put back");
-    assert_eq!(refused.kind, DriverErrorKind::Refused, "{refused}");
-    for (name, path) in &disks {
-        assert!(io(path, "read -P 2 0 64k"), "{name} is of another instant");
-        assert!(!tags(path).contains("before"), "{}", tags(path));
-    }
-}
-
 /// The size of the disk in the header of a qcow2 file, bytes.
 fn disk_bytes(file: &Path) -> u64 {
     let mut bytes = [0; 8];
@@ -197,58 +91,180 @@ fn disk_bytes(file: &Path) -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// A copy of a disk in a snapshot is the same as the disk after a revert, although the guest writes to the disk
-/// meanwhile, and it grows afterwards. A snapshot of a larger disk, or one that was deleted, is refused.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_copied_beside_its_guest() {
-    let fleet = Fleet::new();
-    let qemu = fleet.ticking_qcow2().await;
-    let (small, large) = (fleet.snapshot("small", false), fleet.snapshot("large", false));
-    qemu.take_snapshot(fleet.vm, small.clone()).await.expect("take");
-    let grown = Adjustment::DiskBytes("vda".parse().expect("name"), 96 << 20);
-    qemu.adjust(fleet.vm, grown).await.expect("grow");
-    qemu.take_snapshot(fleet.vm, large.clone()).await.expect("take another");
-    let after = fleet.last_tick("a").expect("ticked");
-    fleet.wait_tick("a", after + 5).await;
+mod long {
+    use super::*;
 
-    let disk = |parts: &SnapshotParts| {
-        let name = "vda".parse().expect("name");
-        SnapshotDisk {
-            tag: parts.tag.clone(),
-            name,
-            path: fleet.path("a.qcow2"),
-            source: SnapshotSource::Disk,
+    /// Disk and memory are of the same instant: the reverted guest continues with the next tick, and its disk has all
+    /// ticks until then. Without memory it boots from that disk.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_guest_goes_back_to_an_instant() {
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking_qcow2().await;
+        let parts = fleet.snapshot("one", true);
+        let (before, size) =
+            (fleet.last_tick("a"), qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take"));
+        let after = fleet.last_tick("a").expect("ticked");
+        assert!(size.memory_bytes > 1 << 20 && size.disk_bytes > 0, "{size:?}");
+        assert_eq!(fleet.guest(&qemu).await.run, Run::Running);
+        fleet.wait_tick("a", after + 5).await;
+
+        qemu.revert(fleet.vm, parts.clone()).await.expect("revert");
+        let (said, late) = (fleet.ticks("a").len(), fleet.last_tick("a").expect("ticked"));
+        let mode = LaunchMode::Restore(parts.memory.clone().expect("a file"));
+        qemu.forget(fleet.vm).await.expect("forget");
+        qemu.start(Launch { mode, ..fleet.launch_qcow2(2) }).await.expect("restore");
+        while fleet.ticks("a").len() < said + 3 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-    };
-    let told = Arc::new(AtomicU64::default());
-    let percent = Arc::clone(&told);
-    let tell = OnPercent(Arc::new(move |now| percent.store(now, Ordering::Relaxed)));
-    let copy = fleet.path("copy.qcow2");
-    let most_bytes = qemu.measure_snapshot_disk(fleet.vm, disk(&small)).await.expect("measure");
-    qemu.copy_snapshot_disk(fleet.vm, disk(&small), copy.clone(), true, tell.clone()).await.expect("copy");
-    let has_bytes = std::fs::metadata(&copy).expect("the copy").len();
-    assert!(has_bytes <= most_bytes, "{has_bytes} bytes, {most_bytes} at most were told");
-    assert_eq!(told.load(Ordering::Relaxed), 100);
-    fleet.assert_goes_on("a").await;
+        let again = fleet.ticks("a")[said];
+        assert!(
+            before < Some(again) && again <= after + 1 && again < late,
+            "{before:?} {again} {after} {late}"
+        );
+        let log = std::fs::read_to_string(fleet.serial("a")).expect("log");
+        assert_eq!(log.matches("boot 1 ").count(), 1, "it did not boot");
+        qemu.destroy(fleet.vm).await.expect("destroy");
+        let found = ticks_on_disk(&fleet.raw());
+        let last = fleet.last_tick("a").expect("ticked");
+        assert!(
+            found.contains(&last) && found.last() <= Some(&(last + 1)),
+            "what came later is gone: {last} {found:?}"
+        );
 
-    qemu.revert(fleet.vm, small.clone()).await.expect("revert");
-    let reverted = fleet.path("a.qcow2");
-    assert_eq!(disk_bytes(&copy), disk_bytes(&reverted));
-    let compared =
-        Command::new("qemu-img").arg("compare").args([&copy, &reverted]).output().expect("qemu-img runs");
-    assert!(compared.status.success(), "{}", String::from_utf8_lossy(&compared.stdout));
+        // The snapshot is kept, and can also be used without its memory.
+        qemu.revert(fleet.vm, SnapshotParts { memory: None, ..parts.clone() }).await.expect("revert again");
+        let found = ticks_on_disk(&fleet.raw());
+        assert!(found.last() <= Some(&again), "{again} {found:?}");
+        qemu.drop_snapshot(fleet.vm, parts.clone()).await.expect("drop");
+        assert_eq!(
+            (tags(&fleet.path("a.qcow2")), parts.memory.expect("a file").exists()),
+            (String::new(), false)
+        );
+        fleet.end(&qemu).await;
+    }
 
-    let other = fleet.path("other.qcow2");
-    let cut_off = qemu.copy_snapshot_disk(fleet.vm, disk(&large), other.clone(), false, tell.clone()).await;
-    assert!(cut_off.expect_err("it would be cut off").message.contains("was larger"));
-    let cut_off = qemu.read_snapshot_disk(fleet.vm, disk(&large), fleet.path("")).await;
-    assert!(cut_off.expect_err("it would be cut off").message.contains("was larger"));
-    qemu.check_snapshot_disk(fleet.vm, disk(&small)).await.expect("it is there");
-    qemu.drop_snapshot(fleet.vm, small.clone()).await.expect("drop");
-    let gone =
-        qemu.copy_snapshot_disk(fleet.vm, disk(&small), other, false, tell).await.expect_err("it is gone");
-    assert_eq!(gone.kind, DriverErrorKind::Refused, "{gone}");
-    let gone = qemu.check_snapshot_disk(fleet.vm, disk(&small)).await.expect_err("it is gone");
-    assert_eq!(gone.kind, DriverErrorKind::Refused, "{gone}");
-    fleet.end(&qemu).await;
+    /// If an agent is killed at any moment, the next one completes the snapshot, or deletes all of it, as it is asked
+    /// to. A guest that ran continues, and a paused one stays paused.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_snapshot_outlives_the_driver() {
+        let fleet = Fleet::new();
+        let mut qemu = fleet.ticking_qcow2().await;
+        for (number, after_ms) in [1, 15, 40, 80, 160].into_iter().enumerate() {
+            let parts = fleet.snapshot(&format!("s{number}"), true);
+            let limit = Duration::from_millis(after_ms);
+            let cut_off =
+                tokio::time::timeout(limit, qemu.take_snapshot(fleet.vm, parts.clone())).await.is_err();
+            close(qemu).await;
+            qemu = fleet.driver("a");
+            println!("after {after_ms} ms: cut off {cut_off}");
+            if number % 2 == 0 {
+                let size = qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("it is finished");
+                assert!(size.memory_bytes > 1 << 20, "{size:?}");
+            }
+            qemu.drop_snapshot(fleet.vm, parts.clone()).await.expect("it is dropped");
+            assert_eq!(tags(&fleet.path("a.qcow2")), "");
+            let left: Vec<_> = std::fs::read_dir(fleet.path("")).expect("list").flatten().collect();
+            assert!(
+                left.iter().all(|file| !file.file_name().to_string_lossy().contains("memory")),
+                "{left:?}"
+            );
+            fleet.assert_goes_on("a").await;
+        }
+        qemu.pause(fleet.vm).await.expect("pause");
+        for tag in ["p1", "p2"] {
+            qemu.take_snapshot(fleet.vm, fleet.snapshot(tag, true))
+                .await
+                .expect("of a paused one, as often as you like");
+            assert_eq!(fleet.guest(&qemu).await.run, Run::Paused);
+        }
+        qemu.resume(fleet.vm).await.expect("resume");
+        fleet.assert_goes_on("a").await;
+        fleet.end(&qemu).await;
+    }
+
+    /// If the snapshot of one disk is unreadable, a revert is refused each time, and no disk changes.
+    #[tokio::test]
+    async fn a_revert_that_cannot_succeed_ends() {
+        let fleet = Fleet::new();
+        let qemu = fleet.driver("a");
+        let disks =
+            ["vda", "vdb"].map(|name| (name.parse().expect("name"), fleet.path(&format!("{name}.qcow2"))));
+        for (_, path) in &disks {
+            make_qcow2(path, "1M");
+            assert!(io(path, "write -P 1 0 64k"));
+        }
+        let parts = SnapshotParts { disks: disks.clone().into(), ..fleet.snapshot("one", false) };
+        qemu.take_snapshot(fleet.vm, parts.clone()).await.expect("take");
+        for (_, path) in &disks {
+            assert!(io(path, "write -P 2 0 64k"));
+        }
+        spoil_snapshot(&disks[1].1);
+        let refused = qemu.revert(fleet.vm, parts).await.expect_err("one of them cannot be put back");
+        assert_eq!(refused.kind, DriverErrorKind::Refused, "{refused}");
+        for (name, path) in &disks {
+            assert!(io(path, "read -P 2 0 64k"), "{name} is of another instant");
+            assert!(!tags(path).contains("before"), "{}", tags(path));
+        }
+    }
+
+    /// A copy of a disk in a snapshot is the same as the disk after a revert, although the guest writes to the disk
+    /// meanwhile, and it grows afterwards. A snapshot of a larger disk, or one that was deleted, is refused.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_snapshot_is_copied_beside_its_guest() {
+        let fleet = Fleet::new();
+        let qemu = fleet.ticking_qcow2().await;
+        let (small, large) = (fleet.snapshot("small", false), fleet.snapshot("large", false));
+        qemu.take_snapshot(fleet.vm, small.clone()).await.expect("take");
+        let grown = Adjustment::DiskBytes("vda".parse().expect("name"), 96 << 20);
+        qemu.adjust(fleet.vm, grown).await.expect("grow");
+        qemu.take_snapshot(fleet.vm, large.clone()).await.expect("take another");
+        let after = fleet.last_tick("a").expect("ticked");
+        fleet.wait_tick("a", after + 5).await;
+
+        let disk = |parts: &SnapshotParts| {
+            let name = "vda".parse().expect("name");
+            SnapshotDisk {
+                tag: parts.tag.clone(),
+                name,
+                path: fleet.path("a.qcow2"),
+                source: SnapshotSource::Disk,
+            }
+        };
+        let told = Arc::new(AtomicU64::default());
+        let percent = Arc::clone(&told);
+        let tell = OnPercent(Arc::new(move |now| percent.store(now, Ordering::Relaxed)));
+        let copy = fleet.path("copy.qcow2");
+        let most_bytes = qemu.measure_snapshot_disk(fleet.vm, disk(&small)).await.expect("measure");
+        qemu.copy_snapshot_disk(fleet.vm, disk(&small), copy.clone(), true, tell.clone())
+            .await
+            .expect("copy");
+        let has_bytes = std::fs::metadata(&copy).expect("the copy").len();
+        assert!(has_bytes <= most_bytes, "{has_bytes} bytes, {most_bytes} at most were told");
+        assert_eq!(told.load(Ordering::Relaxed), 100);
+        fleet.assert_goes_on("a").await;
+
+        qemu.revert(fleet.vm, small.clone()).await.expect("revert");
+        let reverted = fleet.path("a.qcow2");
+        assert_eq!(disk_bytes(&copy), disk_bytes(&reverted));
+        let compared =
+            Command::new("qemu-img").arg("compare").args([&copy, &reverted]).output().expect("qemu-img runs");
+        assert!(compared.status.success(), "{}", String::from_utf8_lossy(&compared.stdout));
+
+        let other = fleet.path("other.qcow2");
+        let cut_off =
+            qemu.copy_snapshot_disk(fleet.vm, disk(&large), other.clone(), false, tell.clone()).await;
+        assert!(cut_off.expect_err("it would be cut off").message.contains("was larger"));
+        let cut_off = qemu.read_snapshot_disk(fleet.vm, disk(&large), fleet.path("")).await;
+        assert!(cut_off.expect_err("it would be cut off").message.contains("was larger"));
+        qemu.check_snapshot_disk(fleet.vm, disk(&small)).await.expect("it is there");
+        qemu.drop_snapshot(fleet.vm, small.clone()).await.expect("drop");
+        let gone = qemu
+            .copy_snapshot_disk(fleet.vm, disk(&small), other, false, tell)
+            .await
+            .expect_err("it is gone");
+        assert_eq!(gone.kind, DriverErrorKind::Refused, "{gone}");
+        let gone = qemu.check_snapshot_disk(fleet.vm, disk(&small)).await.expect_err("it is gone");
+        assert_eq!(gone.kind, DriverErrorKind::Refused, "{gone}");
+        fleet.end(&qemu).await;
+    }
 }
