@@ -5,7 +5,8 @@
 # /etc/hosts, which cannot ask the DNS of Kubernetes. The token is in /join/NODE, and is needed once. Options
 # of the agent are arguments.
 set -eu
-changed=
+# Exists from a change until the agent has it. A variable would be lost in a pipeline, and with a pod that ends in between.
+changed=$HOST/etc/dunlin/agent.changed
 
 # update FILE [MODE]: replaces a file of the node by standard input, if it differs.
 update() {
@@ -15,8 +16,8 @@ update() {
     if cmp -s "$HOST$1.new" "$HOST$1"; then
         rm "$HOST$1.new"
     else
+        : >"$changed"
         mv "$HOST$1.new" "$HOST$1"
-        changed=yes
     fi
 }
 
@@ -37,6 +38,7 @@ done
 } | update /etc/dunlin/agent.env 600
 on_node systemctl daemon-reload
 on_node systemctl enable dunlin-agent
-[ -z "$changed" ] || on_node systemctl restart dunlin-agent
+[ ! -e "$changed" ] || on_node systemctl restart dunlin-agent
+rm -f "$changed"
 on_node systemctl start dunlin-agent
 exec chroot "$HOST" journalctl --follow --lines 20 --unit dunlin-agent
