@@ -4,20 +4,30 @@
 groups:
   - name: dunlin
     rules:
-      - alert: DunlinNoLeader
-        expr: max by (job) (dunlin_raft_leads) == 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: Cluster {{ $labels.job }} has no leader, so nothing can be changed
-          description: VMs keep running. Start enough controllers for a majority, then look at `dunlin controller list`.
+      # A target that is down has no metrics that show it as a controller. It is one if it had them within a day, if this alert was
+      # about it within a day, which keeps the alert for as long as it is down, or if its job is named `dunlin`.
       - alert: DunlinControllerDown
-        expr: up == 0 and on (job, instance) count_over_time(dunlin_raft_term[1d]) > 0
+        expr: >-
+          up == 0 and on (job, instance) (
+            count_over_time(dunlin_raft_term[1d])
+            or count_over_time(ALERTS{alertname="DunlinControllerDown"}[1d])
+            or up{job="dunlin"}
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} of {{ $labels.job }} does not answer'
           description: A cluster works as long as a majority of its controllers does. Start it, or replace it.
+      # The second half is for a cluster of which no controller answers.
+      - alert: DunlinNoLeader
+        expr: >-
+          max by (job) (dunlin_raft_leads) == 0
+          or (count by (job) (ALERTS{alertname="DunlinControllerDown"}) unless on (job) dunlin_raft_leads)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Cluster {{ $labels.job }} has no leader, so nothing can be changed
+          description: VMs keep running. Start enough controllers for a majority, then look at `dunlin controller list`.
       - alert: DunlinControllerBehind
         expr: max by (job, controller) (dunlin_raft_behind_entries) > 1000
         for: 5m

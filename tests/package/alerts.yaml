@@ -103,3 +103,34 @@ tests:
             exp_annotations:
               summary: Only 10% of storage pool share of lab are free
               description: VMs halt when it is full. `dunlin pool show` tells what is promised of it.
+
+  - name: a cluster that is wholly down is critical until it is back, however long that takes
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lab", instance="c1"}', values: '1x10 0x1590 1x10' }
+      - { series: 'dunlin_raft_term{job="lab", instance="c1"}', values: '1x10 stale _x1590 1x10' }
+      - { series: 'dunlin_raft_leads{job="lab", instance="c1"}', values: '1x10 stale _x1590 1x10' }
+    promql_expr_test:
+      - expr: &firing count by (alertname, job, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: &down
+          - { labels: '{alertname="DunlinNoLeader", job="lab", severity="critical"}', value: 1 }
+          - { labels: '{alertname="DunlinControllerDown", job="lab", severity="warning"}', value: 1 }
+      - { expr: *firing, eval_time: 26h, exp_samples: *down }
+      - { expr: *firing, eval_time: 26h48m, exp_samples: [] }
+
+  - name: one controller that is down is a warning, and the job of the manual counts without any history
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lab", instance="c1"}', values: '1x10 0x10' }
+      - { series: 'dunlin_raft_term{job="lab", instance="c1"}', values: '1x10 stale' }
+      - { series: 'dunlin_raft_leads{job="lab", instance="c2"}', values: '1x20' }
+      - { series: 'up{job="dunlin", instance="c1"}', values: '0x20' }
+      - { series: 'up{job="other", instance="web"}', values: '0x20' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DunlinControllerDown", job="lab", severity="warning"}', value: 1 }
+          - { labels: '{alertname="DunlinControllerDown", job="dunlin", severity="warning"}', value: 1 }
+          - { labels: '{alertname="DunlinNoLeader", job="dunlin", severity="critical"}', value: 1 }
