@@ -112,8 +112,10 @@ impl LogEngine for Disk {
             return Ok(());
         }
         let mut wal = Wal::open(&self.wal_dir)?;
-        // The marks are copied last: without them the copy was never finished.
-        if wal.get(MetaKey::Marks)?.is_none() && self.sled.get(MetaKey::Marks)?.is_some() {
+        // The marks are copied last: without them the copy was never finished. Unless sled has no records any more, and they are behind
+        // damage: then these files are all that is left of the log.
+        let is_damaged = wal.is_torn() && self.sled.bounds()?.is_none();
+        if !is_damaged && wal.get(MetaKey::Marks)?.is_none() && self.sled.get(MetaKey::Marks)?.is_some() {
             drop(wal);
             let remove = std::fs::remove_dir_all(&self.wal_dir);
             remove.map_err(|source| StoreError::Io { act: "remove", path: self.wal_dir.clone(), source })?;

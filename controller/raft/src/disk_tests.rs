@@ -11,7 +11,7 @@ use super::disk::Disk;
 use super::engine::{LogEngine, MetaKey};
 use super::sled_engine::SledEngine;
 use super::wal::Wal;
-use super::{Config, Member, Replica};
+use super::{Config, Member, OpenError, Replica, StoreError};
 
 /// sled never syncs the separate files into which it writes pages above 128 KiB. No page gets that large, whatever the size of the records.
 #[test]
@@ -82,6 +82,38 @@ async fn a_log_moves_under_load() {
 
     assert_eq!(SledEngine::open(&dir.path().join("log")).unwrap().bounds().unwrap(), None);
     assert!(Wal::open(&dir.path().join("wal")).unwrap().bounds().unwrap().is_some());
+    let replica = Replica::open(config, Demo::default()).await.unwrap();
+    until("the state of before", async || (replica.read().machine == written).then_some(())).await;
+    replica.shutdown().await;
+}
+
+/// A store with a damaged byte in its log is refused and left as it is: with the byte corrected, it has everything again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_log_is_not_cut() {
+    let dir = TempDir::new().unwrap();
+    let config = Config::new(ControllerId(1), dir.path(), free_address());
+    let replica = Replica::open(config.clone(), Demo::default()).await.unwrap();
+    let member = Member { raft: config.listen.to_string(), ..Member::default() };
+    replica.init(&BTreeMap::from([(config.id, member)])).await.unwrap();
+    until("a leader", async || replica.leadership().borrow().is_me.then_some(())).await;
+    replica.use_newest_layout().await.unwrap();
+    for number in 0..20 {
+        replica.propose(&Put::new(format!("k{number}"), "v")).await.unwrap();
+    }
+    let written = replica.read().machine;
+    replica.shutdown().await;
+
+    let file = fs::read_dir(dir.path().join("wal")).unwrap().next().unwrap().unwrap().path();
+    let whole = fs::read(&file).unwrap();
+    for at in [0, whole.len() / 2] {
+        let mut damaged = whole.clone();
+        damaged[at] ^= 1;
+        fs::write(&file, &damaged).unwrap();
+        let refusal = Replica::open(config.clone(), Demo::default()).await.err();
+        assert!(matches!(refusal, Some(OpenError::Store(StoreError::Damaged { .. }))), "{refusal:?}");
+        assert!(fs::read(&file).unwrap() == damaged, "the file was changed after damage at byte {at}");
+    }
+    fs::write(&file, whole).unwrap();
     let replica = Replica::open(config, Demo::default()).await.unwrap();
     until("the state of before", async || (replica.read().machine == written).then_some(())).await;
     replica.shutdown().await;

@@ -50,6 +50,8 @@ impl LogStore {
             source,
         })?;
         let checked = log_check::check(&*engine, path, applied, seen)?;
+        // From here on all of it counts as durable, but what a killed process wrote last may be only in the page cache.
+        engine.sync()?;
         let (vote, purged) = (checked.vote, checked.purged);
         let durable = Seen { log_end: checked.log_end, term: vote.map_or(0, |vote| vote.leader_id.term) };
         let vote = vote.map(|vote| step_down(vote, me));

@@ -32,6 +32,8 @@ use super::{Config, Member, OpenError, Replica, SnapshotPolicy, StoreError, log_
 struct MemoryEngine {
     log: Mutex<BTreeMap<u64, Vec<u8>>>,
     meta: Mutex<BTreeMap<MetaKey, Vec<u8>>>,
+    /// The last record at the last sync.
+    synced: Mutex<Option<u64>>,
 }
 
 impl MemoryEngine {
@@ -78,6 +80,7 @@ impl LogEngine for MemoryEngine {
         Ok(self.meta.lock().unwrap().get(&key).cloned())
     }
     fn sync(&self) -> Result<(), StoreError> {
+        *self.synced.lock().unwrap() = self.bounds()?.map(|(_, last)| last);
         Ok(())
     }
 }
@@ -306,6 +309,15 @@ fn a_damaged_log_is_refused() {
     assert_eq!((sound.entries.len(), sound.log_end), (5, 10));
     // A snapshot that was just installed may be ahead of the log, and of what was committed here.
     assert!(check(&engine, Some(id(2, 50))).is_ok());
+}
+
+/// What a killed process has written, but not synced, is synced before the next one reports it as durable.
+#[test]
+fn a_log_is_synced_when_it_is_opened() {
+    let (dir, engine) = (TempDir::new().unwrap(), Arc::new(ten_entries()));
+    let (log, _closed) = LogStore::open(engine.clone(), dir.path(), 1, None).unwrap();
+    assert_eq!(*log.durable().borrow(), Ok(10));
+    assert_eq!(*engine.synced.lock().unwrap(), Some(9));
 }
 
 /// The core purges entries while the snapshot that replaces them is still being installed. On disk they stay until the

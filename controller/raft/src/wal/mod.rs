@@ -7,6 +7,9 @@
 //! Nothing that was synced is ever written again, so a loss of power can only damage the end of the last file: it is read up to its first
 //! incomplete frame. A file is begun once the one before it is synced, and deleted once all its records are purged and that is synced too.
 //!
+//! A damaged byte looks like such an end, and only the checks of the log store can tell them apart. So opening changes no file: the end is
+//! cut off by the first write or sync, which a store that is refused never gets. What is cut off is kept in `wal/cut-off`.
+//!
 //! DECISION: sled rewrites pages as they fill, in places that it frees before their successors are durable, and writes large pages to files
 //! that it never syncs. A log needs neither. The crate `raft-log` keeps the payloads of the current file in memory a second time, orders
 //! records by term, which an engine does not know, and writes on a thread of its own behind ours.
@@ -31,6 +34,9 @@ use super::engine::{LogEngine, MetaKey, Numbered};
 /// once, large enough that a new one is rare. One more record always fits.
 const FILE_BYTES: u64 = 16 << 20;
 
+/// The file with the bytes that were last cut off the log. Its name is no number, so no release reads it.
+const CUT_OFF: &str = "cut-off";
+
 pub(super) struct Wal {
     dir: PathBuf,
     state: Mutex<State>,
@@ -44,6 +50,8 @@ struct State {
     values: BTreeMap<MetaKey, Vec<u8>>,
     /// The oldest first; the last one is written to.
     files: VecDeque<Segment>,
+    /// What is unreadable at the end of the last file, until it is cut off.
+    torn: Option<Vec<u8>>,
 }
 
 #[derive(Clone)]
@@ -79,22 +87,55 @@ impl Wal {
             this.begin(&mut state, 1)?;
         }
         drop(state);
+        // A process may have been killed between creating a file or this folder, and syncing its name.
+        sync_dir(dir)?;
+        sync_dir(&dir.join(".."))?;
         Ok(this)
+    }
+
+    /// Does the last file end in bytes that cannot be read?
+    pub(super) fn is_torn(&self) -> bool {
+        self.state().torn.as_ref().is_some_and(|torn| !torn.is_empty())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder of this lock panics: it guards files and maps only")
     }
 
-    /// Begins the next file. It repeats the named values, so that older files can be deleted.
-    fn begin(&self, state: &mut State, sequence: u64) -> Result<(), StoreError> {
-        let path = path_of(&self.dir, sequence);
-        let failed = |source| io_error("create", &path, source);
+    /// The first frames of a file. They repeat the named values, so that older files can be deleted.
+    fn head(&self, state: &State, sequence: u64) -> Result<Vec<u8>, StoreError> {
         let mut head = Vec::new();
         self.encode(Kind::Begin, sequence, &[], &mut head)?;
         for (key, value) in &state.values {
             self.encode(Kind::Value, key.number(), value, &mut head)?;
         }
+        Ok(head)
+    }
+
+    /// Cuts off the unreadable end of the last file, if it has one.
+    fn repair(&self, state: &mut State) -> Result<(), StoreError> {
+        let Some(torn) = &state.torn else { return Ok(()) };
+        let Segment { sequence, file, bytes } = state.files.back().cloned().expect("an open log has a file");
+        let kept = self.dir.join(CUT_OFF);
+        // The end may be torn because the disk is full, which must not prevent a start.
+        if let Err(error) = fs::write(&kept, torn) {
+            tracing::warn!(file = %kept.display(), %error, "could not keep what is cut off the log");
+        }
+        // If nothing is left, power was lost while the file was begun.
+        let head = if bytes == 0 { self.head(state, sequence)? } else { Vec::new() };
+        let cut = file.set_len(bytes).and_then(|()| (&*file).write_all(&head)).and_then(|()| file.sync_all());
+        cut.map_err(|source| io_error("shorten", &path_of(&self.dir, sequence), source))?;
+        tracing::warn!(kept = %kept.display(), "removed an incomplete record at the end of the log");
+        state.files.back_mut().expect("an open log has a file").bytes += head.len() as u64;
+        state.torn = None;
+        Ok(())
+    }
+
+    /// Begins the next file.
+    fn begin(&self, state: &mut State, sequence: u64) -> Result<(), StoreError> {
+        let path = path_of(&self.dir, sequence);
+        let failed = |source| io_error("create", &path, source);
+        let head = self.head(state, sequence)?;
         let mut file =
             OpenOptions::new().read(true).append(true).create_new(true).open(&path).map_err(failed)?;
         file.write_all(&head).and_then(|()| file.sync_all()).map_err(failed)?;
@@ -110,6 +151,7 @@ impl Wal {
 
     /// Appends frames to the log. Returns the file and the offset there.
     fn write(&self, state: &mut State, frames: &[u8]) -> Result<(u64, u64), StoreError> {
+        self.repair(state)?;
         let last = state.files.back().expect("an open log has a file");
         if last.bytes >= FILE_BYTES {
             let sequence = last.sequence;
@@ -160,12 +202,8 @@ impl State {
                 let what = format!("{} is unreadable from byte {offset} on", path.display());
                 return Err(damaged(path, what));
             }
-            tracing::warn!(file = %path.display(), offset, "removed an incomplete record at the end of the log");
-            if offset == 0 {
-                // Power was lost while the file was begun.
-                return fs::remove_file(path).map_err(failed("remove"));
-            }
-            file.set_len(offset as u64).and_then(|()| file.sync_all()).map_err(failed("shorten"))?;
+            tracing::warn!(file = %path.display(), offset, length = bytes.len(), "the log is unreadable from this byte on");
+            self.torn = Some(bytes[offset..].to_vec());
         }
         self.files.push_back(Segment { sequence, file: Arc::new(file), bytes: offset as u64 });
         Ok(())
@@ -276,7 +314,8 @@ impl LogEngine for Wal {
 
     fn sync(&self) -> Result<(), StoreError> {
         let (last, unwanted) = {
-            let state = self.state();
+            let mut state = self.state();
+            self.repair(&mut state)?;
             (state.files.back().cloned().expect("an open log has a file"), state.unwanted())
         };
         last.file.sync_data().map_err(|source| self.failed(last.sequence, source))?;

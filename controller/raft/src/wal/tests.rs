@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::super::StoreError;
 use super::super::engine::{LogEngine, MetaKey, Numbered};
 use super::frame::{self, Frame, Kind};
-use super::{FILE_BYTES, Wal, path_of, sequences};
+use super::{CUT_OFF, FILE_BYTES, Wal, path_of, sequences};
 
 fn record(number: u64, bytes: usize) -> Numbered {
     (number, vec![u8::try_from(number % 251).unwrap(); bytes])
@@ -85,8 +85,29 @@ fn files_come_and_go() {
 
     // Power was lost while the next file was begun.
     fs::write(path_of(dir.path(), 4), b"").unwrap();
-    drop(Wal::open(dir.path()).unwrap());
-    assert_eq!(files(dir.path()), [3]);
+    Wal::open(dir.path()).unwrap().sync().unwrap();
+    assert_eq!(files(dir.path()), [4]);
+    assert_eq!(Wal::open(dir.path()).unwrap().get(MetaKey::Purged).unwrap().unwrap(), b"none");
+}
+
+/// Wherever a byte is damaged, opening leaves the file as it is, and what the first sync cuts off is kept.
+#[test]
+fn no_byte_behind_damage_is_lost() {
+    let dir = TempDir::new().unwrap();
+    let file = path_of(dir.path(), 1);
+    Wal::open(dir.path()).unwrap().append(&[record(1, 9), record(2, 9), record(3, 9)]).unwrap();
+    let whole = fs::read(&file).unwrap();
+    for at in frame::HEAD_BYTES..whole.len() {
+        let mut damaged = whole.clone();
+        damaged[at] ^= 1;
+        fs::write(&file, &damaged).unwrap();
+        let wal = Wal::open(dir.path()).unwrap();
+        assert_eq!(fs::read(&file).unwrap(), damaged, "byte {at}");
+        wal.sync().unwrap();
+        let (left, kept) = (fs::read(&file).unwrap(), fs::read(dir.path().join(CUT_OFF)).unwrap());
+        assert!(left.len() <= at, "byte {at}");
+        assert_eq!([left, kept].concat(), damaged, "byte {at}");
+    }
 }
 
 /// Only the end of the last file can be incomplete. Anything else is damage, and the error names it.
