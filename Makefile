@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
+.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -53,6 +53,10 @@ test-package: install guest ## packages, image, chart and alert rules: built, ju
 	@tests/install test-package
 	$(BUILD)
 	tests/package/run target/debug/dunlin
+
+test-clients: install ## the commands of older releases against a cluster of this one: OLD="PROGRAM..."; a minute for each
+	$(BUILD)
+	tests/package/clients target/debug/dunlin $(OLD)
 
 test-install: install guest ## `cargo install --git` and the main job without a checkout; a quarter of an hour
 	tests/package/cargo

@@ -1,6 +1,7 @@
 //! Tests a rolling upgrade under load. The old release is simulated by the current one with a lower feature level.
 
 use anyhow::ensure;
+use dunlin_model::Level;
 use dunlin_tests::{Output, eventually};
 
 use crate::operations::{Controllers, Load, wait_host};
@@ -56,18 +57,15 @@ fn a_release_is_rolled_out() -> anyhow::Result<()> {
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     replace(&mut all, followers[0])?;
     let held = [format!("controller {} of release", followers[1]), format!("controller {leader} of release")];
-    let says: Vec<&str> =
-        held.iter().map(String::as_str).chain(["supports feature levels up to 1, not 3"]).collect();
+    let too_old = format!("supports feature levels up to 1, not {}", Level::NEWEST.0);
+    let says: Vec<&str> = held.iter().chain([&too_old]).map(String::as_str).collect();
     all.refused(&["cluster", "upgrade", "--dry-run"], &says)?;
     replace(&mut all, followers[1])?;
     load.more(3)?;
     replace(&mut all, leader)?;
     load.more(3)?;
     wait_host(&all, "Up")?;
-    all.refused(
-        &["cluster", "upgrade"],
-        &["the agent of host h1, of release", "supports feature levels up to 1, not 3"],
-    )?;
+    all.refused(&["cluster", "upgrade"], &["the agent of host h1, of release", &too_old])?;
     old.kill()?;
     let new = agent(&all, None, None)?;
     eventually("the level can be raised", LIMIT, || {
@@ -75,7 +73,8 @@ fn a_release_is_rolled_out() -> anyhow::Result<()> {
         told.map(drop).map_err(|e| e.to_string())
     })?;
     let told = all.run(&["doctor"])?;
-    ensure!(told.stdout.contains("the feature level is 1 and can be raised to 3"), "{told:?}");
+    let advice = format!("the feature level is 1 and can be raised to {}", Level::NEWEST.0);
+    ensure!(told.stdout.contains(&advice), "{told:?}");
     let told = all.ok(&["cluster", "upgrade", "--to", "2"])?;
     ensure!(told.contains("the feature level is now 2"), "{told}");
     let names = load.end()?;

@@ -1,44 +1,113 @@
-//! Tests that the data of a release 0.2 controller can be opened completely. They are from a cluster with VMs of two drivers, one of them
-//! saved, snapshots, users, rights and quotas. The same folder has the output of `dunlin get` from that release, for each kind that is not
-//! deleted automatically.
+//! Tests that the data of every release can be opened completely. Each `store.tar.gz` has the folder `data` of a controller, and in
+//! `objects` the output of `dunlin get` from that release, for each kind that is not deleted automatically.
+//!
+//! | release | its cluster had |
+//! | --- | --- |
+//! | 0.2 | VMs of two drivers, one of them saved, snapshots, users, rights and quotas |
+//! | 0.3 | also two storage pools, whose folders `share` and `backups` are included, a volume, backups, a schedule, a template and a linked VM |
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use dunlin_tests::{Fleet, FleetOptions};
 use serde_json::Value;
 
 use super::released;
-use crate::site::{Daemon, Site};
+use crate::clone::names;
+use crate::pool;
+use crate::site::Site;
 
 /// The parts of an object that users set.
 const STORED: [&str; 4] = ["/metadata/name", "/metadata/uid", "/metadata/labels", "/spec"];
 
-/// All objects are there after opening the old data, after an upgrade to the current format, and after opening that again.
 #[test]
 fn what_release_0_2_stored_opens_whole() -> anyhow::Result<()> {
-    let site = Site::new()?;
-    let archive = released().join("0.2/store.tar.gz");
-    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(site.root.path()).status()?.success());
-    let open = || -> anyhow::Result<Daemon> {
-        let daemon = site.controller(&site.path("data"))?;
-        site.wait_answering()?;
-        Ok(daemon)
-    };
-    let first = open()?;
-    it_is_whole(&site)?;
-    // Its hosts do not exist here, so they cannot report their feature level.
-    site.ok(&["cluster", "upgrade", "--force"])?;
-    it_is_whole(&site)?;
-    let local = site.json(&["pool", "show", "local"])?;
-    let promised = ["host-1", "host-2"].map(|host| local["status"]["hosts"][host]["promised_mib"].as_u64());
-    ensure!(promised == [Some(6), Some(2)], "the disks on the hosts are not in their pool: {local}");
-    first.kill()?;
-    let _again = open()?;
-    it_is_whole(&site)
+    opens_whole("0.2", 36, |site| {
+        let local = site.json(&["pool", "show", "local"])?;
+        let promised =
+            ["host-1", "host-2"].map(|host| local["status"]["hosts"][host]["promised_mib"].as_u64());
+        ensure!(promised == [Some(6), Some(2)], "the disks on the hosts are not in their pool: {local}");
+        Ok(())
+    })
 }
 
-fn it_is_whole(site: &Site) -> anyhow::Result<()> {
+#[test]
+fn what_release_0_3_stored_opens_whole() -> anyhow::Result<()> {
+    opens_whole("0.3", 22, |site| {
+        let backups = site.json(&["get", "backup"])?;
+        let phases = [0, 1].map(|index| &backups["items"][index]["status"]["phase"]);
+        ensure!(phases == ["Ready"; 2], "{backups}");
+        ensure!(site.json(&["vm", "show", "saved-1"])?["status"]["phase"] == "Saved", "saved memory is lost");
+        Ok(())
+    })
+}
+
+/// A new cluster takes over the storage pools of release 0.3. VMs, volume and template come back, the backups are intact, and a VM from one
+/// of them has the data of the original.
+#[test]
+fn the_pools_of_release_0_3_are_read() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+    unpack("0.3", fleet.scratch())?;
+    for name in ["share", "backups"] {
+        fleet.ok(&[
+            "pool",
+            "create",
+            name,
+            "--path",
+            &fleet.scratch().join(name).display().to_string(),
+            "--adopt",
+        ])?;
+        pool::ready_on(&fleet, name, 1)?;
+    }
+    fleet.ok(&["project", "create", "team"])?;
+    fleet.ok(&["pool", "recover", "share", "--wait"])?;
+    assert_eq!(names(&fleet, "vm")?, ["golden", "linked", "web"]);
+    assert_eq!(
+        (names(&fleet, "volume")?, names(&fleet, "template")?),
+        (vec!["data".into()], vec!["base".into()])
+    );
+    fleet.ok(&["vm", "start", "linked", "--wait"])?;
+    fleet.ok(&["pool", "verify", "backups", "--wait"])?;
+    fleet.ok(&["vm", "restore", "web", "--backup", "latest", "--as", "copy", "--start", "--wait"])?;
+    fleet.ok(&["vm", "destroy", "copy", "--wait"])?;
+    let (share, web, copy) = (fleet.scratch().join("share"), fleet.vm("web")?, fleet.vm("copy")?);
+    let disks = [&web, &copy].map(|vm| pool::file_below(&share, vm, &vm.spec.disks[0]));
+    ensure!(Command::new("qemu-img").arg("compare").args(disks).status()?.success(), "other data came back");
+    Ok(())
+}
+
+fn unpack(release: &str, to: &Path) -> anyhow::Result<()> {
+    let archive = released().join(release).join("store.tar.gz");
+    ensure!(
+        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(to).status()?.success(),
+        "tar has failed"
+    );
+    Ok(())
+}
+
+/// All objects are there after opening the old data, after an upgrade to the newest feature level, and after opening that again.
+fn opens_whole(
+    release: &str,
+    objects_min: usize,
+    check: fn(&Site) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let site = Site::new()?;
+    unpack(release, site.root.path())?;
+    let first = site.controller(&site.path("data"))?;
+    site.wait_answering()?;
+    it_is_whole(&site, objects_min)?;
+    // Its hosts do not exist here, so they cannot report their feature level.
+    site.ok(&["cluster", "upgrade", "--force"])?;
+    it_is_whole(&site, objects_min)?;
+    check(&site)?;
+    first.kill()?;
+    let _again = site.controller(&site.path("data"))?;
+    site.wait_answering()?;
+    it_is_whole(&site, objects_min)
+}
+
+fn it_is_whole(site: &Site, objects_min: usize) -> anyhow::Result<()> {
     let mut seen = 0;
     for file in std::fs::read_dir(site.path("objects"))? {
         let file = file?.path();
@@ -55,7 +124,7 @@ fn it_is_whole(site: &Site) -> anyhow::Result<()> {
             seen += 1;
         }
     }
-    ensure!(seen > 35, "only {seen} objects were looked at");
+    ensure!(seen >= objects_min, "only {seen} objects were looked at");
     Ok(())
 }
 
