@@ -27,10 +27,10 @@ pub enum AuditVerb {
 
 #[derive(Debug, Args)]
 pub struct AuditListArgs {
-    /// Only entries of this user
+    /// Only entries of this user; ada also finds the certificate admin/ada
     #[arg(long, default_value = "")]
     user: String,
-    /// Only entries with this verb, as in create or login
+    /// Only entries with this verb or act, as in create, login or power-off
     #[arg(long, default_value = "")]
     verb: String,
     /// Only entries with this outcome: ok, an error code, or missing
@@ -89,6 +89,8 @@ async fn list(session: &Session, args: AuditListArgs) -> Result<(), Failure> {
             if session.format == Format::Wide {
                 columns.push("correlation");
             }
+            // Last, so that scripts find the columns of earlier releases in their places.
+            columns.extend(["act", "detail"]);
             let rows = told.lines.iter().map(|line| {
                 let line = parsed(line)?;
                 Ok(columns.iter().map(|column| cell(&line, column)).collect())

@@ -257,8 +257,10 @@ impl Wanted {
     fn takes(&self, line: &Line) -> bool {
         let is = |wanted: &str, is: &str| wanted.is_empty() || wanted == is;
         let Line { seq, entry, .. } = line;
-        is(&self.user, &entry.who)
-            && is(&self.verb, &entry.verb)
+        // The name in a certificate begins with its role: `admin/ada`.
+        let without_role = entry.who.split_once('/').map_or(entry.who.as_str(), |(_, name)| name);
+        (is(&self.user, &entry.who) || self.user == without_role)
+            && (is(&self.verb, &entry.verb) || self.verb == entry.act)
             && is(&self.outcome, &entry.outcome)
             && entry.at.0 >= self.since_ms
             && self.after.is_none_or(|after| *seq > after)

@@ -8,6 +8,7 @@
 //! within a second; a kill -9 may lose the last of them, never older ones. While the log cannot be written, entries wait in memory; those
 //! that are lost then are counted in a line of the log.
 
+mod act;
 mod begun;
 mod chain;
 mod files;
@@ -19,6 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dunlin_model::{Timestamp, causes};
+use dunlin_state::{State, Write};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -51,7 +53,14 @@ pub struct Entry {
     /// How the caller was recognised, such as `certificate` or `token`.
     pub via: String,
     pub from: String,
+    /// The right that was needed, or the name of a call that is no write.
     pub verb: String,
+    /// For a write: what was done, such as `pause` or `migrate`. Lines of releases before 0.4 have none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub act: String,
+    /// What the act was done with, such as the destination of a migration.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -86,6 +95,8 @@ impl Entry {
             via: caller.via.as_str().to_owned(),
             from: caller.from.clone(),
             verb: verb.to_owned(),
+            act: String::new(),
+            detail: String::new(),
             kind: String::new(),
             name: String::new(),
             project: None,
@@ -98,6 +109,12 @@ impl Entry {
     /// Adds the object that it is done to.
     pub fn about(self, kind: &str, name: &str, project: Option<String>) -> Self {
         Self { kind: kind.to_owned(), name: cut(name).to_owned(), project, ..self }
+    }
+
+    /// Adds the act of a write that is about to be applied to `state`.
+    pub fn with_act(self, state: &State, write: &Write) -> Self {
+        let act::Description { act, detail } = act::describe(state, write);
+        Self { act: act.to_owned(), detail: cut(&detail).to_owned(), ..self }
     }
 
     /// Sets the outcome: `ok`, or the code of an error.

@@ -253,3 +253,26 @@ async fn it_tells_its_trouble() {
     assert_eq!((audit.trouble().as_str(), audit.waiting()), ("", 0));
     assert_eq!(verify(dir.path()).unwrap(), whole(1));
 }
+
+/// A line as release 0.3 wrote it is continued by one with an act. Both pass the check, and are found by user, verb and act.
+#[test]
+fn lines_without_an_act_are_continued() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = format!(
+        r#"{{"seq":1,"controller":7,"at":"2026-01-02T03:04:05.000Z","who":"admin/ada","via":"certificate","from":"x","verb":"operate","kind":"Vm","name":"web","outcome":"ok","correlation":"c","prev":"{}""#,
+        super::chain::BEGINNING
+    );
+    let hash = crate::mint::sha256_hex(&old);
+    std::fs::create_dir(dir.path().join("audit")).unwrap();
+    std::fs::write(dir.path().join("audit").join(FIRST_FILE), format!("{old},\"hash\":\"{hash}\"}}\n")).unwrap();
+    let mut files = Files::open(dir.path(), 7).unwrap();
+    files.append([Entry { verb: "operate".into(), act: "pause".into(), ..entry(2, "ada") }]).unwrap();
+    files.sync().unwrap();
+    assert_eq!(verify(dir.path()).unwrap(), whole(2));
+    let count = |user: &str, verb: &str| {
+        let wanted = Wanted { user: user.into(), verb: verb.into(), limit: 9, ..Wanted::default() };
+        list(dir.path(), &wanted).unwrap().len()
+    };
+    assert_eq!([count("ada", ""), count("admin/ada", ""), count("admin", "")], [2, 1, 0]);
+    assert_eq!([count("", "operate"), count("", "pause"), count("", "reboot")], [2, 1, 0]);
+}

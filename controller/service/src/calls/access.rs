@@ -67,7 +67,7 @@ pub(super) fn allow(
     write: &Write,
 ) -> Result<Entry, Fault> {
     let asked: Asked<'_> = state.asked(write);
-    let entry = Entry::of(caller, asked.main.verb.as_str());
+    let entry = Entry::of(caller, asked.main.verb.as_str()).with_act(state, write);
     let project = asked.project().map(ToString::to_string);
     let kind = asked.object.map_or(asked.main.kind, dunlin_model::Object::kind);
     let entry = entry.about(&kind.to_string(), &asked.name, project);

@@ -1,0 +1,126 @@
+//! Names the act of a write for the audit log. Its verb only names the right that it needs, which many acts share.
+
+use dunlin_model::task::Act;
+use dunlin_model::vm::{Disk, Power, VmPhase, VmSpec};
+use dunlin_model::{Name, VmId};
+use dunlin_state::command::{ObjectWrite, RightsWrite};
+use dunlin_state::{State, Write};
+
+/// The act of a write, and what it was done with. Contains names of objects, and no other values.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Description {
+    pub(super) act: &'static str,
+    pub(super) detail: String,
+}
+
+fn act(act: &'static str) -> Description {
+    with(act, "")
+}
+
+fn with(act: &'static str, detail: impl Into<String>) -> Description {
+    Description { act, detail: detail.into() }
+}
+
+/// Describes a write that is about to be applied to `state`. Every write is listed, so that a new one does not compile without a name.
+pub(super) fn describe(state: &State, write: &Write) -> Description {
+    match write {
+        Write::Checked { write, .. } => describe(state, write),
+        Write::CreateVm { spec, .. } => restore(spec, None).unwrap_or_else(|| act("create")),
+        Write::CreateVms { vms } => with("create", listed(vms.iter().map(|vm| &vm.name))),
+        Write::UpdateVm { uid, spec, .. } => vm_update(state, *uid, spec),
+        Write::SetPower { uid, power } => act(power_act(state, *uid, *power)),
+        Write::AdoptVm { .. } => act("adopt"),
+        Write::ReleaseVm { .. } => act("release"),
+        Write::CloneVm { from, .. } => with("clone", vm_named(state, *from)),
+        Write::UpdateHost { uid, cordoned, .. } => match state.host(*uid) {
+            Some(host) if host.spec.cordoned != *cordoned => act(if *cordoned { "cordon" } else { "uncordon" }),
+            _ => act("update"),
+        },
+        Write::RemoveHost { force, .. } => with("remove", if *force { "forced" } else { "" }),
+        Write::CreateMigration { spec, .. } => with("migrate", named("to host", spec.to.as_ref())),
+        Write::CreateTask { spec, .. } => task(&spec.act),
+        Write::CancelTask { uid } => with("cancel", state.task(*uid).map_or("", |task| task.spec.act.as_str())),
+        Write::CancelMigration { .. } => with("cancel", "migrate"),
+        Write::DecideRecommendation { approve, .. } => act(if *approve { "approve" } else { "dismiss" }),
+        Write::CreateSnapshot { spec, .. } => with("snapshot", vm_named(state, spec.vm)),
+        Write::CreateToken { .. } => act("create-token"),
+        Write::Rights(RightsWrite::SetPassword { .. }) => act("set-password"),
+        Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
+            dunlin_model::Object::Backup(backup) => with("backup", format!("vm {}", backup.spec.vm_name)),
+            _ => act("create"),
+        },
+        Write::CreateImage { .. } | Write::Rights(RightsWrite::Create { .. } | RightsWrite::Vouch { .. }) => {
+            act("create")
+        }
+        Write::UpdateCluster { .. }
+        | Write::UpdateImage { .. }
+        | Write::UpdateSnapshot { .. }
+        | Write::Rights(RightsWrite::Update { .. })
+        | Write::Object(ObjectWrite::Update { .. }) => act("update"),
+        Write::DeleteVm { .. }
+        | Write::DeleteImage { .. }
+        | Write::DeleteSnapshot { .. }
+        | Write::Rights(RightsWrite::Delete { .. })
+        | Write::Object(ObjectWrite::Delete { .. }) => act("delete"),
+    }
+}
+
+/// A patch or a file that switches a VM off is found under the same act as the command for that.
+fn vm_update(state: &State, uid: VmId, spec: &VmSpec) -> Description {
+    let Some(stored) = state.vm(uid).map(|vm| &*vm.spec) else { return act("update") };
+    if let Some(restore) = restore(spec, Some(stored)) {
+        restore
+    } else if stored.power != spec.power {
+        with(power_act(state, uid, spec.power), "by a change of the spec")
+    } else if stored.project != spec.project {
+        with("update", format!("to project {}", spec.project))
+    } else {
+        act("update")
+    }
+}
+
+/// None unless the VM gets a disk from a backup that it does not have yet.
+fn restore(spec: &VmSpec, stored: Option<&VmSpec>) -> Option<Description> {
+    let had = |disk: &Disk| {
+        let is_same = |had: &Disk| had.name == disk.name && had.source == disk.source;
+        stored.is_some_and(|stored| stored.disks.iter().any(is_same))
+    };
+    let from = spec.disks.iter().filter(|disk| !had(disk)).find_map(Disk::backup)?;
+    Some(with("restore", format!("backup {}", from.name)))
+}
+
+fn power_act(state: &State, vm: VmId, power: Power) -> &'static str {
+    match power {
+        Power::Running if state.vm(vm).is_some_and(|vm| vm.status.phase == VmPhase::Paused) => "resume",
+        Power::Running => "start",
+        Power::Paused => "pause",
+        Power::Stopped => "power-off",
+    }
+}
+
+fn task(act: &Act) -> Description {
+    let detail = match act {
+        Act::Revert { snapshot, .. } => format!("snapshot {snapshot}"),
+        Act::DiscardDisk { disk, .. } => format!("disk {disk}"),
+        Act::MoveDisk { disk, pool: Some(pool), .. } => format!("disk {disk} to pool {pool}"),
+        Act::MoveDisk { disk, .. } => format!("disk {disk} to its host"),
+        Act::DrainPool { to, .. } => format!("to pool {to}"),
+        Act::CheckBackups { verify: true, .. } => "verify".to_owned(),
+        Act::Recover { dry_run: true, .. } => "dry run".to_owned(),
+        Act::Recover { vms, .. } => listed(vms.iter()),
+        _ => String::new(),
+    };
+    with(act.as_str(), detail)
+}
+
+fn vm_named(state: &State, vm: VmId) -> String {
+    named("vm", state.vm(vm).map(|vm| &vm.metadata.name))
+}
+
+fn named(what: &str, name: Option<&Name>) -> String {
+    name.map_or_else(String::new, |name| format!("{what} {name}"))
+}
+
+fn listed<'a>(names: impl Iterator<Item = &'a Name>) -> String {
+    names.map(Name::as_str).collect::<Vec<_>>().join(", ")
+}
