@@ -24,7 +24,7 @@ const CHECKS: [(&str, &str); 12] = [
     ("version", "controllers and agents run the same release, at its highest feature level"),
     ("host", "the agent of every host is connected and answers"),
     ("driver", "every driver of every host can run VMs"),
-    ("vm", "no VM is halted that should run, and none has lost disks"),
+    ("vm", "no VM is down that should run, and none has lost disks"),
     ("address", "no MAC address is used twice on one network"),
     ("pool", "storage pools are where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
@@ -104,7 +104,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     }
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
-    found.extend(state.all::<Vm>().filter_map(|vm| vms::halted(vm).or_else(|| vms::lost(state, vm))));
+    vms::vms(state, state.all::<Vm>(), now, &mut found);
     addresses::addresses(state, &mut found);
     pools::pools(state, &mut found);
     for (check, fine) in CHECKS {

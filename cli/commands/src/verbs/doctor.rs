@@ -1,6 +1,7 @@
 //! The command `doctor`: finds problems, with advice. The checks are made by the controllers.
 
 use clap::Args;
+use dunlin_model::numbers::plural;
 use dunlin_pki::Clock;
 use dunlin_proto::v1;
 use dunlin_proto::v1::finding::Grade;
@@ -9,7 +10,7 @@ use serde_json::json;
 use super::Session;
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output;
+use crate::output::{self, terminal::one_line};
 
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
@@ -44,7 +45,7 @@ pub async fn run(session: &Session, args: &DoctorArgs) -> Result<(), Failure> {
                     word(one.grade()),
                     one.check,
                     one.about,
-                    one.found
+                    one_line(&one.found)
                 ))?;
                 if !one.advice.is_empty() {
                     output::line(&format!("{:21} -> {}", "", one.advice))?;
@@ -55,7 +56,8 @@ pub async fn run(session: &Session, args: &DoctorArgs) -> Result<(), Failure> {
     let count = |grade: Grade| findings.iter().filter(|one| one.grade() == grade).count();
     let (errors, warnings) = (count(Grade::Error), count(Grade::Warning));
     if errors > 0 || args.strict && warnings > 0 {
-        return Err(Failure::Sick(format!("the doctor found {errors} errors and {warnings} warnings")));
+        let (errors, warnings) = (plural(errors, "error"), plural(warnings, "warning"));
+        return Err(Failure::Sick(format!("the doctor found {errors} and {warnings}")));
     }
     Ok(())
 }
