@@ -143,7 +143,7 @@ pub(crate) enum Noun {
     /// Show events: what happened in the cluster
     #[command(subcommand)]
     Event(EventVerb),
-    /// Save the whole state of the cluster to one file
+    /// Save the whole state of the cluster to one file; for the disks of VMs see `vm backup`
     Backup(BackupArgs),
     /// Restore a backup into the data directory of a new cluster's first controller
     Restore(RestoreArgs),

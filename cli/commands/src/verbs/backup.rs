@@ -38,7 +38,13 @@ pub async fn run(session: &Session, args: &BackupArgs, check: Check) -> Result<(
     copy(&mut chunks, &mut part, &name).await?;
     let found = check(part.path())?;
     part.publish()?;
-    output::line(&format!("{}: {found}", args.file.display()))
+    output::line(&format!("{}: {found}", args.file.display()))?;
+    // `backup list` and `backup VM` are the first guesses for backups of VMs, and end here.
+    output::remark(
+        "note: this file has the state of the cluster, with the authority's private key, and no disks; \
+         to back up VMs use `dunlin vm backup`, and to list their backups `dunlin vm backups`",
+    );
+    Ok(())
 }
 
 async fn copy(
