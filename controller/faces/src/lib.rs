@@ -19,7 +19,8 @@ pub use {dunlin_front as front, dunlin_grpc as grpc};
 /// All services of a controller, for one port.
 pub fn router(node: &Arc<Node>, peers: &Arc<Peers>) -> Router {
     let grpc = grpc::services(node, peers).add_service(Gate::service(Arc::clone(node)));
-    let router = rest::fallback(grpc.prepare().into_axum_router().merge(rest::router(node)));
+    let grpc = grpc.prepare().into_axum_router().layer(axum::middleware::from_fn(grpc::refuse_excess));
+    let router = rest::fallback(grpc.merge(rest::router(node)));
     // Added last, so that it is in front of all of them.
     router.layer(axum::middleware::from_fn_with_state(Arc::clone(node), front::authenticate))
 }

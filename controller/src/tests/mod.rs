@@ -3,6 +3,7 @@
 mod agents;
 mod applying;
 mod blobs;
+mod bounds;
 mod clocks;
 mod clones;
 mod failover;

@@ -3,17 +3,24 @@
 //! A field that is unknown or has the wrong type is refused with its path, and with the field that was probably meant. Fields that the
 //! cluster itself adds, such as the status, are accepted and ignored. Values are not checked here: the caller has to validate the object.
 
+mod forms;
+#[cfg(test)]
+mod tests;
+
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use uuid::Uuid;
 
+pub use self::forms::{LABEL_FIELDS, whole_number};
 use crate::id::*;
 use crate::rights::Verb;
 use crate::{Invalid, Kind, Labels, Metadata, Name, Object, Resource, Timestamp};
 
 /// A name is suggested if it differs from the written one by at most one edit for each so many characters.
 const NEAR_SHARE: usize = 2;
+/// Longest text for which a name is suggested, bytes: twice the longest name of a field.
+const NEAR_BYTES_MAX: usize = 64;
 
 /// An object as it is shown to users, with or without the fields that the cluster adds.
 #[derive(Debug, Deserialize)]
@@ -97,12 +104,12 @@ fn refuse_other_kind(kind: Kind, document: &Value) -> Result<(), Invalid> {
     }
 }
 
-/// The kind that a document names.
+/// The kind that a document names, in upper or lower case.
 pub fn kind(document: &Value) -> Result<Kind, Invalid> {
     let all = || Kind::ALL.map(|kind| kind.to_string()).join(", ");
     match document.get("kind") {
         Some(Value::String(text)) => {
-            let known = Kind::ALL.into_iter().find(|kind| kind.to_string() == *text);
+            let known = Kind::ALL.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(text));
             known.ok_or_else(|| {
                 let known = Kind::ALL.map(|kind| kind.to_string());
                 Invalid::new("kind", format!("{text:?} is not known"), choices(text, &known))
@@ -154,6 +161,14 @@ fn whole<Id, Spec: DeserializeOwned, Status: Default>(
 
 /// Reads any value. A refusal names the field by its path.
 pub fn read<T: DeserializeOwned>(document: &Value) -> Result<T, Invalid> {
+    // Few documents have other forms of values, so only one that is refused is copied.
+    read_exactly(document).or_else(|refusal| {
+        let mut copy = document.clone();
+        if forms::normalise(&mut copy) { read_exactly(&copy) } else { Err(refusal) }
+    })
+}
+
+fn read_exactly<T: DeserializeOwned>(document: &Value) -> Result<T, Invalid> {
     serde_path_to_error::deserialize(document).map_err(|error| {
         let path = error.path().to_string();
         let refusal = refusal(&error.inner().to_string());
@@ -176,8 +191,10 @@ fn refusal(words: &str) -> Invalid {
     }
     for (prefix, problem) in [("unknown field ", "there is no such field"), ("unknown variant ", "")] {
         let Some(rest) = words.strip_prefix(prefix) else { continue };
-        let names = quoted(rest);
-        let Some((written, known)) = names.split_first() else { continue };
+        // From the end: the name that was written may contain anything.
+        let parts = rest.rsplit_once("`, expected ").or_else(|| rest.rsplit_once("`, there are no "));
+        let Some((written, known)) = parts else { continue };
+        let (written, known) = (written.strip_prefix('`').unwrap_or(written), &quoted(known));
         let problem =
             if problem.is_empty() { format!("{written:?} is not known") } else { problem.to_owned() };
         return Invalid::new("", problem, choices(written, known));
@@ -203,6 +220,10 @@ fn refusal(words: &str) -> Invalid {
 /// The known names and the one that was probably meant, for the `allowed` part of a refusal.
 pub fn choices(written: &str, known: &[String]) -> String {
     let all = if known.is_empty() { "nothing".to_owned() } else { known.join(", ") };
+    // The search takes time by the product of both lengths.
+    if written.len() > NEAR_BYTES_MAX {
+        return all;
+    }
     let written = written.to_lowercase();
     let near = known.iter().map(|name| (strsim::damerau_levenshtein(&written, name), name)).min();
     match near {
@@ -211,6 +232,16 @@ pub fn choices(written: &str, known: &[String]) -> String {
         }
         _ => all,
     }
+}
+
+/// Is the character escaped wherever text is shown? These control a terminal, reorder or break lines, or cannot be seen. Joiners are not
+/// among them, since scripts and emoji need them.
+#[must_use]
+pub fn is_unprintable(character: char) -> bool {
+    let is_of_direction = matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_invisible = matches!(character, '\u{200b}' | '\u{2028}' | '\u{2029}' | '\u{feff}');
+    let is_reserved = matches!(character, '\u{fdd0}'..='\u{fdef}' | '\u{fffe}' | '\u{ffff}');
+    character.is_control() || is_of_direction || is_invisible || is_reserved
 }
 
 fn in_words(expected: &str) -> String {

@@ -2,7 +2,11 @@
 //!
 //! API, command line and agent all use this type. Each protocol translates it into its own form of errors.
 
+use crate::invalid::shortened;
 use crate::{ErrorCode, Invalid, Object};
+
+/// Longest message, bytes. Only one that repeats a long input has more.
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +23,7 @@ pub struct Fault {
 impl Fault {
     /// An error with that code.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), current: None }
+        Self { code, message: shortened(&message.into(), MESSAGE_BYTES_MAX).into_owned(), current: None }
     }
 
     /// The same, with the current object. Its secrets are removed, because the error is sent to clients.
@@ -57,7 +61,7 @@ impl Fault {
 
 impl From<Invalid> for Fault {
     fn from(invalid: Invalid) -> Self {
-        Self::new(ErrorCode::InvalidArgument, invalid.to_string())
+        Self::new(ErrorCode::InvalidArgument, invalid.brief().to_string())
     }
 }
 

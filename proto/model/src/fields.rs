@@ -73,10 +73,8 @@ impl Projection {
     /// Parses a list such as `metadata.name,status.phase`. An empty one stands for all fields.
     pub fn parse(kind: Kind, text: &str) -> Result<Self, Invalid> {
         let paths = text.split(',').map(str::trim).filter(|path| !path.is_empty());
-        let paths: Vec<FieldPath> =
-            paths.map(|path| FieldPath::parse(kind, path, "fields")).collect::<Result<_, _>>()?;
-        crate::invalid::in_range("fields", paths.len() as u64, 0..=PATHS_MAX as u64)?;
-        Ok(Self(paths))
+        crate::invalid::in_range("fields", paths.clone().count() as u64, 0..=PATHS_MAX as u64)?;
+        paths.map(|path| FieldPath::parse(kind, path, "fields")).collect::<Result<_, _>>().map(Self)
     }
 
     /// Are all fields chosen?
@@ -116,6 +114,40 @@ fn keep(value: Value, wanted: &[&[String]]) -> Value {
             Value::Object(kept)
         }
         other => other,
+    }
+}
+
+/// What the schema of a kind says about one place in its objects. The items of a list have the shape of the list.
+#[derive(Clone, Debug, Default)]
+pub struct Shape {
+    /// None: nothing is known about this place.
+    kind: Option<Kind>,
+    nodes: Vec<&'static Value>,
+}
+
+impl Shape {
+    /// The shape of a whole object.
+    #[must_use]
+    pub fn of(kind: Kind) -> Self {
+        Self { kind: Some(kind), nodes: vec![schema::of(kind)] }
+    }
+
+    /// The shape of a field at this place.
+    #[must_use]
+    pub fn field(&self, name: &str) -> Self {
+        let Some(root) = self.kind.map(schema::of) else { return Self::default() };
+        Self { kind: self.kind, nodes: self.nodes.iter().flat_map(|node| step(root, node, name)).collect() }
+    }
+
+    /// Can there be a text here, and neither a number nor a boolean?
+    #[must_use]
+    pub fn is_text(&self) -> bool {
+        let Some(root) = self.kind.map(schema::of) else { return false };
+        let forms = self.nodes.iter().flat_map(|node| forms(root, node));
+        let types = forms.filter_map(|form| form.get("type"));
+        let types = types.flat_map(|one| one.as_array().map_or(std::slice::from_ref(one), Vec::as_slice));
+        let types: Vec<&str> = types.filter_map(Value::as_str).collect();
+        types.contains(&"string") && !types.iter().any(|one| matches!(*one, "integer" | "number" | "boolean"))
     }
 }
 

@@ -7,12 +7,48 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
+use crate::Invalid;
+
+/// Most fields of a document that is merged, where a list counts as one. A VM with every label and setting has some 500.
+const FIELDS_MAX: usize = 1_024;
+/// Longest path of such a field, bytes: the longest key of a label has 506.
+const PATH_BYTES_MAX: usize = 768;
+/// Deepest nesting of such fields. Objects have up to 6 levels.
+const DEPTH_MAX: usize = 16;
+
 /// Objects that are merged as one field: alternatives, and settings that exist or do not.
 const WHOLE: &[&str] =
     &["/spec/boot", "/spec/vnc", "/spec/sim", "/spec/cloud_init", "/spec/guest_agent", "/spec/uefi"];
 
 /// Pointers of fields.
 pub type Fields = BTreeSet<String>;
+
+/// Refuses a patch or document that no object could match, before it is merged: every field is then named by its whole path, so the work
+/// grows with their number times the length of the paths. The status is not merged, and does not count.
+pub fn refuse_excess(document: &Value, name: &str) -> Result<(), Invalid> {
+    let merged = document.as_object().into_iter().flatten().filter(|(name, _)| *name != "status");
+    let mut open: Vec<_> = merged.take(FIELDS_MAX + 1).map(|(name, value)| (name.len(), 1, value)).collect();
+    let mut count = 0;
+    while let Some((path_bytes, depth, value)) = open.pop() {
+        count += 1;
+        let problem = if count > FIELDS_MAX {
+            "has too many fields"
+        } else if path_bytes > PATH_BYTES_MAX {
+            "has a field whose name is too long"
+        } else if depth > DEPTH_MAX {
+            "is nested too deeply"
+        } else {
+            let inner = value.as_object().into_iter().flatten().take(FIELDS_MAX);
+            open.extend(inner.map(|(name, value)| (path_bytes + 1 + name.len(), depth + 1, value)));
+            continue;
+        };
+        let allowed = format!(
+            "{FIELDS_MAX} fields outside of lists, {DEPTH_MAX} levels deep, with paths of up to {PATH_BYTES_MAX} bytes"
+        );
+        return Err(Invalid::new(name, problem, allowed));
+    }
+    Ok(())
+}
 
 /// JSON Merge Patch (RFC 7396): a null removes a field, an object is merged field by field, anything else replaces the old value.
 pub fn patch(target: &mut Value, patch: &Value) {
@@ -200,6 +236,20 @@ mod tests {
         touched.insert("/metadata/labels/old".to_owned());
         assert_eq!(changed(&before, &vm), touched);
         assert_eq!(readable("/metadata/labels/a.b~1c"), "metadata.labels[a.b/c]");
+    }
+
+    /// Each limit is found, and neither lists nor the status count.
+    #[test]
+    fn excess_is_refused_before_merging() {
+        let problem =
+            |document: Value| refuse_excess(&document, "patch").err().map(|refusal| refusal.problem);
+        let wide = |count: usize| (0..count).map(|name| (name.to_string(), json!(1))).collect::<Map<_, _>>();
+        assert_eq!(problem(json!({"spec": wide(FIELDS_MAX - 1), "status": wide(5_000)})), None);
+        assert_eq!(problem(json!({"spec": {"disks": [wide(5_000)]}})), None);
+        assert_eq!(problem(json!({"spec": wide(FIELDS_MAX)})).unwrap(), "has too many fields");
+        assert!(problem(json!({"spec": {"x".repeat(PATH_BYTES_MAX): 1}})).unwrap().contains("too long"));
+        let deep = (0..=DEPTH_MAX).fold(json!(1), |inner, _| json!({"a": inner}));
+        assert_eq!(problem(deep).unwrap(), "is nested too deeply");
     }
 
     fn value() -> impl Strategy<Value = Value> {

@@ -10,6 +10,7 @@ mod access;
 mod advisor;
 mod asking;
 mod console;
+mod excess;
 mod fleet;
 mod identities;
 mod older;
@@ -31,6 +32,7 @@ use futures_util::Stream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+pub use excess::refuse_excess;
 pub use identities::join_at;
 pub use peers::Peers;
 

@@ -33,13 +33,17 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::ReleaseVm { .. } => act("release"),
         Write::CloneVm { from, .. } => with("clone", vm_named(state, *from)),
         Write::UpdateHost { uid, cordoned, .. } => match state.host(*uid) {
-            Some(host) if host.spec.cordoned != *cordoned => act(if *cordoned { "cordon" } else { "uncordon" }),
+            Some(host) if host.spec.cordoned != *cordoned => {
+                act(if *cordoned { "cordon" } else { "uncordon" })
+            }
             _ => act("update"),
         },
         Write::RemoveHost { force, .. } => with("remove", if *force { "forced" } else { "" }),
         Write::CreateMigration { spec, .. } => with("migrate", named("to host", spec.to.as_ref())),
         Write::CreateTask { spec, .. } => task(&spec.act),
-        Write::CancelTask { uid } => with("cancel", state.task(*uid).map_or("", |task| task.spec.act.as_str())),
+        Write::CancelTask { uid } => {
+            with("cancel", state.task(*uid).map_or("", |task| task.spec.act.as_str()))
+        }
         Write::CancelMigration { .. } => with("cancel", "migrate"),
         Write::DecideRecommendation { approve, .. } => act(if *approve { "approve" } else { "dismiss" }),
         Write::CreateSnapshot { spec, .. } => with("snapshot", vm_named(state, spec.vm)),

@@ -264,7 +264,8 @@ fn lines_without_an_act_are_continued() {
     );
     let hash = crate::mint::sha256_hex(&old);
     std::fs::create_dir(dir.path().join("audit")).unwrap();
-    std::fs::write(dir.path().join("audit").join(FIRST_FILE), format!("{old},\"hash\":\"{hash}\"}}\n")).unwrap();
+    std::fs::write(dir.path().join("audit").join(FIRST_FILE), format!("{old},\"hash\":\"{hash}\"}}\n"))
+        .unwrap();
     let mut files = Files::open(dir.path(), 7).unwrap();
     files.append([Entry { verb: "operate".into(), act: "pause".into(), ..entry(2, "ada") }]).unwrap();
     files.sync().unwrap();

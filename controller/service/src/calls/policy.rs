@@ -26,7 +26,9 @@ fn known(field: &str, name: &str, names: &[String]) -> Result<(), Invalid> {
     if names.iter().any(|known| known == name) {
         return Ok(());
     }
-    let near = names.iter().min_by_key(|known| distance(name, known));
+    // A name that is more than twice as long is not near, and would take long to compare.
+    let near =
+        names.iter().filter(|known| name.len() <= 2 * known.len()).min_by_key(|known| distance(name, known));
     let near = near.filter(|known| distance(name, known) <= known.len() / 2);
     let hint = near.map_or(String::new(), |near| format!("; did you mean {near}?"));
     Err(Invalid::new(field, format!("{name:?} is not known{hint}"), names.join(", ")))

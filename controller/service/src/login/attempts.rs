@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use dunlin_model::invalid::shortened;
+use dunlin_model::meta::NAME_MAX;
 use dunlin_model::{ErrorCode, Fault, Timestamp};
 
 /// Failures are forgotten this long after the first of them, ms.
@@ -29,6 +31,8 @@ struct Count {
 }
 
 fn keys(user: &str, address: &str) -> [(String, u32); 3] {
+    // Anybody can make up a name, and its counters are kept.
+    let user = shortened(user, NAME_MAX);
     [
         (format!("both {user} {address}"), PER_USER_AND_ADDRESS_MAX),
         (format!("address {address}"), PER_ADDRESS_MAX),

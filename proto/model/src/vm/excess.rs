@@ -7,16 +7,29 @@ use crate::invalid::in_range;
 use crate::meta::{LABEL_MAX, LABELS_MAX};
 use crate::{Invalid, Labels};
 
-use super::spec::IDE_MAX;
+use super::placement::RULES_MAX;
+use super::spec::{DEVICES_MAX, IDE_MAX};
 use super::{DiskBus, Mac, MachineType, Placement, VmSpec};
 
 impl VmSpec {
+    /// Refuses longer lists than any VM has, before something is done for each of their items.
+    ///
+    /// # Errors
+    /// Names the list, as `validate` does.
+    pub fn refuse_long_lists(&self) -> Result<(), Invalid> {
+        in_range("spec.disks", self.disks.len() as u64, 0..=DEVICES_MAX as u64)?;
+        in_range("spec.nics", self.nics.len() as u64, 0..=DEVICES_MAX as u64)?;
+        in_range("spec.cdroms", self.cdroms.len() as u64, 0..=IDE_MAX as u64)?;
+        in_range("spec.placement.rules", self.placement.rules.len() as u64, 0..=RULES_MAX as u64)?;
+        self.placement.refuse_excess().map_err(|e| e.under("spec.placement"))
+    }
+
     /// Refuses labels and names that are too large to send to every host, and values with which no guest works.
     ///
     /// # Errors
     /// Names the field, and what is allowed.
     pub fn refuse_excess(&self) -> Result<(), Invalid> {
-        self.placement.refuse_excess().map_err(|e| e.under("spec.placement"))?;
+        self.refuse_long_lists()?;
         self.refuse_unreachable()?;
         self.refuse_stand_ins()?;
         self.refuse_false_ignition()?;

@@ -52,6 +52,7 @@ pub struct Applied {
 pub(super) fn patch(asked: &Patched, key: &str, state: &State) -> Result<Write, Fault> {
     let Patched { kind, ref name, patch: ref change, revision: at } = *asked;
     be_an_object(change, "patch")?;
+    merge::refuse_excess(change, "patch")?;
     let found = match find(state, kind, name) {
         // If the patch is repeated, it may have renamed the object before.
         Err(fault) => {
@@ -72,6 +73,7 @@ pub(super) fn patch(asked: &Patched, key: &str, state: &State) -> Result<Write, 
 pub(super) fn apply(asked: &Applied, state: &State) -> Result<Write, Fault> {
     let Applied { kind, ref name, document: ref said, ref manager, force, revision: at } = *asked;
     be_an_object(said, "document")?;
+    merge::refuse_excess(said, "document")?;
     let name: Name = match (kind, name.as_str()) {
         // There is only one cluster, whatever its name is.
         (Kind::Cluster, "") => find(state, kind, "")?.name().clone(),

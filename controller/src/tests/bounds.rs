@@ -1,0 +1,34 @@
+//! Tests that requests within the limit on their size are refused before they cause work that grows faster than that size.
+
+use dunlin_model::ErrorCode;
+use dunlin_proto::v1;
+use reqwest::Method;
+use serde_json::{Map, Value, json};
+
+use super::rest::Http;
+use crate::testing::{Cluster, code};
+
+/// Without its bound each of these takes minutes or gigabytes. The refusals are short.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn costly_requests_are_refused_at_once() {
+    let cluster = Cluster::start(1).await;
+    let http = Http::new(&cluster, cluster.leader().await);
+    let refused = async |method, path: &str, media_type, body: Value, says: &str| {
+        let reply = http.send(method, path, &[("Content-Type", media_type)], Some(body)).await;
+        let detail = reply.body["detail"].as_str().unwrap();
+        assert!(detail.len() < 2_000, "{path}: {} bytes", detail.len());
+        assert!(reply.status == 400 && detail.contains(says), "{path}: {detail}");
+    };
+    let (json, applied) = ("application/json", "application/apply-patch+json");
+    let long = "f".repeat(400_000);
+    let vm = |spec: Value| json!({"metadata": {"name": "web"}, "spec": spec});
+    refused(Method::POST, "/v1/vms", json, vm(json!({&long: 1})), "no such field").await;
+    let cards = json!({"mem_mib": 64, "nics": vec![json!({}); 20_000]});
+    refused(Method::POST, "/v1/vms", json, vm(cards), "spec.nics: 20000 is out of range").await;
+    let fields: Map<_, _> = (0..40_000).map(|number| (number.to_string(), json!(1))).collect();
+    refused(Method::PATCH, "/v1/vms/web", applied, vm(json!({&long: fields})), "name is too long").await;
+
+    let many = v1::CreateManyRequest { objects: vec![v1::Object::default(); 20_000], ..Default::default() };
+    let (code, message) = code(cluster.client(1).create_many(many).await);
+    assert!(code == ErrorCode::TooLarge && message.contains("too many fields"), "{message}");
+}
