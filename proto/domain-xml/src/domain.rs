@@ -9,8 +9,10 @@ use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, RestartPolicy, 
 use dunlin_model::{Invalid, Name, VmId};
 use roxmltree::{Document, ParsingOptions};
 
+use super::XML_DEVICES_MAX;
 use super::element::{Element, Import};
 use super::machine::has_extras;
+use super::places::Places;
 use super::remark::Loss;
 use super::{
     At, Fleet, NAMESPACE, Parsed, XML_NODES_MAX, XmlError, cpu, device, names, on_crash, os, scan, sysinfo,
@@ -48,7 +50,14 @@ pub(super) fn with_root<T>(
     let parsing =
         ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };
     let document = Document::parse_with_options(text, parsing).map_err(|e| syntax(text, &e))?;
-    look(Element::new(document.root_element(), ""), other)
+    let (root, places) = (document.root_element(), Places::of(text));
+    let devices = root.children().filter(|child| child.has_tag_name("devices"));
+    let mut devices = devices.flat_map(|devices| devices.children().filter(roxmltree::Node::is_element));
+    if let Some(device) = devices.nth(XML_DEVICES_MAX) {
+        let at = places.at(device.range().start);
+        return Err(XmlError::TooMany { what: "devices", most: XML_DEVICES_MAX, at });
+    }
+    look(Element::root(root, &places), other)
 }
 
 /// Converts an error of the XML parser. Adds a place if it has none, and a reason that helps to correct the document.

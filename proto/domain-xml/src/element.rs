@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dunlin_model::{Name, Secret};
 use roxmltree::Node;
 
+use super::places::Places;
 use super::remark::{Loss, Remark};
 use super::{At, Options, XmlError, names, settings};
 
@@ -126,27 +127,51 @@ pub(super) struct Element<'a> {
     node: Node<'a, 'a>,
     pub(super) path: String,
     attributes: Vec<&'a str>,
-    children: Vec<Node<'a, 'a>>,
+    /// Those that were not read yet.
+    children: Vec<Child<'a>>,
     text_read: bool,
+    places: &'a Places<'a>,
+}
+
+/// An element in another one.
+#[derive(Clone, Copy, Debug)]
+struct Child<'a> {
+    node: Node<'a, 'a>,
+    /// Its position among the elements of the same name, from 1. None if there is no other.
+    number: Option<usize>,
+}
+
+/// The elements in an element.
+fn children<'a>(parent: Node<'a, 'a>) -> Vec<Child<'a>> {
+    let name = |node: &Node<'a, 'a>| (node.tag_name().name(), node.tag_name().namespace());
+    let mut counts = BTreeMap::new();
+    let numbered = |node| {
+        let number = *counts.entry(name(&node)).and_modify(|count| *count += 1).or_insert(1);
+        Child { node, number: Some(number) }
+    };
+    let mut children: Vec<_> = parent.children().filter(Node::is_element).map(numbered).collect();
+    for child in children.iter_mut().filter(|child| counts[&name(&child.node)] == 1) {
+        child.number = None;
+    }
+    children
 }
 
 impl<'a> Element<'a> {
-    pub(super) fn new(node: Node<'a, 'a>, parent: &str) -> Self {
+    pub(super) fn root(node: Node<'a, 'a>, places: &'a Places<'a>) -> Self {
+        Self::new(Child { node, number: None }, "", places)
+    }
+
+    fn new(Child { node, number }: Child<'a>, parent: &str, places: &'a Places<'a>) -> Self {
         let prefix = node.tag_name().namespace().and_then(|uri| node.lookup_prefix(uri));
         let prefix = prefix.map(|prefix| format!("{prefix}:")).unwrap_or_default();
         let name = node.tag_name().name();
-        // The path contains the index among elements of the same name, if there are several.
-        let same = |other: &Node<'_, '_>| other.is_element() && other.tag_name() == node.tag_name();
-        let siblings = node.parent().map_or(0, |parent| parent.children().filter(same).count());
-        let before = node.prev_siblings().filter(same).count();
-        let index = if siblings > 1 { format!("[{before}]") } else { String::new() };
-        let path = format!("{parent}/{prefix}{name}{index}");
-        let children = node.children().filter(Node::is_element).collect();
-        Self { node, path, attributes: Vec::new(), children, text_read: false }
+        let number = number.map(|number| format!("[{number}]")).unwrap_or_default();
+        let path = format!("{parent}/{prefix}{name}{number}");
+        Self { node, path, attributes: Vec::new(), children: children(node), text_read: false, places }
     }
 
     pub(super) fn at(&self) -> At {
-        position(&self.node, self.node.range().start)
+        self.places.at(self.node.range().start)
     }
 
     /// The value of an attribute. It counts as read.
@@ -158,30 +183,30 @@ impl<'a> Element<'a> {
     /// The value of an attribute of this element or of a child, without counting it as read.
     pub(super) fn peek(&self, child: Option<&str>, attribute: &str) -> Option<&'a str> {
         let Some(name) = child else { return self.node.attribute(attribute) };
-        self.children.iter().find(|child| is(child, name))?.attribute(attribute)
+        self.children.iter().find(|child| is(child, name))?.node.attribute(attribute)
     }
 
     /// The first child of that name. Others count as not read.
     pub(super) fn child(&mut self, name: &str) -> Option<Self> {
         let index = self.children.iter().position(|child| is(child, name))?;
-        Some(Self::new(self.children.remove(index), &self.path))
+        Some(Self::new(self.children.remove(index), &self.path, self.places))
     }
 
     /// The child of that name in that namespace.
     pub(super) fn foreign(&mut self, namespace: &str, name: &str) -> Option<Self> {
-        let fits = |child: &Node<'_, '_>| {
-            child.tag_name().name() == name && child.tag_name().namespace() == Some(namespace)
+        let fits = |child: &Child<'_>| {
+            child.node.tag_name().name() == name && child.node.tag_name().namespace() == Some(namespace)
         };
         let index = self.children.iter().position(fits)?;
-        Some(Self::new(self.children.remove(index), &self.path))
+        Some(Self::new(self.children.remove(index), &self.path, self.places))
     }
 
     /// All children of that name, in order.
     pub(super) fn all(&mut self, name: &str) -> Vec<Self> {
         let (taken, left) = self.children.iter().partition(|child| is(child, name));
         self.children = left;
-        let taken: Vec<Node<'a, 'a>> = taken;
-        taken.into_iter().map(|node| Self::new(node, &self.path)).collect()
+        let taken: Vec<Child<'a>> = taken;
+        taken.into_iter().map(|child| Self::new(child, &self.path, self.places)).collect()
     }
 
     pub(super) fn name(&self) -> &'a str {
@@ -229,18 +254,18 @@ impl<'a> Element<'a> {
         for attribute in self.node.attributes() {
             if attribute.namespace().is_some() || !self.attributes.contains(&attribute.name()) {
                 let below = format!("/@{}", attribute.name());
-                let at = position(&self.node, attribute.range().start);
+                let at = self.places.at(attribute.range().start);
                 judge(below.clone(), format!("{}{below}", self.path), at);
             }
         }
         for child in self.node.children().filter(|child| child.is_text() && !self.text_read) {
             if child.text().is_some_and(|text| !text.trim().is_empty()) {
-                let at = position(&child, child.range().start);
+                let at = self.places.at(child.range().start);
                 judge("/text()".to_owned(), format!("{}/text()", self.path), at);
             }
         }
         for child in &self.children {
-            let element = Self::new(*child, &self.path);
+            let element = Self::new(*child, &self.path, self.places);
             judge(format!("/{}", element.name()), element.path.clone(), element.at());
         }
     }
@@ -254,11 +279,6 @@ fn kind(node: &Node<'_, '_>) -> String {
     names.iter().rev().map(|name| format!("/{name}")).collect()
 }
 
-fn is(node: &Node<'_, '_>, name: &str) -> bool {
+fn is(Child { node, .. }: &Child<'_>, name: &str) -> bool {
     node.tag_name().name() == name && node.tag_name().namespace().is_none()
-}
-
-fn position(node: &Node<'_, '_>, offset: usize) -> At {
-    let at = node.document().text_pos_at(offset);
-    At { line: at.row, column: at.col }
 }

@@ -28,6 +28,7 @@ mod names;
 mod network_disk;
 mod nic;
 mod os;
+mod places;
 mod remark;
 mod scan;
 #[cfg(test)]
@@ -62,6 +63,13 @@ pub const XML_BYTES_MAX: usize = 1 << 20;
 pub const XML_DEPTH_MAX: usize = 32;
 /// Most nodes, that is, elements and texts. A thousand times as many as a domain needs are still only half of this.
 pub const XML_NODES_MAX: u32 = 1 << 16;
+/// Most attributes of one element, and most declarations of namespaces in a document: the parser compares each with every other. Elements
+/// of libvirt have up to 20 attributes.
+pub const XML_ATTRIBUTES_MAX: usize = 256;
+/// Longest name of an element or attribute, bytes: remarks repeat it.
+pub const XML_NAME_BYTES_MAX: usize = 256;
+/// Most elements in `<devices>`: a PC has at most 256 buses with their controllers, and devices are compared with each other.
+pub const XML_DEVICES_MAX: usize = 1_024;
 /// Namespace of Dunlin's elements in the metadata.
 pub const NAMESPACE: &str = "https://dunlin.dev/xmlns/vm/1";
 
@@ -167,6 +175,16 @@ pub enum XmlError {
     #[error("elements are nested deeper than {XML_DEPTH_MAX} at {at}")]
     TooDeep {
         /// The element that is too deep.
+        at: At,
+    },
+    /// Something else is beyond its limit.
+    #[error("more than {most} {what} at {at}")]
+    TooMany {
+        /// What there is too much of.
+        what: &'static str,
+        /// The limit.
+        most: usize,
+        /// The element at which it is passed.
         at: At,
     },
     /// The document is not UTF-8 text.

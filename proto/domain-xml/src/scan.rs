@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{At, XML_BYTES_MAX, XML_DEPTH_MAX, XmlError};
+use super::{At, XML_ATTRIBUTES_MAX, XML_BYTES_MAX, XML_DEPTH_MAX, XML_NAME_BYTES_MAX, XmlError};
 
 /// A piece of markup that begins with `<`.
 enum Markup {
@@ -38,7 +38,7 @@ pub(super) fn check(bytes: &[u8]) -> Result<Cow<'_, str>, XmlError> {
     if let Some(offset) = text.find('\0') {
         return Err(XmlError::Syntax { at: at(&text, offset), reason: "a NUL byte".to_owned() });
     }
-    bound_depth(&text)?;
+    bound(&text)?;
     Ok(text)
 }
 
@@ -66,8 +66,9 @@ pub(super) fn at(text: &str, offset: usize) -> At {
     At { line: count(before.matches('\n').count()), column: count(column) }
 }
 
-fn bound_depth(text: &str) -> Result<(), XmlError> {
-    let mut depth = 0_usize;
+/// Refuses deep nesting, and tags beyond their limits.
+fn bound(text: &str) -> Result<(), XmlError> {
+    let (mut depth, mut namespaces) = (0_usize, 0);
     let mut from = 0;
     while let Some(found) = text.get(from..).and_then(|rest| rest.find('<')) {
         let start = from + found;
@@ -76,6 +77,9 @@ fn bound_depth(text: &str) -> Result<(), XmlError> {
                 depth += 1;
                 if depth > XML_DEPTH_MAX {
                     return Err(XmlError::TooDeep { at: at(text, start) });
+                }
+                if let Some((what, most)) = excess(&text.as_bytes()[start + 1..end - 1], &mut namespaces) {
+                    return Err(XmlError::TooMany { what, most, at: at(text, start) });
                 }
                 depth -= usize::from(empty);
                 end
@@ -89,6 +93,29 @@ fn bound_depth(text: &str) -> Result<(), XmlError> {
         };
     }
     Ok(())
+}
+
+/// What a start tag has too much of, and the limit. Adds its declarations to `namespaces`.
+fn excess(tag: &[u8], namespaces: &mut usize) -> Option<(&'static str, usize)> {
+    let (mut quote, mut attributes, mut name_bytes) = (None, 0, 0);
+    for (index, byte) in tag.iter().enumerate() {
+        match (byte, quote) {
+            (_, Some(open)) => quote = (byte != open).then_some(open),
+            (b'"' | b'\'', None) => (quote, attributes) = (Some(byte), attributes + 1),
+            (b'=' | b'/' | b' ' | b'\t' | b'\r' | b'\n', None) => name_bytes = 0,
+            (_, None) => {
+                *namespaces += usize::from(name_bytes == 0 && tag[index..].starts_with(b"xmlns"));
+                name_bytes += 1;
+            }
+        }
+        if name_bytes > XML_NAME_BYTES_MAX {
+            return Some(("bytes in a name", XML_NAME_BYTES_MAX));
+        }
+    }
+    if attributes > XML_ATTRIBUTES_MAX {
+        return Some(("attributes in one element", XML_ATTRIBUTES_MAX));
+    }
+    (*namespaces > XML_ATTRIBUTES_MAX).then_some(("declarations of namespaces", XML_ATTRIBUTES_MAX))
 }
 
 /// The text up to the end of its first root element, and the place where another one begins. XML allows only one, but virt-install prints a

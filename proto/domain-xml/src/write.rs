@@ -105,6 +105,10 @@ pub(super) fn escaped(field: &'static str, text: &str) -> Result<String, XmlErro
             '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => {
                 return Err(XmlError::Unwritable { field, character });
             }
+            // So that a terminal shows them, instead of obeying them.
+            _ if dunlin_model::document::is_unprintable(character) => {
+                write!(out, "&#{};", u32::from(character)).expect("a String takes any text");
+            }
             _ => out.push(character),
         }
     }

@@ -171,6 +171,23 @@ fn hostile_documents_are_refused_early() {
     }
 }
 
+/// The parser compares the attributes and namespaces of an element with each other, so their number is checked before it runs.
+#[test]
+fn wide_documents_are_refused_early() {
+    let numbered = |count, part: &dyn Fn(usize) -> String| (0..count).map(part).collect::<String>();
+    let attributes = numbered(90_000, &|number| format!(" a{number}=''"));
+    refused(&format!("\n<domain{attributes}/>"), "more than 256 attributes in one element at 2:1");
+    let declarations = numbered(257, &|number| format!("<a xmlns:n{number}='u'/>"));
+    refused(&format!("<domain>{declarations}</domain>"), "more than 256 declarations of namespaces");
+    refused(&format!("<{}/>", "a".repeat(257)), "more than 256 bytes in a name");
+    refused(&with("</devices>", &format!("{}</devices>", "<a/>".repeat(1_024))), "more than 1024 devices");
+    // Each of these gets a remark with its number and place. Counted from the beginning each time, that would take many minutes.
+    let many = with("</domain>", &format!("{}</domain>", "<a/>".repeat(30_000)));
+    let remarks = parse(many.as_bytes(), LENIENT).unwrap().remarks;
+    let last = remarks.iter().find(|remark| remark.path == "/domain/a[30000]").unwrap();
+    assert_eq!(last.at.column, 4 * 29_999 + 1);
+}
+
 proptest! {
     #[test]
     fn bytes_never_panic(bytes in vec(any::<u8>(), 0..200), cut in 0..LISTING.len(), noise in "[<>/='\"&!\\[\\]?a-]{0,8}") {
