@@ -5,6 +5,7 @@ use std::io::Write as _;
 
 use dunlin_agent::pool_record::{self, PoolRecord};
 use dunlin_agent::{iscsi, mounts};
+use dunlin_commands::text::yaml;
 use dunlin_domain_xml as domain_xml;
 use dunlin_drivers::disk_file::{self, Kind};
 use dunlin_drivers::guest_agent::wire as guest;
@@ -270,9 +271,14 @@ pub(crate) const DOCUMENTS: Target = Target {
     ],
     run: |bytes| {
         let mut taken = false;
-        for one in serde_norway::Deserializer::from_slice(bytes) {
+        let text = String::from_utf8_lossy(bytes);
+        if yaml::refuse_excess(&text, "-").is_err() {
+            return false;
+        }
+        let documents = || serde_norway::Deserializer::from_str(&text);
+        for (one, again) in documents().zip(documents()) {
             let Ok(value) = serde_norway::Value::deserialize(one) else { return false };
-            let Ok(value) = serde_json::to_value(&value) else { return false };
+            let Ok(value) = yaml::typed(&value, again, None) else { return false };
             taken |= as_object(&value).is_some();
         }
         taken

@@ -13,7 +13,7 @@ use dunlin_model::{Invalid, Secret};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::text::{clean, yaml_problem};
+use crate::text::{clean, yaml, yaml_problem};
 
 /// Beginnings of user data, regardless of case. cloud-init uses the first one that matches. The last one is for Cloudbase-Init, which does
 /// the same in Windows.
@@ -135,12 +135,16 @@ fn user_data(text: &str) -> Result<&str, Invalid> {
     }
     // Formats with a dash after this word, such as archives, are lists or patches.
     let is_config = head.strip_prefix("#cloud-config").is_some_and(|rest| !rest.starts_with('-'));
+    if !is_config {
+        return Ok(data);
+    }
+    yaml::refuse_excess(data, "spec.cloud_init.user_data")?;
     match serde_norway::from_str::<Option<Fields>>(data) {
-        Err(error) if is_config => {
+        Err(error) => {
             let problem = yaml_problem(&error, data);
             Err(refuse(format!("cannot be read as YAML, and cloud-init would ignore all of it: {problem}")))
         }
-        _ => Ok(data),
+        Ok(_) => Ok(data),
     }
 }
 
@@ -154,6 +158,7 @@ fn network_config(text: &str) -> Result<(), Invalid> {
     if text.trim().is_empty() {
         return Ok(());
     }
+    yaml::refuse_excess(text, "spec.cloud_init.network_config")?;
     let whole: Value = match serde_norway::from_str(text) {
         Ok(whole) => whole,
         Err(error) => return refuse(format!("cannot be read as YAML: {}", yaml_problem(&error, text))),

@@ -1,10 +1,11 @@
 //! Reads text files from any system or program as UTF-8 with line feeds.
 //!
 //! Handles byte-order marks, UTF-16 and Windows line ends. Encodings that a file does not show are not guessed, and the contents do not
-//! matter. [`table`] handles the formats of spreadsheets.
+//! matter. [`table`] handles the formats of spreadsheets, and [`yaml`] the limits and forms of YAML.
 
 mod declared;
 pub mod table;
+pub mod yaml;
 
 use std::borrow::Cow;
 

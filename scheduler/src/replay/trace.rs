@@ -122,9 +122,10 @@ fn read_vms(file: &str, text: &str) -> Result<Vec<(TracedVm, u64)>, BadInput> {
     let names = ["vm", "cpu_count", "cpu_mhz_total", "mem_mb_or_unit_as_in_source"];
     let columns = Columns::of(&mut lines, file, &names)?;
     let mut vms: Vec<(TracedVm, u64)> = Vec::new();
+    let mut known = std::collections::BTreeSet::new();
     for line in lines.filter(|line| !line.is_blank()) {
         let [name, cpus, mhz, mem] = columns.pick(&line)?;
-        if vms.iter().any(|(vm, _)| vm.name == name) {
+        if !known.insert(name) {
             return Err(line.refuse("vm", format!("{} is listed twice", shown(name))));
         }
         let vm = TracedVm {

@@ -1,7 +1,7 @@
 //! Files that are needed only while a command runs.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
@@ -27,6 +27,11 @@ impl LocalFile {
 
     pub(super) fn open(&self) -> io::Result<File> {
         File::open(&self.path)
+    }
+
+    /// Number of bytes that belong to the image. Also that of a block device, whose metadata has none.
+    pub(super) fn length(&self) -> io::Result<u64> {
+        Ok(self.open()?.seek(SeekFrom::End(0))?.min(self.bytes_max))
     }
 
     /// The kind of the file, and what is wrong with it.

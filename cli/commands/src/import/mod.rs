@@ -16,7 +16,7 @@ pub mod public_web;
 
 use dunlin_drivers::disk_file::{self, Flaw, Kind};
 use dunlin_model::Invalid;
-use dunlin_model::image::ImageFormat;
+use dunlin_model::image::{IMAGE_BYTES_MAX, ImageFormat};
 
 pub use self::local_file::{LocalFile, TemporaryFile};
 use self::program::{ProgramError, run};
@@ -33,7 +33,31 @@ const GZIP_WARNING: Option<i32> = Some(2);
 const BOOT_FILES: [&[u8]; 3] = [b"070701", b"070702", b"\x7fELF"];
 
 /// Finds the disk in a file. `source` is its name for messages, `said` the format that the user has requested.
+/// A disk that is too large for an image is refused here, before its data are read.
 pub async fn prepare(
+    source: &str,
+    given: LocalFile,
+    said: Option<ImageFormat>,
+    progress: &mut Progress,
+) -> Result<(LocalFile, ImageFormat), Failure> {
+    let (disk, format) = find_disk(source, given, said, progress).await?;
+    let bytes = disk.length().map_err(Failure::io(format!("reading {source}")))?;
+    if bytes > IMAGE_BYTES_MAX {
+        let allowed = format!(
+            "a file of at most {} TiB; `qemu-img convert -O qcow2` leaves out what is empty",
+            IMAGE_BYTES_MAX >> 40
+        );
+        return Err(Invalid::new(
+            source,
+            format!("is too large for an image: it has {bytes} bytes"),
+            allowed,
+        )
+        .into());
+    }
+    Ok((disk, format))
+}
+
+async fn find_disk(
     source: &str,
     mut given: LocalFile,
     said: Option<ImageFormat>,

@@ -7,6 +7,7 @@ use dunlin_model::decision::{Candidate, Decision};
 use serde::Serialize;
 
 use super::table::{columns, cpus, pain};
+use super::terminal::one_line;
 use crate::args::Format;
 use crate::failure::Failure;
 
@@ -29,7 +30,7 @@ pub fn explained(told: &Explanation, wide: bool) -> String {
     let mut text = String::new();
     let noun = told.kind.to_string().to_lowercase();
     for fact in &told.facts {
-        let _ = writeln!(text, "{noun} {} {fact}", told.name);
+        let _ = writeln!(text, "{noun} {} {}", told.name, one_line(fact));
     }
     if let Some(decided) = &told.decided {
         let _ = writeln!(text, "\nDecided at revision {}:", decided.revision);
@@ -52,7 +53,7 @@ pub fn explained(told: &Explanation, wide: bool) -> String {
         }
     }
     for hint in &told.would_help {
-        let _ = writeln!(text, "would help: {hint}");
+        let _ = writeln!(text, "would help: {}", one_line(hint));
     }
     if !told.make_room.is_empty() {
         text.push_str("\nThese moves would make room:\n");
@@ -76,7 +77,7 @@ fn decision(decision: &Decision) -> String {
     let refused: Vec<String> = decision.refused.iter().map(ToString::to_string).collect();
     let refused =
         if refused.is_empty() { String::new() } else { format!("; refused: {}", refused.join("; ")) };
-    let _ = writeln!(text, "  {fits}{refused}");
+    let _ = writeln!(text, "  {fits}{}", one_line(&refused));
     text
 }
 
@@ -178,7 +179,7 @@ pub fn capacity(format: Format, told: &Capacity) -> Result<(), Failure> {
             );
         }
         if !told.verdict.is_empty() {
-            let _ = writeln!(text, "{}", told.verdict);
+            let _ = writeln!(text, "{}", one_line(&told.verdict));
         }
         let row = |room: &dunlin_model::advice::HostRoom| {
             vec![

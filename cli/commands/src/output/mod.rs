@@ -1,4 +1,6 @@
 //! Output of commands: tables, JSON, YAML and progress.
+//!
+//! Every text passes [`line`] or [`remark`], which escape what a terminal would obey.
 
 pub mod advice;
 pub mod progress;
@@ -10,6 +12,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dunlin_model::invalid::shortened;
 use dunlin_model::vm::SameMac;
 use dunlin_model::{ErrorCode, Name, Object, Revision, Timestamp};
 use serde::Serialize;
@@ -19,6 +22,9 @@ use self::terminal::sanitized;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::trace::correlation;
+
+/// Longest line of an error, bytes. Only one that repeats a long part of a file has more.
+const ERROR_LINE_BYTES_MAX: usize = 4_096;
 
 /// Whether the reader of standard output has closed it.
 static UNREAD: AtomicBool = AtomicBool::new(false);
@@ -105,10 +111,7 @@ pub fn done(format: Format, what: &str, made: &Object) -> Result<(), Failure> {
     match format {
         Format::Table | Format::Wide => {
             if let Object::Vm(vm) = made {
-                vm.status
-                    .same_macs
-                    .iter()
-                    .for_each(|same| remark(&sanitized(&shared(vm.metadata.name.as_str(), same))));
+                vm.status.same_macs.iter().for_each(|same| remark(&shared(vm.metadata.name.as_str(), same)));
             }
             line(&format!("{} {} {what}", made.kind().to_string().to_lowercase(), called(made)))
         }
@@ -147,7 +150,7 @@ fn shared(vm: &str, same: &SameMac) -> String {
 /// Commands without an end check [`is_unread`].
 pub fn line(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
-    match writeln!(out, "{}", text.trim_end()).and_then(|()| out.flush()) {
+    match writeln!(out, "{}", sanitized(text.trim_end())).and_then(|()| out.flush()) {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => {
             UNREAD.store(true, Ordering::Relaxed);
             Ok(())
@@ -167,14 +170,17 @@ pub fn failed(format: Format, failure: &Failure) {
         // The program in the guest has already printed its own messages.
         return;
     }
-    let said = sanitized(&failure.to_string());
+    let whole = failure.to_string();
+    let said: String =
+        whole.split_inclusive('\n').map(|line| shortened(line, ERROR_LINE_BYTES_MAX)).collect();
     if let Failure::Differs(_) | Failure::Sick(_) = failure {
         return remark(&said);
     }
     match (format, failure.code()) {
         (Format::Json, code) => {
             let code = code.map(dunlin_model::ErrorCode::as_str);
-            let told = serde_json::json!({"error": {"code": code, "message": failure.to_string(), "correlation": correlation()}});
+            let told =
+                serde_json::json!({"error": {"code": code, "message": said, "correlation": correlation()}});
             remark(&told.to_string());
         }
         // The user will need help with these errors, and an admin can find the request by this id in the audit log.
@@ -188,7 +194,7 @@ pub fn failed(format: Format, failure: &Failure) {
 
 /// Prints a line to standard error, so that scripts do not read it as output.
 pub fn remark(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitized(text));
 }
 
 /// An object as a JSON value.

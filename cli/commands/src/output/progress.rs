@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::terminal::sanitized;
+use super::terminal::one_line;
 
 /// How often the spinner of a bar moves.
 const TICK: Duration = Duration::from_millis(120);
@@ -27,14 +27,14 @@ impl Progress {
         let style =
             ProgressStyle::with_template("{spinner} {prefix} [{bar:30}] {percent:>3} % {msg} {elapsed}");
         bar.set_style(style.expect("the template is constant").progress_chars("=> "));
-        bar.set_prefix(title.to_owned());
+        bar.set_prefix(one_line(title));
         bar.enable_steady_tick(TICK);
         Self { bar: Some(bar), last: String::new() }
     }
 
     /// Sets the progress and what is happening.
     pub fn at(&mut self, percent: u64, doing: &str) {
-        let doing = sanitized(doing);
+        let doing = one_line(doing);
         match &self.bar {
             Some(bar) => {
                 bar.set_position(percent.min(100));

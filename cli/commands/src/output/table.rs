@@ -4,7 +4,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use dunlin_model::{Object, Timestamp};
 
 use super::Surroundings;
-use super::terminal::sanitized;
+use super::terminal::one_line;
 
 /// Column headings: those of every table, and those only for the wide format.
 pub type Heads = (&'static [&'static str], &'static [&'static str]);
@@ -34,13 +34,13 @@ pub fn render(
     columns(&head, rows).trim_end().to_owned()
 }
 
-/// The cells of one row.
+/// The cells of one row, each on one line.
 pub fn row(object: &dyn Columns, wide: bool, around: &Surroundings) -> Vec<String> {
     let (mut cells, more) = object.cells(around);
     if wide {
         cells.extend(more);
     }
-    cells
+    cells.iter().map(|cell| one_line(cell)).collect()
 }
 
 /// A table with two spaces between the columns.
@@ -49,7 +49,7 @@ pub fn columns(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> St
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(head);
     for row in rows {
-        table.add_row(row.iter().map(|cell| sanitized(cell)));
+        table.add_row(row.iter().map(|cell| one_line(cell)));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));

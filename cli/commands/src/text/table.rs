@@ -8,6 +8,38 @@ use std::net::Ipv4Addr;
 /// Switzerland.
 const BETWEEN_GROUPS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
+/// Most lines above a header that are searched for it. Programs write a few lines about themselves.
+const TITLE_LINES_MAX: usize = 100;
+
+/// Empties the lines above the header of a table: a title, or comments that begin with `#`. The header is the first other line with two of
+/// these columns. Nothing is emptied if a line above it could be a row of data.
+pub fn without_title(mut text: String, columns: &[&str]) -> String {
+    let is_comment = |line: &str| line.trim_start_matches([' ', '"']).starts_with('#');
+    let is_known = |cell: &&str| columns.iter().any(|column| column.eq_ignore_ascii_case(cell));
+    let lines: Vec<&str> = text.split_inclusive('\n').take(TITLE_LINES_MAX + 1).collect();
+    let is_header = |line: &&str| !is_comment(line) && cells(line).filter(is_known).count() >= 2;
+    let Some(header) = lines.iter().position(is_header) else { return text };
+    let (above, width) = (&lines[..header], cells(lines[header]).count());
+    let is_number = |cell: &str| cell.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let is_data =
+        |line: &&str| !is_comment(line) && cells(line).count() >= width && cells(line).any(is_number);
+    if above.iter().any(is_data) {
+        return text;
+    }
+    let is_hint = |index: usize, line: &str| index == 0 && line.trim_start_matches('"').starts_with("sep=");
+    let kept = above.iter().enumerate().map(|(index, line)| if is_hint(index, line) { *line } else { "\n" });
+    let (kept, length) = (kept.collect::<String>(), above.iter().map(|line| line.len()).sum::<usize>());
+    text.replace_range(..length, &kept);
+    text
+}
+
+/// The cells of a line that are not empty, whatever its separator is.
+fn cells(line: &str) -> impl Iterator<Item = &str> {
+    line.split([',', ';', '\t'])
+        .map(|cell| cell.trim_matches([' ', '"', '\n']))
+        .filter(|cell| !cell.is_empty())
+}
+
 /// A table with commas between cells, and with plain numbers that have a point before the decimals.
 pub fn plain(text: String) -> String {
     let (begins, hint) = match text.split_once('\n') {
@@ -173,6 +205,20 @@ mod tests {
         assert_eq!(plain(points), "a,b\n0.125,0.1\n2.600,x\n", "and a list, with a comma");
         assert_eq!(plain("a;b\n192.168.100.101;1,5\n".to_owned()), "a,b\n192.168.100.101,1.5\n");
         assert_eq!(plain("a,b\n\"0,125\",x\n".to_owned()), "a,b\n0 125,x\n", "no group begins with 0");
+    }
+
+    /// Lines above the header are emptied, so that the others keep their numbers. Data is never dropped.
+    #[test]
+    fn titles_above_the_header() {
+        let read = |text: &str| without_title(text.to_owned(), &["vm", "cpus"]);
+        assert_eq!(
+            read("VM;Export of May\n;;\n# vm;cpus;1\n\"VM\";cpus;x\na;1;2\n"),
+            "\n\n\n\"VM\";cpus;x\na;1;2\n"
+        );
+        assert_eq!(read("sep=;\nLoad, May\nvm;cpus\n"), "sep=;\n\nvm;cpus\n");
+        for same in ["vm,cpus\na,1\n", "a,1\nvm,cpus\nb,2\n", "# hosts\nhost a cpus=1\n", ""] {
+            assert_eq!(read(same), same);
+        }
     }
 
     /// Files that are no tables, but were saved as such, are restored.

@@ -103,7 +103,7 @@ fn list(contexts: &Contexts, path: &Path, format: Format) -> Result<(), Failure>
         Format::Json => {
             output::line(&serde_json::to_string_pretty(contexts).expect("a map of strings is JSON"))
         }
-        Format::Yaml => output::line(&serde_norway::to_string(contexts).expect("a map of strings is YAML")),
+        Format::Yaml => output::value(format, contexts),
         Format::Table | Format::Wide => contexts.contexts.iter().try_for_each(|(name, context)| {
             let mark = if contexts.current.as_deref() == Some(name) { "*" } else { " " };
             let shown = identity(path, name)?.map(|(identity, _)| identity);

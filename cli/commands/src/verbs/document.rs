@@ -3,13 +3,13 @@
 //! An error names the file and the path of the field within it. Which fields an object may have is decided by `dunlin_model::document`, and
 //! which values are valid by the types of the model.
 
-use dunlin_model::Invalid;
 use dunlin_model::document::{self, Written};
 use dunlin_model::vm::VmSpec;
+use dunlin_model::{Invalid, Kind};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::text::{json_as_yaml, yaml_problem};
+use crate::text::{json_as_yaml, yaml, yaml_problem};
 
 /// The object that `vm create -f` reads.
 pub type Document = Written<VmSpec>;
@@ -35,32 +35,6 @@ pub fn within(origin: &str, refusal: Invalid) -> Invalid {
     Invalid { field, ..refusal }
 }
 
-/// The names of objects as they are written. YAML reads 1234, 1.10 and true as numbers or booleans, but as the name of a VM they are text.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Names {
-    metadata: Named,
-    /// The objects of a list.
-    items: Vec<Names>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Named {
-    name: Option<String>,
-}
-
-impl Names {
-    /// Replaces the names that YAML read as something else.
-    fn restore(self, value: &mut Value) {
-        if let (Some(name), Some(read)) = (self.metadata.name, value.pointer_mut("/metadata/name")) {
-            *read = name.into();
-        }
-        let items = value.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten();
-        self.items.into_iter().zip(items).for_each(|(names, item)| names.restore(item));
-    }
-}
-
 /// Refuses XML: a libvirt domain is read by another command, and the error of the YAML parser would not help.
 fn refuse_xml(text: &str, origin: &str) -> Result<(), Invalid> {
     let is_name = |c: char| c.is_ascii_alphabetic() || matches!(c, '?' | '!');
@@ -77,12 +51,12 @@ fn value(text: &[u8], origin: &str) -> Result<Value, Invalid> {
     let text = String::from_utf8_lossy(text);
     let text = &*json_as_yaml(&text);
     refuse_xml(text, origin)?;
+    yaml::refuse_excess(text, origin)?;
     let wrong =
         |e: serde_norway::Error| Invalid::new(origin, yaml_problem(&e, text), "one object in YAML or JSON");
-    // Only this type refuses a field that is given twice. The other one would keep the last value.
-    let _: serde_norway::Value = serde_norway::from_str(text).map_err(wrong)?;
-    let mut value: Value = serde_norway::from_str(text).map_err(wrong)?;
-    serde_norway::from_str::<Names>(text).unwrap_or_default().restore(&mut value);
+    let read: serde_norway::Value = serde_norway::from_str(text).map_err(wrong)?;
+    let value =
+        yaml::typed(&read, serde_norway::Deserializer::from_str(text), Some(Kind::Vm)).map_err(wrong)?;
     match &value {
         Value::Object(_) => Ok(value),
         Value::Null => Err(Invalid::new(origin, "is empty", "an object with a spec")),
@@ -95,6 +69,7 @@ pub fn all(text: &[u8], origin: &str) -> Result<Vec<(String, Value)>, Invalid> {
     let text = String::from_utf8_lossy(text);
     let text = &*json_as_yaml(&text);
     refuse_xml(text, origin)?;
+    yaml::refuse_excess(text, origin)?;
     let mut found = Vec::new();
     let documents = || serde_norway::Deserializer::from_str(text);
     for (number, (document, again)) in (1..).zip(documents().zip(documents())) {
@@ -102,17 +77,19 @@ pub fn all(text: &[u8], origin: &str) -> Result<Vec<(String, Value)>, Invalid> {
         let wrong = |e: serde_norway::Error| {
             Invalid::new(place.clone(), yaml_problem(&e, text), "an object in YAML or JSON")
         };
-        let value = serde_norway::Value::deserialize(document).map_err(wrong)?;
-        if value.is_null() {
+        let read = serde_norway::Value::deserialize(document).map_err(wrong)?;
+        if read.is_null() {
             continue;
         }
-        let mut value: Value = serde_json::to_value(&value)
-            .map_err(|e| Invalid::new(place.clone(), e.to_string(), "keys that are text"))?;
-        Names::deserialize(again).unwrap_or_default().restore(&mut value);
+        let mut value = yaml::typed(&read, again, None).map_err(wrong)?;
         match value.get("kind").and_then(Value::as_str) {
             // As printed by `get` and every `list`.
             Some("List") => {
-                let items = value.get("items").and_then(Value::as_array).cloned().unwrap_or_default();
+                let items = value
+                    .get_mut("items")
+                    .and_then(Value::as_array_mut)
+                    .map(std::mem::take)
+                    .unwrap_or_default();
                 let named = (1..).zip(items).map(|(item, value)| (format!("{place}, item {item}"), value));
                 found.extend(named);
             }
@@ -127,6 +104,8 @@ pub fn all(text: &[u8], origin: &str) -> Result<Vec<(String, Value)>, Invalid> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn refused(text: &str) -> String {
@@ -167,6 +146,37 @@ mod tests {
         assert!(refused("spec:\n\tmem_mib: 64\n").contains("line 2 is indented with a tab"));
     }
 
+    /// Where a kind has a text, a number or boolean is the text that was written. Where it has a whole number, a point does no harm.
+    #[test]
+    fn values_follow_the_schema() {
+        let text = "kind: VM\nmetadata: {labels: {tier: 1, v: 1.10, id: 007, ha: True, 2.50: 0x1F, '<<': x}}\n\
+                    spec: {project: 2024, cpus: 2.0, mem_mib: 1e3, tpm: true, disks: [{name: 1, source: {image: 9.0}}],\n  \
+                    placement: {host_labels: {gen: 3}, prefers: {a=b: 5}}}\n";
+        let usual = json!({
+            "kind": "Vm",
+            "metadata": {"labels": {"tier": "1", "v": "1.10", "id": "007", "ha": "True", "2.50": "0x1F", "<<": "x"}},
+            "spec": {"project": "2024", "cpus": 2, "mem_mib": 1000, "tpm": true, "disks": [{"name": "1", "source": {"image": "9.0"}}],
+                "placement": {"host_labels": {"gen": "3"}, "prefers": {"a=b": 5}}},
+        });
+        assert_eq!(all(text.as_bytes(), "-").unwrap()[0].1, usual);
+        assert_eq!(parse(text.as_bytes(), "-").unwrap().spec.cpus, 2);
+        assert!(
+            refused("spec: {mem_mib: 64, cpus: 2.5}").contains("spec.cpus: floating point 2.5 does not fit")
+        );
+    }
+
+    /// Fields of the object itself count before merged ones, and earlier merged ones before later ones.
+    #[test]
+    fn merge_keys_are_resolved() {
+        let text = "kind: list\nbase: &base {kind: vm, spec: &small {cpus: 1, mem_mib: 64, project: 7}}\n\
+                    large: &large {<<: *small, cpus: 8}\n\
+                    items:\n- {<<: *base, metadata: {name: 1}}\n- {kind: Vm, spec: {mem_mib: 9, <<: [*large, *small]}}\n";
+        let read: Vec<Value> =
+            all(text.as_bytes(), "-").unwrap().into_iter().map(|(_, value)| value).collect();
+        let first = json!({"kind": "Vm", "metadata": {"name": "1"}, "spec": {"cpus": 1, "mem_mib": 64, "project": "7"}});
+        assert_eq!(read, [first, json!({"kind": "Vm", "spec": {"cpus": 8, "mem_mib": 9, "project": "7"}})]);
+    }
+
     /// Every error names the path of the field and what is allowed. Nothing wrong is ignored.
     #[test]
     fn refusals_name_the_field() {
@@ -201,8 +211,8 @@ mod tests {
             ": spec.cpus: integer -1 does not fit; allowed: a whole number, 0 to 4294967295",
         );
         check(
-            "metadata: {labels: {a: 1}}\nspec: {mem_mib: 64}",
-            ": metadata.labels.a: integer 1 does not fit; allowed: text",
+            "metadata: {labels: {a: [1]}}\nspec: {mem_mib: 64}",
+            ": metadata.labels.a: sequence does not fit; allowed: text",
         );
         check(
             "metadata: {name: \"-a\"}\nspec: {mem_mib: 64}",

@@ -169,9 +169,9 @@ mod tests {
             refused().await,
             "D/d.yaml: vm/web is also in D/a.yaml, document 1; allowed: each object once"
         );
-        write("d.yaml", "kind: vm\n");
+        write("d.yaml", "kind: Wm\n");
         assert!(
-            refused().await.contains("D/d.yaml: kind: \"vm\" is not known; allowed: "),
+            refused().await.contains("D/d.yaml: kind: \"Wm\" is not known; allowed: "),
             "{}",
             refused().await
         );

@@ -19,10 +19,25 @@ use super::vm_create::told;
 use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output::{self, table::columns};
-use crate::text::{clean, table};
+use crate::text::{clean, table, yaml};
 
 /// Largest file, bytes. A year of arrivals in a large region fits.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+/// Columns of the tables that are read, by which a header is told from a title above it.
+const COLUMNS: [&str; 12] = [
+    "vm",
+    "arrival_s",
+    "vcpus",
+    "timestamp",
+    "cpu_mhz",
+    "cpu_count",
+    "flavor_vcpus",
+    "flavor_ram",
+    "CPU1",
+    "RAM1",
+    "host_id",
+    "rack_id",
+];
 
 #[derive(Debug, Args)]
 pub struct SimulateArgs {
@@ -60,7 +75,7 @@ pub struct SimulateArgs {
 }
 
 pub fn run(args: &SimulateArgs, format: Format) -> Result<(), Failure> {
-    let fleet = read(&args.fleet)?;
+    let fleet = table::without_title(read(&args.fleet)?, &COLUMNS);
     if first_line(&fleet).contains('|') {
         return ganeti(args, &table::ganeti(fleet), format);
     }
@@ -68,7 +83,7 @@ pub fn run(args: &SimulateArgs, format: Format) -> Result<(), Failure> {
     let Some(path) = &args.trace else {
         return Err(Invalid::new("--trace", "is missing", "arrivals to replay on this cluster").into());
     };
-    let arrivals = table::plain(read(path)?);
+    let arrivals = read_table(path)?;
     if has_column(&arrivals, simulate_load::COLUMN) {
         return load(args, (&fleet, &arrivals), path, format);
     }
@@ -191,7 +206,7 @@ fn hosts(args: &SimulateArgs, text: &str, policy: Policy) -> Result<Snapshot, Fa
     let Some(path) = &args.topology else {
         return Err(Invalid::new("--topology", "is missing", "the racks of these hosts").into());
     };
-    let racks = table::plain(read(path)?);
+    let racks = read_table(path)?;
     let entries =
         huawei::read_hosts((&file, text.as_bytes()), (&told(path), racks.as_bytes())).map_err(bad)?;
     let mut snapshot = Snapshot::empty(policy);
@@ -227,7 +242,7 @@ fn load(
     let Some(sizes) = &args.vms else {
         return Err(Invalid::new("--vms", "is missing", "the sizes of the VMs of this load").into());
     };
-    let known = table::plain(read(sizes)?);
+    let known = read_table(sizes)?;
     let trace = LoadTrace::read((&told(sizes), &known), (&told(path), samples)).map_err(bad)?;
     let count = args.draw.map_or(trace.vms.len(), |count| count as usize);
     let hosts = hosts(args, fleet, Policy::spread())?;
@@ -242,8 +257,11 @@ fn policy(name: &str) -> Result<Policy, Failure> {
         "power-saving" | "power_saving" => Ok(Policy::power_saving()),
         path if Path::new(path).is_file() => {
             let wrong = |e: String| Invalid::new(path, e, "a policy, as `cluster policy -o yaml` prints it");
-            let value: serde_json::Value =
-                serde_norway::from_str(&read(Path::new(path))?).map_err(|e| wrong(e.to_string()))?;
+            let text = read(Path::new(path))?;
+            yaml::refuse_excess(&text, path)?;
+            let read = serde_norway::from_str(&text).map_err(|e| wrong(e.to_string()))?;
+            let value = yaml::typed(&read, serde_norway::Deserializer::from_str(&text), None)
+                .map_err(|e| wrong(e.to_string()))?;
             let policy: Policy = serde_json::from_value(value).map_err(|e| wrong(e.to_string()))?;
             policy.validate()?;
             Ok(policy)
@@ -258,6 +276,11 @@ fn policy(name: &str) -> Result<Policy, Failure> {
 /// An error that names the wrong line.
 fn bad(error: impl std::fmt::Display) -> Failure {
     Failure::Local(error.to_string())
+}
+
+/// Reads a table as plain CSV.
+fn read_table(path: &Path) -> Result<String, Failure> {
+    Ok(table::plain(table::without_title(read(path)?, &COLUMNS)))
 }
 
 /// Reads a text file in any encoding.
