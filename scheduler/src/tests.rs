@@ -349,6 +349,7 @@ fn a_full_pool_takes_no_new_disk() {
             problem: problem.to_owned(),
             discarded: Default::default(),
             luns: Vec::new(),
+            damage_met: None,
         };
         host.status.capabilities.pools.insert("share".parse().unwrap(), seen);
     }

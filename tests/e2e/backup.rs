@@ -41,6 +41,10 @@ fn real_qemu_a_vm_comes_back_from_its_backup() -> anyhow::Result<()> {
     ensure!(stored(&first)? > 8 << 20, "{} bytes of 8 MiB", stored(&first)?);
     ensure!(stored(&second)? < 2 << 20, "{} bytes for some ticks", stored(&second)?);
     no_snapshot_is_left(&fleet)?;
+    let listed = fleet.json(&["vm", "backups", "web"])?;
+    ensure!(listed["items"][0]["metadata"]["name"] == first.as_str(), "the oldest is first: {listed}");
+    let newest = fleet.ok(&["vm", "backups", "web", "--limit", "1"])?;
+    ensure!(newest.contains(&second) && !newest.contains(&first), "{newest}");
 
     fleet.ok(&["vm", "delete", "web", "--wait"])?;
     let told = fleet.ok(&["vm", "restore", "web", "--backup", "latest", "--start", "--wait"])?;
@@ -56,7 +60,8 @@ fn real_qemu_a_vm_comes_back_from_its_backup() -> anyhow::Result<()> {
     another_cluster_has_it(&share, &second)
 }
 
-/// The directory is enough for a new cluster to adopt the pool and restore the VM. Damaged backups are found and not restored.
+/// The directory is enough for a new cluster to adopt the pool and restore the VM. A damaged backup is not restored, and
+/// is known from then on. Once it is deleted, its space can be had at once.
 fn another_cluster_has_it(share: &Path, backup: &str) -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     fleet.import_guest()?;
@@ -78,9 +83,19 @@ fn another_cluster_has_it(share: &Path, backup: &str) -> anyhow::Result<()> {
         let is_told = status.phase == VmPhase::Failed && status.message.contains("its content has changed");
         if is_told { Ok(()) } else { Err(format!("{} {}", status.phase, status.message)) }
     })?;
-    fleet.ok(&["pool", "verify", "old", "--wait"])?;
-    let found = fleet.json(&["get", "backup", backup])?;
-    ensure!(found["status"]["phase"] == "Damaged", "{found}");
+    eventually("the restore has marked the backup", FOLLOW_LIMIT, || {
+        let found = fleet.json(&["get", "backup", backup]).map_err(|e| e.to_string())?;
+        if found["status"]["phase"] == "Damaged" { Ok(()) } else { Err(found.to_string()) }
+    })?;
+    let verified = fleet.run(&["pool", "verify", "old", "--wait"])?;
+    ensure!(verified.status != 0 && verified.stderr.contains("1 of them damaged"), "{}", verified.stderr);
+    let findings = fleet.run(&["doctor"])?.stdout;
+    ensure!(findings.contains("1 backups are damaged"), "{findings}");
+
+    fleet.ok(&["vm", "delete", "broken", "--wait"])?;
+    fleet.ok(&["vm", "delete-backup", backup])?;
+    fleet.ok(&["pool", "reclaim", "old", "--wait"])?;
+    ensure!(pieces(share)?.is_empty(), "{:?} are left", pieces(share)?);
     Ok(())
 }
 
@@ -151,4 +166,38 @@ fn pieces(share: &Path) -> anyhow::Result<Vec<PathBuf>> {
         pieces.extend(files.map(|file| Ok(file?.path())).collect::<std::io::Result<Vec<_>>>()?);
     }
     Ok(pieces)
+}
+
+/// A pool has several schedules, which are listed with their next runs. A selector that matches nothing and a skipped backup are told
+/// at once. The driver `test` cannot make backups.
+#[test]
+fn schedules_say_when_they_run_and_what_they_skip() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    let share = fleet.scratch().join("nas");
+    std::fs::create_dir(&share)?;
+    pool::create(&fleet, "nas", &share)?;
+    pool::ready_on(&fleet, "nas", 1)?;
+    let run = |line: &str| fleet.run(&line.split(' ').collect::<Vec<_>>());
+    let refused = run("pool set nas --backup-time-zone Europe/Atlantis")?;
+    ensure!(refused.status != 0 && refused.stderr.contains("not a known time zone"), "{}", refused.stderr);
+    let weekly = "--schedule weekly --backup-days sat --backup-at 03:00 --backup-time-zone Asia/Tokyo";
+    let told = run(&format!("pool set nas {weekly} --backup-vms tier=prod --verify-days sun"))?;
+    ensure!(told.status == 0 && told.stderr.contains("no VM matches tier=prod"), "{}", told.stderr);
+    let listed = fleet.ok(&["pool", "schedules"])?;
+    ensure!(listed.contains("sat at 03:00 Asia/Tokyo  Sat ") && listed.contains(" 03:00 JST"), "{listed}");
+
+    let made =
+        run("vm create web --driver test --mem-mib 64 --disk empty=8 --label tier=prod --start --wait")?;
+    ensure!(made.status == 0, "{}", made.stderr);
+    eventually("the skipped backup is told, and the pool verified", FOLLOW_LIMIT, || {
+        let said = |line| run(line).map(|output| output.stdout).map_err(|e| e.to_string());
+        let all = [said("doctor")?, said("event list")?, said("pool show nas")?].concat();
+        let expected = ["schedule weekly has skipped the backup of VM web", "BackupSkipped", "verified:"];
+        if expected.iter().all(|text| all.contains(text)) { Ok(()) } else { Err(all) }
+    })?;
+    let refused = run("vm backup -l tier=prod --to nas")?;
+    ensure!(refused.status != 0 && refused.stderr.contains("backup"), "{}", refused.stderr);
+    let told = run("vm backup -l tier=none --to nas")?;
+    ensure!(told.status == 0 && told.stderr.contains("no VM is selected"), "{}", told.stderr);
+    Ok(())
 }

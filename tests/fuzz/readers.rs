@@ -3,6 +3,7 @@
 use dunlin_model::fields::Projection;
 use dunlin_model::object::Kind;
 use dunlin_model::selector::LabelSelector;
+use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::VmSpec;
 use dunlin_scheduler::ganeti::loads::{Loads, Measured, read_loads};
 use dunlin_scheduler::ganeti::score::Score;
@@ -173,6 +174,14 @@ pub(crate) const SELECTOR: Target = Target {
     seeds: &[b"app=db,tier!=web", b"app in (db,web),!old,zone notin (a)"],
     words: &["=", "!=", " in (", ")", ",", "!"],
     run: |bytes| LabelSelector::parse(&String::from_utf8_lossy(bytes)).is_ok(),
+};
+
+/// Weekdays of schedules.
+pub(crate) const WEEKDAYS: Target = Target {
+    name: "weekdays",
+    seeds: &[b"mon-fri,sun", b"Saturday-tue"],
+    words: &[",", "-", "all", "wed"],
+    run: |bytes| Weekday::parse_set(&String::from_utf8_lossy(bytes)).is_ok(),
 };
 
 /// Lists of fields.

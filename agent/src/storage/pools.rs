@@ -8,6 +8,7 @@ pub mod pool_record;
 pub(crate) mod storage_clock;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,8 +18,10 @@ use dunlin_model::local_pool::is_local;
 use dunlin_model::pool_kind::PoolFacts;
 use dunlin_model::vm::{Disk, DiskFormat};
 use dunlin_model::{HostId, Name, VmId, VolumeId};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+use super::backups::Store;
+use crate::durable;
 use pool_record::Records;
 
 /// Folder of the disks in the directory of a pool. Each VM and each volume has a folder of its own there, named by its UID.
@@ -56,6 +59,8 @@ pub(crate) struct Pools {
     here: PathBuf,
     pub(crate) orders: watch::Sender<PoolOrders>,
     pub(crate) seen: watch::Sender<BTreeMap<Name, HostPool>>,
+    /// Notified when this host has changed something in a pool that the leader should know before the next look.
+    pub(crate) look_again: Notify,
     /// The volumes that VMs on this host have.
     volumes: watch::Sender<BTreeMap<Name, VolumeOrder>>,
     /// The backups from which disks of VMs on this host are made.
@@ -119,6 +124,19 @@ impl Pools {
     /// Where a backup is, as the leader says.
     pub(crate) fn backup(&self, name: &Name) -> Option<BackupPlace> {
         self.backups.borrow().get(name).cloned()
+    }
+
+    /// Reports the damage that a backup or restore has met, if any: in its pool, and so to the leader.
+    pub(crate) async fn report_damage(&self, store: &Store) {
+        if store.has_met_damage() {
+            let store = store.clone();
+            if let Err(error) =
+                durable::in_time(move || store.report_damage().map_err(io::Error::other)).await
+            {
+                tracing::error!(%error, "could not note in a storage pool that backups are damaged");
+            }
+            self.look_again.notify_waiters();
+        }
     }
 
     /// Notes the state of a pool on this host.
@@ -226,6 +244,7 @@ pub(crate) mod tests {
             iscsi: None,
             restored_at: None,
             maintenance: false,
+            may_reclaim: false,
         }
     }
 
@@ -259,6 +278,7 @@ pub(crate) mod tests {
             problem: problem.to_owned(),
             discarded: Default::default(),
             luns: Vec::new(),
+            damage_met: None,
         };
         pools.note(&fast(), seen);
     }

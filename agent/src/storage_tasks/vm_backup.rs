@@ -1,4 +1,4 @@
-//! Carries out tasks on backups: stores the disks of a snapshot in a pool, checks the backups in a pool, and searches a pool for VMs that
+//! Carries out tasks on backups: stores the disks of a snapshot in a pool, checks the backups in a pool, frees space there, and searches a pool for VMs that
 //! can be recovered. Guests run on meanwhile, and never wait for the pool.
 
 mod earlier;
@@ -11,22 +11,30 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::Name;
-use dunlin_model::backup::{BackupOrder, BackupReport, CheckOrder, CheckedBackups};
+use dunlin_model::backup::{BackupOrder, BackupReport, CheckOrder, CheckedBackups, ReclaimOrder};
 use dunlin_model::desired::ActOrder;
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::{Act, TaskPhase};
+use dunlin_model::{BackupId, Name};
 use tokio_util::sync::CancellationToken;
 
 use self::making::Making;
 use crate::host::Host;
-use crate::storage::backups::{BackupError, Followed, Known, Progress, Store, in_background};
+use crate::storage::backups::{BackupError, Followed, Known, Progress, Reclaimed, Store, in_background};
 
 /// Pause between two tries to reach the pool.
 const POOL_INTERVAL: Duration = Duration::from_secs(1);
 /// Tries to reach the pool. An agent that has just started has not checked it yet, which takes some seconds; one that is away for a minute
 /// is away for longer.
 const POOL_TRIES_MAX: u32 = 60;
+
+/// The result of a task.
+enum Done {
+    /// The leader stores it.
+    Report(BackupReport),
+    /// It is only told to the user.
+    Reclaimed(Reclaimed),
+}
 
 /// Begins the tasks that are ordered, cancels those that are not ordered any more, and removes what they have left.
 pub(crate) fn follow(host: &Arc<Host>, orders: Vec<ActOrder>) {
@@ -49,34 +57,34 @@ pub(crate) fn follow(host: &Arc<Host>, orders: Vec<ActOrder>) {
     }
 }
 
-fn end(report: &mut ActReport, done: Result<BackupReport, BackupError>) {
+fn end(report: &mut ActReport, done: Result<Done, BackupError>) {
     (report.phase, report.message) = match &done {
-        Ok(_) => (TaskPhase::Succeeded, String::new()),
+        Ok(Done::Report(_)) => (TaskPhase::Succeeded, String::new()),
+        Ok(Done::Reclaimed(reclaimed)) => (TaskPhase::Succeeded, reclaimed.to_string()),
         Err(error @ BackupError::Cancelled) => (TaskPhase::Cancelled, error.to_string()),
         Err(error) => (TaskPhase::Failed, error.to_string()),
     };
     report.progress_percent = if done.is_ok() { 100 } else { 0 };
-    report.backup = done.ok();
+    report.backup = if let Ok(Done::Report(found)) = done { Some(found) } else { None };
 }
 
-async fn carry_out(
-    host: &Host,
-    order: &ActOrder,
-    cancel: &CancellationToken,
-) -> Result<BackupReport, BackupError> {
+async fn carry_out(host: &Host, order: &ActOrder, cancel: &CancellationToken) -> Result<Done, BackupError> {
     let turns = host.backups.turns(order);
     let _turn = cancel.run_until_cancelled(turns.acquire()).await.ok_or(BackupError::Cancelled)?;
     match (&order.backup, &order.snapshot) {
         (Some(BackupOrder::Make(backup)), Some(snapshot)) => {
             let store = store(host, &backup.spec.pool, cancel).await?;
             let making = Making { host, order, backup, snapshot, store, cancel };
-            making.run().await.map(BackupReport::Made)
+            making.run().await.map(BackupReport::Made).map(Done::Report)
         }
         (Some(BackupOrder::Check(asked)), _) => {
-            check(host, order, asked, cancel).await.map(BackupReport::Checked)
+            check(host, order, asked, cancel).await.map(BackupReport::Checked).map(Done::Report)
         }
         (Some(BackupOrder::Recover(asked)), _) => {
-            search::search(host, order, asked, cancel).await.map(BackupReport::Recovered)
+            search::search(host, order, asked, cancel).await.map(BackupReport::Recovered).map(Done::Report)
+        }
+        (Some(BackupOrder::Reclaim(asked)), _) => {
+            reclaim(host, order, asked, cancel).await.map(Done::Reclaimed)
         }
         _ => Err(BackupError::Missing("its details are missing".to_owned())),
     }
@@ -107,6 +115,7 @@ async fn check(
         let (checked, learned) = in_background(cancel, &say, look).await?;
         known = learned;
         if checked.is_last {
+            host.pools.look_again.notify_waiters();
             return Ok(checked);
         }
         // None: all of them were removed meanwhile.
@@ -116,6 +125,33 @@ async fn check(
         heard.ok_or(BackupError::Cancelled)?;
         after = Some(last);
     }
+}
+
+/// Frees the space in a pool that no backup needs.
+async fn reclaim(
+    host: &Host,
+    order: &ActOrder,
+    asked: &ReclaimOrder,
+    cancel: &CancellationToken,
+) -> Result<Reclaimed, BackupError> {
+    let (store, deleted) = (store(host, &asked.pool, cancel).await?, asked.deleted.clone());
+    let say = |percent: u64| {
+        host.backups.tell(order.task, |report| {
+            report.progress_percent = u32::try_from(percent).unwrap_or(100);
+            report.message = "removing data that no backup needs".to_owned();
+        });
+    };
+    let work = move |progress: &Progress| {
+        // The keeper of the pool may not have got to them yet. No two objects have the same UID, so those of other kinds name no file.
+        deleted
+            .into_iter()
+            .try_for_each(|uid| store.remove(BackupId(uid)))
+            .map_err(|e| BackupError::Missing(format!("a deleted backup cannot be removed: {e}")))?;
+        store.reclaim(progress)
+    };
+    let reclaimed = in_background(cancel, &say, work).await;
+    host.pools.look_again.notify_waiters();
+    reclaimed
 }
 
 /// The backups in a pool that this host has.

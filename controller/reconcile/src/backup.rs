@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_model::Name;
-use dunlin_model::backup::{Backup, BackupOrder, BackupReport, CheckOrder};
+use dunlin_model::backup::{Backup, BackupOrder, BackupReport, CheckOrder, CheckedBackups, ReclaimOrder};
 use dunlin_model::desired::{Assignment, BackupPlace, SnapshotOrder};
 use dunlin_model::host::HostPhase;
 use dunlin_model::recovery::RecoverOrder;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::Disk;
+use dunlin_model::{Level, Name, PoolId};
 use dunlin_state::backup::snapshot_of;
 use dunlin_state::{Command, State};
 
@@ -31,6 +31,10 @@ pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>
         Act::CheckBackups { .. } => {
             let (pool, after) = (task.spec.name.clone(), task.status.checked);
             Some((None, BackupOrder::Check(CheckOrder { pool, after })))
+        }
+        Act::Reclaim => {
+            let deleted = state.pool(PoolId(task.spec.uid))?.status.discard.clone();
+            Some((None, BackupOrder::Reclaim(ReclaimOrder { pool: task.spec.name.clone(), deleted })))
         }
         Act::Recover { .. } => {
             let (pool, after) = (task.spec.name.clone(), recovery::up_to(task));
@@ -60,7 +64,7 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
         Sight::Unseen => {
             let host = state.host(order.host)?;
             let name = &host.metadata.name;
-            let is_check = matches!(task.spec.act, Act::CheckBackups { .. } | Act::Recover { .. });
+            let is_check = !matches!(task.spec.act, Act::Backup { .. });
             if is_check && host.status.phase == HostPhase::Down {
                 let message =
                     format!("host {name} is down; start the task again, and another host will do it");
@@ -77,11 +81,23 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
             Some(Command::BackupMade { task: uid, figures: figures.clone() })
         }
         Some(BackupReport::Checked(checked)) if checked.after == task.status.checked => {
-            Some(Command::BackupsChecked { task: uid, checked: checked.clone() })
+            Some(Command::BackupsChecked { task: uid, checked: readable(checked.clone(), state.level()) })
         }
         Some(BackupReport::Recovered(finds)) if finds.after == recovery::up_to(task) => {
             Some(Command::PoolSearched { task: uid, finds: recovery::news(state, &task.spec.act, finds) })
         }
         _ => progress(task, report.phase, report.progress_percent, &report.message),
     }
+}
+
+/// The report without what controllers at that level cannot read. The pool may be from a cluster with a higher level.
+fn readable(mut checked: CheckedBackups, level: Level) -> CheckedBackups {
+    checked.damage_met = checked.damage_met.filter(|_| level >= Level::BACKUP_DAMAGE);
+    let found = checked.backups.iter_mut().filter_map(|one| one.backup.as_mut());
+    for backup in found.filter(|backup| backup.spec.level() > level) {
+        let spec = &mut backup.spec;
+        // Without its schedule no rule may delete it.
+        (spec.expires, spec.schedule, spec.utc_offset_min) = (false, None, 0);
+    }
+    checked
 }

@@ -1,21 +1,24 @@
-//! Scheduled backups in storage pools: starts those that are due, and reports VMs that have had none for too long.
+//! Scheduled backups in storage pools: starts those that are due, and reports those that are skipped or overdue.
 //!
 //! What is started follows from the state and the hour, and the uids contain nothing random: so a new leader starts nothing twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
-use dunlin_model::backup_plan::BackupPlan;
-use dunlin_model::capabilities::{DriverName, HostPool};
+use dunlin_model::backup_plan::{BackupPlan, DEFAULT_SCHEDULE, ScheduleStatus};
+use dunlin_model::capabilities::HostPool;
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
-use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_model::{BackupId, Generation, Incarnation, Labels, Metadata, Name, Revision, Timestamp, VmId};
+use dunlin_model::vm::{Disk, DiskSource, Vm, VmPhase};
+use dunlin_model::{
+    BackupId, Generation, Incarnation, Labels, Level, Metadata, Name, Revision, Timestamp, VmId,
+};
 use dunlin_state::answers::ANSWER_LIFETIME_MS;
 use dunlin_state::command::ObjectWrite;
 use dunlin_state::{Command, Stamp, State, Write, apply};
 use uuid::Uuid;
 
+use super::backup_upkeep;
 use super::drain::uid_of;
 
 /// Interval of the search for due backups, ms: nobody needs a backup to the second.
@@ -25,11 +28,13 @@ const PER_HOST_MAX: usize = 2;
 /// Number of backups started at once: the leader has other things to do at midnight, too.
 const BEGUN_MAX: usize = 8;
 /// Number of tries for one backup that is due. If it fails this often, somebody has to look at it.
-const TRIES_MAX: usize = 3;
+pub(super) const TRIES_MAX: usize = 3;
 /// Pause between a failed backup and the next try, ms: a full pool or a busy VM is the same a moment later.
-const RETRY_MS: u64 = 15 * 60_000;
+pub(super) const RETRY_MS: u64 = 15 * 60_000;
 /// Number of missed turns after which a backup counts as overdue: one may fail, and be made with the next.
 const OVERDUE_TURNS: u64 = 2;
+/// Number of skipped VMs that a schedule lists: those of all schedules of a pool are one write.
+const SKIPPED_MAX: usize = 500;
 
 /// The backups that exist, and those that are being started.
 struct Look<'a> {
@@ -39,89 +44,100 @@ struct Look<'a> {
     made: BTreeMap<(&'a Name, VmId), Vec<&'a Backup>>,
     /// Number of running backups by host.
     busy: BTreeMap<Name, usize>,
-    begun: Vec<Command>,
+    /// VMs that are being backed up, to any pool.
+    under_way: BTreeSet<VmId>,
+    /// The commands that start backups, by VM.
+    begun: BTreeMap<VmId, Command>,
+    /// Pools that have no room for a backup, with the time since which that is due.
+    full: BTreeMap<&'a Name, Timestamp>,
+}
+
+/// A schedule of a pool at this moment.
+struct Schedule<'a> {
+    pool: &'a Pool,
+    plan: &'a BackupPlan,
+    /// Its name, as backups have it. None: it is the one in `spec.backups`.
+    name: Option<Name>,
+    stored: Option<&'a ScheduleStatus>,
+    /// Since when it is followed.
+    since: Timestamp,
+    /// When backups were last due, and the time before that.
+    due: Timestamp,
+    due_before: Timestamp,
+    utc_offset_min: i64,
+    /// The age of a VM's last backup from which on it is overdue, ms.
+    overdue_ms: u64,
+}
+
+/// How the backup of a VM stands in the present turn of a schedule.
+enum Standing {
+    /// It is made, is being made, or is not due.
+    Served,
+    /// It waits for other backups, or for the first start of the VM.
+    Waits,
+    /// It cannot be made now, for this reason.
+    Skipped(String),
 }
 
 pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
-    let is_planned = |pool: &&Pool| pool.spec.backups.is_some() || pool.status.planned.is_some();
+    let is_planned = |pool: &&Pool| {
+        pool.spec.plans().next().is_some() || pool.status.planned.is_some() || !pool.status.overdue.is_empty()
+    };
     let pools: Vec<&Pool> = state.pools().filter(is_planned).collect();
     if pools.is_empty() {
         return;
     }
     let mut look = Look::new(state, now);
     for pool in pools {
-        let overdue = pool.spec.backups.as_ref().map_or_else(BTreeMap::new, |plan| look.follow(pool, plan));
+        let (mut overdue, mut schedules) = (BTreeMap::new(), BTreeMap::new());
+        for (name, plan) in pool.spec.plans() {
+            let schedule = Schedule::of(pool, &name, plan, now);
+            let status = look.follow(&schedule, &mut overdue);
+            if status != schedule.stored.cloned().unwrap_or_default() {
+                schedules.insert(name, status);
+            }
+        }
         let is_followed = pool.spec.backups.is_some() == pool.status.planned.is_some();
         // Only the VMs are compared, because the reasons change each time.
         if !is_followed || overdue.keys().ne(pool.status.overdue.keys()) {
             commands.push(Command::BackupsOverdue { pool: pool.metadata.uid, overdue });
         }
+        if !schedules.is_empty() && state.level() >= Level::BACKUP_SCHEDULES {
+            commands.push(Command::SchedulesFollowed { pool: pool.metadata.uid, schedules });
+        }
+        let due = look.full.get(&pool.metadata.name);
+        commands.extend(due.and_then(|due| backup_upkeep::reclaim(state, now, pool, *due)));
     }
-    commands.append(&mut look.begun);
+    commands.extend(look.begun.into_values());
 }
 
-impl<'a> Look<'a> {
-    fn new(state: &'a State, now: Timestamp) -> Self {
-        let mut made: BTreeMap<(&Name, VmId), Vec<&Backup>> = BTreeMap::new();
-        let mut busy: BTreeMap<Name, usize> = BTreeMap::new();
-        for backup in state.backups() {
-            if let Some(vm) = backup.status.vm {
-                made.entry((&backup.spec.pool, vm)).or_default().push(backup);
-            }
-            if let (BackupPhase::Creating, Some(host)) = (backup.status.phase, &backup.status.host_name) {
-                *busy.entry(host.clone()).or_default() += 1;
-            }
+impl<'a> Schedule<'a> {
+    fn of(pool: &'a Pool, name: &Name, plan: &'a BackupPlan, now: Timestamp) -> Self {
+        let (timetable, stored) = (plan.timetable(), pool.status.schedules.get(name));
+        let name = (name.as_str() != DEFAULT_SCHEDULE).then(|| name.clone());
+        let since = if name.is_some() { stored.and_then(|stored| stored.since) } else { pool.status.planned };
+        let due = timetable.due_since(now);
+        Self {
+            pool,
+            plan,
+            name,
+            stored,
+            since: since.unwrap_or(now),
+            due,
+            due_before: timetable.due_since(Timestamp(due.0.saturating_sub(1))),
+            utc_offset_min: timetable.utc_offset_min(now),
+            overdue_ms: OVERDUE_TURNS * timetable.longest_gap_ms(),
         }
-        Self { state, now, made, busy, begun: Vec::new() }
     }
 
-    /// Starts backups that are due. Returns the VMs whose backups are overdue, and why.
-    fn follow(&mut self, pool: &Pool, plan: &BackupPlan) -> BTreeMap<Name, String> {
-        let Ok(selector) = LabelSelector::parse(&plan.vms) else { return BTreeMap::new() };
-        let state = self.state;
-        let vms = state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(vm));
-        vms.filter_map(|vm| Some((vm.metadata.name.clone(), self.look_at(pool, plan, vm)?))).collect()
+    fn has_made(&self, backup: &Backup) -> bool {
+        backup.spec.expires && backup.spec.schedule == self.name
     }
 
-    /// Starts the backup of a VM if it is due. Returns why it is overdue, if it is.
-    fn look_at(&mut self, pool: &Pool, plan: &BackupPlan, vm: &Vm) -> Option<String> {
-        let due = plan.due_since(self.now);
-        let made = self.made.get(&(&pool.metadata.name, vm.metadata.uid)).map_or(&[][..], Vec::as_slice);
-        let good = made.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
-        let since = good.filter_map(|backup| backup.status.taken).max();
-        let since = since.max(Some(pool.status.planned.unwrap_or(self.now))).max(Some(vm.metadata.created));
-
-        let is_under_way = made.iter().any(|backup| backup.status.phase == BackupPhase::Creating);
-        let tried = made.iter().filter(|backup| backup.spec.expires && backup.metadata.created >= due);
-        let (failed, others): (Vec<&Backup>, Vec<&Backup>) =
-            tried.copied().partition(|backup| backup.status.phase == BackupPhase::Failed);
-        let last = failed.iter().max_by_key(|backup| backup.metadata.created);
-        let may_try = last.is_none_or(|last| self.now.millis_since(last.metadata.created) >= RETRY_MS);
-        let mut why = last.map_or_else(String::new, |last| last.status.message.clone());
-        if !is_under_way
-            && others.is_empty()
-            && may_try
-            && failed.len() < TRIES_MAX
-            && self.begun.len() < BEGUN_MAX
-            && let Err(refused) = self.begin(pool, vm, (due, failed.len()))
-        {
-            why = refused;
-        }
-        if why.is_empty() {
-            "none was made".clone_into(&mut why);
-        }
-        let age_ms = self.now.millis_since(since.unwrap_or(self.now));
-        (age_ms > OVERDUE_TURNS * plan.every_ms()).then_some(why)
-    }
-
-    /// Starts a backup, unless that would be refused. The error says why.
-    fn begin(&mut self, pool: &Pool, vm: &Vm, (due, tries): (Timestamp, usize)) -> Result<(), String> {
-        if vm.status.host_name.as_ref().is_some_and(|host| self.is_busy(host)) {
-            return Ok(());
-        }
-        let uid = self.uid(pool, vm, (due, tries));
+    /// The backup of a VM that is due.
+    fn backup(&self, vm: &Vm, uid: Uuid) -> Backup {
         let metadata = Metadata {
-            name: named(vm, due, uid),
+            name: named(vm, self.due, uid),
             uid: BackupId(Uuid::nil()),
             labels: Labels::new(),
             generation: Generation(0),
@@ -129,44 +145,138 @@ impl<'a> Look<'a> {
             created: Timestamp(0),
         };
         let spec = BackupSpec {
-            vm_name: vm.metadata.name.clone(),
-            pool: pool.metadata.name.clone(),
-            description: String::new(),
             expires: true,
-            bandwidth_mib_s: pool.spec.backups.as_ref().map_or(0, |plan| plan.bandwidth_mib_s),
+            bandwidth_mib_s: self.plan.bandwidth_mib_s,
+            schedule: self.name.clone(),
+            utc_offset_min: self.utc_offset_min,
+            ..BackupSpec::new(vm.metadata.name.clone(), self.pool.metadata.name.clone())
         };
-        let backup = Backup { metadata, spec, status: BackupStatus::default() };
-        let write = Write::Object(ObjectWrite::Create { uid, object: Box::new(backup.into()) });
+        Backup { metadata, spec, status: BackupStatus::default() }
+    }
+}
+
+impl<'a> Look<'a> {
+    fn new(state: &'a State, now: Timestamp) -> Self {
+        let mut made: BTreeMap<(&Name, VmId), Vec<&Backup>> = BTreeMap::new();
+        let (mut busy, mut under_way) = (BTreeMap::<Name, usize>::new(), BTreeSet::new());
+        for backup in state.backups() {
+            if let Some(vm) = backup.status.vm {
+                made.entry((&backup.spec.pool, vm)).or_default().push(backup);
+            }
+            if let (BackupPhase::Creating, Some(host)) = (backup.status.phase, &backup.status.host_name) {
+                *busy.entry(host.clone()).or_default() += 1;
+                under_way.extend(backup.status.vm);
+            }
+        }
+        Self { state, now, made, busy, under_way, begun: BTreeMap::new(), full: BTreeMap::new() }
+    }
+
+    /// Starts the backups of a schedule that are due, and returns its status. Adds the VMs whose backups are overdue, and why.
+    fn follow(&mut self, schedule: &Schedule<'a>, overdue: &mut BTreeMap<Name, String>) -> ScheduleStatus {
+        let (state, mut status) = (self.state, schedule.stored.cloned().unwrap_or_default());
+        let Ok(selector) = LabelSelector::parse(&schedule.plan.vms) else { return status };
+        status.selects_nothing = state.selects_no_vm(schedule.plan);
+        let mut before = std::mem::take(&mut status.skipped);
+        for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(vm)) {
+            let (name, key) = (&vm.metadata.name, (&schedule.pool.metadata.name, vm.metadata.uid));
+            let made = self.made.get(&key).cloned().unwrap_or_default();
+            let skipped = match self.look_at(schedule, vm, &made) {
+                Standing::Served => None,
+                Standing::Waits => before.remove(name).or_else(|| missed_turn(schedule, &made)),
+                Standing::Skipped(why) => Some(why),
+            };
+            let good = made.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
+            let taken = good.filter_map(|backup| backup.status.taken);
+            let since = taken.fold(schedule.since.max(vm.metadata.created), Timestamp::max);
+            if self.now.millis_since(since) > schedule.overdue_ms {
+                overdue.insert(name.clone(), skipped.clone().unwrap_or_else(|| "none was made".to_owned()));
+            }
+            if let Some(why) = skipped.filter(|_| status.skipped.len() < SKIPPED_MAX) {
+                status.skipped.insert(name.clone(), why);
+            }
+        }
+        status
+    }
+
+    /// Starts the backup of a VM if it is due. `made`: its backups in the pool.
+    fn look_at(&mut self, schedule: &Schedule<'a>, vm: &Vm, made: &[&Backup]) -> Standing {
+        let is_good =
+            |backup: &&Backup| matches!(backup.status.phase, BackupPhase::Ready | BackupPhase::Creating);
+        let of_turn = |backup: &&Backup| schedule.has_made(backup) && backup.metadata.created >= schedule.due;
+        let tried: Vec<&Backup> = made.iter().copied().filter(of_turn).collect();
+        // A named schedule that is added in the middle of a turn waits for its time, except for VMs that have no backup at all.
+        let is_early = schedule.name.is_some() && schedule.due < schedule.since && made.iter().any(is_good);
+        if is_early || tried.iter().any(is_good) {
+            return Standing::Served;
+        }
+        if let Some(other) = made.iter().find(|backup| backup.status.phase == BackupPhase::Creating) {
+            return match schedule.has_made(other) {
+                true => {
+                    Standing::Skipped(format!("the one before, {}, is still being made", other.metadata.name))
+                }
+                false => Standing::Waits,
+            };
+        }
+        if let Some(last) = tried.iter().max_by_key(|backup| backup.metadata.created)
+            && (tried.len() >= TRIES_MAX || self.now.millis_since(last.metadata.created) < RETRY_MS)
+        {
+            let BackupStatus { phase, message, .. } = &last.status;
+            return Standing::Skipped(format!("backup {} is {phase}: {message}", last.metadata.name));
+        }
+        let is_first_start = vm.status.phase == VmPhase::Starting && made.is_empty();
+        match self.begin(schedule, vm, tried.len()) {
+            Standing::Skipped(_) if is_first_start || self.under_way.contains(&vm.metadata.uid) => {
+                Standing::Waits
+            }
+            standing => standing,
+        }
+    }
+
+    /// Starts a backup, unless it has to wait or would be refused.
+    fn begin(&mut self, schedule: &Schedule<'a>, vm: &Vm, tries: usize) -> Standing {
+        if self.begun.len() >= BEGUN_MAX
+            || self.begun.contains_key(&vm.metadata.uid)
+            || vm.status.host_name.as_ref().is_some_and(|host| self.is_busy(host))
+        {
+            return Standing::Waits;
+        }
+        let (pool, uid) = (schedule.pool, self.uid(schedule, vm, tries));
+        let write =
+            Write::Object(ObjectWrite::Create { uid, object: Box::new(schedule.backup(vm, uid).into()) });
         let command = Command::Write { key: format!("backup-{uid}"), write };
         // This avoids proposing every few seconds what would be refused.
         let mut then = self.state.clone();
-        apply(&mut then, &Stamp { index: 0, time: self.now }, &command).map_err(|refused| refused.message)?;
+        if let Err(refused) = apply(&mut then, &Stamp { index: 0, time: self.now }, &command) {
+            return Standing::Skipped(refused.message);
+        }
         // If it is not there, it was made before, and somebody has deleted it.
-        let Some(begun) = then.backup(BackupId(uid)) else { return Ok(()) };
+        let Some(begun) = then.backup(BackupId(uid)) else { return Standing::Served };
         if let Some(host) = begun.status.host_name.clone() {
             if self.is_busy(&host) {
-                return Ok(());
+                return Standing::Waits;
             }
             if self.state.hosts_of_pool(pool).get(&host).is_some_and(HostPool::is_full) {
-                return Err(format!("storage pool {} is full", pool.metadata.name));
+                self.full.insert(&pool.metadata.name, schedule.due);
+                return Standing::Skipped(format!("storage pool {} is full", pool.metadata.name));
             }
             *self.busy.entry(host).or_default() += 1;
         }
-        self.begun.push(command);
-        Ok(())
+        self.begun.insert(vm.metadata.uid, command);
+        Standing::Served
     }
 
     /// Uid of the backup that is due. It differs from that of a deleted one, and from that of one which only the pool knows since the
     /// cluster was restored: hosts may still work on those. Within the hour a repeated write is recognised by its key.
-    fn uid(&self, pool: &Pool, vm: &Vm, (due, tries): (Timestamp, usize)) -> Uuid {
+    fn uid(&self, schedule: &Schedule<'_>, vm: &Vm, tries: usize) -> Uuid {
         let hour = self.now.0 / ANSWER_LIFETIME_MS;
         uid_of(&[
-            pool.metadata.uid.0.as_bytes(),
+            schedule.pool.metadata.uid.0.as_bytes(),
             vm.metadata.uid.0.as_bytes(),
-            &due.0.to_be_bytes(),
+            &schedule.due.0.to_be_bytes(),
             &(tries as u64).to_be_bytes(),
             &hour.to_be_bytes(),
             &self.state.restored_at().0.to_be_bytes(),
+            schedule.name.as_ref().map_or("", Name::as_str).as_bytes(),
         ])
     }
 
@@ -175,15 +285,24 @@ impl<'a> Look<'a> {
     }
 }
 
-/// Has the VM data that can be backed up?
-fn has_data(vm: &Vm) -> bool {
-    vm.spec.driver == DriverName::Qemu
-        && vm.status.phase != VmPhase::Deleting
-        && vm.status.incarnation > Incarnation::default()
-        && vm.spec.disks.iter().any(|disk| disk.refuses_backups().is_none())
+/// Why a VM that only waits for other backups counts as skipped all the same: a whole turn has passed without one.
+fn missed_turn(schedule: &Schedule<'_>, made: &[&Backup]) -> Option<String> {
+    let own = made.iter().filter(|backup| schedule.has_made(backup));
+    let last = own.map(|backup| backup.metadata.created).max()?;
+    let missed = schedule.due_before;
+    (last < missed).then(|| format!("it got none for {missed}, and waits for other backups"))
 }
 
-/// Name of a backup: that of the VM, when the backup was due, and the end of its uid, as in `web-20260302-0130-1a2b3c4d`.
+/// Has the VM data that could be lost? Whether they can be backed up shows when that is tried.
+fn has_data(vm: &Vm) -> bool {
+    let has_run = vm.status.incarnation > Incarnation::default() || !vm.status.is_new();
+    let is_given =
+        |disk: &Disk| matches!(disk.source, DiskSource::Volume(_) | DiskSource::Path(_) | DiskSource::Url(_));
+    vm.status.phase != VmPhase::Deleting
+        && vm.spec.disks.iter().any(|disk| !disk.read_only && (has_run || is_given(disk)))
+}
+
+/// Name of a backup: that of the VM, when the backup was due (UTC), and the end of its uid, as in `web-20260302-0130-1a2b3c4d`.
 fn named(vm: &Vm, due: Timestamp, uid: Uuid) -> Name {
     let digits: String = due.to_string().chars().filter(char::is_ascii_digit).take(12).collect();
     let (date, time) = digits.split_at_checked(8).unwrap_or((&digits, ""));

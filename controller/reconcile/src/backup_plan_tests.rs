@@ -2,23 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::backup::{BackupFigures, BackupPhase};
+use dunlin_model::backup::{BackupFigures, BackupPhase, CheckedBackups};
 use dunlin_model::backup_plan::{BackupPlan, KeepRules};
 use dunlin_model::capabilities::{HostCapabilities, HostPool};
 use dunlin_model::cluster::BalanceMode;
 use dunlin_model::desired::BackupPlace;
 use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
 use dunlin_model::snapshot::{SnapshotPhase, SnapshotSize};
-use dunlin_model::task::Act;
+use dunlin_model::task::{Act, TaskPhase};
+use dunlin_model::timetable::{Timetable, Weekday};
 use dunlin_model::vm::{Disk, DiskSource, VmSpec};
-use dunlin_model::{Generation, Kind, Labels, Metadata, PoolId, Revision, Timestamp};
+use dunlin_model::{Generation, Kind, Labels, Metadata, Name, PoolId, Revision, Timestamp};
 use dunlin_state::answers::ANSWER_LIFETIME_MS;
 use dunlin_state::command::ObjectWrite;
 use dunlin_state::{Command, Write};
 use uuid::Uuid;
 
 use super::balance_tests::{Fleet, host};
-use super::{backup_plan, snapshot};
+use super::{backup_plan, backup_upkeep, snapshot};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 const POOL: Uuid = Uuid::from_u128(7);
@@ -61,6 +62,7 @@ fn report_free(fleet: &mut Fleet, free_mib: u64, problem: &str) {
         problem: problem.to_owned(),
         discarded: Default::default(),
         luns: Vec::new(),
+        damage_met: None,
     };
     let mut capabilities = HostCapabilities::clone(&fleet.state.host(host(0)).unwrap().status.capabilities);
     capabilities.pools = BTreeMap::from([("nas".parse().unwrap(), seen)]);
@@ -72,7 +74,10 @@ fn look(fleet: &mut Fleet) -> usize {
     let mut commands = Vec::new();
     backup_plan::step(&fleet.state, Timestamp(fleet.now), &mut commands);
     commands.iter().for_each(|command| fleet.ok(command));
-    commands.iter().filter(|command| matches!(command, Command::Write { .. })).count()
+    commands
+        .iter()
+        .filter(|command| matches!(command, Command::Write { write: Write::Object(_), .. }))
+        .count()
 }
 
 /// The host makes all backups that were started.
@@ -186,4 +191,182 @@ fn no_two_backups_have_the_same_uid() {
         fleet.write(Write::Object(ObjectWrite::Delete { kind: Kind::Backup, uid }));
     }
     begin(&mut fleet);
+}
+
+fn pool(fleet: &Fleet) -> &Pool {
+    fleet.state.pool(PoolId(POOL)).unwrap()
+}
+
+fn change(fleet: &mut Fleet, edit: impl FnOnce(&mut PoolSpec)) {
+    let mut pool = pool(fleet).clone();
+    edit(&mut pool.spec);
+    fleet.write(Write::Object(ObjectWrite::Update { uid: POOL, object: Box::new(pool.into()) }));
+}
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+/// Makes all backups that are due. Returns their number.
+fn make_all(fleet: &mut Fleet) -> usize {
+    let round = || Some(look(fleet)).filter(|begun| *begun > 0).inspect(|_| make(fleet));
+    std::iter::from_fn(round).sum()
+}
+
+fn events(fleet: &Fleet, reason: &str) -> usize {
+    fleet.state.events().filter(|event| event.spec.reason == reason).count()
+}
+
+fn skipped(fleet: &Fleet) -> Vec<String> {
+    pool(fleet).status.schedules.values().flat_map(|status| status.skipped.values().cloned()).collect()
+}
+
+/// A second schedule waits for its weekday in its time zone, and each schedule deletes only its own backups.
+#[test]
+fn each_schedule_makes_and_keeps_its_own_backups() {
+    let mut fleet = fleet();
+    report(&mut fleet, "");
+    // A Monday.
+    fleet.now = serde_json::from_str::<Timestamp>("\"2040-01-02T12:00:00Z\"").unwrap().0;
+    assert_eq!(make_all(&mut fleet), 3);
+    let weekly = BackupPlan {
+        days: [Weekday::Thu].into(),
+        time_zone: "Pacific/Auckland".to_owned(),
+        keep: KeepRules { latest: 1, ..KeepRules::default() },
+        ..BackupPlan::default()
+    };
+    change(&mut fleet, |spec| spec.schedules = [(name("weekly"), weekly)].into());
+    assert_eq!(make_all(&mut fleet), 0);
+    let next_day = |_| {
+        fleet.now += DAY_MS;
+        make_all(&mut fleet)
+    };
+    // At noon on Wednesday it is Thursday in Auckland.
+    assert_eq!((0..10).map(next_day).collect::<Vec<_>>(), [3, 6, 3, 3, 3, 3, 3, 3, 6, 3]);
+    let kept = |schedule: Option<Name>, utc_offset_min| {
+        let specs = fleet.state.backups().map(|backup| &backup.spec);
+        specs.filter(|spec| spec.schedule == schedule && spec.utc_offset_min == utc_offset_min).count()
+    };
+    assert_eq!((kept(None, 0), kept(Some(name("weekly")), 13 * 60)), (6, 3));
+    assert_eq!(events(&fleet, "BackupSkipped") + events(&fleet, "BackupOverdue"), 0);
+}
+
+/// Whatever keeps a backup from being made is stored at the first look, is one event, and is forgotten once the backup is made.
+#[test]
+fn a_skipped_backup_is_reported_at_once() {
+    let mut fleet = fleet();
+    report(&mut fleet, "it does not answer");
+    assert_eq!((look(&mut fleet), look(&mut fleet)), (0, 0));
+    assert_eq!(skipped(&fleet).iter().filter(|why| why.contains("it does not answer")).count(), 3);
+    assert_eq!(events(&fleet, "BackupSkipped"), 3);
+    report(&mut fleet, "");
+    assert_eq!((make_all(&mut fleet), skipped(&fleet).len()), (3, 0));
+
+    fleet.now += DAY_MS;
+    assert_eq!(look(&mut fleet), 2);
+    assert!(skipped(&fleet).is_empty(), "the third only waits for its turn");
+    fleet.now += DAY_MS;
+    look(&mut fleet);
+    let why = skipped(&fleet);
+    assert!(why[0].contains("is still being made") && why[2].contains("waits for other backups"), "{why:?}");
+
+    let is_snapshot = |act: &Act| matches!(act, Act::Snapshot { .. });
+    let task = fleet.state.active_tasks().find(|task| is_snapshot(&task.spec.act)).unwrap().metadata.uid;
+    fleet.now -= DAY_MS - 1;
+    let message = "no space left".to_owned();
+    fleet.ok(&Command::Progress {
+        task,
+        phase: TaskPhase::Failed,
+        progress_percent: 0,
+        message,
+        drain: None,
+    });
+    look(&mut fleet);
+    assert!(
+        skipped(&fleet).iter().any(|why| why.ends_with("is Failed: no space left")),
+        "{:?}",
+        skipped(&fleet)
+    );
+}
+
+#[test]
+fn a_selector_that_matches_nothing_is_reported_once() {
+    let mut fleet = fleet();
+    change(&mut fleet, |spec| spec.backups.as_mut().unwrap().vms = "teir=prod".to_owned());
+    assert_eq!((look(&mut fleet), look(&mut fleet)), (0, 0));
+    assert_eq!(events(&fleet, "BackupSelectsNothing"), 1);
+}
+
+/// The tasks on the pool after the leader has started those that are due.
+fn upkeep(fleet: &mut Fleet) -> Vec<Act> {
+    let mut commands = Vec::new();
+    backup_upkeep::step(&fleet.state, Timestamp(fleet.now), &mut commands);
+    commands.iter().for_each(|command| fleet.ok(command));
+    fleet
+        .state
+        .active_tasks()
+        .filter(|task| task.spec.uid == POOL)
+        .map(|task| task.spec.act.clone())
+        .collect()
+}
+
+fn end_check(fleet: &mut Fleet, damage_met: Option<Timestamp>) {
+    let task = fleet.state.active_tasks().next().unwrap().metadata.uid;
+    let checked = CheckedBackups { is_last: true, damage_met, ..CheckedBackups::default() };
+    fleet.ok(&Command::BackupsChecked { task, checked });
+}
+
+#[test]
+fn a_full_pool_is_cleaned_up_for_backups_that_are_due() {
+    let mut fleet = fleet();
+    report_free(&mut fleet, 50, "");
+    assert_eq!((look(&mut fleet), look(&mut fleet)), (0, 0));
+    assert_eq!(upkeep(&mut fleet), [Act::Reclaim]);
+}
+
+/// Each time that a host meets damage, the pool is checked once.
+#[test]
+fn damage_that_a_host_meets_starts_a_check() {
+    let mut fleet = fleet();
+    report(&mut fleet, "");
+    assert_eq!(upkeep(&mut fleet), []);
+    for met in [5, 9].map(|at| Some(Timestamp(at))) {
+        let mut capabilities =
+            HostCapabilities::clone(&fleet.state.host(host(0)).unwrap().status.capabilities);
+        capabilities.pools.values_mut().for_each(|seen| seen.damage_met = met);
+        fleet.ok(&Command::SetCapabilities { host: host(0), session: 1, capabilities });
+        upkeep(&mut fleet);
+        assert_eq!(upkeep(&mut fleet), [Act::CheckBackups { verify: false }]);
+        end_check(&mut fleet, met);
+        fleet.now += DAY_MS;
+        assert_eq!(upkeep(&mut fleet), []);
+    }
+}
+
+/// A pool is verified once in each turn. A verification that could not be completed is tried again after a pause.
+#[test]
+fn a_pool_is_verified_by_its_schedule() {
+    let mut fleet = fleet();
+    report(&mut fleet, "");
+    fleet.now = fleet.now.next_multiple_of(DAY_MS);
+    change(&mut fleet, |spec| spec.verify = Some(Timetable::default()));
+    let verifies = [Act::CheckBackups { verify: true }];
+    assert_eq!(upkeep(&mut fleet), verifies);
+    let task = fleet.state.active_tasks().next().unwrap().metadata.uid;
+    let message = "its host is down".to_owned();
+    fleet.ok(&Command::Progress {
+        task,
+        phase: TaskPhase::Failed,
+        progress_percent: 0,
+        message,
+        drain: None,
+    });
+    assert_eq!(upkeep(&mut fleet), []);
+    fleet.now += backup_plan::RETRY_MS;
+    assert_eq!(upkeep(&mut fleet), verifies);
+    end_check(&mut fleet, None);
+    fleet.now += DAY_MS / 2;
+    assert_eq!(upkeep(&mut fleet), []);
+    fleet.now += DAY_MS / 2;
+    assert_eq!(upkeep(&mut fleet), verifies);
 }

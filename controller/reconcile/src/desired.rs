@@ -13,7 +13,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Adoption, Disk, Power, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Incarnation, Labels, Name, Shared, Timestamp, VmId};
+use dunlin_model::{HostId, Incarnation, Labels, Level, Name, Shared, Timestamp, VmId};
 use dunlin_state::State;
 use dunlin_state::migration::handed_over;
 
@@ -361,6 +361,7 @@ fn pools(state: &State, host: HostId) -> BTreeMap<Name, PoolOrder> {
         iscsi: pool.spec.iscsi.clone(),
         restored_at: cluster.status.restored_at,
         maintenance: pool.spec.maintenance,
+        may_reclaim: state.level() >= Level::BACKUP_DAMAGE,
     };
     state.pools().map(|pool| (pool.metadata.name.clone(), order(pool))).collect()
 }

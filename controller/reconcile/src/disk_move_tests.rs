@@ -57,6 +57,7 @@ pub(super) fn fleet() -> Fleet {
             problem: String::new(),
             discarded: Default::default(),
             luns: Default::default(),
+            damage_met: None,
         };
         pools.insert(name(called), seen);
     }

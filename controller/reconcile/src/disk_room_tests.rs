@@ -42,6 +42,7 @@ fn tell_room(fleet: &mut Fleet, number: u64, free_mib: Option<u64>) {
         problem: String::new(),
         discarded: Default::default(),
         luns: Vec::new(),
+        damage_met: None,
     });
     let known = HostCapabilities::clone(&fleet.state.host(host(number)).unwrap().status.capabilities);
     let pools = seen.into_iter().map(|seen| (local_pool(), seen)).collect();

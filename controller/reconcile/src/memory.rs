@@ -11,7 +11,9 @@ use dunlin_state::{Command, State};
 
 use super::observed::{HostView, Observed};
 use super::placement::Waiting;
-use super::{after_restore, backup_plan, host, image, migration, placement, snapshot, task, vm};
+use super::{
+    after_restore, backup_plan, backup_upkeep, host, image, migration, placement, snapshot, task, vm,
+};
 
 /// Interval of work that only time brings and nobody waits for, and of the checks after a restore, ms.
 const TIDY_EVERY_MS: u64 = 1_000;
@@ -53,6 +55,7 @@ impl Memory {
         if now.millis_since(self.tidied) >= TIDY_EVERY_MS {
             self.tidied = now;
             after_restore::step(state, observed, &mut commands);
+            backup_upkeep::step(state, now, &mut commands);
             if state.needs_sweep(now) {
                 commands.push(Command::Sweep);
             }

@@ -47,7 +47,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
             refuse_kind(spec, Kind::Vm)?;
             kept::discard(draft, uid, spec, disk)?
         }
-        Act::CheckBackups { .. } | Act::Recover { .. } => look_through(draft, uid, spec)?,
+        Act::CheckBackups { .. } | Act::Reclaim | Act::Recover { .. } => look_through(draft, uid, spec)?,
         Act::Snapshot { .. }
         | Act::DropSnapshot { .. }
         | Act::Backup { .. }

@@ -125,6 +125,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::ForgetSnapshot { snapshot } => vm::snapshot::forget(draft, *snapshot),
         Command::BackupMade { task, figures } => backup::made(draft, *task, figures),
         Command::BackupsOverdue { pool, overdue } => backup::plan::overdue(draft, *pool, overdue),
+        Command::SchedulesFollowed { pool, schedules } => backup::plan::followed(draft, *pool, schedules),
         Command::BackupsChecked { task, checked } => backup::check::checked(draft, *task, checked),
         Command::DiskHandedOver { task } => disk_move::hand_over(draft, *task),
         Command::UploadEnded { volume, failure } => volume::end_upload(draft, *volume, failure),

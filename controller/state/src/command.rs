@@ -8,6 +8,7 @@ mod trust;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::{BackupFigures, CheckedBackups};
+use dunlin_model::backup_plan::ScheduleStatus;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::cluster::{ClusterSpec, Controller};
 use dunlin_model::decision::{Decision, Effect};
@@ -129,6 +130,8 @@ pub enum Command {
     PoolSearched { task: TaskId, finds: PoolFinds },
     /// These VMs have had no backup for twice the interval in the schedule of a storage pool, with the reason for each.
     BackupsOverdue { pool: PoolId, overdue: BTreeMap<Name, String> },
+    /// What these schedules of a storage pool have skipped, and whether they select any VM. Other schedules are as before.
+    SchedulesFollowed { pool: PoolId, schedules: BTreeMap<Name, ScheduleStatus> },
     /// A host has copied the disk that this task moves, and nothing writes to the old one: from now on the copy is the disk.
     DiskHandedOver { task: TaskId },
     /// An upload has ended. `failure` is empty if a host has made the volume from the file; else it says why not, and the
@@ -333,6 +336,9 @@ impl Write {
             Self::UpdateCluster { spec, .. } if !spec.migration_tls.is_default() => Level::MIGRATION_TLS,
             Self::UpdateCluster { spec, .. } if !spec.cpu_baseline.is_empty() => Level::CPU_BASELINE,
             Self::Rights(write) => write.level(),
+            Self::Object(ObjectWrite::Create { object, .. } | ObjectWrite::Update { object, .. }) => {
+                object.level()
+            }
             Self::Object(write) => write.kind().facts().since,
             _ => Level::OLDEST,
         }
@@ -462,6 +468,8 @@ impl Command {
             Self::SnapshotTaken { .. } | Self::Reverted { .. } | Self::ForgetSnapshot { .. } => {
                 Level::SNAPSHOTS
             }
+            Self::SchedulesFollowed { .. } => Level::BACKUP_SCHEDULES,
+            Self::BackupsChecked { checked, .. } if checked.damage_met.is_some() => Level::BACKUP_DAMAGE,
             Self::BackupMade { .. } | Self::BackupsChecked { .. } | Self::BackupsOverdue { .. } => {
                 Level::BACKUPS
             }

@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State};
+use crate::{Rejected, State, backup};
 pub(crate) use local::discard_on;
 pub(crate) use luns::seen_luns;
 use luns::sizes_of_luns;
@@ -81,7 +81,11 @@ impl Plain for Pool {
     /// The pool may be over its new limits already, or no longer over the old ones.
     fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
         room::look_again(draft, self);
-        Ok(())
+        backup::plan::note_schedules(draft, self.metadata.uid)
+    }
+
+    fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
+        backup::plan::note_schedules(draft, self.metadata.uid)
     }
 }
 

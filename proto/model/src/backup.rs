@@ -5,18 +5,21 @@
 //! ```
 //! A backup is complete by itself: it does not need other backups, nor its VM.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::invalid::in_range;
 use crate::recovery::{PoolFinds, RecoverOrder};
 use crate::vm::{Disk, Power, VmSpec};
-use crate::{BackupId, Invalid, Labels, Name, Resource, Shared, Timestamp, VmId, bandwidth};
+use crate::{BackupId, Invalid, Labels, Level, Name, Resource, Shared, Timestamp, VmId, bandwidth};
 
 /// Longest description, bytes.
 const DESCRIPTION_MAX: u64 = 1_024;
+/// Largest difference between a time zone and UTC, minutes: a day.
+const UTC_OFFSET_MAX_MIN: u64 = 24 * 60;
 
 /// One backup.
 pub type Backup = Resource<BackupId, BackupSpec, BackupStatus>;
@@ -38,12 +41,48 @@ pub struct BackupSpec {
     /// Maximum speed at which the disks are read, MiB/s; 0 for no limit.
     #[serde(default, skip_serializing_if = "bandwidth::is_unlimited")]
     pub bandwidth_mib_s: u64,
+    /// The schedule in `spec.schedules` of the storage pool whose rules keep the backup, if it `expires`. None: that in `spec.backups`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Name>,
+    /// How far the time zone of the schedule was ahead of UTC, minutes. It decides to which day the backup belongs.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub utc_offset_min: i64,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde calls it so.
+const fn is_zero(minutes: &i64) -> bool {
+    *minutes == 0
 }
 
 impl BackupSpec {
+    /// A backup on request, at full speed.
+    #[must_use]
+    pub const fn new(vm_name: Name, pool: Name) -> Self {
+        Self {
+            vm_name,
+            pool,
+            description: String::new(),
+            expires: false,
+            bandwidth_mib_s: 0,
+            schedule: None,
+            utc_offset_min: 0,
+        }
+    }
+
+    /// The lowest feature level at which every controller and agent can read it.
+    #[must_use]
+    pub const fn level(&self) -> Level {
+        if self.schedule.is_none() && self.utc_offset_min == 0 {
+            Level::BACKUPS
+        } else {
+            Level::BACKUP_SCHEDULES
+        }
+    }
+
     /// Refuses a description that is too long, and a speed out of range.
     pub fn validate(&self) -> Result<(), Invalid> {
         bandwidth::validate("spec.bandwidth_mib_s", self.bandwidth_mib_s)?;
+        in_range("spec.utc_offset_min", self.utc_offset_min.unsigned_abs(), 0..=UTC_OFFSET_MAX_MIN)?;
         in_range("spec.description (bytes)", self.description.len() as u64, 0..=DESCRIPTION_MAX)
     }
 }
@@ -157,6 +196,18 @@ pub enum BackupOrder {
     Check(CheckOrder),
     /// Look in a storage pool for VMs, volumes, images and templates that can be recovered.
     Recover(RecoverOrder),
+    /// Free the space in a storage pool that no backup needs.
+    Reclaim(ReclaimOrder),
+}
+
+/// In which storage pool a host is to free space.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReclaimOrder {
+    /// The storage pool.
+    pub pool: Name,
+    /// UIDs of deleted objects whose files may still be in the pool. Those of backups are removed first.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted: BTreeSet<Uuid>,
 }
 
 /// Which backups a host is to verify next.
@@ -191,6 +242,9 @@ pub struct CheckedBackups {
     pub backups: Vec<CheckedBackup>,
     /// The pool has no more backups.
     pub is_last: bool,
+    /// When a host had last met damage in the pool as the check began; see [`HostPool`](crate::capabilities::HostPool).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage_met: Option<Timestamp>,
 }
 
 /// The state of one backup in its pool.

@@ -1,6 +1,6 @@
-//! The backup schedule of a storage pool: which VMs are backed up, when, and how long backups are kept.
+//! The backup schedules of a storage pool: which VMs are backed up, when, and how long backups are kept.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -8,16 +8,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::invalid::in_range;
-use crate::{Invalid, Timestamp, bandwidth};
+use crate::timetable::{Timetable, Weekday};
+use crate::{Invalid, Level, Name, Timestamp, bandwidth};
+
+/// The name under which the schedule in `spec.backups` of a pool is shown beside those in `spec.schedules`.
+pub const DEFAULT_SCHEDULE: &str = "default";
 
 /// One minute, ms: the schedule is in minutes, time in ms.
-const MINUTE_MS: u64 = 60_000;
-/// One hour, ms.
-const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// One day, ms. Days in UTC all have this length.
-const DAY_MS: u64 = 24 * HOUR_MS;
-/// Longest time between two backups of a VM, h: 30 days.
-const EVERY_H_MAX: u64 = 720;
+const MINUTE_MS: i64 = 60_000;
+/// One day on the wall clock, ms.
+const DAY_MS: u64 = 24 * 3_600_000;
 /// Most backups that one rule keeps of a VM: a year of days.
 const KEEP_MAX: u64 = 366;
 
@@ -28,11 +28,18 @@ pub struct BackupPlan {
     /// Label selector of the VMs that are backed up. Empty: all VMs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub vms: String,
-    /// Hours between two backups of a VM, 1 to 720.
+    /// Hours between two backups of a VM, 1 to 720; with `days` at most 24.
+    #[serde(default = "daily")]
     pub every_h: u32,
-    /// Time of day at which a backup is due, UTC.
+    /// Time of day at which a backup is due.
     #[serde(default)]
     pub at: TimeOfDay,
+    /// Weekdays on which backups are due. Empty: all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub days: BTreeSet<Weekday>,
+    /// IANA name of the time zone of `at`, `days` and `keep`, as in Europe/Berlin. Empty: UTC.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub time_zone: String,
     /// Which of these backups are kept. Without a rule all are.
     #[serde(default, skip_serializing_if = "KeepRules::is_none")]
     pub keep: KeepRules,
@@ -57,6 +64,31 @@ pub struct KeepRules {
     /// The same for months.
     #[serde(skip_serializing_if = "is_zero")]
     pub monthly: u32,
+    /// The same for years.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub yearly: u32,
+}
+
+/// State of a backup schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ScheduleStatus {
+    /// When the schedule was added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// When its next backups are due. Determined when the pool is read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<Timestamp>,
+    /// Its selector matches no VM.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub selects_nothing: bool,
+    /// VMs whose backup is due and could not be made so far, and why. The first 500 are listed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped: BTreeMap<Name, String>,
+}
+
+const fn daily() -> u32 {
+    24
 }
 
 /// The number of the period, such as a day, that contains a time.
@@ -70,7 +102,14 @@ const fn is_zero(count: &u32) -> bool {
 /// A time of day, `HH:MM`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimeOfDay {
-    minutes: u64,
+    minutes: u32,
+}
+
+impl TimeOfDay {
+    /// Minutes since midnight.
+    pub(crate) const fn minutes(self) -> u32 {
+        self.minutes
+    }
 }
 
 impl Default for BackupPlan {
@@ -78,8 +117,10 @@ impl Default for BackupPlan {
     fn default() -> Self {
         Self {
             vms: String::new(),
-            every_h: 24,
+            every_h: daily(),
             at: TimeOfDay::default(),
+            days: BTreeSet::new(),
+            time_zone: String::new(),
             keep: KeepRules::default(),
             bandwidth_mib_s: 0,
         }
@@ -90,53 +131,64 @@ impl BackupPlan {
     /// Refuses times, counts and speeds that are out of range.
     pub fn validate(&self) -> Result<(), Invalid> {
         bandwidth::validate("bandwidth_mib_s", self.bandwidth_mib_s)?;
-        in_range("every_h", self.every_h.into(), 1..=EVERY_H_MAX)?;
-        let KeepRules { latest, daily, weekly, monthly } = self.keep;
-        let rules = [("latest", latest), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
-        rules
-            .into_iter()
-            .try_for_each(|(name, count)| in_range(&format!("keep.{name}"), count.into(), 0..=KEEP_MAX))
+        self.timetable().validate()?;
+        let check =
+            |(name, count): (&str, u32)| in_range(&format!("keep.{name}"), count.into(), 0..=KEEP_MAX);
+        self.keep.counts().into_iter().try_for_each(check)
     }
 
-    /// Time between two backups of a VM, ms.
+    /// When its backups are due.
     #[must_use]
-    pub fn every_ms(&self) -> u64 {
-        u64::from(self.every_h).max(1) * HOUR_MS
+    pub fn timetable(&self) -> Timetable {
+        let (days, time_zone) = (self.days.clone(), self.time_zone.clone());
+        Timetable { every_h: self.every_h, at: self.at, days, time_zone }
     }
 
-    /// The last time at which backups were due. A VM without a backup since then needs one now.
+    /// The lowest feature level at which every controller can read it.
     #[must_use]
-    pub fn due_since(&self, now: Timestamp) -> Timestamp {
-        let (every_ms, at_ms) = (self.every_ms(), self.at.minutes * MINUTE_MS);
-        // The subtraction saturates only in the first day of 1970.
-        let turns = now.0.saturating_sub(at_ms) / every_ms;
-        Timestamp(at_ms + turns * every_ms)
+    pub fn level(&self) -> Level {
+        let is_plain = self.days.is_empty() && self.time_zone.is_empty() && self.keep.yearly == 0;
+        if is_plain { Level::BACKUPS } else { Level::BACKUP_SCHEDULES }
     }
 }
 
 impl KeepRules {
+    /// The name of each rule, and how many backups it keeps.
+    #[must_use]
+    pub const fn counts(&self) -> [(&'static str, u32); 5] {
+        let Self { latest, daily, weekly, monthly, yearly } = *self;
+        [("latest", latest), ("daily", daily), ("weekly", weekly), ("monthly", monthly), ("yearly", yearly)]
+    }
+
     /// Are there no rules? Then all backups are kept.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Which backups of one VM are kept, as the times at which they were taken.
+    /// Which backups of one VM are kept, as the times at which they were taken. `taken` has for each how far the time zone of its
+    /// schedule was ahead of UTC, minutes.
     #[must_use]
-    pub fn kept(&self, taken: &BTreeSet<Timestamp>) -> BTreeSet<Timestamp> {
+    pub fn kept(&self, taken: &BTreeMap<Timestamp, i64>) -> BTreeSet<Timestamp> {
         if self.is_none() {
-            return taken.clone();
+            return taken.keys().copied().collect();
         }
-        let rules: [(u32, PeriodOf); 4] =
-            [(self.latest, |at| at.0), (self.daily, day), (self.weekly, week), (self.monthly, month)];
+        let rules: [(u32, PeriodOf); 5] = [
+            (self.latest, |at| at.0),
+            (self.daily, day),
+            (self.weekly, week),
+            (self.monthly, month),
+            (self.yearly, |at| month(at) / 12),
+        ];
         let mut kept = BTreeSet::new();
         for (count, period) in rules {
             let mut periods = BTreeSet::new();
-            for at in taken.iter().rev() {
+            for (at, utc_offset_min) in taken.iter().rev() {
                 if periods.len() as u64 == u64::from(count) {
                     break;
                 }
-                if periods.insert(period(*at)) {
+                let wall = Timestamp(at.0.saturating_add_signed(utc_offset_min.saturating_mul(MINUTE_MS)));
+                if periods.insert(period(wall)) {
                     kept.insert(*at);
                 }
             }
@@ -159,7 +211,7 @@ fn month(at: Timestamp) -> u64 {
     let millis = i64::try_from(at.0).unwrap_or(i64::MAX);
     let at = jiff::Timestamp::from_millisecond(millis).unwrap_or(jiff::Timestamp::MAX);
     let date = jiff::tz::TimeZone::UTC.to_datetime(at);
-    u64::from(date.year().unsigned_abs()) * 12 + u64::from(date.month().unsigned_abs())
+    u64::from(date.year().unsigned_abs()) * 12 + u64::from(date.month().unsigned_abs()) - 1
 }
 
 impl fmt::Display for TimeOfDay {
@@ -175,7 +227,7 @@ impl FromStr for TimeOfDay {
         let refuse = || Invalid::new("time", format!("{text:?} is not a time of day"), "00:00 to 23:59");
         let number = |digits: &str, limit| {
             let is_two = digits.len() == 2 && digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits.parse::<u64>().ok().filter(|number| is_two && *number < limit)
+            digits.parse::<u32>().ok().filter(|number| is_two && *number < limit)
         };
         let (hours, minutes) = text.split_once(':').ok_or_else(refuse)?;
         let (hours, minutes) = number(hours, 24).zip(number(minutes, 60)).ok_or_else(refuse)?;
@@ -218,7 +270,7 @@ mod tests {
             "2026-03-03T01:00:00Z",
         ];
         let check = |keep: KeepRules, expected: &[usize]| {
-            let kept = keep.kept(&taken.into_iter().map(at).collect());
+            let kept = keep.kept(&taken.into_iter().map(|text| (at(text), 0)).collect());
             let expected: BTreeSet<Timestamp> = expected.iter().map(|index| at(taken[*index])).collect();
             assert_eq!(kept, expected, "{keep:?}");
         };
@@ -230,19 +282,29 @@ mod tests {
         check(KeepRules::default(), &[0, 1, 2, 3, 4, 5]);
     }
 
+    /// Periods are those of the schedule's time zone: the last of these backups is the first of a new year in Berlin.
+    #[test]
+    fn years_end_by_the_wall_clock() {
+        let taken = ["2025-01-05T23:30:00Z", "2025-12-30T23:30:00Z", "2025-12-31T23:30:00Z"].map(at);
+        let keep = KeepRules { yearly: 5, ..KeepRules::default() };
+        let kept = |utc_offset_min| keep.kept(&taken.map(|at| (at, utc_offset_min)).into());
+        assert_eq!((kept(0), kept(60)), ([taken[2]].into(), [taken[1], taken[2]].into()));
+    }
+
     proptest! {
         /// With any rules the newest backup is kept, only existing backups are kept, and a rule that keeps more loses none.
         #[test]
         fn the_newest_stays(
             taken in prop::collection::btree_set(0_u64..4_000_000_000_000, 1..60),
-            [latest, daily, weekly, monthly] in [0_u32..9, 0..9, 0..9, 0..9],
+            [latest, daily, weekly, monthly, yearly] in [0_u32..9, 0..9, 0..9, 0..9, 0..9],
         ) {
             let taken: BTreeSet<Timestamp> = taken.into_iter().map(Timestamp).collect();
-            let keep = KeepRules { latest, daily, weekly, monthly };
-            let kept = keep.kept(&taken);
+            let in_utc = taken.iter().map(|at| (*at, 0)).collect();
+            let keep = KeepRules { latest, daily, weekly, monthly, yearly };
+            let kept = keep.kept(&in_utc);
             prop_assert!(kept.is_subset(&taken) && kept.last() == taken.last());
             let more = KeepRules { latest: latest + 1, ..keep };
-            prop_assert!(keep.is_none() || kept.is_subset(&more.kept(&taken)));
+            prop_assert!(keep.is_none() || kept.is_subset(&more.kept(&in_utc)));
         }
     }
 
@@ -251,7 +313,7 @@ mod tests {
     fn backups_are_due_at_their_time() {
         let check = |every_h, at_text: &str, now: &str, since: &str| {
             let plan = BackupPlan { every_h, at: at_text.parse().unwrap(), ..BackupPlan::default() };
-            assert_eq!(plan.due_since(at(now)), at(since), "{every_h} {at_text} {now}");
+            assert_eq!(plan.timetable().due_since(at(now)), at(since), "{every_h} {at_text} {now}");
         };
         check(24, "01:30", "2026-03-02T01:29:59Z", "2026-03-01T01:30:00Z");
         check(24, "01:30", "2026-03-02T01:30:00Z", "2026-03-02T01:30:00Z");

@@ -44,6 +44,8 @@ mod tests {
                 description: String::new(),
                 expires: false,
                 bandwidth_mib_s,
+                schedule: None,
+                utc_offset_min: 0,
             };
             spec.validate()
         });

@@ -96,6 +96,9 @@ impl HostCapabilities {
         let newer = |driver: &DriverCapabilities| {
             !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
         };
+        if self.pools.values().any(|pool| pool.damage_met.is_some()) {
+            return Level::BACKUP_DAMAGE;
+        }
         if !self.trouble.is_empty() {
             return Level::HOST_TROUBLE;
         }
@@ -122,6 +125,9 @@ impl HostCapabilities {
         }
         if level < Level::HOST_LOSSES {
             self.set_aside.clear();
+        }
+        if level < Level::BACKUP_DAMAGE {
+            self.pools.values_mut().for_each(|pool| pool.damage_met = None);
         }
         if level < Level::POOLS {
             self.pools.clear();
@@ -171,6 +177,10 @@ pub struct HostPool {
     /// LUNs of the pool, if it has any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub luns: Vec<Lun>,
+    /// When any host last met missing or damaged data of backups in the pool, by the clock of the storage. None: not since the last
+    /// verification began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage_met: Option<crate::Timestamp>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference

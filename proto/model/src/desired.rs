@@ -140,6 +140,10 @@ pub struct PoolOrder {
     /// The pool is in maintenance: this host is to leave it alone and to unmount its share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub maintenance: bool,
+    /// A backup that finds the pool full may free the space of deleted ones. That is safe only once all agents announce their backups
+    /// in the pool, which those of release 0.3 do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_reclaim: bool,
 }
 
 impl PoolOrder {

@@ -139,6 +139,8 @@ impl Object {
             Self::Image(image) => image.spec.level(),
             Self::Template(template) => template.spec.level(),
             Self::Project(project) => project.spec.level(),
+            Self::Pool(pool) => pool.spec.level(),
+            Self::Backup(backup) => backup.spec.level(),
             _ => Level::OLDEST,
         };
         spec.max(self.kind().facts().since)

@@ -40,6 +40,7 @@ impl Object {
                 snapshot.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level));
             }
             Self::Role(role) => role.spec.lower(level),
+            Self::Pool(pool) => pool.spec.lower(level),
             _ => {}
         }
         Some(self)

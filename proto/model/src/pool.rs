@@ -10,18 +10,22 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::backup_plan::BackupPlan;
+use crate::backup_plan::{BackupPlan, DEFAULT_SCHEDULE, KeepRules, ScheduleStatus};
 use crate::capabilities::{HostPool, Lun};
 use crate::invalid::in_range;
 use crate::iscsi::IscsiTarget;
 use crate::nfs::NfsShare;
 use crate::pool_kind::{PoolFacts, PoolKind, PoolVerb};
 use crate::pool_room::{ALARM_PERCENT, OVERCOMMIT_PERCENT, PoolRoom};
+use crate::selector::LabelSelector;
+use crate::timetable::Timetable;
 use crate::vm::device::validate_path;
-use crate::{HostId, Invalid, Name, PoolId, Resource, Secret, Timestamp};
+use crate::{HostId, Invalid, Level, Name, PoolId, Resource, Secret, Timestamp};
 
 /// Longest description, bytes.
 const DESCRIPTION_MAX: u64 = 1_024;
+/// Most named schedules of a pool: the leader compares each with every VM every few seconds.
+const SCHEDULES_MAX: u64 = 16;
 /// Folder in which hosts mount shares for pools without a path. It is not below /var/lib/dunlin, because everything there belongs to the
 /// controller of the machine.
 const MOUNTS: &str = "/var/lib/dunlin-pools";
@@ -42,9 +46,15 @@ pub struct PoolSpec {
     /// If the directory belongs to a pool of another cluster, take it over. The other cluster can no longer use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
-    /// Schedule of backups of VMs into the pool. None: backups are only made on request.
+    /// Schedule of backups of VMs into the pool. It is shown under the name `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupPlan>,
+    /// More schedules of backups, by their names; at most 16. Each keeps its own backups.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schedules: BTreeMap<Name, BackupPlan>,
+    /// When all backups in the pool are verified. None: only on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<Timetable>,
     /// NFS share that the hosts mount at the path. None: an administrator has mounted the directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nfs: Option<NfsShare>,
@@ -84,6 +94,18 @@ pub struct PoolStatus {
     /// VMs that got no backup for twice as long as the schedule says, and why.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overdue: BTreeMap<Name, String>,
+    /// State of each schedule of backups, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub schedules: BTreeMap<Name, ScheduleStatus>,
+    /// When the last verification began that has read all backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Timestamp>,
+    /// When the next verification is due. Determined when the pool is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_verification: Option<Timestamp>,
+    /// Backups are marked for all damage that hosts had met by this time, which is of the storage's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage_checked: Option<Timestamp>,
     /// What each host sees of the pool, by the name of the host. Determined when the pool is read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<Name, HostPool>,
@@ -169,8 +191,61 @@ impl PoolSpec {
             share.validate().map_err(|e| e.under("spec.nfs"))?;
             refuse_root(&self.path)?;
         }
-        let plan = self.backups.as_ref().map_or(Ok(()), BackupPlan::validate);
-        plan.map_err(|e| e.under("spec.backups"))
+        self.validate_schedules()
+    }
+
+    fn validate_schedules(&self) -> Result<(), Invalid> {
+        self.backups.iter().try_for_each(BackupPlan::validate).map_err(|e| e.under("spec.backups"))?;
+        in_range("spec.schedules (number)", self.schedules.len() as u64, 0..=SCHEDULES_MAX)?;
+        for (name, plan) in &self.schedules {
+            let field = format!("spec.schedules[{name}]");
+            if name.as_str() == DEFAULT_SCHEDULE {
+                return Err(Invalid::new(
+                    field,
+                    "is the name of the schedule in spec.backups",
+                    "another name",
+                ));
+            }
+            plan.validate().map_err(|e| e.under(&field))?;
+            LabelSelector::parse(&plan.vms).map_err(|e| Invalid { field: field + ".vms", ..e })?;
+        }
+        self.verify.iter().try_for_each(Timetable::validate).map_err(|e| e.under("spec.verify"))
+    }
+
+    /// Refuses time zones that this release does not know. It is for requests: `apply` does not know the rules of time zones.
+    pub fn refuse_unknown_zones(&self) -> Result<(), Invalid> {
+        let check = |field: &str, times: &Timetable| times.refuse_unknown_zone().map_err(|e| e.under(field));
+        self.backups.iter().try_for_each(|plan| check("spec.backups", &plan.timetable()))?;
+        for (name, plan) in &self.schedules {
+            check(&format!("spec.schedules[{name}]"), &plan.timetable())?;
+        }
+        self.verify.iter().try_for_each(|times| check("spec.verify", times))
+    }
+
+    /// All schedules of backups, with their names.
+    pub fn plans(&self) -> impl Iterator<Item = (Name, &BackupPlan)> {
+        let default = DEFAULT_SCHEDULE.parse().ok().zip(self.backups.as_ref());
+        default.into_iter().chain(self.schedules.iter().map(|(name, plan)| (name.clone(), plan)))
+    }
+
+    /// The lowest feature level at which every controller can read it.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        if !self.schedules.is_empty() || self.verify.is_some() {
+            return Level::BACKUP_SCHEDULES;
+        }
+        self.backups.as_ref().map_or(Level::POOLS, BackupPlan::level)
+    }
+
+    /// Leaves out what a client at that level does not know.
+    pub(crate) fn lower(&mut self, level: Level) {
+        if level < Level::BACKUP_SCHEDULES {
+            (self.schedules, self.verify) = (BTreeMap::new(), None);
+            if let Some(plan) = &mut self.backups {
+                (plan.days, plan.time_zone) = (BTreeSet::new(), String::new());
+                plan.keep = KeepRules { yearly: 0, ..plan.keep };
+            }
+        }
     }
 
     /// Refuses settings that only a shared directory can have, and a pool that is `local` and an iSCSI target at once.
@@ -181,6 +256,8 @@ impl PoolSpec {
             path,
             adopt,
             backups,
+            schedules,
+            verify,
             nfs,
             iscsi,
             local,
@@ -195,6 +272,8 @@ impl PoolSpec {
             ("spec.nfs", nfs.is_none()),
             ("spec.adopt", !adopt),
             ("spec.backups", backups.is_none()),
+            ("spec.schedules", schedules.is_empty()),
+            ("spec.verify", verify.is_none()),
             ("spec.overcommit_percent", overcommit_percent.is_none()),
             ("spec.alarm_percent", alarm_percent.is_none()),
         ];

@@ -81,6 +81,8 @@ pub enum Act {
         /// Read and check all their data.
         verify: bool,
     },
+    /// Free the space in a storage pool that only deleted and failed backups use.
+    Reclaim,
     /// Move a disk of a VM, or a volume, to other storage. The VM keeps running.
     MoveDisk {
         /// Name of the disk. For a volume, the name of the volume.
@@ -137,6 +139,7 @@ impl Act {
             Self::DiscardDisk { .. } => "discard-disk",
             Self::Backup { .. } => "backup",
             Self::CheckBackups { .. } => "check-backups",
+            Self::Reclaim => "reclaim",
             Self::MoveDisk { .. } => "move-disk",
             Self::DrainPool { .. } => "drain-pool",
             Self::Recover { .. } => "recover",
@@ -153,6 +156,7 @@ impl Act {
             Self::Snapshot { .. } | Self::Revert { .. } | Self::DropSnapshot { .. } => Level::SNAPSHOTS,
             Self::DiscardDisk { .. } => Level::KEPT_DISKS,
             Self::Backup { .. } | Self::CheckBackups { .. } => Level::BACKUPS,
+            Self::Reclaim => Level::BACKUP_DAMAGE,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
         }
@@ -167,7 +171,7 @@ impl Act {
     /// Is the act about backups, or about other contents of a storage pool? Then it does not keep other tasks from running.
     #[must_use]
     pub const fn is_of_backups(&self) -> bool {
-        matches!(self, Self::Backup { .. } | Self::CheckBackups { .. } | Self::Recover { .. })
+        matches!(self, Self::Backup { .. } | Self::CheckBackups { .. } | Self::Reclaim | Self::Recover { .. })
     }
 
     /// Does it move disks from one storage to another?

@@ -7,7 +7,7 @@ use dunlin_model::{Invalid, Metadata, Resource};
 use super::{Wire, missing, read, refuse};
 use crate::v1;
 
-records!(BackupSpec { vm_name, pool, description, expires, bandwidth_mib_s });
+records!(BackupSpec { vm_name, pool, description, expires, bandwidth_mib_s, schedule, utc_offset_min });
 
 records!([default] BackupStatus {
     phase,
@@ -35,7 +35,10 @@ oneofs!(BackupOrder in backup_order {
     Make "make" (backup),
     Check "check" (order),
     Recover "recover" (order),
+    Reclaim "reclaim" (order),
 });
+
+records!(ReclaimOrder { pool, deleted });
 
 records!(CheckOrder { pool, after });
 
@@ -45,7 +48,7 @@ oneofs!(BackupReport in backup_report {
     Recovered "recovered" (finds),
 });
 
-records!(CheckedBackups { after, backups, is_last });
+records!(CheckedBackups { after, backups, is_last, damage_met as damage_met_ms });
 
 records!(CheckedBackup { uid, backup, damage });
 
@@ -57,7 +60,8 @@ objects! {
 mod tests {
     /// Objects in which all fields are set.
     const BACKUPS: &[&str] = &[
-        r#"{"kind": "Backup", "metadata": METADATA, "spec": {"vm_name": "web", "pool": "share", "description": "d", "expires": true, "bandwidth_mib_s": 5}, "status": {
+        r#"{"kind": "Backup", "metadata": METADATA, "spec": {"vm_name": "web", "pool": "share", "description": "d", "expires": true, "bandwidth_mib_s": 5,
+            "schedule": "weekly", "utc_offset_min": -210}, "status": {
             "phase": "Ready", "taken": "2026-11-23T10:00:00.123Z", "vm": "00000000-0000-0000-0000-000000000007", "project": "web",
             "host_name": "h1", "vm_spec": {"mem_mib": 64}, "vm_labels": {"c": "d"}, "disks": {"vda": 9}, "left_out": {"vdb": "raw"}, "data_bytes": 8,
             "stored_bytes": 7, "read_bytes": 6, "read_whole": {"vda": "why"}, "verified": "2026-11-23T10:00:00.123Z", "message": "m"}}"#,

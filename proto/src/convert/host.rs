@@ -63,7 +63,7 @@ mod capabilities {
         pools,
     });
 
-    records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, luns });
+    records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, luns, damage_met as damage_met_ms });
 
     records!(Lun { number, size_mib, volume, sector_bytes });
 

@@ -12,6 +12,8 @@ records!(PoolSpec {
     path,
     adopt,
     backups,
+    schedules,
+    verify,
     nfs,
     iscsi,
     local,
@@ -20,7 +22,7 @@ records!(PoolSpec {
     maintenance
 });
 
-records!([default] PoolStatus { prepared_by, keeper, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs });
+records!([default] PoolStatus { prepared_by, keeper, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
 
 mod room {
     use dunlin_model::{Invalid, pool_room as model};
@@ -56,9 +58,21 @@ mod plan {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(BackupPlan { vms, every_h, at or TimeOfDay::default(), keep, bandwidth_mib_s });
+    records!(BackupPlan { vms, every_h, at or TimeOfDay::default(), days, time_zone, keep, bandwidth_mib_s });
 
-    records!([default] KeepRules { latest, daily, weekly, monthly });
+    records!([default] KeepRules { latest, daily, weekly, monthly, yearly });
+
+    records!(ScheduleStatus { since as since_ms, next as next_ms, selects_nothing, skipped });
+}
+
+mod timetable {
+    use dunlin_model::backup_plan::TimeOfDay;
+    use dunlin_model::{Invalid, timetable as model};
+
+    use crate::convert::{Wire, missing, read};
+    use crate::v1;
+
+    records!(Timetable { every_h, at or TimeOfDay::default(), days, time_zone });
 }
 
 objects! {
@@ -76,6 +90,13 @@ mod tests {
             "room": {"total_mib": 9, "used_mib": 1, "free_mib": 8, "promised_mib": 7}, "nearly_full": "2026-11-23T10:00:00.123Z", "verbs": ["disks"],
             "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 8, "promised_mib": 7, "problem": "p",
                 "prepared_by": "00000000-0000-0000-0000-000000000007"}}}}"#,
+        r#"{"kind": "Pool", "metadata": METADATA, "spec": {"path": "/srv/vms", "schedules": {"weekly": {"every_h": 24, "at": "03:00",
+            "days": ["sat"], "time_zone": "Europe/Berlin", "keep": {"yearly": 5}}},
+            "verify": {"every_h": 12, "at": "04:00", "days": ["mon", "sun"], "time_zone": "UTC"}}, "status": {
+            "schedules": {"weekly": {"since": "2026-11-23T10:00:00.123Z", "next": "2026-11-24T10:00:00.123Z", "selects_nothing": true,
+            "skipped": {"web": "why"}}}, "verified": "2026-11-21T10:00:00.123Z", "next_verification": "2026-11-25T10:00:00.123Z",
+            "damage_checked": "2026-11-20T10:00:00.123Z", "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001",
+            "total_mib": 9, "free_mib": 8, "damage_met": "2026-11-22T10:00:00.123Z"}}}}"#,
         r#"{"kind": "Pool", "metadata": METADATA, "spec": {"iscsi": {"portal": "nas", "target": "iqn.2026-01.org.example:tank",
             "auth": {"user": "ada", "password": "geheim"}}}, "status": {"luns": [{"number": 1, "size_mib": 9, "volume": "db"}],
             "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 0, "luns": [{"number": 1, "size_mib": 9}]}}}}"#,

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use dunlin_model::backup_plan::TimeOfDay;
 use dunlin_model::id::*;
 use dunlin_model::invalid::in_range;
+use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::{CpuList, Mac, NetworkDisk};
 use dunlin_model::{Invalid, Labels, Level, Name, Secret, Shared, Timestamp};
 use uuid::Uuid;
@@ -84,7 +85,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(Name Mac CpuList NetworkDisk TimeOfDay);
+texts!(Name Mac CpuList NetworkDisk TimeOfDay Weekday);
 
 macro_rules! uids {
     ($(

@@ -18,7 +18,8 @@ records!(PoolOrder {
     nfs,
     iscsi,
     restored_at,
-    maintenance
+    maintenance,
+    may_reclaim
 });
 
 records!(VolumeOrder { uid, size_mib, image, lun, labels, spec, name, made });

@@ -20,6 +20,7 @@ oneofs!(Act in act {
     DiscardDisk "discard_disk" { disk } as DiscardDisk,
     Backup "backup" { backup } as OfBackup,
     CheckBackups "check_backups" { verify } as CheckBackups,
+    Reclaim "reclaim",
     MoveDisk "move_disk" { disk, pool, host, bandwidth_mib_s } as MoveDisk,
     DrainPool "drain_pool" { to, bandwidth_mib_s } as DrainPool,
     Recover "recover" { vms, rename, without_missing_disks, dry_run } as Recover,

@@ -82,6 +82,7 @@ fn pools() -> impl Strategy<Value = BTreeMap<Name, HostPool>> {
             problem,
             discarded,
             luns,
+            damage_met: None,
         },
     );
     btree_map(name(), seen, 0..3)

@@ -14,7 +14,7 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         any::<u64>().prop_map(|timeout_s| Act::Shutdown { timeout_s }),
         any::<u64>().prop_map(|timeout_s| Act::Reboot { timeout_s }),
-        select(vec![Act::Reset, Act::Save, Act::Drain]),
+        select(vec![Act::Reset, Act::Save, Act::Drain, Act::Reclaim]),
         name().prop_map(|snapshot| Act::Revert { snapshot }),
         name().prop_map(|disk| Act::DiscardDisk { disk }),
         name().prop_map(|backup| Act::Backup { backup }),

@@ -5,9 +5,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dunlin_model::BackupId;
 use dunlin_model::backup::{CheckedBackup, CheckedBackups};
+use dunlin_model::{BackupId, Timestamp};
 
+use super::collect::pieces_in;
 use super::disk::PIECES_AT_ONCE;
 use super::piece::{Digest, short};
 use super::thread::at_once;
@@ -20,19 +21,24 @@ const CHECKED_MAX: usize = 16;
 /// that all of them fit; each host makes two at a time.
 const LATE_MAX: usize = 4096;
 
-/// What a check that reads all data has found so far.
+/// What a check has found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// Pieces that are intact. Many backups share them.
+    /// Pieces that are intact, or for a check that reads no data, that are there. Many backups share them.
     sound: HashSet<u64>,
     /// Pieces that are damaged or missing.
     damaged: HashSet<u64>,
     /// Backups that were checked.
     seen: HashSet<BackupId>,
+    /// The check has begun on this host.
+    has_begun: bool,
+    /// When a host had last met damage as the check began. None also for one that continues after a restart of the agent.
+    damage_met: Option<Timestamp>,
 }
 
 impl Store {
-    /// Checks the next backups after `after`, in the order of their UIDs; with `verify`, it reads all their data.
+    /// Checks the next backups after `after`, in the order of their UIDs; with `verify`, it reads all their data, and without, it
+    /// looks whether their pieces are there.
     pub(crate) fn check(
         &self,
         after: Option<BackupId>,
@@ -41,6 +47,9 @@ impl Store {
         progress: &Progress,
     ) -> Result<CheckedBackups, BackupError> {
         let is_there = self.folder.try_exists().map_err(BackupError::at(&self.folder))?;
+        if is_there && !std::mem::replace(&mut known.has_begun, true) {
+            self.begin_check(after, verify, known, progress)?;
+        }
         let files = if is_there { self.manifests()? } else { Vec::new() };
         let all: Vec<(BackupId, PathBuf)> =
             files.into_iter().filter_map(|file| Some((uid_of(&file)?, file))).collect();
@@ -49,7 +58,7 @@ impl Store {
         for (number, (uid, file)) in all.iter().enumerate().skip(first).take(CHECKED_MAX) {
             progress.go_on(number as u64, all.len() as u64)?;
             known.seen.insert(*uid);
-            backups.extend(self.check_one(*uid, file, verify, known, progress)?);
+            backups.extend(self.check_one(*uid, file, known, progress)?);
         }
         let is_last = all.len() <= first + CHECKED_MAX;
         if is_last {
@@ -60,7 +69,29 @@ impl Store {
         backups.retain(|backup| !self.is_deleted(backup.uid));
         // What was not found is missing only if the pool was mounted until now.
         self.refuse_unmounted()?;
-        Ok(CheckedBackups { after, backups, is_last })
+        if is_last && verify {
+            self.forget_damage(known.damage_met);
+        }
+        Ok(CheckedBackups { after, backups, is_last, damage_met: known.damage_met })
+    }
+
+    fn begin_check(
+        &self,
+        after: Option<BackupId>,
+        verify: bool,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<(), BackupError> {
+        // A new file in the folder makes a host forget what it has cached of it. A pool that takes none is checked all the same.
+        let _ = self.now();
+        known.damage_met = self.damage_met().filter(|_| after.is_none());
+        if !verify && self.pieces().is_dir() {
+            for folder in self.piece_folders()? {
+                progress.refuse_end()?;
+                known.sound.extend(pieces_in(&folder).map_err(BackupError::at(&folder))?);
+            }
+        }
+        Ok(())
     }
 
     /// Opens the file, because what this host has cached of a file on a share may be out of date.
@@ -94,7 +125,6 @@ impl Store {
         &self,
         uid: BackupId,
         file: &Path,
-        verify: bool,
         known: &mut Known,
         progress: &Progress,
     ) -> Result<Option<CheckedBackup>, BackupError> {
@@ -111,7 +141,7 @@ impl Store {
             }
             Err(error) => return Err(error),
         };
-        let damage = if verify { self.damage(&manifest, known, progress)? } else { String::new() };
+        let damage = self.damage(&manifest, known, progress)?;
         Ok(Some(CheckedBackup { uid, backup: Some(manifest.backup.into()), damage }))
     }
 

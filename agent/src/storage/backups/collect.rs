@@ -14,6 +14,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use super::damage::touch;
 use super::manifest::Manifest;
 use super::{BACKUP, BackupError, MAKING_MAX, Progress, Store, piece};
 use crate::durable::HALF_MADE;
@@ -36,6 +37,17 @@ pub(super) fn doomed(piece: &Path) -> PathBuf {
     piece.with_file_name(name)
 }
 
+/// The path that a doomed piece had before. None: the file is not doomed.
+pub(super) fn name_before_doom(file: &Path) -> Option<PathBuf> {
+    Some(file.with_file_name(file.file_name()?.to_str()?.strip_suffix(DOOMED)?))
+}
+
+/// Is the file one of the pieces in `needed`, which is sorted, under whichever name?
+pub(super) fn is_needed(file: &Path, needed: &[u64]) -> bool {
+    let prefix = file.file_name().and_then(|name| prefix(name.to_str()?));
+    prefix.is_some_and(|prefix| needed.binary_search(&prefix).is_ok())
+}
+
 impl Store {
     /// Cleans the pool up, if no host has for a day. Returns how many bytes that freed.
     pub(crate) fn collect(&self, progress: &Progress) -> Result<u64, BackupError> {
@@ -50,32 +62,33 @@ impl Store {
             _ => {}
         }
         // Two hosts that come here at once do the same, which is harmless.
-        let noted = piece::is_kept(&last)
-            .and_then(|is_there| if is_there { Ok(()) } else { piece::write_new(&last, b"") });
-        match noted {
-            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(BackupError::at(&last)(e)),
-            _ => self.sweep(now, progress),
-        }
+        touch(&last)?;
+        self.sweep(now, progress)
     }
 
     /// Removes the pieces that have been doomed for long enough, and dooms those that are not needed at this time.
     pub(super) fn sweep(&self, now: SystemTime, progress: &Progress) -> Result<u64, BackupError> {
         let needed = self.needed()?;
         self.remove_unfinished(now).map_err(BackupError::at(&self.folder))?;
-        let pieces = self.pieces();
-        let at_pieces = |source| BackupError::Io { path: pieces.clone(), source };
-        let folders = fs::read_dir(&pieces).map_err(at_pieces)?;
+        // For the leases that hosts have left behind.
+        self.leased_since(now).map_err(BackupError::at(&self.folder))?;
         let mut freed_bytes = 0;
-        for folder in folders {
+        for folder in self.piece_folders()? {
             progress.refuse_end()?;
-            let folder = folder.map_err(at_pieces)?.path();
             freed_bytes += sweep_folder(&folder, &needed, now).map_err(BackupError::at(&folder))?;
         }
         Ok(freed_bytes)
     }
 
+    /// The folders with pieces.
+    pub(super) fn piece_folders(&self) -> Result<Vec<PathBuf>, BackupError> {
+        let pieces = self.pieces();
+        let list = || fs::read_dir(&pieces)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>();
+        list().map_err(BackupError::at(&pieces))
+    }
+
     /// All pieces that backups need, sorted. Fails if any backup cannot be read: it may need any piece.
-    fn needed(&self) -> Result<Vec<u64>, BackupError> {
+    pub(super) fn needed(&self) -> Result<Vec<u64>, BackupError> {
         let mut needed: Vec<u64> = Vec::new();
         let mut distinct = 0_usize;
         for path in self.manifests()? {
@@ -100,7 +113,7 @@ impl Store {
     }
 
     /// The files beside the pieces with this extension, sorted.
-    fn files(&self, ending: &str) -> io::Result<Vec<PathBuf>> {
+    pub(super) fn files(&self, ending: &str) -> io::Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             files.push(entry?.path());
@@ -126,19 +139,18 @@ fn prefix(name: &str) -> Option<u64> {
     u64::from_str_radix(name.get(..PREFIX_DIGITS)?, 16).ok()
 }
 
-/// The pieces in a folder, by the beginnings of their names. Doomed ones are included.
+/// The pieces in a folder, by the beginnings of their names.
 pub(super) fn pieces_in(folder: &Path) -> io::Result<HashSet<u64>> {
     let mut pieces = HashSet::new();
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let name = name.strip_suffix(DOOMED).unwrap_or(&name);
-        // A half-made or damaged piece has a dot in its name.
-        pieces.extend(prefix(name).filter(|_| !name.contains('.')));
+        // A half-made, doomed or damaged piece has a dot in its name.
+        pieces.extend(prefix(&name).filter(|_| !name.contains('.')));
     }
     Ok(pieces)
 }
 
-fn is_past(now: SystemTime, time: SystemTime, limit: Duration) -> bool {
+pub(super) fn is_past(now: SystemTime, time: SystemTime, limit: Duration) -> bool {
     now.duration_since(time).is_ok_and(|age| age > limit)
 }
 
@@ -147,9 +159,8 @@ fn sweep_folder(folder: &Path, needed: &[u64], now: SystemTime) -> io::Result<u6
     // The whole folder first: a file that is renamed here might be listed again.
     for entry in fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()? {
         let path = entry.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let old_name = name.strip_suffix(DOOMED).map(|name| folder.join(name));
-        if prefix(&name).is_some_and(|prefix| needed.binary_search(&prefix).is_ok()) {
+        let old_name = name_before_doom(&path);
+        if is_needed(&path, needed) {
             // The same piece may have been stored anew meanwhile: both files are complete, whichever stays.
             old_name.map_or(Ok(()), |old_name| fs::rename(&path, old_name))?;
             continue;

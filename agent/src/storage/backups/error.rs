@@ -88,8 +88,10 @@ pub(crate) enum BackupError {
         /// The file.
         path: PathBuf,
     },
-    /// A piece that the backup needs was found damaged meanwhile.
-    #[error("{path} was found damaged while the backup was made; try again: its data will be stored anew")]
+    /// A piece that the backup needs was found damaged meanwhile, or was removed.
+    #[error(
+        "{path} was found damaged or removed while the backup was made; try again: its data will be stored anew"
+    )]
     SetAside {
         /// The path that the piece had.
         path: PathBuf,
@@ -100,6 +102,15 @@ pub(crate) enum BackupError {
 }
 
 impl BackupError {
+    /// Does it say that the pool has no room?
+    pub(crate) fn is_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        match self {
+            Self::Io { source, .. } => matches!(source.kind(), StorageFull | QuotaExceeded),
+            other => matches!(other, Self::Full { .. }),
+        }
+    }
+
     /// Adds the path of the file to an I/O error.
     pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();

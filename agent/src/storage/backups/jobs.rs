@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_model::backup::BackupOrder;
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
 use dunlin_model::observed::ActReport;
-use dunlin_model::task::TaskPhase;
+use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::{Name, SnapshotId, TaskId, VmId};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -16,10 +16,10 @@ use crate::storage::limits::queues::Queues;
 
 /// Backups made at the same time in one pool. Each keeps two disks busy, that of the VM and that of the pool; more would slow guests down.
 const BACKUPS_MAX: usize = 2;
-/// Checks of a pool at the same time. They have a queue of their own: a check may take a day, and the snapshot of a backup that waits
+/// Verifications of a pool at the same time. They have a queue of their own: a check may take a day, and the snapshot of a backup that waits
 /// grows.
 const CHECKS_MAX: usize = 1;
-/// Searches for VMs in a pool at the same time. They have a queue of their own: a user waits for them, and they take minutes at most.
+/// Searches for VMs, quick checks and clean-ups in a pool at the same time. They have a queue of their own: a user waits for them, and they take minutes at most.
 const SEARCHES_MAX: usize = 1;
 
 /// One task.
@@ -91,7 +91,11 @@ impl Jobs {
     /// The queue in which a task waits for its turn.
     pub(crate) fn turns(&self, order: &ActOrder) -> Arc<Semaphore> {
         match &order.backup {
-            Some(BackupOrder::Check(asked)) => self.checks.of(asked.pool.clone(), CHECKS_MAX),
+            Some(BackupOrder::Check(asked)) if order.act == (Act::CheckBackups { verify: true }) => {
+                self.checks.of(asked.pool.clone(), CHECKS_MAX)
+            }
+            Some(BackupOrder::Check(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
+            Some(BackupOrder::Reclaim(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
             Some(BackupOrder::Recover(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
             Some(BackupOrder::Make(backup)) => self.backups.of(Some(backup.spec.pool.clone()), BACKUPS_MAX),
             None => self.backups.of(None, BACKUPS_MAX),
@@ -136,7 +140,7 @@ impl Jobs {
 
 fn checked(order: &ActOrder) -> Option<Uuid> {
     match order.backup.as_ref()? {
-        BackupOrder::Make(_) => None,
+        BackupOrder::Make(_) | BackupOrder::Reclaim(_) => None,
         BackupOrder::Check(asked) => asked.after.map(|backup| backup.0),
         BackupOrder::Recover(asked) => asked.after,
     }
@@ -153,7 +157,6 @@ mod tests {
     use dunlin_model::Incarnation;
     use dunlin_model::backup::CheckOrder;
     use dunlin_model::capabilities::DriverName;
-    use dunlin_model::task::Act;
 
     use super::*;
 

@@ -4,6 +4,8 @@
 //!  backups/<uid>.backup                   the record of a backup, and which pieces it has: `manifest`
 //!  backups/pieces/<3 digits>/<SHA-256>    the data of 1 MiB of a disk, whatever backups have it: `piece`;
 //!                                         or only what has changed on it since: `partial`
+//!  backups/<uid>.lease                    a backup is being made: `reclaim`
+//!  backups/damaged                        a host has met damage: `damage`
 //! ```
 //! Every backup is complete by itself, but stores only what no other one has. Hosts write at the same time and know nothing of each other:
 //! a file gets its name only when it is complete and durable, and pieces get theirs before the backup that names them. Nothing here knows
@@ -12,6 +14,9 @@
 mod blocks;
 mod check;
 mod collect;
+mod damage;
+#[cfg(test)]
+mod damage_tests;
 mod disk;
 mod document;
 mod error;
@@ -23,6 +28,9 @@ mod partial;
 mod partial_tests;
 mod piece;
 mod reading;
+mod reclaim;
+#[cfg(test)]
+mod reclaim_tests;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -31,6 +39,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_model::BackupId;
@@ -40,11 +49,13 @@ use crate::durable;
 use crate::storage::disks::disk_room::DiskRoom;
 use crate::storage::pools::{MARKER, storage_clock};
 pub(crate) use check::Known;
+use damage::Damage;
 pub(crate) use error::BackupError;
 pub(crate) use incremental::{EarlierDisk, backup_of, log_of};
 pub(crate) use jobs::{Followed, Jobs};
 pub(crate) use manifest::{Manifest, StoredDisk};
 use piece::Digest;
+pub(crate) use reclaim::Reclaimed;
 use thread::at_once;
 pub(crate) use thread::{Progress, in_background};
 
@@ -68,12 +79,14 @@ pub(crate) const MAKING_MAX: Duration = Duration::from_secs(24 * 3600);
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     folder: PathBuf,
+    /// Shared by the clones, which the threads of one backup or restore have.
+    damage: Arc<Damage>,
 }
 
 impl Store {
     /// The backups in the storage pool with this directory.
     pub(crate) fn of(pool: &Path) -> Self {
-        Self { folder: pool.join(BACKUPS) }
+        Self { folder: pool.join(BACKUPS), damage: Arc::default() }
     }
 
     fn pieces(&self) -> PathBuf {
@@ -91,6 +104,7 @@ impl Store {
         for folder in [&self.folder, &self.pieces()] {
             make_folder(folder).map_err(BackupError::at(folder))?;
         }
+        self.recall_damage();
         self.now()
     }
 
@@ -121,11 +135,16 @@ impl Store {
     /// The manifest of a complete backup. None: there is no such backup.
     pub(crate) fn find(&self, backup: BackupId) -> Result<Option<Manifest>, BackupError> {
         let path = self.manifest(backup);
-        let found = self.read(&path)?;
-        if found.as_ref().is_some_and(|found| found.backup.metadata.uid != backup) {
-            return Err(BackupError::Damaged { path, why: "it is that of another backup".to_owned() });
+        let found = match self.read(&path) {
+            Ok(Some(other)) if other.backup.metadata.uid != backup => {
+                Err(BackupError::Damaged { path, why: "it is that of another backup".to_owned() })
+            }
+            found => found,
+        };
+        if matches!(found, Err(BackupError::Damaged { .. })) {
+            self.note_damage();
         }
-        Ok(found)
+        found
     }
 
     fn read(&self, path: &Path) -> Result<Option<Manifest>, BackupError> {
@@ -161,8 +180,8 @@ impl Store {
         // aside since.
         let named: Vec<_> = named.into_iter().collect();
         let settled = at_once(FOLDERS_AT_ONCE, &named, |(folder, pieces)| {
-            sync_folder(folder)?;
-            self.refuse_gone(folder, pieces)
+            self.refuse_gone(folder, pieces)?;
+            sync_folder(folder)
         });
         settled.into_iter().collect::<Result<(), _>>()?;
         for folder in [&self.pieces(), &self.folder, &self.folder.with_file_name("")] {
@@ -182,17 +201,22 @@ impl Store {
         write().map_err(BackupError::at(&path))
     }
 
-    /// Refuses pieces that are not in their folder any more.
+    /// Refuses pieces that are not in their folder any more. Doomed ones get their names back.
     fn refuse_gone(&self, folder: &Path, pieces: &[&Digest]) -> Result<(), BackupError> {
         let there = collect::pieces_in(folder).map_err(BackupError::at(folder))?;
-        match pieces.iter().find(|digest| !there.contains(&piece::short(digest))) {
-            Some(digest) => Err(BackupError::SetAside { path: self.piece(digest) }),
-            None => Ok(()),
+        for digest in pieces.iter().filter(|digest| !there.contains(&piece::short(digest))) {
+            let path = self.piece(digest);
+            // Another host may have given the name back by now.
+            if std::fs::rename(collect::doomed(&path), &path).is_err() && File::open(&path).is_err() {
+                return Err(BackupError::SetAside { path });
+            }
         }
+        Ok(())
     }
 
     /// Removes a backup. Pieces that only it had stay for a while. It is no error if there is no such backup.
     pub(crate) fn remove(&self, backup: BackupId) -> io::Result<()> {
+        self.end_lease(backup);
         durable::remove(&self.manifest(backup))
     }
 }

@@ -66,12 +66,12 @@ impl Store {
         let is_small = 2 * changed.count() <= Blocks::all(read.length).count();
         let on = whole.filter(|_| is_small);
         let mut piece = match whole {
-            Some(whole) if !is_small => self.get(whole).ok()?,
+            Some(whole) if !is_small => self.fetch(whole).ok()?,
             // It was empty, or what has not changed is not needed.
             _ => vec![0; read.length],
         };
         if let Some(earlier) = earlier.filter(|earlier| !read.blocks.have(earlier.blocks)) {
-            earlier.blocks.put_into(&mut piece, &self.get(&earlier.digest).ok()?)?;
+            earlier.blocks.put_into(&mut piece, &self.fetch(&earlier.digest).ok()?)?;
         }
         read.blocks.put_into(&mut piece, &read.data)?;
         Some(match on {
@@ -86,13 +86,13 @@ impl Store {
         disk: &StoredDisk,
         (number, digest): &(u32, Digest),
     ) -> Result<Vec<u8>, BackupError> {
-        let mut piece = self.get(digest)?;
+        let mut piece = self.fetch(digest)?;
         if let Some(partial) = disk.partial.get(number) {
             let misfit = || BackupError::Damaged {
                 path: self.piece(&partial.digest),
                 why: "it does not have the blocks that the backup says".to_owned(),
             };
-            partial.blocks.put_into(&mut piece, &self.get(&partial.digest)?).ok_or_else(misfit)?;
+            partial.blocks.put_into(&mut piece, &self.fetch(&partial.digest)?).ok_or_else(misfit)?;
         }
         Ok(piece)
     }

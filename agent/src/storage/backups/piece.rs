@@ -62,14 +62,20 @@ impl Store {
     pub(super) fn put(&self, data: &[u8]) -> Result<(Digest, u64), BackupError> {
         let digest = digest(data);
         let path = self.piece(&digest);
+        self.vet(&digest)?;
         let stored = store(&path, data).map_err(BackupError::at(&path))?;
         Ok((digest, stored))
     }
 
-    /// Gives a piece the present time, if it is there, so that it is not removed for a while.
+    /// Gives a piece of an earlier backup the present time, if it is there, so that it is not removed for a while.
     pub(super) fn renew(&self, digest: &Digest) -> Result<bool, BackupError> {
         let path = self.piece(digest);
-        is_kept(&path).map_err(BackupError::at(&path))
+        self.vet(digest)?;
+        let is_there = is_kept(&path).map_err(BackupError::at(&path))?;
+        if !is_there {
+            self.note_damage();
+        }
+        Ok(is_there)
     }
 
     /// The content of a piece, which is checked against its name.

@@ -25,7 +25,7 @@ pub(super) fn pool() -> (TempDir, Store) {
 }
 
 /// A disk with one byte repeated all over each piece. The last piece is a short one.
-fn disk(pieces: &[u8]) -> Vec<u8> {
+pub(super) fn disk(pieces: &[u8]) -> Vec<u8> {
     let piece = usize::try_from(PIECE_BYTES).unwrap();
     let mut disk: Vec<u8> = pieces.iter().flat_map(|byte| std::iter::repeat_n(*byte, piece)).collect();
     disk.truncate(disk.len() - 512);

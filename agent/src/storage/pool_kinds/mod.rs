@@ -122,5 +122,6 @@ pub(crate) fn away(order: &PoolOrder, problem: String) -> HostPool {
         problem,
         discarded: BTreeSet::new(),
         luns: Vec::new(),
+        damage_met: None,
     }
 }

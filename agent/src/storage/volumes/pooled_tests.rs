@@ -37,6 +37,7 @@ fn pools<const N: usize>(host: &TestHost, names: [&str; N]) -> [PathBuf; N] {
             problem: String::new(),
             discarded: BTreeSet::new(),
             luns: Vec::new(),
+            damage_met: None,
         };
         host.pools.note(&name, seen);
     }

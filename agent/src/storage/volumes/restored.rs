@@ -36,6 +36,10 @@ pub(super) async fn find(need: Need<'_>, disk: &Disk) -> Result<Option<Content>,
         in_background(&CancellationToken::new(), &|_| (), move |_: &Progress| own.find(place.uid)).await;
     let failed = |source| failed(disk, from, source);
     let missing = || failed(BackupError::Missing("it is not in the storage pool".to_owned()));
+    if matches!(found, Ok(None)) {
+        store.note_damage();
+    }
+    need.pools.report_damage(&store).await;
     let Manifest { disks, firmware, .. } = found.map_err(failed)?.ok_or_else(missing)?;
     let firmware = Firmware::with(need, disk, &store, firmware);
     let disk = disks.into_iter().find(|disk| disk.name == from.disk).ok_or_else(missing)?;
@@ -63,13 +67,14 @@ impl Volumes {
         (file, path): (&Path, &Path),
         tell: Tell<'_>,
     ) -> Result<(), VolumeError> {
-        let firmware = content.firmware.take();
-        self.fill(disk, content, file, tell).await?;
-        // Before the disk has its name: from then on it is not made again.
-        match firmware {
-            Some(firmware) => Box::pin(firmware.put_back(need, disk, path)).await,
-            None => Ok(()),
-        }
+        let (firmware, store) = (content.firmware.take(), content.store.clone());
+        let restored = match (self.fill(disk, content, file, tell).await, firmware) {
+            // Before the disk has its name: from then on it is not made again.
+            (Ok(()), Some(firmware)) => Box::pin(firmware.put_back(need, disk, path)).await,
+            (filled, _) => filled,
+        };
+        need.pools.report_damage(&store).await;
+        restored
     }
 
     async fn fill(

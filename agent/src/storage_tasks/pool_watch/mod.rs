@@ -47,6 +47,8 @@ async fn watch(host: &Host, name: Name, order: PoolOrder, removing: &Removing) {
     let order = host.pools.placed(&name, order);
     let mut removals = Removals::beside(removing);
     loop {
+        // Before the look, so that a change during it is not missed.
+        let look_again = host.pools.look_again.notified();
         // The other pools may have changed since, and so may whether this host has to prepare the directory.
         let orders = host.pools.orders.borrow().clone();
         let prepare = orders.by_name.get(&name).is_some_and(|now| now.prepare);
@@ -67,7 +69,11 @@ async fn watch(host: &Host, name: Name, order: PoolOrder, removing: &Removing) {
             }
         };
         host.pools.note(&name, seen);
-        host.environment.timer.sleep(verbs.pool.look_interval()).await;
+        tokio::select! {
+            biased;
+            () = look_again => {}
+            () = host.environment.timer.sleep(verbs.pool.look_interval()) => {}
+        }
     }
 }
 

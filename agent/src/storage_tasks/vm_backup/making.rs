@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::earlier::BUSY_TRIES_MAX;
+use crate::durable;
 use crate::host::Host;
 use crate::storage::backups::{BackupError, MAKING_MAX, Manifest, Progress, Store, in_background};
 use crate::storage::disks::disk_room::DiskRoom;
@@ -37,6 +38,14 @@ pub(super) struct Making<'a> {
 impl Making<'_> {
     pub(super) async fn run(&self) -> Result<BackupFigures, BackupError> {
         let made = self.make().await;
+        let (store, uid) = (self.store.clone(), self.backup.metadata.uid);
+        // If the pool does not answer, the lease ends by itself.
+        let _ = durable::in_time(move || {
+            store.end_lease(uid);
+            Ok(())
+        })
+        .await;
+        self.host.pools.report_damage(&self.store).await;
         self.drop_logs(made.is_ok()).await;
         made
     }
@@ -44,7 +53,18 @@ impl Making<'_> {
     async fn make(&self) -> Result<BackupFigures, BackupError> {
         let (own, uid) = (self.store.clone(), self.backup.metadata.uid);
         let deadline = Instant::now() + MAKING_MAX;
-        let begin = move |_: &Progress| Ok::<_, BackupError>((own.prepare()?, own.find(uid)?));
+        let may_reclaim = self.may_reclaim();
+        let begin = move |progress: &Progress| {
+            let began = match own.prepare().and_then(|now| own.refuse_full().map(|()| now)) {
+                Err(error) if error.is_full() => {
+                    free_space(&own, may_reclaim, progress);
+                    own.prepare()?
+                }
+                began => began?,
+            };
+            own.take_lease(uid)?;
+            Ok::<_, BackupError>((began, own.find(uid)?))
+        };
         let (began, made) = in_background(self.cancel, &|_| (), begin).await?;
         if let Some(made) = made {
             // An earlier agent has made it already.
@@ -56,7 +76,7 @@ impl Making<'_> {
         self.store_firmware(&mut manifest).await?;
         let mut read = Vec::new();
         for disk in &self.snapshot.disks {
-            let stored = timeout_at(deadline, self.store_disk(disk, &mut manifest)).await;
+            let stored = timeout_at(deadline, Box::pin(self.store_disk_with_room(disk, &mut manifest))).await;
             read.push(stored.unwrap_or(Err(BackupError::TooLong))?);
         }
         for disk in &read {
@@ -70,6 +90,27 @@ impl Making<'_> {
         };
         in_background(self.cancel, &|_| (), publish).await?;
         Ok(made)
+    }
+
+    fn may_reclaim(&self) -> bool {
+        let orders = self.host.pools.orders.borrow();
+        orders.by_name.get(&self.backup.spec.pool).is_some_and(|order| order.may_reclaim)
+    }
+
+    /// Stores a disk. If the pool fills up, the space of deleted backups is freed, and the disk is tried once more.
+    async fn store_disk_with_room(
+        &self,
+        disk: &Disk,
+        manifest: &mut Manifest,
+    ) -> Result<SnapshotDisk, BackupError> {
+        let full = match self.store_disk(disk, manifest).await {
+            Err(error) if error.is_full() => error,
+            stored => return stored,
+        };
+        let (store, may_reclaim) = (self.store.clone(), self.may_reclaim());
+        let work = move |progress: &Progress| Ok(free_space(&store, may_reclaim, progress));
+        let has_freed = in_background(self.cancel, &|_| (), work).await?;
+        if has_freed { self.store_disk(disk, manifest).await } else { Err(full) }
     }
 
     /// Stores a disk, and adds it to the backup. Returns where it was read.
@@ -170,6 +211,18 @@ impl Making<'_> {
         let driver = self.snapshot.driver;
         let away = || BackupError::Missing(format!("driver {driver} is not enabled on this host"));
         self.host.drivers.get(&driver).ok_or_else(away)
+    }
+}
+
+/// Frees the space of deleted backups in a full pool, if that is allowed. Returns whether there was any.
+fn free_space(store: &Store, may_reclaim: bool, progress: &Progress) -> bool {
+    match may_reclaim.then(|| store.reclaim(progress)) {
+        Some(Ok(reclaimed)) => reclaimed.freed_bytes > 0,
+        Some(Err(error)) => {
+            tracing::warn!(%error, "could not free the space of deleted backups in a full pool");
+            false
+        }
+        None => false,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dunlin_client::{Change, Listed, watch_request};
 use dunlin_model::selector::{FieldSelector, LabelSelector};
-use dunlin_model::{ErrorCode, Kind, Object, Revision};
+use dunlin_model::{ErrorCode, Kind, Object, Revision, Timestamp};
 use dunlin_proto::v1;
 
 use super::Session;
@@ -14,9 +14,25 @@ use crate::output::{self, Surroundings};
 
 /// Prints the objects. With `--watch` it then prints changes until it is interrupted or its output is closed.
 pub async fn run(session: &Session, kind: Kind, args: &ListArgs) -> Result<(), Failure> {
+    run_in_order(session, kind, args, None).await
+}
+
+/// The same in the order of a time, if one is given, and not of the names. A limit then leaves out the oldest.
+pub(super) async fn run_in_order(
+    session: &Session,
+    kind: Kind,
+    args: &ListArgs,
+    time_of: Option<fn(&Object) -> Timestamp>,
+) -> Result<(), Failure> {
     let around = surroundings(session, kind).await?;
     let ask = ask(kind, args)?;
-    let Listed { revision, objects: items, more } = session.fleet.select(ask.clone()).await?;
+    let Listed { revision, objects: items, more } = match time_of {
+        None => session.fleet.select(ask.clone()).await?,
+        Some(time_of) => {
+            let all = session.fleet.select(v1::ListRequest { limit: 0, ..ask.clone() }).await?;
+            newest(all, args.limit, time_of)
+        }
+    };
     // With `--watch`, JSON has one object per line from the start, so that a reader needs only one parser.
     if args.watch && session.format == Format::Json {
         items.iter().try_for_each(|item| output::line(&output::value_of(item).to_string()))?;
@@ -25,7 +41,8 @@ pub async fn run(session: &Session, kind: Kind, args: &ListArgs) -> Result<(), F
     }
     if !args.watch {
         if more {
-            output::remark(&format!("only the first {} are shown", items.len()));
+            let which = if time_of.is_some() { "newest" } else { "first" };
+            output::remark(&format!("only the {which} {} are shown", items.len()));
         }
         return Ok(());
     }
@@ -51,6 +68,14 @@ pub async fn run(session: &Session, kind: Kind, args: &ListArgs) -> Result<(), F
         after = session.fleet.select(v1::ListRequest { limit: 1, ..ask.clone() }).await?.revision;
         output::remark("some changes may have been missed; watching continues from now");
     }
+}
+
+/// The newest `limit` objects, or all for 0, the oldest first.
+fn newest(mut all: Listed, limit: u32, time_of: fn(&Object) -> Timestamp) -> Listed {
+    all.objects.sort_by_key(time_of);
+    let surplus = if limit == 0 { 0 } else { all.objects.len().saturating_sub(limit as usize) };
+    all.objects.drain(..surplus);
+    Listed { more: surplus > 0, ..all }
 }
 
 /// Makes a request from the arguments. Fails before anything is sent if a selector is not valid.

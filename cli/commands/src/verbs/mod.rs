@@ -34,6 +34,7 @@ pub mod pool;
 mod pool_image;
 mod pool_recover;
 mod pool_room;
+mod pool_schedule;
 mod pool_server;
 mod provider;
 pub mod record;

@@ -3,37 +3,50 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use dunlin_model::backup_plan::{KeepRules, TimeOfDay};
+use dunlin_client::idempotency_key;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::iscsi::IscsiTarget;
 use dunlin_model::nfs::NfsShare;
 use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
 use dunlin_model::pool_kind::PoolKind;
 use dunlin_model::task::Act;
-use dunlin_model::{Invalid, Kind, Name, Object, PoolId};
+use dunlin_model::{Kind, Name, Object, PoolId};
 
 use super::pool_recover::{self, RecoverArgs};
 use super::pool_room::RoomArgs;
+use super::pool_schedule::{self, ScheduleArgs};
 use super::pool_server::{self, ServerArgs};
 use super::rights::{create, delete, new_object};
 use super::{Session, host, listing};
-use crate::args::{ListArgs, SpeedArgs, WaitArgs, on_off, whole};
+use crate::args::{ListArgs, SpeedArgs, WaitArgs, on_off};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
 use crate::output::{self, Surroundings};
+use crate::wait;
 
 #[derive(Debug, Subcommand)]
 pub enum PoolVerb {
     /// Create a storage pool in a directory that hosts share, or of the LUNs of an iSCSI target
     Create(Box<CreateArgs>),
-    /// Change the description of a storage pool, its server, its limits, or its schedule of backups
+    /// Change the description of a storage pool, its server, its limits, or its schedules of backups and verifications
     Set(Box<SetArgs>),
     /// List storage pools
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show one storage pool
     Show { name: String },
-    /// Read all backups in a storage pool, mark damaged ones, and add those that the cluster does not know
+    /// List the schedules of backups and verifications, with their next runs
+    Schedules {
+        /// Only those of this storage pool
+        name: Option<String>,
+    },
+    /// Free the space of deleted and failed backups in a storage pool now; backups that are being made go on
+    Reclaim {
+        name: String,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Read all backups in a storage pool, mark damaged ones, and add those that the cluster does not know; fails if any is damaged
     Verify {
         name: String,
         /// Do not read the data: only add unknown backups, and mark those whose files are missing
@@ -120,21 +133,8 @@ pub struct SetArgs {
     /// New description
     #[arg(long)]
     description: Option<String>,
-    /// Hours between two backups of a VM into this pool, 1 to 720; 0 to stop backups by schedule
-    #[arg(long, value_name = "HOURS", allow_negative_numbers = true, value_parser = whole::<u32>("0 to 720"))]
-    backup_every: Option<u32>,
-    /// Time of day at which backups are due, UTC [default: 00:00]
-    #[arg(long, value_name = "HH:MM")]
-    backup_at: Option<TimeOfDay>,
-    /// Back up only VMs with these labels, as in tier=prod [default: all VMs]
-    #[arg(long, value_name = "SELECTOR")]
-    backup_vms: Option<String>,
-    /// Backups by schedule to keep of each VM, as in latest=3,daily=7,weekly=4,monthly=6 [default: all]
-    #[arg(long, value_name = "RULES", value_parser = keep_rules)]
-    keep: Option<KeepRules>,
-    /// Maximum speed at which each backup by schedule reads disks, MiB/s; 0 for no limit [default: 0]
-    #[arg(long, value_name = "MIB_S", allow_negative_numbers = true, value_parser = whole::<u64>("0 and up"))]
-    backup_bandwidth_mib_s: Option<u64>,
+    #[command(flatten)]
+    schedules: ScheduleArgs,
     #[command(flatten)]
     room: RoomArgs,
     #[command(flatten)]
@@ -145,63 +145,15 @@ pub struct SetArgs {
 }
 
 impl SetArgs {
-    /// Applies the flags to the settings of the pool. Any flag about backups starts a schedule, except the limit of their speed, because
-    /// that can be set without wanting backups.
+    /// Applies the flags to the settings of the pool.
     fn change(&self, spec: &mut PoolSpec) {
         if let Some(description) = &self.description {
             spec.description.clone_from(description);
         }
         self.room.change(spec);
         spec.maintenance = self.maintenance.unwrap_or(spec.maintenance);
-        let begins_plan = self.backup_every.is_some()
-            || self.backup_at.is_some()
-            || self.backup_vms.is_some()
-            || self.keep.is_some();
-        if self.backup_every == Some(0) {
-            spec.backups = None;
-        } else if begins_plan {
-            spec.backups.get_or_insert_default();
-        }
-        if let Some(plan) = &mut spec.backups {
-            plan.every_h = self.backup_every.unwrap_or(plan.every_h);
-            plan.at = self.backup_at.unwrap_or(plan.at);
-            plan.keep = self.keep.unwrap_or(plan.keep);
-            plan.bandwidth_mib_s = self.backup_bandwidth_mib_s.unwrap_or(plan.bandwidth_mib_s);
-            if let Some(vms) = &self.backup_vms {
-                plan.vms.clone_from(vms);
-            }
-        }
+        self.schedules.change(spec);
     }
-
-    /// Refuses a speed limit for backups if the pool has no schedule.
-    fn refuse_speed_without_plan(&self, before: &PoolSpec) -> Result<(), Invalid> {
-        let mut after = before.clone();
-        self.change(&mut after);
-        if self.backup_bandwidth_mib_s.is_none() || after.backups.is_some() {
-            return Ok(());
-        }
-        let problem = "is for backups by schedule, and the pool has no schedule";
-        Err(Invalid::new(
-            "--backup-bandwidth-mib-s",
-            problem,
-            "together with --backup-every, which begins one",
-        ))
-    }
-}
-
-fn keep_rules(text: &str) -> Result<KeepRules, String> {
-    let mut keep = KeepRules::default();
-    for (rule, count) in text.split(',').map(|rule| rule.split_once('=').unwrap_or((rule, ""))) {
-        let of_rule = match rule {
-            "latest" => &mut keep.latest,
-            "daily" => &mut keep.daily,
-            "weekly" => &mut keep.weekly,
-            "monthly" => &mut keep.monthly,
-            _ => return Err(format!("{rule:?} is no rule; allowed: latest, daily, weekly and monthly")),
-        };
-        *of_rule = count.parse().map_err(|_| format!("{rule}={count}: {count:?} is not a number"))?;
-    }
-    Ok(keep)
 }
 
 pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
@@ -212,6 +164,8 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
         PoolVerb::Set(args) => set(session, &args).await,
         PoolVerb::List(args) => listing::run(session, Kind::Pool, &args).await,
         PoolVerb::Show { name } => host::show(session, Kind::Pool, &name).await,
+        PoolVerb::Schedules { name } => pool_schedule::list(session, name.as_deref()).await,
+        PoolVerb::Reclaim { name, wait } => reclaim(session, &name, wait).await,
         PoolVerb::Verify { name, quick, wait } => {
             host::start_task(session, Kind::Pool, name, Act::CheckBackups { verify: !quick }, wait).await
         }
@@ -226,7 +180,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
 async fn set(session: &Session, args: &SetArgs) -> Result<(), Failure> {
     let login = args.server.login()?;
     if let Object::Pool(pool) = session.fleet.get(Kind::Pool, &args.name).await? {
-        args.refuse_speed_without_plan(&pool.spec)?;
+        args.schedules.refuse_without_plan(&pool.spec)?;
         args.server.refuse_other_kind(&pool.spec)?;
     }
     let edit = |object: &mut Object| {
@@ -235,7 +189,21 @@ async fn set(session: &Session, args: &SetArgs) -> Result<(), Failure> {
             args.server.change(login.as_ref(), &mut pool.spec);
         }
     };
-    output::done(session.format, "changed", &session.fleet.update(Kind::Pool, &args.name, edit).await?)
+    let changed = session.fleet.update(Kind::Pool, &args.name, edit).await?;
+    if let Object::Pool(pool) = &changed {
+        pool_schedule::remark_on_selectors(pool);
+    }
+    output::done(session.format, "changed", &changed)
+}
+
+async fn reclaim(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
+    let task = session.fleet.start_task(Kind::Pool, name, Act::Reclaim, &idempotency_key()).await?;
+    if !wait.wait {
+        return output::done(session.format, "(reclaim) started", &task);
+    }
+    let task = wait::until(&session.fleet, wait, task, wait::task_done).await?;
+    let freed = if let Object::Task(task) = &task { task.status.message.as_str() } else { "" };
+    output::done(session.format, &format!("(reclaim) done: {freed}"), &task)
 }
 
 impl Columns for Pool {
@@ -272,35 +240,5 @@ impl Columns for Pool {
         let room = &self.status.room;
         let used = room.used_mib.map_or_else(|| "-".to_owned(), mib);
         (narrow, vec![used, mib(room.promised_mib), spec.description.clone(), problems.join("; ")])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::FromArgMatches as _;
-
-    use super::*;
-
-    /// A speed limit changes an existing schedule but does not start one: that would back up every VM from then on.
-    #[test]
-    fn a_speed_begins_no_schedule() {
-        let typed = |words: &[&str]| {
-            let command = SetArgs::augment_args(clap::Command::new("set"));
-            let words = ["set", "nas", "--backup-bandwidth-mib-s", "50"].iter().chain(words);
-            SetArgs::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
-        };
-        let mut spec = PoolSpec::default();
-        let alone = typed(&[]);
-        alone.change(&mut spec);
-        assert!(spec.backups.is_none() && alone.refuse_speed_without_plan(&spec).is_err());
-        assert!(typed(&["--backup-every", "0"]).refuse_speed_without_plan(&spec).is_err());
-
-        let begins = typed(&["--backup-every", "12"]);
-        begins.refuse_speed_without_plan(&spec).unwrap();
-        begins.change(&mut spec);
-        alone.refuse_speed_without_plan(&spec).unwrap();
-        alone.change(&mut spec);
-        let plan = spec.backups.unwrap();
-        assert_eq!((plan.every_h, plan.bandwidth_mib_s), (12, 50));
     }
 }

@@ -79,9 +79,9 @@ pub enum VmVerb {
     Restore(RestoreArgs),
     /// Back up the disks and the configuration of VMs while they run
     Backup(BackupArgs),
-    /// List backups of one VM or of all VMs
+    /// List backups of one VM or of all VMs, the oldest first
     Backups(BackupsArgs),
-    /// Delete backups and free the space that only they use
+    /// Delete backups; `pool reclaim` frees their space at once
     DeleteBackup {
         /// Names of the backups, as `vm backups` lists them
         #[arg(required = true)]

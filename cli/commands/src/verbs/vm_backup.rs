@@ -5,23 +5,28 @@ use std::collections::BTreeMap;
 use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
+use dunlin_model::backup_plan::DEFAULT_SCHEDULE;
 use dunlin_model::vm::{BackupDisk, Disk, Power, VmPhase};
-use dunlin_model::{BackupId, Invalid, Kind, Name, Object};
+use dunlin_model::{BackupId, Invalid, Kind, Name, Object, Timestamp};
 use dunlin_proto::v1;
 
 use super::rights::{create, new_object};
 use super::vm::{derived_name, each};
+use super::vm_choice::VmChoice;
 use super::{Session, listing};
-use crate::args::{ListArgs, SpeedArgs, VmActArgs, key_value, once};
+use crate::args::{ListArgs, SpeedArgs, VmActArgs, WaitArgs, key_value, once};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
 use crate::output::{self, Surroundings};
 use crate::wait;
 
+/// Longest wait for the removal of a backup's snapshot, s: it takes a moment, unless its host has just gone.
+const REMOVAL_MAX_S: u64 = 30;
+
 #[derive(Debug, Args)]
 pub struct BackupArgs {
     #[command(flatten)]
-    act: VmActArgs,
+    vms: VmChoice,
     /// Storage pool to store the backup in; only data that it does not have yet is added
     #[arg(long = "to", value_name = "POOL")]
     pool: Name,
@@ -63,27 +68,49 @@ pub struct RestoreArgs {
 }
 
 pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Failure> {
-    each(session, &args.act.names, async |vm| {
-        let (pool, description) = (args.pool.clone(), args.description.clone());
-        let bandwidth_mib_s = args.speed.bandwidth_mib_s;
-        let spec = BackupSpec { vm_name: vm.parse()?, pool, description, expires: false, bandwidth_mib_s };
+    let BackupArgs { vms, pool, description, speed } = args;
+    let act = vms.find(session, |vm| vm.status.phase != VmPhase::Deleting).await?;
+    // One after the other, also for a selector: the snapshot of a backup that waits for its turn keeps growing.
+    each(session, &act.names, async |vm| {
+        let (description, bandwidth_mib_s) = (description.clone(), speed.bandwidth_mib_s);
+        let spec = BackupSpec { description, bandwidth_mib_s, ..BackupSpec::new(vm.parse()?, pool.clone()) };
         let name = derived_name(vm, uuid::Uuid::new_v4())?;
         let backup: Backup = new_object(name, BackupId, spec, BackupStatus::default());
         let backup = create(session, backup).await?;
-        if !args.act.wait.wait {
+        if !act.wait.wait {
             return output::done(session.format, "is being made", &backup);
         }
         // The task that makes a backup has the same uid and knows the progress.
         let task = session.fleet.get(Kind::Task, &backup.uid().to_string()).await?;
-        wait::until(&session.fleet, args.act.wait, task, wait::task_done).await?;
+        wait::until(&session.fleet, act.wait, task, wait::task_done).await?;
+        // The backup is complete whether or not this works.
+        let _ = Box::pin(snapshot_removed(session, backup.name(), act.wait)).await;
         let backup = session.fleet.get(Kind::Backup, backup.name().as_str()).await?;
         output::done(session.format, "made", &backup)
     })
     .await
 }
 
+/// Waits until the snapshot of a backup is gone: until then the disks of the VM cannot be moved.
+async fn snapshot_removed(session: &Session, backup: &Name, wait: WaitArgs) -> Result<(), Failure> {
+    let field_selector = format!("status.backup={backup}");
+    let its_own = ListArgs { selector: String::new(), field_selector, limit: 0, watch: false, stale: false };
+    let wait = WaitArgs { wait_s: wait.wait_s.min(REMOVAL_MAX_S), ..wait };
+    for snapshot in session.fleet.select(listing::ask(Kind::Snapshot, &its_own)?).await?.objects {
+        wait::until(&session.fleet, wait, snapshot, wait::gone).await?;
+    }
+    Ok(())
+}
+
+/// Lists backups by the time that their disks are of. With `--limit` those are the newest.
 pub(super) async fn list(session: &Session, args: BackupsArgs) -> Result<(), Failure> {
-    listing::run(session, Kind::Backup, &args.list.of_vm(args.vm.as_ref())).await
+    let args = args.list.of_vm(args.vm.as_ref());
+    listing::run_in_order(session, Kind::Backup, &args, Some(time_of)).await
+}
+
+fn time_of(object: &Object) -> Timestamp {
+    let Object::Backup(backup) = object else { return Timestamp::default() };
+    backup.status.taken.unwrap_or(backup.metadata.created)
 }
 
 pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs) -> Result<(), Failure> {
@@ -133,7 +160,7 @@ impl Columns for Backup {
     fn heads(&self) -> Heads {
         (
             &["NAME", "VM", "POOL", "PHASE", "DATA", "ADDED", "AGE"],
-            &["TAKEN", "HOST", "READ", "READ WHOLE", "LEFT OUT", "DESCRIPTION", "MESSAGE"],
+            &["TAKEN", "HOST", "READ", "READ WHOLE", "LEFT OUT", "DESCRIPTION", "MESSAGE", "SCHEDULE"],
         )
     }
 
@@ -149,7 +176,7 @@ impl Columns for Backup {
             status.phase.to_string(),
             stored(status.data_bytes),
             stored(status.stored_bytes),
-            age(self.metadata.created, around),
+            age(status.taken.unwrap_or(self.metadata.created), around),
         ];
         let reasons = |disks: &BTreeMap<Name, String>| {
             disks.iter().map(|(disk, why)| format!("{disk}: {why}")).collect::<Vec<_>>().join("; ")
@@ -162,6 +189,10 @@ impl Columns for Backup {
             reasons(&status.left_out),
             spec.description.clone(),
             status.message.clone(),
+            dash(
+                spec.expires
+                    .then(|| spec.schedule.as_ref().map_or(DEFAULT_SCHEDULE, Name::as_str).to_owned()),
+            ),
         ];
         (narrow, more)
     }

@@ -56,6 +56,7 @@ mod tests {
                 problem: String::new(),
                 discarded: Default::default(),
                 luns: Vec::new(),
+                damage_met: None,
             };
             let known = HostCapabilities::clone(&fleet.state.host(host(number)).unwrap().status.capabilities);
             let capabilities = HostCapabilities { pools: [("share".parse().unwrap(), seen)].into(), ..known };

@@ -104,6 +104,9 @@ impl<'a> Destinations<'a> {
         if running >= self.state.migrations_per_fleet() {
             return wait("Budget", format!("the cluster already runs {running} migrations"));
         }
+        if self.state.doomed_snapshots().any(|snapshot| snapshot.spec.vm == vm.metadata.uid) {
+            return wait("Settling", "the snapshot of its last backup is being removed".to_owned());
+        }
         let seen = source.vm(vm.metadata.uid);
         if seen.is_some_and(|seen| volume_names::built(self.state, seen) != vm.status.built) {
             return wait("Settling", "its devices are being changed".to_owned());

@@ -75,6 +75,13 @@ pub(super) fn show(node: &Node, state: &State, object: &Object) -> Object {
         pool.status.hosts = state.hosts_of_pool(pool);
         // They are in `status.luns` already.
         pool.status.hosts.values_mut().for_each(|seen| seen.luns.clear());
+        let now = node.time.now();
+        for (name, plan) in pool.spec.plans() {
+            let status = pool.status.schedules.entry(name).or_default();
+            (status.next, status.selects_nothing) =
+                (plan.timetable().next_after(now), state.selects_no_vm(plan));
+        }
+        pool.status.next_verification = pool.spec.verify.as_ref().and_then(|times| times.next_after(now));
     }
     if let Object::Cluster(cluster) = &mut shown {
         cluster.status.leader = node.leader();

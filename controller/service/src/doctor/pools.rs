@@ -2,8 +2,10 @@
 
 use dunlin_model::backup::BackupPhase;
 use dunlin_model::capabilities::HostPool;
+use dunlin_model::host::HostPhase;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolKind;
+use dunlin_model::{Name, Timestamp};
 use dunlin_state::State;
 
 use super::{Finding, Grade, say};
@@ -16,6 +18,7 @@ pub(super) fn pools(state: &State, found: &mut Vec<Finding>) {
             look(state, pool, found);
         }
         look_at_room(state, pool, found);
+        look_at_schedules(state, pool, found);
         look_at_backups(state, pool, found);
     }
 }
@@ -55,8 +58,33 @@ fn look(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
 fn look_at_room(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
     if let Some(since) = pool.status.nearly_full {
         let what = format!("is nearly full since {since}: {}", state.room_of_pool(pool));
-        let advice = "VMs halt when it is full: delete volumes, backups or snapshots there, enlarge it, or move disks to another pool (`dunlin pool drain`)";
+        let advice = "VMs halt when it is full: delete volumes or snapshots there, delete backups and run `dunlin pool reclaim`, enlarge it, or move disks to another pool (`dunlin pool drain`)";
         say(found, Grade::Warning, "space", &format!("pool {}", pool.metadata.name), what, advice);
+    }
+}
+
+/// Reports schedules that have skipped VMs, or select none.
+fn look_at_schedules(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
+    let about = format!("pool {}", pool.metadata.name);
+    for (name, plan) in pool.spec.plans() {
+        if state.selects_no_vm(plan) {
+            let what = format!("schedule {name} backs up nothing: no VM matches {}", plan.vms);
+            let advice = "label the VMs, or correct the selector with `dunlin pool set --backup-vms`";
+            say(found, Grade::Warning, "backup", &about, what, advice);
+        }
+        let Some(skipped) = pool.status.schedules.get(&name).map(|status| &status.skipped) else { continue };
+        let Some((vm, why)) = skipped.first_key_value() else { continue };
+        let what = match skipped.len() {
+            1 => format!("schedule {name} has skipped the backup of VM {vm}: {why}"),
+            count => format!("schedule {name} has skipped the backups of {count} VMs; VM {vm}: {why}"),
+        };
+        let advice = match state.hosts_of_pool(pool).values().any(HostPool::is_full) {
+            true => "delete backups and run `dunlin pool reclaim`, or enlarge the pool",
+            false => {
+                "`dunlin pool show` names the VMs; remove the cause, or leave them out with `dunlin pool set --backup-vms`"
+            }
+        };
+        say(found, Grade::Warning, "backup", &about, what, advice);
     }
 }
 
@@ -79,5 +107,18 @@ fn look_at_backups(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
         let what = format!("{damaged} backups are damaged");
         let advice = "back their VMs up again and run `dunlin pool verify`: a new backup can repair old ones; delete what stays damaged";
         say(found, Grade::Warning, "backup", &about, what, advice);
+    } else if let Some(met) = damage_met(state, pool) {
+        let what = format!(
+            "a host met missing or damaged data of backups at {met}, and the rest was not read since"
+        );
+        say(found, Grade::Warning, "backup", &about, what, "run `dunlin pool verify`, and check the storage");
     }
+}
+
+/// When a host last met damage in the pool, if no verification has followed. Their reports lag some seconds behind one.
+fn damage_met(state: &State, pool: &Pool) -> Option<Timestamp> {
+    let hosts = state.hosts_of_pool(pool);
+    let is_up = |host: &Name| state.host_named(host).is_some_and(|host| host.status.phase == HostPhase::Up);
+    let met = hosts.iter().filter(|(host, _)| is_up(host)).filter_map(|(_, seen)| seen.damage_met).max();
+    met.filter(|_| met > pool.status.verified)
 }

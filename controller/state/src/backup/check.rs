@@ -5,7 +5,7 @@
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus, CheckedBackup, CheckedBackups};
 use dunlin_model::event::EventLevel;
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::{BackupId, ErrorCode, Name, TaskId, Timestamp};
+use dunlin_model::{BackupId, ErrorCode, Level, Name, PoolId, TaskId, Timestamp};
 
 use super::named;
 use crate::draft::Draft;
@@ -19,7 +19,7 @@ const LISTING_MAX_MS: u64 = 3_600_000;
 /// Message of a backup that is missing in its pool.
 const MISSING: &str = "its file is missing in the storage pool";
 
-/// Stores the results for some backups. The last of them end the task.
+/// Stores the results for some backups. The last of them end the task, which fails if the pool has damaged backups.
 pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBackups) -> Result<(), Rejected> {
     let mut task = draft.take::<Task>(uid)?;
     if task.status.checked != checked.after || task.status.phase.is_terminal() {
@@ -32,6 +32,7 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
         note(draft, &pool, verify, one)?;
         task.status.checked = Some(one.uid);
     }
+    let pool_uid = PoolId(task.spec.uid);
     draft.put(task);
     miss(draft, &pool, begun, checked);
     if !checked.is_last {
@@ -40,7 +41,17 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
     let ours = || draft.state.backups().filter(|backup| backup.spec.pool == pool);
     let damaged = ours().filter(|backup| backup.status.phase == BackupPhase::Damaged).count();
     let message = format!("{} backups, {damaged} of them damaged", ours().count());
-    act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)
+    if draft.state.level() < Level::BACKUP_DAMAGE {
+        return act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None);
+    }
+    if let Some(mut pool) = draft.state.pool(pool_uid).cloned() {
+        // Also if that is earlier than what another check has seen: this one may have called backups sound from what it read before.
+        pool.status.damage_checked = checked.damage_met;
+        pool.status.verified = pool.status.verified.max(verify.then_some(begun));
+        draft.put(pool);
+    }
+    let phase = if damaged == 0 { TaskPhase::Succeeded } else { TaskPhase::Failed };
+    act::progress(draft, uid, phase, 100, &message, None)
 }
 
 fn note(draft: &mut Draft<'_>, pool: &Name, verify: bool, one: &CheckedBackup) -> Result<(), Rejected> {
@@ -147,6 +158,8 @@ fn miss(draft: &mut Draft<'_>, pool: &Name, begun: Timestamp, checked: &CheckedB
 fn was_there(state: &State, backup: &Backup, then: Timestamp) -> bool {
     let made = state.task(TaskId(backup.metadata.uid.0)).and_then(|task| task.status.ended);
     match (made, backup.status.taken) {
+        // From this level on, hosts make sure that their listing is fresh.
+        (Some(made), _) if state.level() >= Level::BACKUP_DAMAGE => then > made,
         (Some(made), _) => then.millis_since(made) > LISTING_MAX_MS,
         (None, taken) => taken.is_some_and(|taken| then.millis_since(taken) > MAKING_MAX_MS),
     }

@@ -1,28 +1,44 @@
-//! Scheduled backups in a storage pool: which of them are deleted, and which VMs have had none for too long.
+//! Scheduled backups in a storage pool: which of them are deleted, and which are skipped or overdue.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dunlin_model::backup::{Backup, BackupPhase};
+use dunlin_model::backup_plan::{BackupPlan, ScheduleStatus};
 use dunlin_model::event::EventLevel;
 use dunlin_model::pool::Pool;
-use dunlin_model::{Kind, Name, PoolId, Timestamp};
+use dunlin_model::selector::LabelSelector;
+use dunlin_model::{Kind, Level, Name, PoolId, Timestamp};
 
-use crate::Rejected;
 use crate::draft::Draft;
 use crate::plain::Plain;
+use crate::{Rejected, State};
 
-/// After a new scheduled backup, deletes those of the same VM that no rule keeps. Damaged ones stay, because somebody may
+impl State {
+    /// Has the schedule a selector that matches no VM? That is often a typing error.
+    #[must_use]
+    pub fn selects_no_vm(&self, plan: &BackupPlan) -> bool {
+        let matches_none =
+            |selector: LabelSelector| !self.vms().any(|vm| selector.matches(&vm.metadata.labels));
+        !plan.vms.is_empty() && LabelSelector::parse(&plan.vms).is_ok_and(matches_none)
+    }
+}
+
+/// After a new scheduled backup, deletes those of the same VM and schedule that no rule keeps. Damaged ones stay, because somebody may
 /// need to know of them.
 pub(super) fn prune(draft: &mut Draft<'_>, made: &Backup) {
-    let pool = draft.state.pool_named(&made.spec.pool);
-    let Some(plan) = pool.and_then(|pool| pool.spec.backups.clone()) else { return };
+    let Some(pool) = draft.state.pool_named(&made.spec.pool) else { return };
+    let schedule = made.spec.schedule.as_ref();
+    let plan = schedule.map_or(pool.spec.backups.as_ref(), |name| pool.spec.schedules.get(name));
+    let Some(keep) = plan.map(|plan| plan.keep) else { return };
     let is_one = |backup: &&Backup| {
-        backup.spec.expires && backup.spec.pool == made.spec.pool && backup.status.vm == made.status.vm
+        let is_of_schedule = backup.spec.expires && backup.spec.schedule.as_ref() == schedule;
+        is_of_schedule && backup.spec.pool == made.spec.pool && backup.status.vm == made.status.vm
     };
     let ours: Vec<Backup> = draft.state.backups().filter(is_one).cloned().collect();
     let ready = ours.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
-    let taken: BTreeSet<Timestamp> = ready.filter_map(|backup| backup.status.taken).collect();
-    let kept = plan.keep.kept(&taken);
+    let taken: BTreeMap<Timestamp, i64> =
+        ready.filter_map(|backup| Some((backup.status.taken?, backup.spec.utc_offset_min))).collect();
+    let kept = keep.kept(&taken);
     for backup in ours {
         let goes = match backup.status.phase {
             BackupPhase::Ready => backup.status.taken.is_some_and(|taken| !kept.contains(&taken)),
@@ -52,6 +68,49 @@ pub(crate) fn overdue(
     let since = pool.status.planned.unwrap_or(draft.now());
     pool.status.planned = pool.spec.backups.as_ref().map(|_| since);
     pool.status.overdue.clone_from(overdue);
+    draft.put(pool);
+    Ok(())
+}
+
+/// Notes when the new schedules of a pool were added, and forgets those that it has no longer.
+pub(crate) fn note_schedules(draft: &mut Draft<'_>, uid: PoolId) -> Result<(), Rejected> {
+    if draft.state.level() < Level::BACKUP_SCHEDULES {
+        return Ok(());
+    }
+    let mut pool = draft.take::<Pool>(uid)?;
+    let mut before = std::mem::take(&mut pool.status.schedules);
+    for (name, _) in pool.spec.plans() {
+        let added = ScheduleStatus { since: Some(draft.now()), ..ScheduleStatus::default() };
+        let status = before.remove(&name).unwrap_or(added);
+        pool.status.schedules.insert(name, status);
+    }
+    draft.put(pool);
+    Ok(())
+}
+
+/// Stores what schedules have skipped, and whether they select any VM. What is new of that is an event.
+pub(crate) fn followed(
+    draft: &mut Draft<'_>,
+    uid: PoolId,
+    schedules: &BTreeMap<Name, ScheduleStatus>,
+) -> Result<(), Rejected> {
+    let mut pool = draft.take::<Pool>(uid)?;
+    for (name, plan) in pool.spec.plans() {
+        let Some(found) = schedules.get(&name) else { continue };
+        let before = pool.status.schedules.remove(&name).unwrap_or_default();
+        if found.selects_nothing && !before.selects_nothing {
+            let message = format!("schedule {name} backs up nothing: no VM matches {}", plan.vms);
+            draft.event(EventLevel::Warning, "BackupSelectsNothing", &pool, message);
+        }
+        for (vm, why) in found.skipped.iter().filter(|(vm, _)| !before.skipped.contains_key(*vm)) {
+            // About the VM, so that the members of its project see it.
+            let Some(vm) = draft.state.vm_named(vm).cloned() else { continue };
+            let message =
+                format!("schedule {name} of storage pool {} made no backup: {why}", pool.metadata.name);
+            draft.event(EventLevel::Warning, "BackupSkipped", &vm, message);
+        }
+        pool.status.schedules.insert(name, ScheduleStatus { since: before.since, ..found.clone() });
+    }
     draft.put(pool);
     Ok(())
 }

@@ -52,6 +52,15 @@ impl State {
     /// Why a running VM cannot leave its host because of its volumes or snapshots. None if it can.
     #[must_use]
     pub fn held(&self, vm: VmId) -> Option<String> {
+        self.held_by(vm, |_| true)
+    }
+
+    /// The same once the snapshots of backups that have ended are removed.
+    pub(crate) fn held_beyond_cleanup(&self, vm: VmId) -> Option<String> {
+        self.held_by(vm, |s| s.status.backup.is_none() || s.status.phase != SnapshotPhase::Deleting)
+    }
+
+    fn held_by(&self, vm: VmId, counts: fn(&Snapshot) -> bool) -> Option<String> {
         if let Some(volume) = self.vm(vm).and_then(volume::on_its_host) {
             return Some(format!(
                 "volume {volume} is on its host alone; to move it where other hosts reach it: dunlin volume move {volume} --pool POOL"
@@ -63,7 +72,7 @@ impl State {
         let held = |s: &&Snapshot| {
             s.status.host.is_some() || s.status.phase == SnapshotPhase::Deleting || is_in_process(s)
         };
-        let first = self.snapshots_of(vm).find(held)?;
+        let first = self.snapshots_of(vm).filter(|s| counts(s)).find(held)?;
         let name = &first.metadata.name;
         if let Some(backup) = &first.status.backup {
             return Some(format!("it is being backed up ({backup})"));

@@ -17,6 +17,11 @@ use crate::{Rejected, State, task};
 impl State {
     /// The host of a VM, if the VM can be live-migrated now. The error says why it cannot.
     pub fn check_movable(&self, vm: &Vm) -> Result<&Host, Rejected> {
+        self.check_movable_unless(vm, self.held(vm.metadata.uid))
+    }
+
+    /// The same, for a VM that is `held` on its host for this reason.
+    fn check_movable_unless(&self, vm: &Vm, held: Option<String>) -> Result<&Host, Rejected> {
         let name = &vm.metadata.name;
         let wrong = |why: String| Rejected::new(ErrorCode::WrongState, format!("VM {name} {why}"));
         if let Some(migration) = self.migration_of(vm) {
@@ -47,7 +52,7 @@ impl State {
         if vm.spec.has_local_disks() && !can(DriverPower::MigrateStorage) {
             return Err(lacks("with disks that are not shared"));
         }
-        if let Some(why) = self.held(vm.metadata.uid) {
+        if let Some(why) = held {
             return Err(wrong(format!("cannot be migrated: {why}")));
         }
         Ok(host)
@@ -62,7 +67,10 @@ pub(crate) fn create(
 ) -> Result<(), Rejected> {
     spec.limits.validate()?;
     let mut vm = draft.take::<Vm>(spec.vm)?;
-    let from = draft.state.check_movable(&vm)?.clone();
+    // The snapshot of a backup that has just ended is gone in a moment: the migration waits for that.
+    let waits = draft.state.level() >= Level::BACKUP_SCHEDULES;
+    let held = if waits { draft.state.held_beyond_cleanup(spec.vm) } else { draft.state.held(spec.vm) };
+    let from = draft.state.check_movable_unless(&vm, held)?.clone();
     let driver = from.status.capabilities.driver(vm.spec.driver);
     if spec.limits.when_stuck == WhenStuck::PostCopy
         && driver.is_none_or(|driver| driver.lacks(DriverPower::PostCopy))

@@ -51,6 +51,7 @@ pub(super) fn hosts(state: &State, pool: &Pool) -> BTreeMap<Name, HostPool> {
             problem: "its agent has not said yet how large its storage is".to_owned(),
             discarded: BTreeSet::new(),
             luns: Vec::new(),
+            damage_met: None,
         };
         let seen = seen_by(host, pool).cloned().unwrap_or_else(silent);
         let promised_mib = promised.get(&host.metadata.uid).copied().unwrap_or(0);

@@ -71,6 +71,7 @@ fn reported(fleet: &mut Fleet, host: u64, prepared_by: Option<u64>, problem: &st
         problem: problem.to_owned(),
         discarded: discarded.iter().map(|vm| vm_id(*vm).0).collect(),
         luns: Vec::new(),
+        damage_met: None,
     };
     let pools = [("fast".parse().unwrap(), seen)].into();
     let capabilities = HostCapabilities { pools, ..capabilities() };

@@ -1,12 +1,13 @@
 //! Tests of backups.
 
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupSpec, CheckedBackup, CheckedBackups};
+use dunlin_model::backup_plan::BackupPlan;
 use dunlin_model::capabilities::{HostCapabilities, HostPool};
 use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
 use dunlin_model::snapshot::{SnapshotPhase, SnapshotSize};
 use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat, DiskSource, Power, VmSpec};
-use dunlin_model::{BackupId, ErrorCode, Kind, Labels, Object, PoolId, Revision, SnapshotId, TaskId};
+use dunlin_model::{BackupId, ErrorCode, Kind, Labels, Level, Object, PoolId, Revision, SnapshotId, TaskId};
 use uuid::Uuid;
 
 use super::volumes::{name, written};
@@ -32,6 +33,8 @@ fn create_as(called: &str, uid: BackupId, vm: &str) -> Write {
         description: String::new(),
         expires: false,
         bandwidth_mib_s: 0,
+        schedule: None,
+        utc_offset_min: 0,
     };
     let backup: Backup = written(called, BackupId(Uuid::nil()), Revision(0), spec);
     Write::Object(ObjectWrite::Create { uid: uid.0, object: Box::new(backup.into()) })
@@ -85,6 +88,7 @@ fn reports(fleet: &mut Fleet, problem: &str) {
         problem: problem.to_owned(),
         discarded: Default::default(),
         luns: Vec::new(),
+        damage_met: None,
     };
     let capabilities = HostCapabilities { pools: [(name("nas"), seen)].into(), ..capabilities() };
     fleet.ok(&Command::SetCapabilities { host: host_id(0), session: 1, capabilities });
@@ -92,7 +96,11 @@ fn reports(fleet: &mut Fleet, problem: &str) {
 
 /// A pool, and a VM that runs with one disk that is backed up and one that it only reads.
 fn fleet() -> Fleet {
-    let mut fleet = Fleet::new(2);
+    fleet_at(Level::NEWEST)
+}
+
+fn fleet_at(level: Level) -> Fleet {
+    let mut fleet = Fleet::at(level, 2);
     let pool = PoolSpec { path: "/srv/nas".to_owned(), ..PoolSpec::default() };
     let pool: Pool = written::<_, _, PoolStatus>("nas", PoolId(Uuid::nil()), Revision(0), pool);
     fleet.write_ok(Write::Object(ObjectWrite::Create { uid: POOL, object: Box::new(Object::from(pool)) }));
@@ -297,7 +305,10 @@ fn one(uid: BackupId, backup: Option<&Backup>, damage: &str) -> Vec<CheckedBacku
 }
 
 fn found(number: u128, after: Option<BackupId>, backups: Vec<CheckedBackup>, is_last: bool) -> Command {
-    Command::BackupsChecked { task: looking(number), checked: CheckedBackups { after, backups, is_last } }
+    Command::BackupsChecked {
+        task: looking(number),
+        checked: CheckedBackups { after, backups, is_last, damage_met: None },
+    }
 }
 
 /// A cluster with a finished backup.
@@ -326,17 +337,22 @@ fn a_pool_is_looked_through() {
 
     let (other, known) = (BackupId(Uuid::from_u128(90)), backup(&fleet).clone());
     fleet.ok(&found(100, Some(BACKUP), one(other, Some(&known), ""), true));
-    assert_eq!(task(&fleet, looking(100)), TaskPhase::Succeeded);
+    let ended = &fleet.state.task(looking(100)).unwrap().status;
+    assert_eq!((ended.phase, ended.message.as_str()), (TaskPhase::Failed, "2 backups, 1 of them damaged"));
     let adopted = fleet.state.backup(other).unwrap();
     assert!(adopted.metadata.name.as_str().starts_with("nightly-found-"), "{adopted:?}");
     assert_eq!((adopted.status.phase, adopted.status.disks.len()), (BackupPhase::Ready, 1));
 
     fleet.write_ok(look(101, true));
     fleet.ok(&found(101, None, one(BACKUP, None, ""), true));
-    assert_eq!(backup(&fleet).status.phase, BackupPhase::Ready);
+    assert_eq!(
+        (backup(&fleet).status.phase, task(&fleet, looking(101))),
+        (BackupPhase::Ready, TaskPhase::Succeeded)
+    );
 }
 
-/// A backup whose file is missing counts as damaged, also when only the files are listed. One that was just made may not be listed yet.
+/// A backup whose file is missing counts as damaged, also when only the files are listed. One that was made as the check began may not be
+/// listed.
 #[test]
 fn a_missing_backup_is_found() {
     let mut fleet = backed_up();
@@ -346,8 +362,8 @@ fn a_missing_backup_is_found() {
         fleet.ok(&found(number, None, files, true));
         assert_eq!(backup(&fleet).status.phase, expected, "{}", backup(&fleet).status.message);
     };
-    check(100, 1_000, Vec::new(), BackupPhase::Ready);
-    check(101, 7_200_000, Vec::new(), BackupPhase::Damaged);
+    check(100, 0, Vec::new(), BackupPhase::Ready);
+    check(101, 1_000, Vec::new(), BackupPhase::Damaged);
     check(102, 1_000, one(BACKUP, None, ""), BackupPhase::Ready);
     // Backups after the last one of these were not checked yet.
     fleet.write_ok(look(103, false));
@@ -371,4 +387,54 @@ fn damage_outlives_the_making() {
     fleet.ok(&made());
     let status = &backup(&fleet).status;
     assert_eq!((status.phase, status.message.contains("1 of 2 MiB")), (BackupPhase::Damaged, true));
+}
+
+/// While a change of disks waits for a restart, a backup has the disks that the guest has, and names those that it has not.
+#[test]
+fn a_pending_change_of_disks_does_not_prevent_a_backup() {
+    let mut fleet = fleet();
+    reports(&mut fleet, "");
+    let vm = fleet.state.vm(vm_id(1)).unwrap();
+    let (revision, mut spec) = (vm.metadata.revision, VmSpec::clone(&vm.spec));
+    spec.disks.push(disk("vdc"));
+    fleet.write_ok(Write::UpdateVm { uid: vm_id(1), revision, labels: Labels::new(), spec });
+    fleet.write_ok(create("vm1"));
+    let names = |spec: &VmSpec| spec.disks.iter().map(|disk| disk.name.to_string()).collect::<Vec<_>>();
+    assert_eq!(names(fleet.state.snapshot(SNAPSHOT).unwrap().status.vm_spec.as_ref().unwrap()), ["vda"]);
+    let status = &backup(&fleet).status;
+    assert_eq!(names(status.vm_spec.as_ref().unwrap()), ["vda", "vdb"]);
+    assert_eq!(status.left_out[&name("vdc")], "not attached to the running VM yet");
+    assert_eq!(fleet.state.vm(vm_id(1)).unwrap().status.pending, ["disks[vdc]"]);
+}
+
+/// A migration is accepted as soon as the backup is Ready, although its snapshot is still being removed.
+#[test]
+fn a_vm_can_be_migrated_once_its_backup_is_ready() {
+    let mut fleet = backed_up();
+    assert_eq!(snapshot(&fleet), Some(SnapshotPhase::Deleting));
+    fleet.write_ok(Fleet::migration(1, 1, None));
+}
+
+/// At the level of release 0.3 the state is what that release makes of the same log, and has nothing that it cannot read.
+#[test]
+fn backups_at_level_3_are_as_they_were() {
+    let mut fleet = fleet_at(Level::BACKUPS);
+    reports(&mut fleet, "");
+    let planned = |fleet: &Fleet, time_zone: &str| {
+        let mut pool = fleet.state.pool(PoolId(POOL)).unwrap().clone();
+        pool.spec.backups = Some(BackupPlan { time_zone: time_zone.to_owned(), ..BackupPlan::default() });
+        Write::Object(ObjectWrite::Update { uid: POOL, object: Box::new(pool.into()) })
+    };
+    let refused = fleet.write_refused(planned(&fleet, "Europe/Berlin"));
+    assert!(refused.message.contains("needs feature level 4"), "{refused}");
+    fleet.write_ok(planned(&fleet, ""));
+    fleet.write_ok(create("vm1"));
+    fleet.ok(&taken());
+    fleet.ok(&made());
+    assert!(fleet.write_refused(Fleet::migration(1, 1, None)).message.contains("is being backed up"));
+    fleet.write_ok(look(100, true));
+    fleet.ok(&found(100, None, one(BACKUP, None, "its end is missing"), true));
+    assert_eq!(task(&fleet, looking(100)), TaskPhase::Succeeded);
+    let status = &fleet.state.pool(PoolId(POOL)).unwrap().status;
+    assert!(status.schedules.is_empty() && status.verified.is_none(), "{status:?}");
 }

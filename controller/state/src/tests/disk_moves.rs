@@ -43,6 +43,7 @@ pub(super) fn fleet() -> Fleet {
             problem: String::new(),
             discarded: Default::default(),
             luns: Default::default(),
+            damage_met: None,
         };
         seen.pools.insert(name(called), there);
     }

@@ -115,6 +115,7 @@ fn report(fleet: &mut Fleet, host: u64, discarded: &[VolumeId]) {
             problem: String::new(),
             discarded: discarded.iter().map(|volume| volume.0).collect(),
             luns: Vec::new(),
+            damage_met: None,
         };
         capabilities.pools.insert(name(called), seen);
     }

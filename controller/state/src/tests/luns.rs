@@ -79,6 +79,7 @@ fn reports_of(fleet: &mut Fleet, host: u64, luns: &[(u16, u64)]) {
         problem: String::new(),
         discarded: Default::default(),
         luns: luns.collect(),
+        damage_met: None,
     };
     let capabilities = HostCapabilities { pools: [(name("san"), seen)].into(), ..capabilities() };
     fleet.ok(&Command::SetCapabilities { host: host_id(host), session: 1, capabilities });
@@ -219,6 +220,8 @@ fn luns_are_no_place_for_files() {
         description: String::new(),
         expires: false,
         bandwidth_mib_s: 0,
+        schedule: None,
+        utc_offset_min: 0,
     };
     let backup: Backup = written("b", BackupId(Uuid::nil()), Revision(0), spec);
     let refused = fleet.write_refused(create(Uuid::from_u128(9), Box::new(backup.into())));

@@ -33,6 +33,7 @@ fn reports(fleet: &mut Fleet, free_mib: u64) {
         problem: String::new(),
         discarded: Default::default(),
         luns: Default::default(),
+        damage_met: None,
     };
     let capabilities = HostCapabilities { pools: [(name("share"), seen)].into(), ..capabilities() };
     fleet.ok(&Command::SetCapabilities { host: host_id(0), session: 1, capabilities });

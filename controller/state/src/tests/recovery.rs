@@ -33,6 +33,7 @@ fn fleet() -> Fleet {
         problem: String::new(),
         discarded: Default::default(),
         luns: Vec::new(),
+        damage_met: None,
     };
     let capabilities = HostCapabilities { pools: [(name("new"), seen)].into(), ..capabilities() };
     fleet.ok(&Command::SetCapabilities { host: host_id(0), session: 1, capabilities });

@@ -33,6 +33,7 @@ fn fleet() -> Fleet {
         problem: String::new(),
         discarded: Default::default(),
         luns: Default::default(),
+        damage_met: None,
     };
     let capabilities = HostCapabilities { pools: [(name("share"), seen)].into(), ..capabilities() };
     fleet.ok(&Command::SetCapabilities { host: host_id(0), session: 1, capabilities });
@@ -133,6 +134,7 @@ fn a_host_takes_in_what_it_has_room_for() {
             problem: String::new(),
             discarded: Default::default(),
             luns: Default::default(),
+            damage_met: None,
         };
         let capabilities = HostCapabilities { pools: [(local_pool(), seen)].into(), ..capabilities() };
         fleet.ok(&Command::SetCapabilities { host: host_id(host), session: 1, capabilities });

@@ -87,11 +87,12 @@ pub(crate) fn create(
     meta::validate_labels(labels)?;
     let mut vm = draft.take::<Vm>(spec.vm)?;
     let runs = refuse_unsettled(draft.state, &vm)?;
-    let kept = backup.map_or_else(|| vm.spec.clone(), |_| vm.spec.backed_up().into());
+    let taken = backup.map_or_else(|| vm.clone(), |_| crate::backup::as_it_runs(draft.state, vm.clone()).0);
+    let kept = backup.map_or_else(|| vm.spec.clone(), |_| taken.spec.backed_up().into());
     if backup.is_none() {
         kept.keeps_snapshots(spec.memory)?;
     }
-    refuse_impossible(&vm, spec, runs)?;
+    refuse_impossible(&taken, spec, runs)?;
     make_room(draft, &vm, name)?;
     let host = worker(draft.state, &vm, "snapshot")?;
     let stays = spec.memory || kept.has_local_disks();

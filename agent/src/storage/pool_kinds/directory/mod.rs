@@ -17,6 +17,8 @@ use dunlin_model::desired::{PoolOrder, VolumeOrder};
 use uuid::Uuid;
 
 use super::{HostView, LOOK_INTERVAL, PoolVerbs, VolumeVerbs, away};
+use crate::durable;
+use crate::storage::backups::Store;
 use crate::storage::pools::{MARKER, PoolOrders};
 use marker::Marker;
 use removals::Removals;
@@ -72,7 +74,9 @@ pub(super) async fn look(orders: &PoolOrders, order: &PoolOrder) -> HostPool {
             // It is tried again at the next look. Until then no image is removed.
             tracing::debug!(path = order.path, %error, "could not note in a storage pool that the cluster was restored");
         }
-        Ok(HostPool { prepared_by, total_mib, free_mib, ..away(order, String::new()) })
+        let backups = Store::of(Path::new(&order.path));
+        let damage_met = durable::on_own_thread(move || Ok(backups.damage_met())).await.unwrap_or_default();
+        Ok(HostPool { prepared_by, total_mib, free_mib, damage_met, ..away(order, String::new()) })
     };
     seen.await.unwrap_or_else(|problem: String| away(order, problem))
 }

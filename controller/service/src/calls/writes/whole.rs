@@ -22,6 +22,7 @@ const MAC_TRIES_MAX: usize = 16;
 
 /// The write that creates an object.
 pub(super) fn anew(object: Object, state: &State) -> Result<Write, Fault> {
+    refuse_unknown_zones(&object)?;
     match object {
         Object::Vm(vm) => Ok(create_vm(vm, state)?),
         Object::Image(image) => Ok(create_image(image)?),
@@ -157,6 +158,7 @@ pub(super) fn replaced(
             Ok(Write::UpdateSnapshot { uid: SnapshotId(uid), revision, labels: metadata.labels, spec })
         }
         mut object if object.kind().takes(Verb::Update) => {
+            refuse_unknown_zones(&object)?;
             object.set_revision(revision);
             Ok(Write::Object(ObjectWrite::Update { uid, object: Box::new(object) }))
         }
@@ -165,6 +167,11 @@ pub(super) fn replaced(
             Err(Invalid::new("kind", "this kind cannot be updated", allowed))
         }
     }
+}
+
+/// `apply` cannot check this: controllers of two releases may know different time zones.
+fn refuse_unknown_zones(object: &Object) -> Result<(), Invalid> {
+    if let Object::Pool(pool) = object { pool.spec.refuse_unknown_zones() } else { Ok(()) }
 }
 
 fn replaced_vm(

@@ -1,0 +1,78 @@
+//! Tasks that the leader starts on storage pools with backups: a check after a host has met damage, verifications by schedule, and
+//! freeing space for a backup that is due.
+//!
+//! The uid of such a task follows from its cause, so a new leader starts none twice.
+
+use std::collections::BTreeMap;
+
+use dunlin_model::host::HostPhase;
+use dunlin_model::pool::Pool;
+use dunlin_model::task::{Act, TaskPhase, TaskSpec};
+use dunlin_model::{Kind, Name, PoolId, TaskId, Timestamp};
+use dunlin_state::{Command, Stamp, State, Write, apply};
+
+use super::backup_plan::{RETRY_MS, TRIES_MAX};
+use super::drain::uid_of;
+
+pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
+    let damage_met = damage_met(state);
+    for pool in state.pools().filter(|pool| !pool.spec.maintenance) {
+        let met = damage_met.get(&pool.metadata.uid).copied();
+        if let Some(met) = met.filter(|_| met > pool.status.damage_checked) {
+            commands.extend(start(state, now, pool, Act::CheckBackups { verify: false }, &[met.0]));
+        }
+        let due = pool.spec.verify.as_ref().map(|timetable| timetable.due_since(now));
+        if let Some(due) = due.filter(|_| due > pool.status.verified) {
+            commands.extend(start(state, now, pool, Act::CheckBackups { verify: true }, &[due.0]));
+        }
+    }
+}
+
+/// When hosts that are up have last met damage in each pool.
+fn damage_met(state: &State) -> BTreeMap<PoolId, Timestamp> {
+    let up = state.hosts().filter(|host| host.status.phase == HostPhase::Up);
+    let mut latest = BTreeMap::new();
+    for seen in up.flat_map(|host| host.status.capabilities.pools.values()) {
+        if let Some(met) = seen.damage_met {
+            latest.entry(seen.uid).and_modify(|at: &mut Timestamp| *at = met.max(*at)).or_insert(met);
+        }
+    }
+    latest
+}
+
+/// Frees space in a full pool: once for each turn of a schedule, and again when backups were deleted.
+pub(super) fn reclaim(state: &State, now: Timestamp, pool: &Pool, due: Timestamp) -> Option<Command> {
+    let backups = state.backups().filter(|backup| backup.spec.pool == pool.metadata.name).count();
+    start(state, now, pool, Act::Reclaim, &[due.0, backups as u64])
+}
+
+/// The command that starts a task for this cause. None while such a task runs, if it would be refused, and once it was cancelled or
+/// tried often enough.
+fn start(state: &State, now: Timestamp, pool: &Pool, act: Act, cause: &[u64]) -> Option<Command> {
+    let (pool_uid, name) = (pool.metadata.uid.0, &pool.metadata.name);
+    if state.active_tasks().any(|task| task.spec.uid == pool_uid && task.spec.act == act) {
+        return None;
+    }
+    let cause: Vec<u8> = cause.iter().flat_map(|number| number.to_be_bytes()).collect();
+    let restored = state.restored_at().0.to_be_bytes();
+    let uid_of_try = |tries: usize| {
+        let tries = (tries as u64).to_be_bytes();
+        TaskId(uid_of(&[pool_uid.as_bytes(), act.as_str().as_bytes(), &cause, &tries, &restored]))
+    };
+    let tried: Vec<_> = (0..TRIES_MAX).map_while(|tries| state.task(uid_of_try(tries))).collect();
+    let may_try = tried.last().is_none_or(|last| {
+        let has_rested = last.status.ended.is_some_and(|ended| now.millis_since(ended) >= RETRY_MS);
+        has_rested && last.status.phase != TaskPhase::Cancelled
+    });
+    if !may_try || tried.len() == TRIES_MAX {
+        return None;
+    }
+    let uid = uid_of_try(tried.len());
+    let tail = format!("{}-{:08x}", act.as_str(), uid.0.as_fields().0);
+    let spec = TaskSpec { act, kind: Kind::Pool, uid: pool_uid, name: name.clone() };
+    let write = Write::CreateTask { uid, name: Name::with_tail(name.as_str(), &tail).ok()?, spec };
+    let command = Command::Write { key: format!("upkeep-{uid}"), write };
+    // This avoids proposing every second what would be refused.
+    let outcome = apply(&mut state.clone(), &Stamp { index: 0, time: now }, &command).ok()?;
+    (!outcome.repeated).then_some(command)
+}
