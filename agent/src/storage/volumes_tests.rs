@@ -69,6 +69,7 @@ impl TestHost {
             source: String::new(),
             pool: None,
             cloned_from: None,
+            project: None,
         };
         self.catalog.insert(name.parse().unwrap(), spec);
     }

@@ -23,6 +23,7 @@ fn image(fake: &Fake, format: ImageFormat, bytes: &[u8]) -> ImageSpec {
         source: String::new(),
         pool: None,
         cloned_from: None,
+        project: None,
     }
 }
 

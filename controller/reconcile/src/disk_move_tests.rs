@@ -113,7 +113,15 @@ fn look(fleet: &mut Fleet) {
 fn a_pool_is_emptied() {
     let mut fleet = fleet();
     let (format, sha256, pool) = (ImageFormat::Qcow2, "7".repeat(64), Some(name("old")));
-    let spec = ImageSpec { cloned_from: None, format, sha256, size_bytes: 1, source: String::new(), pool };
+    let spec = ImageSpec {
+        cloned_from: None,
+        project: None,
+        format,
+        sha256,
+        size_bytes: 1,
+        source: String::new(),
+        pool,
+    };
     let (uid, labels) = (ImageId(Uuid::from_u128(91)), Labels::new());
     fleet.write(Write::CreateImage { uid, name: name("golden"), labels, spec });
     let spec = TaskSpec {

@@ -68,7 +68,15 @@ impl Fleet {
         let mut fleet = Self::new(BalanceMode::Off);
         let name: Name = "dvd".parse().unwrap();
         let (format, sha256, source) = (ImageFormat::Raw, "7".repeat(64), String::new());
-        let spec = ImageSpec { cloned_from: None, format, sha256, size_bytes: 5 << 30, source, pool: None };
+        let spec = ImageSpec {
+            cloned_from: None,
+            project: None,
+            format,
+            sha256,
+            size_bytes: 5 << 30,
+            source,
+            pool: None,
+        };
         let uid = ImageId(Uuid::from_u128(91));
         fleet.write(Write::CreateImage { uid, name: name.clone(), labels: Labels::new(), spec });
         let before = fleet.state.vm(vm(0)).unwrap();

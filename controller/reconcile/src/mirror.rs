@@ -204,6 +204,7 @@ mod tests {
             source: String::new(),
             pool: Some(gold.clone()),
             cloned_from: None,
+            project: None,
         };
         let (uid, labels) = (ImageId(uid), Labels::new());
         fleet.write(Write::CreateImage { uid, name: gold.clone(), labels: labels.clone(), spec });

@@ -12,6 +12,7 @@ pub(super) fn image(name: &str, sha256: &str, size_bytes: u64) -> v1::CreateRequ
         source: String::new(),
         pool: None,
         cloned_from: None,
+        project: None,
     };
     let metadata = v1::Metadata { name: name.into(), ..v1::Metadata::default() };
     let image = v1::Image { metadata: Some(metadata), spec: Some(spec), status: None };

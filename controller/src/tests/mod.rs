@@ -9,6 +9,7 @@ mod clones;
 mod failover;
 mod objects;
 mod observing;
+mod projects;
 mod rest;
 mod rights;
 mod stored;

@@ -161,6 +161,7 @@ fn forget_vm(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
 }
 
 fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
+    image::project::refuse_foreign(draft.state, write)?;
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
             pool::refuse_discarded(draft.state, *uid)?;

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use dunlin_model::{Object, Revision};
+use dunlin_model::{Object, ProjectId, Revision};
 use imbl::Vector;
 use thiserror::Error;
 
@@ -22,6 +22,32 @@ pub struct Change {
     pub object: Arc<Object>,
     /// The object was deleted.
     pub deleted: bool,
+    /// Whose the object was at that revision. Who may see the change depends on this, not on what has become of the object since.
+    pub owner: Owner,
+    /// Objects that got another owner by this change: the object itself, and what belongs to it, such as the snapshots of a VM.
+    pub transfers: Option<Arc<[Transfer]>>,
+}
+
+/// Whom an object belongs to. A project is given by its uid, because a later project may get its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// The whole cluster.
+    Cluster,
+    /// Every project: the object is public.
+    Everybody,
+    /// One project.
+    Project(ProjectId),
+}
+
+/// An object that has got another owner.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Transfer {
+    /// The object as its former owner last had it.
+    pub object: Arc<Object>,
+    /// The former owner.
+    pub from: Owner,
+    /// The new owner.
+    pub to: Owner,
 }
 
 /// Changes after the requested revision are no longer complete.

@@ -1,7 +1,7 @@
 //! Writes with a condition, and writes by which a field manager takes ownership of fields.
 
 use dunlin_model::merge::{Fields, changed};
-use dunlin_model::{ErrorCode, Kind, Object};
+use dunlin_model::{Kind, Object};
 use uuid::Uuid;
 
 use crate::command::{Claim, Expected, ObjectWrite, RightsWrite, Write};
@@ -17,8 +17,7 @@ pub(crate) fn write(
     carry_out: impl FnOnce(&mut Draft, &Write) -> Result<(), Rejected>,
 ) -> Result<(), Rejected> {
     if let Some(Expected { kind, uid, revision }) = expect {
-        let noun = kind.to_string().to_ascii_lowercase();
-        let gone = || Rejected::new(ErrorCode::NotFound, format!("no {noun} has the uid {uid}"));
+        let gone = || Rejected::no_uid(*kind, *uid);
         let object = draft.state.object(*kind, *uid).cloned().ok_or_else(gone)?;
         refuse_stale(Object::clone(&object), *revision)?;
     }

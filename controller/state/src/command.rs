@@ -326,6 +326,7 @@ impl Write {
             Self::CloneVm { new, .. } => new.spec.level().max(Level::CLONES),
             Self::CreateMigration { spec, .. } => spec.limits.level(),
             Self::CreateImage { spec, .. } => spec.level(),
+            Self::UpdateImage { spec, .. } if spec.project.is_some() => spec.level(),
             Self::AdoptVm { spec, .. } => spec.level().max(Level::ADOPTION),
             Self::ReleaseVm { .. } => Level::ADOPTION,
             Self::CreateSnapshot { .. } | Self::UpdateSnapshot { .. } | Self::DeleteSnapshot { .. } => {
@@ -336,10 +337,7 @@ impl Write {
             Self::UpdateCluster { spec, .. } if !spec.migration_tls.is_default() => Level::MIGRATION_TLS,
             Self::UpdateCluster { spec, .. } if !spec.cpu_baseline.is_empty() => Level::CPU_BASELINE,
             Self::Rights(write) => write.level(),
-            Self::Object(ObjectWrite::Create { object, .. } | ObjectWrite::Update { object, .. }) => {
-                object.level()
-            }
-            Self::Object(write) => write.kind().facts().since,
+            Self::Object(write) => write.level(),
             _ => Level::OLDEST,
         }
     }

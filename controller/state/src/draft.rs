@@ -2,8 +2,10 @@
 //!
 //! Updates whatever depends on objects, however they change: revisions, indexes, reservations, history, events.
 
+mod owner_changes;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_model::event::{About, Event, EventLevel, EventSpec, EventStatus};
@@ -17,7 +19,6 @@ use dunlin_model::{
 };
 use uuid::Uuid;
 
-use crate::changes::Change;
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
 use crate::{Rejected, State, Typed, addresses, own_names, owners, reason, usage};
@@ -32,6 +33,8 @@ pub(crate) struct Draft<'a> {
     revision: Revision,
     /// Changed objects, in the order of their first change. For a removed one, the object as it last was.
     touched: Vec<(Key, Option<Arc<Object>>)>,
+    /// Objects that have moved to another project, as they were before.
+    moved: BTreeMap<Key, Arc<Object>>,
     events: Vec<EventSpec>,
     result: Option<(Kind, Uuid)>,
     /// A field manager applies a document, and will own the changed fields.
@@ -41,7 +44,15 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(state: &'a mut State) -> Self {
         let revision = state.revision.next();
-        Self { state, revision, touched: Vec::new(), events: Vec::new(), result: None, claiming: false }
+        Self {
+            state,
+            revision,
+            touched: Vec::new(),
+            moved: BTreeMap::new(),
+            events: Vec::new(),
+            result: None,
+            claiming: false,
+        }
     }
 
     /// The time of the command.
@@ -53,10 +64,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn take<T: Typed + Clone>(&mut self, id: T::Id) -> Result<T, Rejected> {
         self.result = Some((T::KIND, T::raw(id)));
         let found = self.state.get::<T>(id).cloned();
-        found.ok_or_else(|| {
-            let noun = T::KIND.to_string().to_ascii_lowercase();
-            Rejected::new(ErrorCode::NotFound, format!("no {noun} has the uid {}", T::raw(id)))
-        })
+        found.ok_or_else(|| Rejected::no_uid(T::KIND, T::raw(id)))
     }
 
     /// The metadata of a new object. Refused if its name or uid is taken.
@@ -102,6 +110,9 @@ impl<'a> Draft<'a> {
             && !self.claiming
         {
             owners::release(self.state, key, old, &object);
+        }
+        if let Some(old) = old.as_ref().filter(|old| old.project() != object.project()) {
+            self.moved.entry(key).or_insert_with(|| Arc::clone(old));
         }
         object.set_revision(self.revision);
         let new = Arc::new(object);
@@ -171,7 +182,8 @@ impl<'a> Draft<'a> {
                 let deleted = removed.is_some();
                 let current = removed.as_ref().or_else(|| self.state.objects.get(key));
                 if let Some(object) = current {
-                    let change = Change { revision: self.revision, object: Arc::clone(object), deleted };
+                    let before = self.moved.get(key);
+                    let change = owner_changes::change(self.state, self.revision, object, deleted, before);
                     self.state.history.push(change);
                 }
             }

@@ -1,6 +1,8 @@
 //! Images: names for data that are stored already.
 //!
-//! Users delete images. Only those that were made for linked clones are deleted automatically, once nothing needs them.
+//! Users delete images. Only those that were made for clones are deleted automatically, once nothing needs them.
+
+pub(crate) mod project;
 
 use std::collections::BTreeSet;
 
@@ -10,10 +12,10 @@ use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, ImageId, Kind, Labels, Name, Revision, Timestamp, meta};
+use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Labels, Name, Revision, Timestamp, meta};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, State};
+use crate::{Rejected, State, quota};
 
 /// Number of users of an image named in a refusal; the rest are counted.
 const NAMED_MAX: usize = 3;
@@ -32,6 +34,7 @@ pub(crate) fn create(
         let found = draft.state.find::<Pool>(pool)?;
         found.spec.refuse_without(PoolVerb::LinkedDisks, "spec.pool", pool)?;
     }
+    quota::admit_image(draft.state, spec)?;
     meta::validate_labels(labels)?;
     let metadata = draft.new_metadata::<Image, _>(uid, uid.0, name, labels)?;
     let image = Image { metadata, spec: spec.clone(), status: ImageStatus::default() };
@@ -59,6 +62,11 @@ pub(crate) fn update(
     let mut image = draft.take::<Image>(uid)?;
     refuse_stale(image.clone(), read)?;
     meta::validate_labels(labels)?;
+    if image.spec.project != spec.project {
+        let problem = "cannot be changed; import the image again under another name";
+        let allowed = image.spec.project.as_ref().map_or("none", Name::as_str);
+        return Err(Invalid::new("spec.project", problem, allowed).into());
+    }
     if image.spec != *spec {
         let name = &image.metadata.name;
         let message =
@@ -99,22 +107,33 @@ fn users(state: &State, image: &Image) -> Vec<String> {
         image.spec.pool.is_some() && copies.any(|copy| copy.sha256 == image.spec.sha256)
     };
     let vms = state.vms().filter(|vm| vm.spec.images().contains(name) || built(vm) || copied(vm));
-    let vms = vms.map(|vm| vm.metadata.name.to_string());
+    // A VM keeps its images when it moves to another project, whose objects the owners of the image must not learn of.
+    let is_own = |vm: &Vm| image.spec.is_open_to(Some(&vm.spec.project));
+    let vms =
+        vms.map(
+            |vm| if is_own(vm) { vm.metadata.name.to_string() } else { "a VM of another project".to_owned() },
+        );
     // To revert to the snapshot, the image is needed again.
     let then = |snapshot: &&Snapshot| {
         snapshot.status.vm_spec.as_ref().is_some_and(|then| then.images().contains(name))
     };
-    let kept = state.snapshots().filter(then).map(|kept| format!("snapshot {}", kept.metadata.name));
+    let kept = state.snapshots().filter(then).map(|kept| match state.vm(kept.spec.vm).is_none_or(is_own) {
+        true => format!("snapshot {}", kept.metadata.name),
+        false => "a snapshot of another project".to_owned(),
+    });
     // A volume is made from its image when it is first used.
     let volumes = state.volumes().filter(|volume| volume.spec.image.as_ref() == Some(name));
-    let volumes = volumes.map(|volume| format!("volume {}", volume.metadata.name));
+    let volumes = volumes.map(|volume| match image.spec.is_open_to(Some(&volume.spec.project)) {
+        true => format!("volume {}", volume.metadata.name),
+        false => "a volume of another project".to_owned(),
+    });
     let templates = state.templates().filter(|template| template.spec.images().contains(name));
     let templates = templates.map(|template| format!("template {}", template.metadata.name));
     vms.chain(kept).chain(volumes).chain(templates).collect()
 }
 
 impl State {
-    /// Images that were made for linked clones, and that nothing needs any more.
+    /// Images that were made for clones, and that nothing needs any more.
     #[must_use]
     pub fn spent_images(&self, now: Timestamp) -> Vec<ImageId> {
         // While the snapshot of the original exists, a clone may still be made from the image. After a day that is no longer expected.

@@ -3,6 +3,7 @@
 mod coming;
 pub(crate) mod pools;
 
+use dunlin_model::image::ImageSpec;
 use dunlin_model::project::{Project, ProjectSpec, Used, is_default};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Vm, VmSpec};
@@ -10,7 +11,7 @@ use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Name};
 
 use crate::disks::kept;
-use crate::usage::{same_size, taken, taken_by, taken_by_volume};
+use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_volume};
 use crate::{Rejected, State};
 use coming::coming;
 
@@ -35,6 +36,12 @@ pub(crate) fn admit_volume(
     let had = before.map(|before| taken_by_volume(&before.spec)).unwrap_or_default();
     let was = before.map(|before| &before.spec.project);
     judge(state, (was, &had), &spec.project, &taken_by_volume(spec))
+}
+
+/// The same for a new image. Public ones count for no project.
+pub(crate) fn admit_image(state: &State, spec: &ImageSpec) -> Result<(), Rejected> {
+    let Some(project) = &spec.project else { return Ok(()) };
+    judge(state, (None, &Used::default()), project, &taken_by_image(spec))
 }
 
 /// The same for a disk or volume that moves to another storage pool.

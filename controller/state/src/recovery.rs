@@ -25,7 +25,7 @@ use crate::command::ObjectWrite;
 use crate::draft::Draft;
 use crate::plain;
 use crate::volume::names;
-use crate::{Rejected, State, act, pool, vm};
+use crate::{Rejected, State, act, image, pool, vm};
 
 /// What a task is to recover, and how.
 #[derive(Clone, Copy)]
@@ -159,6 +159,7 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
         );
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
+    image::project::refuse_new(draft.state, &spec, &BTreeSet::new())?;
     // The uid counts as chosen by a user: after a restore the guest may still run somewhere, so the VM starts only once
     // every host has reported.
     vm::create(draft, *uid, true, name, labels, &spec)?;
@@ -215,7 +216,8 @@ fn as_here(state: &State, found: &FoundVm) -> Returned {
         }
     }
     let mut lacks = missing.clone();
-    lacks.extend(take_lost_media(state, &mut spec));
+    let project = spec.project.clone();
+    lacks.extend(take_lost_media(state, Some(&project), &mut spec));
     if spec.placement.host.as_ref().is_some_and(|host| state.host_named(host).is_none()) {
         spec.placement.host = None;
     }
@@ -228,11 +230,11 @@ fn as_here(state: &State, found: &FoundVm) -> Returned {
     Returned { spec, missing, lacks }
 }
 
-/// Removes media from the drives of a VM whose images this cluster does not have. Returns them in words.
-fn take_lost_media(state: &State, spec: &mut VmSpec) -> Vec<String> {
+/// Removes media from the drives of a VM whose images this cluster does not have for its project. Returns them in words.
+fn take_lost_media(state: &State, project: Option<&Name>, spec: &mut VmSpec) -> Vec<String> {
     let mut lost = Vec::new();
     let is_gone = |medium: Option<&FileRef>| {
-        medium.and_then(FileRef::image).is_some_and(|image| state.image_named(image).is_none())
+        medium.and_then(FileRef::image).is_some_and(|image| state.image_for(project, image).is_err())
     };
     for drive in spec.cdroms.iter_mut().filter(|drive| is_gone(drive.medium.as_ref())) {
         drive.medium = None;

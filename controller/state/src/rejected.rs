@@ -1,8 +1,9 @@
 //! [`Rejected`]: why `apply` refused a command. Every controller refuses the same commands for the same reasons.
 
-use dunlin_model::{ErrorCode, Invalid, Object};
+use dunlin_model::{ErrorCode, Invalid, Kind, Object};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use uuid::Uuid;
 
 /// A refusal of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -20,6 +21,26 @@ impl Rejected {
     /// A refusal without an object.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), current: None }
+    }
+
+    /// The refusal for a name or uid that no object has. Objects that the caller may not see get the same.
+    #[must_use]
+    pub fn not_found(kind: Kind, text: &str) -> Self {
+        let noun = kind.to_string().to_ascii_lowercase();
+        Self::new(ErrorCode::NotFound, format!("no {noun} is called {text:?}"))
+    }
+
+    /// The same for a write that gives only a uid.
+    #[must_use]
+    pub fn no_uid(kind: Kind, uid: Uuid) -> Self {
+        let noun = kind.to_string().to_ascii_lowercase();
+        Self::new(ErrorCode::NotFound, format!("no {noun} has the uid {uid}"))
+    }
+
+    /// Adds a hint about other objects to [`Self::not_found`]. The service removes it for callers who may not see them.
+    #[must_use]
+    pub fn hint(self, hint: &str) -> Self {
+        Self { message: format!("{}; {hint}", self.message), ..self }
     }
 }
 

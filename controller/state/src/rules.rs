@@ -99,17 +99,17 @@ pub(crate) fn check(state: &State, vm: &Vm, host: &Host) -> Result<(), Rejected>
     for rule in placement.rules.iter().filter(|rule| rule.keeps_apart()) {
         if let Some(other) = candidates(state, rule, host).find(|other| clashes(state, vm, rule, other, host))
         {
-            let other = &other.metadata.name;
+            let other = called(other, vm);
             return refuse(format!(
-                "VM {name} must be {rule}, but VM {other} is on host {there} or in its rack or zone"
+                "VM {name} must be {rule}, but {other} is on host {there} or in its rack or zone"
             ));
         }
     }
     if let Some(other) = on_host(state, host.metadata.uid).find(|other| {
         other.metadata.uid != vm.metadata.uid && any_of(&placement.apart_from, &other.metadata.labels)
     }) {
-        let other = &other.metadata.name;
-        return refuse(format!("VM {name} must be apart from VM {other}, which is on host {there}"));
+        let other = called(other, vm);
+        return refuse(format!("VM {name} must be apart from {other}, which is on host {there}"));
     }
     check_others(state, vm, host)
 }
@@ -129,13 +129,21 @@ fn check_others(state: &State, vm: &Vm, host: &Host) -> Result<(), Rejected> {
             let plain = any_of(&theirs.apart_from, labels)
                 && places(state, other).any(|place| same_place(place, host, Scope::Host));
             if rule.is_some() || plain {
-                let (name, other, there) = (&vm.metadata.name, &other.metadata.name, &host.metadata.name);
-                let message = format!("a rule of VM {other} keeps VM {name} away from host {there}");
+                let (name, other, there) = (&vm.metadata.name, called(other, vm), &host.metadata.name);
+                let message = format!("a rule of {other} keeps VM {name} away from host {there}");
                 return Err(Rejected::new(ErrorCode::WrongState, message));
             }
         }
     }
     Ok(())
+}
+
+/// How a refusal for `vm` names another VM. Whoever reads it may have no rights in other projects.
+fn called(other: &Vm, vm: &Vm) -> String {
+    match other.spec.project == vm.spec.project {
+        true => format!("VM {}", other.metadata.name),
+        false => "a VM of another project".to_owned(),
+    }
 }
 
 fn any_of(wanted: &Labels, labels: &Labels) -> bool {

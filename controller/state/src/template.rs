@@ -1,6 +1,6 @@
 //! Users' writes of templates. A VM that was made from a template does not need it, but it needs the images in there.
 
-use dunlin_model::image::Image;
+use dunlin_model::project::Project;
 use dunlin_model::template::{Template, TemplateStatus, TemplateVersion};
 use dunlin_model::{Invalid, Name};
 
@@ -9,9 +9,13 @@ use crate::plain::Plain;
 use crate::{Rejected, State};
 
 impl Plain for Template {
-    /// Refuses a new version with the number of one that was deleted.
+    /// Refuses another project, and a new version with the number of one that was deleted.
     fn complete(&mut self, _: &State, stored: Option<&Self>) -> Result<(), Rejected> {
         let Some(stored) = stored else { return Ok(()) };
+        if self.spec.project != stored.spec.project {
+            let allowed = stored.spec.project.as_ref().map_or("none", Name::as_str);
+            return Err(Invalid::new("spec.project", "cannot be changed", allowed).into());
+        }
         let last = stored.status.last_number;
         let is_there = |number| stored.spec.versions.iter().any(|version| version.number == number);
         let is_reused = |version: &&TemplateVersion| version.number <= last && !is_there(version.number);
@@ -24,7 +28,20 @@ impl Plain for Template {
 
     fn check(&self, state: &State) -> Result<(), Rejected> {
         self.spec.validate()?;
-        self.spec.images().into_iter().try_for_each(|image| state.find::<Image>(image).map(drop))
+        let project = self.spec.project.as_ref();
+        project.map(|project| state.find::<Project>(project)).transpose()?;
+        self.spec.images().into_iter().try_for_each(|image| state.image_for(project, image).map(drop))?;
+        // Older clients make public images for every new version, which would show the disks of a project to all.
+        let mut own = self.spec.versions.iter().flat_map(|version| &version.images);
+        match own
+            .find(|name| state.image_named(name).is_some_and(|image| image.spec.project.as_ref() != project))
+        {
+            Some(name) => {
+                let problem = format!("image {name} was made for the template, but is public");
+                Err(Invalid::new("spec.versions", problem, "images of the template's project").into())
+            }
+            None => Ok(()),
+        }
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {

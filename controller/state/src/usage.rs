@@ -7,7 +7,7 @@ pub(crate) mod pools;
 
 use std::collections::BTreeMap;
 
-use dunlin_model::image::Image;
+use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::project::Used;
 use dunlin_model::vm::{Disk, DiskSource, KeptDisk, Vm, VmSpec};
 use dunlin_model::volume::VolumeSpec;
@@ -45,11 +45,24 @@ pub(crate) fn taken_by_volume(spec: &VolumeSpec) -> Used {
     Used { storage_mib: spec.size_mib, pools_mib: in_pool.into_iter().collect(), ..Used::default() }
 }
 
+/// What an image of a project counts: its file. One that a clone has made counts nothing, because the disks of the clone do.
+pub(crate) fn taken_by_image(spec: &ImageSpec) -> Used {
+    if spec.cloned_from.is_some() {
+        return Used::default();
+    }
+    let storage_mib = spec.size_bytes.div_ceil(1 << 20);
+    let pools_mib = spec.pool.iter().map(|pool| (pool.clone(), storage_mib)).collect();
+    Used { storage_mib, pools_mib, ..Used::default() }
+}
+
 /// The project of an object, and what it uses there. None if it does not count.
 fn share<'a>(state: &State, object: Option<&'a Object>) -> Option<(&'a Name, Used)> {
     match object? {
         Object::Vm(vm) => Some((&vm.spec.project, taken_by(state, vm))),
         Object::Volume(volume) => Some((&volume.spec.project, taken_by_volume(&volume.spec))),
+        Object::Image(image) if image.spec.cloned_from.is_none() => {
+            Some((image.spec.project.as_ref()?, taken_by_image(&image.spec)))
+        }
         _ => None,
     }
 }
@@ -91,7 +104,7 @@ pub(crate) fn same_size(a: &VmSpec, b: &VmSpec) -> bool {
 /// Counts all objects anew.
 pub(crate) fn recount(state: &State) -> OrdMap<Name, Used> {
     let mut usage: OrdMap<Name, Used> = OrdMap::new();
-    let objects = state.objects_of(Kind::Vm).chain(state.objects_of(Kind::Volume));
+    let objects = [Kind::Vm, Kind::Volume, Kind::Image].into_iter().flat_map(|kind| state.objects_of(kind));
     for (project, taken) in objects.filter_map(|object| share(state, Some(object))) {
         let sum = usage.get(project).cloned().unwrap_or_default();
         usage.insert(project.clone(), sum.plus(&taken));
@@ -114,7 +127,7 @@ pub(crate) fn count_anew(state: &mut State) {
 }
 
 impl State {
-    /// What the VMs and volumes of a project take together, whether they run or not.
+    /// What the VMs, volumes and images of a project take together, whether the VMs run or not.
     #[must_use]
     pub fn used(&self, project: &Name) -> Used {
         self.usage.get(project).cloned().unwrap_or_default()

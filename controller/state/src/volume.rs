@@ -68,7 +68,8 @@ impl Plain for Volume {
             None => {
                 refuse_other_kind(self, state.find::<Pool>(&self.spec.pool)?)?;
                 refuse_taken_lun(state, self)?;
-                self.spec.image.iter().try_for_each(|image| fits(self, state.find::<Image>(image)?))?;
+                let project = Some(&self.spec.project);
+                self.spec.image.iter().try_for_each(|image| fits(self, state.image_for(project, image)?))?;
                 upload::refuse_full(state, self)?;
             }
         }

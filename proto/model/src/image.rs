@@ -31,10 +31,13 @@ pub struct ImageSpec {
     /// Storage pool that has the data of the image. None: the controllers have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
-    /// Disk that the image was made from, so that linked clones can build on it. The cluster deletes such an image once nothing needs
-    /// it any more. None: users delete it.
+    /// Disk that the image was made from for a clone. The cluster deletes such an image once nothing needs it any more. None: users
+    /// delete it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned_from: Option<ClonedFrom>,
+    /// Project that alone can see and use the image. None: it is public, and every project can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
 }
 
 impl Image {
@@ -73,9 +76,13 @@ impl ImageSpec {
                 "qcow2 or raw; or the controllers, without a pool",
             ));
         }
-        if self.cloned_from.is_some() && self.pool.is_none() {
+        if self.cloned_from.is_some() && self.pool.is_none() && self.project.is_none() {
             let problem = "linked clones build on images in storage pools";
-            return Err(Invalid::new("spec.cloned_from", problem, "none, or an image with a pool"));
+            return Err(Invalid::new(
+                "spec.cloned_from",
+                problem,
+                "none, or an image with a pool or a project",
+            ));
         }
         crate::invalid::in_range("spec.size_bytes", self.size_bytes, 1..=IMAGE_BYTES_MAX)
     }
@@ -88,7 +95,17 @@ impl ImageSpec {
     /// The lowest feature level at which every controller and agent can read this spec.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.pool.as_ref().map_or(Level::OLDEST, |_| Level::LINKED_DISKS)
+        match (&self.project, &self.pool) {
+            (Some(_), _) => Level::PROJECT_IMAGES,
+            (None, Some(_)) => Level::LINKED_DISKS,
+            (None, None) => Level::OLDEST,
+        }
+    }
+
+    /// Can objects of that project be made from the image? None stands for public objects.
+    #[must_use]
+    pub fn is_open_to(&self, project: Option<&Name>) -> bool {
+        self.project.is_none() || self.project.as_ref() == project
     }
 }
 

@@ -13,7 +13,7 @@ pub enum Belongs {
     Fleet,
     /// To a project, directly or through an object of the project.
     Project,
-    /// To all projects: the right to read it in any of them is enough.
+    /// To all projects, unless the object names one: the right to read it in any of them is enough.
     Everybody,
 }
 

@@ -156,6 +156,21 @@ impl Object {
         })
     }
 
+    /// The project that the object itself names as its own. Snapshots, tasks and the like name none: they follow their VM.
+    #[must_use]
+    pub fn project(&self) -> Option<&Name> {
+        match self {
+            Self::Vm(vm) => Some(&vm.spec.project),
+            Self::Volume(volume) => Some(&volume.spec.project),
+            Self::Image(image) => image.spec.project.as_ref(),
+            Self::Template(template) => template.spec.project.as_ref(),
+            Self::Backup(backup) => backup.status.project.as_ref(),
+            Self::Binding(binding) => binding.spec.project.as_ref(),
+            Self::Project(project) => Some(&project.metadata.name),
+            _ => None,
+        }
+    }
+
     /// Are both objects the same in what users can write?
     #[must_use]
     pub fn same_intent(&self, other: &Self) -> bool {

@@ -41,6 +41,9 @@ impl Object {
             }
             Self::Role(role) => role.spec.lower(level),
             Self::Pool(pool) => pool.spec.lower(level),
+            Self::Image(image) if level < Level::PROJECT_IMAGES && image.spec.pool.is_none() => {
+                image.spec.cloned_from = None;
+            }
             _ => {}
         }
         Some(self)

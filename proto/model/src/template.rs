@@ -1,6 +1,6 @@
 //! Templates, from which VMs are made. A template has numbered versions, each with a VM configuration and images of the disks.
 //!
-//! Every user who can see images can see templates. So they contain no secrets, and nothing that only one VM can have.
+//! Everybody can see a public template, and viewers see those of their project. So they contain no secrets, and nothing that only one VM can have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +29,9 @@ pub struct TemplateSpec {
     pub description: String,
     /// Versions, in the order of their numbers. VMs are made from the last one unless another is asked for.
     pub versions: Vec<TemplateVersion>,
+    /// Project that alone can see and use the template. None: it is public, and every project can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
 }
 
 /// One version of a template.
@@ -85,7 +88,8 @@ impl TemplateSpec {
     /// The lowest feature level at which every controller and agent can read the configurations.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.versions.iter().map(|version| version.vm.level()).max().unwrap_or_default()
+        let of_project = self.project.as_ref().map(|_| Level::PROJECT_IMAGES);
+        self.versions.iter().map(|version| version.vm.level()).chain(of_project).max().unwrap_or_default()
     }
 
     /// The version with that number, or the last one.
@@ -134,7 +138,7 @@ mod tests {
     #[test]
     fn versions_are_in_order() {
         let check = |versions: Vec<TemplateVersion>, refused: &str| {
-            let spec = TemplateSpec { description: String::new(), versions };
+            let spec = TemplateSpec { versions, ..TemplateSpec::default() };
             assert_eq!(spec.validate().map_err(|e| e.field).err().unwrap_or_default(), refused, "{spec:?}");
         };
         let vm = || VmSpec::new(64);

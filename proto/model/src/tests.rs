@@ -182,6 +182,7 @@ fn image_specs() {
         source: String::new(),
         pool: None,
         cloned_from: None,
+        project: None,
     };
     good.validate().unwrap();
     for sha256 in [String::new(), "0".repeat(63), "0".repeat(65), "A".repeat(64), "g".repeat(64)] {

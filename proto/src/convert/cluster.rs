@@ -41,7 +41,7 @@ mod image {
 
     choices!(ImageFormat { Raw, Qcow2, Vmdk });
 
-    records!(ImageSpec { format, sha256, size_bytes, source, pool, cloned_from });
+    records!(ImageSpec { format, sha256, size_bytes, source, pool, cloned_from, project });
 
     records!(ClonedFrom { snapshot, disk });
 

@@ -7,7 +7,7 @@ use dunlin_model::{Invalid, Metadata, Resource};
 use super::{Wire, missing, read};
 use crate::v1;
 
-records!(TemplateSpec { description, versions });
+records!(TemplateSpec { description, versions, project });
 
 records!(TemplateVersion { number, vm, images, source });
 
@@ -22,7 +22,7 @@ mod tests {
     /// Objects in which all fields are set.
     const TEMPLATES: &[&str] = &[
         r#"{"kind": "Template", "metadata": METADATA, "spec": {"description": "d", "versions": [{"number": 2, "vm": {"mem_mib": 64},
-            "images": ["debian"], "source": "VM web"}]}, "status": {"last_number": 3}}"#,
+            "images": ["debian"], "source": "VM web"}], "project": "shop"}, "status": {"last_number": 3}}"#,
     ];
 
     #[test]

@@ -54,13 +54,12 @@ pub(super) fn images() -> impl Strategy<Value = BTreeMap<Name, ImageSpec>> {
     let format = select(vec![ImageFormat::Raw, ImageFormat::Qcow2, ImageFormat::Vmdk]);
     let origin =
         (uuid(), name()).prop_map(|(snapshot, disk)| ClonedFrom { snapshot: SnapshotId(snapshot), disk });
-    let image = (format, "[0-9a-f]{64}", 1..=IMAGE_BYTES_MAX, words(), of(name()), of(origin)).prop_map(
-        |(format, sha256, size_bytes, source, pool, origin)| {
+    let image = (format, "[0-9a-f]{64}", 1..=IMAGE_BYTES_MAX, words(), of(name()), of(origin), of(name()))
+        .prop_map(|(format, sha256, size_bytes, source, pool, origin, project)| {
             let pool = pool.filter(|_| format != ImageFormat::Vmdk);
             let cloned_from = origin.filter(|_| pool.is_some());
-            ImageSpec { format, sha256, size_bytes, source, pool, cloned_from }
-        },
-    );
+            ImageSpec { format, sha256, size_bytes, source, pool, cloned_from, project }
+        });
     btree_map(name(), image, 0..3)
 }
 

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_client::{Fleet, idempotency_key};
-use dunlin_model::image::Image;
+use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object, merge};
 use dunlin_proto::v1::apply_outcome::Choice;
 use dunlin_proto::{is_unknown_call, read, v1};
@@ -328,6 +328,11 @@ async fn with_bytes(
         value["spec"] = whole["spec"].take();
         return Ok(value);
     }
+    let project = text("project")
+        .map(|project| project.parse())
+        .transpose()
+        .map_err(|e| within(&document.origin, e))?;
+    image::refuse_project(session, project.as_ref()).await?;
     let format = text("format");
     let mut progress = Progress::new(&format!("image {}", document.name));
     let file = document.folder.join(&source);
@@ -337,7 +342,7 @@ async fn with_bytes(
         image::store(session, &source, &file, format.as_deref(), &mut progress).await?
     };
     drop(progress);
-    value["spec"] = serde_json::to_value(&spec).expect("specs have string keys");
+    value["spec"] = serde_json::to_value(ImageSpec { project, ..spec }).expect("specs have string keys");
     Ok(value)
 }
 

@@ -10,25 +10,23 @@ use uuid::Uuid;
 
 use super::Session;
 use super::vm::derived_name;
-use super::vm_clone::{self, Temporary};
+use super::vm_clone::{self, NewImage, Temporary};
 use crate::failure::Failure;
 
 /// The image of a disk in a snapshot, in the pool that the disk names. It is created if there is none.
 pub(super) async fn find_or_make(
     session: &Session,
     (snapshot, disk): (&str, &Disk),
+    project: Option<Name>,
     made: &mut Temporary,
 ) -> Result<Name, Failure> {
-    let (vm, snapshot_uid) = match session.fleet.get(Kind::Snapshot, snapshot).await? {
-        Object::Snapshot(found) => (found.spec.vm_name, found.metadata.uid),
-        other => return Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
-    };
-    let from = ClonedFrom { snapshot: snapshot_uid, disk: disk.name.clone() };
+    let (vm, from) = origin(session, snapshot, disk).await?;
     let name = name_of(&vm, &from, disk.pool.as_ref())?;
     if is_there(session, &name, (&from, disk)).await? {
         return Ok(name);
     }
-    let image = (&name, disk.pool.clone(), Some(from.clone()));
+    let image =
+        NewImage { name: name.clone(), pool: disk.pool.clone(), project, cloned_from: Some(from.clone()) };
     let failure = match vm_clone::make_image(session, (snapshot, &disk.name), image, made).await {
         Ok(_) => return Ok(name),
         Err(failure) => failure,
@@ -39,6 +37,20 @@ pub(super) async fn find_or_make(
         return Ok(name);
     }
     Err(failure)
+}
+
+/// The VM of a snapshot, and this disk in it.
+pub(super) async fn origin(
+    session: &Session,
+    snapshot: &str,
+    disk: &Disk,
+) -> Result<(Name, ClonedFrom), Failure> {
+    match session.fleet.get(Kind::Snapshot, snapshot).await? {
+        Object::Snapshot(found) => {
+            Ok((found.spec.vm_name, ClonedFrom { snapshot: found.metadata.uid, disk: disk.name.clone() }))
+        }
+        other => Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
+    }
 }
 
 async fn is_there(

@@ -7,19 +7,21 @@
 use std::path::Path;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::causes::chain;
 use dunlin_model::image::Image;
 use dunlin_model::image::{ImageFormat, ImageSpec};
-use dunlin_model::{ErrorCode, Fault, ImageId, Invalid, Kind, Labels, Metadata, Name, Object, Resource};
+use dunlin_model::{
+    ErrorCode, Fault, ImageId, Invalid, Kind, Labels, Level, Metadata, Name, Object, Resource,
+};
 use dunlin_pki::Sha256;
 use dunlin_proto::{GrpcFault as _, v1};
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Session, host, listing, pool_image, snapshot_disk};
-use crate::args::{ListArgs, key_value, once};
+use crate::args::{Format, ListArgs, key_value, once};
 use crate::failure::Failure;
 use crate::import::{self, LocalFile, TemporaryFile, public_web};
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
@@ -38,9 +40,8 @@ pub enum ImageVerb {
         /// Storage pool that keeps the image; an interrupted import continues when it is started again [default: the controllers keep it]
         #[arg(long)]
         pool: Option<Name>,
-        /// Label of the image
-        #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
-        labels: Vec<(String, String)>,
+        #[command(flatten)]
+        new: NewImageArgs,
     },
     /// Create an image from a disk of a snapshot; the VM of the snapshot keeps running
     Create {
@@ -54,9 +55,8 @@ pub enum ImageVerb {
         /// Storage pool that keeps the image; its data do not leave the storage [default: the controllers keep it]
         #[arg(long)]
         pool: Option<Name>,
-        /// Label of the image
-        #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
-        labels: Vec<(String, String)>,
+        #[command(flatten)]
+        new: NewImageArgs,
     },
     /// List images
     #[command(visible_alias = "ls")]
@@ -65,6 +65,17 @@ pub enum ImageVerb {
     Show { name: String },
     /// Delete an image that no VM, snapshot, volume or template uses
     Delete { name: String },
+}
+
+/// What every new image has, wherever its data come from.
+#[derive(Debug, Args)]
+pub struct NewImageArgs {
+    /// Project that alone can see and use the image [default: none; every project can]
+    #[arg(long)]
+    project: Option<Name>,
+    /// Label of the image
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
+    labels: Vec<(String, String)>,
 }
 
 /// Bytes in one message of an upload: well below the 4 MiB that gRPC accepts by default.
@@ -80,11 +91,11 @@ const UPLOAD_TRIES_MAX: usize = 3;
 
 pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
     match verb {
-        ImageVerb::Import { name, source, format, pool, labels } => {
-            import(session, name, (&source, format.as_deref()), pool, once("--label", &labels)?).await
+        ImageVerb::Import { name, source, format, pool, new } => {
+            import(session, name, (&source, format.as_deref()), pool, new).await
         }
-        ImageVerb::Create { name, snapshot, disk, pool, labels } => {
-            from_snapshot(session, name, (&snapshot, &disk), pool, once("--label", &labels)?).await
+        ImageVerb::Create { name, snapshot, disk, pool, new } => {
+            from_snapshot(session, name, (&snapshot, &disk), pool, new).await
         }
         ImageVerb::List(args) => listing::run(session, Kind::Image, &args).await,
         ImageVerb::Show { name } => host::show(session, Kind::Image, &name).await,
@@ -100,15 +111,19 @@ async fn import(
     name: Name,
     (source, format): (&str, Option<&str>),
     pool: Option<Name>,
-    labels: Labels,
+    NewImageArgs { project, labels }: NewImageArgs,
 ) -> Result<(), Failure> {
+    let labels = once("--label", &labels)?;
+    refuse_project(session, project.as_ref()).await?;
     let mut progress = Progress::new(&format!("image {name}"));
     let spec = match pool {
-        Some(pool) => pool_image::store(session, &name, (source, format), pool, &mut progress).await?,
+        Some(pool) => {
+            pool_image::store(session, &name, (source, format), pool, project.clone(), &mut progress).await?
+        }
         None => store(session, source, Path::new(source), format, &mut progress).await?,
     };
     drop(progress);
-    create(session, name, labels, spec, "imported").await
+    create(session, name, labels, ImageSpec { project, ..spec }, "imported").await
 }
 
 async fn from_snapshot(
@@ -116,13 +131,41 @@ async fn from_snapshot(
     name: Name,
     wanted: (&str, &str),
     pool: Option<Name>,
-    labels: Labels,
+    NewImageArgs { project, labels }: NewImageArgs,
 ) -> Result<(), Failure> {
+    let labels = once("--label", &labels)?;
+    refuse_project(session, project.as_ref()).await?;
     refuse_taken(session, &name, None).await?;
     let mut progress = Progress::new(&format!("image {name}"));
     let copy = snapshot_disk::store(session, wanted, pool.as_ref(), &mut progress).await?;
     drop(progress);
-    create(session, name, labels, of_copy(copy, wanted, pool), "created").await
+    create(session, name, labels, ImageSpec { project, ..of_copy(copy, wanted, pool) }, "created").await
+}
+
+/// Fails if images cannot belong to this project. Checked before data are sent, and because an older controller would ignore the project
+/// and make the image public.
+pub(super) async fn refuse_project(session: &Session, project: Option<&Name>) -> Result<(), Failure> {
+    if project.is_some() {
+        let Object::Cluster(cluster) = session.fleet.get(Kind::Cluster, "").await? else { return Ok(()) };
+        if let Some(message) = Level::PROJECT_IMAGES.refusal(cluster.status.level) {
+            return Err(Fault::new(ErrorCode::WrongState, message).into());
+        }
+    }
+    Ok(())
+}
+
+/// Says that an image or template was made, and who can read it.
+pub(super) fn done(session: &Session, what: &str, made: &Object) -> Result<(), Failure> {
+    output::done(session.format, what, made)?;
+    if matches!(session.format, Format::Table | Format::Wide) {
+        output::remark(&match made.project() {
+            Some(project) => format!("only project {project} can read it"),
+            None => {
+                "it is public: every project can read it; --project keeps a new one to one project".to_owned()
+            }
+        });
+    }
+    Ok(())
 }
 
 /// Fails if an image of this name exists, unless it is the requested one. Checked before data are sent or copied in vain.
@@ -142,9 +185,9 @@ pub(super) async fn refuse_taken(
     }
 }
 
-/// Do both have the same data in the same place?
+/// Do both have the same data in the same place, for the same project?
 fn is_same(known: &ImageSpec, asked: &ImageSpec) -> bool {
-    known.sha256 == asked.sha256 && known.pool == asked.pool
+    known.sha256 == asked.sha256 && known.pool == asked.pool && known.project == asked.project
 }
 
 /// The spec of an image with the data of a stored copy. `disk` is empty if the snapshot has only one.
@@ -152,7 +195,15 @@ pub(super) fn of_copy(copy: v1::DiskCopy, (snapshot, disk): (&str, &str), pool: 
     let of = if disk.is_empty() { String::new() } else { format!("disk {disk} of ") };
     let source = format!("{of}snapshot {snapshot}");
     let v1::DiskCopy { sha256, size_bytes, .. } = copy;
-    ImageSpec { format: ImageFormat::Qcow2, sha256, size_bytes, source, pool, cloned_from: None }
+    ImageSpec {
+        format: ImageFormat::Qcow2,
+        sha256,
+        size_bytes,
+        source,
+        pool,
+        cloned_from: None,
+        project: None,
+    }
 }
 
 /// An image that does not exist yet.
@@ -173,7 +224,7 @@ async fn create(
     // The controllers copy the data to each other before they answer.
     let made = session.fleet.for_transfers().create(image, &idempotency_key()).await;
     match made {
-        Ok(image) => output::done(session.format, what, &image),
+        Ok(image) => done(session, what, &image),
         Err(fault) if fault.code == ErrorCode::AlreadyExists => {
             // After a restore the image may exist without its data.
             let known = session.fleet.get(Kind::Image, name.as_str()).await?;
@@ -266,8 +317,15 @@ async fn judge(
     if size_bytes == 0 {
         return Err(Invalid::new(told, "is empty", "a disk, a kernel or an initrd").into());
     }
-    let spec =
-        ImageSpec { format, sha256, size_bytes, source: source.to_owned(), pool: None, cloned_from: None };
+    let spec = ImageSpec {
+        format,
+        sha256,
+        size_bytes,
+        source: source.to_owned(),
+        pool: None,
+        cloned_from: None,
+        project: None,
+    };
     spec.validate()?;
     Ok(Found { given, spec })
 }
@@ -377,7 +435,7 @@ async fn fetch(url: &str, trusts: bool, progress: &mut Progress) -> Result<Local
 
 impl Columns for Image {
     fn heads(&self) -> Heads {
-        (&["NAME", "FORMAT", "SIZE", "AGE"], &["SHA256", "SOURCE"])
+        (&["NAME", "FORMAT", "SIZE", "AGE"], &["SHA256", "SOURCE", "PROJECT"])
     }
 
     fn cells(&self, around: &Surroundings) -> Cells {
@@ -387,6 +445,18 @@ impl Columns for Image {
             bytes(self.spec.size_bytes),
             age(self.metadata.created, around),
         ];
-        (narrow, vec![self.spec.sha256.clone(), self.spec.source.clone()])
+        (
+            narrow,
+            vec![
+                self.spec.sha256.clone(),
+                self.spec.source.clone(),
+                project_cell(self.spec.project.as_ref()),
+            ],
+        )
     }
+}
+
+/// The project of an image or template in a list.
+pub(super) fn project_cell(project: Option<&Name>) -> String {
+    project.map_or_else(|| "(public)".to_owned(), Name::to_string)
 }

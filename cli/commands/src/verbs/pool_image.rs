@@ -17,6 +17,7 @@ pub(super) async fn store(
     name: &Name,
     (source, format): (&str, Option<&str>),
     pool: Name,
+    project: Option<Name>,
     progress: &mut Progress,
 ) -> Result<ImageSpec, Failure> {
     // Checked before a large file is fetched and read.
@@ -25,7 +26,7 @@ pub(super) async fn store(
         known.spec.refuse_without(PoolVerb::LinkedDisks, "--pool", &pool)?;
     }
     let found = image::find(source, Path::new(source), format, progress).await?;
-    let file = ImageSpec { pool: Some(pool), ..found.spec };
+    let file = ImageSpec { pool: Some(pool), project, ..found.spec };
     image::refuse_taken(session, name, Some(&file)).await?;
     let asked = v1::UploadVolumeRequest { image: Some(file.clone().into()), ..Default::default() };
     let given = (&found.given, file.size_bytes);

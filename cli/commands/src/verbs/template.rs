@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
-use dunlin_model::image::Image;
+use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::template::{Template, TemplateSpec, TemplateStatus, TemplateVersion, VERSIONS_MAX};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmClone, VmSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object, TemplateId};
 use dunlin_proto::v1;
 use uuid::Uuid;
 
-use super::vm_clone::{self, Temporary};
+use super::vm_clone::{self, NewImage, Temporary};
 use super::{Session, host, image, listing, rights, vm};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
@@ -46,6 +46,9 @@ pub struct TemplateCreateArgs {
     /// VM to make the template from
     #[arg(long)]
     vm: String,
+    /// Project that alone can see and use the template [default: the one that it has; a new template is public]
+    #[arg(long)]
+    project: Option<Name>,
     /// Storage pool that keeps the images of the disks [default: that of each disk; the controllers keep images of disks without one]
     #[arg(long)]
     pool: Option<Name>,
@@ -62,7 +65,10 @@ pub struct TemplateCreateArgs {
 
 pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
     match verb {
-        TemplateVerb::Create(args) => output::done(session.format, "created", &create(session, &args).await?),
+        TemplateVerb::Create(args) => {
+            let args = with_project(session, args).await?;
+            image::done(session, "created", &create(session, &args).await?)
+        }
         TemplateVerb::List(args) => listing::run(session, Kind::Template, &args).await,
         TemplateVerb::Show { name } => host::show(session, Kind::Template, &name).await,
         TemplateVerb::Delete { name, version } => delete(session, &name, version).await,
@@ -74,6 +80,9 @@ pub(super) async fn spec_of(session: &Session, text: &str, full: bool) -> Result
     let (name, number) = parse(text)?;
     let template = fetch(session, name).await?;
     let mut spec = version(&template, number)?.vm.clone();
+    if let Some(project) = template.spec.project {
+        spec.project = project;
+    }
     if full {
         spec.disks.iter_mut().for_each(|disk| disk.linked = false);
     }
@@ -102,6 +111,20 @@ fn version(template: &Template, number: Option<u32>) -> Result<&TemplateVersion,
         let problem = format!("template {} has no version {asked}", template.metadata.name);
         Invalid::new("version", problem, numbers.join(", "))
     })
+}
+
+/// The arguments with the project of the template, if that exists already: its new images must be in the same one.
+async fn with_project(session: &Session, args: TemplateCreateArgs) -> Result<TemplateCreateArgs, Failure> {
+    image::refuse_project(session, args.project.as_ref()).await?;
+    let Ok(Object::Template(stored)) = session.fleet.get(Kind::Template, args.name.as_str()).await else {
+        return Ok(args);
+    };
+    if args.project.is_some() && args.project != stored.spec.project {
+        let problem = format!("template {} exists, and its project cannot be changed", args.name);
+        let allowed = stored.spec.project.as_ref().map_or("none", Name::as_str);
+        return Err(Invalid::new("--project", problem, allowed).into());
+    }
+    Ok(TemplateCreateArgs { project: stored.spec.project, ..args })
 }
 
 /// Creates the next version, and deletes everything temporary. The images are kept if the version was created.
@@ -186,7 +209,7 @@ fn images_to_try(args: &TemplateCreateArgs, disks: &[Disk]) -> Result<Vec<Image>
     let pools: BTreeSet<Option<Name>> = disks.iter().map(|disk| pool_for(args, disk)).collect();
     let to_try = |pool| {
         let copy = v1::DiskCopy { sha256: "0".repeat(64), size_bytes: 1, ..v1::DiskCopy::default() };
-        let spec = image::of_copy(copy, (&args.vm, ""), pool);
+        let spec = ImageSpec { project: args.project.clone(), ..image::of_copy(copy, (&args.vm, ""), pool) };
         vm::derived_name(args.name.as_str(), Uuid::new_v4())
             .map(|name| image::new_image(name, Labels::new(), spec))
     };
@@ -215,7 +238,13 @@ async fn with_images(
         let pool = pool_for(args, disk);
         let image = vm::derived_name(&format!("{}-{}", args.name, disk.name), Uuid::new_v4())?;
         let of = (snapshot.as_str(), &disk.name);
-        vm_clone::make_image(session, of, (&image, pool.clone(), None), made).await?;
+        let new = NewImage {
+            name: image.clone(),
+            pool: pool.clone(),
+            project: args.project.clone(),
+            cloned_from: None,
+        };
+        vm_clone::make_image(session, of, new, made).await?;
         *disk = Disk {
             source: DiskSource::Image(image),
             size_mib: None,
@@ -231,7 +260,7 @@ async fn with_images(
 /// A template with its first version.
 fn first(args: &TemplateCreateArgs, version: TemplateVersion) -> Template {
     let description = args.description.clone().unwrap_or_default();
-    let spec = TemplateSpec { description, versions: vec![version] };
+    let spec = TemplateSpec { description, versions: vec![version], project: args.project.clone() };
     rights::new_object(args.name.clone(), TemplateId, spec, TemplateStatus::default())
 }
 
@@ -284,7 +313,7 @@ async fn delete(session: &Session, name: &str, number: Option<u32>) -> Result<()
 
 impl Columns for Template {
     fn heads(&self) -> Heads {
-        (&["NAME", "VERSIONS", "CPUS", "MEMORY", "DISKS", "AGE"], &["SOURCE", "DESCRIPTION"])
+        (&["NAME", "VERSIONS", "CPUS", "MEMORY", "DISKS", "AGE"], &["SOURCE", "DESCRIPTION", "PROJECT"])
     }
 
     /// Describes the last version.
@@ -302,7 +331,7 @@ impl Columns for Template {
             age(self.metadata.created, around),
         ];
         let source = last.map(|version| version.source.clone()).unwrap_or_default();
-        (narrow, vec![source, spec.description.clone()])
+        (narrow, vec![source, spec.description.clone(), image::project_cell(spec.project.as_ref())])
     }
 }
 
@@ -362,6 +391,7 @@ mod tests {
                 quiesce: false,
                 without_disks: Vec::new(),
                 description: None,
+                project: None,
             };
             let images = images_to_try(&args, &disks).unwrap();
             images.iter().for_each(|image| image.spec.validate().unwrap());

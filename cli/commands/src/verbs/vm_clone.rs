@@ -14,7 +14,7 @@ use dunlin_client::idempotency_key;
 use dunlin_model::image::{ClonedFrom, ImageSpec};
 use dunlin_model::snapshot::{Snapshot, SnapshotSpec};
 use dunlin_model::vm::{ClonedDisk, Disk, Power, Vm, VmClone, VmPhase};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use futures_util::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
@@ -179,14 +179,21 @@ async fn prepare(
             asked.snapshot.insert(taken).to_string()
         }
     };
+    // The images have the data of the original, so they stay in its project wherever the cluster can keep them there.
+    let has_projects = vm_create::level(session).await.is_some_and(|level| level >= Level::PROJECT_IMAGES);
+    let project = has_projects.then(|| original.spec.project.clone());
     for disk in disks {
         let copy = if asked.linked {
-            let image = Box::pin(clone_base::find_or_make(session, (from.as_str(), disk), made)).await?;
-            ClonedDisk { image, size_mib: None }
+            let found = clone_base::find_or_make(session, (from.as_str(), disk), project.clone(), made);
+            ClonedDisk { image: Box::pin(found).await?, size_mib: None }
         } else {
             let image = derived_name(&format!("clone-{}-{}", asked.name, disk.name), Uuid::new_v4())?;
-            let size_mib =
-                make_image(session, (from.as_str(), &disk.name), (&image, None, None), made).await?;
+            let cloned_from = match project {
+                Some(_) => Some(clone_base::origin(session, &from, disk).await?.1),
+                None => None,
+            };
+            let new = NewImage { name: image.clone(), pool: None, project: project.clone(), cloned_from };
+            let size_mib = make_image(session, (from.as_str(), &disk.name), new, made).await?;
             ClonedDisk { image, size_mib }
         };
         asked.disks.insert(disk.name.clone(), copy);
@@ -202,12 +209,19 @@ pub(super) async fn only_one(session: &Session, original: &Vm, name: &Name) -> S
     }
 }
 
-/// Makes an image of a disk of a snapshot, on the controllers or in a storage pool. `cloned_from` marks it as an image for linked clones.
-/// Returns the size of the disk, MiB.
+/// An image to be made from a disk. The fields are those of [`ImageSpec`].
+pub(super) struct NewImage {
+    pub(super) name: Name,
+    pub(super) pool: Option<Name>,
+    pub(super) project: Option<Name>,
+    pub(super) cloned_from: Option<ClonedFrom>,
+}
+
+/// Makes an image of a disk of a snapshot, on the controllers or in a storage pool. Returns the size of the disk, MiB.
 pub(super) async fn make_image(
     session: &Session,
     (snapshot, disk): (&str, &Name),
-    (name, pool, cloned_from): (&Name, Option<Name>, Option<ClonedFrom>),
+    NewImage { name, pool, project, cloned_from }: NewImage,
     made: &mut Temporary,
 ) -> Result<Option<u64>, Failure> {
     let mut progress = Progress::new(&format!("disk {disk}"));
@@ -215,9 +229,9 @@ pub(super) async fn make_image(
     let copy = snapshot_disk::store(session, wanted, pool.as_ref(), &mut progress).await?;
     drop(progress);
     let size_mib = Some(copy.disk_bytes.div_ceil(1 << 20)).filter(|mib| *mib > 0);
-    made.note_image(name, cloned_from.as_ref());
-    let spec = ImageSpec { cloned_from, ..image::of_copy(copy, wanted, pool) };
-    let image = image::new_image(name.clone(), Labels::new(), spec);
+    made.note_image(&name, cloned_from.as_ref().filter(|_| pool.is_some()));
+    let spec = ImageSpec { cloned_from, project, ..image::of_copy(copy, wanted, pool) };
+    let image = image::new_image(name, Labels::new(), spec);
     // The controllers copy the data to each other before they answer. They finish this even if the command is interrupted, and an image can
     // only be deleted once it exists.
     let fleet = session.fleet.for_transfers();
@@ -305,8 +319,8 @@ pub(super) struct Temporary {
 
 impl Temporary {
     /// Notes an image that is about to be created, unless it is for linked clones: other VMs may already use that one.
-    fn note_image(&mut self, name: &Name, cloned_from: Option<&ClonedFrom>) {
-        if cloned_from.is_none() {
+    fn note_image(&mut self, name: &Name, linked_from: Option<&ClonedFrom>) {
+        if linked_from.is_none() {
             self.images.push(name.clone());
         }
     }

@@ -124,7 +124,7 @@ pub(super) async fn detects_formats(session: &Session) -> bool {
 }
 
 /// The cluster's feature level. None: it cannot be read.
-async fn level(session: &Session) -> Option<Level> {
+pub(super) async fn level(session: &Session) -> Option<Level> {
     match session.fleet.get(Kind::Cluster, "").await {
         Ok(Object::Cluster(cluster)) => Some(cluster.status.level),
         _ => None,

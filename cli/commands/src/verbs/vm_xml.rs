@@ -266,7 +266,15 @@ mod tests {
         let (old, other) = ("https://example.org/a.iso", "https://example.org/b.iso");
         let image = |text: &str, source: &str| {
             let (format, sha256, source) = (ImageFormat::Raw, "0".repeat(64), source.to_owned());
-            let spec = ImageSpec { format, sha256, size_bytes: 1, source, pool: None, cloned_from: None };
+            let spec = ImageSpec {
+                format,
+                sha256,
+                size_bytes: 1,
+                source,
+                pool: None,
+                cloned_from: None,
+                project: None,
+            };
             Object::from(image::new_image(name(text), Labels::new(), spec))
         };
         let stored = [image("b.iso", old), image("a.iso", "/srv/a.iso")];

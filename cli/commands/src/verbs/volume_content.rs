@@ -319,6 +319,7 @@ mod tests {
             let (sha256, source) = ("0f".repeat(32), "disk.img".to_owned());
             let file = ImageSpec {
                 cloned_from: None,
+                project: None,
                 pool: None,
                 format: ImageFormat::Raw,
                 sha256,

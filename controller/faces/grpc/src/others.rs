@@ -234,6 +234,13 @@ impl Others for Peers {
         info.present.then_some(info.size_bytes)
     }
 
+    async fn offers_blob(&self, endpoint: &str, call: &Call, digest: &Digest) -> bool {
+        let Ok(channel) = self.channel(endpoint) else { return false };
+        let mut request = pass_on(call, v1::StatBlobRequest { sha256: digest.to_string() });
+        request.set_timeout(STAT_TIMEOUT);
+        fleet(channel).stat_blob(request).await.is_ok_and(|info| info.get_ref().present)
+    }
+
     async fn pull_blob(&self, endpoint: &str, digest: &Digest, into: &BlobStore) -> Result<(), Fault> {
         let mut client = fleet(self.own_channel(endpoint)?);
         let mut request = Request::new(v1::DownloadBlobRequest { sha256: digest.to_string(), offset: 0 });

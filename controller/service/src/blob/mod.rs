@@ -1,6 +1,6 @@
 //! The bytes of images, each stored once under the SHA-256 of its content.
 //!
-//! Owns `<data>/blobs/`. Does not know what an image is, who asks for it, or how bytes cross the network.
+//! Owns `<data>/blobs/`. Does not know what an image is, who may read it, or how bytes cross the network.
 //!
 //! ```text
 //!  write -> blobs/tmp-RANDOM --hash, fsync, rename--> blobs/SHA256 --unused for a while--> deleted
@@ -8,6 +8,7 @@
 //! A file is renamed to its hash only when it is complete and has that hash. A crash may leave `tmp-` files, which are removed when the
 //! store opens.
 
+mod receipts;
 mod store;
 mod writing;
 
@@ -21,6 +22,7 @@ use std::str::FromStr;
 
 use dunlin_model::{Invalid, hex};
 
+pub use receipts::Receipts;
 pub use store::BlobStore;
 pub use writing::Writing;
 

@@ -1,14 +1,16 @@
 //! Questions to the scheduler: explanations, capacity, and plans for draining and balancing. Only the leader has the measurements of the
 //! hosts, so it answers them.
 
+use std::sync::Arc;
+
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::cluster::LEVEL;
 use dunlin_model::host::Host;
 use dunlin_model::invalid::in_range;
 use dunlin_model::migration::Migration;
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::Vm;
-use dunlin_model::{Fault, Invalid, Kind, Object};
+use dunlin_model::vm::{Disk, Vm, VmStatus};
+use dunlin_model::{Fault, Invalid, Kind, Object, VmId};
 use dunlin_reconcile::advise::{
     BalanceGoal, FleetView, balance_plan, capacity, drain_plan, explain_host, explain_migration, explain_vm,
 };
@@ -20,9 +22,9 @@ use super::call::Call;
 use super::node::Node;
 use super::question::Question;
 use super::reads::find;
-use super::{access, commit, leader};
+use super::{access, commit, leader, reads};
 use crate::caller::Caller;
-use crate::fault;
+use crate::{fault, mint};
 
 /// Most failures of hosts that can be asked about: more hosts than that rarely share a cause.
 const FAILURES_MAX: u64 = 16;
@@ -71,7 +73,7 @@ pub async fn ask_explanation(
     call: &Call,
     about: Result<About, Fault>,
 ) -> Result<Explanation, Fault> {
-    let right = ((Verb::Read, Kind::Vm, Scope::Fleet), "explain");
+    let right = ((Verb::Read, Kind::Vm, Scope::Anywhere), "explain");
     let about = access::first(node, &call.caller, right, about)?;
     leader::ask(node, call, &Question::Explain(about)).await
 }
@@ -93,16 +95,53 @@ async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
     asked: Q,
     answer: impl Fn(&FleetView<'_>, Q) -> Result<A, Fault> + Send + 'static,
 ) -> Result<A, Fault> {
+    // The thread holds the permit, because it goes on when the caller gives up.
+    let permit = Arc::clone(&node.advice).acquire_owned().await.map_err(fault::internal)?;
     let (view, observed, now) = (node.replica.read(), node.reports.snapshot(), node.time.now());
     let thought = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
         answer(&FleetView { state: &view, observed: &observed, now }, asked)
     });
     thought.await.map_err(fault::internal)?
 }
 
 pub(super) async fn explain_here(node: &Node, caller: &Caller, about: &About) -> Result<Explanation, Fault> {
-    may(node, caller, Verb::Read, Kind::Vm, "explain")?;
-    on_own_thread(node, about.clone(), |fleet, about| explain(fleet, &about)).await
+    let right = (Verb::Read, Kind::Vm, Scope::Anywhere);
+    let grants = access::authorise(node, caller, &node.replica.read(), right, "explain")?;
+    if grants.sees_all(Kind::Vm) {
+        return on_own_thread(node, about.clone(), |fleet, about| explain(fleet, &about)).await;
+    }
+    let about = within_projects(node, caller, about)?;
+    let explanation = on_own_thread(node, about, |fleet, about| explain(fleet, &about)).await?;
+    // These describe the hosts, and the VMs of all projects on them.
+    Ok(Explanation { hosts: Vec::new(), would_help: Vec::new(), make_room: Vec::new(), ..explanation })
+}
+
+/// The question of a member of projects, if it is about one of them.
+fn within_projects(node: &Node, caller: &Caller, about: &About) -> Result<About, Fault> {
+    let view = node.replica.read();
+    let visible = |kind, text: &str| reads::visible(node, caller, &view, (kind, text), "explain");
+    match about {
+        About::Known(kind, text) => {
+            let found = visible(*kind, text)?;
+            access::authorise(node, caller, &view, (Verb::Read, Kind::Vm, view.scope_of(found)), "explain")?;
+            Ok(About::Known(*kind, found.uid().to_string()))
+        }
+        About::New(vm) => {
+            let right = (Verb::Read, Kind::Vm, Scope::Project(&vm.spec.project));
+            access::authorise(node, caller, &view, right, "explain")?;
+            vm.spec
+                .images()
+                .into_iter()
+                .try_for_each(|image| visible(Kind::Image, image.as_str()).map(drop))?;
+            let mut volumes = vm.spec.disks.iter().filter_map(Disk::volume);
+            volumes.try_for_each(|volume| visible(Kind::Volume, volume.as_str()).map(drop))?;
+            // With the uid of another VM, the answer would be about that one.
+            let mut new = Vm { status: VmStatus::default(), ..Vm::clone(vm) };
+            new.metadata.uid = VmId(mint::uuid());
+            Ok(About::New(Box::new(new)))
+        }
+    }
 }
 
 pub(super) async fn count_here(node: &Node, caller: &Caller, flavour: &Flavour) -> Result<Capacity, Fault> {

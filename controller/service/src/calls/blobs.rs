@@ -18,16 +18,16 @@ use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
 use tokio::io::AsyncReadExt as _;
 
-use super::access;
 use super::call::Call;
 use super::node::Node;
-use crate::blob::{Blob, Digest};
+use super::{access, image_data};
+use crate::blob::{Blob, BlobError, Digest};
 use crate::fault;
 
 /// Bytes of one chunk: large enough to spare calls, small enough not to hold other streams up.
 const CHUNK_BYTES: usize = 256 << 10;
 /// An upload that has sent nothing for so long is given up, and its half-written blob removed.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How often a controller looks for blobs it lacks.
 const PULL_EVERY: Duration = Duration::from_secs(5);
 /// How long a blob is kept that no image names: time to upload a large one and to create its image, and to create the image again after a
@@ -43,15 +43,20 @@ pub async fn upload(
     call: &Call,
     chunks: impl Stream<Item = Result<Vec<u8>, Fault>>,
 ) -> Result<Blob, Fault> {
-    let right = (Verb::Create, Kind::Image, Scope::Fleet);
-    access::authorise(node, &call.caller, &node.replica.read(), right, "")?;
-    let mut chunks = std::pin::pin!(chunks);
+    let allowance_bytes = {
+        let (view, right) = (node.replica.read(), (Verb::Create, Kind::Image, Scope::Anywhere));
+        image_data::allowance_bytes(&view, &access::authorise(node, &call.caller, &view, right, "")?)
+    };
+    let (mut chunks, mut size_bytes) = (std::pin::pin!(chunks), 0);
     let mut writing = node.blobs.write().await;
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, chunks.next()).await;
         match next.map_err(|_| Fault::new(ErrorCode::Deadline, "the upload stalled; nothing was stored"))? {
             Some(chunk) => {
-                if !writing.push(chunk?).await {
+                let chunk = chunk?;
+                size_bytes += chunk.len() as u64;
+                image_data::refuse_beyond(size_bytes, allowance_bytes)?;
+                if !writing.push(chunk).await {
                     break;
                 }
             }
@@ -60,13 +65,19 @@ pub async fn upload(
     }
     let blob = writing.finish(None).await.map_err(|e| fault::blob(&e))?;
     tracing::info!(sha256 = %blob.digest, size_bytes = blob.size_bytes, "stored a blob");
+    node.receipts.note(&call.caller, blob.digest.as_str());
     Ok(blob)
 }
 
-/// Looks for a blob on this controller. Returns its hash, and the blob if it is here.
+/// Looks for a blob on this controller. Returns its hash, and the blob if it is here and the caller may use it.
 pub fn stat(node: &Node, call: &Call, sha256: &str) -> Result<(Digest, Option<Blob>), Fault> {
-    may_read(node, call, sha256)?;
+    let view = node.replica.read();
+    let grants =
+        access::authorise(node, &call.caller, &view, (Verb::Read, Kind::Image, Scope::Anywhere), sha256)?;
     let digest: Digest = sha256.parse()?;
+    if !image_data::may_use(node, &call.caller, &view, &grants, sha256) {
+        return Ok((digest, None));
+    }
     let found = node.blobs.stat(&digest).map_err(|e| fault::blob(&e))?;
     Ok((digest, found))
 }
@@ -78,20 +89,14 @@ pub async fn download(
     sha256: &str,
     offset: u64,
 ) -> Result<impl Stream<Item = Result<Vec<u8>, Fault>> + Send + use<>, Fault> {
-    may_read(node, call, sha256)?;
-    let digest: Digest = sha256.parse()?;
-    let size_bytes = node.blobs.stat(&digest).map_err(|e| fault::blob(&e))?.map_or(0, |blob| blob.size_bytes);
+    let (digest, found) = stat(node, call, sha256)?;
+    let Some(Blob { size_bytes, .. }) = found else { return Err(fault::blob(&BlobError::Absent(digest))) };
     if offset > size_bytes {
         let problem = format!("{offset} is beyond the end");
         return Err(Invalid::new("offset", problem, format!("0 to {size_bytes}")).into());
     }
     let file = node.blobs.read(&digest, offset).await.map_err(|e| fault::blob(&e))?;
     Ok(chunks(file))
-}
-
-fn may_read(node: &Node, call: &Call, sha256: &str) -> Result<(), Fault> {
-    let right = (Verb::Read, Kind::Image, Scope::Anywhere);
-    access::authorise(node, &call.caller, &node.replica.read(), right, sha256).map(drop)
 }
 
 /// A stored file, in chunks.

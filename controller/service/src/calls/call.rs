@@ -70,7 +70,11 @@ impl Call {
 
     /// A call that this controller makes itself.
     pub fn own(me: Peer, most: Duration) -> Self {
-        let caller = Arc::new(Caller::itself(me));
+        Self::on_behalf_of(Arc::new(Caller::itself(me)), most)
+    }
+
+    /// A call that this controller makes to another one with the rights of a caller.
+    pub fn on_behalf_of(caller: Arc<Caller>, most: Duration) -> Self {
         Self::of(Arrived { caller, client: None, timeout: None, forwarded: false, traceparent: None }, most)
     }
 

@@ -4,7 +4,7 @@ use dunlin_model::{Fault, Level};
 use dunlin_state::{Command, Outcome, Rejected, State, Write, apply};
 
 use super::node::Node;
-use super::{access, adoption, image_sizes, writes};
+use super::{access, adoption, image_data, image_sizes, writes};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::fault;
@@ -17,7 +17,7 @@ pub(super) async fn commit(
     dry_run: bool,
     write: impl FnOnce(&State) -> Result<Write, Fault>,
 ) -> Result<Outcome, Fault> {
-    let (write, entry) = {
+    let (write, entry, grants) = {
         let view = node.replica.read();
         let grants = access::grants(node, caller, &view)?;
         let write = write(&view).map_err(|fault| access::hide(fault, &grants))?;
@@ -28,19 +28,22 @@ pub(super) async fn commit(
         if let Some(volume) = adoption::volume_taken(&write) {
             adoption::refuse_unknown_user(&view, &node.reports.snapshot(), volume)?;
         }
-        (write, entry)
+        (write, entry, grants)
     };
     node.disk_reserve.admit(&write)?;
     if dry_run {
-        return preview(node, key, write);
+        return preview(node, key, write).map_err(|fault| access::hide(fault, &grants));
     }
     let disk_bytes = match writes::needs_bytes(&write) {
-        Some(spec) => image_sizes::ensure_data(node, spec).await?,
+        Some(spec) => {
+            image_data::refuse_unowned(node, caller, spec).await?;
+            image_sizes::ensure_data(node, spec).await.map_err(|fault| access::hide(fault, &grants))?
+        }
         None => None,
     };
     // Before the write, since the host may be told of the object before the caller has his answer.
     node.correlation_ids.note(&write, &caller.correlation);
-    let made = noted(node, entry, key, write).await?;
+    let made = noted(node, entry, key, write).await.map_err(|fault| access::hide(fault, &grants))?;
     match disk_bytes {
         Some(disk_bytes) => Ok(image_sizes::note(node, made, disk_bytes).await),
         None => Ok(made),

@@ -25,6 +25,7 @@ pub mod diagnosis;
 pub mod each;
 mod founding;
 pub mod guests;
+mod image_data;
 mod image_sizes;
 pub mod join_tokens;
 mod leader;

@@ -14,7 +14,7 @@ use super::others::Others;
 use super::pages::Pages;
 use super::streams::Streams;
 use crate::audit::Audit;
-use crate::blob::BlobStore;
+use crate::blob::{BlobStore, Receipts};
 use crate::clock::ClusterTime;
 use crate::config::Config;
 use crate::correlation::CorrelationIds;
@@ -35,12 +35,17 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 /// Checks of readiness at once. Each asks the leader, and load balancers check only once in a few seconds.
 const READINESS_MAX: usize = 4;
 
+/// Questions to the scheduler that are answered at once. Each takes a core, and members of any project may ask.
+const ADVICE_MAX: usize = 2;
+
 /// One controller.
 #[derive(Debug)]
 pub struct Node {
     pub config: Config,
     pub replica: Replica,
     pub blobs: BlobStore,
+    /// Who has brought which data of images through this controller.
+    pub receipts: Receipts,
     /// The certificate of this controller, and the authorities that it trusts.
     pub keys: Arc<Keys>,
     pub time: Arc<ClusterTime>,
@@ -67,6 +72,8 @@ pub struct Node {
     pub correlation_ids: CorrelationIds,
     /// One permit for each check of readiness.
     pub readiness: Semaphore,
+    /// One permit for each question that the scheduler is answering.
+    pub advice: Arc<Semaphore>,
     /// Cancelled when the controller stops.
     pub closing: CancellationToken,
 }
@@ -85,6 +92,7 @@ impl Node {
             config,
             replica,
             blobs,
+            receipts: Receipts::default(),
             disk_reserve,
             others,
             keys,
@@ -101,6 +109,7 @@ impl Node {
             pages: Pages::default(),
             correlation_ids: CorrelationIds::default(),
             readiness: Semaphore::new(READINESS_MAX),
+            advice: Arc::new(Semaphore::new(ADVICE_MAX)),
             closing: CancellationToken::new(),
         }
     }

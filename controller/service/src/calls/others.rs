@@ -74,6 +74,9 @@ pub trait Others: Debug + Send + Sync {
     /// The size of a blob on a controller, bytes; none when it is not there, or the controller does not answer.
     async fn blob_size(&self, endpoint: &str, digest: &Digest) -> Option<u64>;
 
+    /// Whether a controller has a blob that the caller may use. False if it does not answer.
+    async fn offers_blob(&self, endpoint: &str, call: &Call, digest: &Digest) -> bool;
+
     /// Fetches a blob from a controller.
     async fn pull_blob(&self, endpoint: &str, digest: &Digest, into: &BlobStore) -> Result<(), Fault>;
 

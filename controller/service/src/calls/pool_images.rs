@@ -1,20 +1,25 @@
 //! Images whose data are in a storage pool. Such an image is created only after a host has seen its data there, and uploaded data are sent
 //! to that host.
 
+use std::sync::Arc;
+
 use dunlin_model::image::ImageSpec;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::rights::Verb;
-use dunlin_model::{Fault, HostId, Invalid, Kind, Name};
+use dunlin_model::{Fault, HostId, Invalid, Kind, Name, hex};
+use dunlin_pki::Sha256;
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
+use futures_util::{StreamExt as _, stream};
 
-use super::access;
+use super::blobs::SILENCE_MAX;
 use super::node::Node;
 use super::volume_content::host_with;
+use super::{access, image_data};
 use crate::caller::Caller;
 use crate::fault;
-use crate::hosts::{UploadData, UploadParts};
+use crate::hosts::{UploadData, UploadPart, UploadParts, UploadState};
 
 /// Refuses an image whose data are not in the storage pool that it names. Returns the size of the disk in it, bytes.
 pub(super) async fn ensure_kept(node: &Node, spec: &ImageSpec, name: &Name) -> Result<u64, Fault> {
@@ -25,20 +30,76 @@ pub(super) async fn ensure_kept(node: &Node, spec: &ImageSpec, name: &Name) -> R
 
 /// Passes the data of an image on to a host that has its storage pool. Without data, the host says how much it already has.
 pub(super) async fn upload(
-    node: &Node,
+    node: &Arc<Node>,
     caller: &Caller,
     (image, offset): (&ImageSpec, u64),
     data: UploadData,
 ) -> Result<UploadParts, Fault> {
-    let host = {
+    let (host, may_use) = {
         let view = node.replica.read();
-        access::authorise(node, caller, &view, (Verb::Create, Kind::Image, Scope::Fleet), "")?;
+        let right = (Verb::Create, Kind::Image, Scope::of(image.project.as_ref()));
+        let grants = access::authorise(node, caller, &view, right, "")?;
         image.validate_file()?;
+        image_data::refuse_beyond(image.size_bytes, image_data::allowance_bytes(&view, &grants))?;
         let missing =
             || Invalid::new("spec.pool", "is missing", "the storage pool that is to keep the image");
-        host_of(&view, image.pool.as_ref().ok_or_else(missing)?)?
+        let host = host_of(&view, image.pool.as_ref().ok_or_else(missing)?)?;
+        (host, image_data::may_use(node, caller, &view, &grants, &image.sha256))
     };
-    node.sessions.agent(&host)?.upload_image(&host.1, image, offset, data).await
+    let agent = node.sessions.agent(&host)?;
+    let stored = match may_use {
+        true => None,
+        false => finished(agent.upload_image(&host.1, image, 0, Box::pin(stream::empty())).await?).await?,
+    };
+    let parts: UploadParts = match stored {
+        Some(stored) => Box::pin(stream::once(verify(image.clone(), offset, data, stored))),
+        None => agent.upload_image(&host.1, image, offset, data).await?,
+    };
+    let (node, caller, sha256) = (Arc::clone(node), caller.clone(), image.sha256.clone());
+    Ok(Box::pin(parts.inspect(move |part| {
+        if let Ok(UploadPart::State(UploadState { done: true, .. })) = part {
+            node.receipts.note(&caller, &sha256);
+        }
+    })))
+}
+
+/// The host's last message about an upload, if its pool has the whole image.
+async fn finished(mut parts: UploadParts) -> Result<Option<UploadState>, Fault> {
+    while let Some(part) = parts.next().await.transpose()? {
+        if let UploadPart::State(state @ UploadState { done: true, .. }) = part {
+            return Ok(Some(state));
+        }
+    }
+    Ok(None)
+}
+
+/// Takes an upload of data that the pool already has for somebody else. They are only hashed, which proves that the caller has them too.
+/// Such an upload cannot be continued: it begins again.
+async fn verify(
+    image: ImageSpec,
+    offset: u64,
+    mut data: UploadData,
+    stored: UploadState,
+) -> Result<UploadPart, Fault> {
+    let (mut hash, mut size_bytes) = (Sha256::default(), 0);
+    while offset == 0 && size_bytes < image.size_bytes {
+        let Ok(Some(chunk)) = tokio::time::timeout(SILENCE_MAX, data.next()).await else { break };
+        let chunk = chunk?;
+        hash.update(&chunk);
+        size_bytes += chunk.len() as u64;
+    }
+    if size_bytes < image.size_bytes {
+        return Ok(UploadPart::State(UploadState::default()));
+    }
+    if hex::encode(&hash.finalize()) != image.sha256 {
+        return Err(Invalid::new(
+            "spec.sha256",
+            "is not the hash of the uploaded file",
+            "the hash of the file",
+        )
+        .into());
+    }
+    Ok(UploadPart::State(stored))
 }
 
 /// The host that is asked for the images in a pool, with its name. It is always the same one if possible, because that one sees at once

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use dunlin_model::fields::Projection;
+use dunlin_model::pool::PoolStatus;
 use dunlin_model::rights::Verb;
 use dunlin_model::selector::{FieldSelector, LabelSelector};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object, Revision};
-use dunlin_state::State;
 use dunlin_state::rights::{Grants, widest};
+use dunlin_state::{Rejected, State};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -58,8 +59,9 @@ impl ListQuery {
     }
 }
 
-/// An object as clients get it: without its secrets, and with what is not stored but computed when it is read.
-pub(super) fn show(node: &Node, state: &State, object: &Object) -> Object {
+/// An object as clients get it: without its secrets, without what it says about objects that they may not see, and with what is not stored
+/// but computed when it is read.
+pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object) -> Object {
     let mut shown = object.clone();
     shown.redact();
     if let Object::Vm(vm) = &mut shown {
@@ -82,11 +84,23 @@ pub(super) fn show(node: &Node, state: &State, object: &Object) -> Object {
                 (plan.timetable().next_after(now), state.selects_no_vm(plan));
         }
         pool.status.next_verification = pool.spec.verify.as_ref().and_then(|times| times.next_after(now));
+        hide_in_pool(state, grants, &mut pool.status);
     }
     if let Object::Cluster(cluster) = &mut shown {
         cluster.status.leader = node.leader();
     }
     shown
+}
+
+/// Removes the names of other projects' objects from the status of a storage pool, which every project can read.
+fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
+    let sees = |kind, name: &Name| {
+        grants.sees_all(kind)
+            || state.object_named(kind, name).is_some_and(|object| grants.sees(state, object))
+    };
+    status.overdue.retain(|vm, _| sees(Kind::Vm, vm));
+    // Without its volume, a LUN would seem to be free.
+    status.luns.retain(|lun| lun.volume.as_ref().is_none_or(|volume| sees(Kind::Volume, volume)));
 }
 
 /// The object of that kind and name, or uid, in this controller's copy of the state, if the caller may see it.
@@ -125,7 +139,7 @@ pub async fn get(
 ) -> Result<Object, Fault> {
     let state = &leader::view(node, call, consistency).await?;
     let found = visible(node, &call.caller, state, (kind, text), Verb::Read.as_str())?;
-    Ok(show(node, state, found))
+    Ok(show(node, state, &access::grants(node, &call.caller, state)?, found))
 }
 
 /// The object that a caller names, to do `verb` with it. One that he may not see is reported as missing.
@@ -140,8 +154,7 @@ pub(super) fn visible<'a>(
     let found = own_names::settled(state, &grants, (kind, text)).and_then(|meant| find(state, kind, &meant));
     let found = found.map_err(|fault| access::hide(fault, &grants))?;
     if !grants.sees(state, found) {
-        let noun = kind.to_string().to_ascii_lowercase();
-        let fault = Fault::new(ErrorCode::NotFound, format!("no {noun} is called {text:?}"));
+        let fault = fault::rejected(Rejected::not_found(kind, text));
         let entry = Entry::of(caller, verb).about(&kind.to_string(), text, None);
         return Err(access::refuse(node, entry, fault));
     }
@@ -212,8 +225,8 @@ impl Wanted {
     }
 
     /// The object as it will be shown, if the field selector matches it.
-    fn item(&self, node: &Node, state: &State, object: &Object) -> Option<Listed> {
-        let shown = show(node, state, object);
+    fn item(&self, node: &Node, state: &State, grants: &Grants, object: &Object) -> Option<Listed> {
+        let shown = show(node, state, grants, object);
         if self.fields.is_any() && self.projection.is_all() {
             return Some(Listed::Whole(Box::new(shown)));
         }
@@ -277,7 +290,7 @@ fn page<Item>(
     };
     let (mut items, mut bytes, mut last) = (Vec::new(), 0, None::<&Name>);
     for object in state.objects_by_name(query.kind, after).filter(chosen) {
-        let Some(listed) = wanted.item(node, state, object) else { continue };
+        let Some(listed) = wanted.item(node, state, &grants, object) else { continue };
         let (item, length) = write(listed);
         bytes += length;
         if let Some(last) = last

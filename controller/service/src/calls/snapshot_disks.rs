@@ -84,7 +84,12 @@ async fn read_here(node: &Arc<Node>, caller: &Caller, asked: &DiskQuery) -> Resu
     node.audit.note(entry.with_outcome(outcome)).await;
     // The host sends no data if it stores the copy in a pool.
     let comes = asked.store && asked.pool.is_empty();
-    Ok(if comes { keep(Arc::clone(node), parts?) } else { parts? })
+    let parts = if comes { keep(Arc::clone(node), parts?) } else { parts? };
+    let (node, caller, is_stored) = (Arc::clone(node), caller.clone(), asked.store);
+    Ok(Box::pin(parts.inspect(move |part| match part {
+        Ok(DiskPart::Whole(copy)) if is_stored => node.receipts.note(&caller, &copy.sha256),
+        _ => {}
+    })))
 }
 
 /// The storage pool that is to store a copy, if all hosts find the copy there; empty: none.
@@ -117,7 +122,7 @@ fn find<'a>(
     let right = (Verb::Update, Kind::Vm, state.scope_of_vm(snapshot.spec.vm));
     access::authorise(node, caller, state, right, snapshot.spec.vm_name.as_str())?;
     if asked.store {
-        access::authorise(node, caller, state, (Verb::Create, Kind::Image, Scope::Fleet), "")?;
+        access::authorise(node, caller, state, (Verb::Create, Kind::Image, Scope::Anywhere), "")?;
     }
     if snapshot.status.phase != SnapshotPhase::Ready {
         let message = format!("snapshot {} is {}, not Ready", snapshot.metadata.name, snapshot.status.phase);

@@ -2,6 +2,8 @@
 //!
 //! A watch reads changes from the ring buffer of the state, as fast as its client takes them. If the client falls so far behind that the
 //! buffer no longer has the next change, the watch ends with `compacted`, as for a client that comes too late.
+//!
+//! An object that the client may no longer see is reported as deleted: when it moves to another project, or the client loses a right.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -10,8 +12,8 @@ use std::time::Duration;
 use dunlin_model::selector::{FieldSelector, LabelSelector};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object, Revision};
 use dunlin_raft::fleet::View;
-use dunlin_state::changes::Compacted;
-use dunlin_state::{Change, State};
+use dunlin_state::changes::{Change, Compacted, Owner, Transfer};
+use dunlin_state::rights::Grants;
 use futures_util::Stream;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -28,6 +30,8 @@ use crate::metrics;
 
 /// Changes taken from the ring at once, except that those of one revision stay together.
 const BATCH: usize = 256;
+/// Most objects that are reported one by one when the client's rights change. For more, a new list is cheaper.
+const RIGHTS_CHANGES_MAX: usize = 4_096;
 /// How often a watch without changes tells its client how far it has come: often enough that the ring buffer still has that place.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(5);
 
@@ -58,20 +62,10 @@ pub struct WatchEvent {
 pub enum What {
     /// The object was created or changed. This is what it is now.
     Put(Box<Object>),
-    /// The object was deleted, or no longer matches the selector.
+    /// The object was deleted, no longer matches the selector, or may no longer be seen.
     Deleted(Box<Object>),
     /// There is nothing more to send up to this revision.
     Bookmark,
-}
-
-fn matches(object: &Object, labels: &LabelSelector, fields: &FieldSelector) -> bool {
-    // Fields that the client may not see must not be found by guessing either.
-    let shown = || {
-        let mut shown = object.clone();
-        shown.redact();
-        json(&shown)
-    };
-    labels.matches(object.labels()) && (fields.is_any() || fields.matches(&shown()))
 }
 
 /// Parses a selector over fields, which needs exactly one kind.
@@ -86,6 +80,9 @@ fn fields(kinds: &[Kind], text: &str) -> Result<FieldSelector, Invalid> {
 struct Watching {
     node: Arc<Node>,
     caller: Arc<Caller>,
+    /// The state in which changes were last looked for, and the rights that the caller had then.
+    view: View,
+    grants: Grants,
     kinds: BTreeSet<Kind>,
     name: Option<Name>,
     labels: LabelSelector,
@@ -123,13 +120,15 @@ pub async fn watch(
     }
     let (view, cursor) = begin_after(&node, call, view, query.after).await?;
     let views = node.replica.watch();
-    let shown = selected(&view, &kinds, &labels, &fields);
-    let watching = Watching {
+    let grants = access::grants(&node, &call.caller, &view)?;
+    let mut watching = Watching {
         node,
         labels,
         fields,
-        shown,
+        shown: BTreeSet::new(),
         began: view.revision(),
+        view,
+        grants,
         caller: Arc::clone(&call.caller),
         kinds: kinds.into_iter().collect(),
         name,
@@ -140,6 +139,10 @@ pub async fn watch(
         ended: false,
         _place: place,
     };
+    if watching.has_selector() {
+        let matching = watching.objects().filter(|object| watching.matches(&watching.show(object)));
+        watching.shown = matching.map(|object| object.uid()).collect();
+    }
     Ok(futures_util::stream::unfold(watching, Watching::next))
 }
 
@@ -162,16 +165,6 @@ async fn begin_after(
     let cursor = if after == Revision(0) { view.oldest_revision() } else { after };
     view.changes_after(cursor).map(drop).map_err(|e| compacted(&e))?;
     Ok((view, cursor))
-}
-
-/// The objects that match the selector now. Empty if there is no selector.
-fn selected(view: &View, kinds: &[Kind], labels: &LabelSelector, fields: &FieldSelector) -> BTreeSet<Uuid> {
-    if labels.is_any() && fields.is_any() {
-        return BTreeSet::new();
-    }
-    let kinds = if kinds.is_empty() { Kind::ALL.to_vec() } else { kinds.to_vec() };
-    let objects = kinds.into_iter().flat_map(|kind| view.objects_of(kind));
-    objects.filter(|object| matches(object, labels, fields)).map(|object| object.uid()).collect()
 }
 
 impl Watching {
@@ -214,6 +207,10 @@ impl Watching {
         let changes = view.changes_after(self.cursor).map_err(|e| compacted(&e))?;
         // Checked for every batch: a caller who has lost his rights is sent nothing more.
         let grants = access::grants(&self.node, &self.caller, &view)?;
+        if grants != self.grants {
+            self.change_rights(grants)?;
+        }
+        self.view = view.clone();
         let mut reached = None;
         for change in changes {
             if reached != Some(change.revision) {
@@ -227,11 +224,7 @@ impl Watching {
                 }
             }
             reached = Some(change.revision);
-            if self.wants(change) && grants.sees(&view, &change.object) {
-                let event = event(&self.node, &view, change);
-                let event = self.select(change, event);
-                self.queue.extend(event);
-            }
+            self.take(change);
         }
         if let Some(last) = self.queue.back_mut() {
             last.complete = true;
@@ -240,35 +233,87 @@ impl Watching {
         Ok(())
     }
 
-    /// What is sent of a change: the change itself, or, if the object no longer matches the selector, that it is gone. None: the client
-    /// does not know of the object.
-    fn select(&mut self, change: &Change, event: WatchEvent) -> Option<WatchEvent> {
-        if self.labels.is_any() && self.fields.is_any() {
-            return Some(event);
+    /// Queues what the client may see of a change, and of the objects that get another owner by it.
+    fn take(&mut self, change: &Change) {
+        let Change { revision, object, deleted, owner, transfers } = change;
+        for Transfer { object: moved, from, to } in transfers.iter().flat_map(|transfers| transfers.iter()) {
+            match (self.sees(*from, moved), self.sees(*to, moved)) {
+                (true, false) => self.send(*revision, moved, true),
+                // The changed object itself follows below, as it is now.
+                (false, true) if moved.uid() != object.uid() || moved.kind() != object.kind() => {
+                    self.send(*revision, moved, false)
+                }
+                _ => {}
+            }
         }
-        let uid = change.object.uid();
-        if !change.deleted && matches(&change.object, &self.labels, &self.fields) {
-            self.shown.insert(uid);
-            return Some(event);
+        if self.sees(*owner, object) {
+            self.send(*revision, object, *deleted);
         }
-        let known = self.shown.remove(&uid) || change.revision <= self.began;
-        let gone = |what| match what {
-            What::Put(object) => What::Deleted(object),
-            what => what,
-        };
-        known.then(|| WatchEvent { what: gone(event.what), ..event })
     }
 
-    fn wants(&self, change: &Change) -> bool {
-        let kind = self.kinds.is_empty() || self.kinds.contains(&change.object.kind());
-        kind && self.name.as_ref().is_none_or(|name| name == change.object.name())
+    /// Queues the objects that the client sees with only one of its old and new rights.
+    fn change_rights(&mut self, grants: Grants) -> Result<(), Fault> {
+        let differs =
+            |object: &&Arc<Object>| self.grants.sees(&self.view, object) != grants.sees(&self.view, object);
+        let changed: Vec<_> = self.objects().filter(differs).take(RIGHTS_CHANGES_MAX + 1).cloned().collect();
+        if changed.len() > RIGHTS_CHANGES_MAX {
+            let message =
+                "the caller's rights have changed for too many objects; list again and watch from there";
+            return Err(Fault::new(ErrorCode::Compacted, message));
+        }
+        let (gained, lost): (Vec<_>, Vec<_>) =
+            changed.into_iter().partition(|object| grants.sees(&self.view, object));
+        lost.iter().for_each(|object| self.send(self.cursor, object, true));
+        self.grants = grants;
+        gained.iter().for_each(|object| self.send(self.cursor, object, false));
+        Ok(())
     }
-}
 
-fn event(node: &Node, state: &State, change: &Change) -> WatchEvent {
-    let object = Box::new(show(node, state, &change.object));
-    let what = if change.deleted { What::Deleted(object) } else { What::Put(object) };
-    WatchEvent { what, revision: change.revision, complete: false }
+    /// Queues an object, or that it is gone. One that no longer matches the selector is gone too, if the client knows of it.
+    fn send(&mut self, revision: Revision, object: &Object, is_gone: bool) {
+        if !self.wants(object) {
+            return;
+        }
+        let shown = Box::new(self.show(object));
+        let is_there = !is_gone && self.matches(&shown);
+        if self.has_selector() {
+            if is_there {
+                self.shown.insert(object.uid());
+            } else if !self.shown.remove(&object.uid()) && revision > self.began {
+                return;
+            }
+        }
+        let what = if is_there { What::Put(shown) } else { What::Deleted(shown) };
+        self.queue.push_back(WatchEvent { what, revision, complete: false });
+    }
+
+    /// The objects of the watched kinds and name.
+    fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+        let kinds = Kind::ALL.into_iter().filter(|kind| self.kinds.is_empty() || self.kinds.contains(kind));
+        kinds.flat_map(|kind| self.view.objects_of(kind)).filter(|object| self.wants(object))
+    }
+
+    fn wants(&self, object: &Object) -> bool {
+        let kind = self.kinds.is_empty() || self.kinds.contains(&object.kind());
+        kind && self.name.as_ref().is_none_or(|name| name == object.name())
+    }
+
+    fn sees(&self, owner: Owner, object: &Object) -> bool {
+        self.grants.sees_in(self.view.scope_of_owner(owner), object)
+    }
+
+    fn show(&self, object: &Object) -> Object {
+        show(&self.node, &self.view, &self.grants, object)
+    }
+
+    fn has_selector(&self) -> bool {
+        !self.labels.is_any() || !self.fields.is_any()
+    }
+
+    /// Takes the object as it is shown: fields that the client may not see must not be found by guessing either.
+    fn matches(&self, shown: &Object) -> bool {
+        self.labels.matches(shown.labels()) && (self.fields.is_any() || self.fields.matches(&json(shown)))
+    }
 }
 
 fn bookmark(revision: Revision) -> WatchEvent {

@@ -4,6 +4,7 @@
 //! assumed still holds is checked when the command is applied.
 
 mod cloning;
+mod hidden;
 mod merging;
 mod needs;
 mod whole;
@@ -25,7 +26,8 @@ use dunlin_model::{
 };
 use dunlin_reconcile::Observed;
 use dunlin_state::command::{Expected, ObjectWrite, RightsWrite};
-use dunlin_state::{State, Write};
+use dunlin_state::rights::Grants;
+use dunlin_state::{Outcome, State, Write};
 use uuid::Uuid;
 
 use super::adoption::{self, Adopt};
@@ -201,11 +203,12 @@ pub(super) async fn carry_out(
     options: &WriteOptions,
     ask: &Ask,
 ) -> Result<Written, Fault> {
+    let settled = own_names::settle(node, caller, ask)?;
+    let ask = settled.as_deref().unwrap_or(ask);
+    hidden::refuse(node, caller, ask)?;
     if let Ask::CloneVm { vm, .. } = ask {
         cloning::admit(node, caller, vm)?;
     }
-    let settled = own_names::settle(node, caller, ask)?;
-    let ask = settled.as_deref().unwrap_or(ask);
     let observed = node.reports.snapshot();
     let mut tries = 1;
     loop {
@@ -217,12 +220,19 @@ pub(super) async fn carry_out(
             {
                 tries += 1;
             }
-            settled => {
-                let (object, view) = (settled?.object, node.replica.read());
-                return Ok(Written(object.map(|object| Box::new(show(node, &view, &object)))));
-            }
+            settled => return Ok(written(node, caller, settled?)),
         }
     }
+}
+
+/// The answer to a write. If that is repeated, its object may have moved to another project since.
+fn written(node: &Node, caller: &Caller, outcome: Outcome) -> Written {
+    let view = node.replica.read();
+    // The write itself may have taken the caller's rights away.
+    let grants = caller.subject.clone().ok().and_then(|subject| view.grants(subject, node.time.now()).ok());
+    let grants = grants.unwrap_or_else(Grants::nothing);
+    let object = outcome.object.filter(|object| !outcome.repeated || grants.knows(&view, object));
+    Written(object.map(|object| Box::new(show(node, &view, &grants, &object))))
 }
 
 fn migrate(asked: &Move, state: &State) -> Result<Write, Fault> {

@@ -1,6 +1,6 @@
 //! Writes of objects whose kinds have no commands of their own.
 
-use dunlin_model::{Kind, Object};
+use dunlin_model::{Kind, Level, Object};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -23,6 +23,14 @@ impl ObjectWrite {
         match self {
             Self::Create { object, .. } | Self::Update { object, .. } => object.kind(),
             Self::Delete { kind, .. } => *kind,
+        }
+    }
+
+    /// The lowest feature level at which every controller can read the write.
+    pub(super) fn level(&self) -> Level {
+        match self {
+            Self::Create { object, .. } | Self::Update { object, .. } => object.level(),
+            Self::Delete { kind, .. } => kind.facts().since,
         }
     }
 }

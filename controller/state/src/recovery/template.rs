@@ -17,7 +17,10 @@ impl State {
     /// The image that a storage pool has kept, if the cluster knows it. Somebody may have created it again, with the same name and data.
     #[must_use]
     pub fn known_image(&self, record: &ImageRecord) -> Option<&Image> {
-        let again = || self.image_named(&record.name).filter(|image| image.spec.sha256 == record.spec.sha256);
+        let is_same = |image: &&Image| {
+            image.spec.sha256 == record.spec.sha256 && image.spec.project == record.spec.project
+        };
+        let again = || self.image_named(&record.name).filter(is_same);
         self.image(record.uid).or_else(again)
     }
 }
@@ -71,13 +74,13 @@ fn as_here(
     names: &BTreeMap<&Name, Name>,
     without_missing: bool,
 ) -> Result<(TemplateSpec, Vec<String>), Rejected> {
-    let is_lost = |image: &&Name| state.image_named(image).is_none();
+    let is_lost = |image: &&Name| state.image_for(spec.project.as_ref(), image).is_err();
     let (mut versions, mut lacks) = (Vec::new(), Vec::new());
     let (mut left_out, mut missing) = (Vec::new(), BTreeSet::new());
     for version in &spec.versions {
         let mut version = renamed(version, names);
         let number = version.number;
-        let media = take_lost_media(state, &mut version.vm);
+        let media = take_lost_media(state, spec.project.as_ref(), &mut version.vm);
         let lost: Vec<String> =
             version.vm.images().into_iter().filter(is_lost).map(Name::to_string).collect();
         if lost.is_empty() {

@@ -53,6 +53,14 @@ pub enum Scope<'a> {
     Anywhere,
 }
 
+impl<'a> Scope<'a> {
+    /// That project, or else the whole cluster.
+    #[must_use]
+    pub fn of(project: Option<&'a Name>) -> Self {
+        project.map_or(Self::Fleet, Self::Project)
+    }
+}
+
 impl fmt::Display for Scope<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

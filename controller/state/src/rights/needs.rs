@@ -11,7 +11,6 @@ use dunlin_model::{
 };
 use uuid::Uuid;
 
-use super::sight::scope_of_backup;
 use super::{Grants, Scope};
 use crate::command::{NewVm, ObjectWrite, RightsSpec, RightsWrite, Write};
 use crate::{Rejected, State};
@@ -45,6 +44,8 @@ pub struct Asked<'a> {
     pub object: Option<&'a Object>,
     /// The existing object that a new one is for, such as the VM of a snapshot. To callers who may not see it, it does not exist.
     behind: Option<&'a Object>,
+    /// Backups that new disks are made from. That takes the right to change them, because the disks have their data.
+    backups: Vec<&'a Object>,
     /// Rights that others get by the write. Its caller must have all of them.
     gives: Vec<(RoleRule, Scope<'a>)>,
     /// This user may do it without any right, with a token that is not restricted.
@@ -55,7 +56,17 @@ impl<'a> Asked<'a> {
     fn new(verb: Verb, kind: Kind, scope: Scope<'a>, name: &dyn std::fmt::Display) -> Self {
         let main = Need { verb, kind, scope };
         let (more, gives, name) = (Vec::new(), Vec::new(), name.to_string());
-        Self { main, more, reaches: None, name, object: None, behind: None, gives, own: None }
+        Self {
+            main,
+            more,
+            reaches: None,
+            name,
+            object: None,
+            behind: None,
+            backups: Vec::new(),
+            gives,
+            own: None,
+        }
     }
 
     fn about(verb: Verb, state: &'a State, kind: Kind, uid: Uuid) -> Self {
@@ -74,6 +85,13 @@ impl<'a> Asked<'a> {
         Self { main: Need { scope: Scope::Fleet, ..about.main }, ..about }
     }
 
+    /// A change of an object that may be public. Rights in one project are not enough for a public one.
+    fn owned(verb: Verb, state: &'a State, kind: Kind, uid: Uuid) -> Self {
+        let about = Self::about(verb, state, kind, uid);
+        let scope = about.object.map_or(Scope::Anywhere, owner_scope);
+        Self { main: Need { scope, ..about.main }, ..about }
+    }
+
     /// An act on a VM through its migration, task or recommendation.
     fn by_way_of(state: &'a State, kind: Kind, uid: Uuid, vm: Option<VmId>) -> Self {
         let about = Self::about(Verb::Operate, state, kind, uid);
@@ -89,8 +107,17 @@ impl<'a> Asked<'a> {
         let Need { verb, kind, scope } = self.main;
         if !grants.may(verb, kind, scope)
             && let Some(hidden) = self.object.or(self.behind).filter(|object| !grants.sees(state, object))
-            && grants.sees_any(hidden.kind())
         {
+            if !grants.sees_any(hidden.kind()) {
+                // The refusal must not name the project of the object.
+                let scope = if let Scope::Project(_) = scope {
+                    "in the project of that object".to_owned()
+                } else {
+                    scope.to_string()
+                };
+                let message = format!("not allowed: {} needs the verb {verb} on {kind} {scope}", who(grants));
+                return Err(Rejected::new(ErrorCode::Forbidden, message));
+            }
             let noun = hidden.kind().to_string().to_ascii_lowercase();
             let name = self.behind.map_or(self.name.as_str(), |behind| behind.name().as_str());
             let message = format!("no {noun} is called {name:?}, or {} may not see it", who(grants));
@@ -99,6 +126,12 @@ impl<'a> Asked<'a> {
         grants.check(verb, kind, scope)?;
         for Need { verb, kind, scope } in &self.more {
             grants.check(*verb, *kind, *scope)?;
+        }
+        for backup in &self.backups {
+            if !grants.knows(state, backup) {
+                return Err(Rejected::not_found(Kind::Backup, backup.name().as_str()));
+            }
+            grants.check(Verb::Update, Kind::Backup, state.scope_of(backup))?;
         }
         if let Some(what) = &self.reaches {
             let why = |refused: Rejected| {
@@ -176,8 +209,8 @@ impl State {
         match write {
             Write::CreateVm { name, own_uid, spec, .. } => {
                 let asked = Asked::new(Verb::Create, Kind::Vm, Scope::Project(&spec.project), name);
-                let more = self.of_backups(spec, None).collect();
-                Asked { more, reaches: reaches(spec, None, *own_uid), ..asked }
+                let backups = self.backups_for(spec, None).collect();
+                Asked { backups, reaches: reaches(spec, None, *own_uid), ..asked }
             }
             Write::CreateVms { vms } => self.asked_of_several(vms),
             Write::UpdateVm { uid, spec, .. } => self.asked_of_vm_update(*uid, spec),
@@ -191,9 +224,11 @@ impl State {
             Write::DeleteVm { uid } => Asked::about(Verb::Delete, self, Kind::Vm, uid.0),
             Write::UpdateHost { uid, .. } => Asked::about(Verb::Update, self, Kind::Host, uid.0),
             Write::RemoveHost { uid, .. } => Asked::about(Verb::Delete, self, Kind::Host, uid.0),
-            Write::CreateImage { name, .. } => Asked::new(Verb::Create, Kind::Image, Scope::Fleet, name),
-            Write::DeleteImage { uid } => Asked::fleet(Verb::Delete, self, Kind::Image, uid.0),
-            Write::UpdateImage { uid, .. } => Asked::fleet(Verb::Update, self, Kind::Image, uid.0),
+            Write::CreateImage { name, spec, .. } => {
+                Asked::new(Verb::Create, Kind::Image, Scope::of(spec.project.as_ref()), name)
+            }
+            Write::DeleteImage { uid } => Asked::owned(Verb::Delete, self, Kind::Image, uid.0),
+            Write::UpdateImage { uid, .. } => Asked::owned(Verb::Update, self, Kind::Image, uid.0),
             Write::Checked { write, .. } => self.asked(write),
             Write::UpdateCluster { .. } => Asked::new(Verb::Update, Kind::Cluster, Scope::Fleet, &""),
             Write::CreateMigration { spec, .. } => Asked::about(Verb::Operate, self, Kind::Vm, spec.vm.0),
@@ -221,9 +256,9 @@ impl State {
         let stored = self.vm(uid).map(|vm| &*vm.spec);
         let moves = stored.is_some_and(|stored| stored.project != spec.project);
         let (verb, kind, scope) = (Verb::Create, Kind::Vm, Scope::Project(&spec.project));
-        let more = moves.then_some(Need { verb, kind, scope }).into_iter();
-        let more = more.chain(self.of_backups(spec, stored)).collect();
-        Asked { more, reaches: reaches(spec, stored, false), ..asked }
+        let more = moves.then_some(Need { verb, kind, scope }).into_iter().collect();
+        let backups = self.backups_for(spec, stored).collect();
+        Asked { more, backups, reaches: reaches(spec, stored, false), ..asked }
     }
 
     fn asked_of_task(&self, spec: &TaskSpec) -> Asked<'_> {
@@ -258,23 +293,23 @@ impl State {
         let main = vms.first().map_or(Scope::Fleet, |vm| Scope::Project(&vm.spec.project));
         let asked = Asked::new(Verb::Create, Kind::Vm, main, &format_args!("{} VMs", vms.len()));
         let reaches = vms.iter().find_map(|vm| reaches(&vm.spec, None, vm.own_uid));
-        let of_backups = vms.iter().flat_map(|vm| self.of_backups(&vm.spec, None));
-        Asked { more: vms.iter().skip(1).map(need).chain(of_backups).collect(), reaches, ..asked }
+        let backups = vms.iter().flat_map(|vm| self.backups_for(&vm.spec, None)).collect();
+        Asked { more: vms.iter().skip(1).map(need).collect(), backups, reaches, ..asked }
     }
 
-    /// A disk from a backup has the data of the VM, so its maker must be allowed to change the backup. Disks that the
-    /// stored spec had were checked before.
-    fn of_backups<'a>(
+    /// The backups that new disks of a spec name. Disks that the stored spec has were checked before; another disk with the same
+    /// source was not, and the name may belong to another backup by now.
+    fn backups_for<'a>(
         &'a self,
         spec: &'a VmSpec,
         stored: Option<&'a VmSpec>,
-    ) -> impl Iterator<Item = Need<'a>> {
+    ) -> impl Iterator<Item = &'a Object> {
         let had = move |disk: &Disk| {
-            stored.is_some_and(|stored| stored.disks.iter().any(|had| had.source == disk.source))
+            let is_same = |had: &Disk| had.name == disk.name && had.source == disk.source;
+            stored.is_some_and(|stored| stored.disks.iter().any(is_same))
         };
         let new = spec.disks.iter().filter(move |disk| !had(disk)).filter_map(Disk::backup);
-        let backups = new.filter_map(move |from| self.backup_named(&from.name));
-        backups.map(|backup| Need { verb: Verb::Update, kind: Kind::Backup, scope: scope_of_backup(backup) })
+        new.filter_map(move |from| self.object_named(Kind::Backup, &from.name)).map(|backup| &**backup)
     }
 
     fn asked_of_migration_cancel(&self, uid: MigrationId) -> Asked<'_> {
@@ -299,8 +334,7 @@ impl State {
     fn asked_of_plain<'a>(&'a self, write: &'a ObjectWrite) -> Asked<'a> {
         match write {
             ObjectWrite::Create { object, .. } => {
-                let mut asked =
-                    Asked::new(Verb::Create, object.kind(), scope_of_plain(object), object.name());
+                let mut asked = Asked::new(Verb::Create, object.kind(), owner_scope(object), object.name());
                 if let Object::Backup(backup) = &**object {
                     asked.behind = self.object_named(Kind::Vm, &backup.spec.vm_name).map(|vm| &**vm);
                     asked.main.scope = asked.behind.map_or(Scope::Fleet, |vm| self.scope_of(vm));
@@ -319,7 +353,7 @@ impl State {
             ObjectWrite::Update { uid, object } => match &**object {
                 Object::Volume(_) => {
                     let asked = Asked::about(Verb::Update, self, Kind::Volume, *uid);
-                    let (there, scope) = (asked.main.scope, scope_of_plain(object));
+                    let (there, scope) = (asked.main.scope, owner_scope(object));
                     let more = Need { verb: Verb::Create, kind: Kind::Volume, scope };
                     let moves = asked.object.is_some() && there != scope;
                     Asked { more: moves.then_some(more).into_iter().collect(), ..asked }
@@ -329,12 +363,9 @@ impl State {
                     let reaches = mounts(&pool.spec, stored);
                     Asked { reaches, ..Asked::fleet(Verb::Update, self, Kind::Pool, *uid) }
                 }
-                object => Asked::fleet(Verb::Update, self, object.kind(), *uid),
+                object => Asked::owned(Verb::Update, self, object.kind(), *uid),
             },
-            ObjectWrite::Delete { kind: kind @ (Kind::Volume | Kind::Backup), uid } => {
-                Asked::about(Verb::Delete, self, *kind, *uid)
-            }
-            ObjectWrite::Delete { kind, uid } => Asked::fleet(Verb::Delete, self, *kind, *uid),
+            ObjectWrite::Delete { kind, uid } => Asked::owned(Verb::Delete, self, *kind, *uid),
         }
     }
 
@@ -436,14 +467,11 @@ impl State {
     }
 }
 
-/// Where somebody needs the right to create this object.
-fn scope_of_plain(object: &Object) -> Scope<'_> {
-    match object {
-        Object::Volume(volume) => Scope::Project(&volume.spec.project),
-        _ => Scope::Fleet,
-    }
+/// Where somebody needs the right to write this object: in its project, or else in the whole cluster.
+fn owner_scope(object: &Object) -> Scope<'_> {
+    Scope::of(object.project())
 }
 
 fn scope_of_binding(spec: &BindingSpec) -> Scope<'_> {
-    spec.project.as_ref().map_or(Scope::Fleet, Scope::Project)
+    Scope::of(spec.project.as_ref())
 }

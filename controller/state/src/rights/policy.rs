@@ -4,7 +4,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::project::{Project, ProjectSpec, ProjectStatus, Quota, is_default};
 use dunlin_model::rights::{Binding, BindingSpec, BindingStatus, Role, RoleSpec, RoleStatus, User};
 use dunlin_model::{
-    BindingId, ErrorCode, Invalid, Kind, Labels, Name, Object, ProjectId, Resource, Revision, RoleId,
+    BindingId, ErrorCode, Invalid, Kind, Labels, Level, Name, Object, ProjectId, Resource, Revision, RoleId,
 };
 use uuid::Uuid;
 
@@ -139,7 +139,9 @@ pub(super) fn delete(draft: &mut Draft, kind: Kind, uid: Uuid) -> Result<(), Rej
                     "the project default cannot be deleted: VMs belong to it when no project is given";
                 return Err(Rejected::new(ErrorCode::WrongState, message));
             }
+            let name = project.metadata.name.clone();
             refuse_named(draft.state, &Object::Project(project))?;
+            disown_backups(draft, &name);
         }
         other => {
             let problem = format!("a {other} cannot be deleted here");
@@ -151,7 +153,19 @@ pub(super) fn delete(draft: &mut Draft, kind: Kind, uid: Uuid) -> Result<(), Rej
     Ok(())
 }
 
-/// Refuses to delete a role or project that a binding, a token, a VM or a volume names.
+/// Leaves the backups of a deleted project to those who have rights in the whole cluster: a new project of that name must not get them.
+fn disown_backups(draft: &mut Draft, project: &Name) {
+    if draft.state.level() < Level::PROJECT_IMAGES {
+        return;
+    }
+    let owned = draft.state.backups().filter(|backup| backup.status.project.as_ref() == Some(project));
+    for mut backup in owned.cloned().collect::<Vec<_>>() {
+        backup.status.project = None;
+        draft.put(backup);
+    }
+}
+
+/// Refuses to delete a role or project that a binding, a token, a VM, a volume, an image or a template names.
 fn refuse_named(state: &State, object: &Object) -> Result<(), Rejected> {
     let name = object.name();
     let role = object.kind() == Kind::Role;
@@ -167,8 +181,12 @@ fn refuse_named(state: &State, object: &Object) -> Result<(), Rejected> {
     let by = binding.map(|binding| format!("the binding {}", binding.metadata.name));
     let by = by.or_else(|| token.map(|token| format!("the token {}", token.metadata.name)));
     let by = by.or_else(|| (used > 0).then(|| format!("{used} VMs")));
-    let volume = state.volumes().find(|volume| !role && volume.spec.project == *name);
-    let by = by.or_else(|| volume.map(|volume| format!("the volume {}", volume.metadata.name)));
+    let mut stored =
+        [Kind::Volume, Kind::Template, Kind::Image].into_iter().flat_map(|kind| state.objects_of(kind));
+    let owned = stored.find(|owned| !role && owned.project() == Some(name));
+    let by = by.or_else(|| {
+        owned.map(|owned| format!("the {} {}", owned.kind().to_string().to_ascii_lowercase(), owned.name()))
+    });
     let Some(by) = by else { return Ok(()) };
     let noun = object.kind().to_string().to_ascii_lowercase();
     Err(Rejected::new(ErrorCode::InUse, format!("the {noun} {name} is still needed by {by}")))

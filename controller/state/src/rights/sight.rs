@@ -1,35 +1,57 @@
 //! Where an object belongs, and who may see it.
 
-use dunlin_model::backup::Backup;
+use std::sync::Arc;
+
 use dunlin_model::event::About;
 use dunlin_model::kinds::Belongs;
 use dunlin_model::rights::Verb;
 use dunlin_model::task::Task;
-use dunlin_model::{BackupId, Kind, MigrationId, Object, SnapshotId, TaskId, VmId, VolumeId};
+use dunlin_model::{Kind, Object, VmId, VolumeId};
 
 use super::{Grants, Scope};
 use crate::State;
+use crate::changes::Owner;
 
 impl State {
     /// The scope in which somebody needs the right to read, to see an object. What belongs to a VM is in the VM's project;
     /// once the VM is gone, the right is needed in the whole cluster.
     #[must_use]
     pub fn scope_of<'a>(&'a self, object: &'a Object) -> Scope<'a> {
+        if let Some(project) = object.project() {
+            return Scope::Project(project);
+        }
         match object {
-            Object::Vm(vm) => Scope::Project(&vm.spec.project),
-            Object::Volume(volume) => Scope::Project(&volume.spec.project),
             Object::Migration(migration) => self.scope_of_vm(migration.spec.vm),
             Object::Recommendation(found) => self.scope_of_vm(found.spec.vm),
             Object::Snapshot(snapshot) => self.scope_of_vm(snapshot.spec.vm),
-            Object::Backup(backup) => scope_of_backup(backup),
             Object::Task(task) => self.scope_of_task(task),
             Object::Event(event) => self.scope_about(&event.spec.about),
-            Object::Project(project) => Scope::Project(&project.metadata.name),
-            Object::Binding(binding) => binding.spec.project.as_ref().map_or(Scope::Fleet, Scope::Project),
             other => match other.kind().facts().belongs {
                 Belongs::Everybody => Scope::Anywhere,
                 Belongs::Fleet | Belongs::Project => Scope::Fleet,
             },
+        }
+    }
+
+    /// The same as [`Self::scope_of`], in a form that can be kept.
+    #[must_use]
+    pub fn owner_of(&self, object: &Object) -> Owner {
+        match self.scope_of(object) {
+            Scope::Anywhere => Owner::Everybody,
+            Scope::Project(name) => self
+                .project_named(name)
+                .map_or(Owner::Cluster, |project| Owner::Project(project.metadata.uid)),
+            Scope::Fleet => Owner::Cluster,
+        }
+    }
+
+    /// Where the objects of an owner are now. Those of a deleted project are left to the whole cluster.
+    #[must_use]
+    pub fn scope_of_owner(&self, owner: Owner) -> Scope<'_> {
+        match owner {
+            Owner::Everybody => Scope::Anywhere,
+            Owner::Project(uid) => Scope::of(self.project(uid).map(|project| &project.metadata.name)),
+            Owner::Cluster => Scope::Fleet,
         }
     }
 
@@ -51,42 +73,46 @@ impl State {
         }
     }
 
+    /// Where the object is that an event is about. Events about public objects are for the whole cluster only.
     fn scope_about(&self, about: &About) -> Scope<'_> {
-        match about.kind {
-            Kind::Vm => self.scope_of_vm(VmId(about.uid)),
-            Kind::Migration => {
-                let migration = self.migration(MigrationId(about.uid));
-                migration.map_or(Scope::Fleet, |migration| self.scope_of_vm(migration.spec.vm))
-            }
-            Kind::Snapshot => {
-                let snapshot = self.snapshot(SnapshotId(about.uid));
-                snapshot.map_or(Scope::Fleet, |snapshot| self.scope_of_vm(snapshot.spec.vm))
-            }
-            Kind::Backup => self.backup(BackupId(about.uid)).map_or(Scope::Fleet, scope_of_backup),
-            Kind::Task => match self.task(TaskId(about.uid)) {
-                Some(task) => self.scope_of_task(task),
-                None => Scope::Fleet,
-            },
+        let is_owned = |object: &&Arc<Object>| !matches!(object.kind(), Kind::Event | Kind::Binding);
+        match self.object(about.kind, about.uid).filter(is_owned).map(|object| self.scope_of(object)) {
+            Some(scope @ Scope::Project(_)) => scope,
             _ => Scope::Fleet,
         }
     }
-}
-
-/// The project that the VM had when it was backed up.
-pub(super) fn scope_of_backup(backup: &Backup) -> Scope<'_> {
-    backup.status.project.as_ref().map_or(Scope::Fleet, Scope::Project)
 }
 
 impl Grants {
     /// May this object be seen? All users see themselves and their own tokens.
     #[must_use]
     pub fn sees(&self, state: &State, object: &Object) -> bool {
+        self.sees_all(object.kind()) || self.sees_in(state.scope_of(object), object)
+    }
+
+    /// The same for an object that is, or was, in this scope.
+    #[must_use]
+    pub fn sees_in(&self, scope: Scope<'_>, object: &Object) -> bool {
         let mine = match (&self.me, object) {
             (Some((me, _, _)), Object::User(user)) => user.metadata.uid == *me,
             (Some((_, name, _)), Object::ApiToken(token)) => token.spec.user == *name,
             _ => false,
         };
-        mine || self.sees_all(object.kind()) || self.may(Verb::Read, object.kind(), state.scope_of(object))
+        mine || self.may(Verb::Read, object.kind(), scope)
+    }
+
+    /// Does the object exist for the caller? It does for whoever may do anything with it, also without the right to read it.
+    #[must_use]
+    pub fn knows(&self, state: &State, object: &Object) -> bool {
+        let (kind, scope) = (object.kind(), state.scope_of(object));
+        // Migrations, tasks and recommendations are cancelled and decided with a right on what they are about.
+        let operated = match object {
+            Object::Task(task) => Some(task.spec.kind),
+            Object::Migration(_) | Object::Recommendation(_) => Some(Kind::Vm),
+            _ => None,
+        };
+        let has_right = |kind| Verb::NEEDED.into_iter().any(|verb| self.may(verb, kind, scope));
+        self.sees_in(scope, object) || has_right(kind) || operated.is_some_and(has_right)
     }
 
     /// May all objects of this kind be seen?

@@ -31,6 +31,7 @@ fn clone(sha256: &str) -> Write {
         source: String::new(),
         pool: None,
         cloned_from: None,
+        project: None,
     };
     let disk_copies = BTreeMap::from([(name("vda"), copy.clone()), (name("vdb"), copy)]);
     Write::CloneVm { from: vm_id(1), new, disk_copies }

@@ -24,6 +24,7 @@ fn create() -> Write {
         source: String::new(),
         pool: None,
         cloned_from: None,
+        project: None,
     };
     Write::CreateImage { uid: IMAGE, name: name("debian"), labels: Labels::new(), spec }
 }

@@ -19,8 +19,15 @@ const IMAGE: ImageId = ImageId(Uuid::from_u128(90));
 fn linked() -> Fleet {
     let mut fleet = fleet();
     let (format, sha256) = (ImageFormat::Qcow2, "7".repeat(64));
-    let spec =
-        ImageSpec { format, sha256, size_bytes: 1, source: String::new(), pool: None, cloned_from: None };
+    let spec = ImageSpec {
+        format,
+        sha256,
+        size_bytes: 1,
+        source: String::new(),
+        pool: None,
+        cloned_from: None,
+        project: None,
+    };
     fleet.write_ok(Write::CreateImage { uid: IMAGE, name: name("debian"), labels: Labels::new(), spec });
     for number in [2, 3] {
         let disk = Disk {
@@ -43,7 +50,15 @@ fn move_disk(number: u64, pool: &str) -> Write {
 /// The image `golden`, whose data are only in this pool.
 fn in_pool(pool: &str) -> Write {
     let (format, sha256, pool) = (ImageFormat::Qcow2, "8".repeat(64), Some(name(pool)));
-    let spec = ImageSpec { format, sha256, size_bytes: 1, source: String::new(), pool, cloned_from: None };
+    let spec = ImageSpec {
+        format,
+        sha256,
+        size_bytes: 1,
+        source: String::new(),
+        pool,
+        cloned_from: None,
+        project: None,
+    };
     let (uid, name) = (ImageId(Uuid::from_u128(91)), name("golden"));
     Write::CreateImage { uid, name, labels: Labels::new(), spec }
 }

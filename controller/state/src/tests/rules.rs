@@ -194,6 +194,7 @@ fn what_lies_in_a_drive_is_raw() {
             source: String::new(),
             pool: None,
             cloned_from: None,
+            project: None,
         };
         let (uid, name) = (ImageId(uuid::Uuid::from_u128(number)), format.as_str().parse().unwrap());
         fleet.write_ok(Write::CreateImage { uid, name, labels: Labels::new(), spec });

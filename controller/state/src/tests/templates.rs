@@ -18,7 +18,7 @@ fn template() -> TemplateSpec {
     let disk = Disk::new(name("vda"), DiskSource::Image(name("web-vda")));
     let vm = VmSpec { disks: vec![disk], ..VmSpec::new(64) };
     let version = TemplateVersion { number: 1, vm, images: Default::default(), source: String::new() };
-    TemplateSpec { description: String::new(), versions: vec![version] }
+    TemplateSpec { description: String::new(), project: None, versions: vec![version] }
 }
 
 /// An image of a template cannot be deleted. The template can, also if VMs were made from it.
@@ -30,8 +30,15 @@ fn a_template_keeps_its_images() {
     assert_eq!(fleet.write_refused(create.clone()).code, ErrorCode::NotFound);
 
     let (format, sha256) = (ImageFormat::Qcow2, "7".repeat(64));
-    let spec =
-        ImageSpec { format, sha256, size_bytes: 1, source: String::new(), pool: None, cloned_from: None };
+    let spec = ImageSpec {
+        format,
+        sha256,
+        size_bytes: 1,
+        source: String::new(),
+        pool: None,
+        cloned_from: None,
+        project: None,
+    };
     fleet.write_ok(Write::CreateImage { uid: IMAGE, name: name("web-vda"), labels: Labels::new(), spec });
     fleet.write_ok(create);
     let delete_image = Write::DeleteImage { uid: IMAGE };
@@ -53,7 +60,11 @@ fn a_number_is_given_once() {
             let (vm, images) = (VmSpec::new(64), Default::default());
             TemplateVersion { number: *number, vm, images, source: String::new() }
         };
-        TemplateSpec { description: String::new(), versions: numbers.iter().map(version).collect() }
+        TemplateSpec {
+            description: String::new(),
+            project: None,
+            versions: numbers.iter().map(version).collect(),
+        }
     };
     let first: Template = written("web", TemplateId(Uuid::nil()), Revision(0), spec(&[1, 2]));
     fleet.write_ok(Write::Object(ObjectWrite::Create { uid: TEMPLATE, object: Box::new(first.into()) }));

@@ -10,7 +10,8 @@ use dunlin_model::rights::Verb;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::vm::{Disk, DiskSource, Vm, VmClone, VmSpec, VmStatus};
 use dunlin_model::{
-    ErrorCode, Fault, Generation, Invalid, Kind, Metadata, Name, Object, Revision, Timestamp, VmId,
+    ErrorCode, Fault, Generation, Invalid, Kind, Level, Metadata, Name, Object, Revision, Timestamp, VmId,
+    hex,
 };
 use dunlin_state::{State, Write};
 use uuid::Uuid;
@@ -32,6 +33,24 @@ pub(super) fn admit(node: &Node, caller: &Caller, name: &str) -> Result<(), Faul
     }
     let right = (Verb::Update, Kind::Vm, view.scope_of(original));
     access::authorise(node, caller, &view, right, original.name().as_str()).map(drop)
+}
+
+/// The project of the VM whose disk a clone has copied into this image. Such an image must not be public, and the command line of release
+/// 0.3 names no project. It calls the image of a full clone `clone-VM-DISK-RANDOM`, and gives the snapshot as its source.
+pub(super) fn project_of(name: &Name, spec: &ImageSpec, state: &State) -> Option<Name> {
+    if state.level() < Level::PROJECT_IMAGES {
+        return None;
+    }
+    let snapshot = match &spec.cloned_from {
+        Some(from) => state.object(Kind::Snapshot, from.snapshot.0)?,
+        None => {
+            let (_, random) = name.as_str().strip_prefix("clone-")?.rsplit_once('-')?;
+            let (_, snapshot) = spec.source.strip_prefix("disk ")?.split_once(" of snapshot ")?;
+            find(state, Kind::Snapshot, snapshot).ok().filter(|_| hex::is_bytes(random, 4))?
+        }
+    };
+    let Object::Snapshot(snapshot) = &**snapshot else { return None };
+    state.vm(snapshot.spec.vm).map(|vm| vm.spec.project.clone())
 }
 
 /// The command for a clone. A dry run may come before there are images of the disks.

@@ -13,7 +13,7 @@ use dunlin_state::command::{ObjectWrite, RightsSpec, RightsWrite};
 use dunlin_state::{NewVm, State, Write};
 use uuid::Uuid;
 
-use super::{find, generated};
+use super::{cloning, find, generated};
 use crate::calls::policy;
 use crate::mint;
 
@@ -25,7 +25,7 @@ pub(super) fn anew(object: Object, state: &State) -> Result<Write, Fault> {
     refuse_unknown_zones(&object)?;
     match object {
         Object::Vm(vm) => Ok(create_vm(vm, state)?),
-        Object::Image(image) => Ok(create_image(image)?),
+        Object::Image(image) => Ok(create_image(image, state)?),
         Object::Snapshot(snapshot) => create_snapshot(snapshot, state),
         Object::User(user) => Ok(made(user, RightsSpec::User)),
         Object::Role(role) => Ok(made(role, RightsSpec::Role)),
@@ -52,12 +52,13 @@ fn create_snapshot(snapshot: Snapshot, state: &State) -> Result<Write, Fault> {
     Ok(Write::CreateSnapshot { uid, name: metadata.name, labels: metadata.labels, task, task_name, spec })
 }
 
-fn create_image(image: Image) -> Result<Write, Invalid> {
-    let Image { metadata, spec, .. } = image;
+fn create_image(image: Image, state: &State) -> Result<Write, Invalid> {
+    let Image { metadata, mut spec, .. } = image;
     if !metadata.uid.0.is_nil() {
         let problem = format!("{} was given, but the cluster chooses the uid of an image", metadata.uid);
         return Err(Invalid::new("metadata.uid", problem, "none"));
     }
+    spec.project = spec.project.take().or_else(|| cloning::project_of(&metadata.name, &spec, state));
     let uid = ImageId(mint::uuid());
     Ok(Write::CreateImage { uid, name: metadata.name, labels: metadata.labels, spec })
 }

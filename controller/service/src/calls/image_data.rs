@@ -1,0 +1,83 @@
+//! Who may read the data of images, and make images of them. Data are stored once under their hash, whichever projects have them.
+//!
+//! A caller may use data that he has brought himself, and those of an image that he sees. Other data do not exist for him.
+
+use std::sync::Arc;
+
+use dunlin_model::image::{IMAGE_BYTES_MAX, Image, ImageSpec};
+use dunlin_model::project::Project;
+use dunlin_model::rights::Verb;
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind};
+use dunlin_state::State;
+use dunlin_state::rights::{Grants, Scope, Subject};
+use futures_util::future::join_all;
+
+use super::access;
+use super::call::{CALL_DEADLINE, Call};
+use super::node::Node;
+use crate::caller::Caller;
+
+/// May the caller read the data with this hash, as far as this controller knows?
+pub(super) fn may_use(node: &Node, caller: &Caller, state: &State, grants: &Grants, sha256: &str) -> bool {
+    let is_part_of_cluster = matches!(caller.subject, Ok(Subject::Controller | Subject::Agent));
+    let is_readable = |image: &Image| {
+        let scope = image.spec.project.as_ref().map_or(Scope::Anywhere, Scope::Project);
+        // What a clone has made is the disk of a VM, which viewers may not download.
+        let verb = if image.spec.cloned_from.is_some() { Verb::Update } else { Verb::Read };
+        image.spec.sha256 == sha256 && grants.may(verb, Kind::Image, scope)
+    };
+    is_part_of_cluster
+        || grants.may(Verb::Update, Kind::Image, Scope::Fleet)
+        || node.receipts.has(caller, sha256)
+        || state.images().any(is_readable)
+}
+
+/// Refuses an image of data that the caller may not use. He may have uploaded them to another controller.
+pub(super) async fn refuse_unowned(node: &Node, caller: &Caller, spec: &ImageSpec) -> Result<(), Fault> {
+    let is_usable = {
+        let view = node.replica.read();
+        may_use(node, caller, &view, &access::grants(node, caller, &view)?, &spec.sha256)
+    };
+    if is_usable {
+        return Ok(());
+    }
+    let (digest, call) = (spec.sha256.parse()?, Call::on_behalf_of(Arc::new(caller.clone()), CALL_DEADLINE));
+    let others: Vec<_> = node.controllers().into_iter().filter(|other| other.id != node.config.id).collect();
+    let answers =
+        join_all(others.iter().map(|other| node.others.offers_blob(&other.endpoint, &call, &digest)));
+    if answers.await.contains(&true) {
+        return Ok(());
+    }
+    Err(Invalid::new(
+        "spec.sha256",
+        format!("the caller has not uploaded {digest}"),
+        "the hash of bytes that were uploaded before",
+    )
+    .into())
+}
+
+/// How many bytes the caller may upload for an image: as many as the quota has left in a project where he may create one.
+pub(super) fn allowance_bytes(state: &State, grants: &Grants) -> u64 {
+    if grants.may(Verb::Create, Kind::Image, Scope::Fleet) {
+        return IMAGE_BYTES_MAX;
+    }
+    let left = |project: &Project| {
+        let used_mib = state.used(&project.metadata.name).storage_mib;
+        let left_mib = project.spec.quota.storage_mib.map(|most_mib| most_mib.saturating_sub(used_mib));
+        left_mib.map_or(IMAGE_BYTES_MAX, |mib| mib.saturating_mul(1 << 20))
+    };
+    let may_create =
+        |project: &&Project| grants.may(Verb::Create, Kind::Image, Scope::Project(&project.metadata.name));
+    state.projects().filter(may_create).map(left).max().unwrap_or(0)
+}
+
+/// Refuses more bytes than [`allowance_bytes`] gave.
+pub(super) fn refuse_beyond(size_bytes: u64, allowance_bytes: u64) -> Result<(), Fault> {
+    // Data beyond the largest image are refused where they are stored.
+    if size_bytes <= allowance_bytes || allowance_bytes >= IMAGE_BYTES_MAX {
+        return Ok(());
+    }
+    let message =
+        format!("the image is larger than the {} MiB that the quota has left", allowance_bytes >> 20);
+    Err(Fault::new(ErrorCode::QuotaExceeded, message))
+}

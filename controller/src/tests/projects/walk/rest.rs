@@ -1,0 +1,182 @@
+//! The probes for each REST route.
+
+use dunlin_model::Kind;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::Expect::{self, Clean, Missing, MissingData, MissingName, Refused};
+use super::{Probe, Site, TARGET, secret_object};
+use crate::tests::projects::site::{DATA, LAST};
+
+/// Probes for every route of the OpenAPI document.
+pub(super) fn probes(site: &Site, document: &Value) -> Vec<Probe> {
+    let mut probes = Vec::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            let Some(id) = operation["operationId"].as_str() else { continue };
+            let method: Method = method.to_uppercase().parse().unwrap();
+            let media_type = match id {
+                "upload_blob" | "upload_volume" => "application/octet-stream",
+                _ if method == Method::PATCH => "application/merge-patch+json",
+                _ => "application/json",
+            };
+            for (expect, body) in of_kinds(site, id).unwrap_or_else(|| of_route(id)) {
+                let name = if matches!(expect, Refused | Clean) { public_name(path) } else { TARGET };
+                let path = path.replace("{name}", name).replace("{sha256}", TARGET).replace("{disk}", "vda");
+                let body = if body.is_null() { String::new() } else { body.to_string() };
+                let body = Box::new(move |target: &str| body.replace(TARGET, target).into_bytes());
+                probes.push(Probe { method: method.clone(), path, media_type, body, expect });
+            }
+        }
+    }
+    probes
+}
+
+/// An object below this path that belongs to no project.
+fn public_name(path: &str) -> &'static str {
+    match path.split('/').nth(2) {
+        Some("pools") => "share",
+        Some("roles") => "viewer",
+        _ => "h1",
+    }
+}
+
+/// The routes that every kind has.
+fn of_kinds(site: &Site, id: &str) -> Option<Vec<(Expect, Value)>> {
+    let (verb, noun) = id.split_once('_')?;
+    let kind = Kind::ALL.into_iter().find(|kind| kind.to_string().to_lowercase() == noun)?;
+    let secret = secret_object(site, kind);
+    let or = |public| if secret.is_some() { Missing(kind) } else { public };
+    Some(match verb {
+        "get" => vec![(or(Clean), Value::Null)],
+        "list" => vec![(Clean, Value::Null)],
+        "delete" => vec![(or(Refused), Value::Null)],
+        "patch" => vec![(or(Refused), json!({"metadata": {"labels": {"taken": "yes"}}}))],
+        "replace" => {
+            let (expect, name) = if secret.is_some() {
+                (MissingName(kind), TARGET)
+            } else {
+                (Refused, public_name(&format!("/v1/{}", kind.facts().path)))
+            };
+            vec![(expect, json!({"metadata": {"name": name, "revision": 1}, "spec": plain_spec(kind)}))]
+        }
+        "create" => creations(kind).into_iter().map(|(expect, spec)| (expect, new(&spec))).collect(),
+        _ => return None,
+    })
+}
+
+/// A new object with this spec.
+pub(super) fn new(spec: &Value) -> Value {
+    json!({"metadata": {"name": "new"}, "spec": spec})
+}
+
+/// A valid spec that names nothing of the other project.
+pub(super) fn plain_spec(kind: Kind) -> Value {
+    match kind {
+        Kind::Vm => json!({"project": "shop", "mem_mib": 64}),
+        Kind::Image => {
+            json!({"project": "shop", "format": "raw", "sha256": "0".repeat(64), "size_bytes": DATA.len()})
+        }
+        Kind::Template => json!({"project": "shop", "versions": [{"number": 1, "vm": {"mem_mib": 64}}]}),
+        Kind::Volume => json!({"project": "shop", "pool": "share", "size_mib": 1}),
+        Kind::Snapshot => json!({"vm_name": LAST}),
+        Kind::Binding => json!({"project": "shop", "role": "viewer"}),
+        Kind::Pool => json!({"path": "/srv/other"}),
+        _ => json!({}),
+    }
+}
+
+/// Specs of new objects, one for each way in which they can name something of the other project.
+pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
+    let with = |field: &str, value: Value| {
+        let mut spec = plain_spec(kind);
+        spec[field] = value;
+        spec
+    };
+    let disks = |source: Value| json!([{"name": "vda", "source": source}]);
+    let in_project = (MissingName(Kind::Project), with("project", json!(TARGET)));
+    let image = MissingName(Kind::Image);
+    match kind {
+        Kind::Vm => vec![
+            in_project,
+            (image, with("disks", disks(json!({"image": TARGET})))),
+            (image, with("cdroms", json!([{"name": "cd", "medium": {"image": TARGET}}]))),
+            (MissingName(Kind::Volume), with("disks", disks(json!({"volume": TARGET})))),
+            (
+                MissingName(Kind::Backup),
+                with("disks", disks(json!({"backup": {"name": TARGET, "disk": "vda"}}))),
+            ),
+        ],
+        Kind::Image => vec![
+            in_project,
+            (MissingData, with("sha256", json!(TARGET))),
+            (Refused, with("project", Value::Null)),
+        ],
+        Kind::Template => {
+            let version =
+                json!([{"number": 1, "vm": {"mem_mib": 64, "disks": disks(json!({"image": TARGET}))}}]);
+            vec![in_project, (image, with("versions", version)), (Refused, with("project", Value::Null))]
+        }
+        Kind::Volume => vec![in_project, (image, with("image", json!(TARGET)))],
+        Kind::Binding => vec![in_project, (Refused, with("project", Value::Null))],
+        Kind::Snapshot | Kind::Migration => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET}))],
+        Kind::Backup => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],
+        Kind::User | Kind::Role | Kind::Project | Kind::Pool => vec![(Refused, plain_spec(kind))],
+        other => panic!("no probe creates a {other}"),
+    }
+}
+
+/// Tasks, as their kind, name and act.
+pub(super) fn tasks() -> Vec<(Expect, Value)> {
+    let task = |kind: Kind, name: &str, act: Value| json!({"kind": kind, "name": name, "act": act});
+    vec![
+        (Missing(Kind::Vm), task(Kind::Vm, TARGET, json!("reset"))),
+        (MissingName(Kind::Snapshot), task(Kind::Vm, LAST, json!({"revert": {"snapshot": TARGET}}))),
+        (
+            Missing(Kind::Volume),
+            task(Kind::Volume, TARGET, json!({"move_disk": {"disk": "vda", "pool": "share"}})),
+        ),
+        (Refused, task(Kind::Host, "h1", json!("drain"))),
+    ]
+}
+
+/// All other routes.
+fn of_route(id: &str) -> Vec<(Expect, Value)> {
+    let vm = Missing(Kind::Vm);
+    let bare = |expect| vec![(expect, Value::Null)];
+    match id {
+        "set_power" => vec![(vm, json!({"power": "stopped"}))],
+        "restore_vm" => {
+            vec![(vm, json!({"backup": "latest"})), (vm, json!({"backup": "latest", "name": "new"}))]
+        }
+        "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
+        "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],
+        "release_vm" | "look_into_guest" | "freeze_guest" | "thaw_guest" | "take_screenshot"
+        | "explain_vm" => bare(vm),
+        "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
+        "cancel_task" => bare(Missing(Kind::Task)),
+        "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
+        "decide" => vec![(Missing(Kind::Recommendation), json!({"approve": true}))],
+        "explain_new_vm" => {
+            let named = creations(Kind::Vm)
+                .into_iter()
+                .filter(|(expect, _)| !matches!(expect, MissingName(Kind::Backup)));
+            let too_large = (Clean, json!({"project": "shop", "mem_mib": 16_000}));
+            named.chain([too_large]).map(|(expect, spec)| (expect, new(&spec))).collect()
+        }
+        "download_snapshot_disk" => bare(Missing(Kind::Snapshot)),
+        "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
+        "stat_blob" | "download_blob" => bare(MissingData),
+        "upload_blob" => vec![(Clean, json!("data"))],
+        "watch" => bare(Clean),
+        "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
+        "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
+        "create_token" => vec![(Refused, json!({"ttl_s": 60}))],
+        "count_capacity" => vec![(Refused, json!({"spec": {"mem_mib": 64}}))],
+        "plan_drain" => vec![(Refused, json!({"hosts": ["h1"]}))],
+        "apply_balance" => vec![(Refused, json!({}))],
+        other => {
+            panic!("the route {other} has no probe: say here what members of another project get from it")
+        }
+    }
+}

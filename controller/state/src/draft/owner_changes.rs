@@ -1,0 +1,55 @@
+//! Notes for watches who owns a changed object, and which objects have got another owner.
+
+use std::sync::Arc;
+
+use dunlin_model::{Kind, Object, Revision, VmId};
+
+use crate::State;
+use crate::changes::{Change, Owner, Transfer};
+
+/// The change of an object. `before` is the object as it was, if it named another project then.
+pub(super) fn change(
+    state: &State,
+    revision: Revision,
+    object: &Arc<Object>,
+    deleted: bool,
+    before: Option<&Arc<Object>>,
+) -> Change {
+    let owner = state.owner_of(object);
+    let mut transfers = Vec::new();
+    let mut transfer = |from: Owner, to: Owner, objects: &mut dyn Iterator<Item = &Arc<Object>>| {
+        transfers.extend(objects.map(|object| Transfer { object: Arc::clone(object), from, to }));
+    };
+    if let Some(before) = before {
+        transfer(
+            state.owner_of(before),
+            owner,
+            &mut std::iter::once(before).chain(dependents(state, object)),
+        );
+    } else if deleted {
+        transfer(owner, Owner::Cluster, &mut dependents(state, object));
+    }
+    let transfers = (!transfers.is_empty()).then(|| transfers.into());
+    Change { revision, object: Arc::clone(object), deleted, owner, transfers }
+}
+
+/// The objects that are in the project of a VM or volume because they are about it. Events are left out: watches never report that
+/// one is gone.
+fn dependents<'a>(state: &'a State, object: &Object) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
+    let kinds: &[Kind] = match object {
+        Object::Vm(_) => &[Kind::Migration, Kind::Task, Kind::Recommendation],
+        Object::Volume(_) => &[Kind::Task],
+        _ => &[],
+    };
+    let uid = object.uid();
+    // Snapshots have an index, and there are few of the others: ended ones are swept.
+    let snapshots =
+        state.snapshots_of(VmId(uid)).filter_map(|kept| state.object(Kind::Snapshot, kept.metadata.uid.0));
+    let others = kinds.iter().flat_map(|kind| state.objects_of(*kind)).filter(move |other| match &***other {
+        Object::Migration(migration) => migration.spec.vm.0 == uid,
+        Object::Task(task) => task.spec.uid == uid,
+        Object::Recommendation(found) => found.spec.vm.0 == uid,
+        _ => false,
+    });
+    snapshots.chain(others)
+}
