@@ -78,14 +78,17 @@ pub(super) fn allow(
     }
 }
 
-/// Removes the names of similar objects from the message that an object does not exist, unless the caller may see all objects.
+/// Removes the hint about other objects from the message that an object does not exist, unless the caller may see all objects.
 pub(super) fn hide(fault: Fault, granted: &Grants) -> Fault {
     let all = Kind::ALL.into_iter().all(|kind| granted.sees_all(kind));
     if fault.code != ErrorCode::NotFound || all {
         return fault;
     }
-    let message = fault.message.split("; did you mean").next().unwrap_or_default().to_owned();
-    Fault { message, ..fault }
+    // The hint follows the quoted name, as in `no vm is called "wbe"; did you mean web?`. Names have no quotes in them.
+    match fault.message.rsplit_once("\"; ").filter(|(missing, _)| missing.contains(" is called \"")) {
+        Some((missing, _)) => Fault { message: format!("{missing}\""), ..fault },
+        None => fault,
+    }
 }
 
 /// Returns the request, or why it could not be read. A caller without the right to make it is told that instead.

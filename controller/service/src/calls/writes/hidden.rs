@@ -63,7 +63,10 @@ fn named<'a>(ask: &Ask, state: &'a State) -> Vec<Named<'a>> {
             vec![by(Kind::Vm, vm)]
         }
         Ask::CloneVm { vm, clone } => {
-            let images = clone.disks.values().map(|disk| by(Kind::Image, disk.image.as_str()));
+            let images = clone.disks.values().map(|disk| {
+                let object = state.object_named(Kind::Image, &disk.image)?;
+                Some(Named { object, text: disk.image.to_string() })
+            });
             std::iter::once(by(Kind::Vm, vm)).chain(images).collect()
         }
         Ask::Update(object) if object.uid().is_nil() => vec![by(object.kind(), object.name().as_str())],

@@ -168,7 +168,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
         "stat_blob" | "download_blob" => bare(MissingData),
         "upload_blob" => vec![(Clean, json!("data"))],
-        "watch" => bare(Clean),
+        "watch" | "healthz" | "readyz" => bare(Clean),
         "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
         "create_token" => vec![(Refused, json!({"ttl_s": 60}))],
