@@ -99,6 +99,7 @@ fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
             || state.object_named(kind, name).is_some_and(|object| grants.sees(state, object))
     };
     status.overdue.retain(|vm, _| sees(Kind::Vm, vm));
+    status.schedules.values_mut().for_each(|schedule| schedule.skipped.retain(|vm, _| sees(Kind::Vm, vm)));
     // Without its volume, a LUN would seem to be free.
     status.luns.retain(|lun| lun.volume.as_ref().is_none_or(|volume| sees(Kind::Volume, volume)));
 }

@@ -144,7 +144,8 @@ impl Site {
             .create(Kind::Backup, "hush-backup", json!({"vm_name": "hush-backed-up", "pool": "share"}))
             .await;
         owner.create(Kind::Migration, "hush-migration", json!({"vm_name": "hush-moving"})).await;
-        self.root.create(Kind::Vm, LAST, json!({"project": "shop", "mem_mib": 64})).await;
+        let disks = json!([{"name": "vda", "source": {"empty_mib": 1}}]);
+        self.root.create(Kind::Vm, LAST, json!({"project": "shop", "mem_mib": 64, "disks": disks})).await;
     }
 
     /// Adds two hosts that have the storage pool, and whose driver can take snapshots.

@@ -87,7 +87,7 @@ impl Probe {
                 fault("is allowed");
             }
             // A probe that cannot be read would never reach the check that it is there for.
-            if ["unknown field", "missing field", "is missing", "Unsupported Media"]
+            if ["unknown field", "missing field", ": is missing", "Unsupported Media"]
                 .iter()
                 .any(|text| answer.text.replace("%20", " ").contains(text))
             {

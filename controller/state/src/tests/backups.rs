@@ -7,12 +7,16 @@ use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
 use dunlin_model::snapshot::{SnapshotPhase, SnapshotSize};
 use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat, DiskSource, Power, VmSpec};
-use dunlin_model::{BackupId, ErrorCode, Kind, Labels, Level, Object, PoolId, Revision, SnapshotId, TaskId};
+use dunlin_model::{
+    BackupId, ErrorCode, Kind, Labels, Level, Object, PoolId, ProjectId, Revision, SnapshotId, TaskId,
+};
 use uuid::Uuid;
 
 use super::volumes::{name, written};
 use super::{Fleet, capabilities, host_id, vm_id};
-use crate::command::{Command, ObjectWrite, Seen, Write};
+use crate::changes::Owner;
+use crate::command::{Command, ObjectWrite, RightsSpec, RightsWrite, Seen, Write};
+use crate::rights::Scope;
 
 const BACKUP: BackupId = BackupId(Uuid::from_u128(80));
 const SNAPSHOT: SnapshotId = SnapshotId(Uuid::from_u128(81));
@@ -437,4 +441,53 @@ fn backups_at_level_3_are_as_they_were() {
     assert_eq!(task(&fleet, looking(100)), TaskPhase::Succeeded);
     let status = &fleet.state.pool(PoolId(POOL)).unwrap().status;
     assert!(status.schedules.is_empty() && status.verified.is_none(), "{status:?}");
+}
+
+/// A VM takes its tasks along to another project, which watches learn from its change. Its backups stay, and a project that gets the name
+/// of their deleted one does not get them.
+#[test]
+fn a_backup_stays_with_its_project() {
+    let project = |uid: u128| {
+        let (uid, spec) = (Uuid::from_u128(uid), RightsSpec::Project(Default::default()));
+        Write::Rights(RightsWrite::Create {
+            uid,
+            name: name("shop"),
+            labels: Labels::new(),
+            spec,
+            secret: None,
+        })
+    };
+    let move_to = |fleet: &mut Fleet, project: &str| {
+        let vm = fleet.state.vm(vm_id(1)).unwrap();
+        let (revision, spec) =
+            (vm.metadata.revision, VmSpec { project: name(project), ..VmSpec::clone(&vm.spec) });
+        fleet.write_ok(Write::UpdateVm { uid: vm_id(1), revision, labels: Labels::new(), spec });
+    };
+    let mut fleet = fleet();
+    reports(&mut fleet, "");
+    fleet.write_ok(project(500));
+    fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Stopped });
+    fleet.observe(1, Seen::Stopped).unwrap();
+    move_to(&mut fleet, "shop");
+    fleet.write_ok(create("vm1"));
+    fleet.ok(&taken());
+    fleet.ok(&made());
+
+    let before = fleet.state.revision();
+    move_to(&mut fleet, "default");
+    let transfers =
+        fleet.state.changes_after(before).unwrap().find_map(|change| change.transfers.clone()).unwrap();
+    let shop = Owner::Project(ProjectId(Uuid::from_u128(500)));
+    assert!(transfers.iter().all(|transfer| transfer.from == shop && transfer.to != shop));
+    assert!(
+        transfers
+            .iter()
+            .any(|transfer| transfer.object.uid() == MAKING.0 && transfer.object.kind() == Kind::Task)
+    );
+
+    assert_eq!(backup(&fleet).status.project, Some(name("shop")));
+    fleet.write_ok(Write::Rights(RightsWrite::Delete { kind: Kind::Project, uid: Uuid::from_u128(500) }));
+    fleet.write_ok(project(501));
+    assert_eq!(backup(&fleet).status.project, None);
+    assert_eq!(fleet.state.scope_of_owner(shop), Scope::Fleet);
 }

@@ -115,10 +115,12 @@ pub(super) fn stored<'a>(asked: &Applied, state: &'a State) -> Option<&'a Arc<Ob
     applied_to((asked.kind, &asked.name.parse().ok()?), &asked.document, manager, state).ok()?
 }
 
-/// The VM that the document of a snapshot names.
+/// The VM that the document of a snapshot or backup names.
 pub(super) fn vm_of(kind: Kind, said: &Value) -> Option<&str> {
     let text = |field| said.pointer(field).and_then(Value::as_str);
-    text("/spec/vm").or_else(|| text("/spec/vm_name")).filter(|_| kind == Kind::Snapshot)
+    text("/spec/vm")
+        .or_else(|| text("/spec/vm_name"))
+        .filter(|_| matches!(kind, Kind::Snapshot | Kind::Backup))
 }
 
 /// The object that a document is about. The document of a snapshot or volume may name its VM or storage pool, since others may have one of
@@ -135,7 +137,7 @@ fn applied_to<'a>(
         let found = in_pool.and_then(|volume| state.object(kind, volume.metadata.uid.0));
         return Ok(found.or_else(|| moved_away(state, name, manager)));
     }
-    match vm_of(kind, said).and_then(|vm| find(state, Kind::Vm, vm).ok()) {
+    match vm_of(kind, said).filter(|_| kind == Kind::Snapshot).and_then(|vm| find(state, Kind::Vm, vm).ok()) {
         Some(vm) if state.level() >= Level::SNAPSHOT_NAMES => {
             let snapshot = state.snapshot_of_vm(VmId(vm.uid()), name);
             Ok(snapshot.and_then(|snapshot| state.object(kind, snapshot.metadata.uid.0)))

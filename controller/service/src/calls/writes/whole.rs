@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{cloning, find, generated};
 use crate::calls::policy;
-use crate::mint;
+use crate::{fault, mint};
 
 /// How many random hardware addresses are tried for a network card: with a million cards, one of 17 addresses is taken.
 const MAC_TRIES_MAX: usize = 16;
@@ -27,6 +27,10 @@ pub(super) fn anew(object: Object, state: &State) -> Result<Write, Fault> {
         Object::Vm(vm) => Ok(create_vm(vm, state)?),
         Object::Image(image) => Ok(create_image(image, state)?),
         Object::Snapshot(snapshot) => create_snapshot(snapshot, state),
+        // Without its VM a backup is in no project, and would be refused for the lack of rights in the whole cluster.
+        Object::Backup(backup) if state.vm_named(&backup.spec.vm_name).is_none() => {
+            Err(fault::rejected(state.unknown(Kind::Vm, backup.spec.vm_name.as_str())))
+        }
         Object::User(user) => Ok(made(user, RightsSpec::User)),
         Object::Role(role) => Ok(made(role, RightsSpec::Role)),
         Object::Binding(binding) => Ok(made(binding, RightsSpec::Binding)),

@@ -120,7 +120,7 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         Kind::Volume => vec![in_project, (image, with("image", json!(TARGET)))],
         Kind::Binding => vec![in_project, (Refused, with("project", Value::Null))],
         Kind::Snapshot | Kind::Migration => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET}))],
-        Kind::Backup => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],
+        Kind::Backup => vec![(MissingName(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],
         Kind::User | Kind::Role | Kind::Project | Kind::Pool => vec![(Refused, plain_spec(kind))],
         other => panic!("no probe creates a {other}"),
     }
