@@ -25,6 +25,8 @@ pub struct Config {
     pub address: String,
     /// Run guests with QEMU.
     pub qemu: bool,
+    /// The program of QEMU. None: the driver looks for it.
+    pub qemu_program: Option<PathBuf>,
     /// Run guests with the libvirt daemon at this URI.
     pub libvirt: Option<String>,
     /// URI at which agents of other hosts reach that daemon for migrations; `ADDRESS` in it stands for this host's address. Without it they

@@ -158,7 +158,9 @@ fn run_boxed(config: Config, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Resul
 async fn open_drivers(config: &Config) -> Result<Vec<Arc<dyn Hypervisor>>, Error> {
     let mut drivers: Vec<Arc<dyn Hypervisor>> = Vec::new();
     if config.qemu {
-        drivers.push(Arc::new(Qemu::new(QemuConfig::new(config.data_dir.join("qemu")))));
+        let usual = QemuConfig::new(config.data_dir.join("qemu"));
+        let binary = config.qemu_program.clone().unwrap_or(usual.binary);
+        drivers.push(Arc::new(Qemu::new(QemuConfig { binary, ..usual })));
     }
     if let Some(uri) = &config.libvirt {
         let mut libvirt = LibvirtConfig::new(config.data_dir.join("libvirt"), uri)?;

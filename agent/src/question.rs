@@ -62,6 +62,7 @@ const fn code_of(kind: DriverErrorKind) -> ErrorCode {
         DriverErrorKind::Deadline => ErrorCode::Deadline,
         DriverErrorKind::NotFound
         | DriverErrorKind::Busy
+        | DriverErrorKind::InUse
         | DriverErrorKind::Transient
         | DriverErrorKind::Refused => ErrorCode::WrongState,
     }

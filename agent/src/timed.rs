@@ -59,6 +59,7 @@ const fn word(kind: DriverErrorKind) -> &'static str {
     match kind {
         DriverErrorKind::NotFound => "not found",
         DriverErrorKind::Busy => "busy",
+        DriverErrorKind::InUse => "in use",
         DriverErrorKind::Unsupported => "unsupported",
         DriverErrorKind::Transient => "transient",
         DriverErrorKind::Refused => "refused",

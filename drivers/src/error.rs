@@ -10,6 +10,8 @@ pub enum DriverErrorKind {
     NotFound,
     /// Another operation is under way for this guest, or a port or file is in use.
     Busy,
+    /// A backup reads the disk. The verb works once that has ended, which may take hours.
+    InUse,
     /// This driver has no such verb, or cannot carry it out.
     Unsupported,
     /// It may succeed when it is tried again.

@@ -226,7 +226,9 @@ pub(super) fn last_words(log: &str) -> String {
     let counts = |line: &&str| !line.is_empty() && !CHATTER.iter().any(|chatter| line.contains(chatter));
     let said = |line: &str| {
         let line = line.trim();
-        let bare = line.split_once(": ").filter(|(program, _)| program.starts_with("qemu-system-"));
+        let bare = line
+            .split_once(": ")
+            .filter(|(program, _)| program.starts_with("qemu-system-") || *program == "qemu-kvm");
         bare.map_or(line, |(_, rest)| rest).to_owned()
     };
     let lines: Vec<String> = log.lines().map(str::trim).filter(counts).map(said).collect();

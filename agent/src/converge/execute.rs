@@ -359,9 +359,9 @@ pub(super) fn begun(order: &ActOrder, reboots: u32, begun_ms: u64) -> ActRecord 
 
 /// May the same call work when it is made again?
 pub(crate) fn is_transient(error: &DriverError) -> bool {
-    use DriverErrorKind::{Busy, Deadline, NotFound, Refused, Transient, Unsupported};
+    use DriverErrorKind::{Busy, Deadline, InUse, NotFound, Refused, Transient, Unsupported};
     match error.kind {
-        Busy | Deadline | Transient => true,
+        Busy | Deadline | InUse | Transient => true,
         NotFound | Refused | Unsupported => false,
     }
 }

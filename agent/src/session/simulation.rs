@@ -97,6 +97,7 @@ fn config(id: HostId, data_dir: PathBuf) -> Config {
         qemu: false,
         libvirt: None,
         libvirt_peer: None,
+        qemu_program: None,
         lxc: false,
         uml: false,
         test: None,

@@ -58,6 +58,7 @@ impl TestHost {
             test: Some(SimulatedHost { cpus: 8, mem_mib: 8192 }),
             libvirt: None,
             libvirt_peer: None,
+            qemu_program: None,
             image_cache_mib: 1024,
             metrics_listen: None,
             level: dunlin_model::Level::NEWEST,

@@ -102,6 +102,9 @@ pub(crate) struct AgentArgs {
     /// Maximum size of the image cache, MiB; the least recently used images are removed first, but none that a VM here needs
     #[arg(long, default_value_t = 20_480, value_parser = clap::value_parser!(u64).range(..=1 << 30))]
     pub(crate) image_cache_mib: u64,
+    /// The program of QEMU for the qemu driver [default: qemu-system-x86_64 in PATH, or else /usr/libexec/qemu-kvm]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) qemu_program: Option<std::path::PathBuf>,
     /// URI of the libvirt daemon for the libvirt driver, as in qemu:///system; also enables that driver
     #[arg(long, value_name = "URI")]
     pub(crate) libvirt_uri: Option<String>,

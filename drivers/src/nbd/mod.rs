@@ -6,6 +6,7 @@
 //! time. All calls block, so they belong on a thread of their own.
 
 mod changes;
+mod greeting;
 mod serve;
 mod status;
 mod zeros;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 pub use changes::Changes;
+pub(crate) use greeting::{GREETING_BYTES, info_request};
 pub use serve::{Access, NbdDisk, serve};
 pub(crate) use serve::{connect, read_changes, serve_image};
 use status::Context;

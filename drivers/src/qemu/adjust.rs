@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::qmp::QmpError;
-use super::{command, copy_before_write, pci};
+use super::{access, command, copy_before_write, pci};
 use crate::hypervisor::{Adjustment, DeviceName, LaunchCdrom};
 
 impl Owner {
@@ -38,7 +38,7 @@ impl Owner {
         }
         if has < bytes {
             if sizes.contains_key(&copy_before_write::filter_node(&node)) {
-                return Err(Fault::Busy(format!("disk {disk} is being backed up")));
+                return Err(Fault::BackedUp(disk.clone()));
             }
             self.drop_broken_logs(&node).await?;
             self.qmp.run("block_resize", json!({ "node-name": node, "size": bytes })).await?;
@@ -81,6 +81,8 @@ impl Owner {
         let changed = match &drive.medium {
             None => self.qmp.run("eject", json!({ "id": id })).await,
             Some(path) => {
+                // QEMU would stop the guest while it waits for a share that does not answer.
+                access::is_there(path).await?;
                 let medium = json!({
                     "id": id, "filename": path.display().to_string(), "format": "raw", "read-only-mode": "read-only",
                 });

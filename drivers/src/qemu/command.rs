@@ -30,7 +30,8 @@ const AHCI_PORTS: usize = 6;
 const CPU_DEFAULT_TCG: &str = "Nehalem";
 
 /// The board for a new guest, with its version. The name without a version means another board in each release of QEMU, and memory
-/// can only be restored on the same board. All releases since 7.2 have these, so guests can migrate to older and newer ones.
+/// can only be restored on the same board. All releases since 7.2 have these two versions, so their guests can migrate to older and newer
+/// ones. `microvm` has no versions: its guests stay within one release.
 pub(super) const fn versioned_board(machine: MachineType) -> &'static str {
     match machine {
         MachineType::Q35 => "pc-q35-7.2",
@@ -188,7 +189,7 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     }
     if spec.machine != MachineType::Microvm {
         // With this device a kernel reports a panic. Otherwise the guest would look as if it still ran.
-        words.pair("-device", "pvpanic-pci");
+        words.pair("-device", if host.ports.isa_panic { pci::ISA_PANIC } else { pci::PCI_PANIC });
     }
     for port in pci::ports(spec.machine, host.ports.ports) {
         words.pair("-device", port);

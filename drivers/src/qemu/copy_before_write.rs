@@ -42,8 +42,6 @@ pub(super) const ROOM_LOOK_EVERY: Duration = Duration::from_secs(1);
 const SPARED_PERCENT: u64 = FREE_MIN_PERCENT / 2;
 /// Name of the file for the copy until QEMU has opened it.
 pub(super) const COPY_FILE: &str = "aside";
-/// Prefix of QEMU's name as an iSCSI initiator. The uid of the VM follows.
-const INITIATOR: &str = "iqn.2008-11.org.linux-kvm";
 /// The verb that reads a disk in a snapshot.
 const READ: &str = "read_snapshot_disk";
 
@@ -248,10 +246,7 @@ impl Qemu {
 pub(super) async fn read_offline(vm: VmId, disk: &LaunchDisk, folder: PathBuf) -> DriverResult<NbdDisk> {
     let access = access::of(disk).await.map_err(|fault| fault.of(READ))?;
     let [mut file, mut image] = command::nodes(disk, &command::node(0), true, access);
-    if file["driver"] == "iscsi" {
-        // The iSCSI target may accept only the VM.
-        file["initiator-name"] = json!(format!("{INITIATOR}:{vm}"));
-    }
+    network_disk::log_in_as(&mut file, vm);
     image["file"] = file;
     let disks = std::slice::from_ref(disk);
     // `qemu-nbd` reads the password from its standard input.

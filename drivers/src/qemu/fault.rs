@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use dunlin_model::Name;
 use dunlin_model::causes::chain;
 use thiserror::Error;
 
@@ -22,6 +23,8 @@ pub(super) enum Fault {
     Refused(String),
     #[error("{0}")]
     Busy(String),
+    #[error("disk {0} is being backed up")]
+    BackedUp(Name),
     #[error("{0}")]
     NotYet(String),
     #[error("{verb} {path}")]
@@ -44,6 +47,7 @@ impl Fault {
                 DriverErrorKind::Transient
             }
             Self::Busy(_) => DriverErrorKind::Busy,
+            Self::BackedUp(_) => DriverErrorKind::InUse,
         };
         fail(verb, kind, chain(self))
     }

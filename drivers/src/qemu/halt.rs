@@ -1,5 +1,6 @@
 //! Guests that are stopped although no user has paused them: the cause, by QEMU's run state, and how they are resumed.
 
+use std::path::Path;
 use std::time::Duration;
 
 use dunlin_model::observed::EndCause;
@@ -9,6 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, timeout_at};
 
 use super::fault::Fault;
+use super::lost_locks::{self, LockWatch};
 use super::owner::Owner;
 use super::qmp::QmpError;
 use crate::clock::now_ms;
@@ -32,11 +34,15 @@ impl Owner {
         let status = answer["status"].as_str().unwrap_or_default().to_owned();
         self.running = status == "running";
         let halt = match status.as_str() {
-            "io-error" => Some(disk_error(&self.qmp.run("query-block", json!({})).await?, |node| {
-                self.record.disk_on(node)
-            })),
+            "io-error" => {
+                let blocks = self.qmp.run("query-block", json!({})).await?;
+                Some(disk_error(&blocks, self.locks.are_lost(), |node| self.record.disk_on(node)))
+            }
             other => halt_of(other),
         };
+        if self.running && !self.on_trial {
+            self.locks = LockWatch::default();
+        }
         self.halted = halt.map(|halt| Halted::by(halt, self.halted.as_ref(), now_ms()));
         Ok(status)
     }
@@ -56,9 +62,23 @@ impl Owner {
         let tried = self.try_to_run().await;
         self.on_trial = false;
         tried?;
+        self.watch_locks().await?;
         if let Some(again) = self.halted.take() {
             self.halted = Some(Halted::again(halted, again.halt, now_ms()));
         }
+        Ok(())
+    }
+
+    /// After a trial, notes whether a disk has failed again although its NFS server answers.
+    async fn watch_locks(&mut self) -> Result<(), Fault> {
+        let blocks = self.qmp.run("query-block", json!({})).await?;
+        let file = failed_disk(&blocks, "failed").and_then(file_of).filter(|_| !self.running);
+        let answers = match file {
+            Some(file) => lost_locks::is_readable_on_nfs(Path::new(file)).await,
+            None => false,
+        };
+        self.locks.note_trial(answers);
+        self.status().await?;
         Ok(())
     }
 
@@ -102,24 +122,35 @@ fn halt_of(status: &str) -> Option<Halt> {
     Some(Halt { cause, message: message.to_owned() })
 }
 
+/// The first disk with this status of its I/O, in the answer of `query-block`.
+fn failed_disk<'a>(blocks: &'a Value, status: &str) -> Option<&'a Value> {
+    blocks.as_array()?.iter().find(|one| one["io-status"] == status).map(|one| &one["inserted"])
+}
+
+/// The path or URL of such a disk. If QEMU has none for a file, it lists all its options here.
+fn file_of(inserted: &Value) -> Option<&str> {
+    inserted["file"].as_str().filter(|file| !file.starts_with("json:"))
+}
+
 /// Which disk has failed, and how, by the answer of `query-block`. `name` returns the name of the disk on a block node.
-fn disk_error(blocks: &Value, name: impl Fn(&str) -> Option<String>) -> Halt {
-    let with = |status: &str| {
-        let mut all = blocks.as_array().into_iter().flatten();
-        all.find(|one| one["io-status"] == status).map(|one| &one["inserted"])
-    };
+fn disk_error(blocks: &Value, are_locks_lost: bool, name: impl Fn(&str) -> Option<String>) -> Halt {
+    let with = |status: &str| failed_disk(blocks, status);
     let what = |inserted: &Value| {
         let disk = inserted["node-name"].as_str().and_then(&name);
         let disk = disk.map_or_else(|| "one of its disks".to_owned(), |disk| format!("disk {disk}"));
-        // If QEMU has no path or URL for a file, it lists all its options here.
-        let file = inserted["file"].as_str().filter(|file| !file.starts_with("json:"));
-        file.map_or_else(|| disk.clone(), |file| format!("{disk} ({file})"))
+        file_of(inserted).map_or_else(|| disk.clone(), |file| format!("{disk} ({file})"))
     };
     if let Some(full) = with("nospace") {
         let message = format!("{} cannot be written: no space left on its file system", what(full));
         return Halt { cause: HaltCause::NoSpace, message };
     }
     let what = with("failed").map_or_else(|| "one of its disks".to_owned(), what);
+    if are_locks_lost {
+        let message = format!(
+            "{what} keeps failing although its NFS server answers: the server has dropped the locks of this host, and the VM needs a restart"
+        );
+        return Halt { cause: HaltCause::IoError, message };
+    }
     Halt {
         cause: HaltCause::IoError,
         message: format!("{what} cannot be read or written: input/output error"),
@@ -141,14 +172,17 @@ mod tests {
         }
         let block = |node: &str, status: &str| json!({ "io-status": status, "inserted": { "node-name": node, "file": format!("/d/{node}.raw") } });
         let name = |node: &str| (node == "disk1").then(|| "data".to_owned());
-        let full = disk_error(&json!([block("disk0", "ok"), block("disk1", "nospace")]), name);
+        let full = disk_error(&json!([block("disk0", "ok"), block("disk1", "nospace")]), false, name);
         assert_eq!(full.cause, HaltCause::NoSpace);
         assert!(full.message.starts_with("disk data (/d/disk1.raw) cannot be written: no space"), "{full:?}");
-        let failed = disk_error(&json!([block("disk0", "failed"), block("disk1", "ok")]), name);
+        let failed = disk_error(&json!([block("disk0", "failed"), block("disk1", "ok")]), false, name);
         assert_eq!(failed.cause, HaltCause::IoError);
         assert!(failed.message.starts_with("one of its disks (/d/disk0.raw)"), "{failed:?}");
+        let lost = disk_error(&json!([block("disk1", "failed")]), true, name);
+        assert_eq!(lost.cause, HaltCause::IoError);
+        assert!(lost.message.starts_with("disk data (/d/disk1.raw) keeps failing"), "{lost:?}");
         let lun = json!([{ "io-status": "failed", "inserted": { "node-name": "disk1", "file": "json:{}" } }]);
-        assert!(disk_error(&lun, name).message.starts_with("disk data cannot be read or written"));
-        assert_eq!(disk_error(&json!([]), name).cause, HaltCause::IoError);
+        assert!(disk_error(&lun, false, name).message.starts_with("disk data cannot be read or written"));
+        assert_eq!(disk_error(&json!([]), false, name).cause, HaltCause::IoError);
     }
 }

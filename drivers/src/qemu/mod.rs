@@ -14,6 +14,7 @@
 //! What a version of QEMU can do is found out by asking it, never by its number.
 
 mod access;
+mod activate;
 mod adjust;
 mod affinity;
 mod agent;
@@ -25,6 +26,7 @@ mod dirty;
 mod disk_copy;
 mod disk_device;
 mod disk_move;
+mod disk_server;
 mod driver;
 mod fault;
 mod firmware;
@@ -37,6 +39,7 @@ mod incoming;
 pub(crate) mod kvm;
 #[cfg(test)]
 mod live;
+mod lost_locks;
 mod moved;
 mod network_disk;
 mod new_disk;
@@ -48,6 +51,7 @@ mod pci;
 mod plug;
 mod power;
 mod probe;
+mod program;
 mod qmp;
 mod record;
 mod recover;
@@ -64,7 +68,7 @@ mod view;
 pub mod wire;
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -120,7 +124,7 @@ impl QemuConfig {
     /// The usual program and device, with the driver's files in `dir`.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), binary: "qemu-system-x86_64".into(), kvm: "/dev/kvm".into() }
+        Self { dir: dir.into(), binary: program::find(), kvm: "/dev/kvm".into() }
     }
 }
 
@@ -138,8 +142,7 @@ struct Site {
     config: QemuConfig,
     notices: broadcast::Sender<Notice>,
     kvm: OnceCell<AccelProbe>,
-    /// The names of all boards that this host's QEMU has.
-    boards: OnceCell<BTreeSet<String>>,
+    hardware: OnceCell<probe::Hardware>,
     /// Held while the host is searched for unmanaged guests.
     looking: Arc<tokio::sync::Mutex<()>>,
 }
@@ -178,8 +181,8 @@ impl Qemu {
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
         let (notices, _) = broadcast::channel(NOTICES_MAX);
-        let (kvm, boards, looking) = (OnceCell::new(), OnceCell::new(), Arc::default());
-        let site = Arc::new(Site { config, notices, kvm, boards, looking });
+        let (kvm, hardware, looking) = (OnceCell::new(), OnceCell::new(), Arc::default());
+        let site = Arc::new(Site { config, notices, kvm, hardware, looking });
         Self { site, guests: Mutex::default(), adopted: OnceCell::new() }
     }
 

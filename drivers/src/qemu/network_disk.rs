@@ -6,8 +6,8 @@
 use std::io::{self, Write as _};
 use std::os::fd::{OwnedFd, RawFd};
 
-use dunlin_model::Secret;
 use dunlin_model::vm::{DiskAuth, NetworkDisk, Server};
+use dunlin_model::{Secret, VmId};
 use serde_json::{Value, json};
 
 use super::command;
@@ -17,6 +17,8 @@ use crate::hypervisor::{LaunchDisk, NetworkSource};
 /// How long a guest waits for an NBD server that is gone before it is halted, s. A server that is restarted is back
 /// by then, and drivers in most guests give up on a SATA disk after 30 s.
 const RECONNECT_DELAY_S: u32 = 10;
+/// Prefix of QEMU's name as an iSCSI initiator. The uid of the VM follows.
+const INITIATOR: &str = "iqn.2008-11.org.linux-kvm";
 
 /// The options of QEMU's driver for the protocol of the disk, for the block node `node`.
 pub(super) fn options(network: &NetworkSource, node: &str) -> Value {
@@ -51,6 +53,13 @@ pub(super) fn options(network: &NetworkSource, node: &str) -> Value {
         }
     }
     options
+}
+
+/// Changes the options of a block node for another program than the VM's own process: an iSCSI target may accept only the VM.
+pub(super) fn log_in_as(options: &mut Value, vm: VmId) {
+    if options["driver"] == "iscsi" {
+        options["initiator-name"] = json!(format!("{INITIATOR}:{vm}"));
+    }
 }
 
 const fn is_ceph(network: &NetworkSource) -> bool {

@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::dirty::{self, DirtyRate};
 use super::fault::Fault;
+use super::lost_locks::LockWatch;
 use super::outgoing::Sending;
 use super::process::Process;
 use super::qmp::{Event, Qmp};
@@ -66,6 +67,7 @@ pub(super) struct Owner {
     pub(super) halted: Option<Halted>,
     /// A guest that was halted by a disk has just been resumed, and may stop again at once. Its state is not published until that is known.
     pub(super) on_trial: bool,
+    pub(super) locks: LockWatch,
     pub(super) sending: Option<Sending>,
     pub(super) save: Option<Save>,
     /// The guest was released from management: the task ends without touching it.
@@ -166,10 +168,9 @@ impl Owner {
     async fn take(&mut self, Ask { verb, reply }: Ask) {
         let name = verb.name();
         tracing::debug!(vm = %self.record.vm, verb = name, "asked");
-        if self.record.adopted.is_some() && verb.needs_our_build() {
-            let why = "it was adopted; this is possible after it was stopped and started again".to_owned();
+        if let Err(fault) = self.prepare_for(&verb).await {
             // The caller may have given up.
-            let _ = reply.send(Err(Fault::Refused(why).of(name)));
+            let _ = reply.send(Err(fault.of(name)));
             return;
         }
         let result = match verb {
@@ -209,6 +210,15 @@ impl Owner {
         let _ = reply.send(result.map_err(|fault| fault.of(name)));
     }
 
+    /// Refuses a verb that is impossible for this process, and activates the disks for one that needs them.
+    async fn prepare_for(&mut self, verb: &Verb) -> Result<(), Fault> {
+        if self.record.adopted.is_some() && verb.needs_our_build() {
+            let why = "it was adopted; this is possible after it was stopped and started again".to_owned();
+            return Err(Fault::Refused(why));
+        }
+        if verb.needs_disks() { self.activate_disks().await } else { Ok(()) }
+    }
+
     fn answer(&self) -> Answer {
         Answer::Guest(Box::new(self.guest()))
     }
@@ -239,6 +249,7 @@ impl Owner {
         self.look_at_save();
         self.resume_snapshot();
         self.advance().await?;
+        self.try_to_activate_disks().await;
         self.publish();
         Ok(())
     }
@@ -257,6 +268,7 @@ impl Owner {
                 self.resumed_by_itself().await?;
                 self.status().await?;
             }
+            "BLOCK_IO_ERROR" => self.locks.note_error(&event.data),
             "SUSPEND" => drop(self.status().await?),
             "WAKEUP" => {
                 self.resumed_at_ms = Some(event.at_ms);

@@ -23,6 +23,11 @@ const Q35_LAST: u32 = 0x1e;
 /// The last slot of a PCI bus.
 const PC_LAST: u32 = 0x1f;
 
+/// The device by which a guest's kernel reports a panic.
+pub(super) const PCI_PANIC: &str = "pvpanic-pci";
+/// The same on the ISA bus, for builds of QEMU that have only this one.
+pub(super) const ISA_PANIC: &str = "pvpanic";
+
 /// The ports of a machine and the devices in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PciPorts {
@@ -36,6 +41,9 @@ pub(super) struct PciPorts {
     /// Name of the board, if it is another one than a fresh start would take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) board: Option<String>,
+    /// The machine has [`ISA_PANIC`] in place of [`PCI_PANIC`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) isa_panic: bool,
 }
 
 /// A device in a port.
@@ -97,7 +105,7 @@ impl PciPorts {
         let wanted = u32::try_from(keys.len()).unwrap_or(u32::MAX).saturating_add(SPARE);
         let ports = wanted.min(most(machine));
         let taken = keys.into_iter().zip(0..ports).map(|(key, port)| (key, PciDevice { port, node: None }));
-        Self { ports, taken: taken.collect(), moved: false, board: None }
+        Self { ports, taken: taken.collect(), ..Self::default() }
     }
 
     /// A free port.
@@ -110,7 +118,7 @@ impl PciPorts {
         let taken = self.taken.iter();
         let taken = taken.map(|(key, device)| (key.clone(), PciDevice { node: None, ..device.clone() }));
         let told = Self { taken: taken.collect(), ..self.clone() };
-        (self.moved || self.board.is_some())
+        (self.moved || self.board.is_some() || self.isa_panic)
             .then(|| serde_json::to_string(&told).expect("strings and numbers"))
     }
 }
@@ -185,7 +193,7 @@ mod tests {
     fn a_layout_is_read_back_or_refused() {
         let device = |port| PciDevice { port, node: Some("disk0".into()) };
         let taken = BTreeMap::from([("disk:vda".to_owned(), device(0)), ("nic:0".to_owned(), device(3))]);
-        let pci = PciPorts { ports: 5, taken, moved: true, board: None };
+        let pci = PciPorts { ports: 5, taken, moved: true, ..PciPorts::default() };
         let told = pci.layout().expect("moved");
         let back = parse(&told).expect("read");
         assert_eq!((back.ports, back.free(), back.taken["nic:0"].port), (5, Some(1), 3));

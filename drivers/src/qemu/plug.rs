@@ -14,7 +14,7 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::pci::{self, PciDevice};
 use super::qmp::QmpError;
-use super::{access, change_log, command, disk_device, network_disk};
+use super::{access, change_log, command, copy_before_write, disk_device, disk_server, network_disk};
 use crate::hypervisor::{Device, DeviceName, LaunchDisk, LaunchNic};
 
 /// How long a guest may take to release a device. Linux needs less than 0.1 s, or a second if it is busy and emulated.
@@ -87,6 +87,11 @@ impl Owner {
             }
             return Ok(Answer::Done);
         };
+        if let (DeviceName::Disk(disk), Some(node)) = (name, &taken.node)
+            && self.virtual_sizes().await?.contains_key(&copy_before_write::filter_node(node))
+        {
+            return Err(Fault::BackedUp(disk.clone()));
+        }
         if self.has_device(taken.port).await? {
             if !self.running {
                 return Err(Fault::Busy("a paused guest cannot release a device".to_owned()));
@@ -138,15 +143,25 @@ impl Owner {
     async fn plug_disk(&mut self, disk: &LaunchDisk, port: u32, node: &str) -> Result<(), Fault> {
         let there = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
         let has = |name: &Value| there.as_array().into_iter().flatten().any(|one| one["node-name"] == *name);
+        if disk.network.is_some() && !has(&json!(command::file_node(node))) {
+            tokio::select! {
+                _ = self.process.gone() => return Err(QmpError::Closed("QEMU ended".to_owned()).into()),
+                probed = disk_server::probe(&self.site, self.record.vm, disk) => probed?,
+            }
+        }
         if let Some(secret) = network_disk::secret(disk, node) {
             // An agent that was killed may have left it.
             let _ = self.qmp.run("object-del", json!({ "id": network_disk::secret_id(node) })).await;
             self.qmp.run("object-add", secret).await?;
         }
         let access = access::of(disk).await?;
-        for part in command::nodes(disk, node, disk.read_only, access) {
+        for mut part in command::nodes(disk, node, disk.read_only, access) {
+            if part["driver"] == "nbd" {
+                // The server may have become silent since the probe.
+                part["open-timeout"] = json!(disk_server::ANSWER_DEADLINE.as_secs());
+            }
             if !has(&part["node-name"]) {
-                self.qmp.run("blockdev-add", part).await?;
+                self.add_node(part).await?;
             }
         }
         let (bus, addr) = pci::address(self.record.machine, port);

@@ -66,6 +66,8 @@ impl Owner {
         if self.running {
             self.qmp.run("stop", json!({})).await?;
             self.running = false;
+        } else {
+            self.try_to_activate_disks().await;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
+use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
 use super::{Site, firmware, kvm, network_disk, tls};
 
@@ -69,8 +70,8 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
         Ok(offers) => {
             found.version = offers.version;
             found.machines = offers.machines;
-            // An error means that the boards are known from an earlier call.
-            let _ = site.boards.set(offers.boards);
+            // An error means that the hardware is known from an earlier call.
+            let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
             found.powers = offers.powers;
             // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
@@ -112,16 +113,25 @@ pub(super) async fn kvm(site: &Site) -> AccelProbe {
     site.kvm.get_or_init(find).await.clone()
 }
 
-/// Whether this host's QEMU has the board `name`. Asked only once, since the agent is restarted after an update of QEMU.
-pub(super) async fn has_board(site: &Site, name: &str) -> bool {
-    let ask = || async { offers(site).await.map(|offers| offers.boards).unwrap_or_default() };
-    site.boards.get_or_init(ask).await.contains(name)
+/// The virtual hardware in which builds of QEMU differ.
+#[derive(Debug, Default)]
+pub(super) struct Hardware {
+    /// The names of all boards.
+    pub(super) boards: BTreeSet<String>,
+    /// The build has no [`PCI_PANIC`], like that of RHEL 9.
+    pub(super) lacks_pci_panic: bool,
+}
+
+/// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
+pub(super) async fn hardware(site: &Site) -> &Hardware {
+    let ask = || async { offers(site).await.map(|offers| offers.hardware).unwrap_or_default() };
+    site.hardware.get_or_init(ask).await
 }
 
 struct Offers {
     version: String,
     machines: BTreeSet<String>,
-    boards: BTreeSet<String>,
+    hardware: Hardware,
     cpu_models: BTreeSet<String>,
     powers: BTreeSet<DriverPower>,
 }
@@ -153,7 +163,7 @@ fn short_lived(site: &Site) -> Command {
 }
 
 /// Starts a QEMU without a machine, and returns the connection to its monitor.
-fn start_without_machine(site: &Site, on_kvm: bool) -> io::Result<(Child, UnixStream)> {
+pub(super) fn start_without_machine(site: &Site, on_kvm: bool) -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     // Its monitor is on its standard input, which is a socket that only we can use.
     let mut qemu = short_lived(site);
@@ -193,10 +203,15 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
         (DriverPower::Iscsi, network_disk::is_offered(&qmp, "iscsi://127.0.0.1/none/0").await),
         (DriverPower::Rbd, network_disk::is_offered(&qmp, "rbd:none/none").await),
     ];
+    let panic = qmp.run("device-list-properties", json!({ "typename": PCI_PANIC })).await;
+    let hardware = Hardware {
+        boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
+        lacks_pci_panic: matches!(panic, Err(QmpError::Refused { .. })),
+    };
     Ok(Offers {
         version: version_text(&qmp.greeting),
         machines: known_machines(&machines),
-        boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
+        hardware,
         cpu_models: known_models(&models, on_kvm),
         powers: powers(&commands, &has),
     })
@@ -241,7 +256,8 @@ fn powers(commands: &Value, has_else: &[(DriverPower, bool)]) -> BTreeSet<Driver
 async fn boots(site: &Site, accel: Accel) -> AccelProbe {
     let name = if accel == Accel::Kvm { "kvm" } else { "tcg" };
     let mut qemu = short_lived(site);
-    qemu.args(["-machine", "pc", "-m", "16", "-accel", name]);
+    // The default board of VMs: RHEL deprecates the other one.
+    qemu.args(["-machine", "q35", "-m", "16", "-accel", name]);
     // SeaBIOS writes its log to this port if the machine has one.
     qemu.args([
         "-chardev",

@@ -142,6 +142,8 @@ impl Owner {
         if self.record.incoming && !self.record.ever_ran {
             return Err(Fault::Refused("it has not arrived yet".to_owned()));
         }
+        // QEMU cannot write memory while a disk has a filter above it, and the copies would end with the process anyway.
+        self.drop_copy_before_write().await?;
         let written = part(file);
         remove(file)?;
         let open = File::create(&written).map_err(failed("cannot create", &written))?;
@@ -229,6 +231,8 @@ impl Owner {
         if was_running {
             self.qmp.run("cont", json!({})).await?;
             self.running = true;
+        } else {
+            self.try_to_activate_disks().await;
         }
         Ok(())
     }

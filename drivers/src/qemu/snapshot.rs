@@ -112,6 +112,10 @@ impl Owner {
         {
             return Ok(Some(size));
         }
+        if parts.memory.is_some() && self.record.copy_before_write.is_some() {
+            // QEMU cannot write memory while a disk has a filter above it.
+            return Err(Fault::Refused("its memory cannot be kept while it is being backed up".to_owned()));
+        }
         if let Some(firmware) = &parts.firmware {
             firmware_state::reach(&self.dir, firmware).await?;
         }
@@ -244,7 +248,7 @@ impl Owner {
 
     /// Restores the state before the snapshot. After QEMU has written the memory, the guest gets its disks back only by
     /// running, so a paused guest runs for an instant.
-    async fn go_on(&mut self, was_running: bool) -> Result<(), Fault> {
+    pub(super) async fn go_on(&mut self, was_running: bool) -> Result<(), Fault> {
         let is_let_go = self.status().await? == "postmigrate";
         if self.running || !was_running && !is_let_go {
             return Ok(());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_model::capabilities::Accel;
 use dunlin_model::causes::chain;
-use dunlin_model::vm::AccelChoice;
+use dunlin_model::vm::{AccelChoice, MachineType};
 use dunlin_model::{Incarnation, VmId};
 use serde_json::json;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use super::dirty::DirtyRate;
 use super::fault::Fault;
 use super::fork::NewProcess;
+use super::lost_locks::LockWatch;
 use super::owner::{Ask, Owner, State};
 use super::pci::PciPorts;
 use super::process::Process;
@@ -115,6 +116,7 @@ impl PendingOwner {
             resumed_at_ms: None,
             halted: None,
             on_trial: false,
+            locks: LockWatch::default(),
             sending: None,
             save: None,
             released: false,
@@ -182,6 +184,9 @@ async fn come_up(pending: PendingOwner, launch: &Launch) -> Result<Owner, Fault>
     let accel = choose_accel(&pending.site, launch.spec.accel).await?;
     let mut record = new_record(launch)?;
     let board = choose_board(&pending.site, &record, &launch.mode).await;
+    if launch.layout.is_none() && record.machine != MachineType::Microvm {
+        record.pci.isa_panic = probe::hardware(&pending.site).await.lacks_pci_panic;
+    }
     change_log::drop_unsafe(&launch.disks).await;
     // Checked before the fork, which cannot be cancelled and would hang on a network share that does not answer.
     let access = access::of_all(&launch.disks).await?;
@@ -250,7 +255,7 @@ async fn choose_board(site: &Site, record: &Record, mode: &LaunchMode) -> String
     let saved = if let LaunchMode::Restore(file) = mode { save::board(file) } else { None };
     match saved.or_else(|| record.pci.board.clone()) {
         Some(board) => board,
-        None if probe::has_board(site, versioned).await => versioned.to_owned(),
+        None if probe::hardware(site).await.boards.contains(versioned) => versioned.to_owned(),
         None => record.machine.as_str().to_owned(),
     }
 }
@@ -294,6 +299,8 @@ impl Owner {
         self.store(false).await?;
         if runs {
             self.let_run().await?;
+        } else {
+            self.try_to_activate_disks().await;
         }
         Ok(())
     }

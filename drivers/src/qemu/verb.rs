@@ -74,6 +74,19 @@ impl Verb {
         )
     }
 
+    /// Whether QEMU reads or writes disks for the verb, or hands them over.
+    pub(super) const fn needs_disks(&self) -> bool {
+        self.needs_our_build()
+            || matches!(
+                self,
+                Self::DropSnapshot(_)
+                    | Self::ChangeLogs(_)
+                    | Self::ReadChangeLog(..)
+                    | Self::DropChangeLogs(..)
+                    | Self::ServeSnapshotDisk(..)
+            )
+    }
+
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Shutdown => "shutdown",

@@ -48,6 +48,7 @@ fn config(folder: &Path, endpoint: &str, number: usize, token: Secret) -> anyhow
         qemu: false,
         libvirt: None,
         libvirt_peer: None,
+        qemu_program: None,
         lxc: false,
         uml: false,
         test: Some(SIZE),

@@ -3,6 +3,7 @@
 //!
 //! Several drivers with folders of their own stand for several hosts.
 
+mod activation;
 mod adjusting;
 mod adoption;
 mod agent;
@@ -11,12 +12,15 @@ mod change_logs;
 mod conforms;
 mod copy_before_write;
 mod disk_moves;
+mod disk_servers;
+mod during_backup;
 mod firmware;
 mod foreign;
 mod halted;
 mod lifecycle;
 mod migration;
 mod migration_faults;
+mod panic_device;
 mod plugging;
 mod releases;
 mod saving;

@@ -14,7 +14,7 @@ use crate::hypervisor::{Guest, Hypervisor, Launch, LaunchMode, Run, Send};
 use crate::qemu::{Qemu, QemuConfig};
 
 /// The program of the other release. Unpacks it if it does not exist.
-fn other() -> &'static Path {
+pub(super) fn other() -> &'static Path {
     static OTHER: OnceLock<PathBuf> = OnceLock::new();
     OTHER.get_or_init(|| {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
@@ -24,7 +24,7 @@ fn other() -> &'static Path {
     })
 }
 
-fn with(fleet: &Fleet, host: &str, binary: &Path) -> Qemu {
+pub(super) fn with(fleet: &Fleet, host: &str, binary: &Path) -> Qemu {
     Qemu::new(QemuConfig { binary: binary.to_owned(), ..QemuConfig::new(fleet.path(host)) })
 }
 

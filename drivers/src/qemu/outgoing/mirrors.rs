@@ -53,7 +53,7 @@ impl Owner {
                 target["tls-hostname"] = json!(credentials.peer);
                 target["open-timeout"] = json!(HANDSHAKE_DEADLINE.as_secs());
             }
-            self.add_target(target).await?;
+            self.add_node(target).await?;
             let source = if self.record.viewed.contains(&node) { view(&node) } else { node.clone() };
             let job = json!({
                 "job-id": mirror(&node), "device": source, "target": mirror(&node), "sync": "full", "speed": speed,
@@ -67,8 +67,8 @@ impl Owner {
         Ok(self.store(false).await?)
     }
 
-    /// Adds the target of a mirror. QEMU before 7.0 has no limit for the handshake, and refuses this option.
-    async fn add_target(&self, mut target: serde_json::Value) -> Result<(), Fault> {
+    /// Adds a block node. QEMU before 7.0 has no limit for the handshake of NBD, and refuses this option.
+    pub(in crate::qemu) async fn add_node(&self, mut target: serde_json::Value) -> Result<(), Fault> {
         match self.qmp.run("blockdev-add", target.clone()).await {
             Err(refused) if refused.to_string().contains("open-timeout") => {}
             done => return Ok(done.map(drop)?),
