@@ -1,4 +1,4 @@
-//! Compares the devices of a running VM with its spec, and names one change at a time until they match. Pure.
+//! Compares the devices of a running VM with its spec, and names the changes that make them match. Pure.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +27,16 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    /// Does the guest have to run for it, because its kernel takes part?
+    pub(crate) const fn needs_guest(&self) -> bool {
+        !matches!(self, Self::GrowDisk(_) | Self::LimitDisk(_) | Self::LimitNic(_))
+    }
+
+    /// Can it be made while `first`, which comes before it, has to wait? A new disk may need the port or the data of one that is removed.
+    pub(crate) fn may_pass(&self, first: &Self) -> bool {
+        self != first && !matches!((first, self), (Self::UnplugDisk(_), Self::PlugDisk(_)))
+    }
+
     /// The field of the spec that the change is about, as [`Built::pending`] names it.
     pub(crate) fn field(&self) -> String {
         match self {
@@ -39,9 +49,9 @@ impl Change {
     }
 }
 
-/// The next change towards `spec`, except for fields in `stuck`, which are known not to work. A disk that differs in more than its size and
+/// The next changes towards `spec`, except for fields in `stuck`, which are known not to work. A disk that differs in more than its size and
 /// limits waits for the next start: its data may be the same, and nobody pulls a disk from under a guest to put it back.
-pub(crate) fn next(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>) -> Option<Change> {
+pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>) -> Vec<Change> {
     let has = |name: &Name| built.disks.iter().any(|disk| disk.name == *name);
     let wants = |name: &Name| spec.disks.iter().any(|disk| disk.name == *name);
     let names = |disks: &[Disk]| disks.iter().map(|disk| disk.name.clone()).collect::<Vec<_>>();
@@ -67,5 +77,5 @@ pub(crate) fn next(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String
     let other = |has: &&Cdrom| spec.cdroms.iter().any(|drive| drive.name == has.name && drive != *has);
     let media = built.cdroms.iter().filter(other).map(|drive| Change::SwapMedium(drive.name.clone()));
     let devices = gone.chain(fresh).chain(grown).chain(limited).chain(media);
-    devices.chain(nic).chain(limited_nic).find(|change| !stuck.contains_key(&change.field()))
+    devices.chain(nic).chain(limited_nic).filter(|change| !stuck.contains_key(&change.field())).collect()
 }

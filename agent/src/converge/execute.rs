@@ -135,6 +135,7 @@ impl Host {
             if record.assignment.as_ref().is_none_or(|before| before.spec != desired.spec) {
                 // A change that failed for the old spec may work for the new one.
                 record.stuck.clear();
+                record.waiting.clear();
             }
             record.assignment = Some((**desired).clone());
         };

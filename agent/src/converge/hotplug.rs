@@ -2,7 +2,8 @@
 //!
 //! [`device_change`](crate::device_change) names one change; [`Host::change_device`] makes it. The journal has how the process is built,
 //! and gets each change when it is done. So a change that was interrupted is made again, and the driver finds it done or completes it. One
-//! that cannot be made is noted with the reason, and waits for another spec or the next start.
+//! that cannot be made is noted with the reason, and waits for another spec or the next start. One that only has to wait,
+//! as for the end of a backup, is tried again for as long as that takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::execute::Trouble;
 use crate::device_change::Change;
 use crate::host::Host;
 use crate::network::{self, shaping};
-use crate::storage::volumes::{Need, grown_bytes};
+use crate::storage::volumes::{Need, VolumeError, grown_bytes};
 use crate::vm_table::Look;
 use tokio_util::sync::CancellationToken;
 
@@ -42,15 +43,25 @@ impl Host {
                 tracing::info!(%vm, name = %look.record.name, ?change, "changed the running VM");
                 self.amend(vm, |record| {
                     record.built.iter_mut().for_each(|built| note(built, &desired.spec, change));
+                    record.waiting.remove(&change.field());
                     if let Change::PlugDisk(name) | Change::UnplugDisk(name) = change {
                         record.plugging.remove(name);
                     }
                 })
                 .await
             }
+            Err(trouble) if has_to_wait(change, &trouble) => {
+                self.amend(vm, |record| drop(record.waiting.insert(change.field(), trouble.to_string())))
+                    .await?;
+                Err(trouble)
+            }
             Err(trouble) if tries >= TRIES_MAX || is_final(&trouble) => {
                 tracing::warn!(%vm, name = %look.record.name, ?change, %trouble, "could not apply a change to the running VM");
-                self.amend(vm, |record| drop(record.stuck.insert(change.field(), trouble.to_string()))).await
+                self.amend(vm, |record| {
+                    record.waiting.remove(&change.field());
+                    record.stuck.insert(change.field(), trouble.to_string());
+                })
+                .await
             }
             Err(trouble) => Err(trouble),
         }
@@ -268,6 +279,19 @@ fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
     }
 }
 
+/// Does the change only wait for other work on the VM to end, or for storage to come back? A restart would not help then. It does help with
+/// a guest that keeps a device or a disc.
+const fn has_to_wait(change: &Change, trouble: &Trouble) -> bool {
+    let guest_decides =
+        matches!(change, Change::UnplugDisk(_) | Change::UnplugNic(_) | Change::SwapMedium(_));
+    match trouble {
+        Trouble::Driver(DriverError { kind: DriverErrorKind::InUse, .. })
+        | Trouble::Volume(VolumeError::Pool { .. } | VolumeError::Silent { .. }) => true,
+        Trouble::Driver(DriverError { kind: DriverErrorKind::Busy, .. }) => !guest_decides,
+        _ => false,
+    }
+}
+
 /// Is there no use in trying it again?
 fn is_final(trouble: &Trouble) -> bool {
     match trouble {
@@ -285,6 +309,18 @@ mod tests {
     use dunlin_model::vm::{Disk, DiskSource};
 
     use super::*;
+
+    /// Every change outlasts a backup. Other work is waited for too, but not a guest that keeps its device.
+    #[test]
+    fn other_work_is_waited_for() {
+        let name: Name = "vdb".parse().unwrap();
+        let (grow, unplug) = (Change::GrowDisk(name.clone()), Change::UnplugDisk(name));
+        let waits =
+            |change, kind| has_to_wait(change, &DriverError::new(DriverName::Qemu, "", kind, "").into());
+        assert!(waits(&grow, DriverErrorKind::InUse) && waits(&unplug, DriverErrorKind::InUse));
+        assert!(waits(&grow, DriverErrorKind::Busy) && !waits(&unplug, DriverErrorKind::Busy));
+        assert!(!waits(&grow, DriverErrorKind::Refused));
+    }
 
     /// Only a virtio disk on PCI can be taken from a running guest; for others that is refused for good.
     #[test]

@@ -10,6 +10,7 @@ mod disk_move;
 mod disk_places;
 pub(crate) mod execute;
 mod firmware;
+mod force_off;
 mod foreign;
 mod halted;
 mod hotplug;

@@ -259,21 +259,23 @@ fn run(record: &Record, desired: &Assignment, guest: &Guest, power: Power, recei
         // Before the guest may run, so that its memory is never restored twice.
         (Run::Running | Run::Paused, _) if has_old_save(record, desired.incarnation) => Step::DropSaved,
         (Run::Running | Run::Paused, _) => match match_power(desired, guest, power) {
-            Step::Rest if guest.run == Run::Running => change_device(record, &desired.spec),
+            Step::Rest => {
+                let first = device_changes(record, &desired.spec, guest).into_iter().next();
+                first.map_or(Step::Rest, Step::ChangeDevice)
+            }
             step => step,
         },
     }
 }
 
-/// The next change towards the spec that a running process can follow.
-fn change_device(record: &Record, spec: &VmSpec) -> Step {
-    if record.acts.values().any(|act| matches!(act.act, Act::MoveDisk { .. })) {
-        // The spec may name the new place of a disk before its process has it there, or the old one after that.
-        return Step::Rest;
-    }
-    let built = record.built_beside(spec);
-    let change = built.and_then(|built| device_change::next(&built, spec, &record.stuck));
-    change.map_or(Step::Rest, Step::ChangeDevice)
+/// The changes towards the spec that the process can follow now, in their order.
+pub(super) fn device_changes(record: &Record, spec: &VmSpec, guest: &Guest) -> Vec<Change> {
+    // The spec may name the new place of a disk before its process has it there, or the old one after that.
+    let moves_disk = record.acts.values().any(|act| matches!(act.act, Act::MoveDisk { .. }));
+    let built = record.built_beside(spec).filter(|_| !moves_disk && guest.halted.is_none());
+    let mut changes = built.map(|built| device_change::all(&built, spec, &record.stuck)).unwrap_or_default();
+    changes.retain(|change| guest.run == Run::Running || !change.needs_guest());
+    changes
 }
 
 fn receive(record: &Record, guest: &Guest, migration: MigrationId) -> Step {

@@ -342,7 +342,7 @@ fn devices_are_changed_in_place() {
     let built = Built::of(&spec);
     let next = |spec: &VmSpec, stuck: &[&str]| {
         let stuck = stuck.iter().map(|field| ((*field).to_owned(), String::new())).collect();
-        device_change::next(&built, spec, &stuck)
+        device_change::all(&built, spec, &stuck).into_iter().next()
     };
     assert_eq!(next(&spec, &[]), None);
     (spec.disks[0], spec.cdroms[0]) = (disk(9), drive("/b"));

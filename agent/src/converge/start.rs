@@ -12,6 +12,7 @@ use dunlin_model::vm::{Built, Power, VmSpec};
 use dunlin_model::{MigrationId, Name, Shared, VmId};
 
 use super::execute::{Trouble, is_transient};
+use super::force_off;
 use super::plan::Start;
 use crate::host::Host;
 use crate::journal::{Ended, Record, Started};
@@ -252,6 +253,7 @@ impl Starting<'_> {
             record.started = started(false);
             record.built = Some(built.clone());
             record.stuck.clear();
+            record.waiting.clear();
             record.plugging.clear();
             record.ended = None;
             // Written before its vCPUs can run. A received guest runs later, and that is written then.
@@ -266,6 +268,8 @@ impl Starting<'_> {
                 host.vms.doing(vm, None);
                 Ok(())
             }
+            // The process was killed while it started, which is no refusal.
+            Err(_) if host.vms.look(vm).is_some_and(|look| force_off::is_wanted(&look)) => Ok(()),
             Err(error) if is_transient(&error) && self.tries < START_TRIES_MAX => {
                 self.tell(format!("{error}; trying again"));
                 Err(error.into())

@@ -17,7 +17,7 @@ use tracing::Instrument as _;
 use super::act::{ActStep, plan_act};
 use super::execute::Trouble;
 use super::move_plan::plan_without_order;
-use super::plan::{Step, is_stale, plan};
+use super::plan::{Step, device_changes, is_stale, plan};
 use super::switchover_wait::SwitchoverWait;
 use crate::host::Host;
 use crate::metrics;
@@ -34,6 +34,10 @@ const BACKOFF_MAX_MS: u64 = 5000;
 
 /// Failures remembered at once: one step, and the few acts that go on beside it.
 const FAILED_MAX: usize = 8;
+
+/// Changes of devices that are tried beside one that has to wait. The failures of all of them must be remembered, or they would be repeated
+/// without a pause.
+const OTHER_CHANGES_MAX: usize = FAILED_MAX / 2;
 
 /// What a worker does next.
 #[derive(Debug, PartialEq)]
@@ -89,8 +93,8 @@ fn choose(first: Next, look: &Look, now_ms: u64, pace: &Pace, elapsed: Duration)
     (meanwhile(&first, look, now_ms, |next| pace.hold(next, elapsed).is_some()), Some(wait))
 }
 
-/// An act that can be done while `next` has to wait, unless it is `held` itself. It may even be the cure, as a reset is for a guest that
-/// cannot go on. Pure.
+/// An act or another change of a device that can be done while `next` has to wait, unless it is `held` itself. It may even be the cure, as
+/// a reset is for a guest that cannot go on. Pure.
 fn meanwhile(next: &Next, look: &Look, now_ms: u64, held: impl Fn(&Next) -> bool) -> Next {
     let passes = match next {
         Next::Step(step) => step.lets_acts_pass(),
@@ -98,7 +102,27 @@ fn meanwhile(next: &Next, look: &Look, now_ms: u64, held: impl Fn(&Next) -> bool
         Next::WriteRecord => true,
         Next::Accept(_) | Next::DropActs(_) | Next::Wait(_) => false,
     };
-    if passes { acts(look, now_ms, held) } else { Next::Wait(None) }
+    if !passes {
+        return Next::Wait(None);
+    }
+    match acts(look, now_ms, &held) {
+        wait @ Next::Wait(_) => {
+            other_changes(next, look).into_iter().find(|other| !held(other)).unwrap_or(wait)
+        }
+        act => act,
+    }
+}
+
+/// If `next` changes a device, the changes that need not wait for it.
+fn other_changes(next: &Next, look: &Look) -> Vec<Next> {
+    let (Next::Step(Step::ChangeDevice(first)), Some(desired), Some(guest)) =
+        (next, &look.desired, &look.guest)
+    else {
+        return Vec::new();
+    };
+    let others =
+        device_changes(&look.record, &desired.spec, guest).into_iter().filter(|other| other.may_pass(first));
+    others.take(OTHER_CHANGES_MAX).map(|other| Next::Step(Step::ChangeDevice(other))).collect()
 }
 
 /// The next step of the acts that are ordered, except for steps that are `held`.
@@ -281,7 +305,12 @@ async fn work(host: Arc<Host>, vm: VmId) {
 async fn try_out(host: &Host, vm: VmId, look: &Look, next: &Next, failures: u32) -> bool {
     let span = tracing::info_span!("work", %vm, correlation = correlation_id(host, vm, next));
     let step = async {
-        let done = host.carry_out(vm, look, next, failures).await;
+        let done = tokio::select! {
+            // Without `biased` the order is random, and a simulation must be repeatable.
+            biased;
+            done = host.carry_out(vm, look, next, failures) => done,
+            never = host.force_off_beside(vm, next) => match never {},
+        };
         match &done {
             Ok(()) => tracing::debug!(name = %look.record.name, ?next, "a step is done"),
             Err(trouble) => {

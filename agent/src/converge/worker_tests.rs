@@ -89,3 +89,31 @@ fn a_guest_does_not_stand_for_a_disk_for_ever() {
     let noted = next(Some((TaskPhase::Failed, String::new())), NOW_MS);
     assert!(matches!(noted, Next::Act(_, ActStep::Move(MoveStep::GoOn))), "{noted:?}");
 }
+
+/// A change that has to wait holds up no other one. A paused guest gets the changes in which it takes no part.
+#[test]
+fn a_waiting_change_holds_up_no_other() {
+    use dunlin_model::vm::{Built, Disk, DiskSource};
+
+    use crate::device_change::Change;
+    use crate::journal::Record;
+    let disk = |name: &str, size_mib| Disk::new(name.parse().unwrap(), DiskSource::EmptyMib(size_mib));
+    let changing = |power, run| {
+        let mut assignment =
+            samples::assignment(Role::Run { power, restore_from: None, received: false, wake: false });
+        assignment.spec.disks = vec![disk("vda", 8), disk("vdb", 8)];
+        let built = Some(Built::of(&assignment.spec));
+        assignment.spec.disks = vec![disk("vda", 16), disk("vdc", 8)];
+        let look = samples::look(assignment, samples::guest(run));
+        Look { record: Arc::new(Record { built, ..(*look.record).clone() }), ..look }
+    };
+    let unplug = || Next::Step(Step::ChangeDevice(Change::UnplugDisk("vdb".parse().unwrap())));
+    let grow = || Next::Step(Step::ChangeDevice(Change::GrowDisk("vda".parse().unwrap())));
+    let (look, mut pace) = (changing(Power::Running, Run::Running), Pace::default());
+    for expected in [unplug(), grow(), Next::Wait(None)] {
+        let next = choose(decide(&look, NOW_MS), &look, NOW_MS, &pace, Duration::ZERO).0;
+        assert_eq!(next, expected);
+        pace.failed(next, Duration::ZERO);
+    }
+    assert_eq!(decide(&changing(Power::Paused, Run::Paused), NOW_MS), grow());
+}

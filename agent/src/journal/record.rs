@@ -35,6 +35,9 @@ pub(crate) struct Record {
     /// Changes that its process cannot follow while the assignment stays the same, by field of the spec, and why.
     #[serde(default)]
     pub(crate) stuck: BTreeMap<String, String>,
+    /// Changes that are tried again until something else is over, such as a backup: by field of the spec, and what they wait for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) waiting: BTreeMap<String, String>,
     /// Volumes and disks on the network that were being plugged in: its process may have them, though they are not in `built`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) plugging: BTreeMap<Name, Disk>,
@@ -217,6 +220,7 @@ impl Record {
             assignment: None,
             built: None,
             stuck: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             plugging: BTreeMap::new(),
             started: None,
             ran: None,

@@ -10,7 +10,7 @@ use dunlin_model::vm::built::NOTE_MAX;
 use dunlin_model::vm::{Built, Power};
 use dunlin_model::{MigrationId, Shared, TaskId};
 
-use crate::device_change;
+use crate::device_change::{self, Change};
 use crate::journal::{ActRecord, Ended, Record};
 
 /// The report on one VM. None: nothing of it is here, and it is not assigned to this host. `doing`: what the agent is doing to start it;
@@ -110,14 +110,16 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     if pending.is_empty() && layout.is_empty() {
         return None;
     }
-    let under_way = device_change::next(&built, spec, stuck).map(|change| change.field());
+    let under_way = device_change::all(&built, spec, stuck).first().map(Change::field);
     let waits = pending.iter().filter(|field| under_way.as_ref() != Some(*field)).map(|field| {
         let why = stuck.get(field).map_or("takes effect at the next start", String::as_str);
         format!("{field}: {why}")
     });
     // The changes behind the one under way have not been tried yet either.
     let waits = waits.filter(|_| under_way.is_none());
-    let mut note = waits.collect::<Vec<_>>().join("; ");
+    let delayed = record.waiting.iter().filter(|(field, _)| under_way.is_some() && pending.contains(field));
+    let delayed = delayed.map(|(field, why)| format!("{field} waits: {why}"));
+    let mut note = waits.chain(delayed).collect::<Vec<_>>().join("; ");
     while note.len() > NOTE_MAX {
         note.pop();
     }
