@@ -69,6 +69,8 @@ const fn word(kind: DriverErrorKind) -> &'static str {
 
 macro_rules! verbs {
     ($($verb:ident($($argument:ident: $kind:ty),*) -> $answer:ty;)*) => {
+        // A verb that is forgotten here would get the default of the trait, which says that no driver has it.
+        #[deny(clippy::missing_trait_methods)]
         #[async_trait]
         impl Hypervisor for Timed {
             fn name(&self) -> DriverName {
