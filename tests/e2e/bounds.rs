@@ -45,8 +45,8 @@ fn input_beyond_a_limit_is_refused_under_caps() -> anyhow::Result<()> {
     }
     std::fs::write(&path, format!("#cloud-config\na: {}", "[".repeat(30_000)))?;
     refused(&["vm", "create", "x", "--user-data"], "100 levels")?;
-    std::fs::write(&path, json!({"spec": {"f".repeat(500_000): 1}}).to_string())?;
-    refused(&["vm", "create", "x", "-f"], "there is no such field")?;
+    std::fs::write(&path, json!({"spec": {"driver": "f".repeat(500_000)}}).to_string())?;
+    refused(&["vm", "create", "x", "-f"], "is not known; allowed: qemu")?;
     let attributes: Vec<String> = (0..90_000).map(|number| format!("a{number}=''")).collect();
     std::fs::write(&path, format!("<domain {}/>", attributes.join(" ")))?;
     refused(&["vm", "create", "--xml"], "more than 256 attributes")?;
