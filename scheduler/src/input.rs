@@ -48,7 +48,9 @@ impl<'t> Line<'t> {
     /// Parses a whole number within `range`.
     pub(crate) fn whole(&self, field: &str, text: &str, range: RangeInclusive<u64>) -> Result<u64, BadInput> {
         let allowed = || format!("allowed: {} to {}", range.start(), range.end());
-        match text.trim().parse::<u64>() {
+        // Spreadsheets and data frames write 2 as `2.0` or `2.00`. Three zeros could be a group of digits.
+        let digits = [".0", ".00"].iter().find_map(|zeros| text.trim().strip_suffix(zeros));
+        match digits.unwrap_or(text.trim()).parse::<u64>() {
             Ok(value) if range.contains(&value) => Ok(value),
             Ok(value) => Err(self.refuse(field, format!("{value} is out of range; {}", allowed()))),
             Err(_) => {
@@ -101,6 +103,15 @@ pub(crate) fn shown(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A whole number may have a point, unless that could separate thousands.
+    #[test]
+    fn whole_numbers() {
+        let read =
+            |text: &str| Line { file: "a.csv", number: 2, text }.whole("vcpus", text, 0..=u64::MAX).ok();
+        assert_eq!(["20", " 20.0", "20.00"].map(read), [Some(20); 3]);
+        assert_eq!(["2.000", "2.5", ".0"].map(read), [None; 3]);
+    }
 
     /// A number is the same in all notations.
     #[test]
