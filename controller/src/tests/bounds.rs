@@ -24,7 +24,9 @@ async fn costly_requests_are_refused_at_once() {
     let vm = |spec: Value| json!({"metadata": {"name": "web"}, "spec": spec});
     refused(Method::POST, "/v1/vms", json, vm(json!({&long: 1})), "no such field").await;
     let cards = json!({"mem_mib": 64, "nics": vec![json!({}); 20_000]});
-    refused(Method::POST, "/v1/vms", json, vm(cards), "spec.nics: 20000 is out of range").await;
+    for path in ["/v1/vms", "/v1/explanation"] {
+        refused(Method::POST, path, json, vm(cards.clone()), "spec.nics: 20000 is out of range").await;
+    }
     let fields: Map<_, _> = (0..40_000).map(|number| (number.to_string(), json!(1))).collect();
     refused(Method::PATCH, "/v1/vms/web", applied, vm(json!({&long: fields})), "name is too long").await;
 

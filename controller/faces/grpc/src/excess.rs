@@ -42,7 +42,8 @@ pub async fn refuse_excess(request: Request, next: Next) -> Response {
 async fn checked(body: Body) -> Result<Vec<u8>, Status> {
     let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.next().await {
-        bytes.extend(chunk.map_err(|error| Status::cancelled(format!("the request ended early: {error}")))?);
+        let chunk = chunk.map_err(|error| Status::cancelled(format!("the request ended early: {error}")))?;
+        bytes.extend_from_slice(&chunk);
         if bytes.len() > PREFIX_BYTES + MESSAGE_BYTES_MAX {
             let message = format!("the request is too large: the limit is {MESSAGE_BYTES_MAX} bytes");
             return Err(Status::out_of_range(message));

@@ -108,6 +108,9 @@ async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
 pub(super) async fn explain_here(node: &Node, caller: &Caller, about: &About) -> Result<Explanation, Fault> {
     let right = (Verb::Read, Kind::Vm, Scope::Anywhere);
     let grants = access::authorise(node, caller, &node.replica.read(), right, "explain")?;
+    if let About::New(vm) = about {
+        vm.spec.refuse_long_lists()?;
+    }
     if grants.sees_all(Kind::Vm) {
         return on_own_thread(node, about.clone(), |fleet, about| explain(fleet, &about)).await;
     }
@@ -147,6 +150,7 @@ fn within_projects(node: &Node, caller: &Caller, about: &About) -> Result<About,
 pub(super) async fn count_here(node: &Node, caller: &Caller, flavour: &Flavour) -> Result<Capacity, Fault> {
     may(node, caller, Verb::Read, Kind::Host, "count_capacity")?;
     in_range("failures", flavour.failures.into(), 0..=FAILURES_MAX)?;
+    flavour.vm.spec.refuse_long_lists()?;
     on_own_thread(node, flavour.clone(), |fleet, asked| Ok(capacity(fleet, &asked.vm, asked.failures))).await
 }
 
@@ -204,8 +208,12 @@ fn plan_drain(fleet: &FleetView<'_>, names: &[String]) -> Result<DrainPlan, Faul
         return Err(Invalid::new("hosts", "is empty", "one host or more").into());
     }
     let mut hosts: Vec<&Host> = Vec::new();
+    // Each host once, however often it is named: the plan takes time for each.
+    let mut seen = std::collections::BTreeSet::new();
     for name in names {
-        if let Object::Host(host) = &**find(fleet.state, Kind::Host, name)? {
+        if let Object::Host(host) = &**find(fleet.state, Kind::Host, name)?
+            && seen.insert(host.metadata.uid)
+        {
             hosts.push(host);
         }
     }
