@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::{Accel, DriverCapabilities, DriverName, DriverPower, HostCapabilities};
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::{Arch, Boot, DiskSource, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Arch, Boot, DiskSource, MachineType, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec};
 use dunlin_model::{HostId, Labels, Name};
 
 use super::Snapshot;
@@ -99,6 +99,7 @@ fn driver_facts(driver: &DriverCapabilities, arch: &str) -> Vec<Fact> {
     facts.extend(archs.iter().map(|arch| Fact::new(FactKind::Arch, format!("{name} {arch}"))));
     facts.extend(accels.map(|probe| Fact::new(FactKind::Accel, accel_text(driver.name, probe.accel))));
     facts.extend(machines.iter().map(|machine| Fact::new(FactKind::Machine, format!("{name} {machine}"))));
+    facts.extend(same_microvm(driver));
     facts.extend(models.iter().map(|model| Fact::new(FactKind::CpuModel, format!("{name} {model}"))));
     let parts = [(DriverPower::Uefi, UEFI), (DriverPower::Tpm, TPM)].into_iter();
     let parts = parts.filter(|(power, _)| driver.powers.contains(power));
@@ -108,6 +109,13 @@ fn driver_facts(driver: &DriverCapabilities, arch: &str) -> Vec<Fact> {
     facts.extend(storage.map(|(_, storage)| Fact::new(FactKind::Storage, storage)));
     facts.extend(driver.powers.iter().map(|power| Fact::new(FactKind::Power, format!("{name} {power:?}"))));
     facts
+}
+
+/// The board `microvm` as this host has it. A running guest needs the same one wherever it migrates.
+fn same_microvm(driver: &DriverCapabilities) -> Option<Fact> {
+    let (name, release) = (driver.name, driver.microvm_release()?);
+    let text = format!("{name} microvm of QEMU {release} (a microvm does not migrate between releases)");
+    Some(Fact::new(FactKind::Machine, text))
 }
 
 fn or_anything(offered: &BTreeSet<String>) -> Vec<&str> {
@@ -246,6 +254,8 @@ impl VmEntry {
         let mut entry = Self::from_model(vm);
         entry.demand.images.clear();
         entry.move_needs.extend(seen_features(&vm.told(), host));
+        let driver = host.driver(vm.spec.driver).filter(|_| vm.spec.machine == MachineType::Microvm);
+        entry.move_needs.extend(driver.and_then(same_microvm).map(|board| vec![board]));
         entry
     }
 }

@@ -3,6 +3,8 @@
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{AccelChoice, MachineType, Nic, NicModel, NicNetwork, SavedState, VmSpec};
 
+use dunlin_model::host::Host;
+
 use super::{ANY, Case, Tweak, check, uid, vm};
 
 /// The only host is excluded for this reason.
@@ -82,4 +84,27 @@ fn hosts_are_refused_for_where_things_are() {
     let mut unable = Case::new(&[|host| host.status.capabilities.drivers[0].powers.clear()], |_| {});
     unable.from = Some(uid(9));
     refused(&unable, "CannotMigrate", "its driver cannot receive live migrations");
+}
+
+/// A running `microvm` migrates only within a release of QEMU. Other boards migrate to any.
+#[test]
+fn a_microvm_stays_with_its_release() {
+    fn with_qemu(host: &mut Host, version: &str) {
+        let driver = &mut host.status.capabilities.drivers[0];
+        version.clone_into(&mut driver.version);
+        driver.machines.insert("microvm".to_owned());
+    }
+    let decide = |machine: MachineType, destination: Tweak| {
+        let mut case =
+            Case::new(&[|host| with_qemu(host, "7.2.9"), destination], |spec| spec.machine = machine);
+        (case.from, case.guests) = (Some(uid(1)), vec![(uid(1), case.vm.clone())]);
+        case.decide()
+    };
+    let refused = decide(MachineType::Microvm, |host| with_qemu(host, "10.0.2"));
+    assert!(
+        refused.starts_with("- ") && refused.contains("no machine type microvm of QEMU 7.2 ("),
+        "{refused}"
+    );
+    assert!(decide(MachineType::Microvm, |host| with_qemu(host, "7.2.15")).starts_with("h2 "));
+    assert!(decide(MachineType::Q35, |host| with_qemu(host, "10.0.2")).starts_with("h2 "));
 }

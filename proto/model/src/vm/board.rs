@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::capabilities::Accel;
+use crate::capabilities::{Accel, DriverCapabilities, DriverName};
 
 /// Acceleration of the vCPUs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +52,16 @@ pub enum MachineType {
     Pc,
     /// Minimal machine without PCI. Not reliable under TCG.
     Microvm,
+}
+
+impl DriverCapabilities {
+    /// The release within which a running `microvm` can migrate, as in `7.2`: that board has no versions, and differs between releases of
+    /// QEMU. None for other drivers, and if the version is unknown.
+    #[must_use]
+    pub fn microvm_release(&self) -> Option<&str> {
+        let (release, _) = self.version.rsplit_once('.').filter(|_| self.name == DriverName::Qemu)?;
+        Some(release)
+    }
 }
 
 impl MachineType {
