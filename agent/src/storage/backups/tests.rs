@@ -219,7 +219,7 @@ fn a_damaged_piece_is_refused() {
     std::fs::write(&piece, &bytes[..bytes.len() / 2]).unwrap();
     let refused = restored(&store, &disk).unwrap_err().to_string();
     assert!(refused.contains("cannot be used"), "{refused}");
-    std::fs::remove_file(&piece).unwrap();
+    assert!(!piece.exists(), "it is set aside, so that the next backup stores it anew");
     let refused = restored(&store, &disk).unwrap_err().to_string();
     assert!(refused.contains("missing"), "{refused}");
 
