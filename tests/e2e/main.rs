@@ -23,6 +23,7 @@ mod firmware_copy;
 mod full_disk;
 mod guest;
 mod host_shutdown;
+mod hostless;
 mod input;
 mod issuer;
 mod lifecycle;

@@ -46,6 +46,7 @@ fn step(act: &Act, begun: bool, cancel: bool, guest: Option<Guest>, now_ms: u64)
         snapshot: None,
         backup: None,
         disk_move: None,
+        pool: None,
     };
     match plan_act(&record, &order, guest.as_ref(), (now_ms, true)) {
         ActStep::Wait(until) => format!("wait {}", until - BEGUN_MS),
@@ -160,6 +161,7 @@ fn a_disk_in_use_is_not_discarded() {
         snapshot: None,
         backup: None,
         disk_move: None,
+        pool: None,
     };
     let has = ActStep::End(TaskPhase::Failed, "the VM still has disk vda".to_owned());
     assert_eq!(plan_act(&record, &order, Some(&guest(Run::Running)), (BEGUN_MS, true)), has);

@@ -162,6 +162,7 @@ mod tests {
             snapshot: None,
             backup: None,
             disk_move: Some(moving),
+            pool: None,
         }
     }
 

@@ -52,6 +52,7 @@ pub(crate) fn guest(run: Run) -> Guest {
         resumed_at_ms: None,
         halted: None,
         disk_move: None,
+        pool: None,
     }
 }
 

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{LaunchDisk, SnapshotFirmware, SnapshotParts};
 use dunlin_drivers::{DriverError, Hypervisor};
-use dunlin_model::desired::{ActOrder, Role, SnapshotOrder};
+use dunlin_model::desired::{ActOrder, Assignment, Role, SnapshotOrder};
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Built, Disk, DiskFormat, DiskSource};
 use dunlin_model::{SnapshotId, VmId};
 
 use super::execute::{Trouble, begun, is_transient};
+use super::plan::Start;
 use crate::durable;
 use crate::host::Host;
 use crate::journal::{Record, Saved};
@@ -110,6 +111,11 @@ impl SnapshotAct<'_> {
         if let Some(missing) = missing {
             return self.end(TaskPhase::Failed, missing).await;
         }
+        match self.fetch_firmware().await {
+            Err(trouble) if self.tries < TAKE_TRIES_MAX => return Err(trouble),
+            Err(trouble) => return self.end(TaskPhase::Failed, trouble.to_string()).await,
+            Ok(()) => {}
+        }
         match self.take_unless_called_off(&parts).await? {
             Ok(size) => {
                 if self.snapshot.backup.is_none() {
@@ -128,6 +134,19 @@ impl SnapshotAct<'_> {
                 self.clear(parts).await?;
                 self.end(phase, why).await
             }
+        }
+    }
+
+    /// Takes the firmware state of a VM from its storage pools, if the VM was elsewhere last: this host stands in for its last one.
+    async fn fetch_firmware(&self) -> Result<(), Trouble> {
+        let Self { host, vm, look, .. } = *self;
+        let is_off = look.guest.is_none() && look.record.saved.is_none();
+        let is_behind = |desired: &&Assignment| {
+            is_off && (desired.firmware.is_some() || look.record.firmware_of().is_none())
+        };
+        match look.desired.as_deref().filter(is_behind) {
+            Some(desired) => Box::pin(host.take_firmware(vm, &desired.spec, look, &Start::Boot)).await,
+            None => Ok(()),
         }
     }
 

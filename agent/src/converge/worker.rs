@@ -177,6 +177,7 @@ fn acts_without_orders(look: &Look, now_ms: u64, held: impl Fn(&Next) -> bool) -
                     snapshot: None,
                     backup: None,
                     disk_move: None,
+                    pool: None,
                 };
                 let next = Next::Act(Box::new(order), step);
                 if !held(&next) {

@@ -23,6 +23,7 @@ fn stands_still(acts: &[Act]) -> Look {
         snapshot: None,
         backup: None,
         disk_move: None,
+        pool: None,
     };
     let orders = (1..).zip(acts).map(order).collect();
     Look { orders, ..samples::look(samples::assignment(role), samples::guest(Run::Paused)) }

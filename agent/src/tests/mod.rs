@@ -199,6 +199,7 @@ fn order(task: u128, vm: VmId, act: Act) -> ActOrder {
         snapshot: None,
         backup: None,
         disk_move: None,
+        pool: None,
     }
 }
 

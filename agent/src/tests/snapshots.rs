@@ -31,6 +31,7 @@ fn order(task: u128, incarnation: u64, act: fn(dunlin_model::Name) -> Act) -> Ac
         snapshot: Some(snapshot),
         backup: None,
         disk_move: None,
+        pool: None,
     }
 }
 

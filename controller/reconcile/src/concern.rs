@@ -8,6 +8,8 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::Migration;
 use dunlin_model::vm::Vm;
 use dunlin_model::{HostId, Object, VmId};
@@ -31,13 +33,14 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
         return Concerned::All;
     }
     let Ok(changes) = now.changes_after(before.revision()) else { return Concerned::All };
-    let mut hosts = BTreeSet::new();
+    let (mut hosts, mut others_stand_in) = (BTreeSet::new(), false);
     for change in changes {
         match &*change.object {
             Object::Vm(vm) => {
                 let uid = vm.metadata.uid;
                 hosts.extend([before.vm(uid), Some(vm)].into_iter().flatten().flat_map(of_vm));
                 hosts.extend(observed.reporters(uid));
+                hosts.extend([before, now].into_iter().flat_map(|state| stand_ins(state, uid)));
                 // Its disks may be moved by a host that has nothing else of it.
                 let order = vm.status.task.and_then(|task| now.order_of(task));
                 hosts.extend(order.map(|order| order.host));
@@ -61,11 +64,20 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             // Hosts that have the volume are told its size.
             Object::Volume(volume) => {
                 for vm in volume.status.vms.iter().filter_map(|name| now.vm_named(name)) {
-                    hosts.extend(of_vm(vm));
+                    hosts.extend(of_vm(vm).chain(now.stand_ins(vm)));
                     hosts.extend(observed.reporters(vm.metadata.uid));
                 }
             }
-            Object::Host(host) => drop(hosts.insert(host.metadata.uid)),
+            Object::Host(host) => {
+                hosts.insert(host.metadata.uid);
+                let [was, is] = [before, now].map(|state| state.host(host.metadata.uid).map(ability));
+                others_stand_in |= was != is;
+            }
+            // Its host may stand in for that of its VM.
+            Object::Backup(backup) => {
+                let vm = backup.status.vm.into_iter();
+                hosts.extend(vm.flat_map(|vm| stand_ins(before, vm).chain(stand_ins(now, vm))));
+            }
             Object::Image(_) | Object::Pool(_) => return Concerned::All,
             // The keeper of each storage pool writes there what the templates are.
             Object::Template(_) => hosts.extend(now.pools().filter_map(|pool| pool.status.keeper)),
@@ -73,7 +85,20 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             _ => {}
         }
     }
+    if others_stand_in {
+        let all = [before, now].into_iter().flat_map(State::all_stand_ins);
+        hosts.extend(all.flat_map(|(host, vm)| vm.status.last_host.into_iter().chain([host])));
+    }
     Concerned::Hosts(hosts)
+}
+
+/// What decides whether a host stands in for the last host of a VM.
+fn ability(host: &Host) -> (HostPhase, bool, &HostCapabilities) {
+    (host.status.phase, host.spec.cordoned, &host.status.capabilities)
+}
+
+fn stand_ins(state: &State, vm: VmId) -> impl Iterator<Item = HostId> {
+    state.vm(vm).into_iter().flat_map(|vm| state.stand_ins(vm))
 }
 
 /// The hosts that a VM names in its status. Others may still have something of it, and report that.

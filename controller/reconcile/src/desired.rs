@@ -55,7 +55,9 @@ pub fn is_news(state: &State, sent: &DesiredSet, new: &DesiredSet) -> bool {
 fn assignments(state: &State, view: &HostView, host: HostId, now: Timestamp) -> Vec<Assignment> {
     let touching = state.vms_touching(host).map(|vm| vm.metadata.uid);
     let moving = state.host_migrations(host).map(|m| m.spec.vm);
-    let all: BTreeSet<VmId> = touching.chain(moving).chain(view.vms.keys().copied()).collect();
+    let stands_in = state.all_stand_ins().filter(|(by, _)| *by == host).map(|(_, vm)| vm.metadata.uid);
+    let all: BTreeSet<VmId> =
+        touching.chain(moving).chain(stands_in).chain(view.vms.keys().copied()).collect();
     let paths = OnceCell::new();
     let named = |assignment: Assignment| match assignment.role {
         Role::Discard { .. } => {
@@ -134,6 +136,8 @@ fn known(
         part
     } else if own {
         (vm.status.incarnation, own_role(vm, seen, host))
+    } else if works_on_snapshots(state, vm, host) {
+        (highest, Role::Hold)
     } else {
         seen?;
         let elsewhere = vm.status.host.or(vm.status.volumes_on).or(vm.status.last_host);
@@ -151,13 +155,26 @@ fn known(
         built: vm.status.built.clone().filter(|_| matches!(role, Role::Receive { .. })),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
         disk_copies: if matches!(role, Role::Run { .. }) { copies.clone() } else { BTreeMap::new() },
-        restored_disks: vm.status.restored_disks.clone(),
+        restored_disks: vm
+            .status
+            .restored_disks
+            .iter()
+            .chain(state.disks_of_replaced_backups(vm))
+            .cloned()
+            .collect(),
         unsure_disks: vm.status.unsure_disks.clone(),
         labels: if is_pooled { vm.metadata.labels.clone() } else { Labels::new() },
         firmware: vm.status.firmware_incarnation.filter(|_| is_behind),
         role,
         named: Vec::new(),
     })
+}
+
+/// Does the host work on snapshots of a VM that is off, in place of its last host? A revert makes it the last host before it has the VM.
+fn works_on_snapshots(state: &State, vm: &Vm, host: HostId) -> bool {
+    let revert = vm.status.task.filter(|_| state.is_reverting(vm) && state.level() >= Level::HOSTLESS_DISKS);
+    let reverts = revert.and_then(|task| state.order_of(task)).is_some_and(|order| order.host == host);
+    reverts || state.stand_ins(vm).any(|by| by == host)
 }
 
 /// Has the host saved memory that nobody will continue from? Not while a save may have ended that was not reported yet.
@@ -299,6 +316,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
             snapshot: of_backup.flatten().or_else(|| snapshot::order(state, act)),
             backup,
             disk_move: disk_move::order(state, task),
+            pool: snapshot::discard_pool(state, task).cloned(),
         })
     };
     state.active_tasks().filter_map(order).chain(snapshot::removals(state, host)).collect()

@@ -68,7 +68,11 @@ fn refusal(state: &State, observed: &Observed, spec: &TaskSpec) -> Option<String
 fn rest(state: &State, pool: &Name) -> String {
     let backups = state.backups().filter(|backup| backup.spec.pool == *pool).count();
     let images = state.images().filter(|image| image.spec.pool.as_ref() == Some(pool)).count();
-    let stays = [(backups, "backup"), (images, "image")].into_iter().filter(|(number, _)| *number > 0);
+    let kept =
+        state.vms().flat_map(|vm| vm.status.kept_in_pools.values()).filter(|kept| kept.pool == *pool).count();
+    let stays = [(backups, "backup"), (images, "image"), (kept, "kept disk")]
+        .into_iter()
+        .filter(|(number, _)| *number > 0);
     let stays: Vec<String> = stays.map(|(number, noun)| plural(number, noun)).collect();
     if stays.is_empty() { String::new() } else { format!("; it keeps {}", stays.join(" and ")) }
 }

@@ -7,7 +7,7 @@ use dunlin_model::desired::{ActOrder, SnapshotOrder};
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::SavedState;
-use dunlin_model::{HostId, Name, TaskId};
+use dunlin_model::{HostId, Name, TaskId, VmId};
 use dunlin_state::{Command, State};
 
 use super::backup;
@@ -26,6 +26,12 @@ pub(super) fn order(state: &State, act: &Act) -> Option<SnapshotOrder> {
     Some(SnapshotOrder { backup: backup.map(backup::place), ..SnapshotOrder::of(snapshot) })
 }
 
+/// The storage pool from which the task discards a disk. None if it does something else, or the disk is on a host.
+pub(super) fn discard_pool<'a>(state: &'a State, task: &Task) -> Option<&'a Name> {
+    let Act::DiscardDisk { disk } = &task.spec.act else { return None };
+    Some(&state.vm(VmId(task.spec.uid))?.status.kept_in_pools.get(disk)?.pool)
+}
+
 /// The snapshots that a host is to remove.
 pub(super) fn removals(state: &State, host: HostId) -> impl Iterator<Item = ActOrder> {
     let here = state.doomed_snapshots().filter(move |snapshot| state.snapshot_host(snapshot) == Some(host));
@@ -40,6 +46,7 @@ pub(super) fn removals(state: &State, host: HostId) -> impl Iterator<Item = ActO
             snapshot: Some(SnapshotOrder::of(snapshot)),
             backup: None,
             disk_move: None,
+            pool: None,
         })
     })
 }
@@ -67,7 +74,7 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
     let percent = task.status.progress_percent;
     if let Act::DiscardDisk { disk } = &task.spec.act {
         let kept = state.vm(order.vm).and_then(|vm| vm.status.kept_disks.get(disk));
-        if kept.is_none_or(|kept| kept.host != order.host) {
+        if kept.is_none_or(|kept| kept.host != order.host) && discard_pool(state, task).is_none() {
             return progress(task, TaskPhase::Failed, percent, "the disk is no longer kept there");
         }
     }

@@ -99,10 +99,11 @@ pub(super) fn volumes_of(spec: &VmSpec) -> BTreeSet<VolumeId> {
     named.chain(in_paths).filter_map(|text| text.parse().ok()).collect()
 }
 
-/// Why a VM must not start, because of guests that a restored backup does not know. None if nothing prevents it.
+/// Why a VM must not start, because of guests that a restored backup does not know, or files of a deleted VM. None if nothing prevents it.
 pub(super) fn objection(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
     let of_volume = || Some(("VolumeInUse".to_owned(), state.volume_objection(vm)?));
-    may_run(state, observed, vm).or_else(of_volume)
+    let of_files = || Some(("RemovingDisks".to_owned(), state.awaited_removal(vm.metadata.uid, &vm.spec)?));
+    may_run(state, observed, vm).or_else(of_volume).or_else(of_files)
 }
 
 /// Where a VM may run that the state knows only from the backup.

@@ -176,6 +176,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             vm::create_clone(draft, *from, new, disk_copies)
         }
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
+        Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
         Write::SetPower { uid, power } => vm::set_power(draft, *uid, *power),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {

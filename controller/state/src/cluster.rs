@@ -75,6 +75,9 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
     }
     let uid = cluster.metadata.uid;
     draft.put(cluster);
+    if from < Level::SAFE_RESTORES && to >= Level::SAFE_RESTORES {
+        crate::vm::note_earlier_restores(draft);
+    }
     if from < Level::LOCAL_POOL && to >= Level::LOCAL_POOL {
         rights::seed(draft)?;
         draft.answer(Kind::Cluster, uid.0);

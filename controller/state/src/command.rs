@@ -22,8 +22,8 @@ use dunlin_model::snapshot::{SnapshotSize, SnapshotSpec};
 use dunlin_model::task::{DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Built, Halt, Power, SavedState, VmSpec};
 use dunlin_model::{
-    ApiTokenId, ClusterId, Generation, HostId, ImageId, Incarnation, Labels, Level, MigrationId, Name,
-    PoolId, RecommendationId, Revision, Role, SnapshotId, TaskId, Timestamp, VmId, VolumeId,
+    ApiTokenId, BackupId, ClusterId, Generation, HostId, ImageId, Incarnation, Labels, Level, MigrationId,
+    Name, PoolId, RecommendationId, Revision, Role, SnapshotId, TaskId, Timestamp, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -307,23 +307,33 @@ pub enum Write {
         /// Copies by the names of the disks.
         disk_copies: BTreeMap<Name, ImageSpec>,
     },
+    /// Restores a VM from a backup. Unlike other writes, it may replace disks, and give a new VM the uid of the deleted one.
+    RestoreVm {
+        backup: BackupId,
+        /// What was left out or changed.
+        notes: Vec<String>,
+        /// `CreateVm` or `UpdateVm`.
+        write: Box<Write>,
+    },
 }
 
 impl Write {
-    /// The write without the conditions around it.
+    /// The write without the conditions or the restore around it.
     #[must_use]
     pub fn inner(&self) -> &Self {
         match self {
-            Self::Checked { write, .. } => write.inner(),
+            Self::Checked { write, .. } | Self::RestoreVm { write, .. } => write.inner(),
             other => other,
         }
     }
 
     fn level(&self) -> Level {
-        match self.inner() {
+        match self {
             Self::CreateVm { spec, .. } | Self::UpdateVm { spec, .. } => spec.level(),
             Self::CreateVms { vms } => vms.iter().map(|vm| vm.spec.level()).max().unwrap_or_default(),
             Self::CloneVm { new, .. } => new.spec.level().max(Level::CLONES),
+            Self::Checked { write, .. } => write.level(),
+            Self::RestoreVm { write, .. } => write.level().max(Level::SAFE_RESTORES),
             Self::CreateMigration { spec, .. } => spec.limits.level(),
             Self::CreateImage { spec, .. } => spec.level(),
             Self::UpdateImage { spec, .. } if spec.project.is_some() => spec.level(),

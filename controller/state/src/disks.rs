@@ -2,16 +2,19 @@
 
 pub(crate) mod backup_disk;
 pub(crate) mod firmware;
+mod hostless;
 pub(crate) mod kept;
 pub(crate) mod lost;
 pub(crate) mod network_disk;
+pub(crate) mod replaced;
 pub(crate) mod sector;
+pub(crate) mod sizes;
 mod snapshots;
 pub(crate) mod unknown_guests;
 pub(crate) mod volume;
 
 use dunlin_model::snapshot::Snapshot;
-use dunlin_model::vm::Vm;
+use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{Incarnation, Level};
 
 use crate::State;
@@ -19,6 +22,11 @@ use crate::State;
 /// Was the VM ever bound to a host? If not, none of its disks has been made.
 pub(crate) fn had_host(vm: &Vm) -> bool {
     vm.status.incarnation != Incarnation::default()
+}
+
+/// May a file have been made for this disk of the VM?
+pub(crate) fn may_exist(vm: &Vm, disk: &Disk) -> bool {
+    disk.is_own() && (had_host(vm) || vm.status.restored_disks.contains(&disk.name))
 }
 
 /// Why the disks of a VM that was never bound to a host cannot be used yet.

@@ -168,7 +168,8 @@ fn check_trust(state: &State) -> Result<(), String> {
 
 fn check_vm(state: &State, vm: &Vm) -> Result<(), String> {
     let status = &vm.status;
-    let twice = vm.spec.disks.iter().find(|disk| status.kept_disks.contains_key(&disk.name));
+    let is_kept = |name| status.kept_disks.contains_key(name) || status.kept_in_pools.contains_key(name);
+    let twice = vm.spec.disks.iter().find(|disk| is_kept(&disk.name));
     ensure(twice.is_none(), || "a disk of its spec is a kept disk too".to_owned())?;
     let lost = vm.spec.disks.iter().filter_map(Disk::volume).find(|name| state.volume_named(name).is_none());
     ensure(lost.is_none(), || format!("its volume {lost:?} is gone"))?;

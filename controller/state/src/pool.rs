@@ -18,8 +18,8 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task};
-use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, HostId, Invalid, Name, Secret, VmId, VolumeId};
+use dunlin_model::vm::{Vm, VmSpec};
+use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, Secret, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
@@ -76,6 +76,10 @@ impl Plain for Pool {
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
         local::refuse_deleted(self)?;
         unused(state, self, "delete")
+    }
+
+    fn gone(&self, draft: &mut Draft<'_>) {
+        crate::vm::kept::pool_deleted(draft, &self.metadata.name);
     }
 
     /// The pool may be over its new limits already, or no longer over the old ones.
@@ -136,22 +140,18 @@ fn unused(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
     }
     let volumes = state.volumes().filter(|volume| volume.spec.pool == *name);
     let volumes = volumes.map(|volume| format!("volume {}", volume.metadata.name));
-    let vms = state.vms().filter_map(|vm| {
-        let what = match (used_by(vm).contains(name), names_file_of(vm, pool)) {
-            (true, _) => "disks",
-            (false, true) => "files",
-            (false, false) => return None,
-        };
-        Some(format!("{what} of VM {}", vm.metadata.name))
-    });
+    // If no host reaches the pool any more, nothing can be removed from it.
+    let is_reached = match state.level() >= Level::HOSTLESS_DISKS {
+        true => state.hosts().any(|host| state.has_pool(host, name)),
+        false => state.hosts_of_pool(pool).values().any(HostPool::is_ready),
+    };
+    let vms = state.vms().filter_map(|vm| held_by(state, vm, pool, is_reached));
     let backups = state.backups().filter(|backup| backup.spec.pool == *name);
     let backups = backups.map(|backup| format!("backup {}", backup.metadata.name));
     let images = state.images().filter(|image| image.spec.pool.as_ref() == Some(name));
     let images = images.map(|image| format!("image {}", image.metadata.name));
     let mut users = volumes.chain(backups).chain(images).chain(vms);
     let Some(first) = users.next() else {
-        // If no host reaches the pool any more, nothing can be removed from it.
-        let is_reached = state.hosts_of_pool(pool).values().any(HostPool::is_ready);
         if pool.status.discard.is_empty() || !is_reached {
             return Ok(());
         }
@@ -165,6 +165,22 @@ fn unused(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
     };
     let message = format!("cannot {verb} pool {name}: it has {first}{others}");
     Err(Rejected::new(ErrorCode::InUse, message))
+}
+
+/// What the VM has in the pool that keeps it from being deleted, in words. Disks that were taken out count only if they can be discarded.
+fn held_by(state: &State, vm: &Vm, pool: &Pool, is_reached: bool) -> Option<String> {
+    let (name, vm_name) = (&pool.metadata.name, &vm.metadata.name);
+    let is_left = state.level() < Level::HOSTLESS_DISKS && vm.status.left_in.contains(name);
+    if is_left || own_pools(vm).any(|own| own == name) {
+        return Some(format!("disks of VM {vm_name}"));
+    }
+    if names_file_of(vm, pool) {
+        return Some(format!("files of VM {vm_name}"));
+    }
+    let (disk, _) = vm.status.kept_in_pools.iter().find(|(_, kept)| is_reached && kept.pool == *name)?;
+    Some(format!(
+        "disk {disk} that was taken out of VM {vm_name} (`dunlin vm discard-disk {vm_name} {disk}`)"
+    ))
 }
 
 /// Does the VM name a file in the pool by its path, such as a medium? Hosts unmount the share of a deleted pool.
@@ -192,6 +208,23 @@ fn seen_by<'a>(host: &'a Host, pool: &Pool) -> Option<&'a HostPool> {
 }
 
 impl State {
+    /// Why a VM that was restored with the uid of a deleted one cannot use the disks of this spec yet: they would be removed together with
+    /// the files of the deleted VM. None if it can.
+    #[must_use]
+    pub fn awaited_removal(&self, vm: VmId, spec: &VmSpec) -> Option<String> {
+        let is_removing =
+            |pool: &&Name| self.pool_named(pool).is_some_and(|pool| pool.status.discard.contains(&vm.0));
+        let pool =
+            spec.pools().into_iter().find(is_removing).filter(|_| self.level() >= Level::SAFE_RESTORES)?;
+        Some(format!("the disks that it had before it was deleted are still being removed from pool {pool}"))
+    }
+
+    /// Refuses to have a process use the disks of this spec before that.
+    pub(crate) fn refuse_early_start(&self, vm: VmId, spec: &VmSpec) -> Result<(), Rejected> {
+        let refused = |why| Rejected::new(ErrorCode::WrongState, format!("the VM has to wait: {why}"));
+        self.awaited_removal(vm, spec).map(refused).map_or(Ok(()), Err)
+    }
+
     /// What each host has reported about a pool, by the host's name.
     #[must_use]
     pub fn hosts_of_pool(&self, pool: &Pool) -> BTreeMap<Name, HostPool> {
@@ -213,12 +246,17 @@ fn is_moving(task: &Task, pool: &Name) -> bool {
     }
 }
 
-/// The pools that have, or had, disks of the VM that are deleted with it.
-pub(crate) fn used_by(vm: &Vm) -> BTreeSet<Name> {
+/// The pools with the VM's own disks: those in its spec, and those that its process still has.
+fn own_pools(vm: &Vm) -> impl Iterator<Item = &Name> {
     let built = vm.status.built.iter().flat_map(|built| &built.disks);
     let own = vm.spec.disks.iter().chain(built).filter(|disk| disk.volume().is_none());
-    let named = own.filter_map(|disk| disk.pool.as_ref());
-    named.chain(&vm.status.left_in).cloned().collect()
+    own.filter_map(|disk| disk.pool.as_ref())
+}
+
+/// The pools that have, or had, disks of the VM that are deleted with it.
+fn used_by(vm: &Vm) -> BTreeSet<Name> {
+    let kept = vm.status.kept_in_pools.values().map(|kept| &kept.pool);
+    own_pools(vm).chain(kept).chain(&vm.status.left_in).cloned().collect()
 }
 
 /// The pools from which files of a deleted VM are removed: its disks, and what is kept beside its volumes. None while

@@ -6,11 +6,11 @@ pub(crate) mod pools;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::project::{Project, ProjectSpec, Used, is_default};
 use dunlin_model::task::{Act, TaskSpec};
-use dunlin_model::vm::{Vm, VmSpec};
+use dunlin_model::vm::{Vm, VmSpec, VmStatus};
 use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Name};
 
-use crate::disks::kept;
+use crate::disks::{kept, sizes};
 use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_volume};
 use crate::{Rejected, State};
 use coming::coming;
@@ -23,8 +23,17 @@ pub(crate) fn admit(state: &State, before: Option<&Vm>, spec: &VmSpec) -> Result
     }
     let had = before.map(|before| taken_by(state, before)).unwrap_or_default();
     let was = before.map(|before| &before.spec.project);
-    let kept = before.map(|before| kept::after(state, before, spec)).unwrap_or_default();
-    judge(state, (was, &had), &spec.project, &taken(state, spec, &kept))
+    let status = match before {
+        Some(before) => kept::status_after(state, before, spec),
+        None => VmStatus { disk_sizes_mib: sizes::of_new(state, spec), ..VmStatus::default() },
+    };
+    judge(state, (was, &had), &spec.project, &taken(state, spec, &status))
+}
+
+/// The same for a stored VM whose disks turn out to be larger.
+pub(crate) fn admit_larger(state: &State, vm: &Vm) -> Result<(), Rejected> {
+    let had = state.vm(vm.metadata.uid).map(|stored| taken_by(state, stored)).unwrap_or_default();
+    judge(state, (Some(&vm.spec.project), &had), &vm.spec.project, &taken_by(state, vm))
 }
 
 /// The same for a volume.

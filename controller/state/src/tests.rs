@@ -15,6 +15,7 @@ mod migrations;
 mod network_disks;
 mod owners;
 mod planners;
+mod pool_disks;
 mod pool_room;
 mod random;
 mod recovery;

@@ -5,19 +5,17 @@
 
 pub(crate) mod pools;
 
-use std::collections::BTreeMap;
-
 use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::project::Used;
-use dunlin_model::vm::{Disk, DiskSource, KeptDisk, Vm, VmSpec};
+use dunlin_model::vm::{Disk, DiskSource, Vm, VmSpec, VmStatus};
 use dunlin_model::volume::VolumeSpec;
 use dunlin_model::{Kind, Name, Object};
 use imbl::OrdMap;
 
 use crate::State;
 
-/// What a disk counts, MiB. Nothing for files that Dunlin did not make, and for volumes, which count by themselves. An image cannot be
-/// deleted while a VM names it, and when its size becomes known everything is counted anew, so the sum stays right.
+/// What a disk counts by its spec, MiB. Nothing for files that Dunlin did not make, and for volumes, which count by themselves.
+/// An image cannot be deleted while a VM names it, and when its size becomes known everything is counted anew, so the sum stays right.
 pub(crate) fn disk_mib(state: &State, disk: &Disk) -> u64 {
     let image = |name: &Name| state.image_named(name).map_or(0, Image::disk_mib);
     match &disk.source {
@@ -28,16 +26,20 @@ pub(crate) fn disk_mib(state: &State, disk: &Disk) -> u64 {
     }
 }
 
-/// What a VM with this spec uses, with its kept disks.
-pub(crate) fn taken(state: &State, spec: &VmSpec, kept: &BTreeMap<Name, KeptDisk>) -> Used {
-    let kept_mib = kept.values().map(|disk| disk.size_mib).fold(0, u64::saturating_add);
-    let storage_mib = spec.disks.iter().map(|disk| disk_mib(state, disk)).fold(kept_mib, u64::saturating_add);
-    let pools_mib = pools::taken(state, spec, kept_mib);
+/// What a disk of a VM with this status counts, MiB: more than by its spec, if it is known to be larger.
+pub(crate) fn held_mib(state: &State, status: &VmStatus, disk: &Disk) -> u64 {
+    disk_mib(state, disk).max(status.disk_sizes_mib.get(&disk.name).copied().unwrap_or(0))
+}
+
+/// What a VM with this spec and status uses, with its kept disks.
+pub(crate) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> Used {
+    let pools_mib = pools::taken(state, spec, status);
+    let storage_mib = pools_mib.values().copied().fold(0, u64::saturating_add);
     Used { vms: 1, vcpus: spec.cpus.into(), mem_mib: spec.mem_mib, storage_mib, pools_mib }
 }
 
 pub(crate) fn taken_by(state: &State, vm: &Vm) -> Used {
-    taken(state, &vm.spec, &vm.status.kept_disks)
+    taken(state, &vm.spec, &vm.status)
 }
 
 pub(crate) fn taken_by_volume(spec: &VolumeSpec) -> Used {
@@ -72,6 +74,8 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
     if let (Some(Object::Vm(old)), Some(Object::Vm(new))) = (old, new)
         && same_size(&old.spec, &new.spec)
         && old.status.kept_disks == new.status.kept_disks
+        && old.status.kept_in_pools == new.status.kept_in_pools
+        && old.status.disk_sizes_mib == new.status.disk_sizes_mib
     {
         return;
     }

@@ -4,6 +4,7 @@ mod adopt;
 pub(crate) mod kept;
 pub(crate) mod lost;
 mod observe;
+mod restore;
 pub(crate) mod snapshot;
 mod write;
 
@@ -11,6 +12,7 @@ pub(crate) use adopt::{adopt, release};
 pub(crate) use observe::{
     bind, explain, firmware_copied, keep_disks_here, observe, refuse_moved, restarted, taker,
 };
+pub(crate) use restore::{note_earlier_restores, restore};
 pub(crate) use write::{create, create_all, create_clone, delete, forget, set_power, update};
 
 use dunlin_model::vm::{Vm, VmPhase};

@@ -298,6 +298,9 @@ pub struct ActOrder {
     /// The disk that the task moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_move: Option<DiskMoveOrder>,
+    /// The storage pool with the disk that the task discards. None: the disk is on this host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
 }
 
 /// A disk that a host is to move to other storage.

@@ -63,7 +63,12 @@ impl Object {
     #[must_use]
     pub fn unseen(&self, patch: &serde_json::Value, level: Level) -> Option<String> {
         let changes = patch.get("spec")?.as_object()?;
-        let (stored, shown) = (self.intent(), self.clone().at(level)?.intent());
+        let mut stored = self.clone();
+        if let Self::Vm(vm) = &mut stored {
+            // A disk that is written back without the uid of its backup keeps it.
+            vm.spec.clear_backup_uids();
+        }
+        let (stored, shown) = (stored.intent(), stored.at(level)?.intent());
         let differs = |name: &&String| stored["spec"].get(name.as_str()) != shown["spec"].get(name.as_str());
         changes.keys().find(differs).cloned()
     }
@@ -136,6 +141,9 @@ impl Disk {
             self.source = DiskSource::Path(format!("{NEWER_DISKS}{}", self.name));
             // Marked as shared and without a size, so that no client treats it as a local file or tries to grow it.
             (self.shared, self.size_mib, self.shareable) = (true, None, false);
+        }
+        if level < Level::BACKUP_UIDS {
+            self.clear_backup_uid();
         }
         if level < Level::DETECTED_FORMATS {
             self.detect_format = false;
@@ -217,7 +225,7 @@ mod tests {
 
     /// A VM with everything that release 0.2 does not know, and one plain disk.
     fn newer() -> VmSpec {
-        let from = crate::vm::BackupDisk { name: name("b"), disk: name("vda") };
+        let from = crate::vm::BackupDisk { name: name("b"), disk: name("vda"), uid: None };
         VmSpec {
             cpus: 2,
             machine: MachineType::Pc,
@@ -282,6 +290,14 @@ mod tests {
         check(newer(), json!({"cpus": 4, "power": "running"}), OLD, None);
         check(newer(), json!({"disks": []}), Level::NEWEST, None);
         check(VmSpec::new(64), json!({"disks": []}), OLD, None);
+        let from = crate::vm::BackupDisk {
+            name: name("b"),
+            disk: name("vda"),
+            uid: Some(crate::BackupId(Uuid::max())),
+        };
+        let restored = VmSpec { disks: vec![disk("vda", DiskSource::Backup(from))], ..VmSpec::new(64) };
+        assert_eq!(restored.clone().at(Level::BACKUPS).level(), Level::BACKUPS);
+        check(restored, json!({"disks": []}), Level::BACKUPS, None);
     }
 
     /// Events about newer kinds and newer tasks are left out, and so are newer kinds in the rules of roles.

@@ -26,7 +26,7 @@ records!(Disk {
 
 records!(DiskAuth { user, password });
 
-records!(BackupDisk { name, disk });
+records!(BackupDisk { name, disk, uid });
 
 choices!([default] DiskCache { Default, None, Writeback, Writethrough, Directsync, Unsafe });
 

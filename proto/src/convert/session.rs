@@ -90,7 +90,7 @@ oneofs!(Role in role {
 
 choices!(SendStep { Copy, Switch, Cancel });
 
-records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_move });
+records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_move, pool });
 
 records!(DiskMoveOrder { disk, to, handed_over });
 

@@ -115,6 +115,9 @@ records!([default] VmStatus {
     kept_disks,
     halted,
     same_macs,
+    kept_in_pools,
+    disk_sizes_mib,
+    restore_notes,
     left_in,
     disk_copies,
     restoring,
@@ -137,6 +140,8 @@ records!(Halt { cause, message });
 records!(Halted { cause, message, since as since_ms, wake });
 
 records!(KeptDisk { size_mib, host });
+
+records!(KeptPoolDisk { size_mib, pool, format, linked });
 
 records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, nics, layout, note }; |built| built.validate());
 

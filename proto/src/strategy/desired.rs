@@ -169,9 +169,9 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 firmware,
             }
         });
-    let about = (of(snapshot::order()), of(disk_move()));
+    let about = (of(snapshot::order()), of(disk_move()), of(name()));
     let order = (uuid(), uuid(), incarnation(), act(), any::<bool>(), about).prop_map(
-        |(task, vm, incarnation, act, cancel, (snapshot, disk_move))| ActOrder {
+        |(task, vm, incarnation, act, cancel, (snapshot, disk_move, pool))| ActOrder {
             task: TaskId(task),
             vm: VmId(vm),
             incarnation,
@@ -180,6 +180,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
             snapshot,
             backup: None,
             disk_move,
+            pool,
         },
     );
     let files = (images(), pools(), volumes(), backups(), catalogs());

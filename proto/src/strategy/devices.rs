@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::Secret;
 use dunlin_model::vm::{
     BackupDisk, Boot, Cdrom, Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, FileRef,
     Mac, MachineType, NetworkDisk, Nic, NicLimits, NicModel, NicNetwork, Vnc, VncPort,
 };
+use dunlin_model::{BackupId, Secret};
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::{name, path};
+use super::{name, path, uuid};
 
 pub(super) fn file() -> impl Strategy<Value = FileRef> {
     prop_oneof![name().prop_map(FileRef::Image), path().prop_map(FileRef::Path)]
@@ -63,7 +63,11 @@ pub(super) fn disk(machine: MachineType) -> impl Strategy<Value = Disk> {
         (1u64..=64 << 20).prop_map(DiskSource::EmptyMib),
         name().prop_map(DiskSource::Volume),
         network_disk().prop_map(DiskSource::Url),
-        (name(), name()).prop_map(|(name, disk)| DiskSource::Backup(BackupDisk { name, disk })),
+        (name(), name(), of(uuid())).prop_map(|(name, disk, uid)| DiskSource::Backup(BackupDisk {
+            name,
+            disk,
+            uid: uid.map(BackupId)
+        })),
     ];
     let format = select(vec![DiskFormat::Qcow2, DiskFormat::Raw, DiskFormat::Vmdk]);
     let buses = select(vec![DiskBus::Virtio, other]);

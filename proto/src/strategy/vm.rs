@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{
-    AccelChoice, Adoption, Arch, Clock, CloudInit, CpuList, DiskCache, FileRef, GuestAgent, Halt, HaltCause,
-    Halted, KeptDisk, Mac, MachineType, Placement, Power, RestartPolicy, Rule, SameMac, SavedState, Scope,
-    SimFault, SimPhase, SimSpec, Topology, Uefi, Vm, VmPhase, VmSpec, VmStatus, Wants,
+    AccelChoice, Adoption, Arch, Clock, CloudInit, CpuList, DiskCache, DiskFormat, FileRef, GuestAgent, Halt,
+    HaltCause, Halted, KeptDisk, KeptPoolDisk, Mac, MachineType, Placement, Power, RestartPolicy, Rule,
+    SameMac, SavedState, Scope, SimFault, SimPhase, SimSpec, Topology, Uefi, Vm, VmPhase, VmSpec, VmStatus,
+    Wants,
 };
 use dunlin_model::{HostId, Labels, MigrationId, Secret, TaskId, VmId};
 use proptest::collection::{btree_map, btree_set, vec};
@@ -158,12 +159,18 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
         of(select(vec![Adoption::Asked, Adoption::Done, Adoption::Leaving])),
         of(name()),
         words(),
-        btree_map(name(), kept_disk(), 0..3),
+        (
+            btree_map(name(), kept_disk(), 0..3),
+            btree_map(name(), kept_pool_disk(), 0..3),
+            btree_map(name(), any::<u64>(), 0..3),
+            vec(words(), 0..3),
+        ),
         (of(halted()), vec(same_mac(), 0..3), images(), [(); 5].map(|()| btree_set(name(), 0..2))),
     );
     (phase(), ids, counts, seen, time(), adoptions)
         .prop_map(|(phase, ids, counts, seen, since, adoptions)| {
-            let (adoption, snapshot, cpu_model, kept_disks, others) = adoptions;
+            let (adoption, snapshot, cpu_model, disks, others) = adoptions;
+            let (kept_disks, kept_in_pools, disk_sizes_mib, restore_notes) = disks;
             let (halted, same_macs, disk_copies, sets) = others;
             let [left_in, restoring, restored_disks, unsure_disks, firmware_in] = sets;
             let (host, host_name, volumes_on, migration, task, last_host) = ids;
@@ -196,6 +203,9 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
                 kept_disks,
                 halted,
                 same_macs,
+                kept_in_pools,
+                disk_sizes_mib,
+                restore_notes,
                 left_in,
                 disk_copies,
                 restoring,
@@ -213,6 +223,16 @@ fn saved_state() -> impl Strategy<Value = SavedState> {
         host: HostId(host),
         path,
         size_bytes,
+    })
+}
+
+fn kept_pool_disk() -> impl Strategy<Value = KeptPoolDisk> {
+    let format = select(vec![DiskFormat::Qcow2, DiskFormat::Raw, DiskFormat::Vmdk]);
+    (any::<u64>(), name(), format, any::<bool>()).prop_map(|(size_mib, pool, format, linked)| KeptPoolDisk {
+        size_mib,
+        pool,
+        format,
+        linked,
     })
 }
 

@@ -1,6 +1,8 @@
 //! Carries out one-shot acts: shuts a guest down, reboots, resets or saves it, or deletes a disk, and journals the result. Snapshots and
 //! disk moves have files of their own in [`converge`](crate::converge).
 
+mod pool_discard;
+
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::Guest;
 use dunlin_model::desired::ActOrder;
@@ -75,7 +77,11 @@ impl Host {
             record.acts.entry(order.task).or_insert_with(|| begun(order, 0, now_ms));
         })
         .await?;
-        if let Some(path) = look.record.volumes.get(disk).cloned() {
+        if let Some(pool) = &order.pool {
+            if let Err(why) = self.discard_in_pool(vm, pool, disk).await? {
+                return self.end_act(vm, look, order, TaskPhase::Failed, why).await;
+            }
+        } else if let Some(path) = look.record.volumes.get(disk).cloned() {
             if let Some(other) = self.other_user(vm, &path, &mut Followed::new()).await? {
                 let why = format!("VM {other} uses {}; remove it from that VM first", path.display());
                 return self.end_act(vm, look, order, TaskPhase::Failed, why).await;

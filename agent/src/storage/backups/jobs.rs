@@ -170,6 +170,7 @@ mod tests {
             snapshot: None,
             backup,
             disk_move: None,
+            pool: None,
         }
     }
 

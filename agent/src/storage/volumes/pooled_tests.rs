@@ -261,7 +261,7 @@ async fn the_tpm_of_a_backup_is_where_its_disk_is() {
     store.publish(&Manifest { backup, disks: vec![disk], firmware: Some(firmware) }, began).unwrap();
     host.pools.tell_backups([(name("web-1"), BackupPlace { uid, pool: name("share") })].into());
 
-    let from = BackupDisk { name: name("web-1"), disk: name("vda") };
+    let from = BackupDisk { name: name("web-1"), disk: name("vda"), uid: None };
     host.disk("vda", DiskFormat::Raw, DiskSource::Backup(from));
     host.spec.disks[0].pool = Some(name("share"));
     host.spec.tpm = true;

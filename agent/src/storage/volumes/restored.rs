@@ -28,7 +28,8 @@ pub(super) struct Content {
 pub(super) async fn find(need: Need<'_>, disk: &Disk) -> Result<Option<Content>, VolumeError> {
     let is_made = !need.receiving && need.spec.driver != DriverName::Test;
     let Some(from) = disk.backup().filter(|_| is_made) else { return Ok(None) };
-    let place = need.pools.backup(&from.name).ok_or_else(|| VolumeError::NoBackup(from.name.clone()))?;
+    let place = need.pools.backup(&from.name).filter(|place| from.uid.is_none_or(|uid| uid == place.uid));
+    let place = place.ok_or_else(|| VolumeError::NoBackup(from.name.clone()))?;
     let away = |why| VolumeError::Pool { pool: place.pool.clone(), why };
     let store = Store::of(&need.pools.directory(&place.pool).map_err(away)?);
     let own = store.clone();

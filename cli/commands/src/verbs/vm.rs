@@ -89,11 +89,16 @@ pub enum VmVerb {
     },
     /// Change a VM, while it runs where possible; what is not given stays as it is
     Set(Box<VmSetArgs>),
+    /// List the disks of a VM, also those that were removed from it or replaced by a restore, and are kept
+    Disks {
+        /// Name of the VM
+        name: String,
+    },
     /// Delete a disk that was removed from a VM, with all its data
     DiscardDisk {
         /// Name of the VM
         name: String,
-        /// Name that the disk had in the VM, as in `status.kept_disks` of `vm show`
+        /// Name that the disk had in the VM, as `vm disks` lists it
         disk: dunlin_model::Name,
         #[command(flatten)]
         wait: WaitArgs,
@@ -185,6 +190,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Reset(args) => act(session, &args, &Act::Reset, RUNNING).await,
         VmVerb::Save(args) => act(session, &args, &Act::Save, SAVED).await,
         VmVerb::Set(args) => vm_set::run(session, &args).await,
+        VmVerb::Disks { name } => super::vm_disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {
             host::start_task(session, Kind::Vm, name, Act::DiscardDisk { disk }, wait).await
         }

@@ -17,6 +17,7 @@ use super::{Session, listing};
 use crate::args::{ListArgs, SpeedArgs, VmActArgs, WaitArgs, key_value, once};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
+use crate::output::terminal::sanitized;
 use crate::output::{self, Surroundings};
 use crate::wait;
 
@@ -129,6 +130,11 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
         labels: once("--label", &args.labels)?,
     };
     let vm = session.fleet.object(async |mut client| client.restore(asked.clone()).await).await?;
+    if let Object::Vm(vm) = &vm {
+        for note in &vm.status.restore_notes {
+            output::remark(&sanitized(&format!("warning: VM {}: {note}", vm.metadata.name)));
+        }
+    }
     let from = Box::pin(origin(session, &vm)).await;
     if !args.start {
         let what = format!("restored{from}; its disks are written when it starts");

@@ -1,9 +1,7 @@
 //! `vm set`: changes the settings and devices of a VM, running or not.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
-use dunlin_model::vm::{Cdrom, Disk, DiskLimits, KeptDisk, Nic, NicLimits, Vm, VmSpec, Vnc};
+use dunlin_model::vm::{Cdrom, Disk, DiskLimits, Nic, NicLimits, Vm, VmSpec, VmStatus, Vnc};
 use dunlin_model::{Invalid, Kind, Labels, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
@@ -174,7 +172,7 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
         !args.remove_nics.contains(&(index - 1))
     });
     for text in &added.disks {
-        if let Some(disk) = next_disk(text, &spec.disks, &vm.status.kept_disks) {
+        if let Some(disk) = next_disk(text, &spec.disks, &vm.status) {
             spec.disks.push(Disk { detect_format: disk.detect_format && added.detects, ..disk });
         }
     }
@@ -225,9 +223,10 @@ fn nic_limits(text: &str) -> Result<(usize, NicLimits), String> {
 
 /// The disk. Without a given name it gets the first usual one that is free. The names of kept disks are not free, because such a disk would
 /// come back.
-pub(super) fn next_disk(text: &str, others: &[Disk], kept: &BTreeMap<Name, KeptDisk>) -> Option<Disk> {
+pub(super) fn next_disk(text: &str, others: &[Disk], status: &VmStatus) -> Option<Disk> {
+    let kept: Vec<&Name> = status.kept_disks.keys().chain(status.kept_in_pools.keys()).collect();
     let free =
-        |disk: &Disk| !kept.contains_key(&disk.name) && !others.iter().any(|other| other.name == disk.name);
+        |disk: &Disk| !kept.contains(&&disk.name) && !others.iter().any(|other| other.name == disk.name);
     let mut tries = (0..=others.len() + kept.len()).filter_map(|index| disk(text, index).ok());
     // A given name that is taken goes to the cluster, which refuses it.
     tries.clone().find(free).or_else(|| tries.next())
@@ -236,7 +235,7 @@ pub(super) fn next_disk(text: &str, others: &[Disk], kept: &BTreeMap<Name, KeptD
 #[cfg(test)]
 mod tests {
     use clap::FromArgMatches as _;
-    use dunlin_model::vm::{Boot, FileRef, Placement, RestartPolicy, VncPort};
+    use dunlin_model::vm::{Boot, FileRef, KeptDisk, Placement, RestartPolicy, VncPort};
     use dunlin_model::{HostId, Secret};
 
     use super::super::rule_flag::rule;
@@ -304,7 +303,7 @@ mod tests {
     fn the_name_of_a_kept_disk_is_not_free() {
         let others = [disk("empty=8", 0).unwrap()];
         let vdb = KeptDisk { size_mib: 8, host: HostId(Default::default()) };
-        let kept = BTreeMap::from([("vdb".parse::<Name>().unwrap(), vdb)]);
+        let kept = VmStatus { kept_disks: [("vdb".parse().unwrap(), vdb)].into(), ..VmStatus::default() };
         let next = |text: &str| next_disk(text, &others, &kept).unwrap().name.to_string();
         assert_eq!(next("empty=8"), "vdc");
         assert_eq!(next("empty=8,name=vdb"), "vdb");

@@ -260,7 +260,7 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
     disk_flag::disk(&text, 0)?;
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
-            let disk = vm_set::next_disk(&text, &vm.spec.disks, &vm.status.kept_disks);
+            let disk = vm_set::next_disk(&text, &vm.spec.disks, &vm.status);
             vm.spec.disks.extend(disk);
         }
     };

@@ -98,7 +98,8 @@ pub(super) fn release(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RestoreBody {
-    /// Name of the backup, or `latest` for the newest one that can be restored. `spec.disks` of the answer names it.
+    /// Name of the backup, or `latest` for the newest one that can be restored. `spec.disks` of the answer names it, and
+    /// `status.restore_notes` lists what was left out or changed.
     backup: String,
     /// Name of a new VM. The default is to restore the VM itself, which must be stopped and keeps its present disks.
     #[serde(default)]

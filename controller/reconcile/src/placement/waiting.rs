@@ -134,6 +134,12 @@ impl Waiting {
                 }
                 // If the maintenance ended before a host was told of it, the host has nothing new to report.
                 Object::Pool(pool) if has_other_maintenance(before, pool) => return self.clear(),
+                // A restored VM waits until the files of the deleted one are gone.
+                Object::Pool(pool) => {
+                    let had = before.pool(pool.metadata.uid).into_iter().flat_map(|old| &old.status.discard);
+                    had.filter(|uid| !pool.status.discard.contains(uid))
+                        .for_each(|uid| self.retry(VmId(*uid)));
+                }
                 // Another VM may have released the volume.
                 Object::Volume(volume) => {
                     for vm in volume.status.vms.iter().filter_map(|name| now.vm_named(name)) {

@@ -24,7 +24,7 @@ fn with(act: &'static str, detail: impl Into<String>) -> Description {
 /// Describes a write that is about to be applied to `state`. Every write is listed, so that a new one does not compile without a name.
 pub(super) fn describe(state: &State, write: &Write) -> Description {
     match write {
-        Write::Checked { write, .. } => describe(state, write),
+        Write::Checked { write, .. } | Write::RestoreVm { write, .. } => describe(state, write),
         Write::CreateVm { spec, .. } => restore(spec, None).unwrap_or_else(|| act("create")),
         Write::CreateVms { vms } => with("create", listed(vms.iter().map(|vm| &vm.name))),
         Write::UpdateVm { uid, spec, .. } => vm_update(state, *uid, spec),

@@ -144,7 +144,13 @@ impl Ask {
     }
 
     /// The command for the request.
-    fn write(&self, options: &WriteOptions, state: &State, observed: &Observed) -> Result<Write, Fault> {
+    fn write(
+        &self,
+        caller: &Caller,
+        options: &WriteOptions,
+        state: &State,
+        observed: &Observed,
+    ) -> Result<Write, Fault> {
         match self {
             Self::Create(object) => anew(object.clone(), state),
             Self::Migrate(asked) => migrate(asked, state),
@@ -156,7 +162,11 @@ impl Ask {
             Self::SetPower { vm, power, revision } => set_power(vm, *power, *revision, state),
             Self::Adopt(asked) => adoption::write(state, observed, asked),
             Self::Release { vm } => Ok(Write::ReleaseVm { uid: VmId(find(state, Kind::Vm, vm)?.uid()) }),
-            Self::Restore(asked) => restore::write(asked, &options.key, state),
+            Self::Restore(asked) => {
+                let grants =
+                    state.grants(caller.subject.clone()?, state.time()).map_err(crate::fault::rejected)?;
+                restore::write(asked, &options.key, state, &grants)
+            }
             Self::StartTask { kind, name, act } => start_task(*kind, name, act, state),
             Self::Cancel { kind, name } => cancel(*kind, name, state),
             Self::Decide { recommendation, approve } => decide(recommendation, *approve, state),
@@ -192,7 +202,9 @@ pub(super) fn admit(
             return Err(access::hide(fault, &grants));
         }
     };
-    commit::refuse_newer(node, ask.needs(), |state| ask.write(options, state, &node.reports.snapshot()))?;
+    commit::refuse_newer(node, ask.needs(), |state| {
+        ask.write(&call.caller, options, state, &node.reports.snapshot())
+    })?;
     Ok(ask)
 }
 
@@ -212,7 +224,7 @@ pub(super) async fn carry_out(
     let observed = node.reports.snapshot();
     let mut tries = 1;
     loop {
-        let write = |state: &State| ask.write(options, state, &observed);
+        let write = |state: &State| ask.write(caller, options, state, &observed);
         match commit::commit(node, caller, options.key.clone(), options.dry_run, write).await {
             // If the object did not exist before, but does now, that is a change too.
             Err(Fault { code: ErrorCode::StaleRevision | ErrorCode::AlreadyExists, .. })

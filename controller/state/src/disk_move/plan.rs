@@ -336,6 +336,9 @@ fn host_of_vm(
         return Err(wrong(format!("{} can only go to {host}, to which VM {name} is tied", moved.name())));
     }
     let is_to_host = to.is_none_or(is_local);
+    if bound.or(only).is_none() && state.is_hostless(vm) {
+        return any_host(state, moved, to, place);
+    }
     match bound.or(only).or(place.filter(|_| is_to_host)) {
         Some(host) => able(state, moved, to, host),
         None if is_to_host && vm.status.place().is_none() => Err(no_host(moved)),

@@ -1,4 +1,4 @@
-//! Disks that were taken out of a VM's spec. Their files stay on its host and count for its project.
+//! Disks that were taken out of a VM's spec. Their files stay on its host or in their storage pool, and count for its project.
 //!
 //! ```text
 //!   in the spec --taken out--> kept --discarded, and its host says so--> gone
@@ -9,9 +9,10 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::task::{Act, Task};
-use dunlin_model::vm::{Disk, KeptDisk, Vm, VmSpec};
+use dunlin_model::vm::{Disk, KeptDisk, KeptPoolDisk, Vm, VmSpec, VmStatus};
 use dunlin_model::{ErrorCode, Invalid, Level, Name};
 
+use super::{may_exist, sizes};
 use crate::{Rejected, State, usage};
 
 /// Kept disks by name.
@@ -30,38 +31,62 @@ fn made(state: &State, vm: &Vm) -> KeptDisks {
         // Disks in storage pools or on the network are on no host.
         let is_made = |disk: &&Disk| disk.path().is_none() && disk.pool.is_none() && disk.network().is_none();
         let ours = vm.spec.disks.iter().filter(is_made);
-        let kept =
-            |disk: &Disk| (disk.name.clone(), KeptDisk { size_mib: usage::disk_mib(state, disk), host });
+        let kept = |disk: &Disk| {
+            (disk.name.clone(), KeptDisk { size_mib: usage::held_mib(state, &vm.status, disk), host })
+        };
         made.extend(ours.map(kept));
     }
     made
 }
 
-/// The kept disks of a VM once it has this spec.
-pub(crate) fn after(state: &State, vm: &Vm, spec: &VmSpec) -> KeptDisks {
-    let mut kept = made(state, vm);
-    kept.retain(|name, _| !names(&spec.disks, name));
-    kept
+/// The same for disks in storage pools.
+fn made_in_pools(state: &State, vm: &Vm) -> BTreeMap<Name, KeptPoolDisk> {
+    let kept = |disk: &Disk| {
+        let (pool, size_mib) = (disk.pool.clone()?, usage::held_mib(state, &vm.status, disk));
+        Some((disk.name.clone(), KeptPoolDisk { size_mib, pool, format: disk.format, linked: disk.linked }))
+    };
+    let is_made = |disk: &&Disk| may_exist(vm, disk) && state.level() >= Level::SAFE_RESTORES;
+    let mut made = vm.status.kept_in_pools.clone();
+    made.extend(vm.spec.disks.iter().filter(is_made).filter_map(kept));
+    made
+}
+
+/// The status of a VM once it has this spec: with the disks that it keeps then, and the sizes of the others.
+pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
+    let mut status = VmStatus {
+        kept_disks: made(state, vm),
+        kept_in_pools: made_in_pools(state, vm),
+        disk_sizes_mib: sizes::after(state, vm, spec),
+        ..vm.status.clone()
+    };
+    status.kept_disks.retain(|name, _| !names(&spec.disks, name));
+    status.kept_in_pools.retain(|name, _| !names(&spec.disks, name));
+    let is_listed = |pool: &Name| status.kept_in_pools.values().any(|kept| kept.pool == *pool);
+    let stays = spec.own_pools();
+    let left = vm.spec.own_pools().into_iter().filter(|pool| !stays.contains(pool) && !is_listed(pool));
+    status.left_in.extend(left.cloned());
+    status
 }
 
 /// Keeps the sizes of disks that a new spec leaves out, because their files have them.
 pub(crate) fn keep_sizes(state: &State, vm: &Vm, spec: &mut VmSpec) {
-    let made = made(state, vm);
+    let (made, in_pools) = (made(state, vm), made_in_pools(state, vm));
+    let is_made = |disk: &Disk| made.contains_key(&disk.name) || in_pools.contains_key(&disk.name);
     for disk in spec.disks.iter_mut().filter(|disk| disk.size_mib.is_none()) {
         let before = vm.spec.disks.iter().find(|before| before.name == disk.name);
-        if let Some(before) =
-            before.filter(|before| before.source == disk.source && made.contains_key(&before.name))
-        {
+        if let Some(before) = before.filter(|before| before.source == disk.source && is_made(before)) {
             disk.size_mib = before.size_mib;
         }
     }
 }
 
-/// Refuses a disk that differs from the file which the VM's host already has under its name.
+/// Refuses a disk that differs from the file which the VM already has under its name, on its host or kept in a storage pool.
 pub(crate) fn refuse(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
-    let made = made(state, vm);
+    let (made, sizes) = (made(state, vm), sizes::after(state, vm, spec));
     for disk in &spec.disks {
-        let Some(has) = made.get(&disk.name) else { continue };
+        let in_pool = vm.status.kept_in_pools.get(&disk.name);
+        let has_mib = made.get(&disk.name).map(|has| has.size_mib).or(in_pool.map(|has| has.size_mib));
+        let Some(has_mib) = has_mib else { continue };
         let before = vm.spec.disks.iter().find(|before| before.name == disk.name);
         if let Some(task) = discarding(state, vm, &disk.name) {
             let message = format!("disk {} is being discarded (task {})", disk.name, task.metadata.name);
@@ -71,11 +96,26 @@ pub(crate) fn refuse(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Reject
             let allowed = "the same disk, at least as large; another name; or `dunlin vm discard-disk` first";
             Err(Invalid::new(format!("spec.disks[{}]", disk.name), problem, allowed).into())
         };
-        if disk.pool.is_some() {
-            return invalid("the VM already has a disk of this name on its host".to_owned());
+        match in_pool {
+            None if disk.pool.is_some() => {
+                return invalid("the VM already has a disk of this name on its host".to_owned());
+            }
+            Some(KeptPoolDisk { pool, format, linked, .. })
+                if !disk.is_own()
+                    || (disk.pool.as_ref(), disk.format, disk.linked) != (Some(pool), *format, *linked) =>
+            {
+                let (what, format) = (if *linked { "linked disk" } else { "disk" }, format.as_str());
+                return invalid(format!(
+                    "the VM already has a {what} of this name in pool {pool}, in format {format}"
+                ));
+            }
+            _ => {}
         }
-        if usage::disk_mib(state, disk) < has.size_mib {
-            return invalid(format!("the VM already has a disk of this name with {} MiB", has.size_mib));
+        // A disk that keeps its source keeps the size that this has given it.
+        let known_mib =
+            sizes.get(&disk.name).filter(|_| before.is_none_or(|before| before.has_source_of(disk)));
+        if usage::disk_mib(state, disk).max(known_mib.copied().unwrap_or(0)) < has_mib {
+            return invalid(format!("the VM already has a disk of this name with {has_mib} MiB"));
         }
         // What a guest has written in one format must never be read as another one: it may name files of the host.
         if let Some(before) = before.filter(|before| before.format != disk.format) {

@@ -1,5 +1,6 @@
 //! Snapshots of a VM, and the tasks that have its disks to themselves.
 
+use dunlin_model::host::HostPhase;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::Vm;
@@ -24,7 +25,17 @@ impl State {
     /// The host that has a snapshot and is to remove it. None if no host has anything of its VM.
     #[must_use]
     pub fn snapshot_host(&self, snapshot: &Snapshot) -> Option<HostId> {
-        snapshot.status.host.or_else(|| self.vm(snapshot.spec.vm)?.status.place())
+        snapshot.status.host.or_else(|| {
+            let vm = self.vm(snapshot.spec.vm)?;
+            self.backup_host(snapshot).filter(|_| self.is_hostless(vm)).or_else(|| self.disk_host(vm, None))
+        })
+    }
+
+    /// The host that has taken the snapshot of a backup, if it is up. It has the pool of the backup, and the firmware state of then.
+    fn backup_host(&self, snapshot: &Snapshot) -> Option<HostId> {
+        let backup = self.backup_named(snapshot.status.backup.as_ref()?)?;
+        let host = self.host_named(backup.status.host_name.as_ref()?)?;
+        (host.status.phase == HostPhase::Up).then_some(host.metadata.uid)
     }
 
     /// The task that takes a snapshot of the VM, or reverts the VM to one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::host::Host;
+use dunlin_model::snapshot::Snapshot;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{HostId, Name, VmId};
 
@@ -15,7 +16,12 @@ const NAMED_MAX: usize = 20;
 pub(super) fn of(state: &State, host: &Host) -> Vec<String> {
     let id = host.metadata.uid;
     let mut snapshots: BTreeMap<VmId, Vec<&Name>> = BTreeMap::new();
-    for one in state.snapshots().filter(|one| state.snapshot_host(one) == Some(id)) {
+    let is_here = |one: &&Snapshot| {
+        let is_shared =
+            one.status.host.is_none() && state.vm(one.spec.vm).is_some_and(|vm| state.is_hostless(vm));
+        !is_shared && state.snapshot_host(one) == Some(id)
+    };
+    for one in state.snapshots().filter(is_here) {
         snapshots.entry(one.spec.vm).or_default().push(&one.metadata.name);
     }
     let with_snapshots = snapshots.keys().filter_map(|vm| state.vm(*vm));

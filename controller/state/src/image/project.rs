@@ -45,6 +45,7 @@ pub(crate) fn refuse_foreign(state: &State, write: &Write) -> Result<(), Rejecte
             let inherited = state.vm(*from).map(|original| inherited(state, original, &new.spec));
             refuse_new(state, &new.spec, &inherited.unwrap_or_default())
         }
+        Write::RestoreVm { write, .. } => refuse_foreign(state, write),
         Write::CreateImage { spec, .. } => refuse_false_origin(state, spec),
         _ => Ok(()),
     }

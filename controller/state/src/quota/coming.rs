@@ -9,7 +9,7 @@ use dunlin_model::{Kind, Name, VmId, VolumeId};
 
 use crate::State;
 use crate::disks::kept;
-use crate::usage::{disk_mib, taken, taken_by};
+use crate::usage::{held_mib, taken, taken_by};
 
 /// What running tasks will use in this project, or in all.
 pub(super) fn coming(state: &State, project: Option<&Name>) -> Used {
@@ -28,7 +28,7 @@ pub(super) fn coming(state: &State, project: Option<&Name>) -> Used {
 /// What a VM will use in addition when it is reverted to this snapshot.
 fn reverting(state: &State, vm: &Vm, snapshot: &Snapshot) -> Option<Used> {
     let then = vm.spec.reverted_to(snapshot.status.vm_spec.as_ref()?);
-    Some(taken(state, &then, &kept::after(state, vm, &then)).minus(&taken_by(state, vm)))
+    Some(taken(state, &then, &kept::status_after(state, vm, &then)).minus(&taken_by(state, vm)))
 }
 
 /// What a moving disk uses in the place where it is not counted: it has a file in both until the task has ended.
@@ -48,9 +48,9 @@ pub(super) fn moved<'a>(state: &'a State, spec: &TaskSpec, pool: Option<&Name>) 
         let volume = &state.volume(VolumeId(spec.uid))?.spec;
         (&volume.project, volume.size_mib)
     } else {
-        let vm = &state.vm(VmId(spec.uid))?.spec;
-        let disk = vm.disks.iter().find(|other| other.name == *disk)?;
-        (&vm.project, disk_mib(state, disk))
+        let vm = state.vm(VmId(spec.uid))?;
+        let disk = vm.spec.disks.iter().find(|other| other.name == *disk)?;
+        (&vm.spec.project, held_mib(state, &vm.status, disk))
     };
     let pool = pool.cloned().unwrap_or_else(local_pool);
     Some((project, Used { pools_mib: [(pool, size_mib)].into(), ..Used::default() }))

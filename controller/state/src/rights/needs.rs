@@ -229,7 +229,7 @@ impl State {
             }
             Write::DeleteImage { uid } => Asked::owned(Verb::Delete, self, Kind::Image, uid.0),
             Write::UpdateImage { uid, .. } => Asked::owned(Verb::Update, self, Kind::Image, uid.0),
-            Write::Checked { write, .. } => self.asked(write),
+            Write::Checked { write, .. } | Write::RestoreVm { write, .. } => self.asked(write),
             Write::UpdateCluster { .. } => Asked::new(Verb::Update, Kind::Cluster, Scope::Fleet, &""),
             Write::CreateMigration { spec, .. } => Asked::about(Verb::Operate, self, Kind::Vm, spec.vm.0),
             Write::CancelMigration { uid } => self.asked_of_migration_cancel(*uid),

@@ -265,7 +265,7 @@ fn a_backup_stays_until_its_disks_are_made() {
     let mut fleet = fleet();
     reports(&mut fleet, "");
     let with = |disk: &str| {
-        let from = BackupDisk { name: name("nightly"), disk: name(disk) };
+        let from = BackupDisk { name: name("nightly"), disk: name(disk), uid: None };
         let disks = vec![Disk { size_mib: Some(8), ..Disk::new(name("vda"), DiskSource::Backup(from)) }];
         let spec = VmSpec { power: Power::Running, disks, ..VmSpec::new(64) };
         let (uid, name) = (vm_id(2), name("vm2"));

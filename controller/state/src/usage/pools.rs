@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use dunlin_model::Name;
 use dunlin_model::local_pool::local_pool;
 use dunlin_model::project::Used;
-use dunlin_model::vm::VmSpec;
+use dunlin_model::vm::{VmSpec, VmStatus};
 use imbl::OrdMap;
 
-use super::disk_mib;
+use super::held_mib;
 use crate::State;
 
-/// What the disks of a VM use of each pool, with those that were taken out of it and are still on its host. Volumes count by themselves.
-pub(super) fn taken(state: &State, spec: &VmSpec, kept_mib: u64) -> BTreeMap<Name, u64> {
-    let of_spec = spec.disks.iter().map(|disk| (disk.pool.as_ref(), disk_mib(state, disk)));
+/// What the disks of a VM use of each pool, with those that were taken out of it and are kept. Volumes count by themselves.
+pub(super) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> BTreeMap<Name, u64> {
+    let of_spec = spec.disks.iter().map(|disk| (disk.pool.as_ref(), held_mib(state, status, disk)));
+    let on_hosts = status.kept_disks.values().map(|kept| (None, kept.size_mib));
+    let in_pools = status.kept_in_pools.values().map(|kept| (Some(&kept.pool), kept.size_mib));
     let mut pools_mib = BTreeMap::new();
-    for (pool, mib) in of_spec.chain([(None, kept_mib)]).filter(|(_, mib)| *mib > 0) {
+    for (pool, mib) in of_spec.chain(on_hosts).chain(in_pools).filter(|(_, mib)| *mib > 0) {
         let sum: &mut u64 = pools_mib.entry(pool.cloned().unwrap_or_else(local_pool)).or_default();
         *sum = sum.saturating_add(mib);
     }
@@ -49,7 +51,7 @@ impl State {
     /// What the disks of a VM with this spec would use of each pool, MiB.
     #[must_use]
     pub fn taken_of_pools(&self, spec: &VmSpec) -> BTreeMap<Name, u64> {
-        taken(self, spec, 0)
+        taken(self, spec, &VmStatus::default())
     }
 
     /// The size of all volumes in a pool and of all disks that VMs have there, MiB.

@@ -3,13 +3,13 @@
 use dunlin_model::event::EventLevel;
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
-use dunlin_model::vm::{KeptDisk, Vm, VmSpec};
-use dunlin_model::{ErrorCode, Invalid, Level, Name, TaskId, VmId};
+use dunlin_model::vm::{KeptDisk, KeptPoolDisk, Vm, VmSpec};
+use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, TaskId, VmId};
 
 use crate::disks::kept::{KeptDisks, names};
 use crate::draft::Draft;
 use crate::state::OrderFor;
-use crate::{Rejected, task};
+use crate::{Rejected, State, task};
 
 /// Called when a VM runs on a host. Its kept disks on other hosts are set aside there and no longer belong to it, except those that its
 /// process still has, which came along. They are added to what the other hosts report, until those report them themselves.
@@ -45,12 +45,7 @@ pub(crate) fn discard(
 ) -> Result<TaskSpec, Rejected> {
     let vm = draft.take::<Vm>(VmId(spec.uid))?;
     let name = &vm.metadata.name;
-    let Some(kept) = vm.status.kept_disks.get(disk) else {
-        let all: Vec<&str> = vm.status.kept_disks.keys().map(Name::as_str).collect();
-        let allowed = if all.is_empty() { "none".to_owned() } else { all.join(", ") };
-        let problem = format!("VM {name} has no kept disk {disk}");
-        return Err(Invalid::new("spec.act.disk", problem, allowed).into());
-    };
+    let host = remover(draft.state, &vm, disk)?;
     let wrong = |why: String| Rejected::new(ErrorCode::WrongState, format!("VM {name} {why}"));
     if let Some(what) = task::hold(draft.state, &vm) {
         return Err(wrong(what));
@@ -66,9 +61,53 @@ pub(crate) fn discard(
             one.metadata.name
         )));
     }
-    let order = OrderFor { vm: vm.metadata.uid, host: kept.host, incarnation: vm.status.incarnation };
+    let order = OrderFor { vm: vm.metadata.uid, host, incarnation: vm.status.incarnation };
     draft.state.orders.insert(uid, order);
     Ok(TaskSpec { name: name.clone(), ..spec.clone() })
+}
+
+/// The host that is to remove a kept disk: the one that has it, or any that has its storage pool.
+fn remover(state: &State, vm: &Vm, disk: &Name) -> Result<HostId, Rejected> {
+    let (name, status) = (&vm.metadata.name, &vm.status);
+    if let Some(kept) = status.kept_disks.get(disk) {
+        return Ok(kept.host);
+    }
+    let Some(KeptPoolDisk { pool, .. }) = status.kept_in_pools.get(disk) else {
+        let all = status.kept_disks.keys().chain(status.kept_in_pools.keys());
+        let all: Vec<&str> = all.map(Name::as_str).collect();
+        let allowed = if all.is_empty() { "none".to_owned() } else { all.join(", ") };
+        let problem = format!("VM {name} has no kept disk {disk}");
+        return Err(Invalid::new("spec.act.disk", problem, allowed).into());
+    };
+    let files = [".", "+"].map(|next| format!("{}/{disk}{next}", vm.metadata.uid));
+    if state.vms().any(|other| other.spec.paths().any(|path| files.iter().any(|file| path.contains(file)))) {
+        let message = format!("a VM has the file of disk {disk} by its path; remove it from that VM first");
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
+    state.able_host(status.place(), |host| state.has_pool(host, pool)).ok_or_else(|| {
+        let message = format!(
+            "disk {disk} of VM {name} is in storage pool {pool}, which no host can use now. If it is gone for good, \
+             `dunlin pool delete {pool}` forgets the disk"
+        );
+        Rejected::new(ErrorCode::WrongState, message)
+    })
+}
+
+/// Forgets what VMs have left in a storage pool that was deleted.
+pub(crate) fn pool_deleted(draft: &mut Draft, pool: &Name) {
+    let has_some = |vm: &&Vm| {
+        vm.status.left_in.contains(pool) || vm.status.kept_in_pools.values().any(|kept| kept.pool == *pool)
+    };
+    for mut vm in draft.state.vms().filter(has_some).cloned().collect::<Vec<_>>() {
+        vm.status.left_in.remove(pool);
+        vm.status.kept_in_pools.retain(|_, kept| kept.pool != *pool);
+        let message = format!(
+            "storage pool {pool} was deleted; disks that were taken out of the VM may still be in its folder volumes/{}",
+            vm.metadata.uid
+        );
+        draft.event(EventLevel::Warning, "DisksForgotten", &vm, message);
+        draft.put(vm);
+    }
 }
 
 /// Removes a kept disk from the VM once its host has deleted the file.
@@ -77,8 +116,9 @@ pub(crate) fn task_ended(draft: &mut Draft, task: &Task) {
     let host = draft.state.order_of(task.metadata.uid).map(|order| order.host);
     if task.status.phase == TaskPhase::Succeeded
         && let Some(mut vm) = draft.state.vm(VmId(task.spec.uid)).cloned()
-        && vm.status.kept_disks.get(disk).map(|kept| kept.host) == host
-        && vm.status.kept_disks.remove(disk).is_some()
+        && (vm.status.kept_in_pools.remove(disk).is_some()
+            || vm.status.kept_disks.get(disk).map(|kept| kept.host) == host
+                && vm.status.kept_disks.remove(disk).is_some())
     {
         let message =
             draft.worded(format!("disk {disk} was deleted"), format!("nothing of disk {disk} is left"));

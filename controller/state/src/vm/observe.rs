@@ -44,6 +44,7 @@ pub(crate) fn bind(
         let message = format!("VM {} has to wait: {why}", vm.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
+    draft.state.refuse_early_start(uid, &vm.spec)?;
     rules::check(draft.state, &vm, &host)?;
     check_room(draft.state, &host, held(&vm), &vm.spec.placement.resources)?;
     enter(draft, &mut vm, VmEvent::Bind)?;

@@ -33,12 +33,30 @@ fn wrong(vm: &Vm, why: impl std::fmt::Display) -> Rejected {
     Rejected::new(ErrorCode::WrongState, format!("VM {} {why}", vm.metadata.name))
 }
 
-/// The host that is to take the snapshot, or to revert the VM. Refused if it cannot do that now.
-fn worker(state: &State, vm: &Vm, verb: &str) -> Result<Host, Rejected> {
-    let never = || wrong(vm, disks::unstarted(vm));
+/// The host that is to take the snapshot, or to revert the VM. Refused if it cannot do that now. `backup_pool`: the storage pool of the
+/// backup that the snapshot is for.
+fn worker(state: &State, vm: &Vm, verb: &str, backup_pool: Option<&Name>) -> Result<Host, Rejected> {
     // Volumes may tie a VM to a host before it has run there.
-    let place = vm.status.place().filter(|_| disks::had_host(vm));
-    let host = state.host(place.ok_or_else(never)?).cloned().ok_or_else(never)?;
+    let place = state.disk_host(vm, backup_pool).filter(|_| disks::had_host(vm));
+    let host = place.and_then(|host| state.host(host));
+    if state.is_hostless(vm) && host.is_none_or(|host| host.status.phase != HostPhase::Up) {
+        let pools: String = vm
+            .spec
+            .pools()
+            .into_iter()
+            .chain(backup_pool)
+            .flat_map(|pool| [", pool ", pool.as_str()])
+            .collect();
+        return Err(wrong(
+            vm,
+            format_args!("needs a host that is up and has: driver {}{pools}", vm.spec.driver),
+        ));
+    }
+    let never = || match state.lost(vm) {
+        Some(lost) => wrong(vm, lost.join("; ")),
+        None => wrong(vm, disks::unstarted(vm)),
+    };
+    let host = host.cloned().ok_or_else(never)?;
     if host.status.phase != HostPhase::Up {
         return Err(wrong(vm, format_args!("has its disks on host {}, which is not up", host.metadata.name)));
     }
@@ -46,8 +64,16 @@ fn worker(state: &State, vm: &Vm, verb: &str) -> Result<Host, Rejected> {
     if driver.is_none_or(|driver| driver.lacks(DriverPower::Snapshot)) {
         return Err(Rejected::new(ErrorCode::Unsupported, unsupported(vm.spec.driver, verb)));
     }
-    disks::firmware::refuse_without(vm, host.metadata.uid, &host.metadata.name)?;
+    // A host that stands in takes the firmware state from the storage pools.
+    if !stands_in(state, vm, &host) {
+        disks::firmware::refuse_without(vm, host.metadata.uid, &host.metadata.name)?;
+    }
     Ok(host)
+}
+
+/// Does the host work in place of the one that had the VM last?
+fn stands_in(state: &State, vm: &Vm, host: &Host) -> bool {
+    state.is_hostless(vm) && vm.status.last_host != Some(host.metadata.uid)
 }
 
 /// Refuses a VM that a task or a migration is working on, or that is between two phases. Returns whether it has a process.
@@ -94,7 +120,8 @@ pub(crate) fn create(
     }
     refuse_impossible(&taken, spec, runs)?;
     make_room(draft, &vm, name)?;
-    let host = worker(draft.state, &vm, "snapshot")?;
+    let backup_pool = backup.and_then(|name| draft.state.backup_named(name)).map(|backup| &backup.spec.pool);
+    let host = worker(draft.state, &vm, "snapshot", backup_pool)?;
     let stays = spec.memory || kept.has_local_disks();
     let in_cluster = own_names::of_snapshot(draft.state, &vm, name, uid)?;
     let metadata = draft.new_metadata::<Snapshot, _>(uid, uid.0, &in_cluster, labels)?;
@@ -110,7 +137,7 @@ pub(crate) fn create(
     };
     let vm_name = vm.metadata.name.clone();
     draft.put(Snapshot { metadata, spec: SnapshotSpec { vm_name: vm_name.clone(), ..spec.clone() }, status });
-    if backup.is_none() {
+    if backup.is_none() && !stands_in(draft.state, &vm, &host) {
         // No storage pool has the UEFI variables and TPM data in this snapshot yet.
         disks::firmware::stay_on(&mut vm, host.metadata.uid);
     }
@@ -217,7 +244,10 @@ pub(crate) fn revert(
         check_spec(draft.state, &then).map_err(before)?;
         quota::admit(draft.state, Some(&vm), &then).map_err(before)?;
     }
-    let host = worker(draft.state, &vm, "revert")?;
+    let host = worker(draft.state, &vm, "revert", None)?;
+    if stands_in(draft.state, &vm, &host) {
+        vm.status.last_host = Some(host.metadata.uid);
+    }
     let act = Act::Revert { snapshot: snapshot.metadata.name };
     let task = TaskSpec { act, name: vm.metadata.name.clone(), ..spec.clone() };
     // However the task ends, only this host has the newest UEFI variables and TPM data then.
@@ -297,9 +327,7 @@ pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState
         let on = power != Power::Stopped;
         let mut then_spec = vm.spec.reverted_to(then);
         volume::refresh(draft.state, &mut then_spec);
-        vm.status.kept_disks = kept::after(draft.state, &vm, &then_spec);
-        let left = vm.spec.own_pools();
-        vm.status.left_in.extend(left.difference(&then_spec.own_pools()).map(|pool| (*pool).clone()));
+        vm.status = kept::status_after(draft.state, &vm, &then_spec);
         let had_firmware = vm.spec.has_local_firmware();
         vm.spec = then_spec.into();
         vm.spec.power = power;

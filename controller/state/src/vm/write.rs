@@ -15,10 +15,21 @@ use dunlin_model::{ErrorCode, Invalid, Kind, Labels, Level, Name, Revision, Secr
 
 use super::{VmEvent, enter, lost};
 use crate::command::NewVm;
-use crate::disks::{backup_disk, kept, network_disk, sector, unknown_guests, volume};
+use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
 use crate::reserve::{check_room, check_size, held, size};
 use crate::{Rejected, State, disks, quota, task};
+
+/// How a change of a spec came about. That says how much of it the user has meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intent {
+    /// An update or a patch.
+    Edit,
+    /// A document that is applied. It may be the same every day, whatever has happened to the VM.
+    Document,
+    /// A restore from a backup, which is meant to replace disks.
+    Restore,
+}
 
 pub(crate) fn create(
     draft: &mut Draft,
@@ -31,6 +42,7 @@ pub(crate) fn create(
     let mut spec = spec.clone();
     volume::fill(draft.state, name, &mut spec)?;
     check_spec(draft.state, &spec)?;
+    backup_disk::pin(draft.state, &mut spec, None);
     let restoring = backup_disk::sources(draft.state, &spec, None)?;
     network_disk::refuse_taken(draft.state, uid, &spec)?;
     volume::refuse_elsewhere(draft.state, None, &spec)?;
@@ -40,7 +52,8 @@ pub(crate) fn create(
     if own_uid {
         super::skip_incarnations(draft, uid);
     }
-    let status = VmStatus { since: draft.now(), restoring, ..VmStatus::default() };
+    let disk_sizes_mib = sizes::of_new(draft.state, &spec);
+    let status = VmStatus { since: draft.now(), restoring, disk_sizes_mib, ..VmStatus::default() };
     let mut vm = Vm { metadata, spec: spec.into(), status };
     keep_secrets(&mut vm.spec, None)?;
     volume::tie(draft.state, &mut vm);
@@ -92,6 +105,11 @@ pub(crate) fn create_clone(
     create(draft, *uid, *own_uid, name, labels, spec)?;
     let mut vm = draft.take::<Vm>(*uid)?;
     vm.status.disk_copies.clone_from(disk_copies);
+    let sizes = sizes::of_copies(draft.state, &vm);
+    if !sizes.is_empty() {
+        vm.status.disk_sizes_mib.extend(sizes);
+        quota::admit_larger(draft.state, &vm)?;
+    }
     draft.put(vm);
     Ok(())
 }
@@ -157,15 +175,34 @@ pub(crate) fn update(
     labels: &Labels,
     spec: &VmSpec,
 ) -> Result<(), Rejected> {
+    let intent = if draft.claiming { Intent::Document } else { Intent::Edit };
+    change(draft, uid, read, labels, spec, intent)
+}
+
+pub(super) fn change(
+    draft: &mut Draft,
+    uid: VmId,
+    read: Revision,
+    labels: &Labels,
+    spec: &VmSpec,
+    intent: Intent,
+) -> Result<(), Rejected> {
     let mut vm = draft.take::<Vm>(uid)?;
     refuse_stale(vm.clone(), read)?;
     refuse_deleting(&vm)?;
     meta::validate_labels(labels)?;
     let mut spec = spec.clone();
     keep_secrets(&mut spec, Some(&vm.spec))?;
+    backup_disk::pin(draft.state, &mut spec, Some(&vm.spec));
+    if intent == Intent::Document {
+        replaced::keep_restored(draft.state, &vm, &mut spec);
+    }
     kept::keep_sizes(draft.state, &vm, &mut spec);
     volume::fill(draft.state, &vm.metadata.name, &mut spec)?;
     if spec != *vm.spec {
+        if intent != Intent::Restore {
+            replaced::refuse_swap(draft.state, &vm, &spec, intent == Intent::Document)?;
+        }
         follow_spec(draft, &mut vm, &spec)?;
     }
     let (power, before) = (spec.power, vm.spec.power);
@@ -204,6 +241,10 @@ fn follow_spec(draft: &mut Draft, vm: &mut Vm, spec: &VmSpec) -> Result<(), Reje
     refuse_rebuild(draft.state, vm, spec)?;
     quota::admit(draft.state, Some(vm), spec)?;
     kept::refuse(draft.state, vm, spec)?;
+    replaced::refuse_other_file(draft.state, vm, spec)?;
+    if vm.status.host.is_some() {
+        draft.state.refuse_early_start(vm.metadata.uid, spec)?;
+    }
     lost::take_out(draft, vm, spec)?;
     rebuild(draft, vm, spec)?;
     // A kept disk that returns to the spec ties the VM to its host again.
@@ -218,9 +259,7 @@ fn follow_spec(draft: &mut Draft, vm: &mut Vm, spec: &VmSpec) -> Result<(), Reje
 
 /// Updates what the status of a VM says about its disks, for a new spec.
 fn note_disks(state: &State, vm: &mut Vm, spec: &VmSpec) {
-    vm.status.kept_disks = kept::after(state, vm, spec);
-    let left = vm.spec.own_pools();
-    vm.status.left_in.extend(left.difference(&spec.own_pools()).map(|pool| (*pool).clone()));
+    vm.status = kept::status_after(state, vm, spec);
     let before = vm.spec.clone();
     vm.status.disk_copies.retain(|disk, _| is_same_disk(&before, spec, disk));
     vm.status.restored_disks.retain(|disk| is_same_disk(&before, spec, disk));

@@ -41,7 +41,7 @@ fn disk() -> impl Strategy<Value = Disk> {
         path().prop_map(DiskSource::Path),
         (1_u64..=64 << 20).prop_map(DiskSource::EmptyMib),
         name().prop_map(DiskSource::Volume),
-        (name(), name()).prop_map(|(name, disk)| DiskSource::Backup(BackupDisk { name, disk })),
+        (name(), name()).prop_map(|(name, disk)| DiskSource::Backup(BackupDisk { name, disk, uid: None })),
         proptest::sample::select(URLS.to_vec()).prop_map(|url| DiskSource::Url(url.parse().expect(url))),
     ];
     let format = prop_oneof![Just(DiskFormat::Raw), Just(DiskFormat::Qcow2), Just(DiskFormat::Vmdk)];

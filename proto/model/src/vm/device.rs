@@ -179,6 +179,19 @@ impl Disk {
         }
     }
 
+    /// Is the disk a file that is made for its VM, and deleted with it?
+    #[must_use]
+    pub const fn is_own(&self) -> bool {
+        matches!(self.source, DiskSource::Image(_) | DiskSource::EmptyMib(_) | DiskSource::Backup(_))
+    }
+
+    /// Have both disks the same source? The size of an empty disk does not count.
+    #[must_use]
+    pub fn has_source_of(&self, other: &Self) -> bool {
+        let is_empty = |disk: &Self| matches!(disk.source, DiskSource::EmptyMib(_));
+        self.source == other.source || is_empty(self) && is_empty(other)
+    }
+
     /// The volume, if the disk is one.
     #[must_use]
     pub fn volume(&self) -> Option<&Name> {

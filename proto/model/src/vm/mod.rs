@@ -165,7 +165,16 @@ pub struct VmStatus {
     /// back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_disks: BTreeMap<Name, KeptDisk>,
-    /// Storage pools that still have a disk which was taken out of the VM.
+    /// The same for disks in storage pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_in_pools: BTreeMap<Name, KeptPoolDisk>,
+    /// Sizes of disks that are larger than the spec says, MiB: their backup or the original of a clone was. Quotas count these.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_sizes_mib: BTreeMap<Name, u64>,
+    /// What the last restore from a backup has left out or changed, one sentence for each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restore_notes: Vec<String>,
+    /// Storage pools that may still have files of the VM which are not listed in `kept_in_pools`. They are deleted with the VM.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub left_in: BTreeSet<Name>,
     /// Storage pools that have the UEFI variables and the data of the TPM as the VM has left them, so that any host can start it. Empty
@@ -218,6 +227,20 @@ pub struct KeptDisk {
     pub size_mib: u64,
     /// The host that has it.
     pub host: HostId,
+}
+
+/// A disk in a storage pool that was removed from the spec, but not deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeptPoolDisk {
+    /// Size that counts for the quota, MiB.
+    pub size_mib: u64,
+    /// The storage pool that has it.
+    pub pool: Name,
+    /// Format of its file.
+    pub format: DiskFormat,
+    /// It contains only what differs from its image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub linked: bool,
 }
 
 /// State of an adopted VM.

@@ -293,6 +293,7 @@ impl VmSpec {
             self.disks.iter().any(|disk| disk.volume().is_some()).then_some(Level::VOLUMES),
             self.disks.iter().any(|disk| disk.network().is_some()).then_some(Level::NETWORK_DISKS),
             self.disks.iter().any(|disk| disk.backup().is_some()).then_some(Level::BACKUPS),
+            self.disks.iter().find_map(|disk| disk.backup()?.uid).map(|_| Level::BACKUP_UIDS),
             self.disks.iter().any(|disk| !disk.cache.is_default()).then_some(Level::MORE_MACHINE),
             self.disks.iter().any(|disk| disk.linked).then_some(Level::LINKED_DISKS),
             self.disks.iter().any(|disk| disk.sector_bytes.is_some()).then_some(Level::SECTORS),

@@ -186,6 +186,10 @@ fn replaced_vm(
     (stored, state): (Option<&VmSpec>, &State),
 ) -> Result<Write, Invalid> {
     let mut spec = vm.spec.into_inner();
+    if let Some(stored) = stored {
+        // Before the rights are checked: a disk with another source would need those on its backup.
+        spec.keep_backup_uids(stored);
+    }
     if stored != Some(&spec) {
         spec.refuse_excess()?;
     }

@@ -1,0 +1,56 @@
+//! Restores of VMs from backups. The service has made the spec; here the VM is created or changed, and told what the restore left out.
+
+use dunlin_model::backup::Backup;
+use dunlin_model::event::EventLevel;
+use dunlin_model::vm::Vm;
+use dunlin_model::{BackupId, Invalid};
+
+use super::write::{self, Intent};
+use crate::disks::sizes;
+use crate::draft::Draft;
+use crate::{Rejected, Write, pool};
+
+pub(crate) fn restore(
+    draft: &mut Draft,
+    backup: BackupId,
+    notes: &[String],
+    write: &Write,
+) -> Result<(), Rejected> {
+    let backup = draft.take::<Backup>(backup)?;
+    let uid = match write {
+        Write::CreateVm { uid, name, labels, spec, .. } => {
+            // The files of the deleted VM may still be on their way out: `State::awaited_removal` keeps this one from starting until then.
+            let is_same_machine = backup.status.vm == Some(*uid);
+            if !is_same_machine {
+                pool::refuse_discarded(draft.state, *uid)?;
+            }
+            write::create(draft, *uid, is_same_machine, name, labels, spec)?;
+            *uid
+        }
+        Write::UpdateVm { uid, revision, labels, spec } => {
+            write::change(draft, *uid, *revision, labels, spec, Intent::Restore)?;
+            *uid
+        }
+        _ => return Err(Invalid::new("write", "restores no VM", "the creation or a change of one").into()),
+    };
+    let mut vm = draft.take::<Vm>(uid)?;
+    vm.status.restore_notes = notes.to_vec();
+    let said: String = notes.iter().flat_map(|note| [". ", note]).collect();
+    let level = if notes.is_empty() { EventLevel::Normal } else { EventLevel::Warning };
+    draft.event(level, "VmRestored", &vm, format!("from backup {}{said}", backup.metadata.name));
+    draft.put(vm);
+    Ok(())
+}
+
+/// When the feature level is raised: counts disks from backups with their real sizes, and notes the pools in which restores may have left
+/// earlier disks. Specs stay as they are, because hosts would take another source for another disk.
+pub(crate) fn note_earlier_restores(draft: &mut Draft) {
+    let is_restored = |vm: &&Vm| vm.spec.disks.iter().any(|disk| disk.backup().is_some());
+    let restored: Vec<Vm> = draft.state.vms().filter(is_restored).cloned().collect();
+    for mut vm in restored {
+        vm.status.disk_sizes_mib = sizes::after(draft.state, &vm, &vm.spec);
+        let renamed = vm.spec.disks.iter().filter(|disk| disk.stem() != disk.name.as_str() && disk.is_own());
+        vm.status.left_in.extend(renamed.filter_map(|disk| disk.pool.clone()));
+        draft.put(vm);
+    }
+}
