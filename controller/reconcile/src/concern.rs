@@ -81,8 +81,15 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             Object::Image(_) | Object::Pool(_) => return Concerned::All,
             // The keeper of each storage pool writes there what the templates are.
             Object::Template(_) => hosts.extend(now.pools().filter_map(|pool| pool.status.keeper)),
-            // Hosts are not told of other kinds.
-            _ => {}
+            // Hosts are not told of these kinds.
+            Object::ApiToken(_)
+            | Object::Binding(_)
+            | Object::Cluster(_)
+            | Object::Event(_)
+            | Object::Project(_)
+            | Object::Recommendation(_)
+            | Object::Role(_)
+            | Object::User(_) => {}
         }
     }
     if others_stand_in {
