@@ -27,6 +27,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         host.config.networks.iter().map(|(name, network)| (name.to_string(), network.to_string())).collect();
     let (cpus, mem_mib) =
         host.config.test.map_or((cpu.cpus, mem_mib), |played| (played.cpus, played.mem_mib));
+    let problems = host.problems.borrow().clone();
     HostCapabilities {
         hostname: text(uname.nodename()),
         arch: text(uname.machine()),
@@ -40,7 +41,8 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         networks,
         images: images_of(host),
         drivers: host.probes.borrow().values().cloned().collect(),
-        trouble: host.trouble.borrow().clone(),
+        trouble: crate::trouble::sentence(&problems),
+        problems: problems.into_keys().collect(),
         pools: host.pools.seen.borrow().clone(),
         set_aside: set_aside(&host.config.data_dir.join(SET_ASIDE)),
     }

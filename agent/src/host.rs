@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
 use dunlin_model::Name;
-use dunlin_model::capabilities::{DriverCapabilities, DriverName};
+use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostProblem};
 use dunlin_model::observed::{Sample, UnmanagedVm};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
@@ -51,10 +51,8 @@ pub(crate) struct Host {
     pub(crate) journal: Journal,
     /// Why the last write to the journal failed. Empty: it succeeded.
     pub(crate) refused: watch::Sender<String>,
-    /// Which records of the journal are damaged. Empty: none.
-    pub(crate) damage: String,
-    /// The problem that keeps this agent from working, as it is reported. Empty: none.
-    pub(crate) trouble: watch::Sender<String>,
+    /// The problems that keep this agent from working, each with its sentence.
+    pub(crate) problems: watch::Sender<BTreeMap<HostProblem, String>>,
     pub(crate) controllers: Arc<Controllers>,
     pub(crate) images: Images,
     pub(crate) volumes: Volumes,
@@ -110,8 +108,9 @@ impl Host {
             unmanaged_changed: Notify::new(),
             journal,
             refused: watch::Sender::default(),
-            trouble: watch::Sender::new(damage.clone()),
-            damage,
+            problems: watch::Sender::new(
+                (!damage.is_empty()).then_some((HostProblem::JournalDamaged, damage)).into_iter().collect(),
+            ),
             controllers,
             images,
             volumes,

@@ -185,7 +185,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     let host = &agent.host;
     let mut sent = Sent::default();
     let (mut measured, mut probes) = (host.measured.subscribe(), host.probes.subscribe());
-    let (mut unmanaged, mut trouble) = (host.unmanaged.subscribe(), host.trouble.subscribe());
+    let (mut unmanaged, mut trouble) = (host.unmanaged.subscribe(), host.problems.subscribe());
     let (mut pools, mut backups) = (host.pools.seen.subscribe(), host.backups.watch());
     // Sent once in every session.
     unmanaged.mark_changed();

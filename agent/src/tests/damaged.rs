@@ -21,7 +21,8 @@ async fn a_damaged_record_holds_up_nobody() {
     let file = record.display().to_string();
     let names_it = |state: &mut fake::State| {
         let capabilities = state.hellos.last()?.capabilities.as_ref()?;
-        capabilities.trouble.contains(&file).then_some(())
+        let has_kind = capabilities.problems == [i32::from(dunlin_proto::v1::HostProblem::JournalDamaged)];
+        (has_kind && capabilities.trouble.contains(&file)).then_some(())
     };
     fake.until("the host in trouble", names_it).await;
     let unknown =

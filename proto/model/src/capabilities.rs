@@ -1,11 +1,14 @@
 //! What a host can do. Everything here was tried on the host, not assumed, and says how it was found out.
 
+mod problem;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::problem::HostProblem;
 use crate::local_pool::is_local;
 use crate::{HostId, Level, Name, PoolId};
 
@@ -47,6 +50,9 @@ pub struct HostCapabilities {
     /// What keeps the agent from working, such as a full disk; empty if there is no problem.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trouble: String,
+    /// The kinds of the problems in `trouble`. Empty below feature level 4.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub problems: BTreeSet<HostProblem>,
     /// Disks that were set aside because their VMs continued elsewhere without them, at most 64: their files in the
     /// agent's `set-aside` folder, and the size of each, MiB. A disk that is about to be set aside is listed under
     /// the name of its VM and its own.
@@ -60,9 +66,6 @@ pub struct HostCapabilities {
 /// Most disks set aside that a host reports. If there are more, it reports the rest once some of these are removed.
 pub const SET_ASIDE_TOLD_MAX: usize = 64;
 
-/// How [`HostCapabilities::trouble`] begins if the agent's disk is full or read-only.
-pub const DISK_TROUBLE: &str = "the disk of ";
-
 /// Most images that a host reports, those used last. Without the others the scheduler only scores the host a little lower.
 pub const IMAGES_TOLD_MAX: usize = 64;
 
@@ -71,12 +74,6 @@ impl HostCapabilities {
     #[must_use]
     pub fn driver(&self, name: DriverName) -> Option<&DriverCapabilities> {
         self.drivers.iter().find(|driver| driver.name == name)
-    }
-
-    /// Has the agent room to store what it has to keep about one more VM?
-    #[must_use]
-    pub fn takes_vms(&self) -> bool {
-        !self.trouble.starts_with(DISK_TROUBLE)
     }
 
     /// Free space of the host's own storage, to which migrations copy disks, and how much of it is left free if another host will do, MiB.
@@ -99,6 +96,9 @@ impl HostCapabilities {
         if self.pools.values().any(|pool| pool.damage_met.is_some()) {
             return Level::BACKUP_DAMAGE;
         }
+        if !self.problems.is_empty() {
+            return Level::PROBLEM_KINDS;
+        }
         if !self.trouble.is_empty() {
             return Level::HOST_TROUBLE;
         }
@@ -120,6 +120,9 @@ impl HostCapabilities {
     /// The same, without what cannot be read at that level. There a driver that is away has no accelerator that works.
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
+        if level < Level::PROBLEM_KINDS {
+            self.drop_problem_kinds();
+        }
         if level < Level::HOST_TROUBLE {
             self.trouble.clear();
         }

@@ -32,6 +32,7 @@ impl v1::HostCapabilities {
     #[must_use]
     pub fn known(mut self) -> Self {
         self.drivers.retain(|driver| v1::DriverName::try_from(driver.name).is_ok());
+        self.problems.retain(|problem| v1::HostProblem::try_from(*problem).is_ok());
         for driver in &mut self.drivers {
             driver.powers.retain(|power| v1::DriverPower::try_from(*power).is_ok());
             driver.accels.retain(|probe| v1::Accel::try_from(probe.accel).is_ok());
@@ -59,6 +60,7 @@ mod capabilities {
         images,
         drivers,
         trouble,
+        problems,
         set_aside,
         pools,
     });
@@ -72,6 +74,8 @@ mod capabilities {
     records!(DriverCapabilities { name, version, accels, machines, cpu_models, powers, away });
 
     choices!(Accel { Kvm, Tcg, Simulated, Container, Uml, Hypervisor });
+
+    choices!(HostProblem { DiskFull, DiskReadOnly, DiskUnreachable, JournalUnwritable, JournalDamaged });
 
     records!(AccelProbe { accel, usable, evidence });
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::capabilities::{
-    Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, HostCapabilities, HostPool, Lun,
+    Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, HostCapabilities, HostPool, HostProblem,
+    Lun,
 };
 use dunlin_model::host::{Host, HostPhase, HostSpec, HostStatus, Reserved, Stranger};
 use dunlin_model::{HostId, Name, PoolId, VmId, VolumeId};
@@ -92,11 +93,19 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
     let texts = (words(), words(), words(), words(), words(), words());
     let sizes = any::<(u32, u64, u64)>();
     let images = btree_set("[0-9a-f]{64}", 0..3);
+    let kinds = vec![
+        HostProblem::DiskFull,
+        HostProblem::DiskReadOnly,
+        HostProblem::DiskUnreachable,
+        HostProblem::JournalUnwritable,
+        HostProblem::JournalDamaged,
+    ];
+    let texts = (texts, btree_set(select(kinds), 0..3));
     let files = (images, btree_map("[a-z0-9.-]{1,12}", any::<u64>(), 0..3), pools());
     (texts, btree_set("[a-z0-9]{1,6}", 0..4), sizes, labels(), files, vec(driver(), 0..3)).prop_map(
         |(texts, cpu_features, (cpus, mem_mib, disk_free_mib), networks, files, drivers)| {
             let (images, set_aside, pools) = files;
-            let (hostname, arch, kernel, cpu_model, address, trouble) = texts;
+            let ((hostname, arch, kernel, cpu_model, address, trouble), problems) = texts;
             HostCapabilities {
                 hostname,
                 arch,
@@ -111,6 +120,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 images,
                 drivers,
                 trouble,
+                problems,
                 set_aside,
                 pools,
             }
