@@ -41,6 +41,7 @@ mod pool;
 mod pool_faults;
 mod pool_room;
 mod power;
+mod projects;
 mod provider;
 mod recover;
 mod released;
