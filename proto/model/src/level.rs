@@ -141,7 +141,7 @@ impl Level {
     /// Events that release 0.2 writes too have other texts.
     pub const EVENT_TEXTS: Self = Self(3);
 
-    /// Images and templates can belong to a project.
+    /// Images and templates can belong to a project, and the backups of a deleted project belong to none.
     pub const PROJECT_IMAGES: Self = Self(4);
     /// A disk from a backup refers to that backup by its uid, and counts with its real size.
     pub const BACKUP_UIDS: Self = Self(4);
