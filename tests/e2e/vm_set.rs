@@ -39,3 +39,27 @@ fn a_vm_is_changed_by_the_options_that_create_it() -> anyhow::Result<()> {
     ensure!(fleet.vm("web")?.spec.vnc.is_none(), "it still has a display");
     Ok(())
 }
+
+/// A change that waits for a restart says so, in the answer and in the status. A reboot then starts a new process that has it. Without a
+/// change the process stays.
+#[test]
+fn a_reboot_applies_what_waits_for_it() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    fleet.ok(&["vm", "create", "web", "--driver", "test", "--cpus", "1", "--start", "--wait"])?;
+    let first = fleet.vm("web")?.status.incarnation;
+    fleet.ok(&["vm", "reboot", "web", "--wait"])?;
+    assert_eq!(fleet.vm("web")?.status.incarnation, first);
+
+    let set = fleet.run(&["vm", "set", "web", "--cpus", "2"])?;
+    ensure!(
+        set.stderr.contains("needs a restart for the change of cpus: run `dunlin vm reboot web`"),
+        "{}",
+        set.stderr
+    );
+    assert_eq!(fleet.vm("web")?.status.needs_restart, ["cpus"]);
+    fleet.ok(&["vm", "reboot", "web", "--wait"])?;
+    let status = fleet.vm("web")?.status;
+    assert_eq!((status.phase, status.pending.len(), status.restarts), (VmPhase::Running, 0, 0));
+    ensure!(status.incarnation > first && status.needs_restart.is_empty(), "{status:?}");
+    Ok(())
+}

@@ -37,7 +37,8 @@ impl Retry {
 pub(super) fn step(halted: &Halted, desired: &Assignment) -> Step {
     let restarts = desired.spec.restart == RestartPolicy::OnCrash && matches!(desired.role, Role::Run { .. });
     match halted.halt.cause {
-        HaltCause::NoSpace | HaltCause::IoError => Step::Retry(Retry::of(halted)),
+        // Lost locks are only inferred, and a try through the same open file does no harm.
+        HaltCause::NoSpace | HaltCause::IoError | HaltCause::LocksLost => Step::Retry(Retry::of(halted)),
         HaltCause::Suspended if matches!(desired.role, Role::Run { wake: true, .. }) => Step::Resume,
         // Its end counts as a crash: the leader decides whether and where the VM is started again.
         HaltCause::InternalError if restarts => Step::Destroy,

@@ -260,6 +260,7 @@ fn halted_guests() {
     for (cause, on_crash, never, woken, adopted) in [
         (HaltCause::NoSpace, "retry", "retry", "retry", "retry"),
         (HaltCause::IoError, "retry", "retry", "retry", "retry"),
+        (HaltCause::LocksLost, "retry", "retry", "retry", "retry"),
         (HaltCause::InternalError, "kill", ".", "kill", "."),
         (HaltCause::Crashed, ".", ".", ".", "."),
         (HaltCause::Suspended, ".", ".", "go", "."),

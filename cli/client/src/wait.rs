@@ -82,8 +82,9 @@ pub fn vm_follows(change: &Change) -> Verdict {
         _ if change.deleted => Verdict::Missed("was deleted".to_owned()),
         _ if status.pending.is_empty() => Verdict::Reached,
         Some(built) if status.waits_for_restart() => {
-            Verdict::Missed(format!("has to be stopped and started: {}", built.note))
+            Verdict::Missed(format!("has to be restarted: {}", built.note))
         }
+        Some(built) if !built.note.is_empty() => Verdict::Going(50, built.note.clone()),
         _ => Verdict::Going(50, format!("changing {}", status.pending.join(", "))),
     }
 }
@@ -142,10 +143,11 @@ fn percent(phase: VmPhase) -> u64 {
     }
 }
 
-/// Why a VM that should run does not, although only a reset would help. None if its restart policy restarts it.
+/// Why a VM that should run does not, if only a reset or a restart would help. None if its restart policy restarts it.
 pub fn needs_reset(object: &Object) -> Option<String> {
     let Object::Vm(vm) = object else { return None };
-    let halted = vm.status.halted.as_ref().filter(|halted| halted.cause.is_crash())?;
+    let is_lasting = |cause: HaltCause| cause.is_crash() || cause == HaltCause::LocksLost;
+    let halted = vm.status.halted.as_ref().filter(|halted| is_lasting(halted.cause))?;
     let restarts = halted.cause == HaltCause::InternalError && vm.spec.restart == RestartPolicy::OnCrash;
     (vm.spec.power == Power::Running && !restarts).then(|| why(vm))
 }

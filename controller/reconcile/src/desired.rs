@@ -21,7 +21,7 @@ use super::migration::{ARRIVE_MAX_MS, receiving, since};
 use super::observed::{HostView, Observed, Sight};
 use super::unknown_guests::is_newer_than_backup;
 use super::vm::{has_process, is_current};
-use super::{backup, catalog, disk_move, snapshot, volume_names};
+use super::{backup, catalog, disk_move, reboot, snapshot, volume_names};
 
 /// The whole desired set of a host. None while the host cannot be seen: it is told nothing before it has reported everything.
 #[must_use]
@@ -311,7 +311,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
             task: task.metadata.uid,
             vm: order.vm,
             incarnation: order.incarnation,
-            act: act.clone(),
+            act: reboot::act_for_host(task),
             cancel: task.status.cancel || is_lost,
             snapshot: of_backup.flatten().or_else(|| snapshot::order(state, act)),
             backup,

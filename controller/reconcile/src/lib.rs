@@ -41,6 +41,9 @@ pub mod observed;
 mod placement;
 mod pool_drain;
 mod progress;
+mod reboot;
+#[cfg(test)]
+mod reboot_tests;
 pub(crate) mod record;
 mod recovery;
 mod snapshot;

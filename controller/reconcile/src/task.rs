@@ -7,7 +7,7 @@ use dunlin_model::{HostId, Timestamp};
 use dunlin_state::{Command, State};
 
 use super::progress::progress;
-use super::{Observed, backup, disk_move, drain, pool_drain, snapshot};
+use super::{Observed, backup, disk_move, drain, pool_drain, reboot, snapshot};
 
 /// How long a host may be Down before its tasks are given up, ms. An agent that was only restarted, or has to find a new
 /// leader, is back by then. Whoever waits should know after minutes, not days.
@@ -76,12 +76,14 @@ fn host_down(state: &State, task: &Task, now: Timestamp) -> Option<Option<Comman
 }
 
 fn act(state: &State, observed: &Observed, task: &Task) -> Option<Command> {
-    let order = state.order_of(task.metadata.uid)?;
+    let Some(order) = state.order_of(task.metadata.uid) else { return reboot::await_start(state, task) };
     let view = observed.sight(state, order.host);
     let report = match view {
         super::observed::Sight::Seen(view) => view.acts.get(&task.metadata.uid),
         _ => None,
     };
+    // For a cold reboot the host only shuts the guest down.
+    let report = report.filter(|report| !task.status.cold || report.phase != TaskPhase::Succeeded);
     if let Some(report) = report.filter(|report| report.phase.is_terminal()) {
         return progress(task, report.phase, report.progress_percent, &report.message);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::migration::MigrationPhase;
 use dunlin_model::observed::{EndCause, ObservedVm, Process, SavedFile};
-use dunlin_model::vm::{Power, SavedState, Vm, VmPhase};
+use dunlin_model::vm::{Halt, Power, SavedState, Vm, VmPhase};
 use dunlin_model::{HostId, Level, Name, VmId};
 use dunlin_state::command::FirmwareCopied;
 use dunlin_state::{Command, Seen, State};
@@ -86,6 +86,7 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
     let moves = has_moving_disk(state, vm);
     let rebuilt = is_rebuilt(state, view, vm, seen);
     let halt = seen.halt.clone().filter(|_| state.level() >= Level::HALTS);
+    let halt = halt.map(|halt| Halt { cause: halt.cause.at(state.level()), ..halt });
     let as_known = halt.as_ref().map(|halt| halt.cause) == vm.status.halted.as_ref().map(|known| known.cause);
     match &seen.process {
         Process::Running if vm.status.phase != VmPhase::Running || moved => say(Seen::Running { pid, vnc }),

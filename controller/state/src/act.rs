@@ -13,7 +13,7 @@ use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Name, PoolId, 
 use crate::draft::Draft;
 use crate::state::OrderFor;
 use crate::task::{begin, hold, next};
-use crate::vm::{kept, snapshot};
+use crate::vm::{kept, reboot, snapshot};
 use crate::{Rejected, host, migration};
 
 /// Allowed timeouts of a shutdown or reboot, s.
@@ -58,7 +58,8 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
             return Err(Invalid::new("spec.act", problem, allowed).into());
         }
     };
-    begin(draft, uid, name, spec, drained)
+    begin(draft, uid, name, spec, drained)?;
+    reboot::choose_kind(draft, uid)
 }
 
 fn refuse_kind(spec: &TaskSpec, kind: Kind) -> Result<(), Rejected> {

@@ -18,6 +18,7 @@ mod planners;
 mod pool_disks;
 mod pool_room;
 mod random;
+mod reboots;
 mod recovery;
 mod restored;
 mod rules;

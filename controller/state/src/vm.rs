@@ -4,6 +4,7 @@ mod adopt;
 pub(crate) mod kept;
 pub(crate) mod lost;
 mod observe;
+pub(crate) mod reboot;
 mod restore;
 pub(crate) mod snapshot;
 mod write;

@@ -149,7 +149,7 @@ fn disk_error(blocks: &Value, are_locks_lost: bool, name: impl Fn(&str) -> Optio
         let message = format!(
             "{what} keeps failing although its NFS server answers: the server has dropped the locks of this host, and the VM needs a restart"
         );
-        return Halt { cause: HaltCause::IoError, message };
+        return Halt { cause: HaltCause::LocksLost, message };
     }
     Halt {
         cause: HaltCause::IoError,
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(failed.cause, HaltCause::IoError);
         assert!(failed.message.starts_with("one of its disks (/d/disk0.raw)"), "{failed:?}");
         let lost = disk_error(&json!([block("disk1", "failed")]), true, name);
-        assert_eq!(lost.cause, HaltCause::IoError);
+        assert_eq!(lost.cause, HaltCause::LocksLost);
         assert!(lost.message.starts_with("disk data (/d/disk1.raw) keeps failing"), "{lost:?}");
         let lun = json!([{ "io-status": "failed", "inserted": { "node-name": "disk1", "file": "json:{}" } }]);
         assert!(disk_error(&lun, false, name).message.starts_with("disk data cannot be read or written"));

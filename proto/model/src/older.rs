@@ -32,6 +32,7 @@ impl Object {
             }
             Self::Vm(vm) => {
                 lower(&mut vm.spec, level);
+                vm.status.halted.iter_mut().for_each(|halted| halted.cause = halted.cause.at(level));
                 if let Some(built) = &mut vm.status.built {
                     *built = built.clone().into_inner().at(level).into();
                 }

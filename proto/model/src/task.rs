@@ -40,7 +40,8 @@ pub enum Act {
         /// Seconds until this is given up; the guest then keeps running.
         timeout_s: u64,
     },
-    /// Shut down the guest through its power button, and start it again in the same process.
+    /// Shut down the guest through its power button, and start it again: in the same process, or in a new one if a change of the VM is
+    /// pending.
     Reboot {
         /// Seconds until this is given up.
         timeout_s: u64,
@@ -228,6 +229,9 @@ pub struct TaskStatus {
     /// What was found in a storage pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Shared<Recovery>>,
+    /// Set for a reboot that starts a new process, because a change of the VM is pending.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cold: bool,
     /// When it started to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,

@@ -37,6 +37,7 @@ records!([default] TaskStatus {
     checked,
     disk_move,
     recovery,
+    cold,
 });
 
 records!(DiskMove { from, handed_over, linked });

@@ -115,6 +115,7 @@ records!([default] VmStatus {
     kept_disks,
     halted,
     same_macs,
+    needs_restart,
     kept_in_pools,
     disk_sizes_mib,
     restore_notes,
@@ -133,7 +134,7 @@ records!(ClonedDisk { image, size_mib });
 
 records!(SameMac { mac, network, vm });
 
-choices!(HaltCause { NoSpace, IoError, InternalError, Crashed, Suspended });
+choices!(HaltCause { NoSpace, IoError, InternalError, Crashed, Suspended, LocksLost });
 
 records!(Halt { cause, message });
 

@@ -77,6 +77,7 @@ pub(crate) fn task() -> BoxedStrategy<Task> {
                 phase,
                 progress_percent,
                 cancel,
+                cold: !cancel,
                 message,
                 drain,
                 checked: checked.map(BackupId),

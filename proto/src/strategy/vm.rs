@@ -177,6 +177,7 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
             let (incarnation, [continues, firmware_incarnation], restarts) = counts;
             let (reason, message, pid, vnc, saved, chosen, built, pending, guest) = seen;
             VmStatus {
+                needs_restart: left_in.iter().map(|name| format!("disks[{name}]")).collect(),
                 phase,
                 host: host.map(HostId),
                 host_name,
@@ -255,8 +256,8 @@ fn halted() -> impl Strategy<Value = Halted> {
 }
 
 pub(super) fn halt() -> impl Strategy<Value = Halt> {
-    use HaltCause::{Crashed, InternalError, IoError, NoSpace, Suspended};
-    (select(vec![NoSpace, IoError, InternalError, Crashed, Suspended]), words())
+    use HaltCause::{Crashed, InternalError, IoError, LocksLost, NoSpace, Suspended};
+    (select(vec![NoSpace, IoError, InternalError, Crashed, Suspended, LocksLost]), words())
         .prop_map(|(cause, message)| Halt { cause, message })
 }
 

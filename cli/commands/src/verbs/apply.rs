@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::applying::{How, each, in_turn, is_needed};
 use super::files::{self, Document};
-use super::{Session, host};
+use super::{Session, host, vm_set};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{self, progress::Progress};
@@ -101,6 +101,7 @@ pub async fn run(session: &Session, asked: &ApplyArgs) -> Result<(), Failure> {
     })
     .await;
     drop(progress);
+    vm_set::tell_restarts(session, &applied).await;
     // Objects that were applied before an error are printed too.
     match (session.format, applied.as_slice()) {
         (Format::Table | Format::Wide, _) => {}

@@ -59,7 +59,7 @@ pub enum VmVerb {
     /// Force VMs off immediately; they stay, with their disks, but a saved VM loses its saved memory
     #[command(visible_alias = "power-off")]
     Destroy(VmEndChoice),
-    /// Shut down a VM and start it again
+    /// Shut down a VM and start it again, with the changes that wait for a restart
     Reboot {
         #[command(flatten)]
         act: VmActArgs,
@@ -77,7 +77,7 @@ pub enum VmVerb {
     Save(VmActArgs),
     /// Start a saved VM from its saved memory, or restore a VM from a backup
     Restore(RestoreArgs),
-    /// Back up the disks and the configuration of VMs while they run
+    /// Back up the disks and the configuration of VMs while they run; for the state of the cluster see `dunlin backup`
     Backup(BackupArgs),
     /// List backups of one VM or of all VMs, the oldest first
     Backups(BackupsArgs),

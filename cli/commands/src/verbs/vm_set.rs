@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dunlin_model::vm::{Cdrom, Disk, DiskLimits, Nic, NicLimits, Vm, VmSpec, VmStatus, Vnc};
-use dunlin_model::{Invalid, Kind, Labels, Name, Object};
+use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_limit};
@@ -10,7 +10,7 @@ use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
 use super::without_flags::WithoutFlags;
 use super::{Session, size};
-use crate::args::{WaitArgs, once};
+use crate::args::{Format, WaitArgs, once};
 use crate::failure::Failure;
 use crate::{output, wait};
 
@@ -101,10 +101,35 @@ pub(super) async fn follow(
     what: &str,
 ) -> Result<(), Failure> {
     if !asked.wait {
-        return output::done(session.format, what, &vm);
+        output::done(session.format, what, &vm)?;
+        tell_restarts(session, std::slice::from_ref(&vm)).await;
+        return Ok(());
     }
     let vm = wait::until(&session.fleet, asked, vm, wait::vm_follows).await?;
     output::done(session.format, what, &vm)
+}
+
+/// Says which changes of these objects wait for a restart of their VM.
+pub(super) async fn tell_restarts(session: &Session, changed: &[Object]) {
+    let waiting = changed.iter().filter_map(|object| match object {
+        Object::Vm(vm) if !vm.status.needs_restart.is_empty() => Some(vm),
+        _ => None,
+    });
+    let waiting: Vec<&Vm> = waiting.collect();
+    // JSON and YAML have it in the status.
+    if waiting.is_empty() || !matches!(session.format, Format::Table | Format::Wide) {
+        return;
+    }
+    let reboot_applies = session.fleet.refuse_newer(Level::COLD_REBOOTS).await.is_ok();
+    for vm in waiting {
+        let (name, fields) = (&vm.metadata.name, vm.status.needs_restart.join(", "));
+        let how = if reboot_applies {
+            format!("run `dunlin vm reboot {name}`")
+        } else {
+            "stop and start it".to_owned()
+        };
+        output::remark(&format!("vm {name} needs a restart for the change of {fields}: {how}"));
+    }
 }
 
 /// Refuses names of devices that do not exist. Otherwise a typing error would change nothing and still report success.

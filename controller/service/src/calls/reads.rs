@@ -66,6 +66,9 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     shown.redact();
     if let Object::Vm(vm) = &mut shown {
         vm.status.same_macs = state.same_macs(vm);
+        let host = vm.status.host.and_then(|host| state.host(host));
+        vm.status.needs_restart =
+            vm.needs_restart(host.and_then(|host| host.status.capabilities.driver(vm.spec.driver)));
     }
     if let Object::Project(project) = &mut shown {
         project.status.used = state.used(&project.metadata.name);

@@ -4,6 +4,7 @@
 //! assumed still holds is checked when the command is applied.
 
 mod cloning;
+mod doomed;
 mod hidden;
 mod merging;
 mod needs;
@@ -252,6 +253,7 @@ fn migrate(asked: &Move, state: &State) -> Result<Write, Fault> {
         return Err(Invalid::new("spec.vm_name", "is missing", "the VM to move").into());
     }
     let vm = find(state, Kind::Vm, &asked.vm)?;
+    doomed::refuse_migration(state, VmId(vm.uid()), asked.to.as_ref())?;
     let spec = MigrationSpec {
         vm: VmId(vm.uid()),
         vm_name: vm.name().clone(),
@@ -321,6 +323,9 @@ fn start_task(kind: Kind, name: &str, act: &Act, state: &State) -> Result<Write,
     }
     let target = find(state, kind, name)?;
     let (uid, name) = (target.uid(), target.name().clone());
+    if *act == Act::Save {
+        doomed::refuse_save(state, VmId(uid))?;
+    }
     let task = generated(&name, act.as_str());
     Ok(Write::CreateTask {
         uid: TaskId(mint::uuid()),

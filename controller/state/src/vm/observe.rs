@@ -8,7 +8,7 @@ use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartP
 use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, VmId};
 
-use super::{RESTARTS_MAX, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, unbind};
+use super::{RESTARTS_MAX, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot, unbind};
 use crate::command::{FirmwareCopied, Seen};
 use crate::disks::{firmware, untie, volume};
 use crate::draft::Draft;
@@ -142,12 +142,7 @@ pub(crate) fn observe(
         Seen::Running { pid, vnc } => runs(draft, &mut vm, VmEvent::Running, *pid, vnc.clone())?,
         Seen::Paused { pid, vnc } => runs(draft, &mut vm, VmEvent::Paused, *pid, vnc.clone())?,
         Seen::Halted { pid, vnc, halt } => halted(draft, &mut vm, *pid, vnc.clone(), halt)?,
-        Seen::PoweredOff => {
-            set_power_spec(&mut vm, Power::Stopped);
-            enter(draft, &mut vm, VmEvent::Ended)?;
-            unbind(&mut vm);
-            note(draft, &vm, EventLevel::Normal, "VmPoweredOff", "the guest powered itself off");
-        }
+        Seen::PoweredOff => powered_off(draft, &mut vm)?,
         Seen::Stopped => stopped(draft, &mut vm, "its process was ended as asked")?,
         Seen::Interrupted { message } => stopped(draft, &mut vm, message)?,
         Seen::Saved(saved) => {
@@ -319,6 +314,18 @@ fn halted(
     }
     let (since, wake) = before.map_or((draft.now(), false), |before| (before.since, before.wake));
     vm.status.halted = Some(Halted { cause: halt.cause, message: halt.message.clone(), since, wake });
+    Ok(())
+}
+
+/// The guest has powered off. It stays off, unless that was the first half of a cold reboot.
+fn powered_off(draft: &mut Draft, vm: &mut Vm) -> Result<(), Rejected> {
+    if reboot::take_power_off(draft, vm) {
+        return stopped(draft, vm, "the guest powered off for a reboot, and is started as a new process");
+    }
+    set_power_spec(vm, Power::Stopped);
+    enter(draft, vm, VmEvent::Ended)?;
+    unbind(vm);
+    note(draft, vm, EventLevel::Normal, "VmPoweredOff", "the guest powered itself off");
     Ok(())
 }
 

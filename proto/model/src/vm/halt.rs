@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{Level, Timestamp};
 
 /// Why a VM is halted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -20,9 +20,18 @@ pub enum HaltCause {
     Crashed,
     /// The guest has suspended itself to memory. It wakes up by itself, or with `resume`.
     Suspended,
+    /// A disk on NFS keeps failing although its server answers, as after the server has dropped the locks of the host. Only a new process
+    /// helps.
+    LocksLost,
 }
 
 impl HaltCause {
+    /// The cause as a cluster or a client at that level knows it.
+    #[must_use]
+    pub fn at(self, level: Level) -> Self {
+        if self == Self::LocksLost && level < Level::LOST_LOCKS { Self::IoError } else { self }
+    }
+
     /// Does the guest continue by itself once the problem is solved?
     #[must_use]
     pub const fn is_of_disks(self) -> bool {
@@ -43,6 +52,7 @@ impl HaltCause {
             Self::IoError => "repair the disk or the connection to it; the VM then continues by itself",
             Self::InternalError | Self::Crashed => "run `dunlin vm reset`, or stop and start the VM",
             Self::Suspended => "wake it up with `dunlin vm resume`",
+            Self::LocksLost => "restart the VM: run `dunlin vm destroy`, then `dunlin vm start`",
         }
     }
 }
@@ -55,6 +65,7 @@ impl fmt::Display for HaltCause {
             Self::InternalError => "InternalError",
             Self::Crashed => "Crashed",
             Self::Suspended => "Suspended",
+            Self::LocksLost => "LocksLost",
         })
     }
 }

@@ -36,6 +36,7 @@ pub mod network_disk;
 pub mod nic;
 pub mod placement;
 mod reach;
+mod restart;
 mod secrets;
 pub mod sector;
 mod shareable;
@@ -133,9 +134,12 @@ pub struct VmStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub built: Option<Shared<Built>>,
     /// Fields of the spec that the running process does not have yet, by their paths below `spec`. Those that cannot
-    /// change while the VM runs wait until it is stopped and started; `built.note` says why.
+    /// change while the VM runs wait until it is rebooted, or stopped and started; `built.note` says why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<String>,
+    /// Those fields in `pending` that take effect only with a restart. Determined when the VM is read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs_restart: Vec<String>,
     /// The saved memory, if the phase is Saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<SavedState>,
@@ -300,8 +304,8 @@ impl VmStatus {
     /// started.
     #[must_use]
     pub fn waits_for_restart(&self) -> bool {
-        let note = self.built.as_ref().map_or("", |built| built.note.as_str());
-        !self.pending.is_empty() && self.pending.iter().all(|field| note.contains(&format!("{field}: ")))
+        let is_given_up = |field: &String| self.built.as_ref().is_some_and(|built| built.has_given_up(field));
+        !self.pending.is_empty() && self.pending.iter().all(is_given_up)
     }
 }
 

@@ -1,0 +1,38 @@
+//! Refuses requests that the state would accept, but that are known to fail on the host, or to make other work fail there.
+
+use dunlin_model::host::Host;
+use dunlin_model::vm::MachineType;
+use dunlin_model::{ErrorCode, Fault, Name, VmId};
+use dunlin_state::State;
+
+/// Refuses to save a VM whose process has the data of a backup that is being made.
+pub(super) fn refuse_save(state: &State, vm: VmId) -> Result<(), Fault> {
+    let Some(vm) = state.vm(vm) else { return Ok(()) };
+    let Some(backup) = state.backup_in_process(vm) else { return Ok(()) };
+    let message = format!(
+        "VM {} is being backed up (backup {backup}), which would fail with its process; save it afterwards, or cancel the backup",
+        vm.metadata.name
+    );
+    Err(Fault::new(ErrorCode::WrongState, message))
+}
+
+/// Refuses to migrate a `microvm` to the host `to` if that has another release of QEMU.
+pub(super) fn refuse_migration(state: &State, vm: VmId, to: Option<&Name>) -> Result<(), Fault> {
+    let Some(vm) = state.vm(vm).filter(|vm| vm.spec.machine == MachineType::Microvm) else { return Ok(()) };
+    let release = |host: &Host| {
+        let release = host.status.capabilities.driver(vm.spec.driver)?.microvm_release()?;
+        Some((host.metadata.name.clone(), release.to_owned()))
+    };
+    let source = vm.status.host.and_then(|host| state.host(host)).and_then(release);
+    let destination = state.hosts().find(|host| Some(&host.metadata.name) == to).and_then(release);
+    match source.zip(destination) {
+        Some(((from, here), (to, there))) if here != there => {
+            let message = format!(
+                "VM {} is a microvm, which does not migrate between releases of QEMU: host {from} has {here}, and host {to} has {there}",
+                vm.metadata.name
+            );
+            Err(Fault::new(ErrorCode::Unsupported, message))
+        }
+        _ => Ok(()),
+    }
+}
