@@ -17,11 +17,10 @@ pub(crate) fn choose_kind(draft: &mut Draft, uid: TaskId) -> Result<(), Rejected
     if !matches!(task.spec.act, Act::Reboot { .. }) || draft.state.level() < Level::COLD_REBOOTS {
         return Ok(());
     }
-    let vm = draft.take::<Vm>(VmId(task.spec.uid))?;
-    if vm.status.pending.is_empty() {
+    let Some(vm) = draft.state.vm(VmId(task.spec.uid)).filter(|vm| !vm.status.pending.is_empty()) else {
         return Ok(());
-    }
-    if let Some(what) = needs_process(draft.state, &vm) {
+    };
+    if let Some(what) = needs_process(draft.state, vm) {
         let (name, fields) = (&vm.metadata.name, vm.status.pending.join(", "));
         let message = format!(
             "VM {name} {what}, and a reboot would end its process to change {fields}; try again afterwards"
