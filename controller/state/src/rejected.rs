@@ -37,6 +37,11 @@ impl Rejected {
         Self::new(ErrorCode::NotFound, format!("no {noun} has the uid {uid}"))
     }
 
+    /// Says which of several new objects is refused.
+    pub(crate) fn of_object(self, position: usize) -> Self {
+        Self { message: format!("objects[{position}]: {}", self.message), ..self }
+    }
+
     /// Adds a hint about other objects to [`Self::not_found`]. The service removes it for callers who may not see them.
     #[must_use]
     pub fn hint(self, hint: &str) -> Self {

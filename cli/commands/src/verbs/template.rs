@@ -25,7 +25,7 @@ const SNAPSHOT_WAIT: WaitArgs = WaitArgs { wait: true, wait_s: 300, since: None 
 #[derive(Debug, Subcommand)]
 pub enum TemplateVerb {
     /// Create a template from a VM, or the next version of one that exists; the VM keeps running
-    Create(TemplateCreateArgs),
+    Create(Box<TemplateCreateArgs>),
     /// List templates
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -66,7 +66,7 @@ pub struct TemplateCreateArgs {
 pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
     match verb {
         TemplateVerb::Create(args) => {
-            let args = with_project(session, args).await?;
+            let args = with_project(session, *args).await?;
             image::done(session, "created", &create(session, &args).await?)
         }
         TemplateVerb::List(args) => listing::run(session, Kind::Template, &args).await,

@@ -39,7 +39,7 @@ pub(super) async fn upload(
     let first = first.ok_or_else(|| cut_short("it named a volume or an image"))?;
     let v1::UploadVolumeRequest { volume, offset, data, image } = first;
     let becomes = match image {
-        Some(image) => Becomes::Image(read(image, "image")?),
+        Some(image) => Becomes::Image(Box::new(read(image, "image")?)),
         None => Becomes::Volume(volume),
     };
     let rest = client.map(|message| message.map(|message| message.data).or_fault());
@@ -59,7 +59,7 @@ pub(super) fn messages(
     let UploadQuery { becomes, offset } = asked;
     let (volume, image) = match becomes {
         Becomes::Volume(volume) => (volume, None),
-        Becomes::Image(image) => (String::new(), Some(image.into())),
+        Becomes::Image(image) => (String::new(), Some((*image).into())),
     };
     let first = v1::UploadVolumeRequest { volume, offset, data: Vec::new(), image };
     let rest = data.filter_map(|piece| async move {

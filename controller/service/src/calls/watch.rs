@@ -241,7 +241,7 @@ impl Watching {
                 (true, false) => self.send(*revision, moved, true),
                 // The changed object itself follows below, as it is now.
                 (false, true) if moved.uid() != object.uid() || moved.kind() != object.kind() => {
-                    self.send(*revision, moved, false)
+                    self.send(*revision, moved, false);
                 }
                 _ => {}
             }

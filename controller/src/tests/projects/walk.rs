@@ -78,7 +78,7 @@ impl Probe {
         for (target, twin) in targets(site, self.expect) {
             let answer = self.send(client, &target).await;
             let mut fault = |what: &str| {
-                faults.push(format!("{} {} {target}: {what}: {}", self.method, self.path, answer.text))
+                faults.push(format!("{} {} {target}: {what}: {}", self.method, self.path, answer.text));
             };
             if answer.text.contains(SECRET) {
                 fault("shows the other project");

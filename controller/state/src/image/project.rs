@@ -33,10 +33,7 @@ pub(crate) fn refuse_foreign(state: &State, write: &Write) -> Result<(), Rejecte
             refuse_new(state, spec, &BTreeSet::new())
         }
         Write::CreateVms { vms } => vms.iter().enumerate().try_for_each(|(at, NewVm { spec, .. })| {
-            refuse_new(state, spec, &BTreeSet::new()).map_err(|rejected| {
-                let message = format!("objects[{at}]: {}", rejected.message);
-                Rejected { message, ..rejected }
-            })
+            refuse_new(state, spec, &BTreeSet::new()).map_err(|rejected| rejected.of_object(at))
         }),
         Write::UpdateVm { uid, spec, .. } => {
             refuse_new(state, spec, &state.vm(*uid).map(|vm| vm.spec.images()).unwrap_or_default())

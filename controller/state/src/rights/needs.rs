@@ -45,11 +45,19 @@ pub struct Asked<'a> {
     /// The existing object that a new one is for, such as the VM of a snapshot. To callers who may not see it, it does not exist.
     behind: Option<&'a Object>,
     /// Backups that new disks are made from. That takes the right to change them, because the disks have their data.
-    backups: Vec<&'a Object>,
+    backups: Vec<UsedBackup<'a>>,
     /// Rights that others get by the write. Its caller must have all of them.
     gives: Vec<(RoleRule, Scope<'a>)>,
     /// This user may do it without any right, with a token that is not restricted.
     own: Option<UserId>,
+}
+
+/// A backup that a new disk is made from.
+#[derive(Clone, Debug)]
+struct UsedBackup<'a> {
+    backup: &'a Object,
+    /// The position of its VM, in a write that creates several.
+    position: Option<usize>,
 }
 
 impl<'a> Asked<'a> {
@@ -127,9 +135,10 @@ impl<'a> Asked<'a> {
         for Need { verb, kind, scope } in &self.more {
             grants.check(*verb, *kind, *scope)?;
         }
-        for backup in &self.backups {
+        for UsedBackup { backup, position } in &self.backups {
             if !grants.knows(state, backup) {
-                return Err(Rejected::not_found(Kind::Backup, backup.name().as_str()));
+                let missing = Rejected::not_found(Kind::Backup, backup.name().as_str());
+                return Err(position.iter().fold(missing, |missing, at| missing.of_object(*at)));
             }
             grants.check(Verb::Update, Kind::Backup, state.scope_of(backup))?;
         }
@@ -293,7 +302,13 @@ impl State {
         let main = vms.first().map_or(Scope::Fleet, |vm| Scope::Project(&vm.spec.project));
         let asked = Asked::new(Verb::Create, Kind::Vm, main, &format_args!("{} VMs", vms.len()));
         let reaches = vms.iter().find_map(|vm| reaches(&vm.spec, None, vm.own_uid));
-        let backups = vms.iter().flat_map(|vm| self.backups_for(&vm.spec, None)).collect();
+        let backups = vms
+            .iter()
+            .enumerate()
+            .flat_map(|(at, vm)| {
+                self.backups_for(&vm.spec, None).map(move |used| UsedBackup { position: Some(at), ..used })
+            })
+            .collect();
         Asked { more: vms.iter().skip(1).map(need).collect(), backups, reaches, ..asked }
     }
 
@@ -303,13 +318,14 @@ impl State {
         &'a self,
         spec: &'a VmSpec,
         stored: Option<&'a VmSpec>,
-    ) -> impl Iterator<Item = &'a Object> {
+    ) -> impl Iterator<Item = UsedBackup<'a>> {
         let had = move |disk: &Disk| {
             let is_same = |had: &Disk| had.name == disk.name && had.source == disk.source;
             stored.is_some_and(|stored| stored.disks.iter().any(is_same))
         };
         let new = spec.disks.iter().filter(move |disk| !had(disk)).filter_map(Disk::backup);
-        new.filter_map(move |from| self.object_named(Kind::Backup, &from.name)).map(|backup| &**backup)
+        new.filter_map(move |from| self.object_named(Kind::Backup, &from.name))
+            .map(|backup| UsedBackup { backup, position: None })
     }
 
     fn asked_of_migration_cancel(&self, uid: MigrationId) -> Asked<'_> {

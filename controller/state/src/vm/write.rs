@@ -69,10 +69,7 @@ pub(crate) fn create(
 /// Creates all VMs, or none if one is refused. The error says which.
 pub(crate) fn create_all(draft: &mut Draft, vms: &[NewVm]) -> Result<(), Rejected> {
     for (at, NewVm { uid, own_uid, name, labels, spec }) in vms.iter().enumerate() {
-        create(draft, *uid, *own_uid, name, labels, spec).map_err(|rejected| {
-            let message = format!("objects[{at}]: {}", rejected.message);
-            Rejected { message, ..rejected }
-        })?;
+        create(draft, *uid, *own_uid, name, labels, spec).map_err(|rejected| rejected.of_object(at))?;
     }
     Ok(())
 }

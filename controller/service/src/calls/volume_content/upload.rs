@@ -47,7 +47,7 @@ pub enum Becomes {
     /// The volume with this name or uid.
     Volume(String),
     /// An image in the storage pool that this spec names.
-    Image(ImageSpec),
+    Image(Box<ImageSpec>),
 }
 
 /// Passes uploaded data on to a host that has the storage pool. Any controller can be called. Without data, the host says how much it has.
@@ -77,7 +77,7 @@ async fn upload_here(
     let name = match &asked.becomes {
         Becomes::Volume(name) => name,
         Becomes::Image(image) => {
-            return pool_images::upload(node, caller, (image, asked.offset), data).await;
+            return pool_images::upload(node, caller, (image.as_ref(), asked.offset), data).await;
         }
     };
     let view = node.replica.read();

@@ -17,6 +17,9 @@ use crate::tests::projects::site::LAST;
 
 pub(super) const MEDIA_TYPE: &str = "application/grpc";
 
+/// A patch that fits every kind.
+const LABELLING: &str = r#"{"metadata": {"labels": {"taken": "yes"}}}"#;
+
 type Requests = Vec<(Expect, Body)>;
 
 /// A request with these fields, in which `$target` is the name or uid that it is aimed at.
@@ -66,8 +69,11 @@ pub(super) fn probes(site: &Site) -> Vec<Probe> {
     calls.sort_by_key(|call| (call == "Access/Logout", call.clone()));
     let mut probes = Vec::new();
     for call in calls {
-        let requests =
-            of_objects(site, &call).or_else(|| of_acts(&call)).unwrap_or_else(|| of_cluster(&call));
+        let requests = of_objects(site, &call)
+            .or_else(|| of_new_objects(&call))
+            .or_else(|| of_acts(&call))
+            .or_else(|| of_data(&call))
+            .unwrap_or_else(|| of_cluster(&call));
         let path = format!("/dunlin.v1.{call}");
         let probe = |(expect, body)| Probe {
             method: Method::POST,
@@ -81,17 +87,13 @@ pub(super) fn probes(site: &Site) -> Vec<Probe> {
     probes
 }
 
-/// The calls that take objects of any kind.
+/// The calls that read or change objects of any kind.
 fn of_objects(site: &Site, call: &str) -> Option<Requests> {
     let secret = |verb| {
         Kind::ALL.into_iter().filter(move |kind| {
             (verb == Verb::Read || kind.takes(verb)) && secret_object(site, *kind).is_some()
         })
     };
-    let created = Kind::ALL.into_iter().filter(|kind| kind.takes(Verb::Create) && *kind != Kind::Migration);
-    let created = created
-        .flat_map(|kind| creations(kind).into_iter().map(move |(expect, spec)| (kind, expect, new(&spec))));
-    let stolen = r#"{"metadata": {"labels": {"taken": "yes"}}}"#;
     Some(match call {
         "Fleet/Get" => secret(Verb::Read)
             .map(|kind| request!(Missing(kind), |target| GetRequest { kind: kind.to_wire(), name: target }))
@@ -110,7 +112,7 @@ fn of_objects(site: &Site, call: &str) -> Option<Requests> {
                 request!(Missing(kind), |target| PatchRequest {
                     kind: kind.to_wire(),
                     name: target,
-                    patch: stolen
+                    patch: LABELLING
                 })
             })
             .collect(),
@@ -120,6 +122,16 @@ fn of_objects(site: &Site, call: &str) -> Option<Requests> {
                 request!(MissingName(kind), |target| UpdateRequest { object: object(kind, &written, target) })
             })
             .collect(),
+        _ => return None,
+    })
+}
+
+/// The calls that create objects of any kind.
+fn of_new_objects(call: &str) -> Option<Requests> {
+    let created = Kind::ALL.into_iter().filter(|kind| kind.takes(Verb::Create) && *kind != Kind::Migration);
+    let created = created
+        .flat_map(|kind| creations(kind).into_iter().map(move |(expect, spec)| (kind, expect, new(&spec))));
+    Some(match call {
         "Fleet/Create" => created
             .map(|(kind, expect, written)| {
                 request!(expect, |target| CreateRequest { object: object(kind, &written, target) })
@@ -135,7 +147,7 @@ fn of_objects(site: &Site, call: &str) -> Option<Requests> {
             let existing = request!(Refused, |target| ApplyRequest {
                 kind: Kind::Vm.to_wire(),
                 name: target,
-                document: stolen
+                document: LABELLING
             });
             let new = created.map(|(kind, expect, written)| {
                 request!(expect, |target| ApplyRequest {
@@ -150,7 +162,7 @@ fn of_objects(site: &Site, call: &str) -> Option<Requests> {
             let one = move |name: &str| v1::ApplyRequest {
                 kind: Kind::Vm.to_wire(),
                 name: name.into(),
-                document: stolen.into(),
+                document: LABELLING.into(),
                 ..Default::default()
             };
             vec![request!(Clean, |target| ApplyManyRequest { documents: [one(target)] })]
@@ -159,7 +171,7 @@ fn of_objects(site: &Site, call: &str) -> Option<Requests> {
     })
 }
 
-/// The calls that are about one VM, or about its data.
+/// The calls that are about one VM.
 fn of_acts(call: &str) -> Option<Requests> {
     let of_vm = Missing(Kind::Vm);
     let clone = || v1::VmClone::from(VmClone::new("new".parse().unwrap()));
@@ -210,6 +222,14 @@ fn of_acts(call: &str) -> Option<Requests> {
             name: target,
             approve: true
         })],
+        _ => return None,
+    })
+}
+
+/// The calls that carry the data of guests, or explain them.
+fn of_data(call: &str) -> Option<Requests> {
+    let of_vm = Missing(Kind::Vm);
+    Some(match call {
         "Fleet/Console" => {
             let open = |vm: &str| v1::ConsoleOpen { vm: vm.into(), mode: 1, places: Vec::new() };
             vec![request!(of_vm, |target| ConsoleChunk { open: open(target) })]
