@@ -91,42 +91,6 @@ fn full(vm: u128, incarnation: u64) -> Record {
     }
 }
 
-/// A crash at any byte of a write leaves the old record. A record that is cut or changed anywhere later is recognised as damaged: it is
-/// never taken for another record, nor for none.
-#[test]
-fn torn_at_every_byte() {
-    let kept = Kept::new();
-    let (old, new) = (full(1, 4), full(1, 5));
-    kept.open().unwrap().0.write(&new).unwrap();
-    let bytes = fs::read(kept.file(new.vm)).unwrap();
-    assert_eq!(kept.open().unwrap().1, std::slice::from_ref(&new));
-
-    // Every byte of the content, and some of the padding behind it.
-    let said = bytes.trim_ascii_end().len();
-    let places = || (0..said).chain((said..bytes.len()).step_by(97));
-    kept.open().unwrap().0.write(&old).unwrap();
-    for cut in places() {
-        // As after a crash while the new content was written beside the old.
-        fs::write(durable::half_made(&kept.file(old.vm)), &bytes[..cut]).unwrap();
-        assert_eq!(kept.open().unwrap().1, std::slice::from_ref(&old), "cut at {cut}");
-    }
-    for cut in places() {
-        fs::write(kept.file(new.vm), &bytes[..cut]).unwrap();
-        assert!(!kept.problem(new.vm).unwrap().is_empty(), "cut at {cut}");
-    }
-    for at in places() {
-        let mut flipped = bytes.clone();
-        flipped[at] ^= 0x04;
-        fs::write(kept.file(new.vm), &flipped).unwrap();
-        match kept.problem(new.vm) {
-            // Only a space between tokens could change unnoticed, and there is none.
-            Ok(problem) => assert!(!problem.is_empty(), "a flipped bit at {at}"),
-            Err(JournalError::Version { .. }) => {}
-            Err(other) => panic!("{other}"),
-        }
-    }
-}
-
 /// Everything in a record of release 0.2 is read, and is written under the same names.
 #[test]
 fn a_record_of_release_0_2_stays_the_same() {
@@ -222,4 +186,44 @@ fn tombstones_are_bounded() {
     assert_eq!(kept.len(), 6);
     assert!(kept.contains(&here));
     assert_eq!(kept.iter().filter(|r| r.is_tombstone()).map(|r| r.generation).min(), Some(Revision(1003)));
+}
+
+mod long {
+    use super::*;
+
+    /// A crash at any byte of a write leaves the old record. A record that is cut or changed anywhere later is recognised as damaged: it is
+    /// never taken for another record, nor for none.
+    #[test]
+    fn torn_at_every_byte() {
+        let kept = Kept::new();
+        let (old, new) = (full(1, 4), full(1, 5));
+        kept.open().unwrap().0.write(&new).unwrap();
+        let bytes = fs::read(kept.file(new.vm)).unwrap();
+        assert_eq!(kept.open().unwrap().1, std::slice::from_ref(&new));
+
+        // Every byte of the content, and some of the padding behind it.
+        let said = bytes.trim_ascii_end().len();
+        let places = || (0..said).chain((said..bytes.len()).step_by(97));
+        kept.open().unwrap().0.write(&old).unwrap();
+        for cut in places() {
+            // As after a crash while the new content was written beside the old.
+            fs::write(durable::half_made(&kept.file(old.vm)), &bytes[..cut]).unwrap();
+            assert_eq!(kept.open().unwrap().1, std::slice::from_ref(&old), "cut at {cut}");
+        }
+        for cut in places() {
+            fs::write(kept.file(new.vm), &bytes[..cut]).unwrap();
+            assert!(!kept.problem(new.vm).unwrap().is_empty(), "cut at {cut}");
+        }
+        for at in places() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 0x04;
+            fs::write(kept.file(new.vm), &flipped).unwrap();
+            match kept.problem(new.vm) {
+                // Only a space between tokens could change unnoticed, and there is none.
+                Ok(problem) => assert!(!problem.is_empty(), "a flipped bit at {at}"),
+                Err(JournalError::Version { .. }) => {}
+                Err(other) => panic!("{other}"),
+            }
+        }
+    }
 }

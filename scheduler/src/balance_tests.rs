@@ -79,32 +79,6 @@ fn add_full_host(fleet: &mut Snapshot, mean_and_peak: (u64, u64), now_milli: u64
     }
 }
 
-/// Hosts of 8 CPUs are about 80 % busy with VMs that alternate between hours of idleness and hours with 3 CPUs. No host has room for the
-/// bursts of all its VMs, but migrations still help.
-#[test]
-fn a_tight_fleet_is_balanced() {
-    for seed in 1..=3 {
-        let mut dice = Dice::new(seed);
-        let mut fleet = empty_fleet();
-        let mut series = Series::new();
-        for _ in 0..8 {
-            let host = add_host(&mut fleet, 8, 64);
-            for _ in 0..4 {
-                let vm = add_vm(&mut fleet, host, (4, 8), (0, 0), None);
-                let mut bursts = dice.below(2) == 0;
-                let wanted = (0..DAY_SLOTS).map(|_| {
-                    bursts ^= dice.below(36) == 0;
-                    if bursts { 3_000 } else { 200 }
-                });
-                series.insert(vm, wanted.collect());
-            }
-        }
-        let unmet = |rule| replay(&fleet, &series, rule, &Budgets::default()).unmet_cpu_s;
-        let (none, balanced) = (unmet(Rule::None), unmet(Rule::Pain { level: Eagerness::default() }));
-        assert!(balanced * 100 < none * 65, "seed {seed}: {balanced} CPU-s unmet, and {none} without moves");
-    }
-}
-
 /// Two VMs begin to overload their host while another is idle. A balancer that runs every minute notices this after one minute, one that
 /// runs once in a slot after five, and the migration takes another minute.
 #[test]
@@ -217,4 +191,37 @@ fn a_promise_not_kept_is_not_repeated() {
     assert_eq!(judged(2_000), (Some(0), true));
     // Migrations that promise no gain, such as those of an evacuation, are not judged.
     assert_eq!(judged(0), (None, false));
+}
+
+mod long {
+    use super::*;
+
+    /// Hosts of 8 CPUs are about 80 % busy with VMs that alternate between hours of idleness and hours with 3 CPUs. No host has room for the
+    /// bursts of all its VMs, but migrations still help.
+    #[test]
+    fn a_tight_fleet_is_balanced() {
+        for seed in 1..=3 {
+            let mut dice = Dice::new(seed);
+            let mut fleet = empty_fleet();
+            let mut series = Series::new();
+            for _ in 0..8 {
+                let host = add_host(&mut fleet, 8, 64);
+                for _ in 0..4 {
+                    let vm = add_vm(&mut fleet, host, (4, 8), (0, 0), None);
+                    let mut bursts = dice.below(2) == 0;
+                    let wanted = (0..DAY_SLOTS).map(|_| {
+                        bursts ^= dice.below(36) == 0;
+                        if bursts { 3_000 } else { 200 }
+                    });
+                    series.insert(vm, wanted.collect());
+                }
+            }
+            let unmet = |rule| replay(&fleet, &series, rule, &Budgets::default()).unmet_cpu_s;
+            let (none, balanced) = (unmet(Rule::None), unmet(Rule::Pain { level: Eagerness::default() }));
+            assert!(
+                balanced * 100 < none * 65,
+                "seed {seed}: {balanced} CPU-s unmet, and {none} without moves"
+            );
+        }
+    }
 }

@@ -112,7 +112,7 @@ fn dunlin(
             let mut names = Vec::new();
             while !done.load(Ordering::Relaxed) {
                 let name = format!("f{run}-{caller}-{}", names.len());
-                create(&channels, caller + names.len(), &name).await?;
+                Box::pin(create(&channels, caller + names.len(), &name)).await?;
                 names.push(name);
             }
             Ok::<_, anyhow::Error>(names)

@@ -52,7 +52,6 @@ pub(crate) fn guest(run: Run) -> Guest {
         resumed_at_ms: None,
         halted: None,
         disk_move: None,
-        pool: None,
     }
 }
 

@@ -239,44 +239,6 @@ fn what_first_started_after_a_backup_is_left_alone() {
     assert_eq!(reason, Some("Outlived"), "{told:?}");
 }
 
-/// VMs that fit nowhere do not delay those behind them, however many they are, and each gets the reason once.
-#[test]
-fn those_without_a_place_hold_up_nobody() {
-    let mut fleet = Fleet::new(BalanceMode::Off);
-    let mut memory = Memory::default();
-    let create = |fleet: &mut Fleet, number: u128, mem_mib: u64| {
-        let spec = VmSpec { power: Power::Running, ..VmSpec::new(mem_mib) };
-        let (uid, name) = (VmId(Uuid::from_u128(number)), format!("vm{number}").parse().unwrap());
-        fleet.write(Write::CreateVm { uid, own_uid: false, name, labels: Labels::new(), spec });
-        uid
-    };
-    for number in 1_000..1_600 {
-        create(&mut fleet, number, 5_000);
-    }
-    let mut told = 0;
-    loop {
-        let commands = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
-        told += commands.len();
-        let Some((last, rest)) = commands.split_last() else { break };
-        rest.iter().for_each(|command| fleet.ok(command));
-        // One command of each step has no effect: it alone is proposed again.
-        if told < 600 {
-            memory.again(last);
-            told -= 1;
-        } else {
-            fleet.ok(last);
-        }
-    }
-    assert_eq!(told, 600);
-
-    let revision = fleet.state.cluster().unwrap().metadata.revision;
-    let spec = ClusterSpec { migrations_per_host: 3, ..ClusterSpec::default() };
-    fleet.write(Write::UpdateCluster { revision, labels: Labels::new(), spec });
-    let small = create(&mut fleet, 2_000, 16);
-    let bound = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
-    assert!(matches!(bound[..], [Command::BindVm { vm, .. }] if vm == small), "{bound:?}");
-}
-
 /// The host keeps the memory of a saved VM until somebody cuts the VM's power, and is told to delete it from then on.
 #[test]
 fn memory_that_was_given_up_is_dropped() {
@@ -295,4 +257,46 @@ fn memory_that_was_given_up_is_dropped() {
     assert_eq!(told(&fleet), (Role::Hold, false));
     fleet.write(Write::SetPower { uid: vm(0), power: Power::Stopped });
     assert_eq!(told(&fleet), (Role::Hold, true));
+}
+
+mod long {
+    use super::*;
+
+    /// VMs that fit nowhere do not delay those behind them, however many they are, and each gets the reason once.
+    #[test]
+    fn those_without_a_place_hold_up_nobody() {
+        let mut fleet = Fleet::new(BalanceMode::Off);
+        let mut memory = Memory::default();
+        let create = |fleet: &mut Fleet, number: u128, mem_mib: u64| {
+            let spec = VmSpec { power: Power::Running, ..VmSpec::new(mem_mib) };
+            let (uid, name) = (VmId(Uuid::from_u128(number)), format!("vm{number}").parse().unwrap());
+            fleet.write(Write::CreateVm { uid, own_uid: false, name, labels: Labels::new(), spec });
+            uid
+        };
+        for number in 1_000..1_600 {
+            create(&mut fleet, number, 5_000);
+        }
+        let mut told = 0;
+        loop {
+            let commands = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
+            told += commands.len();
+            let Some((last, rest)) = commands.split_last() else { break };
+            rest.iter().for_each(|command| fleet.ok(command));
+            // One command of each step has no effect: it alone is proposed again.
+            if told < 600 {
+                memory.again(last);
+                told -= 1;
+            } else {
+                fleet.ok(last);
+            }
+        }
+        assert_eq!(told, 600);
+
+        let revision = fleet.state.cluster().unwrap().metadata.revision;
+        let spec = ClusterSpec { migrations_per_host: 3, ..ClusterSpec::default() };
+        fleet.write(Write::UpdateCluster { revision, labels: Labels::new(), spec });
+        let small = create(&mut fleet, 2_000, 16);
+        let bound = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
+        assert!(matches!(bound[..], [Command::BindVm { vm, .. }] if vm == small), "{bound:?}");
+    }
 }

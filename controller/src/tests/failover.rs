@@ -99,7 +99,8 @@ async fn without_a_quorum_nothing_is_promised() {
     };
     let mut request = tonic::Request::new(create("db", Power::Stopped));
     request.set_timeout(std::time::Duration::from_secs(2));
-    let fault = soon("the write fails", cluster.client(1).create(request)).await.or_fault().unwrap_err();
+    let fault =
+        soon("the write fails", Box::pin(cluster.client(1).create(request))).await.or_fault().unwrap_err();
     assert!(fault.code.retryable(), "{fault:?}");
     let read = get(v1::Consistency::Linearizable);
     let fault = soon("the read fails", cluster.client(1).get(read)).await.or_fault().unwrap_err();

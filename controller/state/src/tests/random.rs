@@ -341,57 +341,61 @@ proptest! {
     }
 }
 
-/// The random commands reach every phase. Otherwise the property above would prove little.
-#[test]
-fn the_random_commands_get_everywhere() {
-    let mut reasons = std::collections::BTreeSet::new();
-    for seed in 0..140_u64 {
-        let mut fleet = Fleet::new(3);
-        let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        for _ in 0..300 {
-            random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-            let [.., c, b, a] = random.to_le_bytes();
-            fleet.now += 1_000;
-            let command = command(&fleet, (a, b, c));
-            let _ = fleet.try_apply(&command);
+mod long {
+    use super::*;
+
+    /// The random commands reach every phase. Otherwise the property above would prove little.
+    #[test]
+    fn the_random_commands_get_everywhere() {
+        let mut reasons = std::collections::BTreeSet::new();
+        for seed in 0..140_u64 {
+            let mut fleet = Fleet::new(3);
+            let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+            for _ in 0..300 {
+                random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
+                let [.., c, b, a] = random.to_le_bytes();
+                fleet.now += 1_000;
+                let command = command(&fleet, (a, b, c));
+                let _ = fleet.try_apply(&command);
+            }
+            reasons.extend(fleet.state.all::<Event>().map(|event| event.spec.reason.clone()));
+            assert!(fleet.state.time() >= Timestamp(1));
         }
-        reasons.extend(fleet.state.all::<Event>().map(|event| event.spec.reason.clone()));
-        assert!(fleet.state.time() >= Timestamp(1));
-    }
-    for reason in [
-        "VmCreated",
-        "VmScheduled",
-        "VmStarted",
-        "VmPaused",
-        "VmResumed",
-        "VmPoweredOff",
-        "VmStopped",
-        "VmSaved",
-        "VmStartRefused",
-        "VmCrashed",
-        "VmDeleting",
-        "VmDeleted",
-        "VmLost",
-        "HostUp",
-        "HostDown",
-        "HostRemoved",
-        "HostCordoned",
-        "MigrationPlanned",
-        "MigrationReserved",
-        "MigrationHandedOver",
-        "MigrationDone",
-        "MigrationAborting",
-        "MigrationAborted",
-        "MigrationRestarted",
-        "TaskQueued",
-        "TaskSucceeded",
-        "TaskCancelled",
-        "SnapshotTaken",
-        "SnapshotFailed",
-        "SnapshotDeleted",
-        "VmReverted",
-        "DiskDiscarded",
-    ] {
-        assert!(reasons.contains(reason), "{reason} never happened, only {reasons:?}");
+        for reason in [
+            "VmCreated",
+            "VmScheduled",
+            "VmStarted",
+            "VmPaused",
+            "VmResumed",
+            "VmPoweredOff",
+            "VmStopped",
+            "VmSaved",
+            "VmStartRefused",
+            "VmCrashed",
+            "VmDeleting",
+            "VmDeleted",
+            "VmLost",
+            "HostUp",
+            "HostDown",
+            "HostRemoved",
+            "HostCordoned",
+            "MigrationPlanned",
+            "MigrationReserved",
+            "MigrationHandedOver",
+            "MigrationDone",
+            "MigrationAborting",
+            "MigrationAborted",
+            "MigrationRestarted",
+            "TaskQueued",
+            "TaskSucceeded",
+            "TaskCancelled",
+            "SnapshotTaken",
+            "SnapshotFailed",
+            "SnapshotDeleted",
+            "VmReverted",
+            "DiskDiscarded",
+        ] {
+            assert!(reasons.contains(reason), "{reason} never happened, only {reasons:?}");
+        }
     }
 }

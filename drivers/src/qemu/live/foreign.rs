@@ -84,11 +84,9 @@ async fn a_process_of_somebody_else_is_taken_over() {
     let spec = listed.spec.expect("a spec");
     assert_eq!((listed.name.as_str(), spec.mem_mib, spec.disks[0].bus), ("by-hand", 128, DiskBus::Virtio));
     assert_eq!(spec.disks[0].own_path(), disk.to_str());
-    assert_eq!(
-        listed.left_out,
-        ["-device virtio-rng-pci", "-nic user,model=e1000e"],
-        "q35 has a card unasked"
-    );
+    // The wrapper of tests/guest/other-qemu adds the folders of its firmware.
+    let left_out: Vec<&String> = listed.left_out.iter().filter(|option| !option.starts_with("-L ")).collect();
+    assert_eq!(left_out, ["-device virtio-rng-pci", "-nic user,model=e1000e"], "q35 has a card unasked");
 
     let mut theirs = tokio::net::UnixStream::connect(fleet.path("hand.qmp")).await.expect("their monitor");
     theirs.read_u8().await.expect("its greeting");
