@@ -18,7 +18,7 @@ use dunlin_state::command::ObjectWrite;
 use dunlin_state::{Command, Stamp, State, Write, apply};
 use uuid::Uuid;
 
-use super::backup_upkeep;
+use super::backup_upkeep::{self, RETRY_MS, TRIES_MAX};
 use super::drain::uid_of;
 
 /// Interval of the search for due backups, ms: nobody needs a backup to the second.
@@ -27,10 +27,6 @@ pub(super) const LOOK_EVERY_MS: u64 = 10_000;
 const PER_HOST_MAX: usize = 2;
 /// Number of backups started at once: the leader has other things to do at midnight, too.
 const BEGUN_MAX: usize = 8;
-/// Number of tries for one backup that is due. If it fails this often, somebody has to look at it.
-pub(super) const TRIES_MAX: usize = 3;
-/// Pause between a failed backup and the next try, ms: a full pool or a busy VM is the same a moment later.
-pub(super) const RETRY_MS: u64 = 15 * 60_000;
 /// Number of missed turns after which a backup counts as overdue: one may fail, and be made with the next.
 const OVERDUE_TURNS: u64 = 2;
 /// Number of skipped VMs that a schedule lists: those of all schedules of a pool are one write.

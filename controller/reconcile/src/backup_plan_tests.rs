@@ -362,7 +362,7 @@ fn a_pool_is_verified_by_its_schedule() {
         drain: None,
     });
     assert_eq!(upkeep(&mut fleet), []);
-    fleet.now += backup_plan::RETRY_MS;
+    fleet.now += backup_upkeep::RETRY_MS;
     assert_eq!(upkeep(&mut fleet), verifies);
     end_check(&mut fleet, None);
     fleet.now += DAY_MS / 2;

@@ -11,8 +11,12 @@ use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::{Kind, Name, PoolId, TaskId, Timestamp};
 use dunlin_state::{Command, Stamp, State, Write, apply};
 
-use super::backup_plan::{RETRY_MS, TRIES_MAX};
 use super::drain::uid_of;
+
+/// Number of tries for one backup or task that is due. If it fails this often, somebody has to look at it.
+pub(super) const TRIES_MAX: usize = 3;
+/// Pause between a failed try and the next one, ms: a full pool or a busy VM is the same a moment later.
+pub(super) const RETRY_MS: u64 = 15 * 60_000;
 
 pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
     let damage_met = damage_met(state);

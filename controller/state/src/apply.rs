@@ -83,11 +83,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
             note_pools(draft, *host);
             Ok(())
         }
-        Command::CloseSession { host, session, message } => {
-            host::close_session(draft, *host, *session, message)?;
-            pool::settle(draft);
-            Ok(())
-        }
+        Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
         Command::SetCapabilities { host, session, capabilities } => {
             host::set_capabilities(draft, *host, *session, capabilities)?;
             note_pools(draft, *host);
@@ -150,6 +146,12 @@ fn change_trust(draft: &mut Draft, change: &TrustChange) -> Result<(), Rejected>
 fn note_pools(draft: &mut Draft, host: HostId) {
     pool::note_sizes(draft, host);
     pool::settle(draft);
+}
+
+fn close_session(draft: &mut Draft, host: HostId, session: u64, message: &str) -> Result<(), Rejected> {
+    host::close_session(draft, host, session, message)?;
+    pool::settle(draft);
+    Ok(())
 }
 
 fn forget_vm(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {

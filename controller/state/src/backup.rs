@@ -20,8 +20,8 @@ use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase, SnapshotSpec};
 use dunlin_model::task::{Act, TaskPhase, TaskSpec};
-use dunlin_model::vm::{Disk, Power, Vm, VmPhase};
-use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Level, Name, SnapshotId, TaskId};
+use dunlin_model::vm::{Power, Vm, VmPhase};
+use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Name, SnapshotId, TaskId};
 use uuid::Uuid;
 
 use crate::command::Command;
@@ -83,7 +83,7 @@ impl Plain for Backup {
 fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     let (uid, name) = (backup.metadata.uid, &backup.metadata.name);
     let vm = draft.state.find::<Vm>(&backup.spec.vm_name)?.clone();
-    let (vm, unattached) = as_it_runs(draft.state, vm);
+    let (vm, unattached) = disks::in_process::as_it_runs(draft.state, vm);
     let mut left_out = left_out(&vm)?;
     left_out
         .extend(unattached.into_iter().map(|disk| (disk, "not attached to the running VM yet".to_owned())));
@@ -109,24 +109,6 @@ fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     task::begin(draft, TaskId(uid.0), &named(name, "backup", uid), spec, None)?;
     draft.answer(Kind::Backup, uid.0);
     Ok(())
-}
-
-/// The VM with the disks that its guest has, which differ from those in its spec while a change is pending. Also returns the disks of
-/// the spec that the guest does not have yet.
-pub(crate) fn as_it_runs(state: &State, mut vm: Vm) -> (Vm, Vec<Name>) {
-    let is_pending = vm.status.pending.iter().any(|field| field.starts_with("disks["));
-    let built = vm.status.built.as_ref().filter(|_| is_pending && state.level() >= Level::BACKUP_SCHEDULES);
-    let Some(built) = built else { return (vm, Vec::new()) };
-    let place = |disk: &Disk| vm.spec.disks.iter().position(|asked| asked.name == disk.name);
-    // A disk that is being unplugged may be gone before it is read.
-    let stays = |disk: &&Disk| place(disk).is_some() || vm.status.waits_for_restart();
-    let mut disks: Vec<Disk> = built.disks.iter().filter(stays).cloned().collect();
-    disks.sort_by_key(|disk| place(disk).unwrap_or(usize::MAX));
-    let asked = vm.spec.disks.iter().map(|disk| &disk.name);
-    let unattached = asked.filter(|name| disks.iter().all(|disk| disk.name != **name)).cloned().collect();
-    vm.spec.disks = disks;
-    vm.status.pending.retain(|field| !field.starts_with("disks["));
-    (vm, unattached)
 }
 
 /// The disks that a backup will not have, each with the reason. Refuses a VM of which it would have none.

@@ -3,7 +3,7 @@
 pub(crate) mod backup_disk;
 pub(crate) mod firmware;
 mod hostless;
-mod in_process;
+pub(crate) mod in_process;
 pub(crate) mod kept;
 pub(crate) mod lost;
 pub(crate) mod network_disk;

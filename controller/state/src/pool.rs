@@ -13,18 +13,20 @@ mod room;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use dunlin_model::backup_plan::ScheduleStatus;
 use dunlin_model::capabilities::HostPool;
+use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{Vm, VmSpec};
-use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, Secret, VmId, VolumeId};
+use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, PoolId, Secret, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State, backup};
+use crate::{Rejected, State};
 pub(crate) use local::discard_on;
 pub(crate) use luns::seen_luns;
 use luns::sizes_of_luns;
@@ -56,6 +58,10 @@ impl Plain for Pool {
             LabelSelector::parse(&plan.vms)
                 .map_err(|e| Invalid { field: "spec.backups.vms".to_owned(), ..e })?;
         }
+        for (name, plan) in &self.spec.schedules {
+            LabelSelector::parse(&plan.vms)
+                .map_err(|e| Invalid { field: format!("spec.schedules[{name}].vms"), ..e })?;
+        }
         let Some(stored) = state.pool(self.metadata.uid) else {
             if state.pools().filter(|pool| !pool.spec.local).count() < POOLS_MAX {
                 return Ok(());
@@ -79,17 +85,50 @@ impl Plain for Pool {
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {
-        crate::vm::kept::pool_deleted(draft, &self.metadata.name);
+        forget_disks(draft, &self.metadata.name);
     }
 
     /// The pool may be over its new limits already, or no longer over the old ones.
     fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
         room::look_again(draft, self);
-        backup::plan::note_schedules(draft, self.metadata.uid)
+        note_schedules(draft, self.metadata.uid)
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
-        backup::plan::note_schedules(draft, self.metadata.uid)
+        note_schedules(draft, self.metadata.uid)
+    }
+}
+
+/// Notes when the new schedules of a pool were added, and forgets those that it has no longer.
+fn note_schedules(draft: &mut Draft<'_>, uid: PoolId) -> Result<(), Rejected> {
+    if draft.state.level() < Level::BACKUP_SCHEDULES {
+        return Ok(());
+    }
+    let mut pool = draft.take::<Pool>(uid)?;
+    let mut before = std::mem::take(&mut pool.status.schedules);
+    for (name, _) in pool.spec.plans() {
+        let added = ScheduleStatus { since: Some(draft.now()), ..ScheduleStatus::default() };
+        let status = before.remove(&name).unwrap_or(added);
+        pool.status.schedules.insert(name, status);
+    }
+    draft.put(pool);
+    Ok(())
+}
+
+/// Forgets what VMs have left in a storage pool that was deleted.
+fn forget_disks(draft: &mut Draft, pool: &Name) {
+    let has_some = |vm: &&Vm| {
+        vm.status.left_in.contains(pool) || vm.status.kept_in_pools.values().any(|kept| kept.pool == *pool)
+    };
+    for mut vm in draft.state.vms().filter(has_some).cloned().collect::<Vec<_>>() {
+        vm.status.left_in.remove(pool);
+        vm.status.kept_in_pools.retain(|_, kept| kept.pool != *pool);
+        let message = format!(
+            "storage pool {pool} was deleted; disks that were taken out of the VM may still be in its folder volumes/{}",
+            vm.metadata.uid
+        );
+        draft.event(EventLevel::Warning, "DisksForgotten", &vm, message);
+        draft.put(vm);
     }
 }
 

@@ -1,13 +1,12 @@
 //! The backup schedules of a storage pool: which VMs are backed up, when, and how long backups are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::str::FromStr;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
+use crate::time_of_day::TimeOfDay;
 use crate::timetable::{Timetable, Weekday};
 use crate::{Invalid, Level, Name, Timestamp, bandwidth};
 
@@ -97,19 +96,6 @@ type PeriodOf = fn(Timestamp) -> u64;
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde calls it so.
 const fn is_zero(count: &u32) -> bool {
     *count == 0
-}
-
-/// A time of day, `HH:MM`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TimeOfDay {
-    minutes: u32,
-}
-
-impl TimeOfDay {
-    /// Minutes since midnight.
-    pub(crate) const fn minutes(self) -> u32 {
-        self.minutes
-    }
 }
 
 impl Default for BackupPlan {
@@ -212,39 +198,6 @@ fn month(at: Timestamp) -> u64 {
     let at = jiff::Timestamp::from_millisecond(millis).unwrap_or(jiff::Timestamp::MAX);
     let date = jiff::tz::TimeZone::UTC.to_datetime(at);
     u64::from(date.year().unsigned_abs()) * 12 + u64::from(date.month().unsigned_abs()) - 1
-}
-
-impl fmt::Display for TimeOfDay {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:02}:{:02}", self.minutes / 60, self.minutes % 60)
-    }
-}
-
-impl FromStr for TimeOfDay {
-    type Err = Invalid;
-
-    fn from_str(text: &str) -> Result<Self, Invalid> {
-        let refuse = || Invalid::new("time", format!("{text:?} is not a time of day"), "00:00 to 23:59");
-        let number = |digits: &str, limit| {
-            let is_two = digits.len() == 2 && digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits.parse::<u32>().ok().filter(|number| is_two && *number < limit)
-        };
-        let (hours, minutes) = text.split_once(':').ok_or_else(refuse)?;
-        let (hours, minutes) = number(hours, 24).zip(number(minutes, 60)).ok_or_else(refuse)?;
-        Ok(Self { minutes: hours * 60 + minutes })
-    }
-}
-
-impl Serialize for TimeOfDay {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for TimeOfDay {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-    }
 }
 
 #[cfg(test)]

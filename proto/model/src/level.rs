@@ -10,8 +10,8 @@
 //! - Level 3: separate log files of controllers, reports about halted VMs, agents in trouble, lost data and guests unknown after a restore,
 //!   idempotency keys for each caller, storage pools, volumes, backups, clones and templates of VMs, moving disks to other storage, linked
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
-//! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, several backup
-//!   schedules, and more kinds of problems that hosts report.
+//! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, kept disks in
+//!   storage pools, several backup schedules, damage of backups, cold reboots, and more kinds of problems that hosts report.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -149,9 +149,10 @@ impl Level {
     pub const SAFE_RESTORES: Self = Self(4);
     /// A stopped VM whose disks are in shared storage pools needs no particular host, and such pools can be deleted when they are gone.
     pub const HOSTLESS_DISKS: Self = Self(4);
-    /// Storage pools have several backup schedules, and report backups that were skipped.
+    /// Storage pools have several backup schedules, and report backups that were skipped. A pending change of disks does not hold a
+    /// backup up, and a finished backup no migration.
     pub const BACKUP_SCHEDULES: Self = Self(4);
-    /// Damage marks backups wherever it is met, and fails a verification.
+    /// Damage marks backups wherever it is met, and fails a verification. The space of deleted backups can be freed at once.
     pub const BACKUP_DAMAGE: Self = Self(4);
     /// VMs show that they are halted because their locks on NFS were lost.
     pub const LOST_LOCKS: Self = Self(4);

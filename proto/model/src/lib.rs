@@ -60,6 +60,7 @@ pub mod task;
 pub mod template;
 #[cfg(test)]
 mod tests;
+pub mod time_of_day;
 pub mod timetable;
 pub mod vm;
 pub mod volume;

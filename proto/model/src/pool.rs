@@ -17,7 +17,6 @@ use crate::iscsi::IscsiTarget;
 use crate::nfs::NfsShare;
 use crate::pool_kind::{PoolFacts, PoolKind, PoolVerb};
 use crate::pool_room::{ALARM_PERCENT, OVERCOMMIT_PERCENT, PoolRoom};
-use crate::selector::LabelSelector;
 use crate::timetable::Timetable;
 use crate::vm::device::validate_path;
 use crate::{HostId, Invalid, Level, Name, PoolId, Resource, Secret, Timestamp};
@@ -207,7 +206,6 @@ impl PoolSpec {
                 ));
             }
             plan.validate().map_err(|e| e.under(&field))?;
-            LabelSelector::parse(&plan.vms).map_err(|e| Invalid { field: field + ".vms", ..e })?;
         }
         self.verify.iter().try_for_each(Timetable::validate).map_err(|e| e.under("spec.verify"))
     }

@@ -8,9 +8,9 @@ use std::sync::LazyLock;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema, schema_for};
 use serde_json::Value;
 
-use crate::backup_plan::TimeOfDay;
 use crate::id::*;
 use crate::meta::NAME_MAX;
+use crate::time_of_day::TimeOfDay;
 use crate::vm::{CpuList, Mac, NetworkDisk};
 use crate::{Kind, Metadata, Name, Resource, Secret, Timestamp};
 

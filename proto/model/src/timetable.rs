@@ -11,8 +11,8 @@ use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backup_plan::TimeOfDay;
 use crate::invalid::in_range;
+use crate::time_of_day::TimeOfDay;
 use crate::{Invalid, Timestamp};
 
 /// One minute, ms.

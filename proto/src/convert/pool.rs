@@ -53,7 +53,8 @@ mod iscsi {
 
 mod plan {
     use dunlin_model::Invalid;
-    use dunlin_model::backup_plan::{self as model, TimeOfDay};
+    use dunlin_model::backup_plan as model;
+    use dunlin_model::time_of_day::TimeOfDay;
 
     use crate::convert::{Wire, missing, read};
     use crate::v1;
@@ -66,7 +67,7 @@ mod plan {
 }
 
 mod timetable {
-    use dunlin_model::backup_plan::TimeOfDay;
+    use dunlin_model::time_of_day::TimeOfDay;
     use dunlin_model::{Invalid, timetable as model};
 
     use crate::convert::{Wire, missing, read};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use dunlin_model::backup_plan::TimeOfDay;
 use dunlin_model::id::*;
 use dunlin_model::invalid::in_range;
+use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::{CpuList, Mac, NetworkDisk};
 use dunlin_model::{Invalid, Labels, Level, Name, Secret, Shared, Timestamp};

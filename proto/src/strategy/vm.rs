@@ -155,29 +155,16 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
         vec(words(), 0..3),
         of(seen::facts()),
     );
-    let adoptions = (
-        of(select(vec![Adoption::Asked, Adoption::Done, Adoption::Leaving])),
-        of(name()),
-        words(),
-        (
-            btree_map(name(), kept_disk(), 0..3),
-            btree_map(name(), kept_pool_disk(), 0..3),
-            btree_map(name(), any::<u64>(), 0..3),
-            vec(words(), 0..3),
-        ),
-        (of(halted()), vec(same_mac(), 0..3), images(), [(); 5].map(|()| btree_set(name(), 0..2))),
-    );
+    let adoption = of(select(vec![Adoption::Asked, Adoption::Done, Adoption::Leaving]));
+    let adoptions = (adoption, of(name()), words(), disk_status(), of(halted()), vec(same_mac(), 0..3));
     (phase(), ids, counts, seen, time(), adoptions)
         .prop_map(|(phase, ids, counts, seen, since, adoptions)| {
-            let (adoption, snapshot, cpu_model, disks, others) = adoptions;
-            let (kept_disks, kept_in_pools, disk_sizes_mib, restore_notes) = disks;
-            let (halted, same_macs, disk_copies, sets) = others;
-            let [left_in, restoring, restored_disks, unsure_disks, firmware_in] = sets;
+            let (adoption, snapshot, cpu_model, disks, halted, same_macs) = adoptions;
             let (host, host_name, volumes_on, migration, task, last_host) = ids;
             let (incarnation, [continues, firmware_incarnation], restarts) = counts;
             let (reason, message, pid, vnc, saved, chosen, built, pending, guest) = seen;
             VmStatus {
-                needs_restart: left_in.iter().map(|name| format!("disks[{name}]")).collect(),
+                needs_restart: pending.iter().skip(1).cloned().collect(),
                 phase,
                 host: host.map(HostId),
                 host_name,
@@ -201,9 +188,24 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
                 snapshot,
                 guest: guest.map(Into::into),
                 cpu_model,
-                kept_disks,
                 halted,
                 same_macs,
+                firmware_incarnation,
+                ..disks
+            }
+        })
+        .boxed()
+}
+
+/// A status with only the fields about disks.
+fn disk_status() -> BoxedStrategy<VmStatus> {
+    let kept = (btree_map(name(), kept_disk(), 0..3), btree_map(name(), kept_pool_disk(), 0..3));
+    let sets = [(); 5].map(|()| btree_set(name(), 0..2));
+    (kept, btree_map(name(), any::<u64>(), 0..3), vec(words(), 0..3), images(), sets)
+        .prop_map(|((kept_disks, kept_in_pools), disk_sizes_mib, restore_notes, disk_copies, sets)| {
+            let [left_in, restoring, restored_disks, unsure_disks, firmware_in] = sets;
+            VmStatus {
+                kept_disks,
                 kept_in_pools,
                 disk_sizes_mib,
                 restore_notes,
@@ -213,7 +215,7 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
                 restored_disks,
                 unsure_disks,
                 firmware_in,
-                firmware_incarnation,
+                ..VmStatus::default()
             }
         })
         .boxed()

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use dunlin_model::backup_plan::{BackupPlan, DEFAULT_SCHEDULE, KeepRules, TimeOfDay};
+use dunlin_model::backup_plan::{BackupPlan, DEFAULT_SCHEDULE, KeepRules};
 use dunlin_model::pool::{Pool, PoolSpec};
+use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::{Timetable, Weekday};
 use dunlin_model::{Invalid, Kind, Name, Object, Timestamp};
 use serde::Serialize;

@@ -241,14 +241,14 @@ impl VmFlags {
     }
 }
 
-pub fn set<T>(field: &mut T, given: Option<T>) {
+pub(super) fn set<T>(field: &mut T, given: Option<T>) {
     if let Some(value) = given {
         *field = value;
     }
 }
 
 /// Reads a value of an enum as it is written in YAML.
-pub fn word<T: serde::de::DeserializeOwned>(
+pub(super) fn word<T: serde::de::DeserializeOwned>(
     flag: &str,
     text: Option<&str>,
     allowed: &str,

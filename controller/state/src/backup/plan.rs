@@ -7,7 +7,7 @@ use dunlin_model::backup_plan::{BackupPlan, ScheduleStatus};
 use dunlin_model::event::EventLevel;
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
-use dunlin_model::{Kind, Level, Name, PoolId, Timestamp};
+use dunlin_model::{Kind, Name, PoolId, Timestamp};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
@@ -68,22 +68,6 @@ pub(crate) fn overdue(
     let since = pool.status.planned.unwrap_or(draft.now());
     pool.status.planned = pool.spec.backups.as_ref().map(|_| since);
     pool.status.overdue.clone_from(overdue);
-    draft.put(pool);
-    Ok(())
-}
-
-/// Notes when the new schedules of a pool were added, and forgets those that it has no longer.
-pub(crate) fn note_schedules(draft: &mut Draft<'_>, uid: PoolId) -> Result<(), Rejected> {
-    if draft.state.level() < Level::BACKUP_SCHEDULES {
-        return Ok(());
-    }
-    let mut pool = draft.take::<Pool>(uid)?;
-    let mut before = std::mem::take(&mut pool.status.schedules);
-    for (name, _) in pool.spec.plans() {
-        let added = ScheduleStatus { since: Some(draft.now()), ..ScheduleStatus::default() };
-        let status = before.remove(&name).unwrap_or(added);
-        pool.status.schedules.insert(name, status);
-    }
     draft.put(pool);
     Ok(())
 }

@@ -93,23 +93,6 @@ fn remover(state: &State, vm: &Vm, disk: &Name) -> Result<HostId, Rejected> {
     })
 }
 
-/// Forgets what VMs have left in a storage pool that was deleted.
-pub(crate) fn pool_deleted(draft: &mut Draft, pool: &Name) {
-    let has_some = |vm: &&Vm| {
-        vm.status.left_in.contains(pool) || vm.status.kept_in_pools.values().any(|kept| kept.pool == *pool)
-    };
-    for mut vm in draft.state.vms().filter(has_some).cloned().collect::<Vec<_>>() {
-        vm.status.left_in.remove(pool);
-        vm.status.kept_in_pools.retain(|_, kept| kept.pool != *pool);
-        let message = format!(
-            "storage pool {pool} was deleted; disks that were taken out of the VM may still be in its folder volumes/{}",
-            vm.metadata.uid
-        );
-        draft.event(EventLevel::Warning, "DisksForgotten", &vm, message);
-        draft.put(vm);
-    }
-}
-
 /// Removes a kept disk from the VM once its host has deleted the file.
 pub(crate) fn task_ended(draft: &mut Draft, task: &Task) {
     let Act::DiscardDisk { disk } = &task.spec.act else { return };

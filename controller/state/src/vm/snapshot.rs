@@ -113,7 +113,8 @@ pub(crate) fn create(
     meta::validate_labels(labels)?;
     let mut vm = draft.take::<Vm>(spec.vm)?;
     let runs = refuse_unsettled(draft.state, &vm)?;
-    let taken = backup.map_or_else(|| vm.clone(), |_| crate::backup::as_it_runs(draft.state, vm.clone()).0);
+    let taken = backup
+        .map_or_else(|| vm.clone(), |_| crate::disks::in_process::as_it_runs(draft.state, vm.clone()).0);
     let kept = backup.map_or_else(|| vm.spec.clone(), |_| taken.spec.backed_up().into());
     if backup.is_none() {
         kept.keeps_snapshots(spec.memory)?;
