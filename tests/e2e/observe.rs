@@ -103,7 +103,8 @@ fn the_doctor_and_the_stranger() -> anyhow::Result<()> {
     let token = site.ok(&["token", "create"])?;
     let agent = site.agent("h1", &site.path("h"), Some(token.trim()), "test")?;
     site.wait_host("h1", "Up")?;
-    ensure!(site.run(&["doctor"])?.status == 0, "warnings are no failure");
+    let warned = site.run(&["doctor"])?;
+    ensure!(warned.status == 0, "warnings are no failure: {warned:?}");
     site.refused(&["doctor", "--strict"], 17, &["the doctor found 0 errors and"])?;
     agent.kill()?;
     site.wait_host("h1", "Down")?;

@@ -68,6 +68,8 @@ pub struct ControllerReport {
     pub ahead_ms: i64,
     /// Time that 99 of 100 recent syncs of its log took at most, us. None: there were none yet.
     pub sync_p99_us: Option<u64>,
+    /// From how many syncs that is computed.
+    pub syncs: u64,
     /// Its store is not the one that the other controllers know.
     pub lost_store: bool,
     /// For how long a write to the disk of its log has been hanging, ms; 0: none is.

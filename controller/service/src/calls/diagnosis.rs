@@ -138,6 +138,7 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         applied: seen.applied,
         ahead_ms: least_ahead(ahead_ms, took_ms),
         sync_p99_us: (seen.syncs > 0).then_some(seen.sync_p99_us),
+        syncs: seen.syncs,
         disk_hangs_ms: seen.disk_hangs_ms,
         audit_trouble: seen.audit_trouble,
         lost_store: seen.lost_store,

@@ -12,6 +12,8 @@ use crate::disk_reserve::IMAGE_RESERVE_BYTES;
 const SYNC_SLOW_US: u64 = 50_000;
 /// If syncs take longer than this, other controllers may think that the leader has failed, us: the shortest election timeout.
 const SYNC_BROKEN_US: u64 = 300_000;
+/// Fewest syncs from which a disk is judged to be broken. Of fewer, one or two slow ones would decide, as while its machine boots.
+const SYNCS_MIN: u64 = 500;
 /// Free space below which somebody should make room, bytes: 1 GiB, far more than the reserve below which image data are refused.
 const SPACE_LOW_BYTES: u64 = 16 * IMAGE_RESERVE_BYTES;
 /// A certificate that is valid for less than this is not being renewed, ms: that is tried from half of its life on, a week before it ends.
@@ -77,7 +79,8 @@ pub(super) fn controller(about: &str, report: &ControllerReport, now: Timestamp,
         say(found, Grade::Error, "disk", about, report.audit_trouble.clone(), advice);
     }
     if let Some(us) = report.sync_p99_us.filter(|us| *us > SYNC_SLOW_US) {
-        let grade = if us > SYNC_BROKEN_US { Grade::Error } else { Grade::Warning };
+        let is_broken = us > SYNC_BROKEN_US && report.syncs >= SYNCS_MIN;
+        let grade = if is_broken { Grade::Error } else { Grade::Warning };
         let what = format!("1 of 100 syncs of its log takes {} ms or more", us / 1_000);
         let advice = "every write waits for this: put the data directory on a separate disk with a cache that survives power loss";
         say(found, grade, "disk", about, what, advice);

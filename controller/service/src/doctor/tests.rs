@@ -14,6 +14,7 @@ fn well(id: u64) -> Member {
         leader: Some(ControllerId(1)),
         free_bytes: 1 << 40,
         sync_p99_us: Some(2_000),
+        syncs: 512,
         certificate: Some(Timestamp(8 * 24 * 3_600_000)),
         ..ControllerReport::default()
     };
@@ -49,6 +50,7 @@ fn each_trouble_is_found() {
     check(&|report| report.ahead_ms = 900_000, "clock", Grade::Error);
     check(&|report| report.sync_p99_us = Some(80_000), "disk", Grade::Warning);
     check(&|report| report.sync_p99_us = Some(800_000), "disk", Grade::Error);
+    check(&|report| (report.sync_p99_us, report.syncs) = (Some(800_000), 12), "disk", Grade::Warning);
     check(&|report| report.disk_hangs_ms = 1_000, "disk", Grade::Error);
     check(&|report| report.lost_store = true, "disk", Grade::Error);
     check(&|report| report.audit_trouble = "its disk is full".into(), "disk", Grade::Error);
