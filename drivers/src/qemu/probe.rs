@@ -120,7 +120,12 @@ pub(super) struct Hardware {
     pub(super) boards: BTreeSet<String>,
     /// The build has no [`PCI_PANIC`], like that of RHEL 9.
     pub(super) lacks_pci_panic: bool,
+    /// Its I/O threads can lose the interrupt of a finished request when an emulated guest is stopped, and that disk hangs for good.
+    pub(super) loses_interrupts: bool,
 }
+
+/// The first major release of QEMU that is taken to lose interrupts: 10.0.2 was seen to, and 7.2 was not. No question to QEMU shows it.
+const LOSES_INTERRUPTS_FROM: u64 = 8;
 
 /// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
 pub(super) async fn hardware(site: &Site) -> &Hardware {
@@ -207,6 +212,9 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
     let hardware = Hardware {
         boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
         lacks_pci_panic: matches!(panic, Err(QmpError::Refused { .. })),
+        loses_interrupts: qmp.greeting["qemu"]["major"]
+            .as_u64()
+            .is_some_and(|major| major >= LOSES_INTERRUPTS_FROM),
     };
     Ok(Offers {
         version: version_text(&qmp.greeting),

@@ -195,7 +195,7 @@ async fn come_up(pending: PendingOwner, launch: &Launch) -> Result<Owner, Fault>
         access::is_there(Path::new(&uefi.vars)).await?;
     }
     let binary = pending.site.config.binary.clone();
-    let new = NewProcess {
+    let mut new = NewProcess {
         dir: pending.dir.clone(),
         anchor: Arc::clone(&pending.anchor),
         binary: binary.clone(),
@@ -206,6 +206,10 @@ async fn come_up(pending: PendingOwner, launch: &Launch) -> Result<Owner, Fault>
         access,
         floppy,
     };
+    if accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
+        // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
+        new.launch.spec.io_threads = 0;
+    }
     // On its own thread, since the share may have stopped answering meanwhile.
     let forked = on_own_thread(move || Ok(new.fork())).await;
     let (process, stream) = forked.map_err(failed("cannot start", &binary))??;
