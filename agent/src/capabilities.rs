@@ -30,6 +30,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
     let problems = host.problems.borrow().clone();
     HostCapabilities {
         hostname: text(uname.nodename()),
+        machine_uuid: machine_uuid(),
         arch: text(uname.machine()),
         kernel: text(uname.release()),
         cpu_model: cpu.model,
@@ -46,6 +47,12 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         pools: host.pools.seen.borrow().clone(),
         set_aside: set_aside(&host.config.data_dir.join(SET_ASIDE)),
     }
+}
+
+/// The UUID from the firmware's SMBIOS tables, which a BMC reports too. Only root can read it.
+fn machine_uuid() -> Option<uuid::Uuid> {
+    let text = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").ok()?;
+    text.trim().parse().ok().filter(|uuid| dunlin_model::bmc::is_unique(*uuid))
 }
 
 /// The disks that were set aside in `folder`, with the space that each takes, MiB. Most hosts have no such folder.

@@ -18,6 +18,7 @@ use crate::controllers::Controllers;
 use crate::environment::Environment;
 use crate::identity::DirLock;
 use crate::journal::{Damaged, Journal, Record};
+use crate::lease::link::Leases;
 use crate::storage::backups::Jobs;
 use crate::storage::images::Images;
 use crate::storage::limits::queues::Queues;
@@ -57,6 +58,7 @@ pub(crate) struct Host {
     pub(crate) images: Images,
     pub(crate) volumes: Volumes,
     pub(crate) pools: Pools,
+    pub(crate) leases: Leases,
     /// Folder of VMs' saved memory.
     pub(crate) saves: PathBuf,
     /// Copies of disks that are made for downloads, images and clones.
@@ -115,6 +117,7 @@ impl Host {
             images,
             volumes,
             pools: Pools::on(&config.name, here),
+            leases: Leases::default(),
             saves,
             disk_copies,
             backups: Jobs::default(),

@@ -50,6 +50,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
     let spec = VmSpec::new(512).into();
     let assignment = Assignment {
         vm,
+        ha: Default::default(),
         name: name.clone(),
         incarnation,
         continues: None,

@@ -23,6 +23,8 @@ mod host_shutdown;
 mod identity;
 mod journal;
 mod keys;
+pub mod lease;
+mod lease_relay;
 mod metrics;
 mod metrics_server;
 mod network;
@@ -251,4 +253,7 @@ fn begin_tasks(host: &Arc<Host>) {
     host.spawn(storage_tasks::backup_collection::run(Arc::clone(host)));
     host.spawn(storage_tasks::record_keeping::run(Arc::clone(host)));
     host.spawn(storage_tasks::base_collection::run(Arc::clone(host)));
+    if host.config.qemu {
+        host.spawn(lease_relay::run(Arc::clone(host)));
+    }
 }

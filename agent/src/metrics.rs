@@ -9,6 +9,7 @@ dunlin_metrics::table! {
     GENERATION = Gauge("dunlin_agent_generation", "Generation of the last accepted desired set.");
     REPORTS = Counter("dunlin_agent_reports_total", "Reports sent.");
     GUESTS = Family("dunlin_agent_guests", "Guests by driver.", ["driver"], Gauge);
+    GUARDED = Gauge("dunlin_agent_guarded_guests", "Guests that the lease daemon guards.");
     WORKING = Gauge("dunlin_agent_workers", "VMs that are being worked on.");
     STEPS = Family("dunlin_agent_steps_total", "Steps towards the desired state, by outcome.", ["outcome"], Counter);
     VERB = Family("dunlin_agent_verb_seconds", "Time of operations of drivers.", ["driver", "verb"], Histogram);

@@ -96,6 +96,27 @@ groups:
         annotations:
           summary: '{{ $value }} VMs of {{ $labels.job }} find no host'
           description: '`dunlin explain vm NAME` says what each host lacks.'
+      - alert: DunlinVmUnprotected
+        expr: max by (job) (dunlin_ha_vms{condition="Unprotected"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} highly available VMs of {{ $labels.job }} would not be restarted'
+          description: '`dunlin ha forecast` says why.'
+      - alert: DunlinFencingHeld
+        expr: max by (job) (dunlin_ha_held) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Most hosts of {{ $labels.job }} are silent, so no VM is restarted
+          description: Check the network. If hosts are really off, say so with `dunlin host confirm-off`.
+      - alert: DunlinBmcUnusable
+        expr: max by (job) (dunlin_ha_unusable_bmcs) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} hosts of {{ $labels.job }} could not be fenced'
+          description: '`dunlin doctor` names them, with the error of each BMC.'
       - alert: DunlinAgentAlone
         expr: dunlin_agent_session == 0
         for: 5m

@@ -4,7 +4,7 @@ use clap::{Args, Parser, Subcommand};
 use dunlin_commands::args::Format;
 use dunlin_model::Kind;
 
-use crate::daemon::{AgentArgs, DaemonArgs};
+use crate::daemon::{AgentArgs, DaemonArgs, LeaseDaemonArgs};
 use crate::local::{DownArgs, UpArgs};
 use crate::offline::{self, RestoreArgs};
 use dunlin_commands::verbs::Session;
@@ -22,6 +22,7 @@ use dunlin_commands::verbs::driver::DriverVerb;
 use dunlin_commands::verbs::enrol::AdminVerb;
 use dunlin_commands::verbs::explain::ExplainArgs;
 use dunlin_commands::verbs::get::GetArgs;
+use dunlin_commands::verbs::ha::HaVerb;
 use dunlin_commands::verbs::host::HostVerb;
 use dunlin_commands::verbs::image::ImageVerb;
 use dunlin_commands::verbs::pool::PoolVerb;
@@ -63,6 +64,8 @@ pub(crate) enum Noun {
     Controller(ControllerArgs),
     /// Run the agent of this host (daemon)
     Agent(AgentArgs),
+    /// Run the lease daemon of this host, which freezes highly available VMs when the host is cut off (daemon)
+    LeaseDaemon(LeaseDaemonArgs),
     /// Start a whole cluster on this machine: controllers and agents
     Up(UpArgs),
     /// Stop the cluster that `up` started, with its guests, and remove what `up` created
@@ -72,8 +75,8 @@ pub(crate) enum Noun {
     Cluster(ClusterVerb),
     /// Check the health of the cluster and suggest fixes
     ///
-    /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, MAC addresses, storage pools and
-    /// backups.
+    /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
+    /// storage pools and backups.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
     /// Manage the hosts that run VMs
     #[command(subcommand)]
@@ -150,6 +153,9 @@ pub(crate) enum Noun {
     /// Balance the load of the hosts by live migration
     #[command(subcommand)]
     Balance(BalanceVerb),
+    /// Show what happens to VMs if their hosts die, or suspend high availability
+    #[command(subcommand)]
+    Ha(HaVerb),
     /// Show objects of any kind
     Get(GetArgs),
     /// Create or update objects from files; fields never set in them stay as they are
@@ -199,6 +205,7 @@ impl Noun {
             Self::Migration(verb) => boxed::record(session, Kind::Migration, verb),
             Self::Task(verb) => boxed::record(session, Kind::Task, verb),
             Self::Balance(verb) => boxed::balance(session, verb),
+            Self::Ha(verb) => boxed::ha(session, verb),
             Self::Get(args) => boxed::get(session, args),
             Self::Apply(args) => boxed::apply(session, args),
             Self::Diff(args) => boxed::diff(session, args),
@@ -210,6 +217,7 @@ impl Noun {
             // `main` runs the daemons and the local cluster, because they need another runtime.
             Self::Controller(_)
             | Self::Agent(_)
+            | Self::LeaseDaemon(_)
             | Self::Up(_)
             | Self::Down(_)
             | Self::Restore(_)

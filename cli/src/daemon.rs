@@ -5,6 +5,7 @@ mod config;
 
 use std::time::Duration;
 
+use dunlin_agent::lease;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::causes::chain;
 use dunlin_model::{Invalid, Name};
@@ -15,7 +16,7 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::args::AgentVerb;
-pub(crate) use self::args::{AgentArgs, DaemonArgs, DriverArg, LogFormat};
+pub(crate) use self::args::{AgentArgs, DaemonArgs, DriverArg, LeaseDaemonArgs, LogFormat};
 use dunlin_commands::failure::Failure;
 use dunlin_commands::trace::{Sender, Traces};
 
@@ -96,6 +97,23 @@ pub(crate) fn agent(args: AgentArgs, logs: Option<&str>, collector: Option<&str>
         };
         end(traces).await;
         done.map_err(|e| Failure::Local(format!("agent: {}", chain(&e))))
+    })
+}
+
+/// Runs the lease daemon until it is told to stop. Its guests stay as they are.
+pub(crate) fn lease_daemon(args: LeaseDaemonArgs, logs: Option<&str>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(Failure::io("starting the runtime"))?.block_on(async {
+        begin(args.log_format == LogFormat::Json, args.own_session, logs, None)?;
+        let stop = on_signal()?;
+        let started = lease::daemon::Daemon::start(lease::daemon::Config {
+            data_dir: args.data_dir,
+            watchdog: args.watchdog,
+        });
+        let daemon = started.map_err(|e| Failure::Local(format!("lease daemon: {e}")))?;
+        stop.cancelled().await;
+        daemon.stop();
+        Ok(())
     })
 }
 

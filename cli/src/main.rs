@@ -48,6 +48,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Noun::Restore(args) => offline::restore(&args),
         Noun::Agent(args) => daemon::agent(args, logs().as_deref(), collector.as_deref()),
+        Noun::LeaseDaemon(args) => daemon::lease_daemon(args, logs().as_deref()),
         Noun::Up(args) => wait_for(local::up(args, &contexts)),
         Noun::Down(args) => local::down(&args, &contexts),
         _ => {

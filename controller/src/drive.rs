@@ -17,7 +17,7 @@ use dunlin_state::{Command, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::balancer;
+use crate::{balancer, fencing, power};
 use dunlin_raft::ProposeError;
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::{Memory, Observed};
@@ -56,6 +56,8 @@ pub(crate) async fn drive(node: Arc<Node>) {
             over = over => if over.is_err() { return },
             () = lead_term(&node, term) => {}
             () = balancer::level(&node, term) => {}
+            () = fencing::run(&node, term) => {}
+            () = power::run(&node, term) => {}
             () = agents::notify(&node) => {}
             () = node.closing.cancelled() => return,
         }

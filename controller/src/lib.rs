@@ -9,7 +9,9 @@
 mod balancer;
 mod drive;
 mod enrol;
+mod fencing;
 mod foreign_data_dir;
+mod power;
 mod renewal;
 mod run;
 

@@ -11,6 +11,7 @@ pub mod disk_file;
 pub mod error;
 pub mod files;
 pub mod footprint;
+pub mod freezer;
 pub mod guest_agent;
 mod guest_state;
 pub mod hypervisor;
@@ -26,6 +27,7 @@ pub mod qemu;
 mod run_dir;
 pub mod simulated;
 pub mod uml;
+pub mod watchdog;
 
 pub use error::DriverError;
 pub use hypervisor::{Guest, Hypervisor, Launch, LaunchMode, Notice};

@@ -22,6 +22,7 @@ mod faults;
 mod firmware_copy;
 mod full_disk;
 mod guest;
+mod ha;
 mod host_shutdown;
 mod hostless;
 mod input;

@@ -26,6 +26,7 @@ fn real_qemu_guests_outlive_every_process_of_ours() -> anyhow::Result<()> {
     }
     for host in ["host-1", "host-2"] {
         fleet.agent(host)?.kill()?;
+        fleet.lease_daemon(host)?.kill()?;
     }
     eventually("all are dead", BOOT_LIMIT, || {
         let left = fleet.processes(&["--own-session"]).len();

@@ -134,3 +134,19 @@ tests:
           - { labels: '{alertname="DunlinControllerDown", job="lab", severity="warning"}', value: 1 }
           - { labels: '{alertname="DunlinControllerDown", job="dunlin", severity="warning"}', value: 1 }
           - { labels: '{alertname="DunlinNoLeader", job="dunlin", severity="critical"}', value: 1 }
+
+  - name: what keeps VMs from being restarted is reported
+    interval: 1m
+    input_series:
+      - { series: 'dunlin_ha_vms{job="lab", instance="c1", condition="Protected"}', values: '9x20' }
+      - { series: 'dunlin_ha_vms{job="lab", instance="c1", condition="Unprotected"}', values: '0 1x20' }
+      - { series: 'dunlin_ha_held{job="lab", instance="c1"}', values: '0 1x20' }
+      - { series: 'dunlin_ha_unusable_bmcs{job="lab", instance="c1"}', values: '0 1x20' }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 3m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DunlinVmUnprotected", job="lab", severity="warning"}', value: 1 }
+          - { labels: '{alertname="DunlinFencingHeld", job="lab", severity="critical"}', value: 1 }
+          - { labels: '{alertname="DunlinBmcUnusable", job="lab", severity="warning"}', value: 1 }

@@ -19,6 +19,7 @@
 mod controllers;
 mod disk;
 mod faults;
+mod ha;
 mod hosts;
 mod hypervisor;
 mod invariants;

@@ -160,6 +160,7 @@ impl World {
         if let Some(host) = cordoned {
             self.request(Write::UpdateHost {
                 uid: host.metadata.uid,
+                bmc: None,
                 revision: host.metadata.revision,
                 labels: host.metadata.labels,
                 cordoned: false,

@@ -207,6 +207,11 @@ impl Fleet {
             .context("no such agent")
     }
 
+    /// The process of the lease daemon of a host.
+    pub fn lease_daemon(&self, host: &str) -> anyhow::Result<Process> {
+        self.processes(&["lease-daemon", &format!("{host}/data")]).pop().context("no such lease daemon")
+    }
+
     /// Number of the leader.
     pub fn leader(&self) -> anyhow::Result<u64> {
         let cluster = self.json(&["cluster", "show"])?;

@@ -40,6 +40,11 @@ impl Process {
         })
     }
 
+    /// Sends a signal.
+    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_raw(self.pid).ok_or_else(|| anyhow::anyhow!("pid 0"))?, signal)?)
+    }
+
     /// Resident memory, KiB: VmRSS in /proc/PID/status.
     pub fn rss_kib(&self) -> anyhow::Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid))?;

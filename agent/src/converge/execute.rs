@@ -173,12 +173,25 @@ impl Host {
                 self.verb(vm, look, Verb::Destroy).await
             }
             Step::Pause | Step::Resume | Step::Retry(_) => {
+                if *step != Step::Pause {
+                    self.await_guard(look).await?;
+                }
                 self.note_arrival(vm, look).await?;
                 let verb = if *step == Step::Pause { Verb::Pause } else { Verb::Resume };
                 self.verb(vm, look, verb).await
             }
             Step::Switch => self.verb(vm, look, Verb::Switch).await,
             Step::CallOff => self.verb(vm, look, Verb::CallOff).await,
+        }
+    }
+
+    /// If the leader relies on a lease for this guest, waits until the lease daemon guards it.
+    async fn await_guard(&self, look: &Look) -> Result<(), Trouble> {
+        match look.desired.as_deref().filter(|desired| desired.ha.is_required) {
+            Some(desired) if !self.leases.guards(desired).await => {
+                Err(Trouble::NotYet("the lease daemon does not guard the guest yet".to_owned()))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -19,6 +19,7 @@ pub(super) const NOW: Incarnation = Incarnation(5);
 pub(crate) fn assignment(role: Role) -> Assignment {
     Assignment {
         vm: VM,
+        ha: Default::default(),
         name: "vm".parse().unwrap(),
         incarnation: NOW,
         continues: None,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{Launch, LaunchMode, LaunchNic};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::{Assignment, Role};
@@ -123,9 +124,10 @@ impl Starting<'_> {
             nics,
             layout: built.map(|built| built.layout).filter(|layout| !layout.is_empty()),
             mode: self.launch_mode().await?,
-            // A restored guest starts paused: its saved memory is removed before it may run.
+            // A restored guest starts paused: its saved memory is removed before it may run. One under a lease has to be guarded first.
             paused: matches!(desired.role, Role::Run { power: Power::Paused, .. })
-                || matches!(mode, Start::Restore(_)),
+                || matches!(mode, Start::Restore(_))
+                || desired.ha.is_required,
         })
     }
 
@@ -270,6 +272,12 @@ impl Starting<'_> {
             }
             // The process was killed while it started, which is no refusal.
             Err(_) if host.vms.look(vm).is_some_and(|look| force_off::is_wanted(&look)) => Ok(()),
+            Err(error)
+                if error.kind == DriverErrorKind::Busy && desired.ha.awaits_locks && receiving.is_none() =>
+            {
+                self.tell(format!("waiting until the locks on its disks are free: {error}"));
+                Err(error.into())
+            }
             Err(error) if is_transient(&error) && self.tries < START_TRIES_MAX => {
                 self.tell(format!("{error}; trying again"));
                 Err(error.into())

@@ -14,9 +14,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tonic::transport::Channel;
 
-use super::{Agent, End, Opened, fault_of};
+use super::{Agent, End, Opened, fault_of, leases};
 use crate::host::{Host, Measured};
 use crate::keys::{self, Keys, KeysError};
+use crate::lease::order::Order;
 use crate::metrics;
 use crate::storage::pools::pool_record::Records;
 use crate::storage_tasks::vm_backup;
@@ -46,13 +47,15 @@ impl Agent {
         let mut heard = Instant::now();
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
-        tokio::pin!(uplink);
+        let lease_uplink = leases::uplink(&self.host, &outgoing);
+        tokio::pin!(uplink, lease_uplink);
         let mut renewals = interval(RENEWAL_INTERVAL);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
                 message = timeout_at(heard + SILENCE_MAX, incoming.message()) => message,
                 end = &mut uplink => return end,
+                () = &mut lease_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
                 _ = renewals.tick() => {
                     self.renew_when_due(&channel);
                     continue;
@@ -99,6 +102,8 @@ impl Agent {
                 self.renew_when_due(channel);
             }
             Down::Threads(threads) => self.host.vms.follow(threads.ids),
+            Down::LeaseGranted(grant) => drop(self.host.leases.grant.send_replace(grant.try_into().ok())),
+            Down::Witness(asked) => leases::witness(&self.host, asked, outgoing),
             // A second one changes nothing.
             Down::Welcome(_) => {}
         }
@@ -139,6 +144,7 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
         }
     };
     set.assignments = assignments.into_iter().filter_map(readable).collect();
+    let order = Order::of(&set);
     let (generation, pools) = (set.generation, std::mem::take(&mut set.pools));
     let (volumes, backups) = (std::mem::take(&mut set.volumes), std::mem::take(&mut set.backups));
     // The worker of the VM does not make backups: it can do other things meanwhile.
@@ -155,6 +161,7 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
         Ok(vms) => {
             // Before the workers are woken: a VM that is to start needs to know where its disks are.
             host.pools.tell(id, pools);
+            host.leases.order.send_replace(order);
             metrics::DESIRED.inc();
             tracing::debug!(%generation, vms = vms.len(), "accepted a desired set");
             vm_backup::follow(host, of_backups);

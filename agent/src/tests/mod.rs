@@ -148,6 +148,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
     spec.sim = Some(SimSpec { boot_ms: 1, ..SimSpec::default() });
     Assignment {
         vm,
+        ha: Default::default(),
         name: format!("vm-{}", vm.0.as_u128()).parse().unwrap(),
         incarnation: Incarnation(incarnation),
         continues: None,
@@ -168,6 +169,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
 fn desired_set(host: HostId, generation: u64, assignments: Vec<Assignment>) -> DesiredSet {
     DesiredSet {
         host,
+        lease: None,
         generation: Revision(generation),
         assignments,
         acts: Vec::new(),

@@ -28,7 +28,7 @@ mkdir -p "$HOST/etc/dunlin" "$HOST/usr/local/bin"
 others=$(grep -v '# dunlin$' "$HOST/etc/hosts" || true)
 printf '%s\n' "$others" "$CONTROLLERS" >"$HOST/etc/hosts"
 update /usr/local/bin/dunlin 755 </usr/bin/dunlin
-for unit in dunlin-agent dunlin-guests; do
+for unit in dunlin-agent dunlin-guests dunlin-lease; do
     update "/etc/systemd/system/$unit.service" <"/usr/share/dunlin/$unit.service"
 done
 {
@@ -38,6 +38,7 @@ done
 } | update /etc/dunlin/agent.env 600
 on_node systemctl daemon-reload
 on_node systemctl enable dunlin-agent
+[ ! -e "$changed" ] || on_node systemctl try-restart dunlin-lease
 [ ! -e "$changed" ] || on_node systemctl restart dunlin-agent
 rm -f "$changed"
 on_node systemctl start dunlin-agent

@@ -135,6 +135,22 @@ pub(crate) struct AgentArgs {
     pub(crate) own_session: bool,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct LeaseDaemonArgs {
+    /// Data directory of this host's agent
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
+    /// Watchdog that resets this machine if the daemon fails while it guards guests, such as /dev/watchdog; ignored if it does not exist
+    #[arg(long, value_name = "DEVICE")]
+    pub(crate) watchdog: Option<PathBuf>,
+    /// Format of the logs on standard error
+    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    pub(crate) log_format: LogFormat,
+    /// Detach from the session of the terminal; used by `up`
+    #[arg(long, hide = true)]
+    pub(crate) own_session: bool,
+}
+
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum AgentVerb {
     /// Shut down all guests of this host, after its agent was stopped

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_client::{Contexts, Fleet, IdentityFiles, check_name, idempotency_key};
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::host::HostPhase;
 use dunlin_model::{ControllerId, Invalid, Kind, Object};
 use dunlin_pki::{Clock, Keyring, Trust, read_roots, read_shown};
@@ -100,13 +101,18 @@ fn start_controllers(plan: &FleetRecord, dir: &Path) -> Result<Vec<Daemon>, Fail
     Ok(daemons)
 }
 
-/// Starts the agents that do not run yet. A host that has not joined gets a token.
+/// Starts the agents and lease daemons that do not run yet. A host that has not joined gets a token.
 async fn start_agents(plan: &FleetRecord, dir: &Path, fleet: &Fleet) -> Result<Vec<Daemon>, Failure> {
     let mut daemons = Vec::new();
     for number in 1..=plan.hosts {
         let mut daemon = agent(plan, dir, number)?;
         if !has_identity(&dir.join(format!("host-{number}/data/identity.pem")))? {
             daemon.token = Some(token(fleet).await?);
+        }
+        if plan.drivers.contains(&DriverName::Qemu) {
+            let lease_daemon = lease_daemon(dir, number)?;
+            lease_daemon.start()?;
+            daemons.push(lease_daemon);
         }
         if daemon.start()? {
             output::remark(&format!("host host-{number} started: address {}", plan.host_address(number)));
@@ -280,6 +286,13 @@ fn agent(plan: &FleetRecord, dir: &Path, number: u8) -> Result<Daemon, Failure> 
     }
     let namespace = plan.namespaces.then(|| plan.namespace(number));
     Daemon::new(dir.join(format!("host-{number}")), words, namespace)
+}
+
+/// Without a watchdog, because that would reset this machine, and without a namespace, because it uses no network.
+fn lease_daemon(dir: &Path, number: u8) -> Result<Daemon, Failure> {
+    let data = dir.join(format!("host-{number}/data")).display().to_string();
+    let words = ["lease-daemon", "--own-session", "--data-dir", &data].map(str::to_owned);
+    Daemon::new(dir.join(format!("host-{number}")), words.to_vec(), None)
 }
 
 async fn until_controllers_answer(fleet: &Fleet, daemons: &[Daemon]) -> Result<(), Failure> {

@@ -67,7 +67,9 @@ impl Daemon {
 
     fn runs(&self) -> Result<bool, Failure> {
         let data = self.dir.join("data");
-        Ok(processes()?.iter().any(|process| process.is_daemon_of(&data)))
+        Ok(processes()?
+            .iter()
+            .any(|process| process.is_daemon_of(&data) && process.words.contains(&self.words[0])))
     }
 
     /// Starts the daemon unless it runs. Returns whether it was started.
@@ -186,8 +188,9 @@ impl Process {
     }
 
     fn is_daemon(&self) -> bool {
-        let is_verb =
-            |word: Option<&String>| word.is_some_and(|word| word == "controller" || word == "agent");
+        let is_verb = |word: Option<&String>| {
+            word.is_some_and(|word| ["controller", "agent", "lease-daemon"].contains(&word.as_str()))
+        };
         // `sh -c ... dunlin agent --own-session ...` soon becomes the agent.
         let enters = self.words.windows(2).any(|pair| is_verb(pair.first()) && pair[1] == "--own-session");
         is_verb(self.words.get(1)) || enters

@@ -6,11 +6,13 @@
 mod capacity;
 mod explain;
 mod facts;
+mod forecast;
 mod plans;
 mod pools;
 
 pub use capacity::capacity;
 pub use explain::{explain_host, explain_migration, explain_vm};
+pub use forecast::forecast;
 pub use plans::{BalanceGoal, balance_plan, drain_plan};
 
 use dunlin_model::Timestamp;

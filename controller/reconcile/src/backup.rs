@@ -16,7 +16,7 @@ use dunlin_state::backup::snapshot_of;
 use dunlin_state::{Command, State};
 
 use super::observed::{Observed, Sight};
-use super::progress::progress;
+use super::progress::{host_lost, progress};
 use super::recovery;
 
 /// What a host has to know for a task about backups. None if the task is about something else, or can no longer be done.
@@ -59,8 +59,8 @@ pub(super) fn places(state: &State, assignments: &[Assignment]) -> BTreeMap<Name
 pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Command> {
     let uid = task.metadata.uid;
     let order = state.order_of(uid)?;
-    let view = match observed.sight(state, order.host) {
-        Sight::Removed => return progress(task, TaskPhase::Failed, 0, "its host was removed"),
+    let view = match observed.sight_of(state, order.host, order.vm) {
+        Sight::Removed => return progress(task, TaskPhase::Failed, 0, host_lost(state, order.host)),
         Sight::Unseen => {
             let host = state.host(order.host)?;
             let name = &host.metadata.name;

@@ -6,7 +6,10 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::desired::{ActOrder, Assignment, DesiredSet, PoolOrder, Role, SendStep, VolumeOrder};
+use dunlin_model::desired::{
+    ActOrder, Assignment, DesiredSet, HaOrder, PoolOrder, Role, SendStep, VolumeOrder,
+};
+use dunlin_model::ha::lease::LeaseOrder;
 use dunlin_model::migration::{Migration, MigrationPhase};
 use dunlin_model::observed::{ObservedVm, Process, ReceiveState};
 use dunlin_model::pool::Pool;
@@ -34,7 +37,21 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
     let volumes = volume_names::use_host_names(state, (&mut assignments, &mut acts), volumes);
     let (generation, backups) = (state.revision(), backup::places(state, &assignments));
     let catalogs = catalog::marks(state, host);
-    Some(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs })
+    let lease = lease(state, host);
+    Some(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, lease })
+}
+
+fn lease(state: &State, host: HostId) -> Option<LeaseOrder> {
+    let epoch = state.host(host).filter(|_| state.level() >= Level::HIGH_AVAILABILITY)?.status.lease.epoch;
+    Some(LeaseOrder { epoch, lease_s: state.ha_settings().lease_s })
+}
+
+fn ha_order(state: &State, vm: &Vm, role: &Role) -> HaOrder {
+    if !matches!(role, Role::Run { .. } | Role::Send { .. } | Role::Receive { .. }) {
+        return HaOrder::default();
+    }
+    let awaits_locks = vm.spec.ha.is_some() || vm.status.open_outage().is_some();
+    HaOrder { lease: state.wanted_lease(vm), is_required: vm.status.lease.is_some(), awaits_locks }
 }
 
 /// Must `new` be sent, after `sent` was? Another generation alone is no reason, unless a VM in it was written since: the
@@ -49,6 +66,7 @@ pub fn is_news(state: &State, sent: &DesiredSet, new: &DesiredSet) -> bool {
         || sent.volumes != new.volumes
         || sent.backups != new.backups
         || sent.catalogs != new.catalogs
+        || sent.lease != new.lease
         || new.assignments.iter().any(|one| written(one.vm))
 }
 
@@ -110,6 +128,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         unsure_disks: BTreeSet::new(),
         labels: Labels::new(),
         firmware: None,
+        ha: HaOrder::default(),
     }
 }
 
@@ -165,6 +184,7 @@ fn known(
         unsure_disks: vm.status.unsure_disks.clone(),
         labels: if is_pooled { vm.metadata.labels.clone() } else { Labels::new() },
         firmware: vm.status.firmware_incarnation.filter(|_| is_behind),
+        ha: ha_order(state, vm, &role),
         role,
         named: Vec::new(),
     })
@@ -211,7 +231,7 @@ fn own_role(vm: &Vm, seen: Option<&ObservedVm>, host: HostId) -> Role {
         }
         _ => true,
     };
-    if lost || vm.spec.power == Power::Stopped {
+    if lost || vm.spec.power == Power::Stopped || vm.status.is_evicted() {
         return Role::Hold;
     }
     if vm.status.adoption == Some(Adoption::Asked) {

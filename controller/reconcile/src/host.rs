@@ -1,7 +1,7 @@
 //! Marks hosts as Down when their agent has had no session for a while.
 //!
-//! Their VMs are not started elsewhere, because nobody knows that they have ended. `show_host_down` in
-//! `controller/state/src/reason.rs` decides what they show meanwhile.
+//! That alone starts no VM elsewhere, because nobody knows that it has ended: see [`crate::ha`]. `show_host_down` in
+//! `controller/state/src/reason.rs` decides what VMs show meanwhile.
 
 use dunlin_model::Timestamp;
 use dunlin_model::host::HostPhase;

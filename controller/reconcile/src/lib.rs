@@ -28,6 +28,7 @@ mod disk_room_tests;
 mod drain;
 #[cfg(test)]
 mod firmware_tests;
+pub mod ha;
 mod host;
 mod image;
 pub(crate) mod levelling;

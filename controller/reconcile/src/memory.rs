@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use dunlin_model::vm::VmPhase;
 use dunlin_model::{HostId, Object, Timestamp, VmId};
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, HaChange, State};
 
 use super::observed::{HostView, Observed};
 use super::placement::Waiting;
 use super::{
-    after_restore, backup_plan, backup_upkeep, host, image, migration, placement, snapshot, task, vm,
+    after_restore, backup_plan, backup_upkeep, ha, host, image, migration, placement, snapshot, task, vm,
 };
 
 /// Interval of work that only time brings and nobody waits for, and of the checks after a restore, ms.
@@ -49,6 +49,7 @@ impl Memory {
         let vms = self.turn(state, observed);
         host::step(state, observed, now, &mut commands);
         vm::step(state, observed, &vms, &mut commands);
+        ha::confirm::step(state, observed, &vms, &mut commands);
         migration::step(state, observed, now, &mut commands);
         task::step(state, observed, now, &mut commands);
         snapshot::step(state, observed, &mut commands);
@@ -80,6 +81,7 @@ impl Memory {
         match command {
             Command::Observe { vm, .. } | Command::ForgetVm { vm } => drop(self.again.insert(*vm)),
             Command::FirmwareCopied(copied) => drop(self.again.insert(copied.vm)),
+            Command::Ha(HaChange::ConfirmGuest { guest, .. }) => drop(self.again.insert(guest.vm)),
             // VMs that found no room beside this one may have some now.
             Command::BindVm { .. } => self.waiting.clear(),
             Command::ExplainPending { vm, .. } => self.waiting.retry(*vm),
@@ -168,7 +170,7 @@ fn has_come((_, old, new): (HostId, Option<&HostView>, Option<&HostView>)) -> bo
 
 /// Do two reports of a host differ only in single VMs?
 fn counts_as(a: &HostView, b: &HostView) -> bool {
-    (a.session, a.complete, a.taken) == (b.session, b.complete, b.taken)
+    (a.session, a.complete, a.taken) == (b.session, b.complete, b.taken) && a.lease == b.lease
 }
 
 fn differing(a: &HostView, b: &HostView) -> impl Iterator<Item = VmId> {

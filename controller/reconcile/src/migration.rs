@@ -75,7 +75,8 @@ impl<'a> Moment<'a> {
     }
 
     fn sight(&self, host: Option<HostId>) -> Sight<'a> {
-        let sight = host.map_or(Sight::Removed, |host| self.observed.sight(self.state, host));
+        let sight = host
+            .map_or(Sight::Removed, |host| self.observed.sight_of(self.state, host, self.vm.metadata.uid));
         // A host that cannot see this guest says as little about it as a host that cannot be seen.
         let unknown = |seen: &ObservedVm| matches!(seen.process, Process::Unknown { .. });
         if sight.vm(self.vm.metadata.uid).is_some_and(unknown) { Sight::Unseen } else { sight }
@@ -87,6 +88,10 @@ impl<'a> Moment<'a> {
 
     fn destination(&self) -> Sight<'a> {
         self.sight(self.migration.status.to)
+    }
+
+    fn is_destination_fenced(&self) -> bool {
+        self.migration.status.to.is_some_and(|to| self.state.is_fenced(to, self.vm.metadata.uid))
     }
 
     fn sending(&self) -> Option<&'a SendState> {
@@ -148,6 +153,9 @@ impl<'a> Moment<'a> {
         let view = match self.destination() {
             Sight::Seen(view) => view,
             Sight::Unseen => return self.destination_away(),
+            Sight::Removed if self.is_destination_fenced() => {
+                return Some(("HostFenced", "the destination was fenced".to_owned()));
+            }
             Sight::Removed => return Some(("HostRemoved", "the destination was removed".to_owned())),
         };
         let Some(seen) = view.vm(uid).filter(|seen| seen.incarnation == status.incarnation) else {

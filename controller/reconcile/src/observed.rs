@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::host::HostPhase;
 use dunlin_model::observed::{ActReport, ObservedVm, Report, UnmanagedVm};
 use dunlin_model::{HostId, Revision, TaskId, Timestamp, VmId};
@@ -37,6 +38,8 @@ pub struct HostView {
     pub vms: BTreeMap<VmId, Arc<ObservedVm>>,
     /// Unmanaged guests on the host.
     pub unmanaged: Arc<Vec<UnmanagedVm>>,
+    /// Its last report about its lease daemon.
+    pub lease: Option<Arc<LeaseReport>>,
     /// Its reports about tasks.
     pub acts: BTreeMap<TaskId, ActReport>,
     /// Generation of the last desired set that it has taken in.
@@ -87,6 +90,7 @@ impl Observed {
             complete: false,
             vms: BTreeMap::new(),
             unmanaged: Arc::default(),
+            lease: None,
             acts: BTreeMap::new(),
             taken: Revision(0),
             taken_before: Revision(0),
@@ -164,6 +168,18 @@ impl Observed {
         }
     }
 
+    /// Stores what a host has reported of its lease daemon.
+    pub fn take_lease(&mut self, host: HostId, session: u64, report: LeaseReport) {
+        if let Some(view) = self.hosts.get_mut(&host).filter(|view| view.session == session) {
+            Arc::make_mut(view).lease = Some(Arc::new(report));
+        }
+    }
+
+    /// The hosts that have reported about their lease daemon.
+    pub(crate) fn lease_reports(&self) -> impl Iterator<Item = (HostId, &HostView, &LeaseReport)> {
+        self.hosts.iter().filter_map(|(host, view)| Some((*host, &**view, view.lease.as_deref()?)))
+    }
+
     /// Stores what a host has measured of its guests, at `at_ms` of its own clock. Returns whether that gave a load.
     pub fn measured(&mut self, host: HostId, at_ms: u64, samples: &[Measured], now: Timestamp) -> bool {
         self.loads.forget(now);
@@ -220,6 +236,12 @@ impl Observed {
             view.complete && view.session == known.status.session && known.status.phase == HostPhase::Up
         });
         view.map_or(Sight::Unseen, Sight::Seen)
+    }
+
+    /// The same for what a host has of one VM. A host that was fenced for it counts as removed.
+    #[must_use]
+    pub fn sight_of(&self, state: &State, host: HostId, vm: VmId) -> Sight<'_> {
+        if state.is_fenced(host, vm) { Sight::Removed } else { self.sight(state, host) }
     }
 
     /// Drops acts that no order asks for any more, so that the memory stays bounded.

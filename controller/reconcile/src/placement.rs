@@ -12,6 +12,7 @@ use dunlin_scheduler::snapshot::HostState;
 use dunlin_scheduler::{HostIdx, Reason, Request, Snapshot, Standby, place_with_spare};
 use dunlin_state::{Command, State};
 
+use super::ha::order;
 use super::observed::Sight;
 use super::unknown_guests::objection;
 use super::{Observed, mirror, record};
@@ -39,7 +40,13 @@ pub(super) fn step(
     let (mut pending, busy): (Vec<&Vm>, Vec<&Vm>) =
         open.into_iter().partition(|vm| state.disk_task(vm).is_none());
     explain_busy(state, now, &busy, waiting, commands);
-    pending.sort_by_key(|vm| (vm.status.since, vm.metadata.uid));
+    pending.retain(|vm| {
+        let Some((reason, message)) = order::predecessor(state, observed, vm, now) else { return true };
+        commands.extend(waiting.explain(vm, reason, message, now));
+        false
+    });
+    pending.sort_by_key(|vm| (order::rank(vm), vm.status.since, vm.metadata.uid));
+    pace_restarts(state, now, &mut pending);
     let planned: Vec<&Migration> = state
         .active_migrations()
         .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
@@ -68,6 +75,16 @@ pub(super) fn step(
         waiting.refused(vm);
     }
     destinations::reserve_all(state, observed, planned, &places.unheard, &mut places.snapshot, commands);
+}
+
+/// Leaves out the VMs from the first restart on that has to wait for others to start. Those behind it must not take its room.
+fn pace_restarts(state: &State, now: Timestamp, pending: &mut Vec<&Vm>) {
+    let mut restarts = pending.iter().enumerate().filter(|(_, vm)| order::is_restart(vm)).peekable();
+    if restarts.peek().is_some()
+        && let Some((first, _)) = restarts.nth(order::restart_slots(state, now))
+    {
+        pending.truncate(first);
+    }
 }
 
 /// Says on VMs that they wait for a task that moves or reads their disks. That may take hours.

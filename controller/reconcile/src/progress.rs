@@ -1,7 +1,8 @@
 //! Progress of tasks. It is only stored if it is news.
 
+use dunlin_model::HostId;
 use dunlin_model::task::{Task, TaskPhase};
-use dunlin_state::Command;
+use dunlin_state::{Command, State};
 
 /// Progress of less than this is not worth a write, percent.
 const PROGRESS_STEP_PERCENT: u32 = 10;
@@ -20,4 +21,9 @@ pub(super) fn progress(
         return None;
     }
     Some(Command::Progress { task: task.metadata.uid, phase, progress_percent, message, drain: None })
+}
+
+/// Why a task has failed whose host will not report on it.
+pub(super) fn host_lost(state: &State, host: HostId) -> &'static str {
+    if state.host(host).is_some() { "its host was fenced" } else { "its host was removed" }
 }

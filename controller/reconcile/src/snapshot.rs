@@ -12,7 +12,7 @@ use dunlin_state::{Command, State};
 
 use super::backup;
 use super::observed::{HostView, Observed, Sight};
-use super::progress::progress;
+use super::progress::{host_lost, progress};
 
 /// Task id under which a host removes a snapshot. The host does each task only once.
 const fn removal(snapshot: &Snapshot) -> TaskId {
@@ -78,8 +78,8 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
             return progress(task, TaskPhase::Failed, percent, "the disk is no longer kept there");
         }
     }
-    let view = match observed.sight(state, order.host) {
-        Sight::Removed => return progress(task, TaskPhase::Failed, 0, "its host was removed"),
+    let view = match observed.sight_of(state, order.host, order.vm) {
+        Sight::Removed => return progress(task, TaskPhase::Failed, 0, host_lost(state, order.host)),
         Sight::Unseen => {
             let host = state.host(order.host).map_or_else(String::new, |host| host.metadata.name.to_string());
             let message = format!("waits for host {host}, which has the disks");

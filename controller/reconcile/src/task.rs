@@ -15,7 +15,8 @@ pub(super) const HOST_DOWN_MAX_MS: u64 = 120_000;
 
 pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands: &mut Vec<Command>) {
     let mut drains = Vec::new();
-    for task in state.active_tasks() {
+    // The leader itself speaks to BMCs.
+    for task in state.active_tasks().filter(|task| !matches!(task.spec.act, Act::Power { .. })) {
         if task.spec.act.is_of_backups() {
             commands.extend(backup::act(state, observed, task));
             continue;

@@ -90,6 +90,7 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
     let as_known = halt.as_ref().map(|halt| halt.cause) == vm.status.halted.as_ref().map(|known| known.cause);
     match &seen.process {
         Process::Running if vm.status.phase != VmPhase::Running || moved => say(Seen::Running { pid, vnc }),
+        Process::Paused if halt.is_none() && awaits_lease(vm) => {}
         Process::Paused if vm.status.phase != VmPhase::Paused || moved || !as_known => say(match halt {
             Some(halt) => Seen::Halted { pid, vnc, halt },
             None => Seen::Paused { pid, vnc },
@@ -124,6 +125,14 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
         | Process::Unknown { .. }
         | Process::Outgoing => {}
     }
+}
+
+/// Is the VM paused only until its lease daemon guards it? It has not started before its vCPUs run.
+fn awaits_lease(vm: &Vm) -> bool {
+    vm.status.phase == VmPhase::Starting
+        && vm.spec.power == Power::Running
+        && vm.spec.ha.is_some()
+        && vm.status.saved.is_none()
 }
 
 /// Is a disk of the VM being moved? The host and the leader then learn of its new place one after the other, so a difference means nothing.

@@ -42,6 +42,12 @@ fn up() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
+/// A clock for waits that must not end early, ms: nobody sets or slews it (`CLOCK_MONOTONIC_RAW`). Only differences mean something.
+pub fn steady_ms() -> u64 {
+    let since_boot = Duration::try_from(clock_gettime(ClockId::MonotonicRaw)).unwrap_or_default();
+    u64::try_from(since_boot.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// The cluster's time, as this controller knows it.
 #[derive(Debug)]
 pub struct ClusterTime {

@@ -4,6 +4,7 @@
 mod addresses;
 mod clocks;
 mod controllers;
+mod ha;
 mod hosts;
 mod pools;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use dunlin_model::{ControllerId, HostId, Level, Timestamp};
 use dunlin_state::State;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 12] = [
+const CHECKS: [(&str, &str); 13] = [
     ("quorum", "every controller answers, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the disks of the log are fast enough"),
@@ -25,6 +26,7 @@ const CHECKS: [(&str, &str); 12] = [
     ("host", "the agent of every host is connected and answers"),
     ("driver", "every driver of every host can run VMs"),
     ("vm", "no VM is down that should run, and none has lost disks"),
+    ("ha", "highly available VMs are protected, and BMCs could fence their hosts"),
     ("address", "no MAC address is used twice on one network"),
     ("pool", "storage pools are where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
@@ -107,6 +109,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
     vms::vms(state, state.all::<Vm>(), now, &mut found);
+    ha::high_availability(state, now, &mut found);
     addresses::addresses(state, &mut found);
     pools::pools(state, &mut found);
     for (check, fine) in CHECKS {

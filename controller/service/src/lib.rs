@@ -13,6 +13,7 @@
 pub mod audit;
 pub mod backup;
 pub mod blob;
+pub mod bmc;
 pub mod caller;
 pub mod calls;
 pub mod clock;

@@ -30,6 +30,10 @@ dunlin_metrics::table! {
         "dunlin_migration_phase_seconds", "Time that ended migrations spent in each phase.", ["phase"], Histogram
     );
     MIGRATIONS = Family("dunlin_migrations_ended_total", "Ended migrations, by outcome.", ["outcome"], Counter);
+    HA_STEPS = Family("dunlin_ha_steps_total", "Leases revoked and expired, hosts powered off, and VMs evicted.", ["step"], Counter);
+    HA_VMS = Family("dunlin_ha_vms", "VMs by their conditions of high availability.", ["condition"], Gauge);
+    HA_HELD = Gauge("dunlin_ha_held", "1 while the leader fences nothing, because most hosts are silent or were a moment ago.");
+    HA_BMCS_UNUSABLE = Gauge("dunlin_ha_unusable_bmcs", "Hosts whose BMC has failed its last check.");
     OBJECTS = Family("dunlin_objects", "Objects by kind and phase.", ["kind", "phase"], Gauge);
     REVISION = Gauge("dunlin_revision", "Revision of this controller's copy of the state.");
     LEVEL = Gauge("dunlin_feature_level", "The feature level of the cluster.");

@@ -187,7 +187,9 @@ impl FakeAgent {
                     link.report(false, changed, gone, generation).await;
                 }
                 to_agent::Message::Ping(ping) => link.pong(ping.nonce).await,
-                to_agent::Message::Threads(_) => {}
+                to_agent::Message::Threads(_)
+                | to_agent::Message::LeaseGranted(_)
+                | to_agent::Message::Witness(_) => {}
                 to_agent::Message::Redirect(redirect) => {
                     self.seen.lock().unwrap().redirects += 1;
                     return Some(redirect.leader).filter(|leader| !leader.is_empty());

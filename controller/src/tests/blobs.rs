@@ -31,7 +31,7 @@ pub(super) async fn create_disk_image(cluster: &Cluster, disk_bytes: u64) -> Obj
     let object = request.object.as_mut().unwrap();
     let Some(v1::object::Choice::Image(asked)) = &mut object.choice else { unreachable!() };
     asked.spec.as_mut().unwrap().format = v1::ImageFormat::Qcow2.into();
-    ok(cluster.client(1).create(request).await)
+    ok(Box::pin(cluster.client(1).create(request)).await)
 }
 
 /// The size of the disk in that image, as a controller has stored it.

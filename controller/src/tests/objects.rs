@@ -86,7 +86,7 @@ async fn bad_input_is_refused_by_field() {
         object
     };
     let mut check = async |object: v1::Object, starts: &str| {
-        let (found, message) = code(client.create(create(object)).await);
+        let (found, message) = code(Box::pin(client.create(create(object))).await);
         assert_eq!(found, ErrorCode::InvalidArgument, "{message}");
         assert!(message.starts_with(starts), "{message}");
     };

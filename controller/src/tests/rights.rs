@@ -96,7 +96,7 @@ impl Site {
 
     async fn create(&self, id: u64, token: &str, object: v1::Object) -> Result<Response<v1::Object>, Status> {
         let request = v1::CreateRequest { idempotency_key: key(), object: Some(object), dry_run: false };
-        self.fleet(id, token).create(request).await
+        Box::pin(self.fleet(id, token).create(request)).await
     }
 
     /// All lines of the audit log with that verb and user, in order.
@@ -404,7 +404,7 @@ async fn answers_are_for_who_asked() {
         (site.login("opa", PASSWORD).await.unwrap(), site.login("root", PASSWORD).await.unwrap());
     let create = async |id, token: &str, object| {
         let request = v1::CreateRequest { idempotency_key: "1".into(), object: Some(object), dry_run: false };
-        let made = site.fleet(id, token).create(request).await?.into_inner();
+        let made = Box::pin(site.fleet(id, token).create(request)).await?.into_inner();
         Ok::<_, Status>(dunlin_model::Object::try_from(made).unwrap().name().to_string())
     };
     for id in 1..=3 {

@@ -52,7 +52,9 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::DropSnapshot { .. }
         | Act::Backup { .. }
         | Act::MoveDisk { .. }
-        | Act::DrainPool { .. } => {
+        | Act::DrainPool { .. }
+        | Act::Power { .. }
+        | Act::ConfirmOff => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";
             return Err(Invalid::new("spec.act", problem, allowed).into());
@@ -62,7 +64,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
     reboot::choose_kind(draft, uid)
 }
 
-fn refuse_kind(spec: &TaskSpec, kind: Kind) -> Result<(), Rejected> {
+pub(crate) fn refuse_kind(spec: &TaskSpec, kind: Kind) -> Result<(), Rejected> {
     if spec.kind == kind {
         return Ok(());
     }
@@ -167,6 +169,10 @@ pub(crate) fn cancel(draft: &mut Draft, uid: TaskId) -> Result<(), Rejected> {
     }
     if task.spec.act == Act::Reset {
         let message = format!("task {}: a reset happens at once and cannot be cancelled", task.metadata.name);
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    }
+    if matches!(task.spec.act, Act::Power { .. }) {
+        let message = format!("task {}: a request to a BMC cannot be taken back", task.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
     if task.status.disk_move.as_ref().is_some_and(|moving| moving.handed_over) {

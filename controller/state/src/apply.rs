@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::host::HostSpec;
 use dunlin_model::recommendation::RecommendationPhase;
-use dunlin_model::{ErrorCode, HostId, Identity, Level, Object, Revision, VmId};
+use dunlin_model::task::{Act, TaskSpec};
+use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, VmId};
 
 use crate::command::{Command, Stamp, TrustChange, Write};
 use crate::draft::Draft;
 use crate::{
-    Rejected, State, act, backup, certificates, checked, cluster, disk_move, host, image, keys, migration,
-    plain, pool, recommendation, recovery, rights, sweep, token, vm, volume,
+    Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
+    migration, plain, pool, recommendation, recovery, rights, sweep, token, vm, volume,
 };
 
 /// The result of a command.
@@ -63,6 +65,7 @@ pub fn reaches(state: &State, needs: Level) -> Result<(), Rejected> {
 fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     readable(draft.state, command)?;
     carry_out(draft, command)?;
+    ha::follow(draft, command)?;
     backup::follow(draft, command)
 }
 
@@ -127,6 +130,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::UploadEnded { volume, failure } => volume::end_upload(draft, *volume, failure),
         Command::ImageMeasured { image, disk_bytes } => image::measured(draft, *image, *disk_bytes),
         Command::PoolSearched { task, finds } => recovery::searched(draft, *task, finds),
+        Command::Ha(change) => ha::change(draft, change),
         Command::Sweep => {
             sweep::sweep(draft);
             Ok(())
@@ -162,8 +166,29 @@ fn forget_vm(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
     Ok(())
 }
 
+fn update_cluster(
+    draft: &mut Draft,
+    read: Revision,
+    labels: &Labels,
+    spec: &ClusterSpec,
+) -> Result<(), Rejected> {
+    let before_s = draft.state.ha_settings().lease_s;
+    cluster::update(draft, read, labels, spec)?;
+    ha::change_length(draft, before_s);
+    Ok(())
+}
+
+fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> Result<(), Rejected> {
+    match spec.act {
+        Act::MoveDisk { .. } | Act::DrainPool { .. } => disk_move::create(draft, uid, name, spec),
+        Act::Power { .. } | Act::ConfirmOff => ha::power::create(draft, uid, name, spec),
+        _ => act::create(draft, uid, name, spec),
+    }
+}
+
 fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
     image::project::refuse_foreign(draft.state, write)?;
+    ha::refuse(draft.state, write)?;
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
             pool::refuse_discarded(draft.state, *uid)?;
@@ -186,10 +211,10 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             vm::adopt(draft, (*uid, name), spec, *host, *continues)
         }
         Write::ReleaseVm { uid } => vm::release(draft, *uid),
-        Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources } => {
-            let (rack, zone) = (rack.clone(), zone.clone());
+        Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources, bmc } => {
+            let (rack, zone, bmc) = (rack.clone(), zone.clone(), bmc.clone());
             let (taints, resources) = (taints.clone(), resources.clone());
-            let spec = HostSpec { cordoned: *cordoned, rack, zone, taints, resources };
+            let spec = HostSpec { cordoned: *cordoned, rack, zone, taints, resources, bmc };
             host::update(draft, *uid, *revision, labels, spec)
         }
         Write::RemoveHost { uid, force } => {
@@ -199,13 +224,10 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         }
         Write::CreateImage { uid, name, labels, spec } => image::create(draft, *uid, name, labels, spec),
         Write::DeleteImage { uid } => image::delete(draft, *uid),
-        Write::UpdateCluster { revision, labels, spec } => cluster::update(draft, *revision, labels, spec),
+        Write::UpdateCluster { revision, labels, spec } => update_cluster(draft, *revision, labels, spec),
         Write::CreateMigration { uid, name, spec } => migration::create(draft, *uid, name, spec),
         Write::CancelMigration { uid } => migration::cancel(draft, *uid),
-        Write::CreateTask { uid, name, spec } if spec.act.is_of_moves() => {
-            disk_move::create(draft, *uid, name, spec)
-        }
-        Write::CreateTask { uid, name, spec } => act::create(draft, *uid, name, spec),
+        Write::CreateTask { uid, name, spec } => create_task(draft, *uid, name, spec),
         Write::CancelTask { uid } => act::cancel(draft, *uid),
         Write::DecideRecommendation { uid, approve, migration, name } => {
             recommendation::decide(draft, *uid, *approve, *migration, name)

@@ -1,6 +1,7 @@
 //! [`Command`]: what can be proposed to the log. Commands carry what users asked for and what changed, never measurements.
 
 mod claim;
+mod ha;
 mod object;
 mod rights;
 mod trust;
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::{BackupFigures, CheckedBackups};
 use dunlin_model::backup_plan::ScheduleStatus;
+use dunlin_model::bmc::Bmc;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::cluster::{ClusterSpec, Controller};
 use dunlin_model::decision::{Decision, Effect};
@@ -23,11 +25,12 @@ use dunlin_model::task::{DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Built, Halt, Power, SavedState, VmSpec};
 use dunlin_model::{
     ApiTokenId, BackupId, ClusterId, Generation, HostId, ImageId, Incarnation, Labels, Level, MigrationId,
-    Name, PoolId, RecommendationId, Revision, Role, SnapshotId, TaskId, Timestamp, VmId, VolumeId,
+    Name, PoolId, RecommendationId, Revision, Role, Shared, SnapshotId, TaskId, Timestamp, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
 pub use claim::{Claim, Expected};
+pub use ha::HaChange;
 pub use object::ObjectWrite;
 pub use rights::{RightsSpec, RightsWrite};
 pub use trust::{Ask, TrustChange};
@@ -139,6 +142,8 @@ pub enum Command {
     UploadEnded { volume: VolumeId, failure: String },
     /// The virtual size of the disk in an image, read from its data.
     ImageMeasured { image: ImageId, disk_bytes: u64 },
+    /// A step of high availability.
+    Ha(HaChange),
     /// Drops old ended migrations, tasks and recommendations, expired tokens and old idempotency keys, oldest first, down to their limits.
     Sweep,
 }
@@ -205,6 +210,8 @@ pub enum Write {
         /// Omitted when empty, as release 0.1 wrote it: repeated requests are recognised by the hash of this write.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         resources: BTreeMap<String, u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bmc: Option<Shared<Bmc>>,
     },
     /// Removes a host. Refused while VMs are bound to it, unless forced; that stops nothing on the host.
     RemoveHost {
@@ -343,6 +350,8 @@ impl Write {
                 Level::SNAPSHOTS
             }
             Self::CreateTask { spec, .. } => spec.act.level(),
+            Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
+            Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             Self::UpdateHost { resources, .. } if !resources.is_empty() => Level::RESOURCES,
             Self::UpdateCluster { spec, .. } if !spec.migration_tls.is_default() => Level::MIGRATION_TLS,
             Self::UpdateCluster { spec, .. } if !spec.cpu_baseline.is_empty() => Level::CPU_BASELINE,
@@ -487,6 +496,7 @@ impl Command {
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
+            Self::Ha(_) => Level::HIGH_AVAILABILITY,
             _ => Level::OLDEST,
         }
     }

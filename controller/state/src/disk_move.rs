@@ -16,7 +16,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::task::{Act, DiskMove, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Disk, VmPhase};
-use dunlin_model::{ErrorCode, HostId, Invalid, Kind, Name, PoolId, TaskId, VolumeId, bandwidth};
+use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, PoolId, TaskId, VolumeId, bandwidth};
 
 use self::place::{Place, Shift};
 use self::plan::{Moved, Way};
@@ -158,7 +158,7 @@ pub(crate) fn ended(draft: &mut Draft, uid: TaskId, order: Option<OrderFor>) -> 
     // The VM or volume may be gone by now. Then there is no place to store.
     let moving = task.status.disk_move.clone().filter(|_| Moved::of(draft.state, &task.spec).is_ok());
     if let (Some(moving), Some(order)) = (moving, order) {
-        settle(draft, &task, &moving, order.host)?;
+        settle(draft, &task, &moving, order)?;
     }
     start_next(draft)?;
     draft.answer(Kind::Task, uid.0);
@@ -171,11 +171,12 @@ fn places(task: &Task, moving: &DiskMove) -> (Place, Place) {
     (from, Place::of_copy(plan::target(&task.spec)))
 }
 
-/// Settles where the disk is, depending on how the task has ended. If the host that made the copy was removed, it also
-/// notes the file that was left in a pool.
-fn settle(draft: &mut Draft, task: &Task, moving: &DiskMove, host: HostId) -> Result<(), Rejected> {
-    let (from, to) = places(task, moving);
-    let (is_there, stays) = (draft.state.host(host).is_some(), from.pool == to.pool);
+/// Settles where the disk is, depending on how the task has ended. If the host that made the copy was removed or fenced, it
+/// also notes the file that was left in a pool.
+fn settle(draft: &mut Draft, task: &Task, moving: &DiskMove, order: OrderFor) -> Result<(), Rejected> {
+    let ((from, to), host) = (places(task, moving), order.host);
+    let is_there = draft.state.host(host).is_some() && !draft.state.is_fenced(host, order.vm);
+    let stays = from.pool == to.pool;
     match (task.status.phase, moving.handed_over) {
         (TaskPhase::Succeeded, is_handed_over) => {
             let message = match stays {
@@ -223,8 +224,9 @@ fn storage(pool: Option<Name>) -> String {
 fn keep_old(draft: &mut Draft, task: &Task, from: Option<Name>, to: Option<Name>) {
     let Some(from) = from.filter(|from| !is_local(from)) else { return };
     let (disk, to, owner) = (disk(task), storage(to), task.spec.uid);
+    let gone = if draft.state.level() >= Level::HIGH_AVAILABILITY { "removed or fenced" } else { "removed" };
     let message = format!(
-        "disk {disk} is in {to}, but its host was removed before it confirmed that. If the newest data are missing there, they are in volumes/{owner} of pool {from}, which is kept"
+        "disk {disk} is in {to}, but its host was {gone} before it confirmed that. If the newest data are missing there, they are in volumes/{owner} of pool {from}, which is kept"
     );
     draft.event(EventLevel::Warning, "DiskMoveUnconfirmed", task, message);
     if task.spec.kind == Kind::Vm {

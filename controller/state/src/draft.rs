@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
-use crate::{Rejected, State, Typed, addresses, own_names, owners, reason, usage};
+use crate::{Rejected, State, Typed, addresses, own_names, owners, protection, reason, usage};
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
 pub(crate) const EVENTS_MAX: usize = 4_096;
@@ -101,6 +101,7 @@ impl<'a> Draft<'a> {
         let key = (object.kind(), object.uid());
         if let Object::Vm(vm) = &mut object {
             reason::show_host_down(self.state, vm);
+            protection::follow(self.state, vm);
         }
         let old = self.state.objects.get(&key).cloned();
         if old.as_deref() == Some(&object) {

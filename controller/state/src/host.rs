@@ -5,13 +5,14 @@ mod losses;
 
 pub(crate) use join::join;
 
+use dunlin_model::bmc::Bmc;
 use dunlin_model::capabilities::{HostCapabilities, HostPool};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase, HostSpec, Stranger};
 use dunlin_model::local_pool::is_local;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{HOST_TROUBLE, Vm};
-use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Revision, meta};
+use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Labels, Level, Revision, Secret, meta};
 
 use crate::draft::{Draft, refuse_stale};
 use crate::reason::show_host_down;
@@ -116,7 +117,7 @@ fn update_waiting_vms(draft: &mut Draft, host: HostId) {
 }
 
 /// The host, if `session` is its current session. Reports of an older one are out of date.
-fn in_session(draft: &mut Draft, id: HostId, session: u64) -> Result<Host, Rejected> {
+pub(crate) fn in_session(draft: &mut Draft, id: HostId, session: u64) -> Result<Host, Rejected> {
     let host = draft.take::<Host>(id)?;
     if session == host.status.session {
         return Ok(host);
@@ -163,13 +164,20 @@ pub(crate) fn update(
     id: HostId,
     read: Revision,
     labels: &Labels,
-    spec: HostSpec,
+    mut spec: HostSpec,
 ) -> Result<(), Rejected> {
     let mut host = draft.take::<Host>(id)?;
     refuse_stale(host.clone(), read)?;
     meta::validate_labels(labels)?;
     spec.validate()?;
+    keep_password(&mut spec, &host.spec)?;
     host.metadata.labels.clone_from(labels);
+    if host.spec.bmc != spec.bmc {
+        host.spec.bmc.clone_from(&spec.bmc);
+        host.status.bmc = None;
+        host.metadata.generation = host.metadata.generation.next();
+        draft.event(EventLevel::Normal, "HostChanged", &host, "its BMC was changed");
+    }
     let cordoned = spec.cordoned;
     let spec = HostSpec { cordoned: host.spec.cordoned, ..spec };
     if host.spec != spec {
@@ -184,6 +192,23 @@ pub(crate) fn update(
     }
     draft.put(host);
     set_cordon(draft, id, cordoned)
+}
+
+/// Replaces the placeholder of a BMC's password by the stored one. Not if it would then be sent elsewhere, or less safely: whoever may
+/// change a host must not learn it that way.
+fn keep_password(spec: &mut HostSpec, stored: &HostSpec) -> Result<(), Invalid> {
+    let Some(bmc) = spec.bmc.as_mut().filter(|bmc| bmc.password.expose() == Secret::REDACTED) else {
+        return Ok(());
+    };
+    let way = |bmc: &Bmc| (bmc.address.clone(), bmc.ca.clone(), bmc.insecure, bmc.cipher_suite);
+    let kept = stored.bmc.as_ref().filter(|stored| way(stored) == way(bmc));
+    let problem =
+        "is the placeholder of a hidden value, but none is stored for this address and these settings";
+    bmc.password = kept
+        .ok_or_else(|| Invalid::new("spec.bmc.password", problem, "the password itself"))?
+        .password
+        .clone();
+    Ok(())
 }
 
 pub(crate) fn set_cordon(draft: &mut Draft, id: HostId, cordoned: bool) -> Result<(), Rejected> {

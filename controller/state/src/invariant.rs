@@ -175,6 +175,11 @@ fn check_vm(state: &State, vm: &Vm) -> Result<(), String> {
     ensure(lost.is_none(), || format!("its volume {lost:?} is gone"))?;
     let fence = state.fence(vm.metadata.uid);
     ensure(status.incarnation <= fence.highest, || "its incarnation was never given out".to_owned())?;
+    let is_guarded =
+        status.host.and_then(|host| state.host(host)).is_some_and(|host| host.status.lease.daemon.is_some());
+    ensure(status.lease.is_none() || is_guarded, || {
+        "it has a lease, and no host with a lease daemon".to_owned()
+    })?;
     if status.phase.holds_reservation() {
         let host = status.host.and_then(|host| state.host(host));
         ensure(host.is_some(), || "it should have a host that exists".to_owned())?;

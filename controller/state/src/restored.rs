@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dunlin_model::ha::lease::HostLease;
 use dunlin_model::image::Image;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase};
 use dunlin_model::project::Project;
@@ -138,6 +139,8 @@ impl State {
             if !same_cluster {
                 continue;
             }
+            // It may have left that host since.
+            vm.status.lease = None;
             if vm.status.host.is_none() && vm.status.incarnation < fence.highest {
                 // Its old host was told this number, so a report with it says nothing new.
                 vm.status.incarnation = fence.highest;
@@ -157,6 +160,7 @@ impl State {
         let hosts: Vec<_> = self.hosts().cloned().collect();
         for mut host in hosts {
             host.spec.cordoned = true;
+            host.status.lease = HostLease::default();
             // A host that never had a session runs nothing.
             host.status.unheard = self.level() >= Level::HOST_LOSSES && host.status.session > 0;
             host.metadata.revision = self.revision;

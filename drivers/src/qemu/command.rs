@@ -137,6 +137,10 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
         words.pair("-object", "rng-builtin,id=rng0");
         words.pair("-device", format!("virtio-rng-{},rng=rng0", transport(launch.spec.machine)));
     }
+    if launch.spec.watchdog {
+        // What it does when it runs out is a reset by default.
+        words.pair("-device", "i6300esb");
+    }
     if launch.mode != LaunchMode::Boot {
         words.pair("-incoming", "defer");
     }

@@ -269,6 +269,9 @@ impl Owner {
                 self.status().await?;
             }
             "BLOCK_IO_ERROR" => self.locks.note_error(&event.data),
+            "WATCHDOG" => {
+                tracing::warn!(vm = %self.record.vm, "the guest has stopped feeding its watchdog, which resets it");
+            }
             "SUSPEND" => drop(self.status().await?),
             "WAKEUP" => {
                 self.resumed_at_ms = Some(event.at_ms);

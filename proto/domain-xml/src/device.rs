@@ -150,7 +150,7 @@ fn usual_ones(devices: &mut Element<'_>, import: &mut Import, driver: DriverName
     for mut watchdog in devices.all("watchdog") {
         // This watchdog is a part of the machine.
         if watchdog.attr("model") != Some("itco") {
-            watchdog.remark(import, Loss::Change, "there is no watchdog; a guest that hangs is not reset");
+            watchdog.remark(import, Loss::Change, "it is left out; `dunlin vm set --watchdog` adds one");
         }
     }
 }

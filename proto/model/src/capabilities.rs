@@ -18,6 +18,9 @@ pub struct HostCapabilities {
     /// Host name.
     #[serde(default)]
     pub hostname: String,
+    /// UUID of the machine, from its firmware. None: it has none that tells it from others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_uuid: Option<Uuid>,
     /// Architecture as `uname -m` prints it, such as `x86_64`.
     #[serde(default)]
     pub arch: String,
@@ -93,6 +96,9 @@ impl HostCapabilities {
         let newer = |driver: &DriverCapabilities| {
             !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
         };
+        if self.machine_uuid.is_some() {
+            return Level::HIGH_AVAILABILITY;
+        }
         if self.pools.values().any(|pool| pool.damage_met.is_some()) {
             return Level::BACKUP_DAMAGE;
         }
@@ -120,6 +126,7 @@ impl HostCapabilities {
     /// The same, without what cannot be read at that level. There a driver that is away has no accelerator that works.
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
+        self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
         if level < Level::PROBLEM_KINDS {
             self.drop_problem_kinds();
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ha::{HaSettings, LEASE_S};
 use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, invalid::in_range};
 
 /// The cluster object. There is exactly one.
@@ -57,6 +58,9 @@ pub struct ClusterSpec {
     /// Balancing of the load by live migration.
     #[serde(default)]
     pub balance: BalanceSpec,
+    /// High availability.
+    #[serde(default, skip_serializing_if = "HaSettings::is_default")]
+    pub ha: HaSettings,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -152,6 +156,7 @@ impl Default for ClusterSpec {
             cpu_baseline: String::new(),
             spare_hosts: 0,
             balance: BalanceSpec::default(),
+            ha: HaSettings::default(),
         }
     }
 }
@@ -169,6 +174,7 @@ impl ClusterSpec {
         in_range("spec.migrations_per_host", self.migrations_per_host.into(), 1..=64)?;
         in_range("spec.migrations_per_fleet", self.migrations_per_fleet.into(), 1..=4_096)?;
         in_range("spec.spare_hosts", self.spare_hosts.into(), 0..=64)?;
+        in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }
 }

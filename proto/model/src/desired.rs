@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::backup::BackupOrder;
 use crate::capabilities::DriverName;
+use crate::ha::lease::{GuestLease, LeaseOrder};
 use crate::image::ImageSpec;
 use crate::iscsi::IscsiTarget;
 use crate::local_pool::is_local;
@@ -51,6 +52,9 @@ pub struct DesiredSet {
     /// when the mark changes, because all of them together may be large.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub catalogs: BTreeMap<Name, CatalogMark>,
+    /// The lease that the host is to renew. None below feature level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseOrder>,
 }
 
 /// A mark for a set of objects. It changes when an object is added, changed or removed.
@@ -196,6 +200,27 @@ pub struct Assignment {
     /// host had them last, or it is unknown who has the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firmware: Option<Incarnation>,
+    /// What the host does for the high availability of the VM.
+    #[serde(default, skip_serializing_if = "HaOrder::is_none")]
+    pub ha: HaOrder,
+}
+
+/// What a host does for the high availability of a VM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HaOrder {
+    /// The terms on which the lease daemon is to guard the guest. None: it is not to.
+    pub lease: Option<GuestLease>,
+    /// The leader relies on that already: the vCPUs must not be started before the guest is guarded.
+    pub is_required: bool,
+    /// A failed host may still have locks on the disks. The start waits for them, however long that takes.
+    pub awaits_locks: bool,
+}
+
+impl HaOrder {
+    fn is_none(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// What a host is to do with a VM.

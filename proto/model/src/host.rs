@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::bmc::{Bmc, BmcStatus};
 use crate::capabilities::HostCapabilities;
+use crate::ha::condition::Condition;
+use crate::ha::lease::HostLease;
 use crate::invalid::in_range;
 use crate::vm::Scope;
 use crate::{HostId, Invalid, Name, Resource, Shared, Timestamp, VmId, VolumeId};
@@ -38,10 +41,13 @@ pub struct HostSpec {
     /// request it in `placement.resources`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+    /// The management controller through which the power of the host is switched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bmc: Option<Shared<Bmc>>,
 }
 
 impl HostSpec {
-    /// Refuses too many or too long taints, and invalid resources.
+    /// Refuses too many or too long taints, invalid resources, and an invalid BMC.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("spec.taints", self.taints.len() as u64, 0..=TAINTS_MAX as u64)?;
         for (key, value) in &self.taints {
@@ -51,6 +57,7 @@ impl HostSpec {
                 return Err(Invalid::new(field, problem, "keys of 1 to 253 bytes, values up to 253"));
             }
         }
+        self.bmc.iter().try_for_each(|bmc| bmc.validate())?;
         crate::vm::placement::validate_resources("spec.resources", &self.resources)
     }
 }
@@ -91,6 +98,15 @@ pub struct HostStatus {
     /// Guests on the host that the cluster does not know since a backup was restored. They keep their volumes until they are adopted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strangers: Vec<Stranger>,
+    /// The lease under which the host runs highly available VMs.
+    #[serde(default, skip_serializing_if = "HostLease::is_unused")]
+    pub lease: HostLease,
+    /// The result of the last check of its BMC. None: it has none, or that was not checked yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bmc: Option<BmcStatus>,
+    /// What holds for its lease and its power now. Determined when the host is read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
 }
 
 /// A guest that was started after the backup from which the cluster was restored.

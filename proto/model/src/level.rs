@@ -11,7 +11,8 @@
 //!   idempotency keys for each caller, storage pools, volumes, backups, clones and templates of VMs, moving disks to other storage, linked
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
 //! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, kept disks in
-//!   storage pools, several backup schedules, damage of backups, cold reboots, and more kinds of problems that hosts report.
+//!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, and high
+//!   availability.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -160,6 +161,8 @@ impl Level {
     pub const COLD_REBOOTS: Self = Self(4);
     /// The problems that hosts report have a kind.
     pub const PROBLEM_KINDS: Self = Self(4);
+    /// VMs can be highly available and have a watchdog device; hosts have leases and BMCs.
+    pub const HIGH_AVAILABILITY: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

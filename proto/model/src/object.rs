@@ -141,6 +141,8 @@ impl Object {
             Self::Project(project) => project.spec.level(),
             Self::Pool(pool) => pool.spec.level(),
             Self::Backup(backup) => backup.spec.level(),
+            Self::Host(host) if host.spec.bmc.is_some() => Level::HIGH_AVAILABILITY,
+            Self::Cluster(cluster) if !cluster.spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             _ => Level::OLDEST,
         };
         spec.max(self.kind().facts().since)
@@ -192,6 +194,9 @@ impl Object {
                 if let Some((_, password)) = pool.spec.password_mut() {
                     *password = Secret::new(Secret::REDACTED);
                 }
+            }
+            Self::Host(host) => {
+                host.spec.bmc.iter_mut().for_each(|bmc| bmc.password = Secret::new(Secret::REDACTED));
             }
             _ => {}
         }

@@ -88,6 +88,9 @@ impl VmSpec {
     pub fn at(mut self, level: Level) -> Self {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        if level < Level::HIGH_AVAILABILITY {
+            (self.ha, self.watchdog) = (None, false);
+        }
         if level >= Level::MORE_MACHINE {
             return self;
         }

@@ -25,6 +25,8 @@ use crate::{HostId, Invalid, Level, Name, PoolId, Resource, Secret, Timestamp};
 const DESCRIPTION_MAX: u64 = 1_024;
 /// Most named schedules of a pool: the leader compares each with every VM every few seconds.
 const SCHEDULES_MAX: u64 = 16;
+/// For how long Linux's NFS server keeps the locks of a dead client by default, s: `lease-time` in nfs.conf(5).
+const NFS_LOCK_TIMEOUT_S: u32 = 90;
 /// Folder in which hosts mount shares for pools without a path. It is not below /var/lib/dunlin, because everything there belongs to the
 /// controller of the machine.
 const MOUNTS: &str = "/var/lib/dunlin-pools";
@@ -72,6 +74,13 @@ pub struct PoolSpec {
     /// No host uses the pool: VMs that need it wait, and its share is unmounted once nothing uses it. Not for the pool `local`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub maintenance: bool,
+    /// File locks in the directory hold between hosts, and a host that has lost them cannot write any more. Highly available VMs then need
+    /// no BMC there. That is assumed of NFS shares that the hosts mount themselves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trust_locks: bool,
+    /// For how long the storage keeps the locks of a dead host, s, up to 3600. Only for forecasts. None: 90 for an NFS share, otherwise 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_timeout_s: Option<u32>,
 }
 
 /// State of a storage pool.
@@ -138,6 +147,20 @@ impl PoolSpec {
         PoolKind::of(self.local, self.nfs.as_ref(), self.iscsi.as_ref())
     }
 
+    /// Do locks keep a host that has failed from writing to disks in the pool?
+    #[must_use]
+    pub fn has_trusted_locks(&self) -> bool {
+        // With these options of nfs(5) the server does not learn of locks.
+        let is_local = |option: &str| ["nolock", "local_lock=all", "local_lock=posix"].contains(&option);
+        self.nfs.as_ref().map_or(self.trust_locks, |share| !share.options.split(',').any(is_local))
+    }
+
+    /// For how long the locks of a dead host keep its VMs from starting elsewhere, s.
+    #[must_use]
+    pub fn lock_timeout_s(&self) -> u32 {
+        self.lock_timeout_s.unwrap_or(if self.nfs.is_some() { NFS_LOCK_TIMEOUT_S } else { 0 })
+    }
+
     /// What can be done with the pool: see [`PoolStatus::verbs`].
     #[must_use]
     pub fn verbs(&self) -> BTreeSet<String> {
@@ -185,6 +208,7 @@ impl PoolSpec {
         if let Some(percent) = self.alarm_percent {
             in_range("spec.alarm_percent", percent.into(), ALARM_PERCENT)?;
         }
+        in_range("spec.lock_timeout_s", self.lock_timeout_s.unwrap_or(0).into(), 0..=3_600)?;
         validate_path("spec.path", &self.path)?;
         if let Some(share) = &self.nfs {
             share.validate().map_err(|e| e.under("spec.nfs"))?;
@@ -229,6 +253,9 @@ impl PoolSpec {
     /// The lowest feature level at which every controller can read it.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.trust_locks || self.lock_timeout_s.is_some() {
+            return Level::HIGH_AVAILABILITY;
+        }
         if !self.schedules.is_empty() || self.verify.is_some() {
             return Level::BACKUP_SCHEDULES;
         }
@@ -237,6 +264,9 @@ impl PoolSpec {
 
     /// Leaves out what a client at that level does not know.
     pub(crate) fn lower(&mut self, level: Level) {
+        if level < Level::HIGH_AVAILABILITY {
+            (self.trust_locks, self.lock_timeout_s) = (false, None);
+        }
         if level < Level::BACKUP_SCHEDULES {
             (self.schedules, self.verify) = (BTreeMap::new(), None);
             if let Some(plan) = &mut self.backups {
@@ -262,6 +292,8 @@ impl PoolSpec {
             overcommit_percent,
             alarm_percent,
             maintenance,
+            trust_locks,
+            lock_timeout_s,
         } = self;
         let only_directories = [
             ("spec.iscsi", !local || iscsi.is_none()),
@@ -274,6 +306,8 @@ impl PoolSpec {
             ("spec.verify", verify.is_none()),
             ("spec.overcommit_percent", overcommit_percent.is_none()),
             ("spec.alarm_percent", alarm_percent.is_none()),
+            ("spec.trust_locks", !trust_locks),
+            ("spec.lock_timeout_s", lock_timeout_s.is_none()),
         ];
         match only_directories.into_iter().find(|(_, is_unset)| !is_unset) {
             Some((field, _)) => Err(Invalid::new(field, why, "none")),

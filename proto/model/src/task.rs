@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::bmc::PowerAction;
 use crate::recovery::Recovery;
 use crate::{BackupId, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
 
@@ -122,6 +123,13 @@ pub enum Act {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         dry_run: bool,
     },
+    /// Read or switch the power of a host through its BMC.
+    Power {
+        /// What to do with the power.
+        action: PowerAction,
+    },
+    /// Declare that a host which is down is switched off. Its VMs on shared storage then start on other hosts.
+    ConfirmOff,
 }
 
 impl Act {
@@ -144,6 +152,11 @@ impl Act {
             Self::MoveDisk { .. } => "move-disk",
             Self::DrainPool { .. } => "drain-pool",
             Self::Recover { .. } => "recover",
+            Self::Power { action: PowerAction::Status } => "power-status",
+            Self::Power { action: PowerAction::On } => "power-on",
+            Self::Power { action: PowerAction::Off } => "power-off",
+            Self::Power { action: PowerAction::Fence } => "fence",
+            Self::ConfirmOff => "confirm-off",
         }
     }
 
@@ -160,6 +173,7 @@ impl Act {
             Self::Reclaim => Level::BACKUP_DAMAGE,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
+            Self::Power { .. } | Self::ConfirmOff => Level::HIGH_AVAILABILITY,
         }
     }
 

@@ -150,6 +150,7 @@ fn secrets_do_not_show() {
     vm.spec.validate().expect("a redacted spec may be written back");
     let assignment = Assignment {
         vm: VmId(uuid::Uuid::nil()),
+        ha: Default::default(),
         name: "web".parse().unwrap(),
         incarnation: Incarnation(1),
         continues: None,

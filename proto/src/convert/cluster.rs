@@ -24,6 +24,7 @@ records!([default] ClusterSpec {
     mem_overcommit_percent or ClusterSpec::default().mem_overcommit_percent,
     migration_tls,
     cpu_baseline,
+    ha,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level });

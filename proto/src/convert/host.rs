@@ -6,7 +6,7 @@ use dunlin_model::host as model;
 use super::{Wire, missing, read, refuse};
 use crate::v1;
 
-records!([default] HostSpec { cordoned, rack, zone, taints, resources });
+records!([default] HostSpec { cordoned, rack, zone, taints, resources, bmc });
 
 records!([default] HostStatus {
     phase,
@@ -18,6 +18,9 @@ records!([default] HostStatus {
     message,
     unheard,
     strangers,
+    lease,
+    bmc,
+    conditions,
 });
 
 records!(Stranger { vm, name, volumes, undescribed });
@@ -48,6 +51,7 @@ mod capabilities {
 
     records!([default] HostCapabilities {
         hostname,
+        machine_uuid,
         arch,
         kernel,
         cpu_model,

@@ -13,6 +13,7 @@ mod console;
 mod decision;
 mod device;
 mod guest;
+mod ha;
 mod host;
 mod identity;
 mod migration;

@@ -19,7 +19,9 @@ records!(PoolSpec {
     local,
     overcommit_percent,
     alarm_percent,
-    maintenance
+    maintenance,
+    trust_locks,
+    lock_timeout_s,
 });
 
 records!([default] PoolStatus { prepared_by, keeper, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });

@@ -24,11 +24,13 @@ records!(PoolOrder {
 
 records!(VolumeOrder { uid, size_mib, image, lun, labels, spec, name, made });
 
+records!([default] HaOrder { lease, is_required, awaits_locks });
+
 records!(BackupPlace { uid, pool });
 
 records!(CatalogMark { count, newest });
 
-records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs }; |set| {
+records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, lease }; |set| {
     for (name, image) in &set.images {
         image.validate().map_err(|e| without_spec(e).under(&format!("images[{name}]")))?;
     }
@@ -50,6 +52,7 @@ records!(Assignment {
     unsure_disks,
     labels,
     firmware,
+    ha,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {

@@ -24,6 +24,8 @@ oneofs!(Act in act {
     MoveDisk "move_disk" { disk, pool, host, bandwidth_mib_s } as MoveDisk,
     DrainPool "drain_pool" { to, bandwidth_mib_s } as DrainPool,
     Recover "recover" { vms, rename, without_missing_disks, dry_run } as Recover,
+    Power "power" { action } as OfPower,
+    ConfirmOff "confirm_off",
 });
 
 records!([default] TaskStatus {

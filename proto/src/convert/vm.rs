@@ -31,6 +31,8 @@ records!(VmSpec {
     tpm,
     clock,
     rng,
+    ha,
+    watchdog,
     topology,
     io_threads,
     cpu_affinity,
@@ -126,6 +128,9 @@ records!([default] VmStatus {
     unsure_disks,
     firmware_in,
     firmware_incarnation,
+    lease,
+    outage,
+    conditions,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

@@ -154,6 +154,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
             let (named, drop_saved, disk_copies, [restored_disks, unsure_disks], labels, firmware) = files;
             Assignment {
                 vm: VmId(vm),
+                ha: Default::default(),
                 name,
                 incarnation,
                 continues,
@@ -188,6 +189,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
         .prop_map(|(host, generation, assignments, acts, (images, pools, volumes, backups, catalogs))| {
             DesiredSet {
                 host: HostId(host),
+                lease: None,
                 generation: Revision(generation),
                 assignments,
                 acts,

@@ -108,6 +108,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
             let ((hostname, arch, kernel, cpu_model, address, trouble), problems) = texts;
             HostCapabilities {
                 hostname,
+                machine_uuid: None,
                 arch,
                 kernel,
                 cpu_model,
@@ -130,7 +131,14 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
 
 pub(crate) fn host() -> BoxedStrategy<Host> {
     let spec = (any::<bool>(), of(name()), of(name()), tolerated(), resources()).prop_map(
-        |(cordoned, rack, zone, taints, resources)| HostSpec { cordoned, rack, zone, taints, resources },
+        |(cordoned, rack, zone, taints, resources)| HostSpec {
+            cordoned,
+            rack,
+            zone,
+            taints,
+            resources,
+            bmc: None,
+        },
     );
     let reserved = any::<(u64, u64, u64)>().prop_map(|(cpus, mem_mib, vms)| Reserved { cpus, mem_mib, vms });
     let phase = select(vec![HostPhase::Joining, HostPhase::Up, HostPhase::Down]);
@@ -156,6 +164,7 @@ pub(crate) fn host() -> BoxedStrategy<Host> {
                 message,
                 unheard,
                 strangers,
+                ..HostStatus::default()
             }
         },
     );

@@ -19,6 +19,7 @@ use super::driver::{self, DriverVerb};
 use super::enrol::{self, AdminVerb};
 use super::explain::{self, ExplainArgs};
 use super::get::{self, GetArgs};
+use super::ha::{self, HaVerb};
 use super::host::{self, HostVerb};
 use super::image::{self, ImageVerb};
 use super::pool::{self, PoolVerb};
@@ -59,6 +60,7 @@ boxed! { session:
     driver(verb: DriverVerb) => driver::run(session, verb);
     explain(args: ExplainArgs) => explain::run(session, args);
     get(args: GetArgs) => get::run(session, args);
+    ha(verb: HaVerb) => ha::run(session, verb);
     host(verb: HostVerb) => host::run(session, verb);
     image(verb: ImageVerb) => image::run(session, verb);
     list(kind: Kind, args: ListArgs) => listing::run(session, kind, &args);

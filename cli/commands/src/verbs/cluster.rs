@@ -21,7 +21,7 @@ pub enum ClusterVerb {
     /// Show the cluster and its leader
     Show,
     /// Change the settings of the cluster
-    Set(ClusterSetArgs),
+    Set(Box<ClusterSetArgs>),
     /// List the scheduler's scores and filters, with the weight of each score
     Policy,
     /// Find the CPU model that VMs can have on every host, as used by `set --cpu-baseline auto`
@@ -91,6 +91,10 @@ pub struct ClusterSetArgs {
     /// Number of hosts that may fail while their VMs still fit on the others, 0 to 64
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 64"))]
     spare_hosts: Option<u32>,
+    /// For how long a host may run highly available VMs without reaching a controller or their storage: default (15s), short (6s) for
+    /// good networks, or 6s to 120s. A shorter lease makes restarts quicker
+    #[arg(long, value_name = "TIME", value_parser = super::ha::lease_s)]
+    ha_lease: Option<u32>,
     /// Balancer mode: off, recommend or auto
     #[arg(long)]
     balance: Option<String>,
@@ -193,6 +197,7 @@ impl ClusterSetArgs {
             set(&mut spec.migration_tls, tls);
             set(&mut spec.cpu_baseline, self.cpu_baseline.clone());
             set(&mut spec.spare_hosts, self.spare_hosts);
+            set(&mut spec.ha.lease_s, self.ha_lease);
             set(&mut spec.balance.mode, mode);
             set(&mut spec.balance.level, self.balance_level);
         })
@@ -207,6 +212,7 @@ impl ClusterSetArgs {
             self.migrations_per_host,
             self.migrations_per_fleet,
             self.spare_hosts,
+            self.ha_lease,
             self.balance_level,
         ];
         let words = [&self.placement, &self.balance, &self.migration_tls, &self.cpu_baseline];

@@ -2,11 +2,13 @@
 
 use clap::Subcommand;
 use dunlin_client::idempotency_key;
+use dunlin_model::bmc::PowerAction;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::task::{Act, Task};
 use dunlin_model::{ErrorCode, Kind, Object, Role};
 use dunlin_proto::v1;
 
+use super::host_power::{self, PowerVerb};
 use super::host_set::HostSetArgs;
 use super::{Session, authority, driver, host_set, listing};
 use crate::args::{ListArgs, WaitArgs};
@@ -26,8 +28,17 @@ pub enum HostVerb {
     Cordon { name: String },
     /// Place new VMs on a host again
     Uncordon { name: String },
-    /// Change the rack, zone, taints, resources or labels of a host
-    Set(HostSetArgs),
+    /// Change the rack, zone, taints, resources, labels or BMC of a host
+    Set(Box<HostSetArgs>),
+    /// Read or switch the power of a host through its BMC
+    #[command(subcommand)]
+    Power(PowerVerb),
+    /// Cut the power of a host through its BMC, whatever runs there; its VMs on shared storage then start on other hosts
+    Fence { name: String },
+    /// Declare that a host which is down is switched off; its VMs on shared storage then start on other hosts
+    ///
+    /// Only if you have seen that it is off: otherwise its VMs may run twice. The host stays in the cluster, and rejoins by itself.
+    ConfirmOff { name: String },
     /// Cordon hosts and migrate all their VMs away
     Drain {
         #[arg(required = true)]
@@ -56,7 +67,12 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
         HostVerb::Show { name } => driver::host(session, &session.fleet.get(Kind::Host, &name).await?),
         HostVerb::Cordon { name } => cordon(session, &name, true, "cordoned").await,
         HostVerb::Uncordon { name } => cordon(session, &name, false, "uncordoned").await,
-        HostVerb::Set(args) => host_set::run(session, args).await,
+        HostVerb::Set(args) => host_set::run(session, *args).await,
+        HostVerb::Power(verb) => host_power::power(session, verb).await,
+        HostVerb::Fence { name } => {
+            host_power::run(session, &name, Act::Power { action: PowerAction::Fence }).await
+        }
+        HostVerb::ConfirmOff { name } => host_power::run(session, &name, Act::ConfirmOff).await,
         HostVerb::Drain { names, dry_run: true, .. } => drain_plan(session, names).await,
         HostVerb::Drain { names, wait, .. } => drain(session, names, wait).await,
         HostVerb::Revoke { name } => authority::revoke(session, Role::Host, name).await,
@@ -172,6 +188,8 @@ impl Columns for Host {
             (HostPhase::Down, false) => "Down".to_owned(),
             (HostPhase::Down, true) => "Down,Cordoned".to_owned(),
         };
+        let is_fenced = status.lease.powered_off.is_some() || !status.lease.fenced.is_empty();
+        let phase = if is_fenced { format!("{phase},Fenced") } else { phase };
         let way = |d: &dunlin_model::capabilities::DriverCapabilities| {
             let usable = d.accels.iter().filter(|probe| probe.usable);
             let accels: Vec<_> = usable.map(|probe| probe.accel.to_string()).collect();

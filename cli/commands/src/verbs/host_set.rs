@@ -1,10 +1,11 @@
-//! `host set`: changes the location, the taints and the resources of a host.
+//! `host set`: changes the location, the taints, the resources and the BMC of a host.
 
 use clap::Args;
 use dunlin_model::host::Host;
 use dunlin_model::{Invalid, Kind, Name, Object};
 
 use super::Session;
+use super::host_power::BmcFlags;
 use super::rule_flag::resource;
 use crate::args::key_value;
 use crate::failure::Failure;
@@ -34,10 +35,13 @@ pub struct HostSetArgs {
     /// Remove a label
     #[arg(long = "unlabel", value_name = "KEY")]
     unlabel: Vec<String>,
+    #[command(flatten)]
+    bmc: BmcFlags,
 }
 
 pub async fn run(session: &Session, args: HostSetArgs) -> Result<(), Failure> {
     let (rack, zone) = (place("--rack", args.rack.as_deref())?, place("--zone", args.zone.as_deref())?);
+    let bmc = args.bmc.read()?;
     let edit = |object: &mut Object| {
         let Object::Host(Host { metadata, spec, .. }) = object else { return };
         if let Some(rack) = &rack {
@@ -45,6 +49,9 @@ pub async fn run(session: &Session, args: HostSetArgs) -> Result<(), Failure> {
         }
         if let Some(zone) = &zone {
             spec.zone.clone_from(zone);
+        }
+        if bmc.is_some() || args.bmc.no_bmc {
+            spec.bmc.clone_from(&bmc);
         }
         spec.taints.retain(|key, _| !args.untaint.contains(key));
         spec.taints.extend(args.taints.iter().cloned());

@@ -93,6 +93,13 @@ pub struct CreateArgs {
     /// again, and `pool verify` adds its backups
     #[arg(long)]
     adopt: bool,
+    /// Declare that file locks in the directory hold between hosts and shut out one that has lost them; highly available VMs then need
+    /// no BMC. That is assumed with --nfs
+    #[arg(long, conflicts_with = "iscsi")]
+    trust_locks: bool,
+    /// For how long the storage keeps the locks of a dead host, s; only for forecasts [default: 90 with --nfs, else 0]
+    #[arg(long, conflicts_with = "iscsi")]
+    lock_timeout_s: Option<u32>,
 }
 
 /// Where the pool is. A group, so that whoever says nothing is told of each way.
@@ -114,11 +121,12 @@ struct Place {
 impl CreateArgs {
     fn pool(self) -> Result<Pool, Failure> {
         let auth = pool_server::login(self.user.as_deref(), self.password_file.as_deref())?;
-        let Self { name, place, mount_options, description, adopt, .. } = self;
+        let Self { name, place, mount_options, description, adopt, trust_locks, lock_timeout_s, .. } = self;
         let Place { path, nfs, iscsi } = place;
         let nfs = nfs.map(|share| NfsShare { options: mount_options.unwrap_or_default(), ..share });
         let iscsi = iscsi.map(|target| IscsiTarget { auth, ..target });
-        let mut spec = PoolSpec { description, adopt, nfs, iscsi, ..PoolSpec::default() };
+        let mut spec =
+            PoolSpec { description, adopt, nfs, iscsi, trust_locks, lock_timeout_s, ..PoolSpec::default() };
         spec.path = match path {
             None if spec.kind().facts().has_directory => PoolSpec::usual_path(&name),
             path => path.unwrap_or_default(),
@@ -142,6 +150,12 @@ pub struct SetArgs {
     /// Take the pool out of use (on), or back into use (off). VMs that need it wait meanwhile
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     maintenance: Option<bool>,
+    /// Whether file locks in the directory hold between hosts and shut out one that has lost them; highly available VMs then need no BMC
+    #[arg(long, value_name = "on|off", value_parser = on_off, num_args = 0..=1, default_missing_value = "on")]
+    trust_locks: Option<bool>,
+    /// For how long the storage keeps the locks of a dead host, s; only for forecasts
+    #[arg(long)]
+    lock_timeout_s: Option<u32>,
 }
 
 impl SetArgs {
@@ -152,6 +166,8 @@ impl SetArgs {
         }
         self.room.change(spec);
         spec.maintenance = self.maintenance.unwrap_or(spec.maintenance);
+        spec.trust_locks = self.trust_locks.unwrap_or(spec.trust_locks);
+        spec.lock_timeout_s = self.lock_timeout_s.or(spec.lock_timeout_s);
         self.schedules.change(spec);
     }
 }

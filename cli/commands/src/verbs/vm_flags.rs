@@ -8,6 +8,7 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{Invalid, Name, Secret};
 
+use super::ha_flags::HaFlags;
 use super::rule_flag::{preference, resource, rule};
 use crate::args::{key_value, once, whole};
 
@@ -94,6 +95,8 @@ pub struct VmFlags {
     /// Restart policy for when the VM's process dies: never or on_crash
     #[arg(long)]
     restart: Option<String>,
+    #[command(flatten)]
+    ha: HaFlags,
     /// Run only on this host
     #[arg(long)]
     host: Option<Name>,
@@ -168,6 +171,7 @@ impl VmFlags {
                 password: self.vnc_password.as_ref().or(self.vnc_password_told.as_ref()).map(Secret::new),
             });
         }
+        self.ha.apply(spec)?;
         self.apply_placement(spec)?;
         self.apply_sim(spec);
         Ok(())

@@ -26,6 +26,12 @@ pub(super) struct WithoutFlags {
     /// Remove the device that gives the VM random numbers
     #[arg(long, conflicts_with = "rng")]
     no_rng: bool,
+    /// Remove the watchdog device
+    #[arg(long, conflicts_with = "watchdog")]
+    no_watchdog: bool,
+    /// Do not restart the VM when its host fails
+    #[arg(long, conflicts_with_all = ["ha", "ha_priority", "ha_after", "ha_lease_pool"])]
+    no_ha: bool,
     /// Run on any host again that the placement rules allow
     #[arg(long, conflicts_with = "host")]
     no_host: bool,
@@ -52,6 +58,10 @@ impl WithoutFlags {
         }
         spec.tpm &= !self.no_tpm;
         spec.rng &= !self.no_rng;
+        spec.watchdog &= !self.no_watchdog;
+        if self.no_ha {
+            spec.ha = None;
+        }
         if self.no_host {
             spec.placement.host = None;
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_model::advice::{BalancePlan, DrainPlan};
+use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::{Fault, Invalid};
 use dunlin_proto::v1::advisor_server::{Advisor, AdvisorServer};
 use dunlin_proto::{Answered, read, v1};
@@ -81,6 +82,16 @@ impl Advice {
     }
 
     #[tracing::instrument(skip_all)]
+    fn forecast_ha(&self, request: Request<v1::ForecastHaRequest>) -> Answered<'_, v1::HaForecast> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            let forecast: HaForecast =
+                ask(&self.node, &call, &Question::ForecastHa(request.into_inner().vm)).await?;
+            Ok(Response::new(forecast.into()))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
     fn count_capacity(&self, request: Request<v1::CapacityRequest>) -> Answered<'_, v1::Capacity> {
         Box::pin(async move {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
@@ -97,5 +108,6 @@ impl Advisor for Advice {
         plan_balance(v1::PlanBalanceRequest) -> v1::BalancePlan;
         apply_balance(v1::ApplyBalanceRequest) -> v1::ApplyBalanceResponse;
         count_capacity(v1::CapacityRequest) -> v1::Capacity;
+        forecast_ha(v1::ForecastHaRequest) -> v1::HaForecast;
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
+use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
 use dunlin_pki::NotOurs;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
@@ -53,7 +54,9 @@ impl Others for Peers {
             };
         }
         match question.clone() {
-            Question::Write(how, ask) => Ok(asking::send(fleet(channel), call, &how, &ask).await?.into()),
+            Question::Write(how, ask) => {
+                Ok(Box::pin(asking::send(fleet(channel), call, &how, &ask)).await?.into())
+            }
             Question::WriteEach(asked) => Ok(asking::send_each(fleet(channel), call, &asked).await?.into()),
             Question::CreateVms(vms) => answer!(fleet.create_many(v1::CreateManyRequest::of(vms)) => MadeVms),
             Question::CreateJoinToken(new) => {
@@ -71,6 +74,9 @@ impl Others for Peers {
             Question::PlanDrain(hosts) => {
                 let asked = v1::PlanDrainRequest { hosts };
                 answer!(advisor.plan_drain(asked), DrainPlan::try_from)
+            }
+            Question::ForecastHa(vm) => {
+                answer!(advisor.forecast_ha(v1::ForecastHaRequest { vm }), HaForecast::try_from)
             }
             Question::PlanBalance(wish) => {
                 answer!(advisor.plan_balance(v1::PlanBalanceRequest::of(wish)), BalancePlan::try_from)

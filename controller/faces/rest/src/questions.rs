@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
+use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::migration::Migration;
 use dunlin_model::vm::{Vm, VmSpec, VmStatus};
 use dunlin_model::{
@@ -90,6 +91,22 @@ pub(super) fn plan_drain(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let DrainBody { hosts } = incoming.body().await?;
         let plan: DrainPlan = answer(rest, incoming, Question::PlanDrain(hosts)).await?;
         Ok(json(StatusCode::OK, &plan))
+    })
+}
+
+pub(super) fn forecast_ha(rest: &Rest, incoming: Incoming) -> Served<'_> {
+    forecast(rest, incoming, String::new())
+}
+
+pub(super) fn forecast_vm(rest: &Rest, incoming: Incoming) -> Served<'_> {
+    let vm = incoming.name();
+    forecast(rest, incoming, vm)
+}
+
+fn forecast(rest: &Rest, incoming: Incoming, vm: String) -> Served<'_> {
+    Box::pin(async move {
+        let forecast: HaForecast = answer(rest, incoming, Question::ForecastHa(vm)).await?;
+        Ok(json(StatusCode::OK, &forecast))
     })
 }
 

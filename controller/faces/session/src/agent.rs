@@ -2,13 +2,14 @@
 
 use async_trait::async_trait;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
+use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::volume::Volume;
 use dunlin_model::{Fault, VmId};
 use dunlin_proto::v1;
 use dunlin_proto::v1::to_agent::Message;
 use dunlin_service::hosts::{
-    Agent, ConsoleOrder, ConsoleParts, DiskOrder, DiskParts, Typed, UploadData, UploadParts,
+    Agent, ConsoleOrder, ConsoleParts, DiskOrder, DiskParts, Typed, UploadData, UploadParts, not_connected,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,14 @@ impl Agent for AgentConnection {
 
     async fn closed(&self) {
         self.ended().await;
+    }
+
+    async fn witness(&self, host: &str, request: WitnessRequest) -> Result<u64, Fault> {
+        let (id, response) = self.witnesses.expect();
+        if !self.say(Message::Witness(v1::Witness { id, request: Some(request.into()) })) {
+            return Err(not_connected(host));
+        }
+        response.await.unwrap_or_else(|_| Err(not_connected(host)))
     }
 
     async fn ask_guest(&self, host: &str, vm: VmId, question: &GuestQuestion) -> Result<GuestAnswer, Fault> {

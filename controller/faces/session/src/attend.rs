@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::ha::lease::LeaseRenewal;
 use dunlin_model::observed::{Report, Sample};
 use dunlin_model::{ErrorCode, Fault, Revision};
 use dunlin_proto::v1::{from_agent, to_agent};
 use dunlin_proto::{Wire as _, read, v1};
-use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Streaming;
 use tracing::Instrument as _;
@@ -29,6 +32,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const CROWDED_PAUSE: Duration = Duration::from_millis(50);
 /// How long it may take to send the last message.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Most renewals of a lease that wait for the quorum. Further requests are dropped: the agent repeats them every second.
+const RENEWALS_MAX: usize = 8;
 
 /// Serves one session.
 pub(super) async fn attend(
@@ -39,10 +44,10 @@ pub(super) async fn attend(
     tunnels: Arc<Tunnels>,
 ) {
     let agent = Arc::new(AgentConnection::new(&to_agent, tunnels));
-    match admit(&node, &mut from_agent, agent, address, peer).await {
+    match admit(&node, &mut from_agent, Arc::<AgentConnection>::clone(&agent), address, peer).await {
         Ok(opened) => {
             let span = tracing::info_span!("session", host = %opened.host, session = opened.session);
-            hold(&node, opened, from_agent, &to_agent).instrument(span).await;
+            hold(&node, opened, from_agent, (&to_agent, &agent)).instrument(span).await;
         }
         Err(Closed::Elsewhere) => redirect(&node, &to_agent).await,
         Err(Closed::Refused(fault)) => {
@@ -53,14 +58,29 @@ pub(super) async fn attend(
     }
 }
 
-async fn hold(node: &Node, opened: Opened, from_agent: Streaming<v1::FromAgent>, to_agent: &ToAgentSender) {
+async fn hold(
+    node: &Node,
+    opened: Opened,
+    from_agent: Streaming<v1::FromAgent>,
+    (to_agent, agent): (&ToAgentSender, &AgentConnection),
+) {
     tracing::info!("session opened");
     metrics::SESSION_OPENED.inc();
     let host = HostSession::new(node, &opened);
     let welcome = v1::Welcome { session: opened.session, controllers: endpoints(node), name: host.name() };
     let end = if say(to_agent, to_agent::Message::Welcome(welcome)) {
-        let mut session =
-            Session { node, opened: &opened, host, from_agent, to_agent, pinged: None, due: true };
+        let renewals = FuturesUnordered::new();
+        let mut session = Session {
+            node,
+            opened: &opened,
+            host,
+            from_agent,
+            to_agent,
+            agent,
+            renewals,
+            pinged: None,
+            due: true,
+        };
         session.run().await
     } else {
         End::Gone("its stream was closed")
@@ -86,6 +106,9 @@ struct Session<'a> {
     host: HostSession<'a>,
     from_agent: Streaming<v1::FromAgent>,
     to_agent: &'a ToAgentSender,
+    agent: &'a AgentConnection,
+    /// Requests for the renewal of the host's lease that are being decided.
+    renewals: FuturesUnordered<BoxFuture<'a, Option<LeaseRenewal>>>,
     /// The nonce of the last ping, and when it was sent.
     pinged: Option<(u64, Instant)>,
     /// Whether there may be something new to send to the host.
@@ -117,6 +140,10 @@ impl Session<'_> {
                     Ok(None) => return End::Gone("the agent closed it"),
                     Err(_) => return End::Gone("the connection broke"),
                 },
+                Some(decided) = self.renewals.next() => {
+                    // If there is no room for it, the next one follows within a second.
+                    let _ = decided.map(|grant| say(self.to_agent, to_agent::Message::LeaseGranted(grant.into())));
+                }
                 () = wake.notified() => {
                     self.host.store_capabilities().await;
                     self.due = true;
@@ -192,6 +219,14 @@ impl Session<'_> {
             Some(from_agent::Message::Unmanaged(told)) => {
                 self.host.take_unmanaged(read(told.vms, "unmanaged").map_err(nonsense)?);
             }
+            Some(from_agent::Message::Lease(report)) => {
+                self.host.take_lease(read(report, "lease").map_err(nonsense)?);
+            }
+            Some(from_agent::Message::RenewLease(_)) if self.renewals.len() >= RENEWALS_MAX => {}
+            Some(from_agent::Message::RenewLease(renewal)) => {
+                self.renewals.push(self.host.renew_lease(read(renewal, "renew_lease").map_err(nonsense)?));
+            }
+            Some(from_agent::Message::Witnessed(response)) => self.agent.witnesses.respond(response),
             Some(from_agent::Message::Pong(pong)) => self.compare_clocks(&pong),
             // A newer agent has sent a message that this release does not know. It is a sign of life all the same.
             None => {}
@@ -228,6 +263,9 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Pong(_)) => "pong",
         Some(from_agent::Message::Capabilities(_)) => "capabilities",
         Some(from_agent::Message::Unmanaged(_)) => "unmanaged",
+        Some(from_agent::Message::Lease(_)) => "lease",
+        Some(from_agent::Message::RenewLease(_)) => "renew_lease",
+        Some(from_agent::Message::Witnessed(_)) => "witnessed",
         None => "unknown",
     }
 }

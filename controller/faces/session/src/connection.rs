@@ -12,6 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 
 use super::tunnels::{Dialled, ToAgentStream, Tunnels};
+use super::witnesses::Witnesses;
 
 /// How long an agent may take to open a tunnel: it is told to over an open session, and connects within its own network.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,11 +31,12 @@ pub(super) struct AgentConnection {
     /// Weak: a task that waits for an answer must not keep the stream open after the session has ended.
     to_agent: mpsc::WeakSender<Result<v1::ToAgent, Status>>,
     tunnels: Arc<Tunnels>,
+    pub(super) witnesses: Witnesses,
 }
 
 impl AgentConnection {
     pub(super) fn new(to_agent: &ToAgentSender, tunnels: Arc<Tunnels>) -> Self {
-        Self { to_agent: to_agent.downgrade(), tunnels }
+        Self { to_agent: to_agent.downgrade(), tunnels, witnesses: Witnesses::default() }
     }
 
     /// Sends a message to the agent. Returns whether the agent has a session, and there was room for the message.

@@ -23,6 +23,7 @@ mod pool_images;
 mod snapshot_disks;
 mod tunnels;
 mod volumes;
+mod witnesses;
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use dunlin_model::advice::{Explanation, HOSTS_MAX, HostVerdict, PlannedMove};
 use dunlin_model::decision::{Effect, Grounds, MoveCost};
+use dunlin_model::ha::condition::Condition;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::{Migration, MigrationCause, MigrationFigures, MigrationPhase};
 use dunlin_model::numbers::{cpus, plural};
@@ -16,6 +17,7 @@ use dunlin_scheduler::spare::TRIES_MAX;
 use dunlin_scheduler::{
     HostIdx, Location, Reason, Request, Snapshot, Standby, place_with_spare, why_not, why_not_spare,
 };
+use dunlin_state::State;
 
 use super::FleetView;
 use super::facts::{effect, load};
@@ -44,6 +46,7 @@ fn empty(fleet: &FleetView<'_>, kind: Kind, name: &Name) -> Explanation {
 pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let mut explanation = empty(fleet, Kind::Vm, &vm.metadata.name);
     explanation.facts = vm_facts(fleet, vm);
+    explanation.facts.extend(fleet.state.vm_conditions(vm).iter().map(fact));
     let migration = last_move(fleet, vm);
     let chosen = migration.and_then(|m| m.status.chosen.as_deref()).or(vm.status.chosen.as_deref());
     explanation.decided = chosen.cloned();
@@ -51,6 +54,10 @@ pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let request = snapshot.start(&mirror::to_be_started(fleet.state, vm));
     decide(&mut snapshot, &request, &mut explanation);
     explanation
+}
+
+fn fact(condition: &Condition) -> String {
+    format!("{:?}: {}", condition.kind, condition.message)
 }
 
 fn decide(snapshot: &mut Snapshot, request: &Request, explanation: &mut Explanation) {
@@ -216,6 +223,7 @@ pub fn explain_host(fleet: &FleetView<'_>, host: &Host) -> Explanation {
         (phase, _) => format!("is {phase:?}: it takes no VM"),
     };
     explanation.facts.push(state);
+    explanation.facts.extend(State::host_conditions(host).iter().map(fact));
     if let Some(at) = snapshot.find_host(host.metadata.uid) {
         explanation.facts.extend(room_facts(&snapshot, at));
     }

@@ -43,6 +43,8 @@ enum Destination {
     Never,
     /// Its process is there and has not run yet.
     Waits,
+    /// Its host was fenced. The guest may have run there and written to its disks, which the memory on the source then does not fit.
+    Fenced,
     Unseen,
 }
 
@@ -66,10 +68,22 @@ impl Moment<'_> {
                 self.unseen(self.migration.status.to)
             }
             (Destination::Waits, Source::Failed) if self.may_have_gone_on() => None,
+            (Destination::Fenced, Source::Failed) if self.may_have_gone_on() => {
+                arrived(MigrationOutcome::Restarted)
+            }
             (_, Source::Kept | Source::Failed) => Some(self.hand_back("SendFailed")),
             (Destination::Never, Source::Stands | Source::Ended) => Some(self.hand_back("DestinationFailed")),
-            (Destination::Never, Source::Gone) => arrived(MigrationOutcome::Restarted),
-            (Destination::Never, Source::Unseen) => self.unseen(self.migration.status.from),
+            // Before the source has sent everything, it may still continue by itself.
+            (Destination::Fenced, Source::Stands) if !matches!(self.sending(), Some(SendState::Sent(_))) => {
+                None
+            }
+            (Destination::Never, Source::Gone)
+            | (Destination::Fenced, Source::Stands | Source::Ended | Source::Gone) => {
+                arrived(MigrationOutcome::Restarted)
+            }
+            (Destination::Never | Destination::Fenced, Source::Unseen) => {
+                self.unseen(self.migration.status.from)
+            }
             (Destination::Unseen, _) => self.unseen(self.migration.status.to),
             (Destination::Waits, _) => None,
         }
@@ -151,6 +165,7 @@ impl Moment<'_> {
         let view = match self.destination() {
             Sight::Seen(view) => view,
             Sight::Unseen => return Destination::Unseen,
+            Sight::Removed if self.is_destination_fenced() => return Destination::Fenced,
             Sight::Removed => return Destination::Never,
         };
         let incarnation = self.migration.status.incarnation;

@@ -100,6 +100,7 @@ impl World {
         if let Some(host) = cordoned {
             self.write(Write::UpdateHost {
                 uid: host.metadata.uid,
+                bmc: None,
                 revision: host.metadata.revision,
                 labels: host.metadata.labels,
                 cordoned: false,

@@ -64,6 +64,7 @@ impl World {
     fn cordon(&mut self, host: &Host) {
         self.write(Write::UpdateHost {
             uid: host.metadata.uid,
+            bmc: None,
             revision: host.metadata.revision,
             labels: host.metadata.labels.clone(),
             cordoned: true,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::cluster::LEVEL;
+use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::host::Host;
 use dunlin_model::invalid::in_range;
 use dunlin_model::migration::Migration;
@@ -13,6 +14,7 @@ use dunlin_model::vm::{Disk, Vm, VmStatus};
 use dunlin_model::{Fault, Invalid, Kind, Object, VmId};
 use dunlin_reconcile::advise::{
     BalanceGoal, FleetView, balance_plan, capacity, drain_plan, explain_host, explain_migration, explain_vm,
+    forecast,
 };
 use dunlin_reconcile::level_by;
 use dunlin_scheduler::balance::Eagerness;
@@ -157,6 +159,27 @@ pub(super) async fn count_here(node: &Node, caller: &Caller, flavour: &Flavour) 
 pub(super) async fn drain_here(node: &Node, caller: &Caller, hosts: &[String]) -> Result<DrainPlan, Fault> {
     may(node, caller, Verb::Read, Kind::Host, "plan_drain")?;
     on_own_thread(node, hosts.to_vec(), |fleet, hosts| plan_drain(fleet, &hosts)).await
+}
+
+/// The forecast for one VM, or for all that the caller may see.
+pub(super) async fn forecast_here(node: &Node, caller: &Caller, vm: &str) -> Result<HaForecast, Fault> {
+    let view = node.replica.read();
+    let grants =
+        access::authorise(node, caller, &view, (Verb::Read, Kind::Vm, Scope::Anywhere), "forecast_ha")?;
+    let only = match vm {
+        "" => None,
+        named => Some(reads::visible(node, caller, &view, (Kind::Vm, named), "forecast_ha")?.uid()),
+    };
+    on_own_thread(node, grants, move |fleet, grants| {
+        let is_seen = |vm: &Vm| {
+            fleet
+                .state
+                .object(Kind::Vm, vm.metadata.uid.0)
+                .is_some_and(|object| grants.sees(fleet.state, object))
+        };
+        Ok(forecast(fleet, |vm| only.is_none_or(|uid| uid == vm.metadata.uid.0) && is_seen(vm)))
+    })
+    .await
 }
 
 pub(super) async fn balance_here(node: &Node, caller: &Caller, wish: Wish) -> Result<BalancePlan, Fault> {

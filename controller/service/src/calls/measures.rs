@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dunlin_model::ha::condition::ConditionKind;
 use dunlin_model::host::Host;
 use dunlin_model::migration::Migration;
 use dunlin_model::pool::Pool;
@@ -70,6 +71,7 @@ fn render(node: &Node) -> String {
     metrics::AUDIT_WAITING.set(node.audit.waiting() as u64);
     metrics::DISK_FREE.set(node.disk_reserve.free_bytes().unwrap_or(0));
     measure_pools(&view);
+    measure_ha(&view);
     let all = [
         phases::<Host>(&view, "Host", |host| format!("{:?}", host.status.phase)),
         phases::<Vm>(&view, "Vm", |vm| vm.status.phase.to_string()),
@@ -79,6 +81,23 @@ fn render(node: &Node) -> String {
     metrics::OBJECTS
         .set_all(all.iter().flatten().map(|(phase, count, kind)| (vec![*kind, phase.as_str()], *count)));
     dunlin_metrics::render(&[raft::ALL, metrics::ALL, dunlin_metrics::process(env!("CARGO_PKG_VERSION"))])
+}
+
+fn measure_ha(state: &State) {
+    let kinds: Vec<_> =
+        state.active_vms().flat_map(|vm| state.vm_conditions(vm)).map(|condition| condition.kind).collect();
+    let all = [
+        ConditionKind::Protected,
+        ConditionKind::Unprotected,
+        ConditionKind::LeaseRevoked,
+        ConditionKind::Restarting,
+    ];
+    let counts =
+        all.map(|kind| (format!("{kind:?}"), kinds.iter().filter(|one| **one == kind).count() as u64));
+    metrics::HA_VMS.set_all(counts.iter().map(|(kind, count)| (vec![kind.as_str()], *count)));
+    let unusable =
+        state.hosts().filter(|host| host.status.bmc.as_ref().is_some_and(|bmc| bmc.problem.is_some()));
+    metrics::HA_BMCS_UNUSABLE.set(unusable.count() as u64);
 }
 
 /// Sets the gauges of each storage pool, as far as their values are known. Leaves out the hosts' own storage: a sum over the hosts would

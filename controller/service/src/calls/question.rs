@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
+use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::observed::Unmanaged;
 use futures_util::future::BoxFuture;
 
@@ -36,6 +37,8 @@ pub enum Question {
     /// Names of hosts.
     PlanDrain(Vec<String>),
     PlanBalance(Wish),
+    /// Name or uid of a VM; empty: all.
+    ForecastHa(String),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
     ListControllers,
@@ -74,6 +77,7 @@ impl Question {
             Self::CountCapacity(flavour) => answer!(advice::count_here(node, caller, flavour)),
             Self::PlanDrain(hosts) => answer!(advice::drain_here(node, caller, hosts)),
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
+            Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
             Self::ListControllers => answer!(members::list_here(node, caller)),
             Self::LogIn(asked) => answer!(accounts::log_in(node, caller, asked)),
@@ -128,6 +132,7 @@ answers! {
     DrainPlan(DrainPlan),
     BalancePlan(BalancePlan),
     Balanced(Balanced),
+    HaForecast(HaForecast),
     Controllers(Controllers),
     Session(Session),
     ApiTokenMade(ApiTokenMade),

@@ -66,9 +66,13 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     shown.redact();
     if let Object::Vm(vm) = &mut shown {
         vm.status.same_macs = state.same_macs(vm);
+        vm.status.conditions = state.vm_conditions(vm);
         let host = vm.status.host.and_then(|host| state.host(host));
         vm.status.needs_restart =
             vm.needs_restart(host.and_then(|host| host.status.capabilities.driver(vm.spec.driver)));
+    }
+    if let Object::Host(host) = &mut shown {
+        host.status.conditions = State::host_conditions(host);
     }
     if let Object::Project(project) = &mut shown {
         project.status.used = state.used(&project.metadata.name);

@@ -309,7 +309,7 @@ fn set_power(vm: &str, power: Power, revision: Revision, state: &State) -> Resul
 
 fn start_task(kind: Kind, name: &str, act: &Act, state: &State) -> Result<Write, Fault> {
     let needed = match act {
-        Act::Drain => Kind::Host,
+        Act::Drain | Act::Power { .. } | Act::ConfirmOff => Kind::Host,
         Act::CheckBackups { .. } | Act::Reclaim | Act::DrainPool { .. } | Act::Recover { .. } => Kind::Pool,
         Act::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
         _ => Kind::Vm,

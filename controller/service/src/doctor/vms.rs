@@ -94,7 +94,7 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
         Problem::HostDown => [
             format!("should run, and is not known to{cause}"),
             format!(
-                "bring host {host} back; if it is off for good, `dunlin host remove {host} --force` lets the VM start elsewhere"
+                "bring host {host} back; if it is off, `dunlin host confirm-off {host}` lets the VM start elsewhere, and if it is off for good `dunlin host remove {host} --force`"
             ),
         ],
         Problem::Halted => {

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use dunlin_model::console::{ConsoleMode, LogPlace};
 use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
+use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, Fault, Name, VmId};
@@ -21,6 +22,9 @@ pub trait Agent: Debug + Send + Sync {
 
     /// Returns when the agent can no longer be reached.
     async fn closed(&self);
+
+    /// Has the agent look at the lease of another host in a storage pool, and returns that host's heartbeat.
+    async fn witness(&self, host: &str, request: WitnessRequest) -> Result<u64, Fault>;
 
     /// Asks a guest on the host.
     async fn ask_guest(&self, host: &str, vm: VmId, question: &GuestQuestion) -> Result<GuestAnswer, Fault>;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_model::HostId;
 use dunlin_model::desired::DesiredSet;
+use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::observed::{Report, UnmanagedVm};
 use dunlin_state::State;
 use tokio::sync::watch;
@@ -71,6 +72,14 @@ impl HostReports {
         self.change(|observed| {
             observed.take_unmanaged(host, session, vms);
             News::default()
+        });
+    }
+
+    /// Takes in what a host reports of its lease daemon.
+    pub fn lease(&self, host: HostId, session: u64, report: LeaseReport) {
+        self.change(|observed| {
+            observed.take_lease(host, session, report);
+            News { any: true, desired: false }
         });
     }
 

@@ -155,6 +155,15 @@ impl Sessions {
         self.lock().get(&host).map(|handle| handle.level)
     }
 
+    /// Does the agent of a host answer when it is asked now?
+    pub async fn answers(&self, host: HostId) -> bool {
+        let handle = self.lock().get(&host).cloned();
+        match handle {
+            Some(handle) => answers(&handle).await,
+            None => false,
+        }
+    }
+
     /// How many sessions there are.
     pub fn count(&self) -> usize {
         self.lock().len()

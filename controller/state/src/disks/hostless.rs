@@ -28,7 +28,8 @@ impl State {
     }
 
     /// Is the host up, and can it use this storage pool?
-    pub(crate) fn has_pool(&self, host: &Host, name: &Name) -> bool {
+    #[must_use]
+    pub fn has_pool(&self, host: &Host, name: &Name) -> bool {
         let seen = host.status.capabilities.pools.get(name).zip(self.pool_named(name));
         host.status.phase == HostPhase::Up
             && seen.is_some_and(|(seen, pool)| seen.uid == pool.metadata.uid && seen.is_ready())

@@ -31,6 +31,7 @@ fn set_host(fleet: &Fleet, rack: &str, resources: BTreeMap<String, u64>) -> Writ
     let host = fleet.state.host(host_id(0)).unwrap();
     Write::UpdateHost {
         uid: host_id(0),
+        bmc: None,
         revision: host.metadata.revision,
         labels: Labels::new(),
         cordoned: false,

@@ -33,6 +33,7 @@ fn fleet() -> Fleet {
         let host = fleet.state.host(host_id(number)).unwrap().clone();
         fleet.write_ok(Write::UpdateHost {
             uid: host_id(number),
+            bmc: None,
             revision: host.metadata.revision,
             labels: Labels::new(),
             cordoned: false,
@@ -184,6 +185,7 @@ fn a_cancelled_drain_gives_the_host_back() {
         let host = fleet.state.host(host_id(0)).unwrap().clone();
         fleet.write_ok(Write::UpdateHost {
             uid: host_id(0),
+            bmc: None,
             revision: host.metadata.revision,
             labels: Labels::new(),
             cordoned,
@@ -292,6 +294,7 @@ fn taints_are_checked_at_the_commit() {
     let host = fleet.state.host(host_id(0)).unwrap().clone();
     fleet.write_ok(Write::UpdateHost {
         uid: host_id(0),
+        bmc: None,
         revision: host.metadata.revision,
         labels: Labels::new(),
         cordoned: false,

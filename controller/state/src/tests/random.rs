@@ -189,6 +189,7 @@ fn plain_write(fleet: &Fleet, (_, a, b): Draw, pick: u8) -> Write {
             let revision = fleet.state.host(host).map(|host| host.metadata.revision).unwrap_or_default();
             Write::UpdateHost {
                 uid: host,
+                bmc: None,
                 revision,
                 labels: Labels::new(),
                 cordoned: b.is_multiple_of(8),

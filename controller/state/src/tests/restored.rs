@@ -24,6 +24,7 @@ pub(super) fn uncordon(fleet: &mut Fleet, number: u64) {
     let revision = fleet.state.host(uid).unwrap().metadata.revision;
     fleet.write_ok(Write::UpdateHost {
         uid,
+        bmc: None,
         revision,
         labels: Default::default(),
         cordoned: false,

@@ -249,7 +249,17 @@ fn only_more_is_asked_for() {
     let (uid, labels, resources) =
         (host_id(0), Labels::new(), BTreeMap::from([("licence/db".to_owned(), 1)]));
     let (cordoned, rack, zone, taints) = (false, None, None, Default::default());
-    fleet.write_ok(Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources });
+    fleet.write_ok(Write::UpdateHost {
+        uid,
+        bmc: None,
+        revision,
+        labels,
+        cordoned,
+        rack,
+        zone,
+        taints,
+        resources,
+    });
     fleet.running(1, 0, 64);
     fleet.running(2, 0, 64);
     let change = |fleet: &Fleet, number: u64, cpus: u32| {

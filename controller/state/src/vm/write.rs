@@ -284,6 +284,7 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
     let mut same = VmSpec {
         power: spec.power,
         restart: spec.restart,
+        ha: spec.ha.clone(),
         placement: spec.placement.clone(),
         // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
         guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),

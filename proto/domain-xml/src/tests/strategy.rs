@@ -188,6 +188,8 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
             let disks = disks.into_iter().map(|disk| Disk { cache: cache(&disk), auth: auth(&disk), ..disk });
             VmSpec {
                 project,
+                ha: None,
+                watchdog: false,
                 power,
                 cpus,
                 mem_mib,

@@ -77,6 +77,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::decision::Decision;
 use crate::guest::GuestFacts;
+use crate::ha::condition::Condition;
+use crate::ha::lease::GuestLease;
+use crate::ha::{Outage, OutageCause};
 use crate::image::ImageSpec;
 use crate::{HostId, Incarnation, MigrationId, Name, Resource, Shared, TaskId, Timestamp, VmId};
 
@@ -210,6 +213,15 @@ pub struct VmStatus {
     /// VM does not start with a new one in place of a disk that is elsewhere. Empty once it has started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsure_disks: BTreeSet<Name>,
+    /// The lease without which its guest does not run. None: nothing stops the guest if its host is cut off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<GuestLease>,
+    /// The last time that the VM was taken from a failed host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Shared<Outage>>,
+    /// What holds for its high availability now. Determined when the VM is read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.
@@ -284,6 +296,20 @@ impl VmStatus {
     pub fn firmware_host(&self) -> Option<HostId> {
         let tied = self.volumes_on.filter(|_| self.firmware_in.is_empty());
         tied.or(self.last_host)
+    }
+
+    /// The outage from which the VM has not recovered yet.
+    #[must_use]
+    pub fn open_outage(&self) -> Option<&Outage> {
+        self.outage.as_deref().filter(|outage| outage.ended.is_none())
+    }
+
+    /// Is its host to end the guest, because it has lost the VM's storage?
+    #[must_use]
+    pub fn is_evicted(&self) -> bool {
+        self.open_outage().is_some_and(|outage| {
+            outage.cause == OutageCause::StorageLost && outage.incarnation == self.incarnation
+        })
     }
 
     /// Has the VM never run on a host? Its volumes may tie it to a host before its first start.

@@ -10,6 +10,7 @@ use super::{
     NicModel, Placement, SimSpec, Topology, Uefi, Vnc,
 };
 use crate::capabilities::DriverName;
+use crate::ha::HaSpec;
 use crate::invalid::in_range;
 use crate::project::{default_project, is_default};
 use crate::{Invalid, Level, Name, Secret};
@@ -23,7 +24,7 @@ pub const DEVICES_MAX: usize = 16;
 /// Most disks and CD-ROM drives on IDE.
 pub const IDE_MAX: usize = 4;
 
-/// Configuration of a VM. Power, restart policy, placement, disks, drives, NICs, vCPUs and memory can change while
+/// Configuration of a VM. Power, restart policy, high availability, placement, disks, drives, NICs, vCPUs and memory can change while
 /// the VM runs; what the running VM cannot follow waits for its next start. Everything else can change only while the
 /// VM is stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -73,6 +74,9 @@ pub struct VmSpec {
     /// Restart policy for when the process of the VM dies.
     #[serde(default)]
     pub restart: RestartPolicy,
+    /// High availability. None: the VM is not restarted when its host fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ha: Option<HaSpec>,
     /// Where the VM may run.
     #[serde(default, skip_serializing_if = "Placement::is_any")]
     pub placement: Placement,
@@ -94,6 +98,9 @@ pub struct VmSpec {
     /// Whether the VM has a device that gives it random numbers (virtio-rng).
     #[serde(default, skip_serializing_if = "is_false")]
     pub rng: bool,
+    /// Whether the VM has a watchdog device (i6300esb). Once the guest has started it, it resets the VM if the guest hangs.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub watchdog: bool,
     /// Arrangement of the vCPUs in sockets and cores.
     #[serde(default, skip_serializing_if = "Topology::is_flat")]
     pub topology: Topology,
@@ -153,6 +160,7 @@ impl VmSpec {
             nics: Vec::new(),
             vnc: None,
             restart: RestartPolicy::default(),
+            ha: None,
             placement: Placement::default(),
             cloud_init: None,
             guest_agent: None,
@@ -160,6 +168,7 @@ impl VmSpec {
             tpm: false,
             clock: Clock::default(),
             rng: false,
+            watchdog: false,
             topology: Topology::default(),
             io_threads: 0,
             cpu_affinity: CpuList::default(),
@@ -199,6 +208,10 @@ impl VmSpec {
         self.validate_ignition()?;
         self.validate_fw_cfg()?;
         self.validate_floppy()?;
+        self.ha.iter().try_for_each(HaSpec::validate)?;
+        if self.watchdog && self.machine == MachineType::Microvm {
+            return Err(Invalid::new("spec.watchdog", "a microvm has none", "false, or machine q35 or pc"));
+        }
         if let Some(sim) = &self.sim {
             sim.validate().map_err(|e| e.under("spec.sim"))?;
         }
@@ -306,6 +319,7 @@ impl VmSpec {
             self.ignition.as_ref().map(|_| Level::MORE_MACHINE),
             (!self.fw_cfg.is_empty() || self.floppy.is_some()).then_some(Level::MORE_MACHINE),
             self.nics.iter().any(|nic| nic.model == NicModel::E1000e).then_some(Level::MORE_MACHINE),
+            (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
         needs.into_iter().flatten().max().unwrap_or_default()

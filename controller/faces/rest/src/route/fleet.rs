@@ -3,6 +3,7 @@
 use axum::http::Method;
 use dunlin_model::Kind;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
+use dunlin_model::ha::forecast::HaForecast;
 
 use super::{Answers, Route, Takes, WATCH, WRITE, act, created, place, schema};
 use crate::acts::{DecideBody, TaskBody, Token, TokenBody};
@@ -116,6 +117,34 @@ pub(super) fn of_advice() -> Vec<Route> {
             &[&IDEMPOTENCY_KEY],
             (Takes::Json(schema::<BalanceBody>), Answers::Json(schema::<Balanced>)),
             questions::apply_balance,
+        ),
+    ]
+}
+
+pub(super) fn of_ha() -> Vec<Route> {
+    let forecast = (Takes::Nothing, Answers::Json(schema::<HaForecast>));
+    vec![
+        act(
+            (Method::GET, "/v1/ha/forecast"),
+            None,
+            (
+                "forecast_ha",
+                "Show for how long each VM can be away if its host dies now, or why it is not protected",
+            ),
+            &[],
+            forecast,
+            questions::forecast_ha,
+        ),
+        act(
+            (Method::GET, "/v1/vms/{name}/forecast"),
+            Some(Kind::Vm),
+            (
+                "forecast_vm",
+                "Show for how long the VM can be away if its host dies now, or why it is not protected",
+            ),
+            &[],
+            forecast,
+            questions::forecast_vm,
         ),
     ]
 }

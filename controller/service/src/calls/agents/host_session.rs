@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::DesiredSet;
+use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
 use dunlin_model::observed::{Report, Sample, UnmanagedVm};
 use dunlin_model::{ErrorCode, Fault, Level};
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::{is_awaited, is_news};
 use dunlin_state::{Command, State};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -128,6 +130,21 @@ impl<'a> HostSession<'a> {
     /// Takes in the list of unmanaged guests on the host.
     pub fn take_unmanaged(&self, vms: Vec<UnmanagedVm>) {
         self.node.reports.unmanaged(self.opened.host, self.opened.session, vms);
+    }
+
+    /// Takes in what the host reports of its lease daemon.
+    pub fn take_lease(&self, report: LeaseReport) {
+        self.node.reports.lease(self.opened.host, self.opened.session, report);
+    }
+
+    /// Grants a renewal if a read that begins now shows that its epoch is not revoked. A leader that was replaced cannot make that read.
+    pub fn renew_lease(&self, renewal: LeaseRenewal) -> BoxFuture<'a, Option<LeaseRenewal>> {
+        let (node, host) = (self.node, self.opened.host);
+        Box::pin(async move {
+            let view = node.replica.linearizable().await.ok()?;
+            let lease = &view.host(host)?.status.lease;
+            (lease.epoch == renewal.epoch && !lease.is_revoked()).then_some(renewal)
+        })
     }
 
     /// Notes how far the agent's clock is ahead. The agent said `now_ms` when it was asked at `asked`.

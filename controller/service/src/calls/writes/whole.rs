@@ -140,9 +140,9 @@ pub(super) fn replaced(
             replaced_vm(VmId(uid), revision, vm, (stored, state))
         }
         Object::Host(Host { metadata, spec, .. }) => {
-            let HostSpec { cordoned, rack, zone, taints, resources } = spec;
+            let HostSpec { cordoned, rack, zone, taints, resources, bmc } = spec;
             let (uid, labels) = (HostId(uid), metadata.labels);
-            Ok(Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources })
+            Ok(Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources, bmc })
         }
         Object::Cluster(Cluster { metadata, spec, .. }) => {
             let stored = match stored {

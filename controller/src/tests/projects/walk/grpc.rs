@@ -255,6 +255,10 @@ fn of_data(call: &str) -> Option<Requests> {
         "Fleet/UploadVolume" => {
             vec![request!(Missing(Kind::Volume), |target| UploadVolumeRequest { volume: target })]
         }
+        "Advisor/ForecastHa" => vec![
+            request!(Missing(Kind::Vm), |target| ForecastHaRequest { vm: target }),
+            request!(Clean, |_target| ForecastHaRequest { vm: "" }),
+        ],
         "Advisor/Explain" => [Kind::Vm, Kind::Migration]
             .map(|kind| {
                 request!(Missing(kind), |target| ExplainRequest { kind: kind.to_wire(), name: target })

@@ -152,7 +152,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
         "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],
         "release_vm" | "look_into_guest" | "freeze_guest" | "thaw_guest" | "take_screenshot"
-        | "explain_vm" => bare(vm),
+        | "explain_vm" | "forecast_vm" => bare(vm),
         "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
         "cancel_task" => bare(Missing(Kind::Task)),
         "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
@@ -168,7 +168,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
         "stat_blob" | "download_blob" => bare(MissingData),
         "upload_blob" => vec![(Clean, json!("data"))],
-        "watch" | "healthz" | "readyz" => bare(Clean),
+        "forecast_ha" | "watch" | "healthz" | "readyz" => bare(Clean),
         "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
         "create_token" => vec![(Refused, json!({"ttl_s": 60}))],

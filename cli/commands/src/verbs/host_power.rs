@@ -1,0 +1,106 @@
+//! The power of hosts: the flags for a BMC, and the commands that use it.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use dunlin_client::idempotency_key;
+use dunlin_model::bmc::{Bmc, PowerAction};
+use dunlin_model::task::Act;
+use dunlin_model::{Invalid, Kind, Object, Secret, Shared};
+
+use super::Session;
+use crate::args::WaitArgs;
+use crate::failure::Failure;
+use crate::{output, text, wait};
+
+/// How long a command waits for its task, s: for a slow BMC to answer and to switch.
+const WAIT_S: u64 = 120;
+
+#[derive(Debug, Subcommand)]
+pub enum PowerVerb {
+    /// Show whether the power is on, and so check the BMC
+    Status { name: String },
+    /// Switch the power on
+    On { name: String },
+    /// Cut the power of a host that has no VMs, or is down
+    Off { name: String },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct BmcFlags {
+    /// BMC through which controllers switch the power: ipmi://HOST[:PORT], or https://HOST[:PORT][/PATH] for Redfish
+    #[arg(long, value_name = "ADDRESS", requires = "bmc_user", requires = "bmc_password_file")]
+    bmc: Option<String>,
+    /// User at the BMC
+    #[arg(long, value_name = "USER", requires = "bmc")]
+    bmc_user: Option<String>,
+    /// File with the password of that user
+    #[arg(long, value_name = "FILE", requires = "bmc")]
+    bmc_password_file: Option<PathBuf>,
+    /// Redfish: file with the authority that has issued the BMC's certificate, PEM [default: those that the controllers' machines trust]
+    #[arg(long, value_name = "FILE", requires = "bmc")]
+    bmc_ca: Option<PathBuf>,
+    /// Redfish: accept any certificate, and http://; only for a network that others cannot access
+    #[arg(long, requires = "bmc", conflicts_with = "bmc_ca")]
+    bmc_insecure: bool,
+    /// IPMI: cipher suite, such as 3 or 17 [default: the best one that the BMC offers]
+    #[arg(long, value_name = "NUMBER", requires = "bmc")]
+    bmc_cipher_suite: Option<u32>,
+    /// UUID that the BMC has to report for its machine [default: the one in the host's firmware]
+    #[arg(long, value_name = "UUID", requires = "bmc")]
+    bmc_machine_uuid: Option<uuid::Uuid>,
+    /// Remove the BMC
+    #[arg(long, conflicts_with = "bmc")]
+    pub(super) no_bmc: bool,
+}
+
+impl BmcFlags {
+    /// The BMC that the flags describe, if they do.
+    pub(super) fn read(&self) -> Result<Option<Shared<Bmc>>, Failure> {
+        let (Some(address), Some(user), Some(file)) = (&self.bmc, &self.bmc_user, &self.bmc_password_file)
+        else {
+            return Ok(None);
+        };
+        let bmc = Bmc {
+            address: address.trim().to_owned(),
+            user: user.clone(),
+            password: Secret::new(read(file)?.trim_end_matches(['\r', '\n'])),
+            ca: self.bmc_ca.as_deref().map(read).transpose()?.unwrap_or_default(),
+            insecure: self.bmc_insecure,
+            cipher_suite: self.bmc_cipher_suite,
+            machine_uuid: self.bmc_machine_uuid,
+        };
+        Ok(Some(bmc.into()))
+    }
+}
+
+pub(super) async fn power(session: &Session, verb: PowerVerb) -> Result<(), Failure> {
+    let (name, action) = match verb {
+        PowerVerb::Status { name } => (name, PowerAction::Status),
+        PowerVerb::On { name } => (name, PowerAction::On),
+        PowerVerb::Off { name } => (name, PowerAction::Off),
+    };
+    run(session, &name, Act::Power { action }).await
+}
+
+/// Starts a task, waits for it, and prints its result. It always waits, because a request to a BMC is no result.
+pub(super) async fn run(session: &Session, name: &str, act: Act) -> Result<(), Failure> {
+    let what = act.as_str();
+    let task = session.fleet.start_task(Kind::Host, name, act, &idempotency_key()).await?;
+    let task = wait::until(
+        &session.fleet,
+        WaitArgs { wait: true, wait_s: WAIT_S, since: None },
+        task,
+        wait::task_done,
+    )
+    .await?;
+    let result = if let Object::Task(task) = &task { task.status.message.as_str() } else { "" };
+    output::done(session.format, &format!("({what}) done: {result}"), &task)
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    let origin = file.display().to_string();
+    let unreadable =
+        |error: std::io::Error| Invalid::new(&origin, error.to_string(), "a file that can be read");
+    Ok(text::clean(std::fs::read(file).map_err(unreadable)?, &origin)?)
+}

@@ -1,0 +1,218 @@
+//! The leader's work with BMCs: tasks that read or switch the power, regular checks, and cutting the power of a silent host.
+//!
+//! The power counts as off only when the BMC reports it twice, and the agent of the host does not answer in between.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dunlin_model::bmc::{BmcProblem, PowerAction};
+use dunlin_model::host::Host;
+use dunlin_model::task::{Act, TaskPhase};
+use dunlin_model::{Generation, HostId, TaskId};
+use dunlin_service::bmc::{BmcError, Power, PowerSwitch};
+use dunlin_service::calls::Node;
+use dunlin_service::metrics;
+use dunlin_state::protection::has_credible_bmc;
+use dunlin_state::{Command, HaChange, State};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+/// How often new tasks and due checks are looked for.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often a BMC is checked. Their passwords and addresses change without anybody thinking of the cluster.
+const CHECK_EVERY: Duration = Duration::from_secs(600);
+/// The same for one that has failed its check. Not more often: many lock a user out after some wrong passwords.
+const RECHECK_EVERY: Duration = Duration::from_secs(120);
+/// Most tasks and checks at once. Each may be a process.
+const UNDER_WAY_MAX: usize = 32;
+/// How long a BMC may take to switch the power.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between two readings meanwhile.
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+/// Carries out tasks about power and checks BMCs for as long as this controller leads in `term`: the caller drops it when that ends.
+pub(crate) async fn run(node: &Node, term: u64) {
+    let mut under_way: FuturesUnordered<BoxFuture<'_, Option<TaskId>>> = FuturesUnordered::new();
+    let (mut begun, mut checked) = (BTreeSet::new(), BTreeMap::new());
+    let mut looks = interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            Some(ended) = under_way.next() => begun.retain(|task| Some(*task) != ended),
+            _ = looks.tick() => {
+                let view = node.replica.read();
+                for (task, host, action) in tasks(&view) {
+                    if under_way.len() < UNDER_WAY_MAX && begun.insert(task) {
+                        under_way.push(Box::pin(carry_out(Job { node, term, host }, task, action)));
+                    }
+                }
+                // Checks leave half of the room to tasks.
+                for host in due_checks(&view, &mut checked, (UNDER_WAY_MAX / 2).saturating_sub(under_way.len())) {
+                    under_way.push(Box::pin(async move {
+                        // The result is stored with the host.
+                        let _ = Job { node, term, host }.perform(PowerAction::Status, |_| true).await;
+                        None
+                    }));
+                }
+            }
+        }
+    }
+}
+
+/// Cuts the power of a host whose lease is revoked, unless it has come back by the time that its BMC answers.
+pub(crate) async fn fence(node: &Node, term: u64, host: HostId) {
+    let is_silent = |host: &Host| host.status.lease.is_revoked() && has_credible_bmc(host);
+    if let Err(error) = (Job { node, term, host }).perform(PowerAction::Fence, is_silent).await {
+        tracing::warn!(%host, %error, "could not cut the power of a silent host");
+    }
+}
+
+fn tasks(state: &State) -> Vec<(TaskId, HostId, PowerAction)> {
+    let of_power = state.active_tasks().filter_map(|task| match task.spec.act {
+        Act::Power { action } => Some((task.metadata.uid, HostId(task.spec.uid), action)),
+        _ => None,
+    });
+    of_power.collect()
+}
+
+/// Hosts whose BMC is to be checked now, which are noted in `checked`.
+fn due_checks(
+    state: &State,
+    checked: &mut BTreeMap<HostId, (Instant, Generation)>,
+    most: usize,
+) -> Vec<HostId> {
+    checked.retain(|host, _| state.host(*host).is_some());
+    let is_due = |host: &&Host| {
+        let Some((at, generation)) = checked.get(&host.metadata.uid) else { return true };
+        match &host.status.bmc {
+            None if *generation != host.metadata.generation => true,
+            Some(status) if status.problem.is_none() => at.elapsed() >= CHECK_EVERY,
+            _ => at.elapsed() >= RECHECK_EVERY,
+        }
+    };
+    let due: Vec<&Host> =
+        state.hosts().filter(|host| host.spec.bmc.is_some()).filter(is_due).take(most).collect();
+    checked.extend(due.iter().map(|host| (host.metadata.uid, (Instant::now(), host.metadata.generation))));
+    due.into_iter().map(|host| host.metadata.uid).collect()
+}
+
+async fn carry_out(job: Job<'_>, task: TaskId, action: PowerAction) -> Option<TaskId> {
+    let progress = |phase, progress_percent, message| Command::Progress {
+        task,
+        phase,
+        progress_percent,
+        message,
+        drain: None,
+    };
+    job.propose(&progress(TaskPhase::Running, 0, "asking the BMC".to_owned())).await;
+    let end = match job.perform(action, |_| true).await {
+        Ok(power) => progress(TaskPhase::Succeeded, 100, format!("the power is {}", power.as_str())),
+        Err(error) => progress(TaskPhase::Failed, 0, format!("BMC: {error}")),
+    };
+    job.propose(&end).await;
+    Some(task)
+}
+
+/// Work with the BMC of one host.
+#[derive(Clone, Copy)]
+struct Job<'a> {
+    node: &'a Node,
+    term: u64,
+    host: HostId,
+}
+
+impl Job<'_> {
+    /// Does the action, and stores what that has shown about the BMC. The power is cut only if the host `is_wanted_off` just before.
+    async fn perform(self, action: PowerAction, is_wanted_off: fn(&Host) -> bool) -> Result<Power, BmcError> {
+        let host = self.current()?;
+        let result = async {
+            let switch = PowerSwitch::of(&host).await?;
+            match (action, self.read(&switch).await?) {
+                (PowerAction::On, Power::Off | Power::Changing) => switch_to(&switch, Power::On).await,
+                (PowerAction::Off | PowerAction::Fence, power) if is_wanted_off(self.current()?.as_ref()) => {
+                    self.cut(&switch, power).await
+                }
+                (_, power) => Ok(power),
+            }
+        };
+        let result = result.await;
+        let problem = result.as_ref().err().map(|error| error.problem);
+        let is_known = host.status.bmc.as_ref().is_some_and(|status| status.problem == problem);
+        // Only a BMC that reports a running machine as on is believed again.
+        if !is_known && (has_credible_bmc(&host) || result == Ok(Power::On)) {
+            let (generation, detail) = (
+                host.metadata.generation,
+                result.as_ref().err().map(ToString::to_string).unwrap_or_default(),
+            );
+            self.propose(&Command::Ha(HaChange::BmcChecked { host: self.host, generation, problem, detail }))
+                .await;
+        }
+        result
+    }
+
+    async fn cut(self, switch: &PowerSwitch, power: Power) -> Result<Power, BmcError> {
+        if power != Power::Off {
+            switch_to(switch, Power::Off).await?;
+        }
+        // A session that begins after this is of a machine that was switched on again, and the proposal is then refused.
+        let session = self.current()?.status.session;
+        if self.read(switch).await? != Power::Off {
+            return Err(BmcError::failed("the power has not stayed off"));
+        }
+        if !self.propose(&Command::Ha(HaChange::PoweredOff { host: self.host, session })).await {
+            return Err(BmcError::failed(
+                "it has reported that the power is off, but the host is back or the leader has changed",
+            ));
+        }
+        metrics::HA_STEPS.inc(&["power_off"]);
+        Ok(Power::Off)
+    }
+
+    /// The power, unless the agent proves the BMC wrong.
+    async fn read(self, switch: &PowerSwitch) -> Result<Power, BmcError> {
+        let power = switch.read().await?;
+        if power == Power::Off && self.node.sessions.answers(self.host).await {
+            return Err(BmcError::new(
+                BmcProblem::WrongPower,
+                "it reports that the power is off, but the agent answers",
+            ));
+        }
+        Ok(power)
+    }
+
+    fn current(self) -> Result<Box<Host>, BmcError> {
+        self.node
+            .replica
+            .read()
+            .host(self.host)
+            .cloned()
+            .map(Box::new)
+            .ok_or_else(|| BmcError::failed("the host was removed"))
+    }
+
+    /// Returns whether the command was accepted.
+    async fn propose(self, command: &Command) -> bool {
+        matches!(self.node.replica.propose_in_term(self.term, command).await, Ok(Ok(_)))
+    }
+}
+
+/// Switches the power, and waits until the BMC reports that. Some do not answer meanwhile.
+async fn switch_to(switch: &PowerSwitch, wanted: Power) -> Result<Power, BmcError> {
+    switch.request(wanted == Power::On).await?;
+    let deadline = Instant::now() + SWITCH_TIMEOUT;
+    loop {
+        let read = switch.read().await;
+        if read == Ok(wanted) {
+            return read;
+        }
+        if Instant::now() > deadline {
+            let power = read?.as_str();
+            return Err(BmcError::failed(format!(
+                "it has accepted the request, but the power is {power} after {} s",
+                SWITCH_TIMEOUT.as_secs()
+            )));
+        }
+        sleep(POLL_EVERY).await;
+    }
+}

@@ -1,0 +1,28 @@
+//! [`HaChange`]: what the leader has found out about leases, power and storage.
+
+use dunlin_model::bmc::BmcProblem;
+use dunlin_model::ha::lease::{GuardedGuest, LeaseDaemon};
+use dunlin_model::{Generation, HostId, Incarnation, Name, VmId};
+use serde::{Deserialize, Serialize};
+
+/// A step of high availability.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HaChange {
+    /// A host's lease daemon renews this epoch. Without a daemon, the VMs of the host are no longer protected.
+    ConfirmLease { host: HostId, session: u64, epoch: u64, daemon: Option<LeaseDaemon> },
+    /// A host's lease daemon guards this guest, which is protected from now on. Refused if the VM has changed or migrates.
+    ConfirmGuest { host: HostId, epoch: u64, generation: Generation, guest: GuardedGuest },
+    /// A host has been silent for `silent_ms`, also in this storage pool: its epoch is not renewed any more, and the host is Down.
+    /// Refused if it has a newer session or epoch.
+    Revoke { host: HostId, session: u64, epoch: u64, pool: Name, silent_ms: u64 },
+    /// The revocation has been in the pool for longer than the lease lasts: its protected VMs are taken from the host. `watchdog`: also
+    /// for longer than a watchdog waits. Refused if the host has come back.
+    Expire { host: HostId, epoch: u64, pool: Name, watchdog: bool },
+    /// The host's BMC has reported that the power is off. Refused if the host has had a newer session.
+    PoweredOff { host: HostId, session: u64 },
+    /// The host of a VM has been without one of its storage pools for `lost_ms`, while others have it. It is to end the guest.
+    Evict { vm: VmId, incarnation: Incarnation, lost_ms: u64 },
+    /// The result of a check of a host's BMC. Refused if the spec of the host has changed.
+    BmcChecked { host: HostId, generation: Generation, problem: Option<BmcProblem>, detail: String },
+}

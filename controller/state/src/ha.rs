@@ -1,0 +1,65 @@
+//! High availability: leases of hosts and guests, fencing, and the VMs that are taken from a failed host.
+//!
+//! ```text
+//!   renewed --Revoke--> revoked --Expire or PoweredOff--> fenced
+//!      ^------------- the host opens a session: new epoch ---+
+//! ```
+//! The leader measures all waits with its own clock. What is checked here is that the host has not come back meanwhile.
+
+mod admit;
+mod fence;
+mod lease;
+mod outage;
+pub(crate) mod power;
+
+pub(crate) use admit::refuse;
+pub(crate) use lease::change_length;
+
+use crate::Rejected;
+use crate::command::{Command, HaChange, MigrationEvent};
+use crate::draft::Draft;
+
+pub(crate) fn change(draft: &mut Draft, change: &HaChange) -> Result<(), Rejected> {
+    match change {
+        HaChange::ConfirmLease { host, session, epoch, daemon } => {
+            lease::confirm(draft, *host, *session, *epoch, *daemon)
+        }
+        HaChange::ConfirmGuest { host, epoch, generation, guest } => {
+            lease::confirm_guest(draft, *host, *epoch, *generation, guest)
+        }
+        HaChange::Revoke { host, session, epoch, pool, silent_ms } => {
+            fence::revoke(draft, *host, (*session, *epoch), pool, *silent_ms)
+        }
+        HaChange::Expire { host, epoch, pool, watchdog } => {
+            fence::expire(draft, *host, *epoch, pool, *watchdog)
+        }
+        HaChange::PoweredOff { host, session } => power::seen_off(draft, *host, *session),
+        HaChange::Evict { vm, incarnation, lost_ms } => outage::evict(draft, *vm, *incarnation, *lost_ms),
+        HaChange::BmcChecked { host, generation, problem, detail } => {
+            power::checked(draft, *host, *generation, *problem, detail)
+        }
+    }
+}
+
+/// Updates leases and outages after another command.
+pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
+    match command {
+        Command::OpenSession { host, .. } => lease::host_is_back(draft, *host),
+        Command::BindVm { vm, .. } => lease::require(draft, *vm),
+        Command::Observe { vm, .. } => outage::follow(draft, *vm),
+        Command::Migrate { migration, event } => {
+            let Some(vm) = draft.state.migration(*migration).map(|migration| migration.spec.vm) else {
+                return Ok(());
+            };
+            match event {
+                MigrationEvent::HandOver { .. } => lease::carry_over(draft, vm),
+                MigrationEvent::HandBack { .. } | MigrationEvent::Arrived { .. } => {
+                    fence::after_hand_over(draft, vm)?;
+                }
+                _ => {}
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}

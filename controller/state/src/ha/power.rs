@@ -1,0 +1,88 @@
+//! The power of hosts: tasks that switch it, an admin's word that it is off, and what checks of BMCs have found.
+
+use dunlin_model::bmc::{BmcProblem, BmcStatus, PowerAction};
+use dunlin_model::event::EventLevel;
+use dunlin_model::ha::OutageCause;
+use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::numbers::plural;
+use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
+use dunlin_model::{ErrorCode, Generation, HostId, Kind, Name, TaskId};
+
+use super::fence;
+use crate::draft::Draft;
+use crate::protection::has_credible_bmc;
+use crate::{Rejected, State, act, host, task};
+
+/// Creates a task about the power of a host. The leader carries it out, except for a confirmation, which is done at once.
+pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> Result<(), Rejected> {
+    act::refuse_kind(spec, Kind::Host)?;
+    let host = draft.take::<Host>(HostId(spec.uid))?;
+    if let Some(why) = objection(draft.state, &host, &spec.act) {
+        return Err(Rejected::new(ErrorCode::WrongState, format!("host {} {why}", host.metadata.name)));
+    }
+    task::begin(draft, uid, name, TaskSpec { name: host.metadata.name.clone(), ..spec.clone() }, None)?;
+    if spec.act != Act::ConfirmOff {
+        return Ok(());
+    }
+    let taken = fence::powered_off(draft, host, OutageCause::ConfirmedOff)?;
+    let left = draft.state.host_vms(HostId(spec.uid)).count();
+    let message = format!("{} taken from the host; {left} cannot start elsewhere", plural(taken, "VM"));
+    act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)
+}
+
+/// Why the act is not possible, as the end of a sentence about the host.
+fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
+    let is_up = host.status.phase == HostPhase::Up;
+    let Act::Power { action } = *act else {
+        return is_up.then(|| "is Up: its agent was connected less than 20 s ago. If it has just died, try again in a moment".to_owned());
+    };
+    let is_other =
+        |task: &&Task| matches!(task.spec.act, Act::Power { .. }) && task.spec.uid == host.metadata.uid.0;
+    if host.spec.bmc.is_none() {
+        Some("has no BMC: set one with `dunlin host set --bmc`, or switch it off by hand and run `dunlin host confirm-off`".to_owned())
+    } else if let Some(other) = state.active_tasks().find(is_other) {
+        Some(format!("is busy with task {}", other.metadata.name))
+    } else if matches!(action, PowerAction::Off | PowerAction::Fence) && !has_credible_bmc(host) {
+        Some("has a BMC that has reported the power wrongly: check it with `dunlin host power status` while the host is on".to_owned())
+    } else if action == PowerAction::Off && is_up && host.status.reserved.vms > 0 {
+        Some("has VMs: drain it first, or cut its power all the same with `dunlin host fence`".to_owned())
+    } else {
+        None
+    }
+}
+
+pub(super) fn seen_off(draft: &mut Draft, id: HostId, session: u64) -> Result<(), Rejected> {
+    let host = host::in_session(draft, id, session)?;
+    fence::powered_off(draft, host, OutageCause::PoweredOff).map(drop)
+}
+
+pub(super) fn checked(
+    draft: &mut Draft,
+    id: HostId,
+    generation: Generation,
+    problem: Option<BmcProblem>,
+    detail: &str,
+) -> Result<(), Rejected> {
+    let mut host = draft.take::<Host>(id)?;
+    if host.metadata.generation != generation || host.spec.bmc.is_none() {
+        let message = format!("host {} has changed since its BMC was checked", host.metadata.name);
+        return Err(Rejected::new(ErrorCode::StaleRevision, message));
+    }
+    if host.status.bmc.as_ref().is_some_and(|before| before.problem == problem) {
+        return Ok(());
+    }
+    match problem {
+        Some(_) => draft.event(EventLevel::Warning, "BmcUnusable", &host, detail),
+        None => {
+            draft.event(
+                EventLevel::Normal,
+                "BmcReady",
+                &host,
+                "its BMC answers, and is that of this machine",
+            );
+        }
+    }
+    host.status.bmc = Some(BmcStatus { problem, detail: detail.to_owned(), since: draft.now() });
+    draft.put(host);
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! The longest time from the death of a host until each of its protected VMs runs elsewhere.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use dunlin_model::VmId;
+use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::vm::Vm;
+
+use super::Barrier;
+use crate::State;
+
+/// VMs that are restarted at a time on each host: as many as an agent starts at once.
+pub const STARTS_PER_HOST: usize = 8;
+/// Allowance for deciding, placing and starting a VM, or a wave of them, ms. That takes about a second on an idle host.
+const START_MS: u64 = 6_000;
+/// Allowance for a BMC to cut the power and report it, ms.
+const POWER_OFF_MS: u64 = 15_000;
+/// Allowance for a leader that dies with the host, ms: agents give a silent leader up after 7 s.
+const LEADER_CHANGE_MS: u64 = 8_000;
+/// A start that finds a disk locked is tried again after this long at most, ms.
+const LOCK_RETRY_MS: u64 = 5_000;
+
+/// The parts of the time that a VM is away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestartBound {
+    /// Until the host counts as dead, ms.
+    pub detect_ms: u64,
+    /// What then proves that the VM has stopped.
+    pub barrier: Barrier,
+    /// How long that takes, ms.
+    pub fence_ms: u64,
+    /// For how much longer the storage keeps the locks of the host, ms.
+    pub locks_ms: u64,
+    /// Until the VM runs, including the VMs that start before it, ms.
+    pub start_ms: u64,
+}
+
+impl RestartBound {
+    /// The sum of the parts, ms.
+    #[must_use]
+    pub const fn total_ms(&self) -> u64 {
+        self.detect_ms + self.fence_ms + self.locks_ms + self.start_ms
+    }
+}
+
+impl State {
+    /// The number of controllers that run on the machine of this host, by its address and its name.
+    #[must_use]
+    pub fn controllers_on(&self, host: &Host) -> usize {
+        let capabilities = &host.status.capabilities;
+        let is_here = |endpoint: &str| {
+            let server = endpoint.rsplit_once(':').map_or(endpoint, |(server, _)| server);
+            let server = server.trim_start_matches("https://").trim_matches(['[', ']']);
+            server == capabilities.address
+                || server.split('.').next() == capabilities.hostname.split('.').next()
+        };
+        let all = self.cluster().into_iter().flat_map(|cluster| &cluster.status.controllers);
+        all.filter(|controller| is_here(&controller.endpoint)).count()
+    }
+
+    /// The bound for each protected VM of a host.
+    #[must_use]
+    pub fn restart_bounds(&self, host: &Host) -> BTreeMap<VmId, RestartBound> {
+        let id = host.metadata.uid;
+        let mut vms: Vec<&Vm> = self.host_vms(id).filter(|vm| vm.status.lease.is_some()).collect();
+        if vms.is_empty() {
+            return BTreeMap::new();
+        }
+        vms.sort_by_key(|vm| (Reverse(vm.spec.ha.as_ref().map(|ha| ha.priority)), vm.metadata.uid));
+        let takes_vms = |other: &&Host| {
+            other.status.phase == HostPhase::Up && !other.spec.cordoned && other.metadata.uid != id
+        };
+        let others = self.hosts().filter(takes_vms).take(vms.len()).count().max(1);
+        let waves = (1..).flat_map(|wave| std::iter::repeat_n(wave, others * STARTS_PER_HOST));
+        let own = vms.iter().zip(waves).map(|(vm, wave)| (vm.metadata.uid, self.own_bound(host, vm, wave)));
+        let mut bounds: BTreeMap<_, _> = own.collect();
+        // A chain has no more links than there are VMs. Only a circle, which a restore could bring, uses all rounds.
+        for _ in 0..vms.len() {
+            if !self.follow_predecessors(&vms, &mut bounds) {
+                break;
+            }
+        }
+        bounds
+    }
+
+    /// Raises the bound of each VM that starts after a slower one. Returns whether there was any.
+    fn follow_predecessors(&self, vms: &[&Vm], bounds: &mut BTreeMap<VmId, RestartBound>) -> bool {
+        let mut is_raised = false;
+        for vm in vms {
+            let before = self.predecessors(vm).filter_map(|other| bounds.get(&other.metadata.uid));
+            let Some(earliest_ms) = before.map(|bound| bound.total_ms() + START_MS).max() else { continue };
+            if let Some(bound) =
+                bounds.get_mut(&vm.metadata.uid).filter(|bound| bound.total_ms() < earliest_ms)
+            {
+                bound.start_ms += earliest_ms - bound.total_ms();
+                is_raised = true;
+            }
+        }
+        is_raised
+    }
+
+    /// The VMs that this one starts after. A name that is gone, or is in another project now, counts for nothing.
+    pub fn predecessors<'a>(&'a self, vm: &'a Vm) -> impl Iterator<Item = &'a Vm> {
+        let named = vm.spec.ha.iter().flat_map(|ha| &ha.after).filter_map(|name| self.vm_named(name));
+        named.filter(|other| other.spec.project == vm.spec.project)
+    }
+
+    fn own_bound(&self, host: &Host, vm: &Vm, wave: u64) -> RestartBound {
+        let timing = self.timing(host);
+        let leader_ms = if self.controllers_on(host) > 0 { LEADER_CHANGE_MS } else { 0 };
+        let detect_ms = 2 * timing.silence_ms() + leader_ms;
+        // A BMC may lose its power with the host. So it counts only where nothing else helps.
+        let (barrier, fence_ms) = match self.barrier(vm) {
+            Barrier::Locks => (Barrier::Locks, timing.expiry_ms()),
+            Barrier::Watchdog if host.status.lease.has_watchdog() => {
+                (Barrier::Watchdog, timing.watchdog_expiry_ms())
+            }
+            _ => (Barrier::PowerOff, POWER_OFF_MS),
+        };
+        let pools = vm.spec.pools().into_iter().filter_map(|name| self.pool_named(name));
+        let kept_ms =
+            pools.map(|pool| u64::from(pool.spec.lock_timeout_s()) * 1_000).max().filter(|ms| *ms > 0);
+        let locks_ms = kept_ms.map_or(0, |ms| (ms + LOCK_RETRY_MS).saturating_sub(detect_ms + fence_ms));
+        RestartBound { detect_ms, barrier, fence_ms, locks_ms, start_ms: wave * START_MS }
+    }
+}
