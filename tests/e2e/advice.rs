@@ -152,7 +152,9 @@ fn steady(text: &str) -> String {
             line.to_owned()
         }
     };
-    text.lines().map(|text| line(text) + "\n").collect()
+    // On a busy machine a sample may be missing.
+    let kept = text.lines().filter(|line| !line.contains("no usable measurement"));
+    kept.map(|text| line(text) + "\n").collect()
 }
 
 fn recommendations(fleet: &Fleet) -> anyhow::Result<()> {

@@ -78,6 +78,7 @@ fn a_host_without_network_and_lease_directory_gives_up_its_guest() -> anyhow::Re
         })?;
         site.set_link(host, "up")
     })?;
+    enter(&site.fleet.agent(&host)?, "--mount", &["umount", &site.folder.display().to_string()])?;
     site.rejoin()?;
     assert!(!site.guests().contains(&guest), "the old guest is still on {host}");
     Ok(())
@@ -107,10 +108,7 @@ fn a_host_that_loses_the_pool_gives_its_vm_to_another() -> anyhow::Result<()> {
     let folder = site.folder.display().to_string();
     for _ in 0..2 {
         let agent = site.fleet.agent(&site.host()?)?;
-        print(
-            "pool lost",
-            site.restarts_after(|_| enter(&agent, "--mount", &["mount", "-t", "tmpfs", "none", &folder]))?,
-        );
+        site.restarts_after(|_| enter(&agent, "--mount", &["mount", "-t", "tmpfs", "none", &folder]))?;
         enter(&agent, "--mount", &["umount", &folder])?;
         dunlin_tests::pool::ready_on(&site.fleet, "nas", 2)?;
         site.rejoin()?;
@@ -127,7 +125,7 @@ fn a_vm_restarts_after_the_one_that_it_names() -> anyhow::Result<()> {
     fleet.create_ticking(
         "app",
         "image=disk,pool=nas",
-        &["--ha", "--ha-priority", "900", "--ha-after", VM],
+        &["--ha", "--ha-priority", "100", "--ha-after", VM],
     )?;
     fleet.ok(&["host", "uncordon", other])?;
     site.restarts_after(|host| site.cut_power(host))?;

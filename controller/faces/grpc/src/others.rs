@@ -62,9 +62,7 @@ impl Others for Peers {
             Question::CreateJoinToken(new) => {
                 answer!(fleet.create_token(v1::CreateTokenRequest::of(new)) => JoinTokenMade)
             }
-            Question::ListUnmanaged => {
-                answer!(fleet.list_unmanaged(v1::ListUnmanagedRequest {}), unmanaged)
-            }
+            Question::ListUnmanaged => answer!(fleet.list_unmanaged(v1::ListUnmanagedRequest {}), unmanaged),
             Question::Explain(about) => {
                 answer!(advisor.explain(v1::ExplainRequest::of(about)), Explanation::try_from)
             }
@@ -72,8 +70,7 @@ impl Others for Peers {
                 answer!(advisor.count_capacity(v1::CapacityRequest::of(vm)), Capacity::try_from)
             }
             Question::PlanDrain(hosts) => {
-                let asked = v1::PlanDrainRequest { hosts };
-                answer!(advisor.plan_drain(asked), DrainPlan::try_from)
+                answer!(advisor.plan_drain(v1::PlanDrainRequest { hosts }), DrainPlan::try_from)
             }
             Question::ForecastHa(vm) => {
                 answer!(advisor.forecast_ha(v1::ForecastHaRequest { vm }), HaForecast::try_from)
@@ -86,8 +83,7 @@ impl Others for Peers {
                 answer!(advisor.apply_balance(asked), balanced)
             }
             Question::ListControllers => {
-                let asked = v1::ListControllersRequest {};
-                answer!(operator.list_controllers(asked) => Controllers)
+                answer!(operator.list_controllers(v1::ListControllersRequest {}) => Controllers)
             }
             Question::LogIn(who) => answer!(access.login(v1::LoginRequest::of(who)) => Session),
             Question::LogInByProvider(who) => {
@@ -110,9 +106,7 @@ impl Others for Peers {
                 answer!(identities.renew(asked) => Credentials)
             }
             Question::Revoke(whose) => answer!(identities.revoke(v1::RevokeRequest::of(whose)) => Revoked),
-            Question::Rotate(drop) => {
-                answer!(identities.rotate(v1::RotateRequest { drop }) => Authorities)
-            }
+            Question::Rotate(drop) => answer!(identities.rotate(v1::RotateRequest { drop }) => Authorities),
         }
     }
 
