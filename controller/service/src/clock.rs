@@ -100,6 +100,8 @@ impl ClusterTime {
 
     /// Sets the time forward to that of the log, if it is behind.
     pub fn follow(&self, logged: Timestamp) {
+        // The log's time includes what has passed since the last reading, which must not be added to it again.
+        self.now();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.time = last.time.max(Duration::from_millis(logged.0));
     }
@@ -117,6 +119,16 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
     const BEGUN: Duration = Duration::from_secs(1_795_435_200);
+
+    #[test]
+    fn a_follower_that_has_not_read_its_time_for_long_does_not_get_ahead() {
+        let present = Timestamp(5_000_000);
+        let time = ClusterTime::new(Clock::new(move || present));
+        *time.last.lock().unwrap() =
+            Reading { time: Duration::from_secs(4_990), up: Duration::ZERO, ahead_since: None };
+        time.follow(present);
+        assert_ne!(time.last.lock().unwrap().up, Duration::ZERO, "the next reading would add all that time");
+    }
 
     /// Reads the time every second, while the clock is off by what `off` says for each second. Returns how far the cluster's time is off,
     /// in seconds, at each of `looks`.
