@@ -19,6 +19,7 @@
 mod controllers;
 mod disk;
 mod faults;
+#[cfg(test)]
 mod ha;
 mod hosts;
 mod hypervisor;
