@@ -43,6 +43,8 @@ pub(super) struct Seen {
     pub(super) stopped_at_ms: Option<u64>,
     /// An event said that the guest has ended by a failure.
     pub(super) failed: bool,
+    /// An event said that the container has shut down, but libvirt still lists it as running.
+    pub(super) powered_off: bool,
     /// When the power button of a container was last pressed, ms since 1970.
     pub(super) pressed_at_ms: Option<u64>,
     /// An event has arrived, but libvirt could not be asked for the new state.
@@ -57,8 +59,8 @@ impl Seen {
     /// What events and verbs tell about the cause, if the guest ends now.
     fn end_hint(&self) -> EndHint {
         let pressed = self.pressed_at_ms.is_some_and(|at| now_ms() < at + ANSWERED_WITHIN_MS);
-        if pressed {
-            EndHint::PowerButton
+        if pressed || self.powered_off {
+            EndHint::PoweredOff
         } else if self.failed {
             EndHint::Failed
         } else {

@@ -302,7 +302,7 @@ async fn hear(site: &Arc<Site>, client: &Client, event: &Event) {
         if let Event::Lifecycle(told) = event
             && is_end
         {
-            stale_containers::clean_up(site, &told.domain);
+            stale_containers::clean_up(site, &told.domain, told.detail == lifecycle::STOPPED_SHUTDOWN);
         }
         Ok::<_, crate::DriverError>(())
     };

@@ -33,11 +33,12 @@ const SOUND: &str = "no code panics while it holds this lock";
 pub(super) type StaleContainers = Mutex<BTreeSet<VmId>>;
 
 /// Ends a domain whose end was reported. `told` has the number of the run that has ended, and none if the domain was destroyed.
-pub(super) fn clean_up(site: &Arc<Site>, told: &Domain) {
+/// `powered_off`: the event said that the guest shut down, which its state no longer shows once it is destroyed.
+pub(super) fn clean_up(site: &Arc<Site>, told: &Domain, powered_off: bool) {
     let vm = VmId(Uuid::from_bytes(told.uuid));
     // Each failed attempt causes another event.
     if told.id > 0 && lives(site, vm) && site.stale_containers.lock().expect(SOUND).insert(vm) {
-        tokio::spawn(clear_away(Arc::downgrade(site), vm, told.clone()));
+        tokio::spawn(clear_away(Arc::downgrade(site), vm, told.clone(), powered_off));
     }
 }
 
@@ -56,7 +57,7 @@ pub(super) async fn look_for_lost(site: &Arc<Site>, client: &Client, before: &mu
             && let Ok(domain) = client.call(&DomainLookupByUuid { uuid: *vm.0.as_bytes() }).await
         {
             tracing::warn!(%vm, "the container's process is gone, but libvirt has not noticed");
-            clean_up(site, &domain);
+            clean_up(site, &domain, false);
         }
     }
     *before = gone;
@@ -67,10 +68,10 @@ fn lives(site: &Site, vm: VmId) -> bool {
     site.guests.record(vm).is_some_and(|record| record.started && record.ended.is_none())
 }
 
-async fn clear_away(site: Weak<Site>, vm: VmId, told: Domain) {
+async fn clear_away(site: Weak<Site>, vm: VmId, told: Domain, powered_off: bool) {
     // Ends when the driver is dropped.
     while let Some(site) = site.upgrade() {
-        match end(&site, vm, &told).await {
+        match end(&site, vm, &told, powered_off).await {
             Ok(true) => {
                 site.stale_containers.lock().expect(SOUND).remove(&vm);
                 return;
@@ -84,14 +85,14 @@ async fn clear_away(site: Weak<Site>, vm: VmId, told: Domain) {
 }
 
 /// Whether the guest has ended, or runs again.
-async fn end(site: &Arc<Site>, vm: VmId, told: &Domain) -> ClientResult<bool> {
+async fn end(site: &Arc<Site>, vm: VmId, told: &Domain, powered_off: bool) -> ClientResult<bool> {
     if !lives(site, vm) {
         return Ok(true);
     }
     let link = site.link.borrow().clone();
     let Link::Up(client, _) = link else { return Ok(false) };
     if client.call(&DomainLookupByUuid { uuid: told.uuid }).await?.id == told.id {
-        site.guests.note(vm, |seen| seen.failed = true);
+        site.guests.note(vm, |seen| (seen.failed, seen.powered_off) = (!powered_off, powered_off));
         client.call(&DomainDestroy { domain: told.clone() }).await?;
     }
     Ok(site.look(&client, vm, "list").await.is_ok())

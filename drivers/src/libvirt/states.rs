@@ -44,8 +44,8 @@ pub(super) enum EndHint {
     Unknown,
     /// An event said that it has failed.
     Failed,
-    /// Its power button was pressed shortly before.
-    PowerButton,
+    /// An event said that it has shut down, or its power button was pressed shortly before.
+    PoweredOff,
 }
 
 /// The cause and description of the end, if the guest has ended in this state.
@@ -63,7 +63,7 @@ pub(super) fn end_of(
         None => (EndCause::Died, "libvirt has no such domain any more"),
         Some(DomainState { state: state::SHUTOFF, reason }) => match *reason {
             state::OFF_SAVED => (EndCause::Told, "saved"),
-            _ if hint == EndHint::PowerButton => (EndCause::GuestShutdown, "the guest powered itself off"),
+            _ if hint == EndHint::PoweredOff => (EndCause::GuestShutdown, "the guest powered itself off"),
             state::OFF_SHUTDOWN if hint == EndHint::Unknown => {
                 (EndCause::GuestShutdown, "the guest powered itself off")
             }
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(cause(&record, None), Some(EndCause::Died));
         assert_eq!(cause(&record, seen(5, 1)), Some(EndCause::GuestShutdown));
         assert_eq!(how(&record, seen(5, 1), EndHint::Failed), Some(EndCause::Died));
-        assert_eq!(how(&record, seen(5, 2), EndHint::PowerButton), Some(EndCause::GuestShutdown));
+        assert_eq!(how(&record, seen(5, 2), EndHint::PoweredOff), Some(EndCause::GuestShutdown));
         assert_eq!(how(&record, seen(1, 0), EndHint::Failed), None);
         assert_eq!(cause(&record, seen(5, 2)), Some(EndCause::Died));
         assert_eq!(cause(&record, seen(5, 3)), Some(EndCause::Died));

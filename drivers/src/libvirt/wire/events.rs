@@ -11,6 +11,8 @@ pub mod lifecycle {
     pub const SUSPENDED: i32 = 3;
     /// It is no longer active.
     pub const STOPPED: i32 = 5;
+    /// Detail of `STOPPED`: the guest has shut down.
+    pub const STOPPED_SHUTDOWN: i32 = 0;
     /// Detail of `STOPPED`: the domain has failed. Neither the guest nor a user has ended it.
     pub const STOPPED_FAILED: i32 = 5;
 }
