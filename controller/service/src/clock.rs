@@ -122,12 +122,13 @@ mod tests {
 
     #[test]
     fn a_follower_that_has_not_read_its_time_for_long_does_not_get_ahead() {
-        let present = Timestamp(5_000_000);
-        let time = ClusterTime::new(Clock::new(move || present));
-        *time.last.lock().unwrap() =
-            Reading { time: Duration::from_secs(4_990), up: Duration::ZERO, ahead_since: None };
-        time.follow(present);
-        assert_ne!(time.last.lock().unwrap().up, Duration::ZERO, "the next reading would add all that time");
+        let time = ClusterTime::new(Clock::new(|| Timestamp(1_000)));
+        // Its last reading was at the start of the machine.
+        time.last.lock().unwrap().up = Duration::ZERO;
+        let (before, logged) = (up(), Timestamp(u64::try_from(BEGUN.as_millis()).unwrap()));
+        time.follow(logged);
+        let ahead = Duration::from_millis(time.now().millis_since(logged));
+        assert!(ahead <= up().saturating_sub(before), "{ahead:?}");
     }
 
     /// Reads the time every second, while the clock is off by what `off` says for each second. Returns how far the cluster's time is off,
