@@ -115,6 +115,7 @@ verbs! {
     reboot_on_shutdown(vm: VmId, reboot: bool) -> ();
     reset(vm: VmId) -> ();
     destroy(vm: VmId) -> ();
+    abandon(vm: VmId) -> ();
     forget(vm: VmId) -> ();
     erase(vm: VmId) -> ();
     pause(vm: VmId) -> Guest;

@@ -124,6 +124,12 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
     /// `Died` if it had crashed before.
     async fn destroy(&self, vm: VmId) -> DriverResult<()>;
 
+    /// The same, but a killed process that still waits for its storage counts as ended. Only for guests whose disks have locks: its
+    /// last writes may arrive later.
+    async fn abandon(&self, vm: VmId) -> DriverResult<()> {
+        self.destroy(vm).await
+    }
+
     /// Forgets an ended guest and removes the driver's files of it, except the log of its serial console. Succeeds if
     /// there is no such guest.
     async fn forget(&self, vm: VmId) -> DriverResult<()>;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 /// With this niceness a process that competes with a guest gets a tenth of a CPU: guests hardly notice, and the
 /// process still finishes on a busy host. The kernel orders its disk accesses accordingly.
@@ -70,6 +71,7 @@ pub(super) struct Process {
     pidfd: AsyncFd<OwnedFd>,
     /// How it ended, once that is known: the kernel reports it only once.
     end: OnceLock<String>,
+    is_abandoned: watch::Sender<bool>,
 }
 
 impl Process {
@@ -123,7 +125,12 @@ impl Process {
         let id = ProcessId::of(pid)?;
         // SAFETY: the `AsyncFd` owns the descriptor from here on; an `OwnedFd` keeps its number until it is dropped.
         let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) };
-        Ok(Self { id, pidfd: pidfd.map_err(io::Error::from)?, end: OnceLock::new() })
+        Ok(Self {
+            id,
+            pidfd: pidfd.map_err(io::Error::from)?,
+            end: OnceLock::new(),
+            is_abandoned: watch::Sender::new(false),
+        })
     }
 
     /// All processes of the session that `id` leads or led. The number of a session is not used again while one of them lives.
@@ -147,11 +154,28 @@ impl Process {
         let _ = rustix::process::pidfd_send_signal(&self.pidfd, Signal::KILL);
     }
 
+    /// Kills the process, and counts it as ended even if it hangs in the kernel: no thread of a killed process returns from there.
+    pub(super) fn abandon(&self) {
+        self.kill();
+        self.is_abandoned.send_replace(true);
+        if let Some(same) = Self::hold(self.id.pid).ok().filter(|held| held.id == self.id) {
+            // It stays a zombie until it is reaped.
+            tokio::spawn(async move { same.gone().await });
+        }
+    }
+
     /// Waits until the process has ended, and returns how, if it was our child. May be called again.
     pub(super) async fn gone(&self) -> String {
-        // An error would mean that the runtime is shutting down, and then nobody reads the answer.
-        let _ = self.pidfd.readable().await.map(|mut ready| ready.retain_ready());
-        self.end.get_or_init(|| self.reap()).clone()
+        let mut abandoned = self.is_abandoned.subscribe();
+        tokio::select! {
+            biased;
+            ready = self.pidfd.readable() => {
+                // An error would mean that the runtime is shutting down, and then nobody reads the answer.
+                let _ = ready.map(|mut ready| ready.retain_ready());
+                self.end.get_or_init(|| self.reap()).clone()
+            }
+            _ = abandoned.wait_for(|is_abandoned| *is_abandoned) => "killed, and still waiting for its storage".to_owned(),
+        }
     }
 
     fn reap(&self) -> String {

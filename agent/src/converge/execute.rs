@@ -17,6 +17,7 @@ use dunlin_model::{Incarnation, MigrationId, SnapshotId, VmId};
 use thiserror::Error;
 
 use super::act::ActStep;
+use super::force_off;
 use super::plan::Step;
 use super::worker::Next;
 use crate::durable;
@@ -208,7 +209,7 @@ impl Host {
     async fn verb(&self, vm: VmId, look: &Look, verb: Verb<'_>) -> Result<(), Trouble> {
         let driver = self.driver_of(look)?;
         let done = match verb {
-            Verb::Destroy => driver.destroy(vm).await,
+            Verb::Destroy => force_off::kill(&**driver, vm, look).await,
             Verb::Pause => driver.pause(vm).await.map(drop),
             Verb::Resume => driver.resume(vm).await.map(drop),
             Verb::Continue(incarnation) => driver.adopt_incarnation(vm, incarnation).await,

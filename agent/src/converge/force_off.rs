@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::VmId;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::Role;
@@ -26,6 +27,13 @@ pub(super) fn is_wanted(look: &Look) -> bool {
     })
 }
 
+/// Kills the process. If this host has lost the VM's storage, the process may hang there, and the restart elsewhere does not wait for it.
+pub(super) async fn kill(driver: &dyn Hypervisor, vm: VmId, look: &Look) -> Result<(), DriverError> {
+    let is_evicted =
+        look.desired.as_deref().is_some_and(|desired| desired.role == Role::Hold && desired.ha.awaits_locks);
+    if is_evicted { driver.abandon(vm).await } else { driver.destroy(vm).await }
+}
+
 /// Is there a process to kill while `next` is being done? Only QEMU's driver can kill one that is still starting.
 fn is_due(look: &Look, next: &Next) -> bool {
     let has_process = match next {
@@ -44,7 +52,7 @@ impl Host {
             let Some(look) = self.vms.look(vm).filter(|look| is_due(look, next)) else { continue };
             let Ok(driver) = self.driver_of(&look) else { continue };
             tracing::info!(%vm, name = %look.record.name, "destroying the VM's process during another step");
-            if let Err(error) = driver.destroy(vm).await {
+            if let Err(error) = kill(&**driver, vm, &look).await {
                 tracing::warn!(%vm, %error, "could not destroy the VM's process");
             }
         }

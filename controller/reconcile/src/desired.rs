@@ -48,7 +48,7 @@ fn lease(state: &State, host: HostId) -> Option<LeaseOrder> {
 
 fn ha_order(state: &State, vm: &Vm, role: &Role) -> HaOrder {
     if !matches!(role, Role::Run { .. } | Role::Send { .. } | Role::Receive { .. }) {
-        return HaOrder::default();
+        return HaOrder { awaits_locks: vm.status.is_evicted(), ..HaOrder::default() };
     }
     let awaits_locks = vm.spec.ha.is_some() || vm.status.open_outage().is_some();
     HaOrder { lease: state.wanted_lease(vm), is_required: vm.status.lease.is_some(), awaits_locks }
@@ -272,7 +272,7 @@ fn in_migration(
             Some((state.fence(vm.metadata.uid).source, send(migration, vm, SendStep::Switch)?))
         }
         MigrationPhase::Switching if destination => {
-            Some((status.incarnation, received(migration, vm, seen, now)))
+            Some((status.incarnation, received(state, migration, vm, seen, now)))
         }
         MigrationPhase::Aborting if destination => {
             Some((status.incarnation, Role::Discard { elsewhere: true }))
@@ -308,12 +308,20 @@ fn send(migration: &Migration, vm: &Vm, step: SendStep) -> Option<Role> {
 
 /// The role of the destination after the hand-over: to continue what it has received. A VM that is to be stopped starts
 /// paused, so that the migration can end.
-fn received(migration: &Migration, vm: &Vm, seen: Option<&ObservedVm>, now: Timestamp) -> Role {
+fn received(
+    state: &State,
+    migration: &Migration,
+    vm: &Vm,
+    seen: Option<&ObservedVm>,
+    now: Timestamp,
+) -> Role {
     let arrived = seen.is_some_and(|seen| {
         seen.process != Process::Incoming
             || receiving(seen, migration.metadata.uid) == Some(&ReceiveState::Arrived)
     });
-    if !arrived && now.millis_since(since(migration)) > ARRIVE_MAX_MS {
+    // A source without power does not close its connection, and sends nothing more.
+    let is_fenced = migration.status.from.is_some_and(|source| state.is_fenced(source, vm.metadata.uid));
+    if !arrived && (is_fenced || now.millis_since(since(migration)) > ARRIVE_MAX_MS) {
         return Role::Hold;
     }
     let power = if vm.spec.power == Power::Running { Power::Running } else { Power::Paused };

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::owner::{Answer, Ask, State, Verb};
 use super::process::{Stat, waited_ms};
-use super::{DEATH_DEADLINE, KILL_PATIENCE, SAVE_DEADLINE, START_DEADLINE, VERB_DEADLINE};
+use super::{ABANDON_AFTER, DEATH_DEADLINE, KILL_PATIENCE, SAVE_DEADLINE, START_DEADLINE, VERB_DEADLINE};
 use super::{
     Handle, Qemu, agent, another, copy_before_write, fail, firmware, firmware_state, foreign, probe, save,
     snapshot_copy,
@@ -148,6 +148,17 @@ impl Hypervisor for Qemu {
             process.kill();
         }
         wait_ended("destroy", &handle).await
+    }
+
+    async fn abandon(&self, vm: VmId) -> DriverResult<()> {
+        if let Ok(destroyed) = timeout(ABANDON_AFTER, self.destroy(vm)).await {
+            return destroyed;
+        }
+        let Some(handle) = self.guests().get(&vm).cloned() else { return Ok(()) };
+        if let Some(process) = handle.process.get() {
+            process.abandon();
+        }
+        wait_ended("abandon", &handle).await
     }
 
     async fn forget(&self, vm: VmId) -> DriverResult<()> {

@@ -102,6 +102,8 @@ const START_DEADLINE: Duration = Duration::from_secs(900);
 const SAVE_DEADLINE: Duration = Duration::from_secs(3600);
 /// How long the owner of a guest may take to kill its process. Then the driver kills it directly.
 const KILL_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a killed process may take to end before it is abandoned. Closing a file on a silent NFS server takes minutes.
+const ABANDON_AFTER: Duration = Duration::from_secs(4);
 /// How long a killed process may take to end. One that waits for a broken disk cannot be killed at all.
 const DEATH_DEADLINE: Duration = Duration::from_secs(30);
 /// How many verbs may wait for one guest. The agent has one or two under way.

@@ -213,7 +213,8 @@ pub struct HaOrder {
     pub lease: Option<GuestLease>,
     /// The leader relies on that already: the vCPUs must not be started before the guest is guarded.
     pub is_required: bool,
-    /// A failed host may still have locks on the disks. The start waits for them, however long that takes.
+    /// A failed host may still have locks on the disks. The start waits for them, however long that takes. With [`Role::Hold`]: this is
+    /// that host, and its killed process need not be gone before the VM starts elsewhere.
     pub awaits_locks: bool,
 }
 
