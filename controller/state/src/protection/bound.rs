@@ -12,8 +12,9 @@ use crate::State;
 
 /// VMs that are restarted at a time on each host: as many as an agent starts at once.
 pub const STARTS_PER_HOST: usize = 8;
-/// Allowance for deciding, placing and starting a VM, or a wave of them, ms. That takes about a second on an idle host.
-const START_MS: u64 = 6_000;
+/// Allowance for deciding, placing and starting a VM, or a wave of them, ms. That takes a second on an idle host, and up to ten on
+/// one busy processor.
+const START_MS: u64 = 12_000;
 /// Allowance for a BMC to cut the power and report it, ms.
 const POWER_OFF_MS: u64 = 15_000;
 /// Allowance for a leader that dies with the host, ms: agents give a silent leader up after 7 s.
@@ -108,7 +109,9 @@ impl State {
 
     fn own_bound(&self, host: &Host, vm: &Vm, wave: u64) -> RestartBound {
         let timing = self.timing(host);
-        let leader_ms = if self.controllers_on(host) > 0 { LEADER_CHANGE_MS } else { 0 };
+        // A leader on another machine may lose its power with the host too.
+        let has_election = self.cluster().is_some_and(|cluster| cluster.status.controllers.len() > 1);
+        let leader_ms = if has_election { LEADER_CHANGE_MS } else { 0 };
         let detect_ms = 2 * timing.silence_ms() + leader_ms;
         // A BMC may lose its power with the host. So it counts only where nothing else helps.
         let (barrier, fence_ms) = match self.barrier(vm) {
