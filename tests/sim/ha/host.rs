@@ -1,18 +1,22 @@
-//! A host with a simple agent and the real lease table, and the storage pool that all hosts share.
+//! A machine with its faults, its session, the real lease table, and the writes of its guests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use dunlin_agent::lease::order::{GuestProcess, Order};
+use dunlin_agent::lease::order::Order;
 use dunlin_agent::lease::table::{Table, Verdict};
-use dunlin_model::desired::{DesiredSet, Role};
-use dunlin_model::ha::lease::{LeaseDaemon, LeaseReport, WitnessRequest};
-use dunlin_model::observed::{ObservedVm, Process, Report};
-use dunlin_model::vm::VmPhase;
-use dunlin_model::{HostId, Incarnation, Name, Revision, VmId};
+use dunlin_model::desired::DesiredSet;
+use dunlin_model::ha::WATCHDOG_MS;
+use dunlin_model::ha::lease::{LeaseDaemon, LeaseReport};
+use dunlin_model::observed::{EndCause, Report};
+use dunlin_model::{HostId, Revision, VmId};
 use dunlin_reconcile::desired_set;
 
-use super::TICK_MS;
-use super::leader::{Leader, pool_name};
+use super::agent::{Agent, Stage};
+use super::bmc::Bmc;
+use super::leader::{Leader, host_id, pool_name};
+use super::storage::{DiskWrite, Storage};
+use super::{Mutant, TICK_MS};
+use crate::rng::Rng;
 
 /// For so long after a thaw, ms, an old guest may execute.
 const THAW_MS: u64 = 2_000;
@@ -20,125 +24,186 @@ const THAW_MS: u64 = 2_000;
 const LATE_MS: u64 = 9_000;
 /// The leader closes a session that was silent for so long, ms.
 const SILENCE_MS: u64 = 10_000;
+/// How often a desired set is made although nothing has changed, ms: timeouts change it too.
+const REFRESH_MS: u64 = 10_000;
+/// How often the lease daemon stores its table, ms.
+const STORE_MS: u64 = 2_000;
+/// How long a machine is away after a reset, ms.
+const BOOT_MS: u64 = 20_000;
+/// So many hosts are hardware with a watchdog. The others are VMs, whose clock stands still while they are frozen.
+const HARDWARE: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Power,
+    /// No network to the controllers, or no agent.
     Network,
     Storage,
-    /// No network, and heartbeats arrive long after they were sent.
+    /// No network, and writes to the storage arrive long after they were sent.
     LateWrites,
-    /// Neither network nor storage.
+    /// Neither network nor storage. Writes that were queued arrive afterwards.
     Isolated,
-    /// The whole machine stands still, with its clock.
+    /// The whole machine stands still.
     Frozen,
+    /// Agent and lease daemon hang, and the guests go on. Only with a watchdog, since nothing else is promised to stop them.
+    DaemonsHang,
+    /// The lease daemon restarts from its stored table, and the agent is away.
+    Upgrade,
 }
 
-#[derive(Default)]
-pub(super) struct Pool {
-    heartbeats: BTreeMap<HostId, u64>,
-    revoked: BTreeSet<(HostId, u64)>,
-}
-
-impl Pool {
-    pub(super) fn witness(&mut self, request: &WitnessRequest) -> u64 {
-        self.revoked.extend(request.revoke.iter().map(|epoch| (request.host, *epoch)));
-        self.heartbeats.get(&request.host).copied().unwrap_or(0)
-    }
-}
-
-struct Guest {
-    name: Name,
-    incarnation: Incarnation,
-    executes: bool,
-    /// Has its host been unable to renew its lease at some time?
-    was_cut_off: bool,
+impl Fault {
+    pub(super) const ALL: [Self; 8] = [
+        Self::Power,
+        Self::Network,
+        Self::Storage,
+        Self::LateWrites,
+        Self::Isolated,
+        Self::Frozen,
+        Self::DaemonsHang,
+        Self::Upgrade,
+    ];
 }
 
 #[derive(Default)]
 struct Session {
     number: u64,
+    has_pool: bool,
     revision: Revision,
-    reported: Option<(Revision, Vec<ObservedVm>, LeaseReport)>,
+    reported: Option<(Report, LeaseReport)>,
+}
+
+/// What a machine loses with its power.
+#[derive(Default)]
+struct Memory {
+    table: Table,
+    stored: Table,
+    set: Option<(DesiredSet, Order)>,
+    /// The heartbeat that is on its way: its epoch, and when it was begun.
+    heartbeat: Option<(u64, u64)>,
+    /// The oldest write to each disk that has not arrived.
+    queued: BTreeMap<VmId, DiskWrite>,
 }
 
 pub(super) struct Machine {
-    id: HostId,
+    pub(super) id: HostId,
+    bmc: Option<Bmc>,
+    is_hardware: bool,
+    disconnects: bool,
     fault: Option<(Fault, u64)>,
     clock_ms: u64,
+    rate_percent: u64,
+    fed_ms: u64,
     thawed_ms: Option<u64>,
-    table: Table,
-    order: Option<Order>,
-    guests: BTreeMap<VmId, Guest>,
+    agent: Agent,
+    memory: Memory,
     session: Option<Session>,
     /// The session that the leader still takes for open, and since when it is silent.
     silent: Option<(u64, u64)>,
-    /// The heartbeat that is on its way: its epoch, and when it was begun.
-    heartbeat: Option<(u64, u64)>,
 }
 
 impl Machine {
-    pub(super) fn new(id: HostId) -> Self {
-        let (table, guests) = Default::default();
+    pub(super) fn new(number: u64, mutant: Option<Mutant>, bmc: Option<Bmc>, rng: &mut Rng) -> Self {
         Self {
-            id,
+            id: host_id(number),
+            bmc,
+            is_hardware: number < HARDWARE,
+            disconnects: mutant != Some(Mutant::NoDisconnect),
             fault: None,
             clock_ms: 0,
+            rate_percent: 95 + rng.below(11),
+            fed_ms: 0,
             thawed_ms: None,
-            table,
-            order: None,
-            guests,
+            agent: Agent::default(),
+            memory: Memory::default(),
             session: None,
             silent: None,
-            heartbeat: None,
         }
     }
 
     pub(super) fn begin(&mut self, fault: Fault, until_ms: u64) {
-        self.fault.get_or_insert((fault, until_ms));
+        if self.fault.is_none() && (self.is_hardware || fault != Fault::DaemonsHang) {
+            self.fault = Some((fault, until_ms));
+            if fault == Fault::Upgrade {
+                self.memory.table = self.memory.stored.clone();
+            }
+        }
+    }
+
+    /// The leader has the BMC cut the power.
+    pub(super) fn power_off(&mut self, now_ms: u64) -> Result<(), String> {
+        self.bmc.as_mut().unwrap().request_off(now_ms);
+        let healthy = self.agent.guests.values().find(|guest| !guest.was_cut_off);
+        healthy.map_or(Ok(()), |guest| Err(format!("the power of the healthy guest {} is cut", guest.name)))
     }
 
     fn has(&self, faults: &[Fault]) -> bool {
         self.fault.is_some_and(|(fault, _)| faults.contains(&fault))
     }
 
-    pub(super) fn can_witness(&self, id: HostId) -> bool {
-        self.id == id && self.fault.is_none() && self.session.is_some()
+    pub(super) const fn is_well(&self) -> bool {
+        self.fault.is_none() && self.session.is_some()
     }
 
     pub(super) fn executes(&self, vm: VmId) -> bool {
-        !self.has(&[Fault::Frozen]) && self.guests.get(&vm).is_some_and(|guest| guest.executes)
+        self.agent.guests.get(&vm).is_some_and(|guest| guest.executes() && !self.has(&[Fault::Frozen]))
     }
 
     pub(super) fn has_just_thawed(&self, now_ms: u64) -> bool {
         self.thawed_ms.is_some_and(|at_ms| now_ms <= at_ms + THAW_MS)
     }
 
-    pub(super) fn tick(&mut self, now_ms: u64, leader: &mut Leader, pool: &mut Pool) -> Result<(), String> {
-        // A machine thaws with both paths for a while. Without them its clock would let its guests run for the rest of their lease.
-        if let Some((Fault::Frozen, _)) = self.fault.take_if(|(_, until_ms)| now_ms >= *until_ms) {
-            self.thawed_ms = Some(now_ms);
-        } else if self.has_just_thawed(now_ms) {
-            self.fault = None;
-        }
+    pub(super) fn tick(
+        &mut self,
+        now_ms: u64,
+        leader: &mut Leader,
+        storage: &mut Storage,
+    ) -> Result<(), String> {
+        self.follow_faults(now_ms, leader);
         let has_leader = leader.is_there() && (self.fault.is_none() || self.has(&[Fault::Storage]));
-        let has_storage = self.fault.is_none() || self.has(&[Fault::Network]);
-        self.guests.values_mut().for_each(|guest| guest.was_cut_off |= !has_leader && !has_storage);
+        let has_storage =
+            self.fault.is_none() || self.has(&[Fault::Network, Fault::Upgrade, Fault::DaemonsHang]);
+        let has_daemon = !self.has(&[Fault::DaemonsHang]);
+        for guest in self.agent.guests.values_mut() {
+            guest.was_cut_off |= !has_daemon || !has_leader && !has_storage;
+            guest.has_lost_storage |= !has_storage;
+        }
         if !has_leader {
             self.fall_silent(now_ms, leader);
         }
-        if self.has(&[Fault::Power]) {
-            (self.table, self.order, self.guests, self.heartbeat) = Default::default();
+        if self.is_hardware || !self.has(&[Fault::Frozen]) {
+            self.clock_ms += TICK_MS * self.rate_percent / 100;
         }
         if self.has(&[Fault::Power, Fault::Frozen]) {
             return Ok(());
         }
-        self.clock_ms += TICK_MS;
+        // Before the daemon, which may be late after a thaw.
+        self.write(now_ms, storage, has_storage)?;
         if has_leader {
-            self.exchange(leader)?;
+            self.exchange(leader, has_storage, now_ms)?;
         }
-        self.beat(pool, has_storage);
-        self.guard()
+        if has_daemon {
+            self.beat(storage, has_storage);
+            self.guard(storage, has_leader && has_storage, now_ms)?;
+        }
+        Ok(())
+    }
+
+    fn follow_faults(&mut self, now_ms: u64, leader: &mut Leader) {
+        // A machine thaws with both paths for a while. Without them its clock would let its guests run for the rest of their lease.
+        if let Some((Fault::Frozen, _)) = self.fault.take_if(|(_, until_ms)| now_ms >= *until_ms) {
+            self.thawed_ms = Some(now_ms);
+        } else if self.has_just_thawed(now_ms) && !self.has(&[Fault::Power]) {
+            self.fault = None;
+        }
+        let is_armed = self.is_hardware && !self.memory.table.guests().is_empty();
+        let is_reset = is_armed && self.clock_ms >= self.fed_ms + WATCHDOG_MS;
+        if self.bmc.as_mut().is_some_and(|bmc| bmc.tick(now_ms, leader)) || is_reset {
+            self.fault = Some((Fault::Power, now_ms + BOOT_MS));
+        }
+        if self.has(&[Fault::Power]) {
+            self.agent.lose_power();
+            self.memory = Memory::default();
+        }
     }
 
     fn fall_silent(&mut self, now_ms: u64, leader: &mut Leader) {
@@ -148,132 +213,130 @@ impl Machine {
         }
     }
 
-    /// Reports, takes the desired set, and renews the lease through the leader.
-    fn exchange(&mut self, leader: &mut Leader) -> Result<(), String> {
-        let mut session = self
+    /// Every guest that executes writes to its disk.
+    fn write(&mut self, now_ms: u64, storage: &mut Storage, has_storage: bool) -> Result<(), String> {
+        for (vm, guest) in self.agent.guests.iter().filter(|(_, guest)| guest.executes()) {
+            let write = DiskWrite { incarnation: guest.incarnation, lock: guest.lock, sent_ms: now_ms };
+            self.memory.queued.entry(*vm).or_insert(write);
+        }
+        let is_late = self.has(&[Fault::LateWrites]);
+        let arrives =
+            |(_, write): &(VmId, DiskWrite)| has_storage || is_late && now_ms >= write.sent_ms + LATE_MS;
+        let (arrived, queued): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut self.memory.queued).into_iter().partition(arrives);
+        self.memory.queued = queued;
+        arrived.into_iter().try_for_each(|(vm, write)| storage.write(vm, write))?;
+        if has_storage {
+            storage.contact(self.id, now_ms, |vm, lock| {
+                self.agent.guests.get(&vm).is_some_and(|guest| guest.lock == Some(lock))
+            });
+        }
+        Ok(())
+    }
+
+    /// Reports, follows the desired set, and renews the lease through the leader.
+    fn exchange(&mut self, leader: &mut Leader, has_pool: bool, now_ms: u64) -> Result<(), String> {
+        let open = self
             .session
             .take()
-            .unwrap_or_else(|| Session { number: leader.open_session(self.id), ..Session::default() });
+            .filter(|session| session.has_pool == has_pool && leader.is_open(self.id, session.number));
+        let mut session = open.unwrap_or_else(|| Session {
+            number: leader.open_session(self.id, has_pool),
+            has_pool,
+            ..Session::default()
+        });
         self.silent = None;
         leader.hear(self.id);
-        let generation = self.order.as_ref().map_or_else(Revision::default, |order| order.generation);
-        let vms = self.guests.iter().map(|(vm, guest)| observed(*vm, guest)).collect();
-        let report = (generation, vms, self.table.report(LeaseDaemon::default()));
+        let Memory { table, stored, set, .. } = &mut self.memory;
+        let taken = set.as_ref().map_or_else(Revision::default, |(set, _)| set.generation);
+        let (vms, acts) = (self.agent.report(), self.agent.failed_tasks(now_ms));
+        let report = (
+            Report { complete: true, taken, vms, acts, gone: Vec::new() },
+            table.report(LeaseDaemon { watchdog: self.is_hardware }),
+        );
         let is_news = session.reported.as_ref() != Some(&report);
         if is_news {
-            let (taken, vms, lease) = session.reported.insert(report).clone();
-            leader.observed.take_in(
-                self.id,
-                session.number,
-                Report { complete: true, taken, vms, ..Report::default() },
-            );
+            stored.clone_from(table);
+            let (report, lease) = session.reported.insert(report).clone();
+            leader.observed.take_in(self.id, session.number, report);
             leader.observed.take_lease(self.id, session.number, lease);
             leader.has_news = true;
         }
-        if is_news || session.revision != leader.state.revision() {
+        if is_news || session.revision != leader.state.revision() || now_ms.is_multiple_of(REFRESH_MS) {
             session.revision = leader.state.revision();
-            if let Some(set) = desired_set(&leader.state, &leader.observed, self.id, leader.time()) {
-                self.obey(&set, leader)?;
+            if let Some(new) = desired_set(&leader.state, &leader.observed, self.id, leader.time()) {
+                let order = Order::of(&new).unwrap();
+                table.take_order(&order, &self.agent.processes(), self.clock_ms);
+                *set = Some((new, order));
             }
         }
         self.session = Some(session);
         let lease = &leader.state.host(self.id).unwrap().status.lease;
         if !lease.is_revoked() {
-            self.table.renew(lease.epoch, None, self.clock_ms);
+            table.renew(lease.epoch, None, self.clock_ms);
         }
-        Ok(())
-    }
-
-    fn obey(&mut self, set: &DesiredSet, leader: &Leader) -> Result<(), String> {
-        let order = Order::of(set).unwrap();
-        self.table.take_order(&order, &self.processes(), self.clock_ms);
-        self.order = Some(order);
-        for assignment in &set.assignments {
-            let (vm, incarnation, runs) =
-                (assignment.vm, assignment.incarnation, matches!(assignment.role, Role::Run { .. }));
-            if self.guests.get(&vm).is_some_and(|guest| !runs || guest.incarnation != incarnation) {
-                self.end(vm)?;
-            }
-            if runs && leader.state.vm(vm).is_some_and(|vm| vm.status.phase == VmPhase::Starting) {
-                // It starts paused if it is to be guarded.
-                let executes = assignment.ha.lease.is_none();
-                self.guests.entry(vm).or_insert(Guest {
-                    name: assignment.name.clone(),
-                    incarnation,
-                    executes,
-                    was_cut_off: false,
-                });
-            }
-        }
-        Ok(())
-    }
-
-    fn processes(&self) -> Vec<GuestProcess> {
-        self.guests
-            .iter()
-            .map(|(vm, guest)| GuestProcess { vm: *vm, incarnation: guest.incarnation, pid: 1 })
-            .collect()
-    }
-
-    fn end(&mut self, vm: VmId) -> Result<(), String> {
-        self.table.remove(vm);
-        match self.guests.remove(&vm) {
-            Some(guest) if !guest.was_cut_off => Err(format!("the healthy guest {} was killed", guest.name)),
-            _ => Ok(()),
-        }
+        set.as_ref().map_or(Ok(()), |(set, _)| self.agent.converge(set, &mut leader.sent, !has_pool, now_ms))
     }
 
     /// Renews the lease through the pool.
-    fn beat(&mut self, pool: &mut Pool, has_storage: bool) {
-        let Some(epoch) = self.table.epoch().filter(|_| !self.table.guests().is_empty()) else { return };
-        let (epoch, begun_ms) = *self.heartbeat.get_or_insert((epoch.number, self.clock_ms));
-        if has_storage || self.has(&[Fault::LateWrites]) && self.clock_ms >= begun_ms + LATE_MS {
-            self.heartbeat = None;
-            pool.heartbeats.insert(self.id, begun_ms);
-            match pool.revoked.contains(&(self.id, epoch)) {
-                true => self.table.revoke(epoch, &pool_name()),
-                false => self.table.renew(epoch, Some(&pool_name()), begun_ms),
+    fn beat(&mut self, storage: &mut Storage, has_storage: bool) {
+        let is_late = self.has(&[Fault::LateWrites]);
+        let Memory { table, heartbeat, .. } = &mut self.memory;
+        let Some(epoch) = table.epoch().filter(|_| !table.guests().is_empty()) else { return };
+        let (epoch, begun_ms) = *heartbeat.get_or_insert((epoch.number, self.clock_ms));
+        if has_storage || is_late && self.clock_ms >= begun_ms + LATE_MS {
+            *heartbeat = None;
+            match storage.beat(self.id, epoch, begun_ms) {
+                true => table.renew(epoch, Some(&pool_name()), begun_ms),
+                false => table.revoke(epoch, &pool_name()),
             }
         }
     }
 
-    fn guard(&mut self) -> Result<(), String> {
-        for process in self.processes() {
-            if let Some(order) = &self.order {
-                self.table.admit(order, &process, self.clock_ms);
+    /// Makes the guests follow the table, and lets new ones run if the agent `can_start` them.
+    fn guard(&mut self, storage: &mut Storage, can_start: bool, now_ms: u64) -> Result<(), String> {
+        let Memory { table, stored, set, queued, .. } = &mut self.memory;
+        let ended: Vec<VmId> =
+            table.guests().keys().filter(|vm| !self.agent.guests.contains_key(vm)).copied().collect();
+        ended.into_iter().for_each(|vm| table.remove(vm));
+        for process in self.agent.processes() {
+            let (vm, guest) = (process.vm, self.agent.guests.get_mut(&process.vm).unwrap());
+            if let Some((_, order)) = set.as_ref().filter(|_| !table.guests().contains_key(&vm)) {
+                table.admit(order, &process, self.clock_ms);
             }
-            let verdict = self.table.guests().get(&process.vm).map(|guest| guest.verdict(self.clock_ms));
-            let guest = self.guests.get_mut(&process.vm).unwrap();
+            let guarded = table.guests().get(&vm);
+            let verdict = guarded.map(|guarded| guarded.verdict(self.clock_ms));
+            guest.is_frozen = matches!(verdict, Some(Verdict::Freeze | Verdict::Kill));
+            if guest.is_frozen
+                && self.disconnects
+                && guarded.is_some_and(|guarded| guarded.terms.lease.disconnect)
+            {
+                queued.remove(&vm);
+            }
             match verdict {
-                Some(Verdict::Run { .. }) => guest.executes = true,
-                Some(Verdict::Freeze) if guest.was_cut_off => guest.executes = false,
-                Some(Verdict::Freeze) => return Err(format!("the healthy guest {} was frozen", guest.name)),
-                Some(Verdict::Kill) => self.end(process.vm)?,
-                None => {}
+                Some(Verdict::Freeze) if !guest.was_cut_off => {
+                    return Err(format!("the healthy guest {} was frozen", guest.name));
+                }
+                Some(Verdict::Kill) => self.agent.kill(vm, EndCause::Died)?,
+                _ if guest.stage == Stage::Starting
+                    && can_start
+                    && !guest.is_frozen
+                    && (verdict.is_some() || !guest.needs_guard) =>
+                {
+                    guest.lock = guest
+                        .lock
+                        .or_else(|| guest.needs_lock.then(|| storage.lock(vm, self.id, now_ms)).flatten());
+                    if guest.lock.is_some() == guest.needs_lock {
+                        guest.stage = Stage::Running;
+                    }
+                }
+                _ => {}
             }
+        }
+        self.fed_ms = self.clock_ms;
+        if now_ms.is_multiple_of(STORE_MS) {
+            stored.clone_from(table);
         }
         Ok(())
-    }
-}
-
-fn observed(vm: VmId, guest: &Guest) -> ObservedVm {
-    ObservedVm {
-        vm,
-        name: guest.name.clone(),
-        incarnation: guest.incarnation,
-        process: Process::Running,
-        has_volumes: false,
-        pid: None,
-        vnc: None,
-        saved: None,
-        disk_bytes: BTreeMap::new(),
-        taken_mib: None,
-        built: None,
-        guest: None,
-        resumed_at_ms: None,
-        halt: None,
-        firmware: None,
-        receive: None,
-        send: None,
     }
 }
