@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills fuzz sim package image install guest
+.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -41,7 +41,7 @@ test: ## the gate: every feature once, with real guests, and the checks of the H
 	@tests/install charts
 	tests/package/charts
 
-test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation faults ha storage drivers rest other-qemu
+test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation faults ha ha-nested storage drivers rest other-qemu
 	tests/run long $(PART)
 
 test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a nested machine; up to an hour
@@ -81,13 +81,17 @@ storage-kills: install guest ## cut off creating, cloning, moving, backing up an
 	cargo build --locked --release --package dunlin
 	DUNLIN_KILLS=$(or $(KILLS),50) $(E2E_OF_RELEASE) storage_kills -- --nocapture --test-threads 3
 
+ha-load: install guest ## a highly available guest under full CPU and disk load for MINUTES=20, and when a leader with AGENTS=1000 dies; as root
+	cargo build --locked --release --package dunlin
+	DUNLIN_LOAD_MINUTES=$(or $(MINUTES),20) DUNLIN_AGENTS=$(or $(AGENTS),1000) $(E2E_OF_RELEASE) ha::long::load -- --nocapture --test-threads 1
+
 fuzz: install ## every reader of bytes from outside against mutated files, for MINUTES (20) each; ONLY=qmp,body FROM=1500
 	FUZZ_MINUTES=$(or $(MINUTES),20) FUZZ_ONLY=$(ONLY) FUZZ_FROM=$(or $(FROM),1500) \
 		cargo test --locked --release --package dunlin-tests --test fuzz no_reader -- --nocapture
 
 sim: install ## the fleet simulated, everything breaking that can: SEEDS=10000 runs, FROM=1 the first
 	DUNLIN_SIM_SEEDS=$(or $(SEEDS),10000) DUNLIN_SIM_SEED=$(or $(FROM),1) \
-		cargo test --locked --release --package dunlin-tests --test sim whatever_breaks -- --nocapture
+		cargo test --locked --release --package dunlin-tests --test sim -- whatever_breaks ha::long::leases ha::fleet --nocapture
 
 package: ## Debian packages in target/package; BINARY=path packs a program that is built already
 	@tests/install package

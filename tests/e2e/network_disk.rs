@@ -34,10 +34,10 @@ impl Address {
 }
 
 /// A qemu-nbd that serves a file as the export `data`. Killed when dropped.
-struct NbdServer(Child);
+pub(crate) struct NbdServer(Child);
 
 impl NbdServer {
-    fn start(at: &Address, file: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn start(at: &Address, file: &Path) -> anyhow::Result<Self> {
         let port = at.port.to_string();
         let server = Command::new("qemu-nbd")
             // During a migration there are two clients.

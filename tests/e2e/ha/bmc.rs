@@ -22,15 +22,16 @@ pub(super) struct SimulatedBmc {
 }
 
 impl SimulatedBmc {
-    pub(super) fn start(site: &Site, host: &str) -> anyhow::Result<Self> {
-        let folder = site.fleet.scratch().join("bmc");
-        fs::create_dir(&folder)?;
+    /// The power goes off `delay_s` after the request.
+    pub(super) fn start(site: &Site, host: &str, delay_s: u32) -> anyhow::Result<Self> {
         let port = UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port();
+        let folder = site.fleet.scratch().join(format!("bmc-{port}"));
+        fs::create_dir(&folder)?;
         let pids: Vec<String> = site.processes(host)?.iter().map(|process| process.pid.to_string()).collect();
         let (pids, guid, dir) = (pids.join(" "), MACHINE.replace('-', ""), folder.display());
         let switch = format!(
             "#!/bin/sh\ncase \"$*\" in\n*'get power') [ -e {dir}/off ] && echo power:0 || echo power:1 ;;\n\
-             *'set power 0') [ -e {dir}/off ] || kill -9 {pids}; : >{dir}/off ;;\nesac\n"
+             *'set power 0') mkdir {dir}/asked && (sleep {delay_s}; kill -9 {pids}; : >{dir}/off) >/dev/null 2>&1 & ;;\nesac\n"
         );
         let lan = format!(
             "name \"bmc\"\nset_working_mc 0x20\nstartlan 1\naddr 127.0.0.1 {port}\npriv_limit admin\nguid {guid}\nendlan\n\

@@ -19,8 +19,20 @@ impl Drop for Emulator {
     }
 }
 
+/// Makes a self-signed certificate for loopback. Returns its file and that of its key.
+fn certificate(folder: &std::path::Path) -> anyhow::Result<[String; 2]> {
+    let [certificate, key] = ["bmc.pem", "bmc.key"].map(|name| folder.join(name).display().to_string());
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=bmc \
+                   -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
+    crate::share::run(
+        "openssl",
+        &[request.split(' ').collect(), vec!["-out", &certificate, "-keyout", &key]].concat(),
+    )?;
+    Ok([certificate, key])
+}
+
 /// Starts the emulator, and makes it the BMC of a host. Its switch is connected to nothing.
-fn emulate(site: &Site, host: &str) -> anyhow::Result<Emulator> {
+fn emulate(site: &Site, host: &str, verifies: bool) -> anyhow::Result<Emulator> {
     let (scratch, port) = (site.fleet.scratch(), TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
     let (config, password) = (scratch.join("redfish.conf"), scratch.join("password"));
     let system = format!("{{'uuid': '{MACHINE}', 'name': 'host', 'power_state': 'On', 'nics': []}}");
@@ -32,6 +44,7 @@ fn emulate(site: &Site, host: &str) -> anyhow::Result<Emulator> {
         ),
     )?;
     std::fs::write(&password, "secret\n")?;
+    let [certificate, key] = certificate(scratch)?;
     let mut python = Command::new("python3");
     python
         .args([
@@ -44,7 +57,8 @@ fn emulate(site: &Site, host: &str) -> anyhow::Result<Emulator> {
             &port.to_string(),
             "--config",
         ])
-        .arg(config);
+        .arg(config)
+        .args(["--ssl-certificate", &certificate, "--ssl-key", &key]);
     python
         .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/redfish"))
         .stdin(Stdio::null());
@@ -52,11 +66,15 @@ fn emulate(site: &Site, host: &str) -> anyhow::Result<Emulator> {
     eventually("the emulator listens", BOOT_LIMIT, || {
         TcpStream::connect(("127.0.0.1", port)).map_err(|e| e.to_string())
     })?;
-    let (address, password) = (format!("http://127.0.0.1:{port}"), password.display().to_string());
-    let login = ["--bmc-user", "admin", "--bmc-password-file", &password, "--bmc-insecure"];
-    site.fleet.ok(
-        &[&["host", "set", host, "--bmc", &address, "--bmc-machine-uuid", MACHINE], &login[..]].concat()
-    )?;
+    let (address, password) = (format!("https://127.0.0.1:{port}"), password.display().to_string());
+    let login = ["--bmc-user", "admin", "--bmc-password-file", &password];
+    let trust = if verifies { vec!["--bmc-ca", &certificate] } else { vec!["--bmc-insecure"] };
+    site.fleet.ok(&[
+        &["host", "set", host, "--bmc", &address, "--bmc-machine-uuid", MACHINE],
+        &login[..],
+        &trust,
+    ]
+    .concat())?;
     Ok(emulator)
 }
 
@@ -64,7 +82,7 @@ fn emulate(site: &Site, host: &str) -> anyhow::Result<Emulator> {
 fn an_admin_fences_a_host_and_switches_it_on() -> anyhow::Result<()> {
     let site = Site::start("short")?;
     let (fleet, host) = (&site.fleet, site.host()?);
-    let _emulator = emulate(&site, &host)?;
+    let _emulator = emulate(&site, &host, true)?;
     let power = || fleet.ok(&["host", "power", "status", &host]);
     assert!(power()?.trim_end().ends_with("on"));
     fleet.ok(&["ha", "suspend", "--for", "1h"])?;
@@ -85,11 +103,13 @@ mod long {
     fn a_bmc_that_reports_a_running_host_as_off_is_not_believed() -> anyhow::Result<()> {
         let site = Site::start("short")?;
         let host = site.host()?;
-        let _emulator = emulate(&site, &host)?;
-        let fenced = site.fleet.run(&["host", "fence", &host])?;
-        assert_ne!(fenced.status, 0, "{}", fenced.stdout);
-        site.runs_on_for(1, || Ok(()))?;
-        assert!(site.fleet.vm(VM)?.status.outage.is_none());
+        let _emulator = emulate(&site, &host, false)?;
+        for _ in 0..2 {
+            let fenced = site.fleet.run(&["host", "fence", &host])?;
+            assert_ne!(fenced.status, 0, "{}", fenced.stdout);
+            site.runs_on_for(1, || Ok(()))?;
+            assert!(site.fleet.vm(VM)?.status.outage.is_none());
+        }
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
-//! Two hosts with a shared directory and one highly available guest, and the faults that can happen to them.
+//! Hosts with a shared directory and one highly available guest, and the faults that can happen to them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dunlin_model::vm::{Vm, VmPhase};
@@ -13,37 +13,52 @@ use rustix::process::Signal;
 
 pub(super) const VM: &str = "web";
 /// Limit for a restart. It is well above every forecast here.
-const RESTART_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const RESTART_LIMIT: Duration = Duration::from_secs(120);
 const TICKS_PER_S: u64 = 10;
 
 pub(super) struct Site {
     pub(super) fleet: Fleet,
     pub(super) folder: PathBuf,
-    disk: PathBuf,
+    pub(super) disk: PathBuf,
+}
+
+pub(super) fn start_fleet(controllers: u8, hosts: u8, lease: &str) -> anyhow::Result<Fleet> {
+    let fleet = Fleet::start(FleetOptions { controllers, hosts, drivers: "qemu" })?;
+    fleet.ok(&["cluster", "set", "--ha-lease", lease])?;
+    fleet.import_guest()?;
+    Ok(fleet)
+}
+
+/// Creates a pool in a directory whose locks are trusted.
+pub(super) fn locking_pool(fleet: &Fleet, name: &str, hosts: u8) -> anyhow::Result<PathBuf> {
+    let folder = pool::share(fleet, name, hosts.into())?;
+    fleet.ok(&["pool", "set", name, "--trust-locks", "on"])?;
+    Ok(folder)
 }
 
 impl Site {
     pub(super) fn start(lease: &str) -> anyhow::Result<Self> {
-        Self::with_controllers(1, lease)
+        Self::with_size(1, 2, lease)
     }
 
-    pub(super) fn with_controllers(controllers: u8, lease: &str) -> anyhow::Result<Self> {
-        let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers: "qemu" })?;
-        fleet.ok(&["cluster", "set", "--ha-lease", lease])?;
-        fleet.import_guest()?;
-        let folder = pool::share(&fleet, "nas", 2)?;
-        fleet.ok(&["pool", "set", "nas", "--trust-locks", "on"])?;
+    pub(super) fn with_size(controllers: u8, hosts: u8, lease: &str) -> anyhow::Result<Self> {
+        let fleet = start_fleet(controllers, hosts, lease)?;
+        let folder = locking_pool(&fleet, "nas", hosts)?;
+        Self::in_pool(fleet, &folder)
+    }
+
+    /// Creates the VM in the pool `nas`, whose files are in that folder.
+    pub(super) fn in_pool(fleet: Fleet, folder: &Path) -> anyhow::Result<Self> {
         let vm = fleet.create_ticking(VM, "image=disk,format=raw,pool=nas", &["--ha"])?;
-        let find = Command::new("find")
-            .arg(&folder)
-            .args(["-name", "*.raw", "-path"])
-            .arg(format!("*{}*", vm.metadata.uid))
-            .output()?;
-        let disk = PathBuf::from(String::from_utf8(find.stdout)?.trim());
-        fleet.ticks_beyond(&disk, None, BOOT_LIMIT)?;
-        let site = Self { fleet, folder, disk };
-        site.forecast_s()?;
-        Ok(site)
+        let disk = folder.join(format!("volumes/{}/vda.raw", vm.metadata.uid));
+        Self { fleet, folder: folder.to_owned(), disk }.booted()
+    }
+
+    /// Waits until the guest writes, and is protected.
+    pub(super) fn booted(self) -> anyhow::Result<Self> {
+        self.fleet.ticks_beyond(&self.disk, None, BOOT_LIMIT)?;
+        self.forecast_s()?;
+        Ok(self)
     }
 
     /// The host of the VM.
@@ -51,11 +66,22 @@ impl Site {
         Ok(self.fleet.vm(VM)?.status.host_name.context("the VM has no host")?.to_string())
     }
 
+    /// The host that does not have the VM, of two.
+    pub(super) fn other_host(&self) -> anyhow::Result<&'static str> {
+        Ok(if self.host()? == "host-1" { "host-2" } else { "host-1" })
+    }
+
+    /// The number of events with this reason.
+    pub(super) fn events(&self, reason: &str) -> anyhow::Result<usize> {
+        Ok(self.fleet.ok(&["event", "list", "-o", "json"])?.matches(&format!("\"{reason}\"")).count())
+    }
+
     /// Waits until the VM is protected.
     pub(super) fn forecast_s(&self) -> anyhow::Result<u64> {
         eventually("a forecast", RESTART_LIMIT, || {
             let forecast = self.fleet.json(&["ha", "forecast"]).map_err(|e| e.to_string())?;
-            forecast["vms"][0]["bound_s"].as_u64().ok_or(forecast.to_string())
+            let own = forecast["vms"].as_array().into_iter().flatten().find(|vm| vm["vm"] == VM);
+            own.and_then(|vm| vm["bound_s"].as_u64()).ok_or(forecast.to_string())
         })
     }
 
@@ -63,9 +89,10 @@ impl Site {
         self.fleet.processes(&["qemu-system", "-kernel"])
     }
 
-    /// The agent and the lease daemon of the host that has the VM, and the guest.
+    /// The agent, the lease daemon and the guests of a host.
     pub(super) fn processes(&self, host: &str) -> anyhow::Result<Vec<Process>> {
-        Ok([vec![self.fleet.agent(host)?, self.fleet.lease_daemon(host)?], self.guests()].concat())
+        let guests = self.fleet.processes(&["qemu-system", &format!("{host}/data")]);
+        Ok([vec![self.fleet.agent(host)?, self.fleet.lease_daemon(host)?], guests].concat())
     }
 
     pub(super) fn cut_power(&self, host: &str) -> anyhow::Result<()> {
@@ -101,19 +128,20 @@ impl Site {
         Ok(())
     }
 
-    /// Causes a fault on the host of the VM, and checks that the VM goes on elsewhere. Returns the time from the fault until it ran, ms,
-    /// and the forecast.
+    /// Causes a fault on the host of the VM, and checks that the VM goes on elsewhere. Prints the time until it ran beside the forecast.
     pub(super) fn restarts_after(
         &self,
+        name: &str,
         fault: impl FnOnce(&str) -> anyhow::Result<()>,
-    ) -> anyhow::Result<(u64, u64)> {
+    ) -> anyhow::Result<()> {
         let (promised_s, host, before) = (self.forecast_s()?, self.host()?, Ring::read(&self.disk)?);
-        let began = SystemTime::now();
+        let (recovered, began) = (self.events("VmRecovered")?, Instant::now());
         fault(&host)?;
         let vm = self.await_other_host(&host)?;
-        let took_ms = u64::try_from(began.elapsed()?.as_millis())?;
+        let took_s = began.elapsed().as_secs_f64();
         let outage = vm.status.outage.context("the VM has no record of its outage")?;
-        ensure!(outage.host.as_str() == host, "{outage:?}");
+        ensure!(outage.ended.is_some(), "{outage:?}");
+        println!("restart: {name}: {took_s:.1} s; the forecast for a dead host was {promised_s} s");
         // A ring with a missing or repeated tick cannot be read, so this also shows that there was one writer.
         eventually("the guest writes on", BOOT_LIMIT, || {
             let ring = Ring::read(&self.disk).map_err(|e| e.to_string())?;
@@ -121,8 +149,8 @@ impl Site {
                 .then_some(())
                 .ok_or(format!("{ring:?}"))
         })?;
-        ensure!(self.fleet.ok(&["event", "list"])?.contains("VmRecovered"));
-        Ok((took_ms, promised_s * 1000))
+        ensure!(self.events("VmRecovered")? > recovered);
+        Ok(())
     }
 
     pub(super) fn await_other_host(&self, host: &str) -> anyhow::Result<Vm> {
@@ -137,14 +165,29 @@ impl Site {
         })
     }
 
-    /// Starts what is missing, and waits until both hosts are up and the VM has one guest and a forecast.
+    /// Starts what is missing, and waits until all hosts are up and the VM has one guest and a forecast.
     pub(super) fn rejoin(&self) -> anyhow::Result<()> {
         self.fleet.up()?;
         self.forecast_s()?;
+        let vm = self.fleet.vm(VM)?;
         eventually("one guest", RESTART_LIMIT, || {
-            let guests = self.guests();
+            let guests = self.fleet.guests(&vm);
             if guests.len() == 1 { Ok(()) } else { Err(format!("{guests:?}")) }
         })
+    }
+
+    /// Checks that the VM keeps its guest through a fault that lasts so long, during which it may stand still.
+    pub(super) fn outlasts(
+        &self,
+        duration: Duration,
+        heal: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let guests = self.guests();
+        std::thread::sleep(duration);
+        heal()?;
+        self.runs_on_for(1, || Ok(()))?;
+        ensure!(self.guests() == guests, "the guest was restarted");
+        Ok(())
     }
 
     /// Sets the only network link of a host `up` or `down`.
