@@ -1,5 +1,6 @@
 //! What every check uses: two hosts, a VM of its own, and the notices about that.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +19,15 @@ pub(super) const FIRST: Incarnation = Incarnation(3);
 pub(super) struct World<'f> {
     pub(super) fixture: &'f dyn Fixture,
     hosts: [Option<Arc<dyn Hypervisor>>; 2],
+    /// Sets the uids of this suite apart from those of others on the machine: libvirt's driver names links by uid, in one folder.
+    suite: u64,
     count: u64,
 }
 
 impl<'f> World<'f> {
     pub(super) async fn open(fixture: &'f dyn Fixture) -> DriverResult<Self> {
         let hosts = [Some(fixture.open(0).await?), Some(fixture.open(1).await?)];
-        Ok(Self { fixture, hosts, count: 1 })
+        Ok(Self { fixture, hosts, suite: RandomState::new().hash_one(()) >> 32, count: 1 })
     }
 
     pub(super) fn host(&self, host: usize) -> Arc<dyn Hypervisor> {
@@ -40,7 +43,7 @@ impl<'f> World<'f> {
 
     /// The VM of this check.
     pub(super) fn vm(&self) -> VmId {
-        let text = format!("00000000-0000-4000-8000-{:012x}", self.count);
+        let text = format!("{:08x}-0000-4000-8000-{:012x}", self.suite, self.count);
         text.parse().expect("twelve hex digits make a UUID whole")
     }
 
