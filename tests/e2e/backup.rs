@@ -69,10 +69,7 @@ fn another_cluster_has_it(share: &Path, backup: &str) -> anyhow::Result<()> {
     pool::ready_on(&fleet, "old", 1)?;
     fleet.ok(&["pool", "verify", "old", "--wait"])?;
     fleet.ok(&["vm", "restore", "web", "--backup", backup, "--start", "--wait"])?;
-    eventually("it has booted", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-    })?;
+    fleet.ticks_in_boot("web", 2)?;
 
     for piece in pieces(share)? {
         std::fs::write(piece, "damaged")?;

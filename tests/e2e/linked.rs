@@ -66,10 +66,7 @@ fn refused(fleet: &Fleet, words: &[&str], why: &str) -> anyhow::Result<()> {
 
 /// Waits until a VM has booted from a disk that the first VM had booted from once.
 fn has_the_past(fleet: &Fleet, name: &str) -> anyhow::Result<()> {
-    eventually("it has booted with what was there", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", name]).map_err(|e| e.to_string())?;
-        if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-    })
+    fleet.ticks_in_boot(name, 2)
 }
 
 /// Snapshots also need the image, so they must be deleted before the disk gets a full copy of its data.
@@ -79,20 +76,14 @@ fn it_goes_back(fleet: &Fleet) -> anyhow::Result<()> {
     fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
     fleet.wait_phase("web", VmPhase::Running, BOOT_LIMIT)?;
     fleet.ok(&["snapshot", "delete", "before", "--wait"])?;
-    eventually("it has booted with what it had", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-    })
+    fleet.ticks_in_boot("web", 2)
 }
 
 /// A backup contains all data of the disk, and so does a VM that is restored from it.
 fn it_is_backed_up(fleet: &Fleet) -> anyhow::Result<()> {
     let backup = backup::back_up(fleet)?;
     fleet.ok(&["vm", "restore", "web", "--backup", &backup, "--as", "copy", "--start", "--wait"])?;
-    eventually("the copy has booted with what was there", BOOT_LIMIT, || {
-        let log = fleet.ok(&["vm", "logs", "copy"]).map_err(|e| e.to_string())?;
-        if log.contains("boot 3 ") { Ok(()) } else { Err(log) }
-    })?;
+    fleet.ticks_in_boot("copy", 3)?;
     ensure!(!fleet.vm("copy")?.spec.disks[0].linked, "it has all of its data");
     fleet.ok(&["vm", "delete", "copy", "--wait"])?;
     eventually("nothing is in the way any more", VERB_LIMIT, || {

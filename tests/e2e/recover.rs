@@ -165,17 +165,11 @@ mod long {
         let told = fleet.ok(&["pool", "recover", "old", "--wait"])?;
         ensure!(told.contains("1 of 1 objects came back"), "{told}");
         fleet.ok(&["vm", "start", "web", "--wait"])?;
-        eventually("it has booted with what it had", BOOT_LIMIT, || {
-            let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-            if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-        })?;
+        fleet.ticks_in_boot("web", 2)?;
         fleet.ok(&["vm", "destroy", "web", "--wait"])?;
         fleet.ok(&["vm", "migrate", "web", "--pool", "local", "--wait"])?;
         fleet.ok(&["vm", "start", "web", "--wait"])?;
-        eventually("it has booted with all of its data", BOOT_LIMIT, || {
-            let log = fleet.ok(&["vm", "logs", "web"]).map_err(|e| e.to_string())?;
-            if log.contains("boot 3 ") { Ok(()) } else { Err(log) }
-        })
+        fleet.ticks_in_boot("web", 3)
     }
 
     /// A template is recovered with its versions and their images. A VM that is created from it has the data of the first one.
@@ -211,9 +205,6 @@ mod long {
             "{back}"
         );
         fleet.ok(&["vm", "create", "copy", "--template", "site", "--start"])?;
-        eventually("it has booted with what was there", BOOT_LIMIT, || {
-            let log = fleet.ok(&["vm", "logs", "copy"]).map_err(|e| e.to_string())?;
-            if log.contains("boot 2 ") { Ok(()) } else { Err(log) }
-        })
+        fleet.ticks_in_boot("copy", 2)
     }
 }

@@ -281,6 +281,16 @@ impl Fleet {
             if fresh { Ok(ring) } else { Err(format!("the newest is {}", ring.last_seq)) }
         })
     }
+
+    /// Waits until a guest has booted from its disk for this time, and has ticked since. Only a tick records the boot on the disk.
+    pub fn ticks_in_boot(&self, vm: &str, boot: u32) -> anyhow::Result<()> {
+        eventually(&format!("a tick of {vm} after boot {boot}"), BOOT_LIMIT, || {
+            let log = self.ok(&["vm", "logs", vm]).map_err(|e| e.to_string())?;
+            let has_ticked =
+                log.split_once(&format!("boot {boot} ")).is_some_and(|(_, since)| since.contains("\ntick "));
+            if has_ticked { Ok(()) } else { Err(log) }
+        })
+    }
 }
 
 impl Drop for Fleet {
