@@ -5,7 +5,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use dunlin_client::ConnectOptions;
 use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::{Kind, Object};
 use dunlin_tests::fleet::BOOT_LIMIT;
 use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, Ring, eventually, pool};
@@ -153,9 +155,17 @@ impl Site {
         Ok(())
     }
 
+    /// Polls with the client library. On a machine with one processor, a program for each poll takes much of the time that the start needs.
     pub(super) fn await_other_host(&self, host: &str) -> anyhow::Result<Vm> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let contexts = self.fleet.scratch().join("contexts.yaml");
+        let options = ConnectOptions { contexts, ..ConnectOptions::default() };
+        let client = runtime.block_on(async { options.connect() })?.fleet;
         eventually("the VM runs on the other host", RESTART_LIMIT, || {
-            let vm = self.fleet.vm(VM).map_err(|e| e.to_string())?;
+            let vm = match runtime.block_on(client.get(Kind::Vm, VM)) {
+                Ok(Object::Vm(vm)) => vm,
+                other => return Err(format!("{other:?}")),
+            };
             let has_moved = vm.status.host_name.as_ref().is_some_and(|name| name.as_str() != host);
             if has_moved && vm.status.phase == VmPhase::Running {
                 Ok(vm)
