@@ -1,8 +1,10 @@
-//! Tunnels between this host and the controller that asked for one. They carry serial consoles and their logs, answers of guests, copies of
-//! disks, and uploads of volumes and images. One also tells whether a storage pool has an image.
+//! Tunnels between this host and the controller that asked for one. They carry serial consoles and their logs, displays, answers of guests,
+//! copies of disks, uploads of volumes and images, and images that this host fetches. One also tells whether a storage pool has an image.
 //!
 //! The agent dials, so a host needs no open port. It does not know who uses the other end.
 
+mod display;
+mod image_fetch;
 mod pool_image;
 mod snapshot_disk;
 mod volume;
@@ -10,11 +12,12 @@ mod volume;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_drivers::hypervisor::Duplex;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::{ErrorCode, Fault, VmId};
 use dunlin_proto::{OrFault as _, v1};
 use prost::Message as _;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -22,9 +25,13 @@ use crate::host::Host;
 use crate::question::Question;
 use crate::serial_log::{Place, SerialLog};
 use crate::shared_console::{Client, Consoles, LAGGED};
+use crate::storage::transfers::fetch::Fetch;
 
-/// Tunnels open at the same time. Each holds a connection and two buffers.
-const TUNNELS_MAX: usize = 64;
+/// Consoles, logs and questions to guests that are open at the same time. Each holds a connection and two buffers.
+const CONSOLES_MAX: usize = 256;
+
+/// Transfers of disks and images that are open at the same time. They are counted apart, so that neither kind locks out the other.
+const TRANSFERS_MAX: usize = 64;
 
 /// Bytes carried at a time. A serial console is slow; a log is read faster in larger pieces, but not by much.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -38,25 +45,34 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The open tunnels.
 #[derive(Debug)]
 pub(crate) struct Tunnels {
-    open: Arc<tokio::sync::Semaphore>,
+    console_permits: Arc<Semaphore>,
+    transfer_permits: Arc<Semaphore>,
     consoles: Arc<Consoles>,
 }
 
 impl Default for Tunnels {
     fn default() -> Self {
-        Self { open: Arc::new(tokio::sync::Semaphore::new(TUNNELS_MAX)), consoles: Arc::default() }
+        Self {
+            console_permits: Arc::new(Semaphore::new(CONSOLES_MAX)),
+            transfer_permits: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            consoles: Arc::default(),
+        }
     }
 }
 
 impl Tunnels {
     /// Opens what the leader at `endpoint` asked for, in a task of its own.
     pub(crate) fn open(&self, host: &Arc<Host>, endpoint: String, asked: v1::OpenTunnel) {
-        let permit = Arc::clone(&self.open).try_acquire_owned();
+        let (permits, most, what) = match is_transfer(&asked) {
+            true => (&self.transfer_permits, TRANSFERS_MAX, "transfers"),
+            false => (&self.console_permits, CONSOLES_MAX, "consoles"),
+        };
+        let permit = Arc::clone(permits).try_acquire_owned();
         let (host_again, consoles) = (Arc::clone(host), Arc::clone(&self.consoles));
         host.spawn(async move {
             let target = match &permit {
                 Ok(_) => open(&host_again, &consoles, &asked).await,
-                Err(_) => Err(format!("{TUNNELS_MAX} consoles are already open on this host")),
+                Err(_) => Err(format!("{most} {what} are already open on this host")),
             };
             let vm = asked.vm_uid.clone();
             if let Err(fault) = carry(&host_again, &endpoint, asked.tunnel, target).await {
@@ -67,9 +83,18 @@ impl Tunnels {
     }
 }
 
+fn is_transfer(order: &v1::OpenTunnel) -> bool {
+    order.volume_download.is_some()
+        || order.volume_upload.is_some()
+        || order.image_upload.is_some()
+        || order.image_fetch.is_some()
+        || order.snapshot_disk.is_some()
+}
+
 /// What a tunnel was opened for.
 enum Target {
     Console(Client),
+    Display(Box<dyn Duplex>),
     Log {
         log: SerialLog,
         from: u64,
@@ -78,6 +103,7 @@ enum Target {
     Guest(Question),
     DiskCopy(snapshot_disk::Reading),
     Upload(Box<volume::Receiving>),
+    Fetch(Box<Fetch>),
     /// The image is in its storage pool as described, and nothing more is sent. Has the size of its disk, bytes.
     PoolImage(u64),
 }
@@ -88,10 +114,13 @@ async fn open(host: &Arc<Host>, consoles: &Consoles, asked: &v1::OpenTunnel) -> 
         return volume::download(host, asked).await.map(Target::DiskCopy);
     }
     if let Some(asked) = asked.volume_upload.clone() {
-        return volume::upload(host, asked).map(|receiving| Target::Upload(Box::new(receiving)));
+        return volume::upload(host, asked).await.map(|receiving| Target::Upload(Box::new(receiving)));
     }
     if let Some(asked) = asked.image_upload.clone() {
         return volume::upload_image(host, *asked).map(|receiving| Target::Upload(Box::new(receiving)));
+    }
+    if let Some(order) = asked.image_fetch.clone() {
+        return image_fetch::open(host, order).await.map(|fetch| Target::Fetch(Box::new(fetch)));
     }
     if let Some(asked) = asked.pool_image.clone() {
         return pool_image::check(host, *asked).await.map(Target::PoolImage);
@@ -110,6 +139,9 @@ async fn open(host: &Arc<Host>, consoles: &Consoles, asked: &v1::OpenTunnel) -> 
     if asked.mode() == v1::ConsoleMode::Interactive {
         let (socket, _) = driver.console(vm).map_err(|error| error.to_string())?;
         return consoles.join(vm, socket).await.map(Target::Console);
+    }
+    if asked.mode() == v1::ConsoleMode::Display {
+        return driver.display(vm).await.map(Target::Display).map_err(|error| error.to_string());
     }
     let path = driver.serial_log(vm);
     let log = SerialLog::open(&path, &host.config.name).map_err(|e| match e.kind() {
@@ -162,6 +194,7 @@ impl Target {
     async fn serve(self, chunks: &Chunks, incoming: &mut Streaming<v1::TunnelChunk>) -> std::io::Result<()> {
         match self {
             Self::Console(client) => interactive(client, chunks, incoming).await,
+            Self::Display(stream) => display::relay(stream, chunks, incoming).await?,
             Self::Log { log, mut from, follow: false } => read_log(&log, chunks, &mut from).await?,
             Self::Log { log, from, follow: true } => tokio::select! {
                 done = follow(&log, chunks, from) => done?,
@@ -176,6 +209,10 @@ impl Target {
                 _ = incoming.message() => {}
             },
             Self::Upload(receiving) => receiving.run(chunks, incoming).await,
+            Self::Fetch(fetch) => tokio::select! {
+                () = image_fetch::serve(&fetch, chunks) => {}
+                _ = incoming.message() => {}
+            },
             Self::PoolImage(_) => {}
         }
         Ok(())

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
+use dunlin_model::Level;
 use dunlin_model::Name;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostProblem};
+use dunlin_model::load::{Counters, GuestTraffic};
 use dunlin_model::observed::{Sample, UnmanagedVm};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
@@ -33,8 +35,15 @@ use crate::{Error, Folder};
 /// Why a driver is away that has not been probed yet.
 pub(crate) const TRYING: &str = "the driver is still being tested";
 
-/// The last samples of all guests, and when they were taken, ms since the agent began to measure.
-pub(crate) type Measured = (u64, Vec<Sample>);
+/// The last measurements of this host and its guests.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Measured {
+    /// When they were taken, ms since the agent began to measure.
+    pub(crate) at_ms: u64,
+    pub(crate) samples: Vec<Sample>,
+    pub(crate) traffic: Vec<GuestTraffic>,
+    pub(crate) machine: Option<Counters>,
+}
 
 /// The state of the agent on this host.
 #[derive(Debug)]
@@ -59,6 +68,8 @@ pub(crate) struct Host {
     pub(crate) volumes: Volumes,
     pub(crate) pools: Pools,
     pub(crate) leases: Leases,
+    /// The feature level of the cluster, as of the last desired set.
+    pub(crate) level: watch::Sender<Level>,
     /// Folder of VMs' saved memory.
     pub(crate) saves: PathBuf,
     /// Copies of disks that are made for downloads, images and clones.
@@ -118,6 +129,7 @@ impl Host {
             volumes,
             pools: Pools::on(&config.name, here),
             leases: Leases::default(),
+            level: watch::Sender::default(),
             saves,
             disk_copies,
             backups: Jobs::default(),

@@ -1,13 +1,20 @@
-//! Measures CPU time and memory of guests at a steady pace. Samples go to the leader's memory and never into the log.
+//! Measures the guests and the host at a steady pace. Samples go to the leader's memory and never into the log.
+
+mod proc_files;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::VmId;
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::load::{GuestTraffic, Traffic};
 use dunlin_model::observed::Sample;
 use futures_util::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use crate::host::Host;
+use crate::host::{Host, Measured};
+use crate::network::tap_name;
+use proc_files::Interfaces;
 
 /// Between two measurements. CPU use over 5 s is smooth enough to balance by, and 1000 guests cost 200 reads a second.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -27,8 +34,33 @@ pub(crate) async fn run(host: Arc<Host>) {
         turns.tick().await;
         let at_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let samples = measure(&host).await;
-        host.measured.send_replace((at_ms, samples));
+        let measured = if host.drivers.keys().all(|driver| *driver == DriverName::Test) {
+            // The counters of the machine have nothing to do with simulated guests.
+            Measured { at_ms, samples, ..Measured::default() }
+        } else {
+            let interfaces = Interfaces::read();
+            let traffic =
+                samples.iter().filter_map(|sample| guest_traffic(&host, &interfaces, sample.vm)).collect();
+            Measured { at_ms, samples, traffic, machine: proc_files::machine(&interfaces) }
+        };
+        host.measured.send_replace(measured);
     }
+}
+
+/// Counted by the kernel and not by the hypervisor, which does not answer while its storage hangs.
+fn guest_traffic(host: &Host, interfaces: &Interfaces, vm: VmId) -> Option<GuestTraffic> {
+    let look = host.vms.look(vm)?;
+    // The disks of a container are used by many processes, and that of a simulated guest is no process.
+    let has_one_process = !matches!(look.driver?, DriverName::Lxc | DriverName::Test);
+    let pid = look.guest.as_ref()?.pid.filter(|_| has_one_process);
+    let (disk_read_bytes, disk_write_bytes) = pid.and_then(proc_files::disk_bytes).unwrap_or_default();
+    let nics = look.record.assignment.as_ref().map_or(0, |assignment| assignment.spec.nics.len());
+    // What the host receives on such an interface, the guest has sent.
+    let (net_out_bytes, net_in_bytes) = interfaces.sum((0..nics).map(|index| tap_name(vm, index)));
+    Some(GuestTraffic {
+        vm,
+        traffic: Traffic { disk_read_bytes, disk_write_bytes, net_in_bytes, net_out_bytes },
+    })
 }
 
 /// Every guest of every driver that is there, at most [`SAMPLES_MAX`].

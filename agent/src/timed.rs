@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{
-    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Foreign, Guest, Launch, LaunchDisk, Notice,
-    OnPercent, Presence, SnapshotDisk, SnapshotParts, Terms,
+    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Duplex, Foreign, Guest, Launch, LaunchDisk,
+    Notice, OnPercent, Presence, SnapshotDisk, SnapshotParts, Terms,
 };
 use dunlin_drivers::nbd::{Changes, NbdDisk};
 use dunlin_model::capabilities::{DriverCapabilities, DriverName};
@@ -129,6 +129,7 @@ verbs! {
     thaw(vm: VmId) -> bool;
     run_in_guest(vm: VmId, program: Program) -> Ran;
     screenshot(vm: VmId) -> Vec<u8>;
+    display(vm: VmId) -> Box<dyn Duplex>;
     move_disk(vm: VmId, from: PathBuf, to: LaunchDisk, max_mib_s: u64) -> ();
     hold_for_disk(vm: VmId) -> ();
     switch_disk(vm: VmId) -> ();

@@ -76,8 +76,10 @@ pub(crate) enum Noun {
     /// Check the health of the cluster and suggest fixes
     ///
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
-    /// storage pools and backups.
+    /// storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
+    /// Show which VMs, hosts or storage pools have the highest load
+    Top(dunlin_commands::verbs::load::TopArgs),
     /// Manage the hosts that run VMs
     #[command(subcommand)]
     Host(HostVerb),
@@ -134,6 +136,9 @@ pub(crate) enum Noun {
     /// Take snapshots of VMs and revert to them
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
+    /// Manage notifiers, which send events to a webhook or by mail
+    #[command(subcommand)]
+    Notifier(dunlin_commands::verbs::notifier::NotifierVerb),
     /// Manage templates: the configuration and the disks that new VMs are made from, in versions
     #[command(subcommand)]
     Template(TemplateVerb),
@@ -184,6 +189,7 @@ impl Noun {
             Self::Cluster(verb) => boxed::cluster(session, verb),
             Self::Ca(verb) => boxed::authority(session, verb),
             Self::Host(verb) => boxed::host(session, verb),
+            Self::Top(args) => boxed::top(session, args),
             Self::Doctor(args) => boxed::doctor(session, args),
             Self::Driver(verb) => boxed::driver(session, verb),
             Self::Login(args) => boxed::login(session, args),
@@ -201,6 +207,7 @@ impl Noun {
             Self::Volume(verb) => boxed::volume(session, verb),
             Self::Vm(verb) => boxed::vm(session, verb),
             Self::Snapshot(verb) => boxed::snapshot(session, verb),
+            Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),
             Self::Migration(verb) => boxed::record(session, Kind::Migration, verb),
             Self::Task(verb) => boxed::record(session, Kind::Task, verb),

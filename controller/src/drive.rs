@@ -17,11 +17,11 @@ use dunlin_state::{Command, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::{balancer, fencing, power};
+use crate::{balancer, fencing, notifiers, power};
 use dunlin_raft::ProposeError;
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::{Memory, Observed};
-use dunlin_service::calls::{Node, agents, found};
+use dunlin_service::calls::{Node, agents, found, workflows};
 use dunlin_service::metrics;
 
 /// Longest pause of the loop: what only depends on time (timeouts of migrations, sweeps) is noticed this late at most.
@@ -58,6 +58,8 @@ pub(crate) async fn drive(node: Arc<Node>) {
             () = balancer::level(&node, term) => {}
             () = fencing::run(&node, term) => {}
             () = power::run(&node, term) => {}
+            () = notifiers::run(&node, term) => {}
+            () = workflows::run(&node, term) => {}
             () = agents::notify(&node) => {}
             () = node.closing.cancelled() => return,
         }

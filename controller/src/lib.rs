@@ -11,6 +11,7 @@ mod drive;
 mod enrol;
 mod fencing;
 mod foreign_data_dir;
+mod notifiers;
 mod power;
 mod renewal;
 mod run;

@@ -1,4 +1,5 @@
-//! Renews the certificate of a controller, keeps its trusted authorities up to date, and drops unused ones.
+//! Renews the certificate of a controller, keeps its trusted authorities and the operator's certificate up to date, and drops unused
+//! authorities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +16,25 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Pause after a renewal whose certificate is due again at once: the leader's clock and this one differ, and every renewal is written to
 /// the log.
 const APART_AFTER: Duration = Duration::from_secs(60);
+/// How often the files of the operator's certificate are read: whoever has replaced them wants to see it soon.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until the controller stops.
 pub(crate) async fn keep(node: Arc<Node>) {
-    node.closing.run_until_cancelled(follow(&node)).await;
+    node.closing.run_until_cancelled(async { tokio::join!(follow(&node), reload_public(&node)) }).await;
+}
+
+async fn reload_public(node: &Node) {
+    let Some(public) = &node.keys.public else { return };
+    let mut has_failed = false;
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let reloaded = public.reload();
+        if let (Err(error), false) = (&reloaded, has_failed) {
+            tracing::warn!(%error, "the public certificate stays as it was");
+        }
+        has_failed = reloaded.is_err();
+    }
 }
 
 async fn follow(node: &Node) {

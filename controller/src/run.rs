@@ -158,14 +158,13 @@ impl Controller {
         // Only this process uses the store by now, and so the socket beside it as well.
         let local = Local::open(&config.data_dir)?;
         let (id, endpoint) = (config.id, config.api_endpoint.clone());
-        let peers = Arc::new(Peers::new(keys.keyring.dialer()));
-        let others: Arc<dyn Others> = Arc::clone(&peers) as _;
+        let others: Arc<dyn Others> = Arc::new(Peers::new(keys.keyring.dialer()));
         let node =
             Node::new(config, replica, blobs, (Arc::clone(&keys), others), (Audit::start(audit), provider));
         let node = Arc::new(node);
         let mut loops = start_loops(&node);
         let served = CancellationToken::new();
-        let router = dunlin_faces::router(&node, &peers);
+        let router = dunlin_faces::router(&node);
         loops.spawn(local.serve(router.clone(), served.clone()));
         let server = tokio::spawn(front::serve(router, listener, keys, served.clone()));
         tracing::info!(controller = %id, endpoint, "controller started");
@@ -215,6 +214,7 @@ fn start_loops(node: &Arc<Node>) -> JoinSet<()> {
     loops.spawn(keep_blobs(Arc::clone(node)));
     loops.spawn(keep_uploads(Arc::clone(node)));
     loops.spawn(keep_image_sizes(Arc::clone(node)));
+    loops.spawn(calls::load_history::keep(Arc::clone(node)));
     loops.spawn(renewal::keep(Arc::clone(node)));
     loops.spawn(renew_store(Arc::clone(node)));
     loops

@@ -26,6 +26,7 @@ use dunlin_model::guest::{GuestFacts, Program, Ran};
 use dunlin_model::migration::Endpoint;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::{Incarnation, VmId};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{broadcast, watch};
 
 use crate::DriverError;
@@ -46,6 +47,11 @@ pub const PICTURE_BYTES_MAX: usize = (4 << 20) - 4096;
 
 /// Result of a verb.
 pub type DriverResult<T> = Result<T, DriverError>;
+
+/// A connection that carries bytes in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + std::marker::Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + std::marker::Send> Duplex for T {}
 
 /// Whether the hypervisor behind a driver answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,6 +205,12 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
     async fn screenshot(&self, vm: VmId) -> DriverResult<Vec<u8>> {
         let _ = vm;
         Err(DriverError::unsupported(self.name(), "screenshot"))
+    }
+
+    /// A new VNC connection to the guest's display, which asks for the password of the spec. `Refused` if it has no display.
+    async fn display(&self, vm: VmId) -> DriverResult<Box<dyn Duplex>> {
+        let _ = vm;
+        Err(DriverError::unsupported(self.name(), "display"))
     }
 
     /// Changes a device of a guest that runs or is paused. Succeeds if the device is as asked for already. `Refused` if

@@ -15,6 +15,7 @@ pub mod freezer;
 pub mod guest_agent;
 mod guest_state;
 pub mod hypervisor;
+pub mod import;
 pub mod libvirt;
 mod logs;
 pub mod lxc;

@@ -102,6 +102,7 @@ impl Fixture for Xen {
             initrd: Some(file("initrd.img")),
             nics: Vec::new(),
             layout: None,
+            offers_tablet: false,
             mode: LaunchMode::Boot,
             paused: false,
         }

@@ -15,6 +15,7 @@ mod files;
 mod keyring;
 mod keys;
 mod nonce;
+mod public;
 mod sha256;
 mod stream;
 mod tls;
@@ -33,6 +34,7 @@ pub use files::{
 pub use keyring::{Keyring, Ring};
 pub use keys::{KeyPair, PublicKey, Shown};
 pub use nonce::{HASHED_NONCE, login_nonce};
+pub use public::{PublicCertificate, PublicFiles};
 pub use rustls::pki_types::CertificateDer;
 pub use sha256::Sha256;
 pub use stream::{End, sign_end};

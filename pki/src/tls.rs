@@ -25,9 +25,9 @@ use crate::verify::issuer;
 use crate::{Clock, PkiError, Refusal, Ring, Shown, Usage, Verified, fingerprint, verify};
 
 /// The protocol of gRPC.
-const HTTP_2: &[u8] = b"h2";
+pub(crate) const HTTP_2: &[u8] = b"h2";
 /// The protocol of browsers and consoles.
-const HTTP_1: &[u8] = b"http/1.1";
+pub(crate) const HTTP_1: &[u8] = b"http/1.1";
 
 /// How a caller recognises controllers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub fn acceptor(ring: &Ring, judge: Option<Judge>) -> Result<Arc<ServerConfig>, 
     chain.extend(ring.beside.iter().cloned());
     let protocols =
         if judge.is_some() { vec![HTTP_2.to_vec()] } else { vec![HTTP_2.to_vec(), HTTP_1.to_vec()] };
-    let callers = Arc::new(Callers { provider: provider(), judge });
+    let callers = Arc::new(Callers { provider: provider(), judge, authorities: subjects(&ring.trust) });
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(callers)
@@ -61,6 +61,12 @@ pub fn acceptor(ring: &Ring, judge: Option<Judge>) -> Result<Arc<ServerConfig>, 
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
+}
+
+fn subjects(trust: &Trust) -> Vec<DistinguishedName> {
+    let Trust::Roots(roots) = trust else { return Vec::new() };
+    let anchors = roots.iter().filter_map(|root| webpki::anchor_from_trusted_cert(root).ok());
+    anchors.map(|anchor| DistinguishedName::in_sequence(&anchor.subject)).collect()
 }
 
 /// The issuer of the last certificate that a controller showed.
@@ -88,7 +94,7 @@ pub(crate) fn caller(
     Ok(Arc::new(config))
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -124,6 +130,8 @@ macro_rules! signatures {
 struct Callers {
     provider: Arc<CryptoProvider>,
     judge: Option<Judge>,
+    /// Sent to callers. Without them a browser that has any certificate would ask its user to choose one.
+    authorities: Vec<DistinguishedName>,
 }
 
 impl fmt::Debug for Callers {
@@ -138,7 +146,7 @@ impl ClientCertVerifier for Callers {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.authorities
     }
 
     fn verify_client_cert(

@@ -18,6 +18,9 @@ pub use rpcs::{Answered, Refused, Sent, send};
 /// Metadata key for the feature level that a client can read. Objects are translated to that level before they are sent.
 pub const LEVEL_KEY: &str = "dunlin-level";
 
+/// The `.proto` files as an encoded `FileDescriptorSet`, for reflection.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
 /// The generated types of `dunlin/v1/*.proto`.
 #[allow(clippy::all, clippy::pedantic, missing_debug_implementations, unreachable_pub)]
 pub mod v1 {

@@ -9,6 +9,7 @@
 #![allow(clippy::print_stdout)] // What a test or bench says is meant for its reader.
 
 mod agent_rss;
+mod api;
 mod apply;
 mod chaos;
 mod cutting_stock;
@@ -46,7 +47,7 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 19] = [
+    let all: [(&str, Bench); 23] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
@@ -60,6 +61,10 @@ fn main() -> anyhow::Result<()> {
         ("failover", failover::run),
         ("lists", lists::run),
         ("volumes", volumes::run),
+        ("api-page", api::page::run),
+        ("api-history", api::history::run),
+        ("api-console", api::console::run),
+        ("full-clone", storage::full_clone::run),
         ("hosts", hosts::run),
         ("place-decide", decide::run),
         ("place-packing", packing::run),

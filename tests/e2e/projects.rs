@@ -71,7 +71,8 @@ fn real_qemu_a_project_has_images_of_its_own() -> anyhow::Result<()> {
     shop.ok("template create site --vm web")?;
     shop.ok("vm create from-site --template site --start --wait")?;
     let images = shop.list("image")?;
-    ensure!(images.len() == 4 && images.iter().all(|image| image["spec"]["project"] == "shop"), "{images:?}");
+    // The image of the full clone stays until that has started.
+    ensure!(images.len() == 5 && images.iter().all(|image| image["spec"]["project"] == "shop"), "{images:?}");
 
     ensure!(other.list("image")?.is_empty() && other.list("template")?.is_empty(), "they are not public");
     let taken = other.run("vm create thief --project other --disk image=base")?;

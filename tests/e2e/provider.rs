@@ -84,7 +84,29 @@ fn the_identity_provider_vouches() -> anyhow::Result<()> {
     let issuer = &issuer;
     issuer.person("7", "Ada.L", &[]);
     tokio::runtime::Runtime::new()?.block_on(tokens_log_in_once(&site, issuer, &print))?;
+    browser_logs_in(&site)?;
     drop(controller);
+    Ok(())
+}
+
+/// A browser comes back from the provider with a session in its cookie. Another browser gets nothing from the same callback.
+fn browser_logs_in(site: &Site) -> anyhow::Result<()> {
+    let browse = |jar: &str, words: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--insecure", "--noproxy", "*"]).args(words);
+        let output =
+            curl.arg("--cookie").arg(site.path(jar)).arg("--cookie-jar").arg(site.path(jar)).output()?;
+        anyhow::Ok(String::from_utf8(output.stdout)?)
+    };
+    let begin = format!("https://{}/v1/login/oidc?return_to=/v1/account", site.api);
+    let next =
+        |jar: &str, url: &str| browse(jar, &["--output", "/dev/null", "--write-out", "%{redirect_url}", url]);
+    let callback = next("own", &next("own", &begin)?)?;
+    next("other", &begin)?;
+    let refused = browse("other", &[&callback])?;
+    ensure!(refused.contains("unauthenticated"), "{refused}");
+    let account = browse("own", &["--location", &callback])?;
+    ensure!(account.contains(r#""name":"ada-l""#), "{account}");
     Ok(())
 }
 

@@ -42,6 +42,7 @@ pub(crate) const TARGETS: &[Target] = &[
     readers::GANETI,
     readers::GANETI_LOADS,
     readers::SELECTOR,
+    readers::LISTING,
     readers::WEEKDAYS,
     readers::FIELDS,
     readers::POLICY,

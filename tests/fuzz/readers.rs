@@ -1,6 +1,7 @@
 //! The readers with their seeds, and the checks of accepted input.
 
 use dunlin_model::fields::Projection;
+use dunlin_model::listing::{Search, Sort, parse_phases};
 use dunlin_model::object::Kind;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::timetable::Weekday;
@@ -174,6 +175,20 @@ pub(crate) const SELECTOR: Target = Target {
     seeds: &[b"app=db,tier!=web", b"app in (db,web),!old,zone notin (a)"],
     words: &["=", "!=", " in (", ")", ",", "!"],
     run: |bytes| LabelSelector::parse(&String::from_utf8_lossy(bytes)).is_ok(),
+};
+
+/// The search, the order and the phases of a list.
+pub(crate) const LISTING: Target = Target {
+    name: "listing",
+    seeds: &[b"name", b"-memory", b"Running,paused"],
+    words: &[" ", "-", ",", "created", "Stopped", "\u{130}"],
+    run: |bytes| {
+        let text = String::from_utf8_lossy(bytes);
+        // Nearly every text is a search, so that result does not count.
+        drop(Search::parse(&text));
+        let is_sort = Sort::parse(&text).is_ok();
+        parse_phases(Kind::Vm, &text).is_ok() || is_sort
+    },
 };
 
 /// Weekdays of schedules.

@@ -143,6 +143,20 @@ impl Fleet {
         Ok(command)
     }
 
+    /// A REST request of the admin to controller `id`, which fails if the response is an error.
+    pub fn curl(&self, id: u64, path: &str) -> anyhow::Result<Command> {
+        let endpoint =
+            self.endpoints()?.into_iter().nth(usize::try_from(id)? - 1).context("no such controller")?;
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--show-error", "--fail-with-body", "--noproxy", "*"])
+            .arg(format!("{endpoint}{path}"));
+        curl.arg("--cacert")
+            .arg(self.scratch().join("local-ca.pem"))
+            .arg("--cert")
+            .arg(self.scratch().join("local.pem"));
+        Ok(curl)
+    }
+
     /// Runs a command that must succeed, and returns its output.
     pub fn ok(&self, words: &[&str]) -> anyhow::Result<String> {
         self.run(words)?.ok().with_context(|| format!("dunlin {}", words.join(" ")))

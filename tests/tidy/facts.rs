@@ -47,6 +47,8 @@ pub(crate) struct Facts {
 
 /// Reads a source file. The error is `(line, message)`.
 pub(crate) fn read(text: &str) -> Result<Facts, (usize, String)> {
+    // The line of a span is searched among all files that were parsed since.
+    proc_macro2::extra::invalidate_current_thread_spans();
     let file = syn::parse_file(text).map_err(|e| (e.span().start().line, e.to_string()))?;
     let mut reader = Reader { text: text.lines().collect(), facts: Vec::new(), test_depth: 0, test_lines: 0 };
     reader.visit_file(&file);

@@ -82,8 +82,14 @@ const LAYERS: &[Layer] = &[
         outside: Outside::Any,
     },
     Layer {
+        name: "dunlin-history",
+        below: &["dunlin-model"],
+        outside: Outside::Only(&["sled", "thiserror", "uuid"]),
+    },
+    Layer {
         name: "dunlin-service",
         below: &[
+            "dunlin-history",
             "dunlin-metrics",
             "dunlin-model",
             "dunlin-pki",
@@ -161,6 +167,7 @@ const EVERYTHING: &[&str] = &[
     "dunlin-scheduler",
     "dunlin-state",
     "dunlin-proto",
+    "dunlin-history",
     "dunlin-raft",
     "dunlin-reconcile",
     "dunlin-drivers",
@@ -182,7 +189,7 @@ const IN_TESTS: &[(&str, &str)] = &[("dunlin-drivers", "dunlin-pki")];
 /// Dependencies that are reserved for these crates. Tests may always use them.
 const KEPT: &[(&str, &[&str])] = &[
     ("openraft", &["dunlin-raft"]),
-    ("sled", &["dunlin-raft"]),
+    ("sled", &["dunlin-raft", "dunlin-history"]),
     (
         "tonic",
         &[
@@ -205,7 +212,7 @@ const KEPT: &[(&str, &[&str])] = &[
     ("axum", &["dunlin-front", "dunlin-grpc", "dunlin-rest", "dunlin-faces"]),
     ("rcgen", &["dunlin-pki"]),
     ("rustls-webpki", &["dunlin-pki"]),
-    ("reqwest", &["dunlin-commands", "dunlin-controller", "dunlin-service", "dunlin-tests"]),
+    ("reqwest", &["dunlin-agent", "dunlin-commands", "dunlin-controller", "dunlin-service", "dunlin-tests"]),
     ("clap", &["dunlin", "dunlin-commands"]),
     ("comfy-table", &["dunlin-commands"]),
     ("indicatif", &["dunlin-commands"]),

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -79,13 +80,14 @@ pub(super) async fn open(
         path,
         source: SnapshotSource::Disk,
     };
-    let (host, source) = (Arc::clone(host), Source::Snapshot { driver, vm, disk });
+    let (host, source) =
+        (Arc::clone(host), Source::Snapshot { driver, vm, disk, unhashed: stays && asked.unhashed });
     let wanted = Wanted { host, key, source, pool: directory };
     Ok(Reading { stays, ..Reading::new(wanted, asked.sha256, asked.offset) })
 }
 
 /// The storage pool that is to keep the copy, with its directory. None: the copy is sent.
-async fn place(host: &Host, pool: &str) -> Result<Option<(Name, PathBuf)>, String> {
+pub(super) async fn place(host: &Host, pool: &str) -> Result<Option<(Name, PathBuf)>, String> {
     if pool.is_empty() {
         return Ok(None);
     }
@@ -123,9 +125,15 @@ impl Reading {
             return refuse(chunks, ErrorCode::InvalidArgument, invalid.to_string()).await;
         }
         let FinishedCopy { size_bytes, disk_bytes, .. } = whole;
-        let copy = v1::DiskCopy { sha256: whole.sha256.clone(), size_bytes, offset, disk_bytes };
+        let copy = v1::DiskCopy {
+            sha256: whole.sha256.clone(),
+            size_bytes,
+            offset,
+            disk_bytes,
+            format: v1::ImageFormat::Qcow2.into(),
+        };
         let first = v1::TunnelChunk { copy: Some(copy), ..Default::default() };
-        if chunks.send(first).await.is_ok() && send_from(&whole, offset, chunks).await {
+        if chunks.send(first).await.is_ok() && send_from(&whole.file, offset..size_bytes, chunks).await {
             self.reader.done();
         }
     }
@@ -159,10 +167,14 @@ impl Reading {
     }
 }
 
-/// Sends the copy from offset `at` on. Returns whether all of it was sent.
-async fn send_from(whole: &FinishedCopy, mut at: u64, chunks: &Chunks) -> bool {
-    while at < whole.size_bytes {
-        let file = Arc::clone(&whole.file);
+/// Sends the bytes of a file up to its end. Returns whether all of them were sent.
+pub(super) async fn send_from(
+    file: &Arc<File>,
+    Range { start: mut at, end }: Range<u64>,
+    chunks: &Chunks,
+) -> bool {
+    while at < end {
+        let file = Arc::clone(file);
         let data = match durable::off_thread(move || piece(&file, at)).await {
             Ok(data) => data,
             Err(error) => {

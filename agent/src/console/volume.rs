@@ -9,7 +9,6 @@ use std::time::Duration;
 use dunlin_drivers::qemu::DiskFile;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::recovery::VolumeRecord;
-use dunlin_model::volume::VolumeUpload;
 use dunlin_model::{ErrorCode, Invalid, Name, Revision, VolumeId};
 use dunlin_proto::{read, v1};
 use tokio::time::{Instant, timeout};
@@ -19,8 +18,8 @@ use super::snapshot_disk::{Reading, TELL_INTERVAL, Wanted};
 use super::{Chunks, refuse};
 use crate::durable;
 use crate::host::Host;
+use crate::storage::pools::both_files;
 use crate::storage::pools::pool_record::{Owner, PoolRecord};
-use crate::storage::pools::{bases, both_files};
 use crate::storage::transfers::disk_copies::{FileVersion, Source};
 use crate::storage::transfers::uploads::{Received, Stage, Upload, UploadError, Writing};
 use crate::storage::volumes::pooled;
@@ -39,17 +38,22 @@ const WAITING: &str = "waiting for an earlier upload to end";
 
 /// Joins the copy of the volume in its present state, or begins it.
 pub(super) async fn download(host: &Arc<Host>, asked: v1::VolumeDownloadOrder) -> Result<Reading, String> {
+    let (volume, name, file) = locate(host, asked.clone()).await?;
+    let version = FileVersion::of(&file).await.map_err(|e| format!("{}: {e}", file.path.display()))?;
+    let (key, source) = ((volume.0, name, version, None), Source::Volume(file, version));
+    let wanted = Wanted { host: Arc::clone(host), key, source, pool: None };
+    Ok(Reading::new(wanted, asked.sha256, asked.offset))
+}
+
+/// The uid, the name and the file of a volume that is to be read.
+async fn locate(host: &Host, asked: v1::VolumeDownloadOrder) -> Result<(VolumeId, Name, DiskFile), String> {
     let wrong = |e: Invalid| e.to_string();
     let volume: VolumeId = read(asked.volume, "volume").map_err(wrong)?;
     let name: Name = read(asked.name, "name").map_err(wrong)?;
     let pool: Name = read(asked.pool, "pool").map_err(wrong)?;
     let format = read(asked.format, "format").map_err(wrong)?;
     let path = find(&name, &host.pools.volume_file(&pool, volume, format)?).await?;
-    let file = DiskFile { path, format };
-    let version = FileVersion::of(&file).await.map_err(|e| format!("{}: {e}", file.path.display()))?;
-    let (key, source) = ((volume.0, name, version, None), Source::Volume(file, version));
-    let wanted = Wanted { host: Arc::clone(host), key, source, pool: None };
-    Ok(Reading::new(wanted, asked.sha256, asked.offset))
+    Ok((volume, name, DiskFile { path, format }))
 }
 
 /// The file that a volume has: that of a full disk, or that of a linked one.
@@ -77,10 +81,20 @@ pub(super) struct Receiving {
     upload: Upload,
     /// The offset in the file at which the client begins to send, bytes.
     offset: u64,
+    origin: Origin,
+}
+
+/// Where the data come from.
+enum Origin {
+    Client,
+    /// A client that has not said the hash of its image.
+    Unhashed,
+    /// Another volume.
+    Volume(DiskFile),
 }
 
 /// Finds out where the file of the volume has to be.
-pub(super) fn upload(host: &Arc<Host>, asked: v1::VolumeUploadOrder) -> Result<Receiving, String> {
+pub(super) async fn upload(host: &Arc<Host>, asked: v1::VolumeUploadOrder) -> Result<Receiving, String> {
     let wrong = |e: Invalid| e.to_string();
     let volume: VolumeId = read(asked.volume, "volume").map_err(wrong)?;
     let pool: Name = read(asked.pool, "pool").map_err(wrong)?;
@@ -96,7 +110,11 @@ pub(super) fn upload(host: &Arc<Host>, asked: v1::VolumeUploadOrder) -> Result<R
         owner: Owner::Volume(volume),
     });
     let upload = Upload { target, format, size_mib: Some(asked.size_mib), file, record };
-    Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset })
+    let origin = match asked.original {
+        Some(original) => Origin::Volume(locate(host, original).await?.2),
+        None => Origin::Client,
+    };
+    Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset, origin })
 }
 
 /// Finds out where the file of the image has to be in its storage pool.
@@ -106,11 +124,9 @@ pub(super) fn upload_image(host: &Arc<Host>, asked: v1::ImageUploadOrder) -> Res
     // The hash becomes the name of a file, so it must be a valid one.
     image.validate_file().map_err(wrong)?;
     let pool = image.pool.clone().ok_or("the image is in no storage pool")?;
-    let target = bases::path_in(&host.pools.directory(&pool)?, &image);
-    let ImageSpec { format, sha256, size_bytes, source, .. } = image;
-    let file = VolumeUpload { sha256, size_bytes, format: format.into(), source };
-    let upload = Upload { target, format: bases::format_of(format), size_mib: None, file, record: None };
-    Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset })
+    let upload = Upload::of_image(&host.pools.directory(&pool)?, image);
+    let origin = if asked.unhashed { Origin::Unhashed } else { Origin::Client };
+    Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset, origin })
 }
 
 impl Receiving {
@@ -139,20 +155,23 @@ impl Receiving {
             return Ok(());
         }
         let Some(bytes) = self.take_in(received.bytes, chunks, incoming).await? else { return Ok(()) };
-        if bytes < self.upload.file.size_bytes {
+        if bytes < self.upload.file.size_bytes && !matches!(self.origin, Origin::Volume(_)) {
             say(chunks, Received { bytes, ..Received::default() }).await;
             return Ok(());
         }
         let stage = Stage::new((0, "checking the file on the host"));
-        tokio::select! {
+        let upload = tokio::select! {
             made = self.make(&stage) => made?,
             () = tell(&stage, chunks) => return Ok(()),
             // The client has gone. The next call has the volume made.
             _ = incoming.message() => return Ok(()),
-        }
-        tracing::info!(file = %self.upload.target.display(), "a volume or image was uploaded");
-        let made_bytes = self.upload.look().await?.made_bytes;
-        say(chunks, Received { bytes, is_done: true, made_bytes, ..Received::default() }).await;
+        };
+        tracing::info!(file = %upload.target.display(), "a volume or image was uploaded");
+        let made_bytes = upload.look().await?.made_bytes;
+        let mut done = state(Received { bytes, is_done: true, made_bytes, ..Received::default() });
+        done.upload.iter_mut().for_each(|state| state.sha256.clone_from(&upload.file.sha256));
+        // The client may have gone.
+        let _ = chunks.send(done).await;
         Ok(())
     }
 
@@ -214,10 +233,21 @@ impl Receiving {
         }
     }
 
-    /// Makes the volume or image, or waits for another call that does.
-    async fn make(&self, stage: &Stage) -> Result<(), UploadError> {
+    /// Makes the volume or image, or waits for another call that does. Returns the upload that it was made by.
+    async fn make(&self, stage: &Stage) -> Result<Upload, UploadError> {
         let began = Instant::now();
-        while !self.upload.finish(stage).await? {
+        let upload = match self.origin {
+            Origin::Unhashed => self.upload.hashed(stage).await?,
+            Origin::Client | Origin::Volume(_) => self.upload.clone(),
+        };
+        loop {
+            let is_made = match &self.origin {
+                Origin::Volume(original) => upload.copy(original, stage).await?,
+                Origin::Client | Origin::Unhashed => upload.finish(stage).await?,
+            };
+            if is_made {
+                return Ok(upload);
+            }
             if began.elapsed() > MAKING_TIMEOUT {
                 return Err(UploadError::Busy);
             }
@@ -225,12 +255,11 @@ impl Receiving {
             tokio::time::sleep(LOCK_INTERVAL).await;
             self.refuse_unmounted().await?;
         }
-        Ok(())
     }
 }
 
 /// Sends the progress of making the volume, until the client has gone.
-async fn tell(stage: &Stage, chunks: &Chunks) {
+pub(super) async fn tell(stage: &Stage, chunks: &Chunks) {
     let mut news = stage.subscribe();
     loop {
         let (percent, doing) = *news.borrow_and_update();
@@ -249,7 +278,8 @@ async fn say(chunks: &Chunks, received: Received) {
 
 fn state(received: Received) -> v1::TunnelChunk {
     let Received { bytes: received_bytes, is_done: done, idle_s, made_bytes } = received;
-    let upload = Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes });
+    let upload =
+        Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes, sha256: String::new() });
     v1::TunnelChunk { upload, ..Default::default() }
 }
 

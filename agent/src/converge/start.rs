@@ -111,6 +111,7 @@ impl Starting<'_> {
         let ready = self.prepare_files(&spec, given_up).await?;
         let nics = self.plug_nics(&spec).await?;
         self.tell("starting");
+        let offers_tablet = *host.level.borrow() >= dunlin_model::Level::DISPLAYS;
         Ok(Launch {
             vm,
             name: desired.name.clone(),
@@ -123,6 +124,7 @@ impl Starting<'_> {
             initrd: ready.initrd,
             nics,
             layout: built.map(|built| built.layout).filter(|layout| !layout.is_empty()),
+            offers_tablet,
             mode: self.launch_mode().await?,
             // A restored guest starts paused: its saved memory is removed before it may run. One under a lease has to be guarded first.
             paused: matches!(desired.role, Role::Run { power: Power::Paused, .. })

@@ -155,6 +155,7 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
         // Before the set is taken in: a worker that is busy already may then find a new volume that it names.
         host.pools.tell_volumes(volumes);
         host.pools.tell_backups(backups);
+        host.level.send_replace(set.level);
         host.pools.catalogs.send_replace(std::mem::take(&mut set.catalogs));
     }
     match host.vms.take_in(set, id) {
@@ -238,9 +239,13 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
 }
 
 fn samples(measured: &mut watch::Receiver<Measured>) -> Option<Up> {
-    let (at_ms, samples) = measured.borrow_and_update().clone();
-    let samples: Vec<v1::Sample> = samples.into_iter().map(Into::into).collect();
-    (!samples.is_empty()).then_some(Up::Samples(v1::Samples { samples, at_ms }))
+    let Measured { at_ms, samples, traffic, machine } = measured.borrow_and_update().clone();
+    if samples.is_empty() && machine.is_none() {
+        return None;
+    }
+    let samples = samples.into_iter().map(Into::into).collect();
+    let traffic = traffic.into_iter().map(Into::into).collect();
+    Some(Up::Samples(v1::Samples { samples, at_ms, traffic, host: machine.map(Into::into) }))
 }
 
 /// The present capabilities of this host, if they differ from those that are `known`.

@@ -66,7 +66,7 @@ impl Fleet for Fake {
         let mut chunks: Vec<_> = rest
             .chunks(CHUNK_BYTES)
             .take(breaks)
-            .map(|data| Ok(v1::BlobChunk { data: data.to_vec() }))
+            .map(|data| Ok(v1::BlobChunk { data: data.to_vec(), part: None }))
             .collect();
         if chunks.len() < rest.len().div_ceil(CHUNK_BYTES) {
             chunks.push(Err(Status::unavailable("the line broke")));

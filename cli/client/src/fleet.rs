@@ -177,6 +177,16 @@ impl Fleet {
         self.until_answered(async |channel| call(client(channel)).await).await
     }
 
+    /// Like [`Fleet::call`], for the service `Monitor`: loads and their history.
+    pub async fn monitor<T, F>(&self, call: F) -> Result<T, Fault>
+    where
+        F: AsyncFn(
+            v1::monitor_client::MonitorClient<AuthorizedChannel>,
+        ) -> Result<tonic::Response<T>, tonic::Status>,
+    {
+        self.until_answered(async |channel| call(v1::monitor_client::MonitorClient::new(channel)).await).await
+    }
+
     /// Like [`Fleet::call`], for the service `Access`: logins, passwords, API tokens and the audit log.
     pub async fn access<T, F>(&self, call: F) -> Result<T, Fault>
     where

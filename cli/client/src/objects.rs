@@ -59,7 +59,10 @@ impl Fleet {
 
     /// Returns the requested objects, page by page. If the other pages of that revision are not available any more, because another
     /// controller answers, the list is started again.
-    pub async fn select(&self, ask: v1::ListRequest) -> Result<Listed, Fault> {
+    pub async fn select(&self, mut ask: v1::ListRequest) -> Result<Listed, Fault> {
+        // A controller of an older release ignores these fields. That shows in the missing total.
+        ask.totals |= ask.offset > 0
+            || [&ask.search, &ask.phase, &ask.project, &ask.sort].iter().any(|text| !text.is_empty());
         let most = usize::try_from(ask.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let (mut request, mut objects, mut begun) = (ask.clone(), Vec::new(), 1);
         loop {
@@ -70,6 +73,11 @@ impl Fleet {
                 }
                 page => page?,
             };
+            if ask.totals && page.total.is_none() {
+                let message =
+                    "the controller has an older release, which cannot search or sort lists: upgrade it";
+                return Err(Fault::new(ErrorCode::Unsupported, message));
+            }
             for object in page.objects {
                 objects.push(Object::try_from(object)?);
             }

@@ -45,7 +45,7 @@ pub struct SpeedArgs {
     pub bandwidth_mib_s: u64,
 }
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct ListArgs {
     /// Only objects with these labels: a=b, a!=b, 'a in (b,c)', a, '!a'; separate several with commas
     #[arg(long, short = 'l', default_value = "", hide_default_value = true)]
@@ -53,6 +53,24 @@ pub struct ListArgs {
     /// Only objects with these field values, as in status.phase=Running
     #[arg(long, default_value = "", hide_default_value = true)]
     pub field_selector: String,
+    /// Only objects with all these words in their name, labels or main fields, such as host and addresses
+    #[arg(
+        long,
+        value_name = "WORDS",
+        default_value = "",
+        hide_default_value = true,
+        conflicts_with = "watch"
+    )]
+    pub search: String,
+    /// Sort by name, created, phase, project, host, cpus or memory; with - in front, in reverse
+    #[arg(
+        long,
+        value_name = "KEY",
+        default_value = "",
+        hide_default_value = true,
+        allow_hyphen_values = true
+    )]
+    pub sort: String,
     /// Maximum number of objects to list; 0 for all
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: u32,

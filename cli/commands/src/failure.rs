@@ -1,6 +1,7 @@
 //! Errors of commands, with their exit statuses.
 
 use dunlin_client::{ContextError, Error as ClientError};
+use dunlin_drivers::import::ImportError;
 use dunlin_model::{ErrorCode, Fault, Invalid};
 use dunlin_pki::{FileError, PkiError};
 use thiserror::Error;
@@ -110,6 +111,15 @@ impl From<ClientError> for Failure {
             missed @ (ClientError::Missed { .. } | ClientError::Late { .. }) => {
                 Self::Wait(missed.to_string())
             }
+        }
+    }
+}
+
+impl From<ImportError> for Failure {
+    fn from(error: ImportError) -> Self {
+        match error {
+            ImportError::Invalid(invalid) => invalid.into(),
+            ImportError::Io { what, source } => Self::Io { what, source },
         }
     }
 }

@@ -51,6 +51,12 @@ pub(crate) struct DaemonArgs {
     /// Claim that lists the groups of a user
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     pub(crate) oidc_groups_claim: String,
+    /// Your own certificate for browsers, with its chain, as PEM; it is served under its DNS names, and read again when it changes
+    #[arg(long, value_name = "FILE", requires = "public_key")]
+    pub(crate) public_certificate: Option<PathBuf>,
+    /// Private key of that certificate, as PEM
+    #[arg(long, value_name = "FILE", requires = "public_certificate")]
+    pub(crate) public_key: Option<PathBuf>,
     /// Controllers of the cluster to join, when joining with a token
     #[arg(long = "controller", value_name = "URL")]
     pub(crate) controllers: Vec<String>,

@@ -45,6 +45,10 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
                 groups_claim: args.oidc_groups_claim,
             }
         }),
+        public_certificate: args
+            .public_certificate
+            .zip(args.public_key)
+            .map(|(chain, key)| dunlin_pki::PublicFiles { chain, key }),
         timers: dunlin_controller::Timers::default(),
         snapshots: dunlin_controller::SnapshotPolicy::default(),
         level: Level(args.level),

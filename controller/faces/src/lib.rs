@@ -10,15 +10,14 @@ use std::sync::Arc;
 
 use axum::Router;
 
-use dunlin_grpc::Peers;
 use dunlin_rest as rest;
 use dunlin_service::calls::Node;
 use dunlin_session::Gate;
 pub use {dunlin_front as front, dunlin_grpc as grpc};
 
 /// All services of a controller, for one port.
-pub fn router(node: &Arc<Node>, peers: &Arc<Peers>) -> Router {
-    let grpc = grpc::services(node, peers).add_service(Gate::service(Arc::clone(node)));
+pub fn router(node: &Arc<Node>) -> Router {
+    let grpc = grpc::services(node).add_service(Gate::service(Arc::clone(node)));
     let grpc = grpc.prepare().into_axum_router().layer(axum::middleware::from_fn(grpc::refuse_excess));
     let router = rest::fallback(grpc.merge(rest::router(node)));
     // Added last, so that it is in front of all of them.

@@ -86,6 +86,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             | Object::Binding(_)
             | Object::Cluster(_)
             | Object::Event(_)
+            | Object::Notifier(_)
             | Object::Project(_)
             | Object::Recommendation(_)
             | Object::Role(_)

@@ -37,8 +37,20 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
     let volumes = volume_names::use_host_names(state, (&mut assignments, &mut acts), volumes);
     let (generation, backups) = (state.revision(), backup::places(state, &assignments));
     let catalogs = catalog::marks(state, host);
-    let lease = lease(state, host);
-    Some(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, lease })
+    let (lease, level) = (lease(state, host), state.level());
+    Some(DesiredSet {
+        host,
+        generation,
+        assignments,
+        acts,
+        images,
+        pools,
+        volumes,
+        backups,
+        catalogs,
+        lease,
+        level,
+    })
 }
 
 fn lease(state: &State, host: HostId) -> Option<LeaseOrder> {
@@ -67,6 +79,7 @@ pub fn is_news(state: &State, sent: &DesiredSet, new: &DesiredSet) -> bool {
         || sent.backups != new.backups
         || sent.catalogs != new.catalogs
         || sent.lease != new.lease
+        || sent.level != new.level
         || new.assignments.iter().any(|one| written(one.vm))
 }
 

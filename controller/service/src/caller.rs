@@ -30,6 +30,8 @@ pub enum Via {
     Certificate,
     Socket,
     Token,
+    /// A workflow acts for whoever has started it.
+    Task,
     Nothing,
 }
 
@@ -39,6 +41,7 @@ impl Via {
             Self::Certificate => "certificate",
             Self::Socket => "socket",
             Self::Token => "token",
+            Self::Task => "task",
             Self::Nothing => "nothing",
         }
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use dunlin_model::cluster::Controller;
 use dunlin_model::{ControllerId, Invalid, Level, Name, Secret};
-use dunlin_pki::Clock;
+use dunlin_pki::{Clock, PublicFiles};
 
 use crate::login::ProviderConfig;
 use dunlin_raft::{Member, SnapshotPolicy, Timers};
@@ -58,6 +58,8 @@ pub struct Config {
     pub clock: Clock,
     /// The identity provider through which users may log in, if any.
     pub provider: Option<ProviderConfig>,
+    /// An operator's own certificate, for browsers that use one of its names.
+    pub public_certificate: Option<PublicFiles>,
     /// Intervals of heartbeats and elections.
     pub timers: Timers,
     /// When the log is compacted to a snapshot.
@@ -84,6 +86,7 @@ impl Config {
             join_at: Vec::new(),
             clock: Clock::system(),
             provider: None,
+            public_certificate: None,
             timers: Timers::default(),
             snapshots: SnapshotPolicy::default(),
             level: Level::NEWEST,

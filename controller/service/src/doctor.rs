@@ -6,6 +6,7 @@ mod clocks;
 mod controllers;
 mod ha;
 mod hosts;
+mod notifiers;
 mod pools;
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,11 @@ mod vms;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ControllerId, HostId, Level, Timestamp};
 use dunlin_state::State;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 13] = [
+const CHECKS: [(&str, &str); 14] = [
     ("quorum", "every controller answers, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the disks of the log are fast enough"),
@@ -30,10 +33,12 @@ const CHECKS: [(&str, &str); 13] = [
     ("address", "no MAC address is used twice on one network"),
     ("pool", "storage pools are where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
+    ("notifier", "no notifier fails to deliver its events"),
 ];
 
 /// How bad a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum Grade {
     Error,
     Warning,
@@ -41,7 +46,7 @@ pub enum Grade {
 }
 
 /// What a check has found.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub struct Finding {
     pub grade: Grade,
     pub check: &'static str,
@@ -80,6 +85,8 @@ pub struct ControllerReport {
     pub audit_trouble: String,
     pub free_bytes: u64,
     pub certificate: Option<Timestamp>,
+    /// When the operator's own certificate ends.
+    pub public_certificate: Option<Timestamp>,
     /// On the leader: the sessions of the agents.
     pub hosts: Vec<HostReport>,
 }
@@ -112,6 +119,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     ha::high_availability(state, now, &mut found);
     addresses::addresses(state, &mut found);
     pools::pools(state, &mut found);
+    notifiers::notifiers(state, &mut found);
     for (check, fine) in CHECKS {
         if !found.iter().any(|finding: &Finding| finding.check == check) {
             found.push(Finding {

@@ -63,6 +63,8 @@ pub fn blob(error: &BlobError) -> Fault {
         BlobError::TooLarge { .. } | BlobError::Empty | BlobError::Mismatch { .. } => {
             ErrorCode::InvalidArgument
         }
+        BlobError::Incomplete(_) | BlobError::Gap { .. } => ErrorCode::WrongState,
+        BlobError::Busy => ErrorCode::Unavailable,
         BlobError::Absent(_) => ErrorCode::NotFound,
         BlobError::Io { .. } => ErrorCode::Internal,
     };

@@ -26,6 +26,7 @@ pub mod hosts;
 pub mod login;
 pub mod metrics;
 pub mod mint;
+pub mod notify;
 pub mod trust;
 
 #[cfg(test)]

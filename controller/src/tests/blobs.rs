@@ -25,7 +25,7 @@ pub(super) async fn create_disk_image(cluster: &Cluster, disk_bytes: u64) -> Obj
     let mut data = vec![0; 512];
     data[..4].copy_from_slice(b"QFI\xfb");
     data[24..32].copy_from_slice(&disk_bytes.to_be_bytes());
-    let sent = cluster.client(1).upload_blob(tokio_stream::iter([v1::BlobChunk { data }])).await;
+    let sent = cluster.client(1).upload_blob(tokio_stream::iter([v1::BlobChunk { data, part: None }])).await;
     let stored = sent.unwrap().into_inner();
     let mut request = image("disk", &stored.sha256, stored.size_bytes);
     let object = request.object.as_mut().unwrap();
@@ -63,7 +63,8 @@ async fn an_image_is_held_by_a_majority_before_it_exists() {
     assert_eq!(found, ErrorCode::InvalidArgument);
     assert!(message.starts_with("spec.sha256: "), "{message}");
 
-    let chunks: Vec<_> = bytes.chunks(100_000).map(|data| v1::BlobChunk { data: data.to_vec() }).collect();
+    let chunks: Vec<_> =
+        bytes.chunks(100_000).map(|data| v1::BlobChunk { data: data.to_vec(), part: None }).collect();
     let stored = cluster.client(follower).upload_blob(tokio_stream::iter(chunks)).await.unwrap().into_inner();
     assert_eq!(stored.size_bytes, bytes.len() as u64);
     let holders = || {

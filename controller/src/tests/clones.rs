@@ -73,7 +73,7 @@ async fn a_copy_is_a_vm_of_its_own() {
     assert!(message.starts_with("disks[vda]: is missing"), "{message}");
     ok(client.clone_vm(v1::CloneVmRequest { dry_run: true, ..clone("late", BTreeMap::new()) }).await);
 
-    let bytes = tokio_stream::iter([v1::BlobChunk { data: vec![7; 4096] }]);
+    let bytes = tokio_stream::iter([v1::BlobChunk { data: vec![7; 4096], part: None }]);
     let blob = client.upload_blob(bytes).await.unwrap().into_inner();
     ok(client.create(image("copy", &blob.sha256, blob.size_bytes)).await);
     let from = ClonedDisk { image: "copy".parse().unwrap(), size_mib: None };

@@ -2,6 +2,8 @@
 
 mod images;
 mod site;
+mod templates;
+mod uploads;
 mod walk;
 mod watches;
 

@@ -28,7 +28,7 @@ impl Reply {
         self.headers.get(name).map(|value| value.to_str().unwrap()).unwrap_or_default()
     }
 
-    fn is(&self, status: u16, code: ErrorCode) -> &str {
+    pub(super) fn is(&self, status: u16, code: ErrorCode) -> &str {
         assert_eq!(
             (self.status.as_u16(), self.body["code"].as_str()),
             (status, Some(code.as_str())),
@@ -92,7 +92,7 @@ impl Http {
         self.send(Method::GET, path, &[], None).await
     }
 
-    async fn post(&self, path: &str, body: Value) -> Reply {
+    pub(super) async fn post(&self, path: &str, body: Value) -> Reply {
         self.send(Method::POST, path, &[], Some(body)).await
     }
 

@@ -54,7 +54,12 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::MoveDisk { .. }
         | Act::DrainPool { .. }
         | Act::Power { .. }
-        | Act::ConfirmOff => {
+        | Act::ConfirmOff
+        | Act::Clone(_)
+        | Act::CreateTemplate(_)
+        | Act::CreateImage(_)
+        | Act::ImportImage(_)
+        | Act::CopyVolume(_) => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";
             return Err(Invalid::new("spec.act", problem, allowed).into());

@@ -12,7 +12,7 @@ use crate::command::{Command, Stamp, TrustChange, Write};
 use crate::draft::Draft;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
-    migration, plain, pool, recommendation, recovery, rights, sweep, token, vm, volume,
+    migration, notifier, plain, pool, recommendation, recovery, rights, sweep, token, vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -88,9 +88,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
         Command::SetCapabilities { host, session, capabilities } => {
-            host::set_capabilities(draft, *host, *session, capabilities)?;
-            note_pools(draft, *host);
-            Ok(())
+            host::set_capabilities(draft, *host, *session, capabilities).map(|()| note_pools(draft, *host))
         }
         Command::Strangers { host, session, found } => {
             host::note_unknown_guests(draft, *host, *session, found)
@@ -107,6 +105,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::FirmwareCopied(copied) => vm::firmware_copied(draft, copied),
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
+        Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),
         Command::Progress { task, phase, progress_percent, message, drain } => {
             let order = draft.state.order_of(*task);
             act::progress(draft, *task, *phase, *progress_percent, message, *drain)?;
@@ -130,6 +129,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::UploadEnded { volume, failure } => volume::end_upload(draft, *volume, failure),
         Command::ImageMeasured { image, disk_bytes } => image::measured(draft, *image, *disk_bytes),
         Command::PoolSearched { task, finds } => recovery::searched(draft, *task, finds),
+        Command::Notified { notifier, through } => notifier::delivered(draft, *notifier, *through),
+        Command::NotifyFailed { notifier, problem } => notifier::failed(draft, *notifier, problem),
         Command::Ha(change) => ha::change(draft, change),
         Command::Sweep => {
             sweep::sweep(draft);
@@ -204,6 +205,9 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         }
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
         Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
+        Write::WithImages { write, images } => {
+            dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))
+        }
         Write::SetPower { uid, power } => vm::set_power(draft, *uid, *power),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {
@@ -228,6 +232,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::CreateMigration { uid, name, spec } => migration::create(draft, *uid, name, spec),
         Write::CancelMigration { uid } => migration::cancel(draft, *uid),
         Write::CreateTask { uid, name, spec } => create_task(draft, *uid, name, spec),
+        Write::StartWorkflow { uid, name, spec, actor } => workflow::start(draft, (*uid, name), spec, actor),
         Write::CancelTask { uid } => act::cancel(draft, *uid),
         Write::DecideRecommendation { uid, approve, migration, name } => {
             recommendation::decide(draft, *uid, *approve, *migration, name)

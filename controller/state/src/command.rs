@@ -23,9 +23,11 @@ use dunlin_model::recovery::PoolFinds;
 use dunlin_model::snapshot::{SnapshotSize, SnapshotSpec};
 use dunlin_model::task::{DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Built, Halt, Power, SavedState, VmSpec};
+use dunlin_model::workflow::Actor;
 use dunlin_model::{
-    ApiTokenId, BackupId, ClusterId, Generation, HostId, ImageId, Incarnation, Labels, Level, MigrationId,
-    Name, PoolId, RecommendationId, Revision, Role, Shared, SnapshotId, TaskId, Timestamp, VmId, VolumeId,
+    ApiTokenId, BackupId, ClusterId, ErrorCode, EventId, Generation, HostId, ImageId, Incarnation, Labels,
+    Level, MigrationId, Name, NotifierId, PoolId, RecommendationId, Revision, Role, Shared, SnapshotId,
+    TaskId, Timestamp, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -109,6 +111,8 @@ pub enum Command {
         #[serde(default)]
         drain: Option<DrainProgress>,
     },
+    /// A workflow has failed, and has cleaned up.
+    WorkflowFailed { task: TaskId, code: ErrorCode, message: String },
     /// The balancer recommends to move a VM. Refused if the VM has moved, or has another open recommendation.
     Recommend { uid: RecommendationId, name: Name, spec: Box<RecommendationSpec> },
     /// An open recommendation is out of date.
@@ -142,6 +146,10 @@ pub enum Command {
     UploadEnded { volume: VolumeId, failure: String },
     /// The virtual size of the disk in an image, read from its data.
     ImageMeasured { image: ImageId, disk_bytes: u64 },
+    /// A notifier has delivered its events up to this one.
+    Notified { notifier: NotifierId, through: EventId },
+    /// A notifier could not deliver its events.
+    NotifyFailed { notifier: NotifierId, problem: String },
     /// A step of high availability.
     Ha(HaChange),
     /// Drops old ended migrations, tasks and recommendations, expired tokens and old idempotency keys, oldest first, down to their limits.
@@ -246,6 +254,13 @@ pub enum Write {
         name: Name,
         spec: TaskSpec,
     },
+    /// Starts a task that the leader carries out in further writes, with the rights of `actor`.
+    StartWorkflow {
+        uid: TaskId,
+        name: Name,
+        spec: TaskSpec,
+        actor: Actor,
+    },
     CancelTask {
         uid: TaskId,
     },
@@ -322,6 +337,11 @@ pub enum Write {
         /// `CreateVm` or `UpdateVm`.
         write: Box<Write>,
     },
+    /// Deletes a template, or one of its versions, and then those of these images that nothing uses.
+    WithImages {
+        write: Box<Write>,
+        images: Vec<ImageId>,
+    },
 }
 
 impl Write {
@@ -350,6 +370,7 @@ impl Write {
                 Level::SNAPSHOTS
             }
             Self::CreateTask { spec, .. } => spec.act.level(),
+            Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
             Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             Self::UpdateHost { resources, .. } if !resources.is_empty() => Level::RESOURCES,
@@ -496,6 +517,8 @@ impl Command {
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
+            Self::WorkflowFailed { .. } => Level::WORKFLOWS,
+            Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,
             Self::Ha(_) => Level::HIGH_AVAILABILITY,
             _ => Level::OLDEST,
         }

@@ -88,10 +88,25 @@ pub(crate) fn delete(draft: &mut Draft, uid: ImageId) -> Result<(), Rejected> {
         let message = format!("image {} is used by {named}{more}", image.metadata.name);
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
-    let message = draft.worded("it was deleted", "the name was given up");
-    draft.event(EventLevel::Normal, "ImageDeleted", &image, message);
-    draft.remove(Kind::Image, uid.0);
+    remove(draft, &image);
     Ok(())
+}
+
+fn remove(draft: &mut Draft, image: &Image) {
+    let message = draft.worded("it was deleted", "the name was given up");
+    draft.event(EventLevel::Normal, "ImageDeleted", image, message);
+    draft.remove(Kind::Image, image.metadata.uid.0);
+}
+
+/// Deletes those of the images that still exist and that nothing uses.
+pub(crate) fn delete_unused(draft: &mut Draft, uids: &[ImageId]) {
+    for uid in uids {
+        if let Some(image) =
+            draft.state.image(*uid).filter(|image| users(draft.state, image).is_empty()).cloned()
+        {
+            remove(draft, &image);
+        }
+    }
 }
 
 /// What needs an image, in words. Disks that were made from it long ago count too: quotas take their size from the image,

@@ -110,7 +110,9 @@ pub fn hash(write: &Write) -> u64 {
         Write::CloneVm { new, .. } => forget_minted(new),
         Write::CreateImage { uid, .. } => uid.0 = Uuid::nil(),
         Write::CreateMigration { uid, name, .. } => (uid.0, *name) = (Uuid::nil(), minted()),
-        Write::CreateTask { uid, name, .. } => (uid.0, *name) = (Uuid::nil(), minted()),
+        Write::CreateTask { uid, name, .. } | Write::StartWorkflow { uid, name, .. } => {
+            (uid.0, *name) = (Uuid::nil(), minted());
+        }
         Write::CreateSnapshot { uid, task, task_name, .. } => {
             (uid.0, task.0, *task_name) = (Uuid::nil(), Uuid::nil(), minted());
         }

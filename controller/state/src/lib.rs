@@ -28,6 +28,7 @@ pub mod invariant;
 pub mod keys;
 pub mod migration;
 pub mod near;
+pub mod notifier;
 mod own_names;
 pub mod owners;
 pub mod plain;
@@ -54,6 +55,7 @@ mod usage;
 pub mod vm;
 mod volume;
 pub mod volume_names;
+mod workflow;
 
 pub use apply::{Outcome, apply, reaches, readable};
 pub use changes::{Change, Compacted};

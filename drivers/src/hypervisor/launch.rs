@@ -36,6 +36,8 @@ pub struct Launch {
     pub nics: Vec<LaunchNic>,
     /// On which ports its devices have to be, as in [`Guest::layout`](super::Guest::layout). `None`: the driver chooses.
     pub layout: Option<String>,
+    /// A guest that boots with a display may get a tablet, by which its pointer follows that of a viewer.
+    pub offers_tablet: bool,
     /// Where its memory comes from.
     pub mode: LaunchMode,
     /// Start with stopped vCPUs. `Incoming` always does.

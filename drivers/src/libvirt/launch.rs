@@ -259,6 +259,7 @@ mod tests {
             initrd: None,
             nics: Vec::new(),
             layout: None,
+            offers_tablet: false,
             mode: LaunchMode::Boot,
             paused: false,
         }

@@ -14,6 +14,7 @@
 pub mod client;
 mod console;
 mod destination;
+mod display;
 mod foreign;
 mod guests;
 mod launch;
@@ -50,7 +51,9 @@ use self::record::GuestFiles;
 use self::wire::fault;
 use crate::DriverError;
 use crate::error::DriverErrorKind;
-use crate::hypervisor::{DriverResult, Foreign, Guest, Hypervisor, Launch, Notice, Presence, Run, Terms};
+use crate::hypervisor::{
+    DriverResult, Duplex, Foreign, Guest, Hypervisor, Launch, Notice, Presence, Run, Terms,
+};
 
 /// Which daemon to use, and where the driver keeps its files.
 #[derive(Clone, Debug)]
@@ -288,6 +291,10 @@ impl Hypervisor for Libvirt {
         let guests = Arc::clone(&self.site.guests);
         let trimmed = tokio::task::spawn_blocking(move || guests.files.trim()).await;
         trimmed.expect("trimming does not panic").map_err(|e| fail_io("trim_logs", &e))
+    }
+
+    async fn display(&self, vm: VmId) -> DriverResult<Box<dyn Duplex>> {
+        display::connect(&self.site, vm).await
     }
 
     fn console(&self, vm: VmId) -> DriverResult<(PathBuf, PathBuf)> {

@@ -55,6 +55,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
+        offers_tablet: false,
         mode: LaunchMode::Boot,
         paused: false,
     }

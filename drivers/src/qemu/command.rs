@@ -141,6 +141,11 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
         // What it does when it runs out is a reset by default.
         words.pair("-device", "i6300esb");
     }
+    if host.ports.tablet {
+        // Last, so that the other devices keep their addresses. USB, because every guest has a driver for it.
+        words.pair("-device", "qemu-xhci,id=usb");
+        words.pair("-device", "usb-tablet,bus=usb.0");
+    }
     if launch.mode != LaunchMode::Boot {
         words.pair("-incoming", "defer");
     }

@@ -23,6 +23,7 @@ fn launch() -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
+        offers_tablet: false,
         mode: LaunchMode::Boot,
         paused: false,
     }

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::error::DriverErrorKind;
 use crate::hypervisor::{
-    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Foreign, Guest, Hypervisor, Launch, LaunchDisk,
-    Notice, OnPercent, Run, SnapshotDisk, SnapshotParts, SnapshotSource, Terms,
+    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Duplex, Foreign, Guest, Hypervisor, Launch,
+    LaunchDisk, Notice, OnPercent, Run, SnapshotDisk, SnapshotParts, SnapshotSource, Terms,
 };
 use crate::logs;
 use crate::nbd::{Changes, NbdDisk};
@@ -227,6 +227,13 @@ impl Hypervisor for Qemu {
         match self.ask(vm, Verb::Screenshot, VERB_DEADLINE).await? {
             Answer::Picture(png) => Ok(png),
             _ => Err(another("screenshot")),
+        }
+    }
+
+    async fn display(&self, vm: VmId) -> DriverResult<Box<dyn Duplex>> {
+        match self.ask(vm, Verb::Display, VERB_DEADLINE).await? {
+            Answer::Display(stream) => Ok(Box::new(stream)),
+            _ => Err(another("display")),
         }
     }
 

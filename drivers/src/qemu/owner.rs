@@ -199,6 +199,7 @@ impl Owner {
             Verb::Release => self.release().await.map(|()| Answer::Done),
             Verb::Listens(_) => self.listens().await,
             Verb::Screenshot => self.screenshot().await.map(Answer::Picture),
+            Verb::Display => self.connect_display().await.map(Answer::Display),
             Verb::Adjust(adjustment) => self.adjust(&adjustment).await,
             Verb::MoveDisk(from, to, max_mib_s) => self.move_disk(&from, &to, max_mib_s).await,
             Verb::HoldForDisk => self.hold_for_disk().await,

@@ -10,7 +10,7 @@ use dunlin_model::vm::built::LAYOUT_MAX;
 use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel};
 use serde::{Deserialize, Serialize};
 
-use crate::hypervisor::{DeviceName, Launch};
+use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
 /// Number of free ports. Without KVM each one makes the boot 25 ms longer, and with KVM it costs next to nothing.
 const SPARE: u32 = 4;
@@ -44,6 +44,9 @@ pub(super) struct PciPorts {
     /// The machine has [`ISA_PANIC`] in place of [`PCI_PANIC`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) isa_panic: bool,
+    /// The machine has a USB controller with a tablet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) tablet: bool,
 }
 
 /// A device in a port.
@@ -105,7 +108,10 @@ impl PciPorts {
         let wanted = u32::try_from(keys.len()).unwrap_or(u32::MAX).saturating_add(SPARE);
         let ports = wanted.min(most(machine));
         let taken = keys.into_iter().zip(0..ports).map(|(key, port)| (key, PciDevice { port, node: None }));
-        Self { ports, taken: taken.collect(), ..Self::default() }
+        // Memory that comes without a layout is that of a machine without a tablet.
+        let boots_with_display = launch.mode == LaunchMode::Boot && launch.spec.vnc.is_some();
+        let tablet = launch.offers_tablet && boots_with_display && machine != MachineType::Microvm;
+        Self { ports, taken: taken.collect(), tablet, ..Self::default() }
     }
 
     /// A free port.
@@ -118,7 +124,7 @@ impl PciPorts {
         let taken = self.taken.iter();
         let taken = taken.map(|(key, device)| (key.clone(), PciDevice { node: None, ..device.clone() }));
         let told = Self { taken: taken.collect(), ..self.clone() };
-        (self.moved || self.board.is_some() || self.isa_panic)
+        (self.moved || self.board.is_some() || self.isa_panic || self.tablet)
             .then(|| serde_json::to_string(&told).expect("strings and numbers"))
     }
 }

@@ -50,6 +50,7 @@ pub(super) enum Verb {
     /// Whether a guest agent has opened its channel. The text is the verb that needs to know.
     Listens(&'static str),
     Screenshot,
+    Display,
     Adjust(Adjustment),
     /// The last value is the maximum speed, MiB/s; 0 is no limit.
     MoveDisk(PathBuf, Box<LaunchDisk>, u64),
@@ -112,6 +113,7 @@ impl Verb {
             Self::Release => "release",
             Self::Listens(verb) => verb,
             Self::Screenshot => "screenshot",
+            Self::Display => "display",
             Self::Adjust(_) => "adjust",
             Self::MoveDisk(..) => "move_disk",
             Self::HoldForDisk => "hold_for_disk",
@@ -133,6 +135,8 @@ pub(super) enum Answer {
     /// The process does not have the disk open that the verb is about.
     NotOpen,
     Picture(Vec<u8>),
+    /// A connection to the VNC server.
+    Display(tokio::net::UnixStream),
     /// A connection to an NBD server with the disk.
     Served(UnixStream),
 }

@@ -52,6 +52,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: Some(initrd),
         nics: Vec::new(),
         layout: None,
+        offers_tablet: false,
         mode: LaunchMode::Boot,
         paused: false,
     }

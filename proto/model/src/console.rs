@@ -1,6 +1,6 @@
-//! The serial console of a VM: how it is opened, and positions in its log.
+//! The consoles of a VM: how they are opened, and positions in the log of the serial one.
 
-/// How a serial console is opened.
+/// Which console is opened, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsoleMode {
     /// Connected to the guest, for input and output.
@@ -9,6 +9,16 @@ pub enum ConsoleMode {
     Log,
     /// Read the log, and then follow new output.
     LogFollow,
+    /// Connected to the display. The data are those of the VNC protocol (RFC 6143).
+    Display,
+}
+
+impl ConsoleMode {
+    /// Whether the client is connected to a running guest, and can send input to it.
+    #[must_use]
+    pub const fn takes_input(self) -> bool {
+        matches!(self, Self::Interactive | Self::Display)
+    }
 }
 
 /// A position in the log of a serial console. Each host that the VM was on has a log of its own.

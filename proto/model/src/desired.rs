@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::Level;
 use crate::backup::BackupOrder;
 use crate::capabilities::DriverName;
 use crate::ha::lease::{GuestLease, LeaseOrder};
@@ -55,6 +56,9 @@ pub struct DesiredSet {
     /// The lease that the host is to renew. None below feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseOrder>,
+    /// The feature level of the cluster. Leaders before release 0.4 do not send it.
+    #[serde(default, skip_serializing_if = "Level::is_oldest")]
+    pub level: Level,
 }
 
 /// A mark for a set of objects. It changes when an object is added, changed or removed.

@@ -21,7 +21,8 @@ pub const IMAGE_BYTES_MAX: u64 = 2 << 40;
 pub struct ImageSpec {
     /// Format of the image.
     pub format: ImageFormat,
-    /// SHA-256 of the imported file, or of the copy of a disk, 64 lower-case hex digits.
+    /// SHA-256 of the imported file, or of the copy of a disk, 64 lower-case hex digits. Random for an image that a clone has made
+    /// in a storage pool.
     pub sha256: String,
     /// Size, bytes.
     pub size_bytes: u64,

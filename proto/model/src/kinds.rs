@@ -135,6 +135,9 @@ macro_rules! kinds {
                     since: Level::TEMPLATES,
                     ..PLAIN
                 };
+            /// Sends events to a webhook or by mail.
+            plain Notifier NotifierId $crate::notifier::Notifier [notifier notifier_named notifiers]
+                Facts { path: "notifiers", since: Level::NOTIFIERS, ..PLAIN };
         }
     };
 }

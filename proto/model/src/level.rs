@@ -11,8 +11,8 @@
 //!   idempotency keys for each caller, storage pools, volumes, backups, clones and templates of VMs, moving disks to other storage, linked
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
 //! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, kept disks in
-//!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, and high
-//!   availability.
+//!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, high
+//!   availability, tablets, notifiers, and tasks that make clones, templates and images.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -163,6 +163,15 @@ impl Level {
     pub const PROBLEM_KINDS: Self = Self(4);
     /// VMs can be highly available and have a watchdog device; hosts have leases and BMCs.
     pub const HIGH_AVAILABILITY: Self = Self(4);
+    /// Agents connect clients to displays; for that the level of the agent counts. Guests that boot with a display get a tablet, which a
+    /// destination of an older release would leave out.
+    pub const DISPLAYS: Self = Self(4);
+    /// Events are sent by webhook and by mail.
+    pub const NOTIFIERS: Self = Self(4);
+    /// Tasks of the leader make clones, templates, images and copies of volumes. Roles can have the verb `fetch`.
+    pub const WORKFLOWS: Self = Self(4);
+    /// Uploads need no hash beforehand, and those to the controllers can be continued.
+    pub const RESUMABLE_UPLOADS: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -118,6 +118,12 @@ impl Object {
         each!(self, object => object.metadata.revision)
     }
 
+    /// When the object was created.
+    #[must_use]
+    pub fn created(&self) -> crate::Timestamp {
+        each!(self, object => object.metadata.created)
+    }
+
     /// Sets the revision.
     pub fn set_revision(&mut self, revision: Revision) {
         each!(self, object => object.metadata.revision = revision);
@@ -141,6 +147,11 @@ impl Object {
             Self::Project(project) => project.spec.level(),
             Self::Pool(pool) => pool.spec.level(),
             Self::Backup(backup) => backup.spec.level(),
+            Self::Volume(volume)
+                if volume.spec.upload.as_ref().is_some_and(|file| file.sha256.is_empty()) =>
+            {
+                Level::RESUMABLE_UPLOADS
+            }
             Self::Host(host) if host.spec.bmc.is_some() => Level::HIGH_AVAILABILITY,
             Self::Cluster(cluster) if !cluster.spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             _ => Level::OLDEST,
@@ -195,6 +206,7 @@ impl Object {
                     *password = Secret::new(Secret::REDACTED);
                 }
             }
+            Self::Notifier(notifier) => notifier.spec.redact(),
             Self::Host(host) => {
                 host.spec.bmc.iter_mut().for_each(|bmc| bmc.password = Secret::new(Secret::REDACTED));
             }

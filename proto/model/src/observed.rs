@@ -211,7 +211,7 @@ pub enum SendState {
 }
 
 /// Progress of the copy in a migration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct SendProgress {
     /// Memory that has yet to be sent, bytes.
     pub remaining_bytes: u64,

@@ -179,11 +179,12 @@ impl Nic {
 }
 
 impl RoleSpec {
-    /// A rule that is left without kinds is removed, because roles cannot have such a rule.
+    /// A rule that is left without kinds or verbs is removed, because roles cannot have such a rule.
     fn lower(&mut self, level: Level) {
         let known = |rule: &mut RoleRule| {
             rule.kinds.retain(|kind| kind.facts().since <= level);
-            rule.any_kind || !rule.kinds.is_empty()
+            rule.verbs.retain(|verb| verb.since() <= level);
+            !rule.verbs.is_empty() && (rule.any_kind || !rule.kinds.is_empty())
         };
         self.rules.retain_mut(known);
     }

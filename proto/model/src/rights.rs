@@ -54,13 +54,15 @@ pub enum Verb {
     Exec,
     /// Read the audit log, which belongs to the Cluster.
     Audit,
+    /// Have a Host fetch a URL, which may be one that only hosts can reach. Only counts in the whole cluster.
+    Fetch,
     /// All verbs, including future ones.
     Any,
 }
 
 impl Verb {
     /// Every verb that an operation can need. [`Verb::Any`] can only be granted.
-    pub const NEEDED: [Self; 8] = [
+    pub const NEEDED: [Self; 9] = [
         Self::Read,
         Self::Create,
         Self::Update,
@@ -69,7 +71,18 @@ impl Verb {
         Self::Console,
         Self::Exec,
         Self::Audit,
+        Self::Fetch,
     ];
+
+    /// The first feature level that has the verb.
+    #[must_use]
+    pub const fn since(self) -> Level {
+        match self {
+            Self::Exec => Level::GUEST_AGENT,
+            Self::Fetch => Level::WORKFLOWS,
+            _ => Level::OLDEST,
+        }
+    }
 
     /// The verb as text.
     #[must_use]
@@ -83,6 +96,7 @@ impl Verb {
             Self::Console => "console",
             Self::Exec => "exec",
             Self::Audit => "audit",
+            Self::Fetch => "fetch",
             Self::Any => "any",
         }
     }
@@ -99,7 +113,7 @@ impl FromStr for Verb {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let mut all = Self::NEEDED.into_iter().chain([Self::Any]);
-        let allowed = "read, create, update, delete, operate, console, exec, audit or any";
+        let allowed = "read, create, update, delete, operate, console, exec, audit, fetch or any";
         all.find(|verb| verb.as_str() == text)
             .ok_or_else(|| Invalid::new("verb", format!("{text:?} is not a verb"), allowed))
     }
@@ -154,6 +168,18 @@ pub struct RoleRule {
     /// They are allowed on all kinds, including future ones; `kinds` is then empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub any_kind: bool,
+}
+
+/// The verbs that somebody may use on the objects of one kind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Right {
+    /// The project in which they are allowed. None: in the whole cluster, and so in every project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// The kind of the objects.
+    pub kind: Kind,
+    /// The allowed verbs.
+    pub verbs: Vec<Verb>,
 }
 
 /// State of a role.
@@ -225,9 +251,9 @@ impl RoleSpec {
     /// The lowest feature level at which every controller and agent can read this role.
     #[must_use]
     pub fn level(&self) -> Level {
-        let exec = self.rules.iter().any(|rule| rule.verbs.contains(&Verb::Exec));
+        let verbs = self.rules.iter().flat_map(|rule| &rule.verbs).map(|verb| verb.since());
         let kinds = self.rules.iter().flat_map(|rule| &rule.kinds).map(|kind| kind.facts().since);
-        exec.then_some(Level::GUEST_AGENT).into_iter().chain(kinds).max().unwrap_or_default()
+        verbs.chain(kinds).max().unwrap_or_default()
     }
 
     /// Refuses too many rules, and rules without verbs, or without either kinds or `any_kind`.

@@ -13,7 +13,8 @@ use uuid::Uuid;
 
 use crate::bmc::PowerAction;
 use crate::recovery::Recovery;
-use crate::{BackupId, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
+use crate::workflow::{Actor, ImageImport, NewClone, NewImage, NewTemplate, VolumeCopy};
+use crate::{BackupId, ErrorCode, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
 
 /// One task.
 pub type Task = Resource<TaskId, TaskSpec, TaskStatus>;
@@ -130,6 +131,16 @@ pub enum Act {
     },
     /// Declare that a host which is down is switched off. Its VMs on shared storage then start on other hosts.
     ConfirmOff,
+    /// Create a copy of the VM, with the data on its disks. The VM keeps running.
+    Clone(Shared<NewClone>),
+    /// Create a template from the VM, or the next version of one. The VM keeps running.
+    CreateTemplate(Shared<NewTemplate>),
+    /// Create an image from a disk of a snapshot of the VM.
+    CreateImage(Shared<NewImage>),
+    /// Have a host fetch a URL, and create an image from it: for the project, or a public one for the cluster.
+    ImportImage(Shared<ImageImport>),
+    /// Create a copy of the volume, with its data.
+    CopyVolume(Shared<VolumeCopy>),
 }
 
 impl Act {
@@ -157,6 +168,11 @@ impl Act {
             Self::Power { action: PowerAction::Off } => "power-off",
             Self::Power { action: PowerAction::Fence } => "fence",
             Self::ConfirmOff => "confirm-off",
+            Self::Clone(_) => "clone",
+            Self::CreateTemplate(_) => "create-template",
+            Self::CreateImage(_) => "create-image",
+            Self::ImportImage(_) => "import-image",
+            Self::CopyVolume(_) => "copy",
         }
     }
 
@@ -174,7 +190,41 @@ impl Act {
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
             Self::Power { .. } | Self::ConfirmOff => Level::HIGH_AVAILABILITY,
+            Self::Clone(_)
+            | Self::CreateTemplate(_)
+            | Self::CreateImage(_)
+            | Self::ImportImage(_)
+            | Self::CopyVolume(_) => Level::WORKFLOWS,
         }
+    }
+
+    /// Can the act be started on an object of this kind? If not, returns the kind that it is for.
+    pub fn applies_to(&self, kind: Kind) -> Result<(), Kind> {
+        let needed = match self {
+            Self::Drain | Self::Power { .. } | Self::ConfirmOff => Kind::Host,
+            Self::CheckBackups { .. } | Self::Reclaim | Self::DrainPool { .. } | Self::Recover { .. } => {
+                Kind::Pool
+            }
+            Self::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
+            Self::CopyVolume(_) => Kind::Volume,
+            Self::ImportImage(_) if kind == Kind::Cluster => Kind::Cluster,
+            Self::ImportImage(_) => Kind::Project,
+            _ => Kind::Vm,
+        };
+        if kind == needed { Ok(()) } else { Err(needed) }
+    }
+
+    /// Is it a [workflow](crate::workflow), whose steps are writes that the leader makes for a user?
+    #[must_use]
+    pub const fn is_workflow(&self) -> bool {
+        matches!(
+            self,
+            Self::Clone(_)
+                | Self::CreateTemplate(_)
+                | Self::CreateImage(_)
+                | Self::ImportImage(_)
+                | Self::CopyVolume(_)
+        )
     }
 
     /// Is the act about a VM's disks, so that it does not need a process? Then only a report of the host ends the task.
@@ -246,6 +296,12 @@ pub struct TaskStatus {
     /// Set for a reboot that starts a new process, because a change of the VM is pending.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cold: bool,
+    /// For a workflow: on whose behalf it acts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<Shared<Actor>>,
+    /// For a workflow that has failed: the code of its error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<ErrorCode>,
     /// When it started to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,

@@ -14,6 +14,7 @@ impl Wire<i32> for model::ConsoleMode {
             Self::Interactive => v1::ConsoleMode::Interactive,
             Self::Log => v1::ConsoleMode::Log,
             Self::LogFollow => v1::ConsoleMode::LogFollow,
+            Self::Display => v1::ConsoleMode::Display,
         };
         mode.into()
     }
@@ -23,6 +24,7 @@ impl Wire<i32> for model::ConsoleMode {
             Ok(v1::ConsoleMode::Interactive) => Ok(Self::Interactive),
             Ok(v1::ConsoleMode::Log) => Ok(Self::Log),
             Ok(v1::ConsoleMode::LogFollow) => Ok(Self::LogFollow),
+            Ok(v1::ConsoleMode::Display) => Ok(Self::Display),
             Err(_) => Err(refuse(number.to_string(), "a console mode")),
         }
     }
@@ -35,8 +37,12 @@ mod tests {
     /// Every mode is read back as it was written, and an unknown number is refused.
     #[test]
     fn modes_of_consoles() {
-        for mode in [model::ConsoleMode::Interactive, model::ConsoleMode::Log, model::ConsoleMode::LogFollow]
-        {
+        for mode in [
+            model::ConsoleMode::Interactive,
+            model::ConsoleMode::Log,
+            model::ConsoleMode::LogFollow,
+            model::ConsoleMode::Display,
+        ] {
             assert_eq!(model::ConsoleMode::from_wire(mode.to_wire()), Ok(mode));
         }
         let refused = read::<model::ConsoleMode, i32>(7, "open.mode").unwrap_err();

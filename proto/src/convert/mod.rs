@@ -16,7 +16,9 @@ mod guest;
 mod ha;
 mod host;
 mod identity;
+mod load;
 mod migration;
+mod notifier;
 mod object;
 mod pool;
 mod recovery;
@@ -28,6 +30,7 @@ mod task;
 mod template;
 mod vm;
 mod volume;
+mod workflow;
 
 use dunlin_model::Invalid;
 

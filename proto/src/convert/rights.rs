@@ -8,8 +8,9 @@ use dunlin_model::rights as model;
 use super::{Wire, missing, read, refuse};
 use crate::v1;
 
-choices!(Verb { Read, Create, Update, Delete, Operate, Console, Audit, Any, Exec });
+choices!(Verb { Read, Create, Update, Delete, Operate, Console, Audit, Any, Exec, Fetch });
 
+records!(Right { project, kind, verbs });
 records!([default] UserSpec { display_name, groups, disabled, vouched_by });
 
 records!([default] UserStatus { password_set as password_set_ms });

@@ -9,7 +9,7 @@ use dunlin_model::invalid::in_range;
 use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::{CpuList, Mac, NetworkDisk};
-use dunlin_model::{Invalid, Labels, Level, Name, Secret, Shared, Timestamp};
+use dunlin_model::{ErrorCode, Invalid, Labels, Level, Name, Secret, Shared, Timestamp};
 use uuid::Uuid;
 
 use super::{Wire, refuse};
@@ -85,7 +85,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(Name Mac CpuList NetworkDisk TimeOfDay Weekday);
+texts!(ErrorCode Name Mac CpuList NetworkDisk TimeOfDay Weekday);
 
 macro_rules! uids {
     ($(

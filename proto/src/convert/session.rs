@@ -30,7 +30,7 @@ records!(BackupPlace { uid, pool });
 
 records!(CatalogMark { count, newest });
 
-records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, lease }; |set| {
+records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, lease, level }; |set| {
     for (name, image) in &set.images {
         image.validate().map_err(|e| without_spec(e).under(&format!("images[{name}]")))?;
     }

@@ -26,6 +26,11 @@ oneofs!(Act in act {
     Recover "recover" { vms, rename, without_missing_disks, dry_run } as Recover,
     Power "power" { action } as OfPower,
     ConfirmOff "confirm_off",
+    Clone "clone" (new),
+    CreateTemplate "create_template" (new),
+    CreateImage "create_image" (new),
+    ImportImage "import_image" (new),
+    CopyVolume "copy_volume" (new),
 });
 
 records!([default] TaskStatus {
@@ -40,6 +45,8 @@ records!([default] TaskStatus {
     disk_move,
     recovery,
     cold,
+    actor,
+    code,
 });
 
 records!(DiskMove { from, handed_over, linked });

@@ -198,6 +198,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 volumes,
                 backups,
                 catalogs,
+                level: dunlin_model::Level::NEWEST,
             }
         })
         .boxed()

@@ -78,6 +78,8 @@ pub(crate) fn task() -> BoxedStrategy<Task> {
                 progress_percent,
                 cancel,
                 cold: !cancel,
+                actor: None,
+                code: cancel.then_some(dunlin_model::ErrorCode::NoCapacity),
                 message,
                 drain,
                 checked: checked.map(BackupId),

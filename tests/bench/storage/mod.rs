@@ -1,6 +1,7 @@
 //! Benchmarks of storage pools, compared with QEMU and libvirt using the same disks.
 
 pub(crate) mod disk_move;
+pub(crate) mod full_clone;
 pub(crate) mod incremental_backup;
 pub(crate) mod linked_clone;
 pub(crate) mod shared_migration;

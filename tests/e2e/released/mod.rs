@@ -18,12 +18,14 @@ fn released() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("released")
 }
 
-fn today() -> anyhow::Result<[(&'static str, Lines); 3]> {
+/// The lines of this version. With `rest_then`, the schemas of the REST API have only the names that are in those lines.
+fn today(rest_then: Option<&Lines>) -> anyhow::Result<[(&'static str, Lines); 3]> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let api = std::fs::read_to_string(root.join("docs/openapi.json"))?;
+    let api = serde_json::from_str(&std::fs::read_to_string(root.join("docs/openapi.json"))?)?;
+    let api = rest_then.map(|then| surface::with_names_of(then, &api)).unwrap_or(api);
     Ok([
         ("commands.txt", surface::commands(&fleet::binary()?)?),
-        ("rest.txt", surface::rest(&serde_json::from_str(&api)?)),
+        ("rest.txt", surface::rest(&api)),
         ("protobuf.txt", surface::protobuf(&root.join("proto/dunlin/v1"))?),
     ])
 }
@@ -32,11 +34,10 @@ fn today() -> anyhow::Result<[(&'static str, Lines); 3]> {
 /// more fields than before. With `DUNLIN_RELEASE=0.4` the current lines are written for that release.
 #[test]
 fn nothing_released_is_gone() -> anyhow::Result<()> {
-    let today = today()?;
     if let Some(name) = std::env::var_os("DUNLIN_RELEASE") {
         let folder = released().join(name);
         std::fs::create_dir_all(&folder)?;
-        for (file, lines) in &today {
+        for (file, lines) in &today(None)? {
             std::fs::write(
                 folder.join(file),
                 lines.iter().fold(String::new(), |all, line| all + line + "\n"),
@@ -47,10 +48,13 @@ fn nothing_released_is_gone() -> anyhow::Result<()> {
     for folder in std::fs::read_dir(released())? {
         let folder = folder?.path();
         let release = folder.file_name().context("a name")?.display().to_string();
-        for (file, lines) in &today {
+        let then = |file: &str| -> anyhow::Result<Lines> {
             let text =
                 std::fs::read_to_string(folder.join(file)).with_context(|| format!("{release}/{file}"))?;
-            for line in broken_promises(&text.lines().map(str::to_owned).collect(), lines) {
+            Ok(text.lines().map(str::to_owned).collect())
+        };
+        for (file, lines) in &today(Some(&then("rest.txt")?))? {
+            for line in broken_promises(&then(file)?, lines) {
                 writeln!(broken, "{release}/{file}: {line}")?;
             }
         }

@@ -1,5 +1,6 @@
 //! Describes what other programs can rely on in lines of text: one for each command, option, route, field, value and number.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -40,6 +41,34 @@ fn options(line: &str) -> Vec<&str> {
     let names =
         names.map(|word| word.split(['=', '[', '.']).next().unwrap_or_default().trim_end_matches(','));
     names.filter(|name| line.starts_with(' ') && name.len() > 1).collect()
+}
+
+/// The document without the names that a release did not have: references to them are replaced by what they refer to. Giving a schema a
+/// name changes no request and no answer.
+pub(super) fn with_names_of(release: &Lines, document: &Value) -> Value {
+    let known: BTreeSet<&str> =
+        release.iter().filter_map(|line| line.split([':', ' ', '.', '[', '{']).next()).collect();
+    let mut inlined = document.clone();
+    inline(&mut inlined, document, &known);
+    inlined
+}
+
+fn inline(value: &mut Value, document: &Value, known: &BTreeSet<&str>) {
+    // A kind was a constant wherever only one is allowed.
+    if value["$ref"] == "#/components/schemas/Kind" {
+        value["enum"] = document["components"]["schemas"]["Kind"]["enum"].clone();
+    }
+    let is_new = |path: &&str| {
+        path.starts_with("#/components/responses") || !known.contains(path.rsplit('/').next().unwrap_or(path))
+    };
+    if let Some(named) = value["$ref"].as_str().filter(is_new).and_then(|path| document.pointer(&path[1..])) {
+        *value = named.clone();
+    }
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(|field| inline(field, document, known)),
+        Value::Array(items) => items.iter_mut().for_each(|item| inline(item, document, known)),
+        _ => {}
+    }
 }
 
 /// Every route with its requests and answers, and every schema, from an OpenAPI document.
@@ -91,6 +120,7 @@ fn shape(at: &str, schema: &Value, lines: &mut Lines) {
         (Value::Null, kind) => drop(lines.insert(format!("{at}: {}", kind.to_string().replace('"', "")))),
         (value, _) => drop(lines.insert(format!("{at} = {value}"))),
     }
+    lines.extend(schema["enum"].as_array().into_iter().flatten().map(|value| format!("{at} = {value}")));
     for one in ["oneOf", "anyOf", "prefixItems"].iter().flat_map(|word| schema[word].as_array()).flatten() {
         // One of several alternatives, such as `{"path": ...}`. A new one is never required.
         let is_way = entries(&one["properties"]).count() == 1;

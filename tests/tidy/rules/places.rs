@@ -48,9 +48,14 @@ struct Fence {
 
 const FENCES: &[Fence] = &[
     Fence {
-        names: &["openraft", "sled"],
+        names: &["openraft"],
         places: &["controller/raft"],
-        why: "consensus and its store stay inside controller/raft",
+        why: "consensus stays inside controller/raft",
+    },
+    Fence {
+        names: &["sled"],
+        places: &["controller/raft", "controller/history"],
+        why: "only the replicated log and the history of load are stored in sled",
     },
     Fence {
         names: &["dunlin_client::v1", "dunlin_proto::v1"],

@@ -26,6 +26,7 @@ use dunlin_drivers::hypervisor::OnPercent;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
 use dunlin_model::{ErrorCode, Name, SnapshotId};
+use dunlin_pki::Sha256;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -185,6 +186,11 @@ impl DiskCopies {
         }
     }
 
+    /// The folder for files that must not outlive the agent. It may not exist yet.
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Adds a client to the copy of a disk. The first one also gets the copy that has to be [made](Self::work), and so does the first one
     /// after that has failed.
     pub(crate) fn join(&self, key: Key) -> (Reader, Option<NewCopy>) {
@@ -247,8 +253,9 @@ impl DiskCopies {
             room = runs_short(&folder) => return Err(no_room(room)),
         }
         begun.copy.set(CopyState::Checking);
+        let unhashed = matches!(source, Source::Snapshot { unhashed: true, .. });
         let open = move || {
-            let whole = unfinished.open()?;
+            let whole = unfinished.open(unhashed)?;
             pool.map_or(Ok(()), |pool| bases::renew(&unfinished.0, &pool, &whole.sha256))?;
             io::Result::Ok(whole)
         };
@@ -278,7 +285,7 @@ async fn room_in(folder: &Path) -> io::Result<DiskRoom> {
 }
 
 /// Returns when others have taken so much space that the copy has to end: what is kept free is for them.
-async fn runs_short(folder: &Path) -> DiskRoom {
+pub(super) async fn runs_short(folder: &Path) -> DiskRoom {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         match room_in(folder).await {
@@ -356,8 +363,8 @@ impl Drop for NewCopy {
 struct Unfinished(PathBuf);
 
 impl Unfinished {
-    fn open(&self) -> io::Result<FinishedCopy> {
-        let sha256 = hash(&self.0)?;
+    fn open(&self, unhashed: bool) -> io::Result<FinishedCopy> {
+        let sha256 = if unhashed { Sha256::hex(Uuid::new_v4().as_bytes()) } else { hash(&self.0)? };
         let file = File::open(&self.0)?;
         let size_bytes = file.metadata()?.len();
         let mut head = [0; HEADER_BYTES];

@@ -22,7 +22,7 @@ use std::time::SystemTime;
 use dunlin_drivers::DriverError;
 use dunlin_drivers::hypervisor::OnPercent;
 use dunlin_drivers::qemu::DiskFile;
-use dunlin_model::image::ImageFormat;
+use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::DiskFormat;
 use dunlin_model::volume::VolumeUpload;
 use dunlin_model::{ErrorCode, hex};
@@ -40,6 +40,7 @@ use crate::storage::disks::disk_room::DiskRoom;
 use crate::storage::disks::targets;
 use crate::storage::pools::bases;
 use crate::storage::pools::pool_record::{self, PoolRecord};
+use crate::storage::transfers::disk_copies::FileVersion;
 use crate::storage::volumes;
 use crate::storage::zeros::are_zeros;
 use locked_file::LockedFile;
@@ -60,6 +61,9 @@ pub(crate) type Stage = watch::Sender<(u64, &'static str)>;
 /// Why an upload has failed.
 #[derive(Debug, Error)]
 pub(crate) enum UploadError {
+    /// The original of a copy has changed meanwhile.
+    #[error("a VM has begun to write to the volume while it was copied")]
+    Written,
     /// The file can never become the volume or image.
     #[error("the file cannot be used: {0}")]
     Unfit(String),
@@ -160,6 +164,14 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
+    /// The upload of an image to the storage pool with this directory.
+    pub(crate) fn of_image(pool: &Path, image: ImageSpec) -> Self {
+        let target = bases::path_in(pool, &image);
+        let ImageSpec { format, sha256, size_bytes, source, .. } = image;
+        let file = VolumeUpload { sha256, size_bytes, format: format.into(), source };
+        Self { target, format: bases::format_of(format), size_mib: None, file, record: None }
+    }
+
     fn part(&self) -> PathBuf {
         match self.size_mib {
             Some(_) => self.target.with_file_name(PART),
@@ -248,14 +260,10 @@ impl Upload {
             Lock::Theirs => return Ok(false),
             Lock::Done => return Ok(true),
         };
-        let file = Arc::clone(&locked);
-        let say = |percent: u64| {
-            stage.send_replace((percent, "checking the file on the host"));
-        };
-        let hash =
-            move |progress: &Progress| digest(file.file().map_err(BackupError::Disk)?, whole_bytes, progress);
-        let found = in_background(&CancellationToken::new(), &say, hash).await?;
-        if found != self.file.sha256 {
+        if !self.file.sha256.is_empty()
+            && let found = self.hash(&locked, stage).await?
+            && found != self.file.sha256
+        {
             let wanted = &self.file.sha256;
             return Err(UploadError::Unfit(format!(
                 "it was changed or damaged on the way: its SHA-256 is {found}, not {wanted}"
@@ -265,6 +273,53 @@ impl Upload {
         let part = self.part();
         let whole =
             if self.is_as_needed().await? { part.clone() } else { self.convert(&part, stage).await? };
+        self.publish(whole, locked).await?;
+        Ok(true)
+    }
+
+    async fn hash(&self, locked: &Arc<LockedFile>, stage: &Stage) -> Result<String, UploadError> {
+        let (file, whole_bytes) = (Arc::clone(locked), self.file.size_bytes);
+        let say = |percent: u64| {
+            stage.send_replace((percent, "checking the file on the host"));
+        };
+        let hash =
+            move |progress: &Progress| digest(file.file().map_err(BackupError::Disk)?, whole_bytes, progress);
+        Ok(in_background(&CancellationToken::new(), &say, hash).await?)
+    }
+
+    /// For an image that was uploaded without its hash: computes that, and returns the upload that has the file from then on.
+    pub(crate) async fn hashed(&self, stage: &Stage) -> Result<Self, UploadError> {
+        let Lock::Ours(locked, _) = self.lock(self.file.size_bytes).await? else {
+            return Err(UploadError::Busy);
+        };
+        self.refuse_unfit(true).await?;
+        let sha256 = self.hash(&locked, stage).await?;
+        let target = self.target.with_file_name(format!("{sha256}.{}", self.format.as_str()));
+        let hashed = Self { target, file: VolumeUpload { sha256, ..self.file.clone() }, ..self.clone() };
+        let (from, to) = (self.part(), hashed.part());
+        durable::on_own_thread(move || fs::rename(from, to).map(|()| LockedFile::close(locked))).await?;
+        Ok(hashed)
+    }
+
+    /// Makes the volume from another one, to which nobody may write meanwhile. False: another call has the file.
+    pub(crate) async fn copy(&self, original: &DiskFile, stage: &Stage) -> Result<bool, UploadError> {
+        let locked = match self.lock(0).await? {
+            Lock::Ours(file, _) => file,
+            Lock::Short(_) | Lock::Theirs => return Ok(false),
+            Lock::Done => return Ok(true),
+        };
+        let version = FileVersion::of(original).await?;
+        let whole = self.write_copy(original, stage, "copying the volume on its host").await?;
+        if FileVersion::of(original).await? != version {
+            return Err(UploadError::Written);
+        }
+        self.publish(whole, locked).await?;
+        Ok(true)
+    }
+
+    /// Gives the complete file its name.
+    async fn publish(&self, whole: PathBuf, locked: Arc<LockedFile>) -> io::Result<()> {
+        let part = self.part();
         let (target, record, is_image) = (self.target.clone(), self.record.clone(), self.size_mib.is_none());
         let settle = move || {
             if let (Some(record), Some(folder)) = (&record, target.parent()) {
@@ -276,8 +331,7 @@ impl Upload {
             LockedFile::close(locked);
             io::Result::Ok(())
         };
-        durable::on_own_thread(settle).await?;
-        Ok(true)
+        durable::on_own_thread(settle).await
     }
 
     /// Can the file stay as it is? Many guests read from an image in a pool, and each would have to decompress a packed one.
@@ -309,14 +363,23 @@ impl Upload {
     /// Converts the disk to the format that is needed, in a file beside the one that has arrived.
     async fn convert(&self, part: &Path, stage: &Stage) -> Result<PathBuf, UploadError> {
         let from = DiskFile { path: part.to_owned(), format: self.file.format };
-        let to = DiskFile { path: durable::half_made(part), format: self.format };
+        self.write_copy(&from, stage, "converting the disk on the host").await
+    }
+
+    async fn write_copy(
+        &self,
+        from: &DiskFile,
+        stage: &Stage,
+        doing: &'static str,
+    ) -> Result<PathBuf, UploadError> {
+        let to = DiskFile { path: durable::half_made(&self.part()), format: self.format };
         self.refuse_full(from.measure().await?).await?;
         // An agent that was killed may have left a running conversion, which must not write into this file.
         let left = to.path.clone();
         durable::on_own_thread(move || durable::remove(&left)).await?;
         let stage = stage.clone();
         let tell = OnPercent(Arc::new(move |percent| {
-            stage.send_replace((percent, "converting the disk on the host"));
+            stage.send_replace((percent, doing));
         }));
         from.copy(&to, false, &tell).await?;
         Ok(to.path)

@@ -159,6 +159,11 @@ pub fn line(text: &str) -> Result<(), Failure> {
     }
 }
 
+/// Clears the terminal, for output that replaces what was there.
+pub fn clear_screen() -> Result<(), Failure> {
+    write!(std::io::stdout(), "\x1b[H\x1b[2J").map_err(Failure::io("writing to standard output"))
+}
+
 /// Has the reader closed standard output?
 pub fn is_unread() -> bool {
     UNREAD.load(Ordering::Relaxed)

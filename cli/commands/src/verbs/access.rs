@@ -104,7 +104,7 @@ pub async fn me(session: &Session) -> Result<String, Failure> {
 }
 
 pub async fn whoami(session: &Session) -> Result<(), Failure> {
-    let v1::Account { name, via, groups, bound, expires_ms } = identity(session).await?;
+    let v1::Account { name, via, groups, bound, expires_ms, .. } = identity(session).await?;
     let expires = expires_ms.map(Timestamp);
     match session.format {
         Format::Table | Format::Wide => {

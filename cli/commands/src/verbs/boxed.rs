@@ -22,6 +22,8 @@ use super::get::{self, GetArgs};
 use super::ha::{self, HaVerb};
 use super::host::{self, HostVerb};
 use super::image::{self, ImageVerb};
+use super::load::{self, TopArgs};
+use super::notifier::{self, NotifierVerb};
 use super::pool::{self, PoolVerb};
 use super::record::{self, RecordVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
@@ -66,6 +68,7 @@ boxed! { session:
     list(kind: Kind, args: ListArgs) => listing::run(session, kind, &args);
     login(args: LoginArgs) => access::login(session, args);
     logout() => access::logout(session);
+    notifier(verb: NotifierVerb) => notifier::run(session, verb);
     pool(verb: PoolVerb) => pool::run(session, verb);
     project(verb: ProjectVerb) => rights::project(session, verb);
     record(kind: Kind, verb: RecordVerb) => record::run(session, kind, verb);
@@ -73,6 +76,7 @@ boxed! { session:
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);
     template(verb: TemplateVerb) => template::run(session, verb);
     token(verb: TokenVerb) => cluster::token(session, verb);
+    top(args: TopArgs) => load::top(session, &args);
     user(verb: UserVerb) => rights::user(session, verb);
     vm(verb: VmVerb) => vm::run(session, verb);
     volume(verb: VolumeVerb) => volume::run(session, verb);

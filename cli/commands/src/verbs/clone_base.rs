@@ -2,14 +2,12 @@
 //! the first one copies data. No command deletes them, not even after an error, because another command may be about to use them. The
 //! cluster deletes them when they are not needed any more.
 
-use dunlin_model::fnv::Fnv;
 use dunlin_model::image::ClonedFrom;
 use dunlin_model::vm::Disk;
-use dunlin_model::{ErrorCode, Invalid, Kind, Name, Object};
-use uuid::Uuid;
+use dunlin_model::workflow::shared_image_name;
+use dunlin_model::{ErrorCode, Kind, Name, Object};
 
 use super::Session;
-use super::vm::derived_name;
 use super::vm_clone::{self, NewImage, Temporary};
 use crate::failure::Failure;
 
@@ -21,7 +19,7 @@ pub(super) async fn find_or_make(
     made: &mut Temporary,
 ) -> Result<Name, Failure> {
     let (vm, from) = origin(session, snapshot, disk).await?;
-    let name = name_of(&vm, &from, disk.pool.as_ref())?;
+    let name = shared_image_name(&vm, &from, disk.pool.as_ref())?;
     if is_there(session, &name, (&from, disk)).await? {
         return Ok(name);
     }
@@ -67,16 +65,10 @@ async fn is_there(
     }
 }
 
-/// The name of such an image, which is the same for all commands.
-fn name_of(vm: &Name, from: &ClonedFrom, pool: Option<&Name>) -> Result<Name, Invalid> {
-    let pool = pool.map(Name::as_str).unwrap_or_default();
-    let hash = Fnv::of(format!("{} {} {pool}", from.snapshot, from.disk).as_bytes());
-    derived_name(&format!("clone-{vm}-{}", from.disk), Uuid::from_u64_pair(hash, 0))
-}
-
 #[cfg(test)]
 mod tests {
     use dunlin_model::SnapshotId;
+    use uuid::Uuid;
 
     use super::*;
 
@@ -86,7 +78,7 @@ mod tests {
         let name = |text: &str| text.parse::<Name>().unwrap();
         let called = |snapshot, disk, pool| {
             let from = ClonedFrom { snapshot: SnapshotId(Uuid::from_u128(snapshot)), disk: name(disk) };
-            name_of(&name("web"), &from, Some(&name(pool))).unwrap()
+            shared_image_name(&name("web"), &from, Some(&name(pool))).unwrap()
         };
         let first = called(1, "vda", "share");
         assert!(first.as_str().starts_with("clone-web-vda-"), "{first}");

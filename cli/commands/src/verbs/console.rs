@@ -124,7 +124,12 @@ fn is_passing(fault: &Fault) -> bool {
     fault.code.retryable() || fault.code == ErrorCode::WrongState
 }
 
-type Opened = (mpsc::Sender<v1::ConsoleChunk>, tonic::Streaming<v1::ConsoleChunk>);
+pub(super) type Opened = (mpsc::Sender<v1::ConsoleChunk>, tonic::Streaming<v1::ConsoleChunk>);
+
+/// Opens a VNC connection to the display of a VM.
+pub(super) async fn open_display(session: &Session, vm: &str) -> Result<Opened, Failure> {
+    open(session, vm.to_owned(), ConsoleMode::Display, &Places::default()).await
+}
 
 async fn open(session: &Session, vm: String, mode: ConsoleMode, places: &Places) -> Result<Opened, Failure> {
     let first = v1::ConsoleOpen { vm, mode: mode.into(), places: places.0.iter().cloned().collect() };

@@ -20,8 +20,7 @@ const FILES_MAX: usize = 4_096;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Kinds that users change with commands and not with files.
-const BY_COMMANDS_ALONE: [Kind; 6] =
-    [Kind::User, Kind::Role, Kind::Binding, Kind::Project, Kind::Snapshot, Kind::Template];
+const BY_COMMANDS_ALONE: [Kind; 2] = [Kind::Snapshot, Kind::Template];
 
 /// One object from a file.
 #[derive(Debug)]
@@ -86,9 +85,11 @@ fn rank(kind: Kind) -> usize {
         Kind::Cluster => 0,
         Kind::Host => 1,
         Kind::Pool => 2,
-        Kind::Image => 3,
-        Kind::Volume => 4,
-        _ => 5,
+        // Its quota may name storage pools.
+        Kind::Project => 3,
+        Kind::User | Kind::Role | Kind::Image => 4,
+        Kind::Binding | Kind::Volume => 5,
+        _ => 6,
     }
 }
 

@@ -75,7 +75,7 @@ async fn forecast(session: &Session, vm: String) -> Result<(), Failure> {
 }
 
 /// Reads a time with its unit, s.
-fn seconds(text: &str) -> Option<u64> {
+pub(super) fn seconds(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let unit_s = match unit.trim() {

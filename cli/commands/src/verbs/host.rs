@@ -10,6 +10,7 @@ use dunlin_proto::v1;
 
 use super::host_power::{self, PowerVerb};
 use super::host_set::HostSetArgs;
+use super::load::{self, StatsArgs};
 use super::{Session, authority, driver, host_set, listing};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
@@ -24,6 +25,8 @@ pub enum HostVerb {
     List(ListArgs),
     /// Show one host and the capabilities that its agent probed
     Show { name: String },
+    /// Show the past load of a host: CPU, memory, disks and network
+    Stats(StatsArgs),
     /// Stop placing new VMs on a host
     Cordon { name: String },
     /// Place new VMs on a host again
@@ -65,6 +68,7 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
     match verb {
         HostVerb::List(args) => listing::run(session, Kind::Host, &args).await,
         HostVerb::Show { name } => driver::host(session, &session.fleet.get(Kind::Host, &name).await?),
+        HostVerb::Stats(args) => load::stats(session, Kind::Host, &args).await,
         HostVerb::Cordon { name } => cordon(session, &name, true, "cordoned").await,
         HostVerb::Uncordon { name } => cordon(session, &name, false, "uncordoned").await,
         HostVerb::Set(args) => host_set::run(session, *args).await,

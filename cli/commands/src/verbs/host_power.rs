@@ -98,7 +98,7 @@ pub(super) async fn run(session: &Session, name: &str, act: Act) -> Result<(), F
     output::done(session.format, &format!("({what}) done: {result}"), &task)
 }
 
-fn read(file: &Path) -> Result<String, Failure> {
+pub(super) fn read(file: &Path) -> Result<String, Failure> {
     let origin = file.display().to_string();
     let unreadable =
         |error: std::io::Error| Invalid::new(&origin, error.to_string(), "a file that can be read");

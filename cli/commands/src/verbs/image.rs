@@ -9,23 +9,26 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
+use dunlin_drivers::import::{self, LocalFile, TemporaryFile, Workspace};
 use dunlin_model::causes::chain;
 use dunlin_model::image::Image;
 use dunlin_model::image::{ImageFormat, ImageSpec};
+use dunlin_model::task::Act;
+use dunlin_model::workflow::{ImageImport, NewImage};
 use dunlin_model::{
     ErrorCode, Fault, ImageId, Invalid, Kind, Labels, Level, Metadata, Name, Object, Resource,
 };
 use dunlin_pki::Sha256;
-use dunlin_proto::{GrpcFault as _, v1};
+use dunlin_proto::v1;
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Session, host, listing, pool_image, snapshot_disk};
+use super::{Session, host, image_upload, listing, pool_image, snapshot_disk, workflow};
 use crate::args::{Format, ListArgs, key_value, once};
 use crate::failure::Failure;
-use crate::import::{self, LocalFile, TemporaryFile, public_web};
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
 use crate::output::{self, Surroundings, progress::Progress};
+use crate::public_web;
 
 #[derive(Debug, Subcommand)]
 pub enum ImageVerb {
@@ -40,6 +43,12 @@ pub enum ImageVerb {
         /// Storage pool that keeps the image; an interrupted import continues when it is started again [default: the controllers keep it]
         #[arg(long)]
         pool: Option<Name>,
+        /// Have a host fetch the URL, in a task that outlives this command; needs the right `fetch` on Host [default: this machine fetches it]
+        #[arg(long)]
+        remote: bool,
+        /// With --remote: refuse the download unless it has this SHA-256
+        #[arg(long, requires = "remote")]
+        sha256: Option<String>,
         #[command(flatten)]
         new: NewImageArgs,
     },
@@ -86,12 +95,20 @@ pub(super) const CHUNKS_IN_FLIGHT: usize = 8;
 const FETCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for the time in which a server sends nothing.
 const FETCH_SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Tries of one import, as a controller may fail in each.
-const UPLOAD_TRIES_MAX: usize = 3;
 
 pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
     match verb {
-        ImageVerb::Import { name, source, format, pool, new } => {
+        ImageVerb::Import { name, source, format, pool, remote: true, sha256, new } => {
+            let (format, labels) =
+                (format.as_deref().map(parse_format).transpose()?, once("--label", &new.labels)?);
+            import_remote(
+                session,
+                ImageImport { name, url: source, sha256, format, pool, labels },
+                new.project,
+            )
+            .await
+        }
+        ImageVerb::Import { name, source, format, pool, new, .. } => {
             import(session, name, (&source, format.as_deref()), pool, new).await
         }
         ImageVerb::Create { name, snapshot, disk, pool, new } => {
@@ -126,6 +143,14 @@ async fn import(
     create(session, name, labels, ImageSpec { project, ..spec }, "imported").await
 }
 
+async fn import_remote(session: &Session, import: ImageImport, project: Option<Name>) -> Result<(), Failure> {
+    session.fleet.refuse_newer(Level::WORKFLOWS).await?;
+    let owner = project.as_ref().map_or((Kind::Cluster, ""), |project| (Kind::Project, project.as_str()));
+    let name = import.name.clone();
+    workflow::run(session, owner, Act::ImportImage(import.into()), "no image was made").await?;
+    done(session, "imported", &session.fleet.get(Kind::Image, name.as_str()).await?)
+}
+
 async fn from_snapshot(
     session: &Session,
     name: Name,
@@ -136,6 +161,21 @@ async fn from_snapshot(
     let labels = once("--label", &labels)?;
     refuse_project(session, project.as_ref()).await?;
     refuse_taken(session, &name, None).await?;
+    if workflow::is_available(session).await
+        && let Object::Snapshot(snapshot) = session.fleet.get(Kind::Snapshot, wanted.0).await?
+    {
+        let disk = Some(wanted.1).filter(|disk| !disk.is_empty()).map(str::parse).transpose()?;
+        let new =
+            NewImage { name: name.clone(), snapshot: snapshot.called().clone(), disk, pool, project, labels };
+        workflow::run(
+            session,
+            (Kind::Vm, &snapshot.spec.vm.to_string()),
+            Act::CreateImage(new.into()),
+            "no image was made",
+        )
+        .await?;
+        return done(session, "created", &session.fleet.get(Kind::Image, name.as_str()).await?);
+    }
     let mut progress = Progress::new(&format!("image {name}"));
     let copy = snapshot_disk::store(session, wanted, pool.as_ref(), &mut progress).await?;
     drop(progress);
@@ -250,7 +290,7 @@ pub(super) async fn import_from_web(
     let mut progress = Progress::new(&format!("image {name}"));
     let given = fetch(url, trusts, &mut progress).await?;
     let found = judge((url, url), given, None, &mut progress).await?;
-    upload(session, &found.given, &found.spec, &mut progress).await?;
+    image_upload::upload(session, &found.given, &found.spec, &mut progress).await?;
     let spec = found.spec;
     drop(progress);
     let image = new_image(name.clone(), Labels::new(), spec);
@@ -269,7 +309,7 @@ pub(super) async fn store(
     progress: &mut Progress,
 ) -> Result<ImageSpec, Failure> {
     let found = find(source, file, format, progress).await?;
-    upload(session, &found.given, &found.spec, progress).await?;
+    image_upload::upload(session, &found.given, &found.spec, progress).await?;
     Ok(found.spec)
 }
 
@@ -312,7 +352,11 @@ async fn judge(
     format: Option<ImageFormat>,
     progress: &mut Progress,
 ) -> Result<Found, Failure> {
-    let (given, format) = import::prepare(told, given, format, progress).await?;
+    if format == Some(ImageFormat::Raw) && import::has_own_format(&given) {
+        output::remark(&format!("{told} has a format of its own, and is taken as it is: the format is raw"));
+    }
+    let workspace = Workspace { folder: &std::env::temp_dir(), on_step: &mut |step| progress.at(0, step) };
+    let (given, format) = import::prepare(told, given, format, workspace).await?;
     let (sha256, size_bytes) = digest(&given, told, progress).await?;
     if size_bytes == 0 {
         return Err(Invalid::new(told, "is empty", "a disk, a kernel or an initrd").into());
@@ -362,57 +406,6 @@ async fn digest(given: &LocalFile, told: &str, progress: &mut Progress) -> Resul
     Ok((dunlin_model::hex::encode(&hash.finalize()), size))
 }
 
-async fn upload(
-    session: &Session,
-    given: &LocalFile,
-    spec: &ImageSpec,
-    progress: &mut Progress,
-) -> Result<(), Failure> {
-    let mut tries = 0;
-    loop {
-        let stat = v1::StatBlobRequest { sha256: spec.sha256.clone() };
-        let known = session.fleet.call(async |mut client| client.stat_blob(stat.clone()).await).await?;
-        if known.present {
-            return Ok(());
-        }
-        progress.at(20, "sending");
-        let sent = session
-            .fleet
-            .for_transfers()
-            .call(async |mut client| client.upload_blob(chunks(given).await?).await)
-            .await;
-        tries += 1;
-        match sent {
-            Ok(info) if info.sha256 == spec.sha256 => return Ok(()),
-            Ok(_) => return Err(Failure::Local(format!("{} changed while it was read", spec.source))),
-            Err(fault) if fault.code == ErrorCode::NoCapacity => return Err(fault.into()),
-            Err(fault) if !fault.code.retryable() || tries == UPLOAD_TRIES_MAX => return Err(fault.into()),
-            Err(_) => {}
-        }
-    }
-}
-
-/// The file as a stream of messages, read while they are sent.
-async fn chunks(
-    given: &LocalFile,
-) -> Result<impl futures_util::Stream<Item = v1::BlobChunk> + use<>, tonic::Status> {
-    let unreadable = |e: std::io::Error| -> tonic::Status {
-        Fault::new(ErrorCode::InvalidArgument, format!("reading the image: {e}")).into_status()
-    };
-    let mut file = tokio::fs::File::open(&given.path).await.map_err(unreadable)?.take(given.bytes_max);
-    let (send, receive) = tokio::sync::mpsc::channel(CHUNKS_IN_FLIGHT);
-    tokio::spawn(async move {
-        let mut buffer = vec![0; CHUNK_BYTES];
-        // If reading fails, the stream ends early, and the hash no longer matches.
-        while let Ok(count @ 1..) = file.read(&mut buffer).await {
-            if send.send(v1::BlobChunk { data: buffer[..count].to_vec() }).await.is_err() {
-                break;
-            }
-        }
-    });
-    Ok(tokio_stream::wrappers::ReceiverStream::new(receive))
-}
-
 /// Downloads to a temporary file, which is always deleted in the end.
 async fn fetch(url: &str, trusts: bool, progress: &mut Progress) -> Result<LocalFile, Failure> {
     let failed = |e: reqwest::Error| Failure::Local(format!("fetching {url}: {}", chain(&e)));
@@ -422,7 +415,7 @@ async fn fetch(url: &str, trusts: bool, progress: &mut Progress) -> Result<Local
     let response = client.build().map_err(failed)?.get(url).send().await;
     let response = response.and_then(reqwest::Response::error_for_status).map_err(failed)?;
     progress.at(0, "downloading");
-    let scratch = TemporaryFile::new()?;
+    let scratch = TemporaryFile::new(&std::env::temp_dir())?;
     let writing = || Failure::io(format!("writing the download of {url}"));
     let mut file = tokio::fs::File::from_std(scratch.writer()?);
     let mut body = response.bytes_stream();

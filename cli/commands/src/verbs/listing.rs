@@ -26,6 +26,7 @@ pub(super) async fn run_in_order(
 ) -> Result<(), Failure> {
     let around = surroundings(session, kind).await?;
     let ask = ask(kind, args)?;
+    let time_of = time_of.filter(|_| args.sort.is_empty());
     let Listed { revision, objects: items, more } = match time_of {
         None => session.fleet.select(ask.clone()).await?,
         Some(time_of) => {
@@ -88,6 +89,8 @@ pub(super) fn ask(kind: Kind, args: &ListArgs) -> Result<v1::ListRequest, Failur
         consistency: consistency.into(),
         label_selector: args.selector.clone(),
         field_selector: args.field_selector.clone(),
+        search: args.search.clone(),
+        sort: args.sort.clone(),
         limit: args.limit,
         ..v1::ListRequest::default()
     })

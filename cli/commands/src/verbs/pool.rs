@@ -12,6 +12,7 @@ use dunlin_model::pool_kind::PoolKind;
 use dunlin_model::task::Act;
 use dunlin_model::{Kind, Name, Object, PoolId};
 
+use super::load::{self, StatsArgs};
 use super::pool_recover::{self, RecoverArgs};
 use super::pool_room::RoomArgs;
 use super::pool_schedule::{self, ScheduleArgs};
@@ -35,6 +36,8 @@ pub enum PoolVerb {
     List(ListArgs),
     /// Show one storage pool
     Show { name: String },
+    /// Show how much space of a storage pool was used in the past
+    Stats(StatsArgs),
     /// List the schedules of backups and verifications, with their next runs
     Schedules {
         /// Only those of this storage pool
@@ -180,6 +183,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
         PoolVerb::Set(args) => set(session, &args).await,
         PoolVerb::List(args) => listing::run(session, Kind::Pool, &args).await,
         PoolVerb::Show { name } => host::show(session, Kind::Pool, &name).await,
+        PoolVerb::Stats(args) => load::stats(session, Kind::Pool, &args).await,
         PoolVerb::Schedules { name } => pool_schedule::list(session, name.as_deref()).await,
         PoolVerb::Reclaim { name, wait } => reclaim(session, &name, wait).await,
         PoolVerb::Verify { name, quick, wait } => {

@@ -1,19 +1,21 @@
 //! Commands for templates. A version is made like a clone: each disk of a snapshot becomes an image. These images stay, and VMs are created
-//! from them.
+//! from them. The leader does that as a [workflow]; below feature level 4 the command takes the steps.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::image::{Image, ImageSpec};
+use dunlin_model::task::Act;
 use dunlin_model::template::{Template, TemplateSpec, TemplateStatus, TemplateVersion, VERSIONS_MAX};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmClone, VmSpec};
+use dunlin_model::workflow::NewTemplate;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object, TemplateId};
 use dunlin_proto::v1;
 use uuid::Uuid;
 
 use super::vm_clone::{self, NewImage, Temporary};
-use super::{Session, host, image, listing, rights, vm};
+use super::{Session, host, image, listing, rights, vm, workflow};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -67,7 +69,11 @@ pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
     match verb {
         TemplateVerb::Create(args) => {
             let args = with_project(session, *args).await?;
-            image::done(session, "created", &create(session, &args).await?)
+            let made = match workflow::is_available(session).await {
+                true => create_by_task(session, args).await?,
+                false => create(session, &args).await?,
+            };
+            image::done(session, "created", &made)
         }
         TemplateVerb::List(args) => listing::run(session, Kind::Template, &args).await,
         TemplateVerb::Show { name } => host::show(session, Kind::Template, &name).await,
@@ -127,6 +133,20 @@ async fn with_project(session: &Session, args: TemplateCreateArgs) -> Result<Tem
     Ok(TemplateCreateArgs { project: stored.spec.project, ..args })
 }
 
+async fn create_by_task(session: &Session, args: TemplateCreateArgs) -> Result<Object, Failure> {
+    let TemplateCreateArgs { name, vm, project, pool, quiesce, without_disks, description } = args;
+    let new = NewTemplate {
+        name: name.clone(),
+        project,
+        pool,
+        quiesce,
+        without_disks: without_disks.into_iter().collect(),
+        description,
+    };
+    workflow::run(session, (Kind::Vm, &vm), Act::CreateTemplate(new.into()), "no template was made").await?;
+    Ok(session.fleet.get(Kind::Template, name.as_str()).await?)
+}
+
 /// Creates the next version, and deletes everything temporary. The images are kept if the version was created.
 async fn create(session: &Session, args: &TemplateCreateArgs) -> Result<Object, Failure> {
     let original = vm::fetch(session, &args.vm).await?;
@@ -150,7 +170,7 @@ async fn create(session: &Session, args: &TemplateCreateArgs) -> Result<Object, 
     // Boxed like the one below, because each future holds several specs.
     let prepared = tokio::select! {
         prepared = Box::pin(with_images(session, &original, args, spec, &mut made)) => prepared,
-        () = vm_clone::interrupted() => Err(Failure::Local("interrupted; no template was made".to_owned())),
+        () = workflow::interrupted() => Err(Failure::Local("interrupted; no template was made".to_owned())),
     };
     let stored = match prepared {
         Ok(spec) => {
@@ -291,18 +311,34 @@ async fn store(
 /// printed.
 async fn delete(session: &Session, name: &str, number: Option<u32>) -> Result<(), Failure> {
     let template = fetch(session, name).await?;
-    let (gone, ended) = match number {
-        None => (host::delete(session, Kind::Template, name, false).await?, template.spec.versions),
+    let ended = match number {
+        None => template.spec.versions,
+        Some(_) => vec![version(&template, number)?.clone()],
+    };
+    let gone = match number {
+        _ if workflow::is_available(session).await => {
+            let (idempotency_key, kind) = (idempotency_key(), v1::Kind::Template.into());
+            let request = v1::DeleteRequest {
+                idempotency_key,
+                kind,
+                name: name.to_owned(),
+                images: true,
+                version: number,
+                ..Default::default()
+            };
+            session.fleet.object(async |mut client| client.delete(request.clone()).await).await?
+        }
+        None => host::delete(session, Kind::Template, name, false).await?,
         Some(number) => {
-            let ended = version(&template, Some(number))?.clone();
             let edit = |object: &mut Object| {
                 if let Object::Template(Template { spec, .. }) = object {
                     spec.versions.retain(|version| version.number != number);
                 }
             };
-            (session.fleet.update(Kind::Template, name, edit).await?, vec![ended])
+            session.fleet.update(Kind::Template, name, edit).await?
         }
     };
+    // Tells why an image stays. Below feature level 4 it is also what deletes them.
     for image in ended.iter().flat_map(|version| &version.images) {
         vm_clone::remove(session, Kind::Image, image).await;
     }

@@ -10,10 +10,12 @@ use dunlin_model::{Invalid, Kind, Name, Object};
 
 use super::adoption::VmAdoptArgs;
 use super::guest::{GuestVerb, ScreenshotArgs};
+use super::load::{self, StatsArgs};
 use super::vm_backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use super::vm_choice::{VmChoice, VmEndChoice};
 use super::vm_clone::VmCloneArgs;
 use super::vm_create::VmCreateArgs;
+use super::vm_display::{self, DisplayArgs};
 use super::vm_migrate::VmMigrateArgs;
 use super::vm_set::VmSetArgs;
 use super::{
@@ -113,6 +115,8 @@ pub enum VmVerb {
     Delete(VmEndChoice),
     /// Connect to the serial console of a VM; exit with Ctrl-]
     Console { name: String },
+    /// Open the display of a VM on a local port, and start a VNC viewer if there is one
+    Display(DisplayArgs),
     /// Print the serial console output of a VM
     Logs {
         name: String,
@@ -120,6 +124,8 @@ pub enum VmVerb {
         #[arg(long, short = 'f')]
         follow: bool,
     },
+    /// Show the past load of a VM: CPU, memory, disks and network
+    Stats(StatsArgs),
     /// Query and control a VM through its guest agent
     #[command(subcommand)]
     Guest(GuestVerb),
@@ -200,7 +206,9 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             delete(session, &vms.find(session, "delete with all disks", |_| true).await?).await
         }
         VmVerb::Console { name } => console::interactive(session, name).await,
+        VmVerb::Display(args) => vm_display::run(session, &args).await,
         VmVerb::Logs { name, follow } => console::log(session, name, follow).await,
+        VmVerb::Stats(args) => load::stats(session, Kind::Vm, &args).await,
         VmVerb::Guest(verb) => guest::run(session, verb).await,
         VmVerb::Screenshot(args) => guest::screenshot(session, &args.name, &args.file).await,
         VmVerb::Xml { name } => {

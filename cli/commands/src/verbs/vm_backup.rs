@@ -95,7 +95,7 @@ pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Fa
 /// Waits until the snapshot of a backup is gone: until then the disks of the VM cannot be moved.
 async fn snapshot_removed(session: &Session, backup: &Name, wait: WaitArgs) -> Result<(), Failure> {
     let field_selector = format!("status.backup={backup}");
-    let its_own = ListArgs { selector: String::new(), field_selector, limit: 0, watch: false, stale: false };
+    let its_own = ListArgs { field_selector, ..ListArgs::default() };
     let wait = WaitArgs { wait_s: wait.wait_s.min(REMOVAL_MAX_S), ..wait };
     for snapshot in session.fleet.select(listing::ask(Kind::Snapshot, &its_own)?).await?.objects {
         wait::until(&session.fleet, wait, snapshot, wait::gone).await?;

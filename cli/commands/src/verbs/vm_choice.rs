@@ -51,7 +51,7 @@ impl VmChoice {
         }
         let selector = given("--selector", selector)?;
         let field_selector = given("--field-selector", field_selector)?;
-        let all = ListArgs { selector, field_selector, limit: 0, watch: false, stale: false };
+        let all = ListArgs { selector, field_selector, ..ListArgs::default() };
         let found = session.fleet.select(listing::ask(Kind::Vm, &all)?).await?.objects;
         let meant = found.iter().filter(|object| matches!(object, Object::Vm(vm) if is_for(vm)));
         let names: Vec<String> = meant.map(|vm| vm.name().to_string()).collect();

@@ -1,4 +1,4 @@
-//! `vm clone`: copies a VM, running or stopped.
+//! `vm clone`: copies a VM, running or stopped. The leader does that as a [workflow]. Below feature level 4 this command takes the steps:
 //!
 //! ```text
 //!  dry run --> snapshot --> an image of each disk --> the new VM --> images and snapshot are deleted
@@ -13,15 +13,16 @@ use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::image::{ClonedFrom, ImageSpec};
 use dunlin_model::snapshot::{Snapshot, SnapshotSpec};
+use dunlin_model::task::Act;
 use dunlin_model::vm::{ClonedDisk, Disk, Power, Vm, VmClone, VmPhase};
+use dunlin_model::workflow::NewClone;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use futures_util::future::LocalBoxFuture;
-use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
 use super::vm::{derived_name, fetch};
-use super::{Session, clone_base, image, snapshot, snapshot_disk, unless_older, vm_create};
+use super::{Session, clone_base, image, snapshot, snapshot_disk, unless_older, vm_create, workflow};
 use crate::args::{WaitArgs, key_value, once};
 use crate::failure::Failure;
 use crate::output::{self, progress::Progress};
@@ -87,23 +88,21 @@ pub async fn run(session: &Session, args: &VmCloneArgs) -> Result<(), Failure> {
         linked: args.linked,
         ..VmClone::new(args.name.clone())
     };
-    // Problems are found before anything is copied. A disk without snapshots has to be reported first: other errors may suggest leaving it
-    // out, which does not help while any disk is copied.
-    let has_run = !original.status.is_unstarted();
-    let is_copied = |disk: &Disk| !args.without_disks.contains(&disk.name);
-    if has_run && args.snapshot.is_none() && original.spec.disks.iter().any(is_copied) {
-        rehearse_snapshot(session, &original, (&args.name, args.quiesce)).await?;
-    }
-    let would_be = send(session, &original, &asked, true).await?;
-    if args.dry_run {
-        return vm_create::dry_run(session, &would_be).await;
-    }
-    let made = match &would_be {
-        Object::Vm(would_be) if has_run && !would_be.spec.disks.is_empty() => {
-            // Boxed like the future in it, because each holds several specs.
-            Box::pin(by_images(session, &original, args, (asked, &would_be.spec.disks))).await?
+    let made = if !args.dry_run && workflow::is_available(session).await {
+        let act = Act::Clone(NewClone { vm: asked, quiesce: args.quiesce }.into());
+        workflow::run(session, (Kind::Vm, &original.metadata.uid.to_string()), act, "the VM was not cloned")
+            .await?;
+        session.fleet.get(Kind::Vm, args.name.as_str()).await?
+    } else {
+        let would_be = rehearse(session, &original, &asked, args.quiesce).await?;
+        match &would_be {
+            _ if args.dry_run => return vm_create::dry_run(session, &would_be).await,
+            Object::Vm(would_be) if !original.status.is_unstarted() && !would_be.spec.disks.is_empty() => {
+                // Boxed like the future in it, because each holds several specs.
+                Box::pin(by_images(session, &original, args, (asked, &would_be.spec.disks))).await?
+            }
+            _ => send(session, &original, &asked, false).await?,
         }
-        _ => send(session, &original, &asked, false).await?,
     };
     if args.start && args.wait.wait {
         let runs = wait::vm_phase(&[VmPhase::Running]);
@@ -111,6 +110,24 @@ pub async fn run(session: &Session, args: &VmCloneArgs) -> Result<(), Failure> {
         return output::done(session.format, "cloned and started", &vm);
     }
     output::done(session.format, "cloned", &made)
+}
+
+/// Returns the VM that would be made. A disk without snapshots has to be reported first: other errors may suggest leaving it out, which does
+/// not help while any disk is copied.
+async fn rehearse(
+    session: &Session,
+    original: &Vm,
+    asked: &VmClone,
+    quiesce: bool,
+) -> Result<Object, Failure> {
+    let is_copied = |disk: &Disk| !asked.without_disks.contains(&disk.name);
+    if !original.status.is_unstarted()
+        && asked.snapshot.is_none()
+        && original.spec.disks.iter().any(is_copied)
+    {
+        rehearse_snapshot(session, original, (&asked.name, quiesce)).await?;
+    }
+    send(session, original, asked, true).await
 }
 
 /// The name of a snapshot of this VM. As everywhere, it may follow the name of the VM.
@@ -145,7 +162,7 @@ async fn by_images(
         tries += 1;
         let prepared = tokio::select! {
             prepared = Box::pin(prepare(session, original, args, (asked, disks), &mut made)) => prepared,
-            () = interrupted() => Err(Failure::Local("interrupted; the VM was not cloned".to_owned())),
+            () = workflow::interrupted() => Err(Failure::Local("interrupted; the VM was not cloned".to_owned())),
         };
         asked = match prepared {
             Ok(asked) => asked,
@@ -291,21 +308,6 @@ fn advised(fault: Fault) -> Fault {
     let advice = if is_disk { DISK_ADVICE } else { "" };
     let message = format!("cloning takes a snapshot of the VM: {}{advice}", fault.message);
     Fault { message, ..fault }
-}
-
-/// Ends when the command is interrupted, or its terminal is closed.
-pub(super) async fn interrupted() {
-    let signals =
-        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()), signal(SignalKind::hangup()));
-    let (Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)) = signals else {
-        // The signals then end the process as usual.
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        _ = hangup.recv() => {}
-    }
 }
 
 /// The temporary objects of a clone. Their names start with `clone-`, so that those of a killed command can be recognised.

@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 
 use super::{Session, image};
 use crate::failure::Failure;
-use crate::import::public_web;
 use crate::output::{self, terminal::sanitized};
+use crate::public_web;
 
 /// Images that the cluster does not have, with their URLs.
 pub(super) type Lacking = Vec<(Name, String)>;

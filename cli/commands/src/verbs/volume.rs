@@ -5,14 +5,15 @@ use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
 use dunlin_model::vm::Disk;
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
-use dunlin_model::{Invalid, Kind, Labels, Name, Object, VolumeId};
+use dunlin_model::workflow::VolumeCopy;
+use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object, VolumeId};
 use dunlin_proto::v1;
 use serde_json::json;
 
 use super::rights::{create, delete, new_object};
 use super::vm_flags::word;
 use super::volume_content::{self, VolumeDownloadArgs, VolumeUploadArgs};
-use super::{Session, disk_flag, host, listing, size, vm, vm_set};
+use super::{Session, disk_flag, host, listing, size, vm, vm_set, workflow};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, key_value, on_off, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -26,6 +27,22 @@ pub enum VolumeVerb {
     Upload(VolumeUploadArgs),
     /// Download a volume to a qcow2 file; no running VM may write to it
     Download(VolumeDownloadArgs),
+    /// Copy a volume with its data; no running VM may write to it
+    Copy {
+        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        name: String,
+        /// Name of the copy
+        new_name: Name,
+        /// Storage pool of the copy [default: that of the volume]
+        #[arg(long)]
+        pool: Option<Name>,
+        /// Host that is to have the copy, in the pool local [default: that of the volume]
+        #[arg(long)]
+        host: Option<Name>,
+        /// Project of the copy [default: that of the volume]
+        #[arg(long)]
+        project: Option<Name>,
+    },
     /// List volumes and the VMs that have them
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -211,6 +228,9 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
         }
         VolumeVerb::Upload(args) => volume_content::upload(session, &args).await,
         VolumeVerb::Download(args) => volume_content::download(session, &args).await,
+        VolumeVerb::Copy { name, new_name, pool, host, project } => {
+            copy(session, &name, VolumeCopy { name: new_name, pool, host, project }).await
+        }
         VolumeVerb::List(args) => listing::run(session, Kind::Volume, &args).await,
         VolumeVerb::Show { name } => host::show(session, Kind::Volume, &name).await,
         VolumeVerb::Set(args) => {
@@ -228,6 +248,17 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
         VolumeVerb::Detach { name, vm, wait } => detach(session, &name, vm, wait).await,
         VolumeVerb::Delete { name } => delete(session, Kind::Volume, &name).await,
     }
+}
+
+async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Failure> {
+    session.fleet.refuse_newer(Level::WORKFLOWS).await?;
+    let Object::Volume(original) = session.fleet.get(Kind::Volume, name).await? else {
+        return Err(Failure::Local("the cluster answered with another kind".into()));
+    };
+    let called = format!("{}/{}", copy.pool.as_ref().unwrap_or(&original.spec.pool), copy.name);
+    let uid = original.metadata.uid.to_string();
+    workflow::run(session, (Kind::Volume, &uid), Act::CopyVolume(copy.into()), "no copy was made").await?;
+    output::done(session.format, "created", &session.fleet.get(Kind::Volume, &called).await?)
 }
 
 async fn change(session: &Session, name: &str, change: impl Fn(&mut Volume)) -> Result<(), Failure> {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_drivers::disk_file::{HEADER_BYTES, disk_bytes_of};
+use dunlin_drivers::import::LocalFile;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::vm::device::DISK_MIB;
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeUpload};
@@ -30,7 +31,6 @@ use super::volume::{new_volume, size_mib};
 use super::{Session, host, unless_older};
 use crate::args::{key_value, once, whole};
 use crate::failure::Failure;
-use crate::import::LocalFile;
 use crate::output::{self, progress::Progress};
 
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use super::arrived::client;
-use super::gate;
+use super::{browser, gate};
 use dunlin_service::caller::{AUTHORIZATION, CORRELATION, FORWARDED, FROM, Peer};
 use dunlin_service::calls::Node;
 use dunlin_service::calls::callers::{self, Shown};
@@ -70,7 +70,8 @@ fn code(answer: &Response) -> String {
 }
 
 async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
-    let gate = gate::gate(&node.keys, &mut request);
+    browser::use_cookie(&mut request);
+    let gate = gate::gate(&node.keys, &mut request).and_then(|()| browser::refuse_foreign(&request));
     let shown = shown(request.headers(), request.extensions());
     let path = request.uri().path().to_owned();
     if let Err(fault) = gate {

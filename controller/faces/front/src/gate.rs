@@ -32,9 +32,15 @@ const OPEN: &[&str] = &[
     "/dunlin.v1.Access/Login",
     "/dunlin.v1.Access/LoginByProvider",
     "/dunlin.v1.Access/ShowProvider",
+    "/v1/certificates/join",
+    "/v1/login",
+    "/v1/login/id-token",
+    "/v1/login/oidc",
+    "/v1/login/oidc/callback",
 ];
 /// What everybody with a valid certificate may call.
-const EVERYBODYS: &[&str] = &["/dunlin.v1.Identities/Renew", "/dunlin.v1.Identities/WhoAmI"];
+const EVERYBODYS: &[&str] =
+    &["/dunlin.v1.Identities/Renew", "/dunlin.v1.Identities/WhoAmI", "/v1/certificates/renew"];
 /// What an agent may call as well: its session and tunnels, the data of images, and lists of images and templates (`List` looks at the
 /// kind).
 const AGENTS: &[&str] = &[
@@ -105,7 +111,7 @@ fn who(keys: &Keys, arrival: &Arrival, headers: &HeaderMap) -> Result<Result<Pee
 }
 
 /// Whether anybody may call this path.
-pub(super) fn is_open(path: &str) -> bool {
+pub fn is_open(path: &str) -> bool {
     !path.starts_with(GRPC) && !path.starts_with(REST) || OPEN.contains(&path)
 }
 
@@ -150,10 +156,12 @@ pub(super) fn refused(request: &Request, fault: Fault) -> Response {
     }
     let status = StatusCode::from_u16(fault.code.http()).unwrap_or(StatusCode::FORBIDDEN);
     let problem = serde_json::json!({
-        "title": fault.code.as_str(),
+        "type": format!("urn:dunlin:error:{}", fault.code),
+        "title": fault.code.meaning(),
         "status": status.as_u16(),
         "detail": fault.message,
         "code": fault.code.as_str(),
+        "retryable": fault.code.retryable(),
     });
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"))];
     let mut response = (status, kind, problem.to_string()).into_response();

@@ -12,6 +12,7 @@
 mod anonymous;
 mod arrived;
 mod authenticate;
+pub mod browser;
 mod gate;
 mod listen;
 mod local;
@@ -31,7 +32,9 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::TcpConnectInfo;
@@ -40,6 +43,7 @@ use anonymous::Anonymous;
 pub use arrived::{TRACEPARENT, arrived, caller};
 pub use authenticate::authenticate;
 use gate::Arrival;
+pub use gate::is_open;
 pub use local::{Local, LocalError};
 use stamped::Stamped;
 
@@ -93,6 +97,16 @@ async fn take_all(router: Router, listener: TcpListener, keys: Arc<Keys>, closin
     connections.wait().await;
 }
 
+/// Shows the operator's certificate to clients that ask for one of its names, and the cluster's own to all others.
+async fn handshake(stream: TcpStream, keys: &Keys) -> std::io::Result<TlsStream<TcpStream>> {
+    let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let public = keys.public.as_ref().and_then(|public| public.server_for(&begun.client_hello()));
+    let config = public.or_else(|| keys.keyring.server());
+    begun
+        .into_stream(config.ok_or_else(|| std::io::Error::other("this controller has no certificate"))?)
+        .await
+}
+
 /// Serves one connection from the network, from its handshake to its end.
 async fn arrive(
     router: Router,
@@ -102,9 +116,7 @@ async fn arrive(
     closing: CancellationToken,
 ) {
     let info = TcpConnectInfo { local_addr: stream.local_addr().ok(), remote_addr: stream.peer_addr().ok() };
-    let Some(config) = keys.keyring.server() else { return };
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
-    let stream = match shaken {
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, &keys)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(from = ?info.remote_addr, %error, "a handshake failed");

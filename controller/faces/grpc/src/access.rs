@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dunlin_model::{Fault, Invalid, Secret};
 use dunlin_proto::v1::access_server::{Access, AccessServer};
-use dunlin_proto::{Answered, read, v1};
+use dunlin_proto::{Answered, Wire as _, read, v1};
 use tonic::{Request, Response};
 
 use super::translate::Translate as _;
@@ -80,9 +80,9 @@ impl Accounts {
     fn show_account(&self, request: Request<v1::ShowAccountRequest>) -> Answered<'_, v1::Account> {
         Box::pin(async move {
             let known = accounts::show(&self.node, &caller(request.extensions()))?;
-            let accounts::Account { name, via, groups, bound, expires } = known;
+            let accounts::Account { name, via, groups, bound, rights, expires } = known;
             let expires_ms = expires.map(|expires| expires.0);
-            Ok(Response::new(v1::Account { name, via, groups, bound, expires_ms }))
+            Ok(Response::new(v1::Account { name, via, groups, bound, rights: rights.to_wire(), expires_ms }))
         })
     }
 

@@ -73,6 +73,8 @@ writes! {
             name: asked.name,
             force: asked.force,
             revision: Revision(asked.revision),
+            images: asked.images,
+            version: asked.version,
         })
     }
     SetPowerRequest(asked) {
@@ -145,8 +147,11 @@ pub(super) async fn send(
             let (kind, document, revision) = (kind.to_wire(), document.to_string(), revision.0);
             sent!(apply, ApplyRequest { kind, name, document, field_manager, force, revision })
         }
-        Ask::Delete(Deletion { kind, name, force, revision }) => {
-            sent!(delete, DeleteRequest { kind: kind.to_wire(), name, force, revision: revision.0 })
+        Ask::Delete(Deletion { kind, name, force, revision, images, version }) => {
+            sent!(
+                delete,
+                DeleteRequest { kind: kind.to_wire(), name, force, revision: revision.0, images, version }
+            )
         }
         Ask::SetPower { vm, power, revision } => {
             sent!(set_power, SetPowerRequest { vm, power: power.to_wire(), revision: revision.0 })

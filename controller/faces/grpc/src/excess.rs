@@ -21,7 +21,8 @@ const DEPTH_MAX: usize = 100;
 const PREFIX_BYTES: usize = 5;
 
 /// The services that take large requests.
-const SERVICES: [&str; 3] = ["/dunlin.v1.Fleet/", "/dunlin.v1.Advisor/", "/dunlin.v1.Operator/"];
+const SERVICES: [&str; 4] =
+    ["/dunlin.v1.Fleet/", "/dunlin.v1.Advisor/", "/dunlin.v1.Monitor/", "/dunlin.v1.Operator/"];
 /// Their methods whose requests are streams of data, without lists.
 const STREAMS: [&str; 3] = ["Console", "UploadBlob", "UploadVolume"];
 

@@ -8,35 +8,33 @@ use dunlin_model::{Fault, Invalid, Level, Revision};
 use dunlin_proto::v1::fleet_server::{Fleet, FleetServer};
 use dunlin_proto::v1::object::Choice;
 use dunlin_proto::v1::watch_event::Type;
-use dunlin_proto::{Answered, GrpcFault as _, OrFault as _, Refused, read, v1};
+use dunlin_proto::{Answered, GrpcFault as _, Refused, read, v1};
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use tonic::{Request, Response, Streaming};
 
 use super::asking::Writes;
 use super::outcomes::outcomes;
-use super::peers::Peers;
 use super::translate::{Of as _, Translate as _};
 use super::words::shown;
 use super::{MESSAGE_BYTES_MAX, Streamed, admit, console, older, streamed, volumes};
-use dunlin_service::blob::Blob;
 use dunlin_service::calls::each;
 use dunlin_service::calls::join_tokens::{self, NewJoinToken};
+use dunlin_service::calls::lists::{self, Listed};
 use dunlin_service::calls::many::{self, NewVms};
-use dunlin_service::calls::reads::{self, ListQuery, Listed};
 use dunlin_service::calls::watch::{self, WatchEvent, WatchQuery, What};
 use dunlin_service::calls::{
     CALL_DEADLINE, Consistency, Node, Question, TRANSFER_DEADLINE, ask, blobs, guests, snapshot_disks, writes,
 };
+use dunlin_service::calls::{ListQuery, reads};
 
 #[derive(Debug)]
 pub(super) struct Api {
     node: Arc<Node>,
-    peers: Arc<Peers>,
 }
 
-pub(super) fn service(node: Arc<Node>, peers: Arc<Peers>) -> FleetServer<Api> {
-    let server = FleetServer::new(Api { node, peers });
+pub(super) fn service(node: Arc<Node>) -> FleetServer<Api> {
+    let server = FleetServer::new(Api { node });
     server.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
@@ -111,15 +109,28 @@ impl Api {
             labels: asked.labels,
             label_selector: asked.label_selector,
             field_selector: asked.field_selector,
+            search: asked.search,
+            phase: asked.phase,
+            project: asked.project,
+            sort: asked.sort,
+            offset: asked.offset,
+            totals: asked.totals,
             fields: asked.fields,
             limit: asked.limit.into(),
             page_token: asked.page_token,
             consistency,
         };
-        let page = reads::list(&self.node, &call, &query, |listed| item(listed, level)).await?;
+        let page = lists::list(&self.node, &call, &query, |listed| item(listed, level)).await?;
         let mut answer = v1::ListResponse {
             revision: page.revision.0,
             more: page.next.is_some(),
+            total: page.totals.as_ref().map(|totals| totals.total),
+            phases: page
+                .totals
+                .into_iter()
+                .flat_map(|totals| totals.phases)
+                .map(|(phase, count)| (phase.to_owned(), count))
+                .collect(),
             next_page_token: page.next.unwrap_or_default(),
             ..v1::ListResponse::default()
         };
@@ -206,10 +217,6 @@ fn event(change: WatchEvent, level: Level) -> v1::WatchEvent {
     let r#type = if object.is_some() { r#type } else { Type::Bookmark };
     let object = object.map(Into::into);
     v1::WatchEvent { r#type: r#type.into(), revision: change.revision.0, object, complete: change.complete }
-}
-
-fn info(blob: &Blob) -> v1::BlobInfo {
-    v1::BlobInfo { sha256: blob.digest.to_string(), size_bytes: blob.size_bytes, present: true }
 }
 
 impl Api {
@@ -335,13 +342,7 @@ impl Api {
     ) -> Answered<'_, Streamed<v1::ConsoleChunk>> {
         Box::pin(async move {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
-            // If another controller has passed it on, it counts for its client there, and here only among all.
-            let place = self.node.streams.enter(call.client.filter(|_| !call.forwarded))?;
-            let stream = console::open((&self.node, &self.peers), &call, request.into_inner()).await?;
-            let held = stream.inspect(move |_| {
-                let _held = &place;
-            });
-            Ok(streamed(held))
+            Ok(Response::new(console::open(&self.node, &call, request.into_inner()).await?))
         })
     }
 
@@ -359,8 +360,7 @@ impl Api {
     fn upload_blob(&self, request: Request<Streaming<v1::BlobChunk>>) -> Answered<'_, v1::BlobInfo> {
         Box::pin(async move {
             let call = admit(&self.node, &request, TRANSFER_DEADLINE)?;
-            let chunks = request.into_inner().map(|chunk| chunk.map(|chunk| chunk.data).or_fault());
-            Ok(Response::new(info(&blobs::upload(&self.node, &call, chunks).await?)))
+            Ok(Response::new(super::blobs::upload(&self.node, &call, request.into_inner()).await?))
         })
     }
 
@@ -373,8 +373,8 @@ impl Api {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
             let v1::DownloadBlobRequest { sha256, offset } = request.get_ref();
             let chunks = blobs::download(&self.node, &call, sha256, *offset).await?;
-            let chunks =
-                chunks.map(|data| data.map(|data| v1::BlobChunk { data }).map_err(Fault::into_status));
+            let chunks = chunks
+                .map(|data| data.map(|data| v1::BlobChunk { data, part: None }).map_err(Fault::into_status));
             Ok(streamed(chunks))
         })
     }
@@ -385,7 +385,7 @@ impl Api {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
             let (digest, found) = blobs::stat(&self.node, &call, &request.get_ref().sha256)?;
             let absent = v1::BlobInfo { sha256: digest.to_string(), size_bytes: 0, present: false };
-            Ok(Response::new(found.as_ref().map_or(absent, info)))
+            Ok(Response::new(found.as_ref().map_or(absent, super::blobs::info)))
         })
     }
 
@@ -396,7 +396,7 @@ impl Api {
     ) -> Answered<'_, Streamed<v1::SnapshotDiskChunk>> {
         Box::pin(async move {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
-            // As with consoles, one that was passed on counts for its client at the other controller.
+            // One that was passed on counts for its client at the other controller.
             let place = self.node.streams.enter(call.client.filter(|_| !call.forwarded))?;
             let parts = snapshot_disks::read(&self.node, &call, &request.into_inner().translate()).await?;
             let chunks = parts.map(move |part| {

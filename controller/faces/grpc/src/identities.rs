@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use dunlin_model::meta::validate_labels;
-use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Name, Role};
-use dunlin_pki::{Dialer, PublicKey};
+use dunlin_model::{ErrorCode, Fault, Identity, Role};
+use dunlin_pki::Dialer;
 use dunlin_proto::v1::identities_client::IdentitiesClient;
 use dunlin_proto::v1::identities_server::{Identities, IdentitiesServer};
 use dunlin_proto::{Answered, OrFault as _, Wire as _, read, v1};
@@ -13,12 +12,9 @@ use tonic::{Request, Response};
 use super::admit;
 use super::peers::Peers;
 use super::translate::Translate as _;
-use dunlin_service::caller::{LOCAL_ADMIN, Peer};
+use dunlin_service::caller::Peer;
 use dunlin_service::calls::certificates::{self, Authorities, Credentials, Joining, Revocation, Revoked};
 use dunlin_service::calls::{CALL_DEADLINE, Node, Question, ask};
-
-/// Longest secret of a join token, bytes: those of this cluster have 64.
-const SECRET_BYTES_MAX: usize = 256;
 
 /// Largest request, bytes: that of a host that joins with as many labels as are allowed. Anybody may send one.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -47,9 +43,8 @@ impl Holders {
     fn renew(&self, request: Request<v1::RenewRequest>) -> Answered<'_, v1::Credentials> {
         Box::pin(async move {
             peer(&request)?;
-            let key = PublicKey::parse(&request.get_ref().public_key).map_err(Fault::from)?;
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
-            let given: Credentials = ask(&self.node, &call, &Question::Renew(key)).await?;
+            let given = certificates::renew_for(&self.node, &call, &request.get_ref().public_key).await?;
             Ok(Response::new(given.translate()))
         })
     }
@@ -118,30 +113,9 @@ fn peer<T>(request: &Request<T>) -> Result<Peer, Fault> {
 
 /// Reads a request to join, and refuses an invalid one before the leader is asked.
 fn joining(asked: &v1::JoinRequest) -> Result<Joining, Fault> {
-    if asked.token.is_empty() || asked.token.len() > SECRET_BYTES_MAX {
-        let problem = format!("{} bytes", asked.token.len());
-        return Err(Invalid::new("token", problem, "the secret of a token as it was printed").into());
-    }
-    let identity = match Role::from_wire(asked.role).map_err(|e| e.under("role"))? {
-        Role::Host => {
-            validate_labels(&asked.labels)?;
-            read::<Name, _>(asked.name.clone(), "name")?;
-            Identity::Host(read(asked.host_uid.clone(), "host_uid")?)
-        }
-        Role::Controller => {
-            let wrong = || Invalid::new("name", format!("{:?}", asked.name), "a controller's number");
-            let id = asked.name.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?;
-            Identity::Controller(ControllerId(id))
-        }
-        Role::Admin if asked.name == LOCAL_ADMIN => {
-            let problem = format!("{LOCAL_ADMIN} is reserved for the local socket");
-            return Err(Invalid::new("name", problem, "another name").into());
-        }
-        Role::Admin => Identity::Admin(read(asked.name.clone(), "name")?),
-    };
-    let key = PublicKey::parse(&asked.public_key)?;
-    let (token, name, labels) = (asked.token.clone(), asked.name.clone(), asked.labels.clone());
-    Ok(Joining { token, identity, name, labels, key })
+    let v1::JoinRequest { token, role, name, labels, host_uid, public_key } = asked.clone();
+    let role = Role::from_wire(role).map_err(|e| e.under("role"))?;
+    Ok(Joining::read(token, (role, name, &host_uid), labels, &public_key)?)
 }
 
 /// A request to join, as the message that passes it on.

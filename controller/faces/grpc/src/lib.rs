@@ -9,16 +9,19 @@
 mod access;
 mod advisor;
 mod asking;
+mod blobs;
 mod console;
 mod excess;
 mod fleet;
 mod identities;
+mod monitor;
 mod older;
 mod operator;
 mod others;
 mod outcomes;
 mod peers;
 mod questions;
+mod standard;
 mod translate;
 mod volumes;
 mod words;
@@ -49,13 +52,17 @@ fn streamed<T>(parts: impl Stream<Item = Result<T, Status>> + Send + 'static) ->
 }
 
 /// All gRPC services, except that for agents.
-pub fn services(node: &Arc<Node>, peers: &Arc<Peers>) -> Routes {
-    let (node, peers) = (|| Arc::clone(node), || Arc::clone(peers));
-    Routes::new(fleet::service(node(), peers()))
+pub fn services(node: &Arc<Node>) -> Routes {
+    let node = || Arc::clone(node);
+    Routes::new(fleet::service(node()))
         .add_service(advisor::service(node()))
-        .add_service(operator::service(node(), peers()))
+        .add_service(operator::service(node()))
+        .add_service(monitor::service(node()))
         .add_service(identities::service(node()))
         .add_service(access::service(node()))
+        .add_service(standard::health(node()))
+        .add_service(standard::reflection().build_v1().expect("the descriptors were compiled"))
+        .add_service(standard::reflection().build_v1alpha().expect("the descriptors were compiled"))
 }
 
 /// Admits a call, before anything else is done for it.

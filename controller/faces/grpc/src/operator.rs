@@ -2,91 +2,82 @@
 
 use std::sync::Arc;
 
-use dunlin_model::{ControllerId, ErrorCode, Fault, Invalid, Level, Timestamp};
+use dunlin_model::{ControllerId, Fault, Invalid, Level, Timestamp};
 use dunlin_proto::v1::operator_client::OperatorClient;
 use dunlin_proto::v1::operator_server::{Operator, OperatorServer};
-use dunlin_proto::{Answered, GrpcFault as _, Refused, v1};
+use dunlin_proto::{Answered, GrpcFault as _, OrFault as _, v1};
 use futures_util::StreamExt as _;
-use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response};
 
-use super::peers::{Peers, mark};
+use super::peers::mark;
 use super::translate::Translate;
 use super::words::controller;
 use super::{Streamed, admit, streamed};
 use dunlin_service::calls::members::{self, Addition, Controllers};
-use dunlin_service::calls::upgrade::{self, Raise};
-use dunlin_service::calls::{CALL_DEADLINE, Consistency, Node, Question, ask, diagnosis, operations};
+use dunlin_service::calls::operations::{self, Operation, Steps};
+use dunlin_service::calls::upgrade::Raise;
+use dunlin_service::calls::{CALL_DEADLINE, Call, Consistency, Node, Question, ask, diagnosis};
 
 #[derive(Debug)]
 pub(super) struct Operations {
     node: Arc<Node>,
-    peers: Arc<Peers>,
 }
 
-pub(super) fn service(node: Arc<Node>, peers: Arc<Peers>) -> OperatorServer<Operations> {
-    OperatorServer::new(Operations { node, peers })
-}
-
-/// Reports the progress of a long operation to its client.
-#[derive(Clone)]
-struct Progress(mpsc::UnboundedSender<Result<v1::OperationNews, Status>>);
-
-impl Progress {
-    fn report(&self, text: String) {
-        tracing::info!(text, "operation");
-        // The client may have gone. The operation continues, and the request can be repeated.
-        let _ = self.0.send(Ok(v1::OperationNews { text }));
-    }
+pub(super) fn service(node: Arc<Node>) -> OperatorServer<Operations> {
+    OperatorServer::new(Operations { node })
 }
 
 impl Operations {
-    /// A connection to the leader. None: this controller leads.
-    fn elsewhere(&self, forwarded: bool) -> Result<Option<OperatorClient<Channel>>, Fault> {
-        if self.node.leading().is_some() {
-            return Ok(None);
-        }
-        match self.node.leader_endpoint() {
-            Some(endpoint) if !forwarded && self.node.leader() != Some(self.node.config.id) => {
-                Ok(Some(OperatorClient::new(self.peers.channel(&endpoint)?)))
-            }
-            _ => Err(Fault::new(ErrorCode::NotLeader, "the leader is not known at the moment")),
-        }
-    }
-
-    /// Runs a long operation here, if this controller leads, or else has the leader run it (`remote`). Returns its progress.
-    async fn long<Q, W, F, R, RF>(
+    /// Begins the operation that `read` makes of the request, and returns its steps.
+    fn begin<Q: Send + 'static>(
         &self,
-        what: &str,
         request: Request<Q>,
-        work: W,
-        remote: R,
-    ) -> Result<Response<Streamed<v1::OperationNews>>, Refused>
-    where
-        W: FnOnce(Arc<Node>, u64, Q, Progress) -> F,
-        F: Future<Output = Result<(), Fault>> + Send + 'static,
-        R: FnOnce(OperatorClient<Channel>, Request<Q>) -> RF,
-        RF: Future<Output = Result<Response<Streaming<v1::OperationNews>>, Status>>,
-    {
-        let call = admit(&self.node, &request, CALL_DEADLINE)?;
-        if let Some(leader) = self.elsewhere(call.forwarded)? {
-            let mut request = Request::new(request.into_inner());
-            mark(&call, request.metadata_mut());
-            return Ok(Response::new(Box::pin(remote(leader, request).await?.into_inner())));
-        }
-        let term = operations::begin(&self.node, &call.caller, what).await?;
-        let (sender, news) = mpsc::unbounded_channel();
-        let work = work(Arc::clone(&self.node), term, request.into_inner(), Progress(sender.clone()));
-        tokio::spawn(async move {
-            if let Err(fault) = work.await {
-                let _ = sender.send(Err(fault.into_status()));
-            }
-        });
-        let news = futures_util::stream::unfold(news, |mut news| async { Some((news.recv().await?, news)) });
-        Ok(streamed(news))
+        read: fn(Q) -> Result<Operation, Invalid>,
+    ) -> Answered<'_, Streamed<v1::OperationNews>> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            let operation = read(request.into_inner()).map_err(Fault::from)?;
+            let steps = operations::begin(&self.node, &call, operation).await?;
+            Ok(streamed(
+                steps.map(|step| step.map(|text| v1::OperationNews { text }).map_err(Fault::into_status)),
+            ))
+        })
     }
+}
+
+/// Begins an operation at the leader. The request has no deadline, since the operation may take minutes.
+pub(super) async fn forward(
+    mut leader: OperatorClient<Channel>,
+    call: &Call,
+    operation: Operation,
+) -> Result<Steps, Fault> {
+    fn marked<Q>(call: &Call, message: Q) -> Request<Q> {
+        let mut request = Request::new(message);
+        mark(call, request.metadata_mut());
+        request
+    }
+    let number = |id: Option<ControllerId>| id.map_or(0, |id| id.0);
+    let response = match operation {
+        Operation::Upgrade(Raise { to, force, dry_run }) => {
+            leader
+                .upgrade(marked(call, v1::UpgradeRequest { force, dry_run, to: to.map_or(0, |to| to.0) }))
+                .await
+        }
+        Operation::Add(Addition { id, member, replaces, force }) => {
+            let (api_endpoint, raft_endpoint, replaces) = (member.api, member.raft, number(replaces));
+            let request = v1::AddControllerRequest { id: id.0, api_endpoint, raft_endpoint, replaces, force };
+            leader.add_controller(marked(call, request)).await
+        }
+        Operation::Remove { id, force } => {
+            leader.remove_controller(marked(call, v1::RemoveControllerRequest { id: id.0, force })).await
+        }
+        Operation::TransferLeadership(to) => {
+            leader.transfer_leadership(marked(call, v1::TransferLeadershipRequest { to: number(to) })).await
+        }
+    };
+    Ok(Box::pin(response.or_fault()?.into_inner().map(|step| step.map(|step| step.text).or_fault())))
 }
 
 fn given(id: u64) -> Result<ControllerId, Invalid> {
@@ -115,16 +106,8 @@ impl Operations {
 
     #[tracing::instrument(skip_all)]
     fn upgrade(&self, request: Request<v1::UpgradeRequest>) -> Answered<'_, Streamed<v1::OperationNews>> {
-        Box::pin(async move {
-            let work = |node: Arc<Node>, term, asked: v1::UpgradeRequest, progress: Progress| async move {
-                let to = (asked.to > 0).then_some(Level(asked.to));
-                let asked = Raise { to, force: asked.force, dry_run: asked.dry_run };
-                upgrade::raise(&node, term, asked, &|text| progress.report(text)).await
-            };
-            self.long("raise the feature level", request, work, |mut leader, request| async move {
-                leader.upgrade(request).await
-            })
-            .await
+        self.begin(request, |v1::UpgradeRequest { force, dry_run, to }| {
+            Ok(Operation::Upgrade(Raise { to: (to > 0).then_some(Level(to)), force, dry_run }))
         })
     }
 
@@ -145,20 +128,13 @@ impl Operations {
         &self,
         request: Request<v1::AddControllerRequest>,
     ) -> Answered<'_, Streamed<v1::OperationNews>> {
-        Box::pin(async move {
-            let work = |node: Arc<Node>, term, asked: v1::AddControllerRequest, progress: Progress| async move {
-                let addition = Addition {
-                    id: given(asked.id)?,
-                    member: members::member(asked.api_endpoint, asked.raft_endpoint)?,
-                    replaces: controller(asked.replaces),
-                    force: asked.force,
-                };
-                members::add(&node, term, addition, &|text| progress.report(text)).await
-            };
-            self.long("add a controller", request, work, |mut leader, request| async move {
-                leader.add_controller(request).await
-            })
-            .await
+        self.begin(request, |asked| {
+            Ok(Operation::Add(Addition {
+                id: given(asked.id)?,
+                member: members::member(asked.api_endpoint, asked.raft_endpoint)?,
+                replaces: controller(asked.replaces),
+                force: asked.force,
+            }))
         })
     }
 
@@ -167,16 +143,7 @@ impl Operations {
         &self,
         request: Request<v1::RemoveControllerRequest>,
     ) -> Answered<'_, Streamed<v1::OperationNews>> {
-        Box::pin(async move {
-            let work = |node: Arc<Node>, term, asked: v1::RemoveControllerRequest, progress: Progress| async move {
-                members::remove(&node, term, given(asked.id)?, asked.force, &|text| progress.report(text))
-                    .await
-            };
-            self.long("remove a controller", request, work, |mut leader, request| async move {
-                leader.remove_controller(request).await
-            })
-            .await
-        })
+        self.begin(request, |asked| Ok(Operation::Remove { id: given(asked.id)?, force: asked.force }))
     }
 
     #[tracing::instrument(skip_all, fields(to = request.get_ref().to))]
@@ -184,15 +151,7 @@ impl Operations {
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Answered<'_, Streamed<v1::OperationNews>> {
-        Box::pin(async move {
-            let work = |node: Arc<Node>, _, asked: v1::TransferLeadershipRequest, progress: Progress| async move {
-                members::transfer(&node, controller(asked.to), &|text| progress.report(text)).await
-            };
-            self.long("transfer leadership", request, work, |mut leader, request| async move {
-                leader.transfer_leadership(request).await
-            })
-            .await
-        })
+        self.begin(request, |asked| Ok(Operation::TransferLeadership(controller(asked.to))))
     }
 
     #[tracing::instrument(skip_all)]

@@ -7,31 +7,34 @@ use async_trait::async_trait;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::load::{FrameId, Loads};
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
 use dunlin_pki::NotOurs;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
 use futures_util::StreamExt as _;
 use tonic::{Request, Status};
 
-use super::asking;
-use super::peers::{Peers, access, advisor, fleet, identities, mark, operator, pass_on};
+use super::peers::{Peers, access, advisor, fleet, identities, mark, monitor, operator, pass_on};
 use super::translate::{Of as _, Translate as _};
 use super::volumes;
 use super::words::{api_token_made, balanced, unmanaged, unreadable};
+use super::{asking, console};
 use dunlin_service::blob::{BlobStore, Digest};
 use dunlin_service::calls::accounts::Session;
 use dunlin_service::calls::advice::Wish;
 use dunlin_service::calls::audit_log::{AuditLines, AuditQuery, Verified};
 use dunlin_service::calls::certificates::{Authorities, Credentials, Revoked};
+use dunlin_service::calls::consoles::ConsoleRequest;
 use dunlin_service::calls::diagnosis::Inspection;
 use dunlin_service::calls::join_tokens::JoinTokenMade;
 use dunlin_service::calls::many::MadeVms;
 use dunlin_service::calls::members::Controllers;
+use dunlin_service::calls::operations::{Operation, Steps};
 use dunlin_service::calls::snapshot_disks::DiskQuery;
 use dunlin_service::calls::volume_content::{UploadQuery, VolumeQuery};
 use dunlin_service::calls::{Answer, Call, Others, PeerCluster, Question, TRANSFER_DEADLINE, blobs};
 use dunlin_service::fault;
-use dunlin_service::hosts::{DiskPart, DiskParts, UploadData, UploadParts};
+use dunlin_service::hosts::{ConsoleParts, DiskPart, DiskParts, Typed, UploadData, UploadParts};
 
 /// How long another controller may take for an answer from its memory.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,6 +85,7 @@ impl Others for Peers {
                 let asked = v1::ApplyBalanceRequest { idempotency_key, level, consolidate };
                 answer!(advisor.apply_balance(asked), balanced)
             }
+            Question::ListLoad(query) => answer!(monitor.list_load(query.into()), Loads::try_from),
             Question::ListControllers => {
                 answer!(operator.list_controllers(v1::ListControllersRequest {}) => Controllers)
             }
@@ -120,6 +124,16 @@ impl Others for Peers {
         let asked = v1::AskGuestRequest { vm: vm.to_owned(), question: Some(question.clone().into()) };
         let answer = fleet(self.own_channel(endpoint)?).ask_guest(pass_on(call, asked)).await.or_fault()?;
         answer.into_inner().try_into().map_err(unreadable)
+    }
+
+    async fn open_console(
+        &self,
+        endpoint: &str,
+        call: &Call,
+        request: ConsoleRequest,
+        typed: Typed,
+    ) -> Result<ConsoleParts, Fault> {
+        console::forward(fleet(self.own_channel(endpoint)?), call, request, typed).await
     }
 
     async fn read_snapshot_disk(
@@ -163,6 +177,10 @@ impl Others for Peers {
         let answer = fleet(self.own_channel(endpoint)?).upload_volume(request).await;
         let answer = answer.map_err(|status| unless_older(&status, "take volumes in"))?;
         Ok(Box::pin(answer.into_inner().map(|said| said.map(volumes::part).or_fault())))
+    }
+
+    async fn operate(&self, endpoint: &str, call: &Call, operation: Operation) -> Result<Steps, Fault> {
+        super::operator::forward(operator(self.channel(endpoint)?), call, operation).await
     }
 
     async fn peer_cluster(&self, endpoint: &str) -> PeerCluster {
@@ -226,6 +244,21 @@ impl Others for Peers {
         Ok(access(self.channel(endpoint)?).verify_audit(request).await.or_fault()?.into_inner().translate())
     }
 
+    async fn list_frames(&self, endpoint: &str, call: &Call) -> Result<Vec<FrameId>, Fault> {
+        let response =
+            monitor(self.channel(endpoint)?).list_frames(pass_on(call, v1::ListFramesRequest {})).await;
+        dunlin_proto::read(response.or_fault()?.into_inner().frames, "frames").map_err(unreadable)
+    }
+
+    async fn get_frame(&self, endpoint: &str, call: &Call, id: FrameId) -> Result<Vec<u8>, Fault> {
+        Ok(monitor(self.channel(endpoint)?)
+            .get_frame(pass_on(call, id.into()))
+            .await
+            .or_fault()?
+            .into_inner()
+            .entries)
+    }
+
     async fn blob_size(&self, endpoint: &str, digest: &Digest) -> Option<u64> {
         let mut client = fleet(self.channel(endpoint).ok()?);
         let mut request = Request::new(v1::StatBlobRequest { sha256: digest.to_string() });
@@ -262,7 +295,7 @@ impl Others for Peers {
         // If the file cannot be read to its end, the stream ends early. The receiver then stores what has come under another hash, which is
         // noticed below, and deletes it later.
         let chunks = blobs::chunks(file)
-            .filter_map(|data| std::future::ready(data.ok().map(|data| v1::BlobChunk { data })));
+            .filter_map(|data| std::future::ready(data.ok().map(|data| v1::BlobChunk { data, part: None })));
         let mut request = Request::new(chunks);
         request.set_timeout(TRANSFER_DEADLINE);
         let stored = fleet(self.own_channel(endpoint)?).upload_blob(request).await.or_fault()?.into_inner();

@@ -12,6 +12,7 @@ use dunlin_proto::v1::access_client::AccessClient;
 use dunlin_proto::v1::advisor_client::AdvisorClient;
 use dunlin_proto::v1::fleet_client::FleetClient;
 use dunlin_proto::v1::identities_client::IdentitiesClient;
+use dunlin_proto::v1::monitor_client::MonitorClient;
 use dunlin_proto::v1::operator_client::OperatorClient;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -87,6 +88,11 @@ pub(super) fn advisor(channel: Channel) -> AdvisorClient<Channel> {
 /// A client of the Identities service, for certificates.
 pub(super) fn identities(channel: Channel) -> IdentitiesClient<Channel> {
     IdentitiesClient::new(channel)
+}
+
+/// A client of the Monitor service, for loads.
+pub(super) fn monitor(channel: Channel) -> MonitorClient<Channel> {
+    MonitorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// A client of the Operator service, for the controllers themselves.

@@ -75,8 +75,8 @@ fn response(part: UploadPart) -> v1::UploadVolumeResponse {
             let progress = Some(v1::DiskCopyProgress { percent, doing });
             v1::UploadVolumeResponse { progress, state: None }
         }
-        UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes }) => {
-            let state = Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes });
+        UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes, sha256 }) => {
+            let state = Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes, sha256 });
             v1::UploadVolumeResponse { progress: None, state }
         }
     }
@@ -85,8 +85,8 @@ fn response(part: UploadPart) -> v1::UploadVolumeResponse {
 /// Reads the answer of another controller.
 pub(super) fn part(said: v1::UploadVolumeResponse) -> UploadPart {
     match said.state {
-        Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes }) => {
-            UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes })
+        Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes, sha256 }) => {
+            UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes, sha256 })
         }
         None => {
             let v1::DiskCopyProgress { percent, doing } = said.progress.unwrap_or_default();
@@ -102,7 +102,8 @@ mod tests {
     /// Messages of a host are the same after another controller has passed them on.
     #[test]
     fn parts_are_passed_on() {
-        let state = UploadState { received_bytes: 7, done: true, idle_s: 3, made_bytes: 9 };
+        let state =
+            UploadState { received_bytes: 7, done: true, idle_s: 3, made_bytes: 9, sha256: "ab".to_owned() };
         for said in
             [UploadPart::State(state), UploadPart::Making { percent: 7, doing: "checking".to_owned() }]
         {

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use dunlin_model::image::ImageFormat;
 use dunlin_model::observed::Unmanaged;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Invalid, Level, Object, Revision, Timestamp, VmId};
 use dunlin_proto::{read, v1};
@@ -102,7 +103,19 @@ alike!(Verified <-> VerifyAuditResponse {
     missing_since = missing_since_ms as Timestamp,
 });
 alike!(DiskQuery <-> DownloadSnapshotDiskRequest { snapshot, disk, sha256, offset, store, pool });
-alike!(DiskCopy <-> DiskCopy { sha256, size_bytes, offset, disk_bytes });
+
+impl Of<DiskCopy> for v1::DiskCopy {
+    fn of(DiskCopy { sha256, size_bytes, offset, disk_bytes, format }: DiskCopy) -> Self {
+        Self { sha256, size_bytes, offset, disk_bytes, format: v1::ImageFormat::from(format).into() }
+    }
+}
+
+impl Of<v1::DiskCopy> for DiskCopy {
+    fn of(v1::DiskCopy { sha256, size_bytes, offset, disk_bytes, format }: v1::DiskCopy) -> Self {
+        let format = dunlin_proto::read(format, "format").unwrap_or(ImageFormat::Qcow2);
+        Self { sha256, size_bytes, offset, disk_bytes, format }
+    }
+}
 
 impl Of<DiskPart> for v1::SnapshotDiskChunk {
     fn of(part: DiskPart) -> Self {
@@ -241,6 +254,7 @@ impl Of<Inspection> for v1::Inspection {
             syncs: seen.syncs,
             free_bytes: seen.free_bytes,
             certificate_expires_ms: seen.certificate_expires.map_or(0, |expires| expires.0),
+            public_certificate_expires_ms: seen.public_certificate_expires.map(|expires| expires.0),
             hosts: hosts.collect(),
             lost_store: seen.lost_store,
             disk_hangs_ms: seen.disk_hangs_ms,
@@ -276,6 +290,7 @@ impl Of<v1::Inspection> for Inspection {
             syncs: seen.syncs,
             free_bytes: seen.free_bytes,
             certificate_expires: (expires > 0).then_some(Timestamp(expires)),
+            public_certificate_expires: seen.public_certificate_expires_ms.map(Timestamp),
             hosts: hosts.collect(),
             lost_store: seen.lost_store,
             disk_hangs_ms: seen.disk_hangs_ms,

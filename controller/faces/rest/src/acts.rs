@@ -133,9 +133,10 @@ pub(super) struct TaskBody {
 #[serde(deny_unknown_fields)]
 struct TaskWish {
     act: Act,
-    /// Kind of the object: Vm, Host or Pool.
+    /// Kind of the object: Vm, Host, Pool or Volume; for an import, Project or Cluster.
     kind: Kind,
-    /// Its name.
+    /// Its name. The cluster needs none.
+    #[serde(default)]
     name: String,
 }
 
@@ -172,12 +173,15 @@ pub(super) fn decide(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     })
 }
 
-/// How long a token is valid.
+/// A join token to create.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TokenBody {
     /// Seconds until it expires, 1 to 604800.
     ttl_s: u64,
+    /// Who may join with it. The default is a host.
+    #[serde(default)]
+    role: Role,
 }
 
 /// A token.
@@ -191,8 +195,8 @@ pub(super) struct Token {
 pub(super) fn create_token(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let dry_run = incoming.flag(&DRY_RUN)?;
-        let TokenBody { ttl_s } = incoming.body().await?;
-        let asked = NewJoinToken { role: Role::default(), ttl_s, dry_run, key: incoming.key() };
+        let TokenBody { ttl_s, role } = incoming.body().await?;
+        let asked = NewJoinToken { role, ttl_s, dry_run, key: incoming.key() };
         let call = incoming.call(&rest.node, CALL_DEADLINE)?;
         let JoinTokenMade { token, expires } = join_tokens::create(&rest.node, &call, asked).await?;
         let token = Token { token, expires };

@@ -59,6 +59,13 @@ pub(super) fn look(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     })
 }
 
+pub(super) fn ping(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        ask(rest, &mut incoming, GuestQuestion::Ping).await?;
+        Ok(StatusCode::NO_CONTENT.into_response())
+    })
+}
+
 pub(super) fn freeze(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         match ask(rest, &mut incoming, GuestQuestion::Freeze).await? {

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::extract::WebSocketUpgrade;
 use axum::extract::{FromRequestParts as _, Query, RawPathParams, Request};
-use axum::http::{Extensions, HeaderMap, StatusCode, header};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Revision, document};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Invalid, Kind, Revision, document};
 use futures_util::StreamExt as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,11 +16,14 @@ use serde_json::Value;
 use super::condition::Condition;
 use super::param::{At, Param};
 use super::problem::Refused;
-use dunlin_front::arrived;
+use dunlin_front::{arrived, browser, caller};
 use dunlin_service::calls::{Arrived, CALL_DEADLINE, Call, Node};
 
 /// Largest JSON body that is accepted, bytes: an object with every device has some 10 KiB.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The same for an unknown caller, who may log in or join: enough for an ID token with hundreds of groups.
+const ANONYMOUS_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// How much of a body that is too large is still read, and thrown away, bytes: if the connection is closed while a client sends, the client
 /// may see a broken pipe instead of the refusal. One that sends more than this has to live with that.
@@ -31,16 +36,16 @@ pub(super) struct Incoming {
     kind: Option<Kind>,
     path: BTreeMap<String, String>,
     query: BTreeMap<String, String>,
-    headers: HeaderMap,
-    extensions: Extensions,
+    head: Parts,
     body: Body,
 }
 
 impl Incoming {
-    /// Reads a request. Refuses query parameters that its route does not have.
+    /// Reads a request. Refuses query parameters that its route does not have, unless it `ignores_unknown` ones.
     pub(super) async fn read(
         kind: Option<Kind>,
         params: &[&Param],
+        ignores_unknown: bool,
         request: Request,
     ) -> Result<Self, Refused> {
         let (mut parts, body) = request.into_parts();
@@ -53,12 +58,14 @@ impl Incoming {
             Query::<Vec<(String, String)>>::try_from_uri(&parts.uri).map_err(|e| wrong("query", &e))?;
         let mut query = BTreeMap::new();
         for (name, value) in pairs.0 {
-            known(params, &name)?;
+            if !ignores_unknown {
+                known(params, &name)?;
+            }
             if query.insert(name.clone(), value).is_some() {
                 return Err(Invalid::new(name, "is given twice", "once").into());
             }
         }
-        Ok(Self { kind, path, query, headers: parts.headers, extensions: parts.extensions, body })
+        Ok(Self { kind, path, query, head: parts, body })
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -73,6 +80,13 @@ impl Incoming {
     /// The `{sha256}` of the path.
     pub(super) fn sha256(&self) -> String {
         self.path.get("sha256").cloned().unwrap_or_default()
+    }
+
+    /// The `{id}` of the path, which is the number of a controller.
+    pub(super) fn controller(&self) -> Result<ControllerId, Invalid> {
+        let text = self.path.get("id").map(String::as_str).unwrap_or_default();
+        let number = text.parse().ok().filter(|number| *number > 0).map(ControllerId);
+        number.ok_or_else(|| Invalid::new("id", format!("{text:?} is not a controller"), "1 and up"))
     }
 
     /// The `{disk}` of the path.
@@ -107,22 +121,37 @@ impl Incoming {
     }
 
     pub(super) fn header(&self, param: &Param) -> Option<&str> {
-        self.headers.get(param.name)?.to_str().ok()
+        self.head.headers.get(param.name)?.to_str().ok()
+    }
+
+    pub(super) fn cookie(&self, name: &str) -> Option<&str> {
+        browser::cookie(&self.head.headers, name)
+    }
+
+    /// Host and port by which the client has called this controller.
+    pub(super) fn authority(&self) -> Result<&str, Invalid> {
+        browser::authority(&self.head.uri, &self.head.headers)
+            .ok_or_else(|| Invalid::new("Host", "is missing", "host:port"))
+    }
+
+    /// The handshake of a websocket, if the request is one.
+    pub(super) async fn websocket(&mut self) -> Option<WebSocketUpgrade> {
+        WebSocketUpgrade::from_request_parts(&mut self.head, &()).await.ok()
     }
 
     /// Whether the request has an `If-Match`.
     pub(super) fn is_conditional(&self) -> bool {
-        self.headers.contains_key(header::IF_MATCH)
+        self.head.headers.contains_key(header::IF_MATCH)
     }
 
     /// The revisions that `If-Match` names; 0, which stands for any, if there is no such header or it is `*`.
     pub(super) fn if_match(&self) -> Result<Vec<Revision>, Refused> {
-        Ok(Condition::read(&self.headers, &header::IF_MATCH)?.revisions()?)
+        Ok(Condition::read(&self.head.headers, &header::IF_MATCH)?.revisions()?)
     }
 
     /// Whether the client has this revision of an object already, as `If-None-Match` says. If that cannot be read, the object is sent.
     pub(super) fn knows(&self, revision: Revision) -> bool {
-        Condition::read(&self.headers, &header::IF_NONE_MATCH).is_ok_and(|known| known.names(revision))
+        Condition::read(&self.head.headers, &header::IF_NONE_MATCH).is_ok_and(|known| known.names(revision))
     }
 
     /// The idempotency key; empty if there is none.
@@ -132,14 +161,18 @@ impl Incoming {
 
     /// The media type of the body, without parameters.
     pub(super) fn media_type(&self) -> &str {
-        let text =
-            self.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let text = self
+            .head
+            .headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
         text.split(';').next().unwrap_or_default().trim()
     }
 
     /// Admits the call, which may take as long as `most`.
     pub(super) fn call(&mut self, node: &Node, most: Duration) -> Result<Call, Refused> {
-        let arrived = arrived(&self.headers, &self.extensions);
+        let arrived = arrived(&self.head.headers, &self.head.extensions);
         let timeout = self.timeout()?.or(arrived.timeout);
         Ok(Call::admit(&node.calls, Arrived { timeout, ..arrived }, most)?)
     }
@@ -163,7 +196,9 @@ impl Incoming {
 
     /// The whole body, as JSON.
     pub(super) async fn json(&mut self) -> Result<Value, Refused> {
-        let whole = tokio::time::timeout(CALL_DEADLINE, gather(self.take_body())).await;
+        let is_known = caller(&self.head.extensions).subject.is_ok();
+        let most = if is_known { BODY_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
+        let whole = tokio::time::timeout(CALL_DEADLINE, gather(self.take_body(), most)).await;
         let bytes = whole.map_err(|_| {
             Fault::new(ErrorCode::Deadline, "the request body did not arrive in time; nothing was done")
         })??;
@@ -202,15 +237,15 @@ fn known(params: &[&Param], name: &str) -> Result<(), Invalid> {
     Err(Invalid::new(name, "this route has no such parameter", document::choices(name, &params)))
 }
 
-/// Reads the whole body.
-async fn gather(body: Body) -> Result<Vec<u8>, Fault> {
+/// Reads the whole body, which may have `most` bytes.
+async fn gather(body: Body, most: usize) -> Result<Vec<u8>, Fault> {
     let (mut chunks, mut bytes, mut size) = (body.into_data_stream(), Vec::new(), 0_usize);
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|e| {
             Fault::new(ErrorCode::InvalidArgument, format!("the request body ended early: {e}"))
         })?;
         size = size.saturating_add(chunk.len());
-        if size <= BODY_BYTES_MAX {
+        if size <= most {
             bytes.extend_from_slice(&chunk);
         } else if size > DISCARDED_BYTES_MAX {
             break;
@@ -218,11 +253,8 @@ async fn gather(body: Body) -> Result<Vec<u8>, Fault> {
             bytes = Vec::new();
         }
     }
-    if size > BODY_BYTES_MAX {
-        return Err(Fault::new(
-            ErrorCode::TooLarge,
-            format!("the body is larger than {BODY_BYTES_MAX} bytes"),
-        ));
+    if size > most {
+        return Err(Fault::new(ErrorCode::TooLarge, format!("the body is larger than {most} bytes")));
     }
     Ok(bytes)
 }

@@ -13,14 +13,22 @@
 //! the same path would be described once for each kind and operation, and nothing would check that a function reads the query parameters
 //! that it declares. HTTP annotations in the `.proto` files would describe protobuf's JSON, which is not that of the model.
 
+mod accounts;
 mod acts;
+mod audit;
+mod batches;
 mod blobs;
+mod certificates;
 mod condition;
+mod consoles;
 mod events;
 mod guests;
 mod incoming;
+mod load;
+mod login;
 mod objects;
 mod openapi;
+mod operations;
 mod param;
 mod problem;
 mod questions;
@@ -28,6 +36,7 @@ mod request_body;
 mod route;
 mod snapshot_disks;
 mod volume_content;
+mod websocket;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -85,6 +94,7 @@ pub fn router(node: &Arc<Node>) -> Router {
                 }
             }),
         )
+        .route("/metrics/vms", get(move |request: Request| vm_metrics(Arc::clone(&rest.node), request)))
         .method_not_allowed_fallback(no_such_method)
 }
 
@@ -101,6 +111,12 @@ pub fn fallback(router: Router) -> Router {
     })
 }
 
+async fn vm_metrics(node: Arc<Node>, request: Request) -> Result<Response, Refused> {
+    let caller = caller(request.extensions());
+    let (kind, text) = dunlin_service::calls::load::exposition(node, caller).await?;
+    Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
+}
+
 async fn no_such_method(method: Method) -> Response {
     let message = format!("{method} is not supported here; see /openapi.json");
     Refused::new(StatusCode::METHOD_NOT_ALLOWED, Fault::new(ErrorCode::InvalidArgument, message))
@@ -109,7 +125,7 @@ async fn no_such_method(method: Method) -> Response {
 
 async fn serve(rest: Arc<Rest>, route: Arc<Route>, request: Request) -> Response {
     let params: Vec<_> = route.params().collect();
-    let incoming = match Incoming::read(route.kind, &params, request).await {
+    let incoming = match Incoming::read(route.kind, &params, route.ignores_unknown, request).await {
         Ok(incoming) => incoming,
         Err(refused) => return refused.into_response(),
     };

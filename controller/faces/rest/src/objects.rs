@@ -12,13 +12,15 @@ use serde_json::{Value, json};
 use super::condition::at_one_of;
 use super::incoming::{Incoming, unsupported};
 use super::param::{
-    CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, LABEL_SELECTOR, LIMIT, PAGE_TOKEN,
+    CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, IMAGES, LABEL_SELECTOR, LIMIT,
+    PAGE_TOKEN, PHASE, PROJECT, SEARCH, SKIP, SORT, TOTALS, VERSION,
 };
 use super::problem::Refused;
 use super::{Rest, Served, json as answer, place};
-use dunlin_service::calls::reads::{self, ListQuery, Listed};
+use dunlin_service::calls::lists::{self, Listed, Totals};
 use dunlin_service::calls::writes::{self, Applied, Ask, Deletion, Move, Patched, WriteOptions, Written};
 use dunlin_service::calls::{CALL_DEADLINE, Consistency};
+use dunlin_service::calls::{ListQuery, reads};
 
 /// Media type of a merge patch (RFC 7396).
 pub(super) const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -46,14 +48,21 @@ pub(super) fn list(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
             limit: incoming.number(&LIMIT)?.unwrap_or(0),
             label_selector: incoming.text(&LABEL_SELECTOR),
             field_selector: incoming.text(&FIELD_SELECTOR),
+            search: incoming.text(&SEARCH),
+            phase: incoming.text(&PHASE),
+            project: incoming.text(&PROJECT),
+            sort: incoming.text(&SORT),
+            offset: incoming.number(&SKIP)?.unwrap_or(0),
+            totals: incoming.flag(&TOTALS)?,
             fields: incoming.text(&FIELDS),
             page_token: incoming.text(&PAGE_TOKEN),
             ..ListQuery::of(incoming.kind())
         };
         let call = incoming.call(&rest.node, CALL_DEADLINE)?;
-        let page = reads::list(&rest.node, &call, &query, item).await?;
+        let page = lists::list(&rest.node, &call, &query, item).await?;
         let (items, next_page_token) = (page.items, page.next);
-        let list = List { kind: "List", revision: page.revision, items, next_page_token };
+        let list =
+            List { kind: "List", revision: page.revision, items, next_page_token, totals: page.totals };
         Ok(answer(StatusCode::OK, &list))
     })
 }
@@ -66,6 +75,8 @@ struct List {
     items: Vec<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_page_token: Option<String>,
+    #[serde(flatten)]
+    totals: Option<Totals>,
 }
 
 /// An object in a list as JSON, and its length in bytes.
@@ -173,8 +184,9 @@ pub(super) fn delete(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let (kind, name) = (incoming.kind(), incoming.name());
         let (force, dry_run) = (incoming.flag(&FORCE)?, incoming.flag(&DRY_RUN)?);
+        let (images, version) = (incoming.flag(&IMAGES)?, incoming.number(&VERSION)?);
         let written = at_one_of(incoming.if_match()?, |revision| {
-            let ask = Ask::Delete(Deletion { kind, name: name.clone(), force, revision });
+            let ask = Ask::Delete(Deletion { kind, name: name.clone(), force, revision, images, version });
             writing(rest, &mut incoming, dry_run, ask)
         });
         shown(written.await?)
@@ -182,9 +194,10 @@ pub(super) fn delete(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
 }
 
 /// The spec of a migration in a request. It has the name or the uid of the VM.
-#[derive(Deserialize)]
+#[derive(Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+#[schemars(rename = "NewMigration")]
+pub(super) struct Wish {
     #[serde(default)]
     vm: String,
     #[serde(default)]
@@ -234,7 +247,7 @@ fn named(body: &mut Value, name: &str) -> Result<(), Invalid> {
     }
 }
 
-fn consistency(incoming: &Incoming) -> Result<Consistency, Invalid> {
+pub(super) fn consistency(incoming: &Incoming) -> Result<Consistency, Invalid> {
     match incoming.text(&CONSISTENCY).as_str() {
         "" | "linearizable" => Ok(Consistency::Linearizable),
         "stale" => Ok(Consistency::Stale),

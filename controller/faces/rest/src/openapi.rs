@@ -1,19 +1,21 @@
 //! The OpenAPI 3.1 document, made from the table of routes and the types that serde reads and writes.
 
+mod objects;
+mod shapes;
+
 use std::sync::LazyLock;
 
-use dunlin_model::{ErrorCode, Kind, schema};
+use dunlin_front::browser::SESSION_COOKIE;
+use dunlin_model::ErrorCode;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+use super::blobs::BYTES;
 use super::objects::{APPLY_PATCH, MERGE_PATCH};
 use super::param::{At, Param};
 use super::problem::Problem;
 use super::route::{Answers, Route, Takes, routes};
-
-/// Path of the types' schemas in the document.
-const SCHEMAS: &str = "/components/schemas";
 
 /// The OpenAPI document.
 pub(super) fn document() -> &'static Value {
@@ -23,28 +25,15 @@ pub(super) fn document() -> &'static Value {
 
 fn make() -> Value {
     let mut settings = SchemaSettings::draft2020_12();
-    settings.definitions_path = SCHEMAS.into();
+    settings.definitions_path = shapes::SCHEMAS.into();
     let mut generator = settings.into_generator();
-    let mut paths = Map::new();
+    let mut paths = probes();
     for route in routes() {
         let operation = operation(&route, &mut generator);
         let path = paths.entry(route.path.clone()).or_insert_with(|| json!({}));
         path[route.method.as_str().to_ascii_lowercase()] = operation;
     }
     let problem = generator.subschema_for::<Problem>();
-    for (path, about) in [
-        ("/healthz", "Check whether this controller runs"),
-        ("/readyz", "Check whether this controller can serve requests"),
-    ] {
-        paths.insert(path.to_owned(), json!({"get": {
-            "operationId": path.trim_start_matches('/'),
-            "summary": about,
-            "responses": {
-                "200": {"description": "Yes."},
-                "503": {"description": "No.", "content": {"application/problem+json": {"schema": problem}}},
-            },
-        }}));
-    }
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -53,15 +42,38 @@ fn make() -> Value {
             "description": "Runs virtual machines and containers on a fleet of hosts. Every object has the form {kind, metadata, spec, status}.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
+        "security": [{"token": []}, {"session": []}, {"certificate": []}],
         "paths": paths,
         "components": {
-            "schemas": generator.take_definitions(true),
+            "schemas": shapes::for_generators(generator.take_definitions(true)),
             "responses": {"Problem": {
                 "description": format!("The request failed (RFC 9457). Codes: {}.", codes()),
                 "content": {"application/problem+json": {"schema": problem}},
             }},
+            "securitySchemes": {
+                "token": {"type": "http", "scheme": "bearer", "description": "An API token, or the token of a session."},
+                "session": {"type": "apiKey", "in": "cookie", "name": SESSION_COOKIE},
+                "certificate": {"type": "mutualTLS", "description": "The certificate of an admin."},
+            },
         },
     })
+}
+
+/// The paths for load balancers, which are not in the table of routes.
+fn probes() -> Map<String, Value> {
+    let probe = |id: &str, summary: &str| {
+        let responses = json!({"200": {"description": "Yes."}, "503": problem(), "default": problem()});
+        let operation = json!({"operationId": id, "tags": ["cluster"], "summary": summary, "security": [], "responses": responses});
+        (format!("/{id}"), json!({"get": operation}))
+    };
+    Map::from_iter([
+        probe("healthz", "Check whether this controller runs"),
+        probe("readyz", "Check whether this controller can serve requests"),
+    ])
+}
+
+fn problem() -> Value {
+    json!({"$ref": "#/components/responses/Problem"})
 }
 
 fn codes() -> String {
@@ -76,17 +88,36 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
     parameters.extend(route.params().map(parameter));
     let mut operation = json!({
         "operationId": route.id,
+        "tags": [route.kind.map_or("cluster", |kind| kind.facts().path)],
         "summary": route.summary,
         "parameters": parameters,
-        "responses": {
-            route.status.to_string(): {"description": "Done.", "content": answers(route, generator)},
-            "default": {"$ref": "#/components/responses/Problem"},
-        },
+        "responses": responses(route, generator),
     });
     if let Some(content) = takes(route, generator) {
         operation["requestBody"] = json!({"required": true, "content": content});
     }
+    if dunlin_front::is_open(&route.path) {
+        operation["security"] = json!([]);
+    }
     operation
+}
+
+fn responses(route: &Route, generator: &mut SchemaGenerator) -> Map<String, Value> {
+    let content = answers(route, generator);
+    let response = |&(status, description): &(u16, &str)| {
+        let mut response = json!({"description": description});
+        if let Some(content) = content.clone().filter(|_| !matches!(status, 204 | 304)) {
+            response["content"] = content;
+        }
+        (status.to_string(), response)
+    };
+    let successes = [(route.status, "Done.")];
+    successes
+        .iter()
+        .chain(route.other_statuses)
+        .map(response)
+        .chain([("default".to_owned(), problem())])
+        .collect()
 }
 
 fn parameter(param: &Param) -> Value {
@@ -97,73 +128,37 @@ fn parameter(param: &Param) -> Value {
     json!({"name": param.name, "in": at, "description": param.about, "schema": {"type": param.is}})
 }
 
+fn binary(media_type: &str) -> Value {
+    json!({media_type: {"schema": {"type": "string", "format": "binary"}}})
+}
+
+fn as_json(schema: impl Into<Value>) -> Value {
+    json!({"application/json": {"schema": schema.into()}})
+}
+
 fn takes(route: &Route, generator: &mut SchemaGenerator) -> Option<Value> {
-    match route.takes {
-        Takes::Nothing => None,
-        Takes::Json(make) => Some(json!({"application/json": {"schema": make(generator)}})),
-        Takes::Object => {
-            Some(json!({"application/json": {"schema": written(route.kind?, generator, false)}}))
-        }
-        Takes::Part => {
-            let schema = written(route.kind?, generator, true);
-            Some(json!({MERGE_PATCH: {"schema": schema}, APPLY_PATCH: {"schema": schema}}))
-        }
-        Takes::Bytes => Some(json!({"application/octet-stream": {}})),
-    }
+    Some(match route.takes {
+        Takes::Nothing => return None,
+        Takes::Json(make) => as_json(make(generator)),
+        Takes::Object => as_json(objects::request(route.kind?, generator)),
+        Takes::Part => json!({
+            MERGE_PATCH: {"schema": objects::part("MergePatch", "The fields to change; null removes one.", generator)},
+            APPLY_PATCH: {"schema": objects::part("AppliedDocument", "The fields that the field manager sets.", generator)},
+        }),
+        Takes::Bytes => binary(BYTES),
+    })
 }
 
-fn answers(route: &Route, generator: &mut SchemaGenerator) -> Value {
-    match route.answers {
-        Answers::Json(make) => json!({"application/json": {"schema": make(generator)}}),
-        Answers::Object(kind) => json!({"application/json": {"schema": object(kind, generator)}}),
-        Answers::List(kind) => json!({"application/json": {"schema": {
-            "type": "object",
-            "properties": {
-                "kind": {"const": "List"},
-                "revision": {"type": "integer", "description": "The revision at which the list was read. A watch can start from it."},
-                "items": {"type": "array", "items": object(kind, generator)},
-                "next_page_token": {"type": "string", "description": "Present when there are more objects: send it as page_token to get them."},
-            },
-            "required": ["kind", "revision", "items"],
-        }}}),
+fn answers(route: &Route, generator: &mut SchemaGenerator) -> Option<Value> {
+    Some(match route.answers {
+        Answers::Nothing => return None,
+        Answers::Json(make) => as_json(make(generator)),
+        Answers::Object(kind) => as_json(dunlin_model::schema::within(generator, kind)),
+        Answers::List(kind) => as_json(objects::list(kind, generator)),
         Answers::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
-        Answers::Bytes => json!({"application/octet-stream": {}}),
-        Answers::Picture => json!({"image/png": {}}),
-    }
-}
-
-fn object(kind: Kind, generator: &mut SchemaGenerator) -> Value {
-    schema::within(generator, kind).into()
-}
-
-/// The schema of an object as clients write it. In a `part` of one nothing is required, and null removes a field.
-fn written(kind: Kind, generator: &mut SchemaGenerator, part: bool) -> Value {
-    // This adds the schema of the spec to the document, which the one here refers to.
-    object(kind, generator);
-    let spec = if part || kind == Kind::Migration {
-        json!({"type": "object", "description": format!("Fields of the spec of a {kind}.")})
-    } else {
-        json!({"$ref": format!("#{SCHEMAS}/{kind}Spec")})
-    };
-    let mut schema = json!({
-        "type": "object",
-        "description": format!("A {kind} as the API returns it. Its status and counters are ignored."),
-        "properties": {
-            "kind": {"const": kind},
-            "metadata": {"type": "object", "properties": {
-                "name": {"type": "string"},
-                "uid": {"type": "string"},
-                "labels": {"type": "object", "additionalProperties": {"type": ["string", "null"]}},
-                "revision": {"type": "integer", "description": "The expected revision. Unlike with If-Match, any other is refused with 409."},
-            }},
-            "spec": spec,
-            "status": {"description": "Ignored."},
-        },
-    });
-    if !part {
-        schema["required"] = json!(["metadata", "spec"]);
-    }
-    schema
+        Answers::Bytes => binary(BYTES),
+        Answers::Picture => binary("image/png"),
+    })
 }
 
 #[cfg(test)]

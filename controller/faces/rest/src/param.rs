@@ -100,3 +100,59 @@ pub(super) const IDEMPOTENCY_KEY: Param = header(
 );
 pub(super) const LAST_EVENT_ID: Param =
     header("Last-Event-ID", "Id of the last event received. It takes precedence over `after_revision`.");
+pub(super) const SEARCH: Param = query(
+    "search",
+    "string",
+    "Words that must all occur in the name, the labels or the main fields, such as host, project and addresses. Case is ignored.",
+);
+pub(super) const SORT: Param = query(
+    "sort",
+    "string",
+    "`name` (the default), `created`, `phase`, `project`, `host`, `cpus` or `memory`; with a `-` in front, in reverse.",
+);
+pub(super) const PHASE: Param =
+    query("phase", "string", "Only objects in these phases, such as `Running,Paused`.");
+pub(super) const PROJECT: Param = query("project", "string", "Only objects of this project.");
+pub(super) const SKIP: Param = query("offset", "integer", "Number of objects to skip at the beginning.");
+pub(super) const TOTALS: Param =
+    query("totals", "boolean", "Count the objects that match, in all and by phase.");
+pub(super) const FOLLOW: Param =
+    query("follow", "boolean", "Keep sending new output, until the VM leaves its host.");
+pub(super) const RETURN_TO: Param = query(
+    "return_to",
+    "string",
+    "Path on this controller that the browser opens after the login. The default is `/`.",
+);
+pub(super) const CODE: Param = query("code", "string", "The authorization code.");
+pub(super) const STATE: Param = query("state", "string", "The state that was sent to the provider.");
+pub(super) const ERROR: Param = query("error", "string", "Why the provider has sent no code.");
+pub(super) const USER: Param = query("user", "string", "Only lines of this user.");
+pub(super) const VERB: Param = query("verb", "string", "Only lines with this verb.");
+pub(super) const OUTCOME: Param =
+    query("outcome", "string", "Only lines with this outcome: `ok`, or an error code.");
+pub(super) const SINCE: Param = query("since", "string", "Only lines from this time on (RFC 3339).");
+pub(super) const LINES: Param = query("limit", "integer", "Largest number of lines, 1 to 2000.");
+pub(super) const CONTROLLER: Param =
+    query("controller", "integer", "Only the log of the controller with this number.");
+pub(super) const AFTER_LINE: Param = query(
+    "after",
+    "integer",
+    "With `controller`: the oldest lines after this `seq`, instead of the newest lines.",
+);
+pub(super) const UNSAFE_REMOVAL: Param = query("force", "boolean", "Remove it even if writes would stop.");
+pub(super) const NAMES: Param =
+    query("names", "string", "Only objects with these names or uids, separated by commas.");
+pub(super) const BY: Param =
+    query("by", "string", "Rank by `cpu` (the default), `memory`, `disk`, `network` or `space`.");
+pub(super) const TOP: Param = query("limit", "integer", "Largest number of objects, 1 to 4096.");
+pub(super) const SPAN: Param =
+    query("span_s", "integer", "How many seconds to go back. The default is an hour.");
+pub(super) const IMAGES: Param =
+    query("images", "boolean", "Delete its images too, as far as nothing uses them and the caller may.");
+pub(super) const VERSION: Param = query("version", "integer", "Delete only this version.");
+pub(super) const UPLOAD: Param =
+    query("upload", "string", "A name that the caller chooses for the upload, by which it is continued.");
+pub(super) const FORMAT: Param =
+    query("format", "string", "Format of the file: `raw` (the default), `qcow2` or `vmdk`.");
+pub(super) const OWNER: Param =
+    query("project", "string", "The project that the image will belong to. The default is a public image.");

@@ -42,7 +42,7 @@ pub(super) struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     allowed: Option<String>,
     /// Existing names that are similar to the one in the request.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     near: Vec<String>,
     /// With `stale_revision`: the object as it is now.
     #[serde(skip_serializing_if = "Option::is_none")]

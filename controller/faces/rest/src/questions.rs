@@ -19,7 +19,7 @@ use dunlin_service::calls::advice::{self, About, Flavour, Wish};
 use dunlin_service::calls::{Answer, CALL_DEADLINE, Question, ask};
 
 /// Has the leader answer a question.
-async fn answer<A: TryFrom<Answer>>(
+pub(super) async fn answer<A: TryFrom<Answer>>(
     rest: &Rest,
     mut incoming: Incoming,
     question: Question,

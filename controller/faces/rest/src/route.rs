@@ -1,6 +1,9 @@
 //! The table of routes: what each of them takes and answers, and the function that serves it.
 
+mod access;
+mod cluster;
 mod fleet;
+mod load;
 mod vms;
 
 use axum::http::Method;
@@ -11,7 +14,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use super::incoming::Incoming;
 use super::param::{
     AFTER_REVISION, CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, IDEMPOTENCY_KEY,
-    IF_MATCH, IF_NONE_MATCH, KINDS, LABEL_SELECTOR, LAST_EVENT_ID, LIMIT, NAME, PAGE_TOKEN, Param, TIMEOUT,
+    IF_MATCH, IF_NONE_MATCH, IMAGES, KINDS, LABEL_SELECTOR, LAST_EVENT_ID, LIMIT, NAME, PAGE_TOKEN, PHASE,
+    PROJECT, Param, SEARCH, SKIP, SORT, TIMEOUT, TOTALS, VERSION,
 };
 use super::{Rest, Served, objects, place};
 
@@ -41,6 +45,8 @@ pub(super) enum Answers {
     Events,
     Bytes,
     Picture,
+    /// No body.
+    Nothing,
 }
 
 /// One route.
@@ -56,6 +62,10 @@ pub(super) struct Route {
     pub(super) answers: Answers,
     /// The HTTP status when it has succeeded.
     pub(super) status: u16,
+    /// Other statuses that are no errors of the public table, each with its meaning.
+    pub(super) other_statuses: &'static [(u16, &'static str)],
+    /// Query parameters that it does not have are ignored, and not refused.
+    pub(super) ignores_unknown: bool,
     pub(super) serve: Serve,
 }
 
@@ -74,12 +84,28 @@ fn noun(kind: Kind) -> String {
     kind.to_string().to_ascii_lowercase()
 }
 
+const DELETED_SINCE: (u16, &str) = (204, "The request is a repeated one, and the object was deleted since.");
+
 const WRITE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY];
 const CHANGE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH];
 const PART: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FIELD_MANAGER, &FORCE];
 const REMOVE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FORCE];
+const REMOVE_TEMPLATE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FORCE, &IMAGES, &VERSION];
 const READ: &[&Param] = &[&CONSISTENCY, &FIELDS, &IF_NONE_MATCH];
-const LIST: &[&Param] = &[&CONSISTENCY, &FIELDS, &LABEL_SELECTOR, &FIELD_SELECTOR, &LIMIT, &PAGE_TOKEN];
+const LIST: &[&Param] = &[
+    &CONSISTENCY,
+    &FIELDS,
+    &LABEL_SELECTOR,
+    &FIELD_SELECTOR,
+    &SEARCH,
+    &PHASE,
+    &PROJECT,
+    &SORT,
+    &SKIP,
+    &LIMIT,
+    &PAGE_TOKEN,
+    &TOTALS,
+];
 const WATCH: &[&Param] = &[&KINDS, &NAME, &LABEL_SELECTOR, &FIELD_SELECTOR, &AFTER_REVISION, &LAST_EVENT_ID];
 
 /// All routes.
@@ -93,6 +119,13 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(fleet::of_advice());
     all.extend(fleet::of_streams());
     all.extend(fleet::of_disks());
+    all.extend(fleet::of_batches());
+    all.extend(vms::of_consoles());
+    all.extend([Kind::Vm, Kind::Host, Kind::Pool].into_iter().flat_map(load::of_kind));
+    all.extend(access::of_logins());
+    all.extend(access::of_accounts());
+    all.extend(cluster::of_controllers());
+    all.extend(cluster::of_certificates());
     all
 }
 
@@ -111,7 +144,7 @@ fn reads_of(kind: Kind) -> Vec<Route> {
     }
     let summary = format!("List every {noun} that matches, at one revision");
     let list = row(kind, (Method::GET, &place), ("list", &summary), LIST, Takes::Nothing, objects::list);
-    vec![get, Route { answers: Answers::List(kind), ..list }]
+    vec![get, Route { answers: Answers::List(kind), other_statuses: &[], ..list }]
 }
 
 fn writes_of(kind: Kind) -> Vec<Route> {
@@ -133,7 +166,8 @@ fn writes_of(kind: Kind) -> Vec<Route> {
     }
     if kind.takes(Verb::Delete) {
         let (to, summary) = ((Method::DELETE, path.as_str()), format!("Delete one {noun}"));
-        rows.push(row(kind, to, ("delete", &summary), REMOVE, Takes::Nothing, objects::delete));
+        let params = if kind == Kind::Template { REMOVE_TEMPLATE } else { REMOVE };
+        rows.push(row(kind, to, ("delete", &summary), params, Takes::Nothing, objects::delete));
     }
     rows
 }
@@ -167,9 +201,34 @@ fn act(
     serve: Serve,
 ) -> Route {
     let (path, id, summary) = (path.to_owned(), id.to_owned(), summary.to_owned());
-    Route { method, path, kind, id, summary, params, takes, answers, status: 200, serve }
+    let other_statuses: &[_] = match answers {
+        Answers::Object(_) if method == Method::GET => {
+            &[(304, "The object has one of the revisions in If-None-Match.")]
+        }
+        Answers::Object(_) => &[DELETED_SINCE],
+        _ => &[],
+    };
+    Route {
+        method,
+        path,
+        kind,
+        id,
+        summary,
+        params,
+        takes,
+        answers,
+        status: 200,
+        other_statuses,
+        ignores_unknown: false,
+        serve,
+    }
 }
 
 fn created(route: Route) -> Route {
-    Route { status: 201, ..route }
+    Route { status: 201, other_statuses: &[(200, "A dry run has succeeded."), DELETED_SINCE], ..route }
+}
+
+/// A route whose response has this status and no body.
+fn empty(status: u16, route: Route) -> Route {
+    Route { status, answers: Answers::Nothing, ..route }
 }

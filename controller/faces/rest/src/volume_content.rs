@@ -1,20 +1,21 @@
-//! Downloads and uploads of volumes, as files.
+//! Downloads and uploads of volumes, as files, and uploads of images to storage pools.
 
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::{Fault, Invalid};
 use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::blobs::BYTES;
+use super::blobs::{BYTES, part_of_file, sent_from};
 use super::incoming::{Incoming, unsupported};
-use super::param::{CONTENT_RANGE, IF_RANGE, RANGE};
+use super::param::{CONTENT_RANGE, FORMAT, IF_RANGE, OWNER, RANGE, UPLOAD};
 use super::request_body::RequestBody;
 use super::snapshot_disks::{body, whole};
 use super::{Rest, Served, json};
-use dunlin_service::calls::TRANSFER_DEADLINE;
 use dunlin_service::calls::volume_content::{self, Becomes, UploadQuery, VolumeQuery};
+use dunlin_service::calls::{Call, TRANSFER_DEADLINE};
 use dunlin_service::hosts::{DiskCopy, UploadPart, UploadState};
 
 /// How much of the file of a volume has arrived.
@@ -24,6 +25,16 @@ pub(super) struct Uploaded {
     received_bytes: u64,
     /// Whether the volume is complete.
     done: bool,
+}
+
+/// How much of the file of an image has arrived.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct UploadedImage {
+    /// Number of bytes that the host has: the next data begin there.
+    received_bytes: u64,
+    /// Once the file is complete: the spec with which the image is created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spec: Option<ImageSpec>,
 }
 
 /// Answers when the copy is complete, as for disks of snapshots. A client continues a download with a range request (RFC 9110, 14).
@@ -74,35 +85,58 @@ pub(super) fn upload(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         }
         let offset = incoming.header(&CONTENT_RANGE).map_or(Ok(0), sent_from)?;
         let call = incoming.call(&rest.node, TRANSFER_DEADLINE)?;
-        let _place = rest.node.streams.enter(call.client)?;
         let asked = UploadQuery { becomes: Becomes::Volume(incoming.name()), offset };
-        let data = Box::pin(RequestBody::new(incoming.take_body()));
-        let mut parts = volume_content::upload(&rest.node, &call, &asked, data).await?;
-        let mut uploaded = Uploaded::default();
-        while let Some(part) = parts.next().await.transpose()? {
-            if let UploadPart::State(UploadState { received_bytes, done, .. }) = part {
-                uploaded = Uploaded { received_bytes, done };
-            }
-        }
-        Ok(json(StatusCode::OK, &uploaded))
+        let UploadState { received_bytes, done, .. } = send(rest, &call, &asked, &mut incoming).await?;
+        Ok(json(StatusCode::OK, &Uploaded { received_bytes, done }))
     })
 }
 
-/// The first byte in `bytes FIRST-LAST/SIZE`. `bytes */SIZE` has none: it comes without data, and asks how much has arrived.
-fn sent_from(range: &str) -> Result<u64, Fault> {
-    let first = range.trim().strip_prefix("bytes ").and_then(|range| match range.strip_prefix("*/") {
-        Some(_) => Some(0),
-        None => range.split_once('-')?.0.parse().ok(),
-    });
-    first.ok_or_else(|| {
-        let problem = format!("{range:?} is not a range of bytes");
-        Invalid::new(
-            CONTENT_RANGE.name,
-            problem,
-            "such as `bytes 0-999/5000`, or `bytes */5000` without data",
-        )
-        .into()
+/// The same for an image that a storage pool is to keep.
+pub(super) fn upload_image(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let call = incoming.call(&rest.node, TRANSFER_DEADLINE)?;
+        let (offset, size_bytes) = part_of_file(&incoming)?;
+        let project = Some(incoming.text(&OWNER))
+            .filter(|name| !name.is_empty())
+            .map(|name| name.parse())
+            .transpose()?;
+        let (format, source, pool) =
+            (image_format(&incoming.text(&FORMAT))?, incoming.text(&UPLOAD), Some(incoming.name().parse()?));
+        let file =
+            ImageSpec { format, sha256: String::new(), size_bytes, source, pool, cloned_from: None, project };
+        let asked = UploadQuery { becomes: Becomes::Image(Box::new(file.clone())), offset };
+        let UploadState { received_bytes, done, made_bytes, sha256, .. } =
+            send(rest, &call, &asked, &mut incoming).await?;
+        let spec =
+            done.then(|| ImageSpec { format: format.in_pool(), sha256, size_bytes: made_bytes, ..file });
+        Ok(json(StatusCode::OK, &UploadedImage { received_bytes, spec }))
     })
+}
+
+fn image_format(text: &str) -> Result<ImageFormat, Invalid> {
+    let mut all = [ImageFormat::Raw, ImageFormat::Qcow2, ImageFormat::Vmdk].into_iter();
+    all.find(|format| text.is_empty() || format.as_str().eq_ignore_ascii_case(text)).ok_or_else(|| {
+        Invalid::new(FORMAT.name, format!("{text:?} is not an image format"), "raw, qcow2 or vmdk")
+    })
+}
+
+/// Passes the body on to a host, and returns its last state.
+async fn send(
+    rest: &Rest,
+    call: &Call,
+    asked: &UploadQuery,
+    incoming: &mut Incoming,
+) -> Result<UploadState, Fault> {
+    let _place = rest.node.streams.enter(call.client)?;
+    let data = Box::pin(RequestBody::new(incoming.take_body()));
+    let (mut parts, mut last) =
+        (volume_content::upload(&rest.node, call, asked, data).await?, UploadState::default());
+    while let Some(part) = parts.next().await.transpose()? {
+        if let UploadPart::State(state) = part {
+            last = state;
+        }
+    }
+    Ok(last)
 }
 
 #[cfg(test)]
@@ -129,7 +163,13 @@ mod tests {
     #[test]
     fn a_part_is_told() {
         let check = |offset, code: u16, said: &str| {
-            let copy = DiskCopy { sha256: String::new(), size_bytes: 10, offset, disk_bytes: 0 };
+            let copy = DiskCopy {
+                sha256: String::new(),
+                size_bytes: 10,
+                offset,
+                disk_bytes: 0,
+                format: ImageFormat::Qcow2,
+            };
             let (status, [(_, range)]) = range_of(&copy);
             assert_eq!((status.as_u16(), range.as_str()), (code, said));
         };

@@ -5,6 +5,7 @@ use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::volume::Volume;
+use dunlin_model::workflow::ImageImport;
 use dunlin_model::{Fault, VmId};
 use dunlin_proto::v1;
 use dunlin_proto::v1::to_agent::Message;
@@ -74,9 +75,31 @@ impl Agent for AgentConnection {
         &self,
         host: &str,
         image: &ImageSpec,
+        unhashed: bool,
         offset: u64,
         data: UploadData,
     ) -> Result<UploadParts, Fault> {
-        pool_images::upload(self, host, (image, offset), data).await
+        pool_images::upload(self, host, (image, unhashed, offset), data).await
+    }
+
+    async fn fetch_image(
+        &self,
+        host: &str,
+        import: &ImageImport,
+        size_bytes_max: u64,
+    ) -> Result<DiskParts, Fault> {
+        let order = v1::ImageFetchOrder { import: Some(import.clone().into()), size_bytes_max };
+        let order = v1::OpenTunnel { image_fetch: Some(order), ..v1::OpenTunnel::default() };
+        snapshot_disks::read_copy(self, host, order).await
+    }
+
+    async fn copy_volume(
+        &self,
+        host: &str,
+        original: &Volume,
+        copy: &Volume,
+        over: &CancellationToken,
+    ) -> Result<UploadParts, Fault> {
+        volumes::copy(self, host, (original, copy), over).await
     }
 }

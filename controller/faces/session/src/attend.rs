@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::ha::lease::LeaseRenewal;
-use dunlin_model::observed::{Report, Sample};
+use dunlin_model::observed::Report;
 use dunlin_model::{ErrorCode, Fault, Revision};
 use dunlin_proto::v1::{from_agent, to_agent};
 use dunlin_proto::{Wire as _, read, v1};
@@ -23,6 +23,7 @@ use super::tunnels::Tunnels;
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
 use dunlin_service::calls::agents::{End, HostSession, Opened, Order, successor};
+use dunlin_service::hosts::Measurements;
 use dunlin_service::hosts::PING_EVERY;
 use dunlin_service::{metrics, mint};
 
@@ -213,8 +214,12 @@ impl Session<'_> {
                 return Err(End::Dismissed(fault));
             }
             Some(from_agent::Message::Samples(taken)) => {
-                let samples: Vec<Sample> = read(taken.samples, "samples").map_err(nonsense)?;
-                self.host.take_samples(taken.at_ms, samples);
+                self.host.take_measurements(Measurements {
+                    at_ms: taken.at_ms,
+                    samples: read(taken.samples, "samples").map_err(nonsense)?,
+                    traffic: read(taken.traffic, "traffic").map_err(nonsense)?,
+                    machine: read(taken.host, "host").map_err(nonsense)?,
+                });
             }
             Some(from_agent::Message::Unmanaged(told)) => {
                 self.host.take_unmanaged(read(told.vms, "unmanaged").map_err(nonsense)?);

@@ -24,10 +24,10 @@ pub(super) async fn check(agent: &AgentConnection, host: &str, image: &ImageSpec
 pub(super) async fn upload(
     agent: &AgentConnection,
     host: &str,
-    (image, offset): (&ImageSpec, u64),
+    (image, unhashed, offset): (&ImageSpec, bool, u64),
     data: UploadData,
 ) -> Result<UploadParts, Fault> {
-    let order = Box::new(v1::ImageUploadOrder { image: Some(image.clone().into()), offset });
+    let order = Box::new(v1::ImageUploadOrder { image: Some(image.clone().into()), offset, unhashed });
     let order = v1::OpenTunnel { image_upload: Some(order), ..v1::OpenTunnel::default() };
     send(agent, host, order, (data, &CancellationToken::new())).await
 }

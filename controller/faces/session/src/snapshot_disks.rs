@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_model::image::ImageFormat;
 use dunlin_model::{ErrorCode, Fault};
 use dunlin_proto::{OrFault as _, v1};
 use dunlin_service::hosts::{DiskCopy, DiskOrder, DiskPart, DiskParts};
@@ -15,10 +16,10 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Has a host copy a disk of a snapshot, and returns the copy.
 pub(super) async fn read(agent: &AgentConnection, host: &str, order: DiskOrder) -> Result<DiskParts, Fault> {
-    let DiskOrder { vm, snapshot, disk, sha256, offset, pool } = order;
+    let DiskOrder { vm, snapshot, disk, sha256, offset, pool, unhashed } = order;
     let snapshot = Some(snapshot.into());
     let snapshot_disk =
-        Some(v1::SnapshotDiskOrder { snapshot, disk: disk.to_string(), sha256, offset, pool });
+        Some(v1::SnapshotDiskOrder { snapshot, disk: disk.to_string(), sha256, offset, pool, unhashed });
     let order = v1::OpenTunnel { vm_uid: vm.to_string(), snapshot_disk, ..v1::OpenTunnel::default() };
     read_copy(agent, host, order).await
 }
@@ -82,9 +83,10 @@ impl Rest {
             let code = chunk.code.parse().unwrap_or(ErrorCode::WrongState);
             return Err(Fault::new(code, format!("host {}: {}", self.host, chunk.error)));
         }
-        if let Some(v1::DiskCopy { sha256, size_bytes, offset, disk_bytes }) = chunk.copy {
+        if let Some(v1::DiskCopy { sha256, size_bytes, offset, disk_bytes, format }) = chunk.copy {
+            let format = dunlin_proto::read(format, "format").unwrap_or(ImageFormat::Qcow2);
             self.left_bytes = Some(size_bytes.saturating_sub(offset));
-            return Ok(DiskPart::Whole(DiskCopy { sha256, size_bytes, offset, disk_bytes }));
+            return Ok(DiskPart::Whole(DiskCopy { sha256, size_bytes, offset, disk_bytes, format }));
         }
         if let Some(left_bytes) = &mut self.left_bytes {
             *left_bytes = left_bytes.saturating_sub(chunk.data.len() as u64);
@@ -113,9 +115,19 @@ mod tests {
         let making = rest.read(Some(v1::TunnelChunk { progress, ..chunk() })).unwrap();
         assert_eq!(making, DiskPart::Making { percent: 7, doing: "copying".to_owned() });
         let (sha256, disk_bytes) = ("ab".to_owned(), 1 << 20);
-        let copy = Some(v1::DiskCopy { sha256: sha256.clone(), size_bytes: 10, offset: 6, disk_bytes });
+        let copy =
+            Some(v1::DiskCopy { sha256: sha256.clone(), size_bytes: 10, offset: 6, disk_bytes, format: 0 });
         let whole = rest.read(Some(v1::TunnelChunk { copy, ..chunk() })).unwrap();
-        assert_eq!(whole, DiskPart::Whole(DiskCopy { sha256, size_bytes: 10, offset: 6, disk_bytes }));
+        assert_eq!(
+            whole,
+            DiskPart::Whole(DiskCopy {
+                sha256,
+                size_bytes: 10,
+                offset: 6,
+                disk_bytes,
+                format: ImageFormat::Qcow2
+            })
+        );
         let data = || Some(v1::TunnelChunk { data: vec![1, 2], ..chunk() });
         assert_eq!(rest.read(data()).unwrap(), DiskPart::Data(vec![1, 2]));
         assert_eq!(rest.left_bytes, Some(2));

@@ -22,17 +22,31 @@ pub(super) async fn read(
     volume: &Volume,
     (sha256, offset): (String, u64),
 ) -> Result<DiskParts, Fault> {
-    let (metadata, spec) = (&volume.metadata, &volume.spec);
-    let order = v1::VolumeDownloadOrder {
+    let order = v1::VolumeDownloadOrder { sha256, offset, ..download_order(volume) };
+    let order = v1::OpenTunnel { volume_download: Some(order), ..v1::OpenTunnel::default() };
+    read_copy(agent, host, order).await
+}
+
+fn download_order(Volume { metadata, spec, .. }: &Volume) -> v1::VolumeDownloadOrder {
+    v1::VolumeDownloadOrder {
         volume: metadata.uid.to_string(),
         name: metadata.name.to_string(),
         pool: spec.pool.to_string(),
         format: spec.format.to_wire(),
-        sha256,
-        offset,
-    };
-    let order = v1::OpenTunnel { volume_download: Some(order), ..v1::OpenTunnel::default() };
-    read_copy(agent, host, order).await
+        ..v1::VolumeDownloadOrder::default()
+    }
+}
+
+/// Has a host make a volume from another one. Ends when the token is cancelled.
+pub(super) async fn copy(
+    agent: &AgentConnection,
+    host: &str,
+    (original, copy): (&Volume, &Volume),
+    over: &CancellationToken,
+) -> Result<UploadParts, Fault> {
+    let order = v1::VolumeUploadOrder { original: Some(download_order(original)), ..upload_order(copy) };
+    let order = v1::OpenTunnel { volume_upload: Some(order), ..v1::OpenTunnel::default() };
+    send(agent, host, order, (Box::pin(stream::empty()), over)).await
 }
 
 /// Sends the file of a volume to a host, from `offset` on. Ends when the token is cancelled.
@@ -42,6 +56,12 @@ pub(super) async fn upload(
     (volume, offset): (&Volume, u64),
     data: (UploadData, &CancellationToken),
 ) -> Result<UploadParts, Fault> {
+    let order = v1::VolumeUploadOrder { offset, ..upload_order(volume) };
+    let order = v1::OpenTunnel { volume_upload: Some(order), ..v1::OpenTunnel::default() };
+    send(agent, host, order, data).await
+}
+
+fn upload_order(volume: &Volume) -> v1::VolumeUploadOrder {
     let (metadata, spec) = (&volume.metadata, &volume.spec);
     let record = VolumeRecord {
         uid: metadata.uid,
@@ -49,18 +69,16 @@ pub(super) async fn upload(
         labels: metadata.labels.clone(),
         spec: spec.clone().into(),
     };
-    let order = v1::VolumeUploadOrder {
+    v1::VolumeUploadOrder {
         volume: metadata.uid.to_string(),
         pool: spec.pool.to_string(),
         format: spec.format.to_wire(),
         size_mib: spec.size_mib,
         upload: spec.upload.clone().map(Into::into),
-        offset,
         record: Some(Box::new(record.into())),
         revision: metadata.revision.0,
-    };
-    let order = v1::OpenTunnel { volume_upload: Some(order), ..v1::OpenTunnel::default() };
-    send(agent, host, order, data).await
+        ..v1::VolumeUploadOrder::default()
+    }
 }
 
 /// Has a host receive data, for what `order` describes. Ends when `over` is cancelled.
@@ -127,8 +145,8 @@ fn part(host: &str, chunk: v1::TunnelChunk) -> Result<UploadPart, Fault> {
         let code = chunk.code.parse().unwrap_or(ErrorCode::WrongState);
         return Err(Fault::new(code, format!("host {host}: {}", chunk.error)));
     }
-    if let Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes }) = chunk.upload {
-        return Ok(UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes }));
+    if let Some(v1::VolumeUploadState { received_bytes, done, idle_s, made_bytes, sha256 }) = chunk.upload {
+        return Ok(UploadPart::State(UploadState { received_bytes, done, idle_s, made_bytes, sha256 }));
     }
     let v1::DiskCopyProgress { percent, doing } = chunk.progress.unwrap_or_default();
     Ok(UploadPart::Making { percent, doing })
@@ -167,8 +185,15 @@ mod tests {
     #[test]
     fn words_of_a_host() {
         let chunk = v1::TunnelChunk::default;
-        let upload = Some(v1::VolumeUploadState { received_bytes: 7, done: true, idle_s: 0, made_bytes: 9 });
-        let state = UploadState { received_bytes: 7, done: true, idle_s: 0, made_bytes: 9 };
+        let upload = Some(v1::VolumeUploadState {
+            received_bytes: 7,
+            done: true,
+            idle_s: 0,
+            made_bytes: 9,
+            sha256: "ab".to_owned(),
+        });
+        let state =
+            UploadState { received_bytes: 7, done: true, idle_s: 0, made_bytes: 9, sha256: "ab".to_owned() };
         assert_eq!(part("h1", v1::TunnelChunk { upload, ..chunk() }), Ok(UploadPart::State(state)));
         let progress = Some(v1::DiskCopyProgress { percent: 7, doing: "checking".to_owned() });
         let making = UploadPart::Making { percent: 7, doing: "checking".to_owned() };

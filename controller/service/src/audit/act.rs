@@ -24,7 +24,9 @@ fn with(act: &'static str, detail: impl Into<String>) -> Description {
 /// Describes a write that is about to be applied to `state`. Every write is listed, so that a new one does not compile without a name.
 pub(super) fn describe(state: &State, write: &Write) -> Description {
     match write {
-        Write::Checked { write, .. } | Write::RestoreVm { write, .. } => describe(state, write),
+        Write::Checked { write, .. } | Write::RestoreVm { write, .. } | Write::WithImages { write, .. } => {
+            describe(state, write)
+        }
         Write::CreateVm { spec, .. } => restore(spec, None).unwrap_or_else(|| act("create")),
         Write::CreateVms { vms } => with("create", listed(vms.iter().map(|vm| &vm.name))),
         Write::UpdateVm { uid, spec, .. } => vm_update(state, *uid, spec),
@@ -40,7 +42,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         },
         Write::RemoveHost { force, .. } => with("remove", if *force { "forced" } else { "" }),
         Write::CreateMigration { spec, .. } => with("migrate", named("to host", spec.to.as_ref())),
-        Write::CreateTask { spec, .. } => task(&spec.act),
+        Write::CreateTask { spec, .. } | Write::StartWorkflow { spec, .. } => task(&spec.act),
         Write::CancelTask { uid } => {
             with("cancel", state.task(*uid).map_or("", |task| task.spec.act.as_str()))
         }
@@ -111,6 +113,12 @@ fn task(act: &Act) -> Description {
         Act::DrainPool { to, .. } => format!("to pool {to}"),
         Act::CheckBackups { verify: true, .. } => "verify".to_owned(),
         Act::Recover { dry_run: true, .. } => "dry run".to_owned(),
+        Act::Clone(new) => format!("as vm {}", new.vm.name),
+        Act::CreateTemplate(new) => format!("template {}", new.name),
+        Act::CreateImage(new) => format!("image {}", new.name),
+        // The query of a URL may have a secret.
+        Act::ImportImage(import) => format!("from {}", import.url.split('?').next().unwrap_or_default()),
+        Act::CopyVolume(copy) => format!("as volume {}", copy.name),
         Act::Recover { vms, .. } => listed(vms.iter()),
         _ => String::new(),
     };

@@ -1,5 +1,6 @@
 //! The format of a line in the audit log, and the chain of hashes that shows whether lines were changed or removed.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Entry;
@@ -11,7 +12,8 @@ pub(super) const BEGINNING: &str = "00000000000000000000000000000000000000000000
 const HASH_FIELD: &str = ",\"hash\":\"";
 
 /// A line. It ends with the SHA-256 of the text before that, which contains the hash of the previous line as `prev`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditLine")]
 pub struct Line {
     /// Counts the lines of this controller, from 1.
     pub seq: u64,

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use dunlin_model::{Timestamp, causes};
 use dunlin_state::{State, Write};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -45,7 +46,7 @@ const REFUSALS_PER_S_MAX: u64 = 20;
 const TEXT_BYTES_MAX: usize = 256;
 
 /// An operation that was carried out or refused.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Entry {
     pub at: Timestamp,
     /// Name of the user or in the certificate; empty for an unknown caller.

@@ -6,8 +6,9 @@
 //!  write -> blobs/tmp-RANDOM --hash, fsync, rename--> blobs/SHA256 --unused for a while--> deleted
 //! ```
 //! A file is renamed to its hash only when it is complete and has that hash. A crash may leave `tmp-` files, which are removed when the
-//! store opens.
+//! store opens. Uploads that can be continued are `part-` files, which stay for a day.
 
+mod partial;
 mod receipts;
 mod store;
 mod writing;
@@ -22,6 +23,7 @@ use std::str::FromStr;
 
 use dunlin_model::{Invalid, hex};
 
+pub use partial::Part;
 pub use receipts::Receipts;
 pub use store::BlobStore;
 pub use writing::Writing;
@@ -75,6 +77,12 @@ pub enum BlobError {
     TooLarge { limit: u64 },
     #[error("the image has SHA-256 {found}, not {wanted}: nothing was stored")]
     Mismatch { wanted: Digest, found: Digest },
+    #[error("{0} bytes of the upload have arrived")]
+    Incomplete(u64),
+    #[error("the data begin at byte {offset}, but only {bytes} bytes of the upload have arrived")]
+    Gap { offset: u64, bytes: u64 },
+    #[error("an earlier request for this upload has not ended yet")]
+    Busy,
     #[error("the image is empty")]
     Empty,
     #[error("this controller does not have image data {0}")]

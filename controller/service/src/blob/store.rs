@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use dunlin_model::image::IMAGE_BYTES_MAX;
 use tokio::io::AsyncSeekExt as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{Blob, BlobError, Digest, Writing};
+use super::partial::Open;
+use super::{Blob, BlobError, Digest, Part, Writing};
 
 /// Blobs written at once. More would not be faster on one disk, and each may be as large as an image may be.
 const WRITES_AT_ONCE: usize = 4;
@@ -21,6 +22,7 @@ const WRITES_AT_ONCE: usize = 4;
 pub struct BlobStore {
     dir: PathBuf,
     writes: Arc<Semaphore>,
+    parts: Open,
     /// Blobs that no image names, and when each was last asked for or found to be unused. Empty after a restart.
     unwanted_since: Mutex<BTreeMap<Digest, Instant>>,
 }
@@ -37,14 +39,31 @@ impl BlobStore {
             }
         }
         let writes = Arc::new(Semaphore::new(WRITES_AT_ONCE));
-        Ok(Self { dir, writes, unwanted_since: Mutex::default() })
+        Ok(Self { dir, writes, parts: Open::default(), unwanted_since: Mutex::default() })
     }
 
     /// Begins to write a blob, as soon as fewer than `WRITES_AT_ONCE` are being written.
     pub async fn write(&self) -> Writing {
+        Writing::begin(self.dir.clone(), IMAGE_BYTES_MAX, self.turn().await)
+    }
+
+    /// Continues an upload of `owner`, or begins it. What is written stays if this is interrupted.
+    pub async fn resume(&self, owner: &str, part: &Part) -> Result<Writing, BlobError> {
+        if part.size_bytes > IMAGE_BYTES_MAX {
+            return Err(BlobError::TooLarge { limit: IMAGE_BYTES_MAX });
+        }
+        let claim = self.parts.claim(&self.dir, owner, part)?;
+        Ok(Writing::resume(self.dir.clone(), (claim, part.clone()), self.turn().await))
+    }
+
+    /// Deletes the uploads that nobody has continued for so long.
+    pub fn expire_parts(&self, idle_max: Duration) -> Result<(), BlobError> {
+        self.parts.expire(&self.dir, idle_max)
+    }
+
+    async fn turn(&self) -> OwnedSemaphorePermit {
         let permit = Arc::clone(&self.writes).acquire_owned().await;
-        let permit = permit.expect("the semaphore lives as long as the store and is never closed");
-        Writing::begin(self.dir.clone(), IMAGE_BYTES_MAX, permit)
+        permit.expect("the semaphore lives as long as the store and is never closed")
     }
 
     /// Looks for a blob. This counts as a use: if no image names it, the time until it is deleted begins anew.

@@ -6,11 +6,13 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::invalid::in_range;
-use dunlin_model::rights::{ApiToken, ApiTokenSpec, User, UserSpec};
+use dunlin_model::rights::{ApiToken, ApiTokenSpec, Right, User, UserSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object, Secret, Timestamp, UserId};
 use dunlin_state::command::{RightsSpec, RightsWrite};
 use dunlin_state::rights::{Scope, Subject};
 use dunlin_state::{Command, Write};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::call::Call;
 use super::node::Node;
@@ -18,11 +20,11 @@ use super::question::Question;
 use super::{access, certificates, commit, leader, reads};
 use crate::audit::Entry;
 use crate::caller::Caller;
-use crate::login::{Proof, Provider};
+use crate::login::{CodeFlow, Proof, Provider};
 use crate::{clock, fault, mint};
 
 /// How long a login session lasts, s: a working day.
-const SESSION_TTL_S: u64 = 12 * 3_600;
+pub const SESSION_TTL_S: u64 = 12 * 3_600;
 /// Shortest and longest life of an API token, s: up to a year.
 const TOKEN_TTL_S: std::ops::RangeInclusive<u64> = 1..=366 * 86_400;
 /// How the tokens of users begin.
@@ -88,7 +90,7 @@ pub struct ApiTokenMade {
 }
 
 /// Who a caller is to the cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Account {
     pub name: String,
     /// How the caller was recognised, such as `token`.
@@ -96,6 +98,9 @@ pub struct Account {
     pub groups: Vec<String>,
     /// The roles of the caller, each with the project that it holds in.
     pub bound: Vec<String>,
+    /// What the caller may do, within the limits of the token.
+    pub rights: Vec<Right>,
+    /// When the token or session ends.
     pub expires: Option<Timestamp>,
 }
 
@@ -120,15 +125,33 @@ pub fn provider(node: &Node) -> Result<&Provider, Fault> {
     node.provider.as_ref().ok_or_else(none)
 }
 
+/// Finishes the login of a browser that the provider has sent back with this state and code.
+pub async fn log_in_by_code(
+    node: &Node,
+    call: &Call,
+    flow: &CodeFlow,
+    (state, code): (&str, &str),
+) -> Result<Session, Fault> {
+    if state != flow.state() {
+        let fault =
+            Fault::new(ErrorCode::Unauthenticated, "this browser has not begun this login; log in again");
+        return Err(access::refuse(node, Entry::of(&call.caller, "login"), fault));
+    }
+    let id_token = provider(node)?.redeem(flow, code).await?;
+    let asked =
+        LogInByProvider { id_token, nonce: String::new(), nonce_secret: flow.secret.expose().to_owned() };
+    leader::ask(node, call, &Question::LogInByProvider(asked)).await
+}
+
 /// Who the caller is to this controller, and which roles that user has.
 pub fn show(node: &Node, caller: &Caller) -> Result<Account, Fault> {
     let view = node.replica.read();
-    access::grants(node, caller, &view)?;
+    let rights = access::grants(node, caller, &view)?.list();
     let via = caller.via.as_str().to_owned();
     let Ok(Subject::User { user, token }) = caller.subject else {
         let name = caller.name.clone();
         let bound = vec!["everything".to_owned()];
-        return Ok(Account { name, via, bound, ..Account::default() });
+        return Ok(Account { name, via, bound, rights, ..Account::default() });
     };
     let (Some(user), token) = (view.user(user), view.api_token(token)) else {
         return Err(Fault::new(ErrorCode::Unauthenticated, "the user was deleted"));
@@ -150,6 +173,7 @@ pub fn show(node: &Node, caller: &Caller) -> Result<Account, Fault> {
         via,
         groups: user.spec.groups.iter().cloned().collect(),
         bound,
+        rights,
         expires: token.map(|token| token.spec.expires),
     })
 }
@@ -163,11 +187,12 @@ pub(super) async fn log_in(node: &Node, caller: &Caller, asked: &LogIn) -> Resul
         user.as_ref().map_or_else(|| "unknown user".to_owned(), |user| user.metadata.name.to_string());
     let entry = Entry::of(caller, "login").about("User", &known, None);
     let refuse = |entry: Entry, fault| access::refuse(node, entry, fault);
-    if let Err(fault) = node.attempts.admit(&asked.user, &caller.from, now) {
-        return Err(refuse(entry, fault));
-    }
+    let delay =
+        node.attempts.admit(&asked.user, &caller.from, now).map_err(|fault| refuse(entry.clone(), fault))?;
     let hash = user.as_ref().and_then(|user| view.password(user.metadata.uid)).cloned();
     drop(view);
+    // Also before the right password, or a guesser would learn the result by not waiting.
+    tokio::time::sleep(delay).await;
     let fits = node.passwords.fits(asked.password.clone(), hash.clone()).await;
     let fits = fits.map_err(|fault| refuse(entry.clone(), fault))?;
     let Some(user) = user.filter(|user| fits && !user.spec.disabled) else {

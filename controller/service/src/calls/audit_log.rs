@@ -8,6 +8,8 @@ use dunlin_model::rights::Verb;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Timestamp};
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::access;
 use super::call::Call;
@@ -45,7 +47,8 @@ pub struct AuditLines {
 }
 
 /// The result of checking one log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "AuditCheck")]
 pub struct Verified {
     pub controller: u64,
     pub lines: u64,

@@ -21,7 +21,7 @@ use tokio::io::AsyncReadExt as _;
 use super::call::Call;
 use super::node::Node;
 use super::{access, image_data};
-use crate::blob::{Blob, BlobError, Digest};
+use crate::blob::{Blob, BlobError, Digest, Part};
 use crate::fault;
 
 /// Bytes of one chunk: large enough to spare calls, small enough not to hold other streams up.
@@ -37,36 +37,55 @@ const UNNAMED_GRACE: Duration = Duration::from_secs(3600);
 /// The same while the disk is nearly full: time to create the image after the upload.
 const UNNAMED_GRACE_SHORT: Duration = Duration::from_secs(60);
 
-/// Receives bytes, and stores them under their hash.
+/// An upload that nobody has continued for so long is deleted: as for volumes, the next day is enough.
+const PART_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// How far an upload is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Received {
+    /// So many bytes have arrived. The next part begins there.
+    Part(u64),
+    Whole(Blob),
+}
+
+/// Receives bytes, and stores them under their hash. With `part` they are a part of an upload that can be continued at this controller.
 pub async fn upload(
     node: &Node,
     call: &Call,
+    part: Option<&Part>,
     chunks: impl Stream<Item = Result<Vec<u8>, Fault>>,
-) -> Result<Blob, Fault> {
+) -> Result<Received, Fault> {
     let allowance_bytes = {
         let (view, right) = (node.replica.read(), (Verb::Create, Kind::Image, Scope::Anywhere));
         image_data::allowance_bytes(&view, &access::authorise(node, &call.caller, &view, right, "")?)
     };
     let (mut chunks, mut size_bytes) = (std::pin::pin!(chunks), 0);
-    let mut writing = node.blobs.write().await;
+    let (mut writing, stalled) = match part {
+        Some(part) => {
+            image_data::refuse_beyond(part.size_bytes, allowance_bytes)?;
+            let writing = node.blobs.resume(&call.caller.key_owner(), part).await;
+            (writing.map_err(|e| fault::blob(&e))?, "the upload stalled; it can be continued")
+        }
+        None => (node.blobs.write().await, "the upload stalled; nothing was stored"),
+    };
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, chunks.next()).await;
-        match next.map_err(|_| Fault::new(ErrorCode::Deadline, "the upload stalled; nothing was stored"))? {
-            Some(chunk) => {
-                let chunk = chunk?;
-                size_bytes += chunk.len() as u64;
-                image_data::refuse_beyond(size_bytes, allowance_bytes)?;
-                if !writing.push(chunk).await {
-                    break;
-                }
-            }
-            None => break,
+        let Some(chunk) = next.map_err(|_| Fault::new(ErrorCode::Deadline, stalled))?.transpose()? else {
+            break;
+        };
+        size_bytes += chunk.len() as u64;
+        image_data::refuse_beyond(size_bytes, allowance_bytes)?;
+        if !writing.push(chunk).await {
+            break;
         }
     }
-    let blob = writing.finish(None).await.map_err(|e| fault::blob(&e))?;
+    let blob = match writing.finish(None).await {
+        Err(BlobError::Incomplete(bytes)) => return Ok(Received::Part(bytes)),
+        stored => stored.map_err(|e| fault::blob(&e))?,
+    };
     tracing::info!(sha256 = %blob.digest, size_bytes = blob.size_bytes, "stored a blob");
     node.receipts.note(&call.caller, blob.digest.as_str());
-    Ok(blob)
+    Ok(Received::Whole(blob))
 }
 
 /// Looks for a blob on this controller. Returns its hash, and the blob if it is here and the caller may use it.
@@ -210,8 +229,11 @@ async fn keep_once(node: &Node) {
             }
         }
     }
-    let grace = if node.disk_reserve.is_short() { UNNAMED_GRACE_SHORT } else { UNNAMED_GRACE };
-    match node.blobs.collect(&named, grace) {
+    let (grace, idle_max) = match node.disk_reserve.is_short() {
+        true => (UNNAMED_GRACE_SHORT, UNNAMED_GRACE_SHORT),
+        false => (UNNAMED_GRACE, PART_IDLE_MAX),
+    };
+    match node.blobs.expire_parts(idle_max).and_then(|()| node.blobs.collect(&named, grace)) {
         Ok(gone) => {
             for digest in gone {
                 tracing::info!(sha256 = %digest, "deleted a blob that no image uses");

@@ -1,10 +1,15 @@
 //! Certificates of hosts, controllers and admins: issues, renews and revokes them, and replaces the authorities that sign them.
 
+use dunlin_model::meta::validate_labels;
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, HostId, Identity, Kind, Labels, Name, Role, Timestamp};
+use dunlin_model::{
+    ControllerId, ErrorCode, Fault, HostId, Identity, Invalid, Kind, Labels, Name, Role, Timestamp,
+};
 use dunlin_pki::{KeyPair, PublicKey, Shown, fingerprint, pem_certificates};
 use dunlin_state::rights::Scope;
 use dunlin_state::{Command, State, Trust, TrustChange};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::call::{CALL_DEADLINE, Call};
 use super::leader::{self, Consistency};
@@ -15,6 +20,9 @@ use super::{access, commit, reads};
 use crate::audit::Entry;
 use crate::caller::{Caller, LOCAL_ADMIN, Peer};
 use crate::{fault, mint};
+
+/// Longest secret of a join token, bytes: those of this cluster have 64.
+const SECRET_BYTES_MAX: usize = 256;
 
 /// A request to join the cluster with a token.
 #[derive(Clone, Debug)]
@@ -29,8 +37,46 @@ pub struct Joining {
     pub key: PublicKey,
 }
 
+impl Joining {
+    /// Reads a request to join, and refuses an invalid one before the leader gets it.
+    pub fn read(
+        token: String,
+        (role, name, host_uid): (Role, String, &str),
+        labels: Labels,
+        public_key: &[u8],
+    ) -> Result<Self, Invalid> {
+        if token.is_empty() || token.len() > SECRET_BYTES_MAX {
+            let problem = format!("{} bytes", token.len());
+            return Err(Invalid::new("token", problem, "the secret of a token as it was printed"));
+        }
+        let valid_name = || name.parse::<Name>().map_err(|e| Invalid { field: "name".to_owned(), ..e });
+        let identity = match role {
+            Role::Host => {
+                validate_labels(&labels)?;
+                valid_name()?;
+                Identity::Host(host_uid.parse().map_err(|e| Invalid { field: "host_uid".to_owned(), ..e })?)
+            }
+            Role::Controller => {
+                let wrong = || Invalid::new("name", format!("{name:?}"), "a controller's number");
+                Identity::Controller(ControllerId(name.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?))
+            }
+            Role::Admin if name == LOCAL_ADMIN => {
+                let problem = format!("{LOCAL_ADMIN} is reserved for the local socket");
+                return Err(Invalid::new("name", problem, "another name"));
+            }
+            Role::Admin => Identity::Admin(valid_name()?),
+        };
+        Ok(Self { token, identity, name, labels, key: PublicKey::parse(public_key)? })
+    }
+}
+
+/// Issues the next certificate of the caller, for this key.
+pub async fn renew_for(node: &Node, call: &Call, public_key: &[u8]) -> Result<Credentials, Fault> {
+    leader::ask(node, call, &Question::Renew(PublicKey::parse(public_key)?)).await
+}
+
 /// A certificate, with all that its holder needs to use it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Credentials {
     pub identity: String,
     /// The certificate, PEM.
@@ -56,14 +102,14 @@ pub struct Revocation {
 pub struct Revoked(pub String);
 
 /// The authorities, and the holders of their certificates.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Authorities {
     pub authorities: Vec<AuthorityInfo>,
     pub holders: Vec<HolderInfo>,
 }
 
 /// One authority.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct AuthorityInfo {
     pub id: String,
     pub fingerprint: String,
@@ -74,7 +120,7 @@ pub struct AuthorityInfo {
 }
 
 /// A holder of certificates, described by the newest one.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct HolderInfo {
     pub identity: String,
     /// Name of a host; empty for others.

@@ -36,6 +36,7 @@ pub struct Inspection {
     pub syncs: u64,
     pub free_bytes: u64,
     pub certificate_expires: Option<Timestamp>,
+    pub public_certificate_expires: Option<Timestamp>,
     /// On the leader: the agents that have a session.
     pub hosts: Vec<HostInspection>,
     /// Its store is not the one that the other controllers know.
@@ -92,6 +93,11 @@ fn own(node: &Node) -> Inspection {
         sync_p99_us: u64::from(sync_p99_us),
         syncs: syncs as u64,
         free_bytes: node.disk_reserve.free_bytes().unwrap_or(u64::MAX),
+        public_certificate_expires: node
+            .keys
+            .public
+            .as_ref()
+            .and_then(dunlin_pki::PublicCertificate::expires),
         certificate_expires: node.keys.keyring.ring().shown.map(|shown| shown.expires),
         hosts: if leads { hosts.collect() } else { Vec::new() },
         lost_store: raft.lost_store,
@@ -144,6 +150,7 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         lost_store: seen.lost_store,
         free_bytes: seen.free_bytes,
         certificate: seen.certificate_expires,
+        public_certificate: seen.public_certificate_expires,
         hosts: hosts.collect(),
     })
 }

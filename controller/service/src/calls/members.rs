@@ -18,6 +18,8 @@ use dunlin_raft::Member;
 use dunlin_state::rights::Scope;
 use dunlin_state::{Command, TrustChange};
 use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::node::Node;
@@ -47,7 +49,8 @@ pub struct Addition {
 }
 
 /// A controller as the leader sees it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "ControllerState")]
 pub struct Seen {
     pub id: ControllerId,
     /// Where clients and agents reach it.
@@ -60,8 +63,9 @@ pub struct Seen {
 }
 
 /// Every controller, and who leads in which term.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Controllers {
+    #[serde(rename = "controllers")]
     pub seen: Vec<Seen>,
     pub leader: Option<ControllerId>,
     pub term: u64,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_history::History;
 use dunlin_model::cluster::Controller;
 use dunlin_model::{ControllerId, ErrorCode, Fault, HostId};
 use dunlin_state::State;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::call::{CALLS_MAX, Call};
@@ -19,7 +20,7 @@ use crate::clock::ClusterTime;
 use crate::config::Config;
 use crate::correlation::CorrelationIds;
 use crate::disk_reserve::DiskReserve;
-use crate::hosts::{HostReports, Sessions};
+use crate::hosts::{HostReports, Meters, Sessions};
 use crate::login::{Attempts, Passwords, Provider};
 use crate::trust::Keys;
 use dunlin_raft::fleet::{Replica, View};
@@ -56,6 +57,10 @@ pub struct Node {
     pub sessions: Sessions,
     /// What those agents have reported.
     pub reports: HostReports,
+    /// The loads that they have measured.
+    pub meters: Meters,
+    /// The history of load, once it is open.
+    pub history: OnceCell<Arc<History>>,
     pub audit: Audit,
     pub passwords: Passwords,
     pub attempts: Attempts,
@@ -98,6 +103,8 @@ impl Node {
             keys,
             sessions: Sessions::default(),
             reports: HostReports::new(Arc::clone(&time)),
+            meters: Meters::default(),
+            history: OnceCell::new(),
             time,
             audit,
             passwords: Passwords::default(),

@@ -1,14 +1,19 @@
 //! Operations on the controllers themselves, such as backups. They may take minutes, so each is in the audit log before it begins.
 
+use std::sync::Arc;
+
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, Kind};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Kind};
 use dunlin_state::rights::Scope;
+use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc;
 
 use super::access;
 use super::call::Call;
 use super::leader::{self, Consistency};
+use super::members::{self, Addition, Progress};
 use super::node::Node;
+use super::upgrade::{self, Raise};
 use crate::audit::Entry;
 use crate::backup;
 use crate::caller::Caller;
@@ -16,13 +21,64 @@ use crate::caller::Caller;
 /// Chunks of a backup that may wait for the client. A slow client delays only its own call.
 const WAITING: usize = 16;
 
-/// Refuses a caller who may not operate the cluster, and otherwise writes to the audit log what is about to be done. Returns the term in
-/// which this controller leads.
-pub async fn begin(node: &Node, caller: &Caller, what: &str) -> Result<u64, Fault> {
+/// A change of the controllers that takes several steps. It goes on when its client leaves, and can be requested again after a break.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    Upgrade(Raise),
+    Add(Addition),
+    Remove {
+        id: ControllerId,
+        force: bool,
+    },
+    /// To this controller, or else to the one that has most of the log.
+    TransferLeadership(Option<ControllerId>),
+}
+
+/// The steps of an operation, one sentence each, as they are done. Nothing follows an error.
+pub type Steps = BoxStream<'static, Result<String, Fault>>;
+
+impl Operation {
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Upgrade(_) => "raise the feature level",
+            Self::Add(_) => "add a controller",
+            Self::Remove { .. } => "remove a controller",
+            Self::TransferLeadership(_) => "transfer leadership",
+        }
+    }
+
+    async fn carry_out(self, node: &Node, term: u64, report: Progress<'_>) -> Result<(), Fault> {
+        match self {
+            Self::Upgrade(raise) => upgrade::raise(node, term, raise, report).await,
+            Self::Add(addition) => members::add(node, term, addition, report).await,
+            Self::Remove { id, force } => members::remove(node, term, id, force, report).await,
+            Self::TransferLeadership(to) => members::transfer(node, to, report).await,
+        }
+    }
+}
+
+/// Begins an operation, here or at the leader.
+pub async fn begin(node: &Arc<Node>, call: &Call, operation: Operation) -> Result<Steps, Fault> {
+    let Some(term) = node.leading() else {
+        return node.others.operate(&node.leader_for(call)?, call, operation).await;
+    };
     let right = (Verb::Operate, Kind::Cluster, Scope::Fleet);
-    access::authorise(node, caller, &node.replica.read(), right, what)?;
-    note(node, caller, what).await;
-    node.leading().ok_or_else(|| Fault::new(ErrorCode::NotLeader, "lost leadership"))
+    access::authorise(node, &call.caller, &node.replica.read(), right, operation.name())?;
+    note(node, &call.caller, operation.name()).await;
+    // An operation has a few dozen steps at most.
+    let (sender, mut steps) = mpsc::unbounded_channel();
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        // The client may have gone.
+        let report = |text: String| {
+            tracing::info!(text, "operation");
+            let _ = sender.send(Ok(text));
+        };
+        if let Err(fault) = operation.carry_out(&node, term, &report).await {
+            let _ = sender.send(Err(fault));
+        }
+    });
+    Ok(Box::pin(stream::poll_fn(move |context| steps.poll_recv(context))))
 }
 
 async fn note(node: &Node, caller: &Caller, what: &str) {

@@ -4,16 +4,19 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
+use dunlin_model::load::FrameId;
 use dunlin_model::{ClusterId, Fault, Level};
 
 use super::audit_log::{AuditLines, AuditQuery, Verified};
 use super::call::Call;
+use super::consoles::ConsoleRequest;
 use super::diagnosis::Inspection;
+use super::operations::{Operation, Steps};
 use super::question::{Answer, Question};
 use super::snapshot_disks::DiskQuery;
 use super::volume_content::{UploadQuery, VolumeQuery};
 use crate::blob::{BlobStore, Digest};
-use crate::hosts::{DiskParts, UploadData, UploadParts};
+use crate::hosts::{ConsoleParts, DiskParts, Typed, UploadData, UploadParts};
 
 /// The other controllers, each reached at the endpoint of its API. During an upgrade one of them may have the previous release, so that has
 /// to be able to read all messages.
@@ -30,6 +33,15 @@ pub trait Others: Debug + Send + Sync {
         vm: &str,
         question: &GuestQuestion,
     ) -> Result<GuestAnswer, Fault>;
+
+    /// Opens a console at the leader.
+    async fn open_console(
+        &self,
+        endpoint: &str,
+        call: &Call,
+        request: ConsoleRequest,
+        typed: Typed,
+    ) -> Result<ConsoleParts, Fault>;
 
     /// Passes a request for a disk of a snapshot on to the leader.
     async fn read_snapshot_disk(
@@ -52,6 +64,9 @@ pub trait Others: Debug + Send + Sync {
         data: UploadData,
     ) -> Result<UploadParts, Fault>;
 
+    /// Begins an operation at the leader.
+    async fn operate(&self, endpoint: &str, call: &Call, operation: Operation) -> Result<Steps, Fault>;
+
     /// To which cluster a controller belongs, or that its certificate is from another authority.
     async fn peer_cluster(&self, endpoint: &str) -> PeerCluster;
 
@@ -70,6 +85,12 @@ pub trait Others: Debug + Send + Sync {
 
     /// Whether a controller's audit log is whole.
     async fn verify_audit(&self, endpoint: &str, call: &Call, controller: u64) -> Result<Verified, Fault>;
+
+    /// The frames in a controller's history of load.
+    async fn list_frames(&self, endpoint: &str, call: &Call) -> Result<Vec<FrameId>, Fault>;
+
+    /// The entries of one of them.
+    async fn get_frame(&self, endpoint: &str, call: &Call, id: FrameId) -> Result<Vec<u8>, Fault>;
 
     /// The size of a blob on a controller, bytes; none when it is not there, or the controller does not answer.
     async fn blob_size(&self, endpoint: &str, digest: &Digest) -> Option<u64>;

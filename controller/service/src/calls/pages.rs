@@ -14,7 +14,7 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Name, Revision, hex};
 use dunlin_raft::fleet::View;
 use tokio::time::Instant;
 
-use super::reads::ListQuery;
+use super::list_query::ListQuery;
 
 /// Most views that are kept, which is how many lists of different revisions can be read at once.
 const VIEWS_MAX: usize = 32;
@@ -92,15 +92,22 @@ pub(super) fn place(query: &ListQuery) -> Result<Place, Fault> {
         _ => return Err(refuse("is not a page token").into()),
     }
     if *asked != format!("{:x}", sum(query)) {
-        return Err(refuse("belongs to another list: kind, selectors and fields must be the same").into());
+        return Err(
+            refuse("belongs to another list: kind, filters, order and fields must be the same").into()
+        );
     }
     Ok(Place { revision: read, after })
 }
 
 /// A checksum of what has to be the same for all pages of a list. It protects against mistakes, not against malice.
 fn sum(query: &ListQuery) -> u64 {
-    let ListQuery { kind, labels, label_selector, field_selector, fields, .. } = query;
-    let same = format!("{kind:?} {labels:?} {label_selector:?} {field_selector:?} {fields:?}");
+    let ListQuery {
+        kind, labels, label_selector, field_selector, fields, search, phase, project, sort, ..
+    } = query;
+    let same = format!(
+        "{kind:?} {labels:?} {label_selector:?} {field_selector:?} {fields:?} {:?}",
+        [search, phase, project, sort]
+    );
     Fnv::of(same.as_bytes())
 }
 

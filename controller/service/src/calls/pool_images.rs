@@ -7,7 +7,7 @@ use dunlin_model::image::ImageSpec;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::rights::Verb;
-use dunlin_model::{Fault, HostId, Invalid, Kind, Name, hex};
+use dunlin_model::{Fault, HostId, Invalid, Kind, Level, Name, hex};
 use dunlin_pki::Sha256;
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
@@ -18,8 +18,8 @@ use super::node::Node;
 use super::volume_content::host_with;
 use super::{access, image_data};
 use crate::caller::Caller;
-use crate::fault;
 use crate::hosts::{UploadData, UploadPart, UploadParts, UploadState};
+use crate::{fault, mint};
 
 /// Refuses an image whose data are not in the storage pool that it names. Returns the size of the disk in it, bytes.
 pub(super) async fn ensure_kept(node: &Node, spec: &ImageSpec, name: &Name) -> Result<u64, Fault> {
@@ -35,8 +35,17 @@ pub(super) async fn upload(
     (image, offset): (&ImageSpec, u64),
     data: UploadData,
 ) -> Result<UploadParts, Fault> {
+    let unhashed = image.sha256.is_empty();
+    // Each caller has uploads of its own, so that nobody gets the hash of data that somebody else has sent.
+    let upload_name =
+        || mint::sha256_hex(&format!("{} {} {}", caller.key_owner(), image.size_bytes, image.source));
+    let image =
+        &ImageSpec { sha256: if unhashed { upload_name() } else { image.sha256.clone() }, ..image.clone() };
     let (host, may_use) = {
         let view = node.replica.read();
+        if unhashed {
+            dunlin_state::reaches(&view, Level::RESUMABLE_UPLOADS).map_err(fault::rejected)?;
+        }
         let right = (Verb::Create, Kind::Image, Scope::of(image.project.as_ref()));
         let grants = access::authorise(node, caller, &view, right, "")?;
         image.validate_file()?;
@@ -44,21 +53,23 @@ pub(super) async fn upload(
         let missing =
             || Invalid::new("spec.pool", "is missing", "the storage pool that is to keep the image");
         let host = host_of(&view, image.pool.as_ref().ok_or_else(missing)?)?;
-        (host, image_data::may_use(node, caller, &view, &grants, &image.sha256))
+        (host, unhashed || image_data::may_use(node, caller, &view, &grants, &image.sha256))
     };
     let agent = node.sessions.agent(&host)?;
     let stored = match may_use {
         true => None,
-        false => finished(agent.upload_image(&host.1, image, 0, Box::pin(stream::empty())).await?).await?,
+        false => {
+            finished(agent.upload_image(&host.1, image, false, 0, Box::pin(stream::empty())).await?).await?
+        }
     };
     let parts: UploadParts = match stored {
         Some(stored) => Box::pin(stream::once(verify(image.clone(), offset, data, stored))),
-        None => agent.upload_image(&host.1, image, offset, data).await?,
+        None => agent.upload_image(&host.1, image, unhashed, offset, data).await?,
     };
     let (node, caller, sha256) = (Arc::clone(node), caller.clone(), image.sha256.clone());
     Ok(Box::pin(parts.inspect(move |part| {
-        if let Ok(UploadPart::State(UploadState { done: true, .. })) = part {
-            node.receipts.note(&caller, &sha256);
+        if let Ok(UploadPart::State(UploadState { done: true, sha256: found, .. })) = part {
+            node.receipts.note(&caller, if unhashed { found } else { &sha256 });
         }
     })))
 }
@@ -104,7 +115,7 @@ async fn verify(
 
 /// The host that is asked for the images in a pool, with its name. It is always the same one if possible, because that one sees at once
 /// what it has written itself.
-fn host_of(state: &State, pool: &Name) -> Result<(HostId, String), Fault> {
+pub(super) fn host_of(state: &State, pool: &Name) -> Result<(HostId, String), Fault> {
     let found = state.find::<Pool>(pool).map_err(fault::rejected)?;
     found.spec.refuse_without(PoolVerb::LinkedDisks, "spec.pool", pool)?;
     host_with(state, pool, 0)

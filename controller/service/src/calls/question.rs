@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::load::{LoadQuery, Loads};
 use dunlin_model::observed::Unmanaged;
 use futures_util::future::BoxFuture;
 
@@ -16,9 +17,11 @@ use super::advice::{self, About, Balanced, Flavour, Wish};
 use super::certificates::{self, Authorities, Credentials, Joining, Revocation, Revoked};
 use super::each::{self, Settled};
 use super::join_tokens::{self, JoinTokenMade, NewJoinToken};
+use super::load;
 use super::many::{self, MadeVms, NewVms};
 use super::members::{self, Controllers};
 use super::node::Node;
+use super::workflows;
 use super::writes::{self, Ask, WriteOptions, Written};
 use crate::caller::Caller;
 use dunlin_pki::PublicKey;
@@ -41,6 +44,7 @@ pub enum Question {
     ForecastHa(String),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
+    ListLoad(LoadQuery),
     ListControllers,
     LogIn(LogIn),
     LogInByProvider(LogInByProvider),
@@ -68,7 +72,10 @@ impl Question {
             };
         }
         match self {
-            Self::Write(options, ask) => answer!(writes::carry_out(node, caller, options, ask)),
+            Self::Write(options, ask) => answer!(async {
+                workflows::rehearse(node, caller, options, ask).await?;
+                writes::carry_out(node, caller, options, ask).await
+            }),
             Self::WriteEach(asked) => answer!(each::carry_out(node, caller, asked)),
             Self::CreateVms(asked) => answer!(many::make_all(node, caller, asked)),
             Self::CreateJoinToken(asked) => answer!(join_tokens::make(node, caller, asked)),
@@ -79,6 +86,9 @@ impl Question {
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
+            Self::ListLoad(query) => {
+                Box::pin(async move { Ok(load::list_here(node, caller, query)?.into()) })
+            }
             Self::ListControllers => answer!(members::list_here(node, caller)),
             Self::LogIn(asked) => answer!(accounts::log_in(node, caller, asked)),
             Self::LogInByProvider(asked) => answer!(accounts::log_in_by_provider(node, caller, asked)),
@@ -133,6 +143,7 @@ answers! {
     BalancePlan(BalancePlan),
     Balanced(Balanced),
     HaForecast(HaForecast),
+    Loads(Loads),
     Controllers(Controllers),
     Session(Session),
     ApiTokenMade(ApiTokenMade),

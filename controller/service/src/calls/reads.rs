@@ -1,12 +1,10 @@
-//! Reads one object, or lists of them. Each answer is from one revision, and contains only what the caller may see.
+//! Reads one object. Each answer contains only what the caller may see.
 
 use std::sync::Arc;
 
-use dunlin_model::fields::Projection;
 use dunlin_model::pool::PoolStatus;
 use dunlin_model::rights::Verb;
-use dunlin_model::selector::{FieldSelector, LabelSelector};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object, Revision};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object};
 use dunlin_state::rights::{Grants, widest};
 use dunlin_state::{Rejected, State};
 use serde_json::Value;
@@ -15,49 +13,10 @@ use uuid::Uuid;
 use super::call::Call;
 use super::leader::{self, Consistency};
 use super::node::Node;
-use super::pages::{self, Place};
 use super::{access, own_names};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::fault;
-
-/// Most objects in one answer. For more, a client asks for the next page.
-const PAGE_MAX: usize = 1_000;
-/// Most bytes of one answer: below the 4 MiB that gRPC clients take by default.
-const PAGE_BYTES_MAX: usize = 3 << 20;
-
-/// Which objects to list. Empty texts were not given.
-#[derive(Clone, Debug)]
-pub struct ListQuery {
-    pub kind: Kind,
-    /// Labels that the objects must have.
-    pub labels: Labels,
-    pub label_selector: String,
-    pub field_selector: String,
-    /// Fields that are shown; empty for all.
-    pub fields: String,
-    /// Objects on a page; 0 for as many as fit.
-    pub limit: u64,
-    /// The token that came with the page before; empty for the first.
-    pub page_token: String,
-    pub consistency: Consistency,
-}
-
-impl ListQuery {
-    /// All objects of that kind.
-    pub fn of(kind: Kind) -> Self {
-        Self {
-            kind,
-            labels: Labels::new(),
-            label_selector: String::new(),
-            field_selector: String::new(),
-            fields: String::new(),
-            limit: 0,
-            page_token: String::new(),
-            consistency: Consistency::default(),
-        }
-    }
-}
 
 /// An object as clients get it: without its secrets, without what it says about objects that they may not see, and with what is not stored
 /// but computed when it is read.
@@ -199,124 +158,7 @@ pub(super) fn reader(
     Ok(grants)
 }
 
-/// One page of a list.
-#[derive(Debug)]
-pub struct Page<Item> {
-    pub revision: Revision,
-    pub items: Vec<Item>,
-    /// The token of the next page, when there is one.
-    pub next: Option<String>,
-}
-
-/// An object on a page, before it is written in the format of the protocol.
-#[derive(Debug)]
-pub enum Listed {
-    Whole(Box<Object>),
-    /// Only some of its fields.
-    Part(Value),
-}
-
-/// The filters of a list, and the fields that it shows.
-struct Wanted {
-    labels: LabelSelector,
-    fields: FieldSelector,
-    projection: Projection,
-}
-
-impl Wanted {
-    fn of(query: &ListQuery) -> Result<Self, Invalid> {
-        Ok(Self {
-            labels: LabelSelector::parse(&query.label_selector)?,
-            fields: FieldSelector::parse(query.kind, &query.field_selector)?,
-            projection: Projection::parse(query.kind, &query.fields)?,
-        })
-    }
-
-    /// The object as it will be shown, if the field selector matches it.
-    fn item(&self, node: &Node, state: &State, grants: &Grants, object: &Object) -> Option<Listed> {
-        let shown = show(node, state, grants, object);
-        if self.fields.is_any() && self.projection.is_all() {
-            return Some(Listed::Whole(Box::new(shown)));
-        }
-        let whole = json(&shown);
-        if !self.fields.matches(&whole) {
-            return None;
-        }
-        Some(match self.projection.is_all() {
-            true => Listed::Whole(Box::new(shown)),
-            false => Listed::Part(self.projection.of(whole)),
-        })
-    }
-}
-
-/// One page of a list: of the newest revision, or of that at which the list was begun. `write` writes an object in the format in which it
-/// will be sent, and returns its length in bytes as well, since that decides where the page ends.
-pub async fn list<Item>(
-    node: &Node,
-    call: &Call,
-    query: &ListQuery,
-    write: impl Fn(Listed) -> (Item, usize) + Send,
-) -> Result<Page<Item>, Fault> {
-    let (view, after) = if query.page_token.is_empty() {
-        (leader::view(node, call, query.consistency).await?, None)
-    } else {
-        let place = pages::place(query)?;
-        (node.pages.at(place.revision)?, Some(place.after))
-    };
-    let (items, next) = page(node, &call.caller, &view, (query, after.as_ref()), write)?;
-    let revision = view.revision();
-    let next = next.map(|after| {
-        node.pages.keep(&view);
-        pages::token(query, &Place { revision, after })
-    });
-    Ok(Page { revision, items, next })
-}
-
-/// The objects after `after`, as many as were asked for and fit on a page. If there are more, also the name of the last one.
-fn page<Item>(
-    node: &Node,
-    caller: &Caller,
-    state: &State,
-    (query, after): (&ListQuery, Option<&Name>),
-    write: impl Fn(Listed) -> (Item, usize),
-) -> Result<(Vec<Item>, Option<Name>), Fault> {
-    let wanted = Wanted::of(query)?;
-    // Later pages show what is allowed now, not what was allowed when the list was begun.
-    let grants = match after {
-        None => reader(node, caller, state, query.kind, "")?,
-        Some(_) => reader(node, caller, &node.replica.read(), query.kind, "")?,
-    };
-    let all = grants.sees_all(query.kind);
-    let limit = match usize::try_from(query.limit) {
-        Ok(asked @ 1..=PAGE_MAX) => asked,
-        _ => PAGE_MAX,
-    };
-    let chosen = |object: &&Arc<Object>| {
-        carries(object.labels(), &query.labels)
-            && wanted.labels.matches(object.labels())
-            && (all || grants.sees(state, object))
-    };
-    let (mut items, mut bytes, mut last) = (Vec::new(), 0, None::<&Name>);
-    for object in state.objects_by_name(query.kind, after).filter(chosen) {
-        let Some(listed) = wanted.item(node, state, &grants, object) else { continue };
-        let (item, length) = write(listed);
-        bytes += length;
-        if let Some(last) = last
-            && (items.len() == limit || bytes > PAGE_BYTES_MAX)
-        {
-            return Ok((items, Some(last.clone())));
-        }
-        last = Some(object.name());
-        items.push(item);
-    }
-    Ok((items, None))
-}
-
 /// An object as JSON.
 pub fn json(object: &Object) -> Value {
     serde_json::to_value(object).expect("objects have string keys")
-}
-
-fn carries(labels: &Labels, wanted: &Labels) -> bool {
-    wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

@@ -51,7 +51,7 @@ pub struct DiskQuery {
 pub async fn read(node: &Arc<Node>, call: &Call, asked: &DiskQuery) -> Result<DiskParts, Fault> {
     node.wait_for_leader().await;
     let parts = if node.leading().is_some() {
-        read_here(node, &call.caller, asked).await?
+        read_here(node, &call.caller, asked, false).await?
     } else {
         let endpoint = node.leader_for(call)?;
         call.within(node.others.read_snapshot_disk(&endpoint, call, asked)).await?
@@ -60,7 +60,12 @@ pub async fn read(node: &Arc<Node>, call: &Call, asked: &DiskQuery) -> Result<Di
     Ok(Box::pin(parts.take_until(node.closing.clone().cancelled_owned())))
 }
 
-async fn read_here(node: &Arc<Node>, caller: &Caller, asked: &DiskQuery) -> Result<DiskParts, Fault> {
+pub(super) async fn read_here(
+    node: &Arc<Node>,
+    caller: &Caller,
+    asked: &DiskQuery,
+    unhashed: bool,
+) -> Result<DiskParts, Fault> {
     let view = node.replica.read();
     let snapshot = find(node, caller, &view, asked)?;
     let host = host_of(node, &view, snapshot)?;
@@ -73,6 +78,7 @@ async fn read_here(node: &Arc<Node>, caller: &Caller, asked: &DiskQuery) -> Resu
         sha256: asked.sha256.clone(),
         offset: asked.offset,
         pool: pool_of(&view, asked)?,
+        unhashed,
     };
     // A copy that is stored begins at its first byte.
     let order = if asked.store { DiskOrder { sha256: String::new(), offset: 0, ..order } } else { order };
@@ -90,6 +96,15 @@ async fn read_here(node: &Arc<Node>, caller: &Caller, asked: &DiskQuery) -> Resu
         Ok(DiskPart::Whole(copy)) if is_stored => node.receipts.note(&caller, &copy.sha256),
         _ => {}
     })))
+}
+
+/// Returns the error that a copy would begin with.
+pub(super) fn check(node: &Node, caller: &Caller, query: &DiskQuery) -> Result<(), Fault> {
+    let view = node.replica.read();
+    let snapshot = find(node, caller, &view, query)?;
+    host_of(node, &view, snapshot)?;
+    choose(&SnapshotOrder::of(snapshot).disks, &query.disk)?;
+    pool_of(&view, query).map(drop)
 }
 
 /// The storage pool that is to store a copy, if all hosts find the copy there; empty: none.
@@ -191,7 +206,7 @@ struct Storing {
 }
 
 /// Stores the data here. The returned stream has the progress, and at the end the copy, when all of it is stored.
-fn keep(node: Arc<Node>, parts: DiskParts) -> DiskParts {
+pub(super) fn keep(node: Arc<Node>, parts: DiskParts) -> DiskParts {
     let storing = Some(Storing { node, parts, copy: None, stored_bytes: 0 });
     Box::pin(futures_util::stream::try_unfold(storing, |storing| async move {
         match storing {

@@ -8,6 +8,7 @@ mod doomed;
 mod hidden;
 mod merging;
 mod needs;
+mod templates;
 mod whole;
 
 pub use merging::{Applied, Patched};
@@ -15,19 +16,22 @@ use merging::{apply, patch};
 pub(super) use whole::{address_nics, new_vm};
 use whole::{anew, update};
 
+use std::collections::BTreeSet;
+
 use dunlin_model::image::ImageSpec;
 use dunlin_model::invalid::in_range;
 use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
 use dunlin_model::rights::Verb;
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Power, VmClone};
+use dunlin_model::workflow::Actor;
 use dunlin_model::{
     ErrorCode, Fault, HostId, ImageId, Invalid, Kind, MigrationId, Name, Object, Revision, SnapshotId,
     TaskId, VmId,
 };
 use dunlin_reconcile::Observed;
 use dunlin_state::command::{Expected, ObjectWrite, RightsWrite};
-use dunlin_state::rights::Grants;
+use dunlin_state::rights::{Grants, Subject};
 use dunlin_state::{Outcome, State, Write};
 use uuid::Uuid;
 
@@ -119,6 +123,21 @@ pub struct Deletion {
     pub force: bool,
     /// Only if the object is at this revision; 0: at any.
     pub revision: Revision,
+    /// For a template: delete its images too, as far as nothing uses them and the caller may.
+    pub images: bool,
+    /// For a template: delete only this version.
+    pub version: Option<u32>,
+}
+
+impl Deletion {
+    /// The deletion of an object, without options.
+    pub const fn of(kind: Kind, name: String) -> Self {
+        Self { kind, name, force: false, revision: Revision(0), images: false, version: None }
+    }
+
+    const fn is_of_template(&self) -> bool {
+        self.images || self.version.is_some()
+    }
 }
 
 /// The object that was written, as it is now. None: the write was made before, and the object is gone since.
@@ -159,6 +178,9 @@ impl Ask {
             Self::Update(object) => update(object.clone(), state),
             Self::Patch(asked) => patch(asked, &options.key, state),
             Self::Apply(asked) => apply(asked, state),
+            Self::Delete(asked) if asked.is_of_template() => {
+                templates::delete(asked, &options.key, caller, state)
+            }
             Self::Delete(asked) => delete(asked, &options.key, state),
             Self::SetPower { vm, power, revision } => set_power(vm, *power, *revision, state),
             Self::Adopt(asked) => adoption::write(state, observed, asked),
@@ -168,7 +190,7 @@ impl Ask {
                     state.grants(caller.subject.clone()?, state.time()).map_err(crate::fault::rejected)?;
                 restore::write(asked, &options.key, state, &grants)
             }
-            Self::StartTask { kind, name, act } => start_task(*kind, name, act, state),
+            Self::StartTask { kind, name, act } => start_task(*kind, name, act, (caller, state)),
             Self::Cancel { kind, name } => cancel(*kind, name, state),
             Self::Decide { recommendation, approve } => decide(recommendation, *approve, state),
         }
@@ -267,7 +289,7 @@ fn migrate(asked: &Move, state: &State) -> Result<Write, Fault> {
 }
 
 fn delete(asked: &Deletion, key: &str, state: &State) -> Result<Write, Fault> {
-    let Deletion { kind, ref name, force, revision } = *asked;
+    let Deletion { kind, ref name, force, revision, .. } = *asked;
     let uid = match find(state, kind, name) {
         Ok(found) => found.uid(),
         // If the deletion is repeated, the object is gone, but it is still the same deletion.
@@ -307,14 +329,8 @@ fn set_power(vm: &str, power: Power, revision: Revision, state: &State) -> Resul
     Ok(only_at(Kind::Vm, uid, revision, Write::SetPower { uid: VmId(uid), power }))
 }
 
-fn start_task(kind: Kind, name: &str, act: &Act, state: &State) -> Result<Write, Fault> {
-    let needed = match act {
-        Act::Drain | Act::Power { .. } | Act::ConfirmOff => Kind::Host,
-        Act::CheckBackups { .. } | Act::Reclaim | Act::DrainPool { .. } | Act::Recover { .. } => Kind::Pool,
-        Act::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
-        _ => Kind::Vm,
-    };
-    if kind != needed {
+fn start_task(kind: Kind, name: &str, act: &Act, (caller, state): (&Caller, &State)) -> Result<Write, Fault> {
+    if let Err(needed) = act.applies_to(kind) {
         let problem = format!("{} does not apply to a {kind}", act.as_str());
         return Err(Invalid::new("kind", problem, needed.to_string()).into());
     }
@@ -326,12 +342,31 @@ fn start_task(kind: Kind, name: &str, act: &Act, state: &State) -> Result<Write,
     if *act == Act::Save {
         doomed::refuse_save(state, VmId(uid))?;
     }
-    let task = generated(&name, act.as_str());
-    Ok(Write::CreateTask {
-        uid: TaskId(mint::uuid()),
-        name: task,
-        spec: TaskSpec { act: act.clone(), kind, uid, name },
-    })
+    let spec = TaskSpec { act: act.clone(), kind, uid, name };
+    let (uid, name) = (TaskId(mint::uuid()), generated(&spec.name, act.as_str()));
+    if act.is_workflow() {
+        return Ok(Write::StartWorkflow { uid, name, spec, actor: actor(caller, state)? });
+    }
+    Ok(Write::CreateTask { uid, name, spec })
+}
+
+fn actor(caller: &Caller, state: &State) -> Result<Actor, Fault> {
+    let admin = Actor { name: caller.name.clone(), user: None, roles: BTreeSet::new(), project: None };
+    let of_user = |user, token| {
+        let limits = &state.api_token(token)?.spec;
+        Some(Actor {
+            user: Some(user),
+            roles: limits.roles.clone(),
+            project: limits.project.clone(),
+            ..admin.clone()
+        })
+    };
+    let found = match caller.subject.clone()? {
+        Subject::Everything => Some(admin.clone()),
+        Subject::User { user, token } => of_user(user, token),
+        Subject::Controller | Subject::Agent | Subject::Workflow(_) => None,
+    };
+    found.ok_or_else(|| Fault::new(ErrorCode::Forbidden, "only users and admins can start this task"))
 }
 
 fn cancel(kind: Kind, name: &str, state: &State) -> Result<Write, Fault> {

@@ -96,6 +96,10 @@ pub(super) fn controller(about: &str, report: &ControllerReport, now: Timestamp,
             "it should have been renewed by itself: check that there is a leader and that the clock is right";
         certificate(about, expires, now, advice, found);
     }
+    if let Some(expires) = report.public_certificate {
+        let advice = "renew the files of --public-certificate and --public-key; no restart is needed";
+        certificate(&format!("public name of {about}"), expires, now, advice, found);
+    }
 }
 
 pub(super) fn certificate(

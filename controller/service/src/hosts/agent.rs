@@ -8,8 +8,9 @@ use dunlin_model::console::{ConsoleMode, LogPlace};
 use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
-use dunlin_model::image::ImageSpec;
+use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::volume::Volume;
+use dunlin_model::workflow::ImageImport;
 use dunlin_model::{ErrorCode, Fault, Name, VmId};
 use futures_util::Stream;
 use tokio_util::sync::CancellationToken;
@@ -58,13 +59,32 @@ pub trait Agent: Debug + Send + Sync {
     /// the image, bytes.
     async fn check_image(&self, host: &str, image: &ImageSpec) -> Result<u64, Fault>;
 
-    /// Sends the file of an image to the agent, from `offset` on, for the storage pool that is to keep it.
+    /// Sends the file of an image to the agent, from `offset` on, for the storage pool that is to keep it. If `unhashed` is set, the
+    /// hash in the spec only names the upload.
     async fn upload_image(
         &self,
         host: &str,
         image: &ImageSpec,
+        unhashed: bool,
         offset: u64,
         data: UploadData,
+    ) -> Result<UploadParts, Fault>;
+
+    /// Has the agent fetch a URL. Returns the image; without its data if a storage pool keeps it.
+    async fn fetch_image(
+        &self,
+        host: &str,
+        import: &ImageImport,
+        size_bytes_max: u64,
+    ) -> Result<DiskParts, Fault>;
+
+    /// Has the agent make a volume from another one that it has too. Ends when `over` is cancelled.
+    async fn copy_volume(
+        &self,
+        host: &str,
+        original: &Volume,
+        copy: &Volume,
+        over: &CancellationToken,
     ) -> Result<UploadParts, Fault>;
 }
 
@@ -107,6 +127,8 @@ pub struct DiskOrder {
     pub offset: u64,
     /// The storage pool in which the host stores the copy; empty: it sends the copy here.
     pub pool: String,
+    /// In a storage pool the copy gets a random name in place of its hash, which saves reading it again.
+    pub unhashed: bool,
 }
 
 /// Messages about the copy of a disk, in this order.
@@ -120,7 +142,7 @@ pub enum DiskPart {
     Data(Vec<u8>),
 }
 
-/// The copy of a disk, which is a qcow2 file.
+/// The copy of a disk, or a file that a host has fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskCopy {
     pub sha256: String,
@@ -129,6 +151,8 @@ pub struct DiskCopy {
     pub offset: u64,
     /// Size of the disk as a guest sees it.
     pub disk_bytes: u64,
+    /// Copies of disks are always qcow2.
+    pub format: ImageFormat,
 }
 
 /// The copy of a disk, as it comes.
@@ -147,7 +171,7 @@ pub enum UploadPart {
 }
 
 /// How much of an uploaded file a host has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UploadState {
     pub received_bytes: u64,
     /// The volume or image has been made from the file.
@@ -156,6 +180,8 @@ pub struct UploadState {
     pub idle_s: u64,
     /// Size of the volume or image; 0: not known.
     pub made_bytes: u64,
+    /// Once an image is done: the hash of the file.
+    pub sha256: String,
 }
 
 /// The messages of a host about an upload, as they come.

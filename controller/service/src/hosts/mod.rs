@@ -3,6 +3,7 @@
 //! Does not know who may ask for what. What agents ask of the leader is in [`crate::calls::agents`].
 
 mod agent;
+mod meters;
 mod reports;
 mod sessions;
 
@@ -10,5 +11,6 @@ pub use agent::{
     Agent, ConsoleOrder, ConsolePart, ConsoleParts, DiskCopy, DiskOrder, DiskPart, DiskParts, Typed,
     UploadData, UploadPart, UploadParts, UploadState, not_connected,
 };
+pub use meters::{Measurements, Meters};
 pub use reports::HostReports;
 pub use sessions::{PING_EVERY, SessionHandle, Sessions};

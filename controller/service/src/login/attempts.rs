@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use dunlin_model::invalid::shortened;
 use dunlin_model::meta::NAME_MAX;
@@ -15,6 +16,8 @@ const PER_USER_AND_ADDRESS_MAX: u32 = 5;
 const PER_ADDRESS_MAX: u32 = 50;
 /// Most failures of one user from anywhere: more addresses must not allow more guesses.
 const PER_USER_MAX: u32 = 100;
+/// Delay after one failure of a user from an address. It doubles with each further one, up to 2 s: well within the deadline of a call.
+const FIRST_DELAY: Duration = Duration::from_millis(250);
 /// Most counters that are kept. The oldest are dropped first.
 const KEPT_MAX: usize = 10_000;
 
@@ -41,8 +44,8 @@ fn keys(user: &str, address: &str) -> [(String, u32); 3] {
 }
 
 impl Attempts {
-    /// Refuses a login after too many failures, and says how long to wait.
-    pub fn admit(&self, user: &str, address: &str, now: Timestamp) -> Result<(), Fault> {
+    /// Refuses a login after too many failures, and says how long to wait. Returns the delay before the password is checked.
+    pub fn admit(&self, user: &str, address: &str, now: Timestamp) -> Result<Duration, Fault> {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, most) in keys(user, address) {
             let Some(count) = counts.get(&key).filter(|count| count.failures >= most) else { continue };
@@ -52,7 +55,9 @@ impl Attempts {
                 return Err(Fault::new(ErrorCode::TooManyAttempts, message));
             }
         }
-        Ok(())
+        let [(both, _), ..] = keys(user, address);
+        let recent = counts.get(&both).filter(|count| now.millis_since(count.since) < WINDOW_MS);
+        Ok(recent.map_or(Duration::ZERO, |count| FIRST_DELAY * (1 << count.failures) / 2))
     }
 
     /// Counts a failed login.
@@ -79,5 +84,22 @@ impl Attempts {
     pub fn succeeded(&self, user: &str, address: &str) {
         let [(both, _), _, _] = keys(user, address);
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).remove(&both);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wrong_password_doubles_the_delay_until_logins_are_refused() {
+        let (attempts, now) = (Attempts::default(), Timestamp(1));
+        for delay_ms in [0, 250, 500, 1_000, 2_000] {
+            assert_eq!(attempts.admit("ada", "10.0.0.1", now), Ok(Duration::from_millis(delay_ms)));
+            attempts.failed("ada", "10.0.0.1", now);
+        }
+        assert_eq!(attempts.admit("ada", "10.0.0.1", now).unwrap_err().code, ErrorCode::TooManyAttempts);
+        assert_eq!(attempts.admit("ada", "10.0.0.2", now), Ok(Duration::ZERO));
+        assert_eq!(attempts.admit("ada", "10.0.0.1", Timestamp(1 + WINDOW_MS)), Ok(Duration::ZERO));
     }
 }

@@ -3,11 +3,13 @@
 //! Does not look up users, and does not know what they may do.
 
 mod attempts;
+mod code_flow;
 mod id_token;
 mod password;
 mod provider;
 
 pub use attempts::Attempts;
+pub use code_flow::CodeFlow;
 pub use id_token::Proof;
 pub use password::Passwords;
 pub use provider::Provider;

@@ -1,4 +1,4 @@
-//! The identity provider: fetches its keys, and reads users from its tokens. It is never asked about a person.
+//! The identity provider: fetches its addresses and keys, redeems codes, and reads users from its tokens.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::code_flow::CodeFlow;
 use super::id_token::{Claims, Expected, Keys, Proof, TokenError, verify};
 use crate::clock;
 
@@ -81,14 +82,24 @@ pub struct Provider {
 
 #[derive(Clone, Debug, Default)]
 struct Known {
+    endpoints: Arc<Discovered>,
     keys: Arc<Keys>,
     since: Option<Instant>,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 struct Discovered {
     issuer: String,
     jwks_uri: String,
+    #[serde(default)]
+    authorization_endpoint: String,
+    #[serde(default)]
+    token_endpoint: String,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: Secret,
 }
 
 /// A user as a token of the provider describes him.
@@ -113,10 +124,10 @@ impl Provider {
     pub async fn identify(&self, token: &Secret, proof: Proof<'_>) -> Result<Vouched, Fault> {
         let (issuer, client_id) = (&self.config.issuer, &self.config.client_id);
         let expected = Expected { issuer, client_id, proof, now: clock::now() };
-        let mut checked = verify(token.expose(), &*self.keys(KEYS_TTL).await?, &expected);
+        let mut checked = verify(token.expose(), &self.known(KEYS_TTL).await?.keys, &expected);
         if checked == Err(TokenError::UnknownKey) {
             // The provider may have new keys.
-            checked = verify(token.expose(), &*self.keys(ASK_AGAIN).await?, &expected);
+            checked = verify(token.expose(), &self.known(ASK_AGAIN).await?.keys, &expected);
         }
         let refused = |e: TokenError| {
             Fault::new(ErrorCode::Unauthenticated, format!("the identity provider's token is not valid: {e}"))
@@ -149,19 +160,40 @@ impl Provider {
         Ok(Vouched { name: user_name(called)?, spec })
     }
 
-    /// The provider's keys, fetched within the last `oldest`.
-    async fn keys(&self, oldest: Duration) -> Result<Arc<Keys>, Fault> {
+    /// The page of the provider on which a browser logs in.
+    pub async fn authorization_url(&self, flow: &CodeFlow) -> Result<String, Fault> {
+        let mut url =
+            safe(&self.known(KEYS_TTL).await?.endpoints.authorization_endpoint).map_err(unavailable)?;
+        url.query_pairs_mut()
+            .extend_pairs(flow.authorization_request(&self.config.client_id, &self.config.scope));
+        Ok(url.into())
+    }
+
+    /// Exchanges the code that a browser has brought for an ID token.
+    pub async fn redeem(&self, flow: &CodeFlow, code: &str) -> Result<Secret, Fault> {
+        let url = safe(&self.known(KEYS_TTL).await?.endpoints.token_endpoint).map_err(unavailable)?;
+        let request = self.http.post(url).form(&flow.token_request(&self.config.client_id, code));
+        let response = request.send().await.map_err(unavailable)?;
+        if response.status().is_client_error() {
+            let message = "the identity provider has refused the code; log in again";
+            return Err(Fault::new(ErrorCode::Unauthenticated, message));
+        }
+        Ok(read::<Tokens>(response).await?.id_token)
+    }
+
+    /// The provider's addresses and keys, fetched within the last `oldest`.
+    async fn known(&self, oldest: Duration) -> Result<Known, Fault> {
         let remembered = || {
             let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            known.since.is_some_and(|since| since.elapsed() < oldest).then_some(known.keys)
+            known.since.is_some_and(|since| since.elapsed() < oldest).then_some(known)
         };
-        if let Some(keys) = remembered() {
-            return Ok(keys);
+        if let Some(known) = remembered() {
+            return Ok(known);
         }
         let _turn = self.asking.acquire().await.map_err(unavailable)?;
         // Another task may have fetched them meanwhile.
-        if let Some(keys) = remembered() {
-            return Ok(keys);
+        if let Some(known) = remembered() {
+            return Ok(known);
         }
         let issuer = self.config.issuer.trim_end_matches('/');
         let found: Discovered = self.ask(&format!("{issuer}{DISCOVERY}")).await?;
@@ -170,24 +202,27 @@ impl Provider {
         }
         let set: serde_json::Value = self.ask(&found.jwks_uri).await?;
         let keys = Arc::new(Keys::read(set.to_string().as_bytes()).map_err(unavailable)?);
-        let fresh = Known { keys: Arc::clone(&keys), since: Some(Instant::now()) };
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = fresh;
-        Ok(keys)
+        let fresh = Known { endpoints: Arc::new(found), keys, since: Some(Instant::now()) };
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = fresh.clone();
+        Ok(fresh)
     }
 
     async fn ask<T: DeserializeOwned>(&self, url: &str) -> Result<T, Fault> {
         let url = safe(url).map_err(unavailable)?;
-        let answer = self.http.get(url).send().await.and_then(reqwest::Response::error_for_status);
-        let mut answer = answer.map_err(unavailable)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(unavailable)? {
-            if body.len() + chunk.len() > ANSWER_MAX {
-                return Err(unavailable(format!("its answer has more than {ANSWER_MAX} bytes")));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        serde_json::from_slice(&body).map_err(unavailable)
+        read(self.http.get(url).send().await.map_err(unavailable)?).await
     }
+}
+
+async fn read<T: DeserializeOwned>(response: reqwest::Response) -> Result<T, Fault> {
+    let mut response = response.error_for_status().map_err(unavailable)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
+        if body.len() + chunk.len() > ANSWER_MAX {
+            return Err(unavailable(format!("its answer has more than {ANSWER_MAX} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body).map_err(unavailable)
 }
 
 /// Makes a valid name of what the provider calls a user. Two of its users may get the same one. The second is refused then, because the

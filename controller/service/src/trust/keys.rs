@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{ControllerId, Fault, Identity, Timestamp};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Timestamp};
 use dunlin_pki::{
-    CertificateDer, FileError, Grant, KeyPair, Keyring, PkiError, Refusal, Ring, Shown, Trust, Usage,
-    Verified, pem_certificates, read_roots, read_shown, sign, verify, write_roots, write_shown,
+    CertificateDer, FileError, Grant, KeyPair, Keyring, PkiError, PublicCertificate, Refusal, Ring, Shown,
+    Trust, Usage, Verified, pem_certificates, read_roots, read_shown, sign, verify, write_roots, write_shown,
 };
 use dunlin_state::Trust as Believed;
 use tokio::sync::watch;
 
 use super::bundle::{self, Founding};
-use crate::caller::Peer;
+use crate::caller::{Caller, Peer, Via};
 use crate::clock::ClusterTime;
 use crate::config::Config;
 
@@ -108,6 +108,8 @@ pub struct Keys {
     folder: PathBuf,
     me: ControllerId,
     pub keyring: Arc<Keyring>,
+    /// The operator's own certificate, if there is one.
+    pub public: Option<PublicCertificate>,
     pub time: Arc<ClusterTime>,
     founding: Mutex<Option<Founding>>,
     /// Whom the cluster trusts, by the newest state that this controller has seen.
@@ -138,6 +140,7 @@ impl Keys {
             folder,
             me: config.id,
             keyring: Keyring::new(ring, config.clock.clone())?,
+            public: config.public_certificate.clone().map(PublicCertificate::open).transpose()?,
             time,
             founding: Mutex::new(founding),
             believed: watch::Sender::new(Believed::default()),
@@ -179,6 +182,15 @@ impl Keys {
             return Ok(());
         }
         Err(Refusal::Revoked(peer.identity.clone()))
+    }
+
+    /// Refuses a caller whose certificate was revoked since the call began.
+    pub fn admit_caller(&self, caller: &Caller) -> Result<(), Fault> {
+        let Some(peer) = caller.peer.as_ref().filter(|_| caller.via == Via::Certificate) else {
+            return Ok(());
+        };
+        let shown = Verified { identity: peer.identity.clone(), serial: peer.serial, anchor: String::new() };
+        self.admit(&shown).map_err(|refusal| Fault::new(ErrorCode::Unauthenticated, refusal.to_string()))
     }
 
     /// Returns when the certificate of a connected caller is revoked.

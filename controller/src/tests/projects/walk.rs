@@ -55,7 +55,10 @@ struct Answer {
 impl Probe {
     async fn send(&self, client: &Client, target: &str) -> Answer {
         let request = client.request(self.method.clone(), &self.path.replace(TARGET, target));
-        let request = request.header("content-type", self.media_type).body((self.body)(target));
+        let request = request
+            .header("content-type", self.media_type)
+            .header("content-range", "bytes 0-5/6")
+            .body((self.body)(target));
         let mut response = request.send().await.unwrap();
         let header = |name| {
             response.headers().get(name).map(|value| value.to_str().unwrap().to_owned()).unwrap_or_default()
@@ -106,7 +109,7 @@ impl Probe {
 
 /// An object of this kind in the other project, or one of its members. None: no project has such objects.
 fn secret_object(site: &Site, kind: Kind) -> Option<Object> {
-    if matches!(kind, Kind::Cluster | Kind::Host | Kind::Pool | Kind::Role) {
+    if matches!(kind, Kind::Cluster | Kind::Host | Kind::Pool | Kind::Role | Kind::Notifier) {
         return None;
     }
     let view = site.cluster.controller(1).node.replica.read();
@@ -158,7 +161,7 @@ async fn no_route_and_no_call_reaches_another_project() {
     for probe in probes.iter().filter(is_read).filter(|probe| matches!(probe.expect, Expect::Clean)) {
         found += usize::from(probe.send(&site.root, "unused").await.text.contains(SECRET));
     }
-    assert!(found >= 2 * (Kind::ALL.len() - 4), "{found}");
+    assert!(found >= 2 * (Kind::ALL.len() - 5), "{found}");
 
     let (before, mut faults) = (intents(&site), Vec::new());
     for role in BUILT_IN_ROLES {

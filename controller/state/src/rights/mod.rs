@@ -13,11 +13,11 @@ mod sight;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use dunlin_model::rights::{ApiToken, RoleRule, User, Verb};
-use dunlin_model::{ApiTokenId, ErrorCode, Kind, Name, Secret, Timestamp, UserId};
+use dunlin_model::rights::{Right, RoleRule, User, Verb};
+use dunlin_model::{ApiTokenId, ErrorCode, Kind, Name, Secret, TaskId, Timestamp, UserId};
 
 use crate::command::{RightsSpec, RightsWrite};
 use crate::draft::Draft;
@@ -40,6 +40,8 @@ pub enum Subject {
     Agent,
     /// A user, authenticated by one of the user's API tokens.
     User { user: UserId, token: ApiTokenId },
+    /// A workflow, which has the rights of whoever started it until it ends.
+    Workflow(TaskId),
 }
 
 /// Where a right is needed.
@@ -105,6 +107,18 @@ impl Grants {
         self.in_scope(scope).has(verb, kind)
     }
 
+    /// Everything that is allowed: in the whole cluster, and then in each project that has rights of its own.
+    #[must_use]
+    pub fn list(&self) -> Vec<Right> {
+        let right = |project: Option<&Name>, kind| {
+            let verbs = Verb::NEEDED.into_iter().filter(|verb| self.may(*verb, kind, Scope::of(project)));
+            Right { project: project.cloned(), kind, verbs: verbs.collect() }
+        };
+        let projects = [None].into_iter().chain(self.projects.keys().map(Some));
+        let rights = projects.flat_map(|project| Kind::ALL.map(|kind| right(project, kind)));
+        rights.filter(|right| !right.verbs.is_empty()).collect()
+    }
+
     /// Refuses what is not allowed. The error names the missing right.
     pub fn check(&self, verb: Verb, kind: Kind, scope: Scope<'_>) -> Result<(), Rejected> {
         if self.may(verb, kind, scope) {
@@ -165,6 +179,7 @@ impl State {
                 let fleet = Allowed::only(&[(Verb::Read, Kind::Image), (Verb::Read, Kind::Template)]);
                 return Ok(Grants { fleet, ..Grants::nothing() });
             }
+            Subject::Workflow(task) => return self.grants_of_workflow(task),
             Subject::User { user, token } => (self.user(user), self.api_token(token)),
         };
         let (Some(user), Some(token)) = (user, token) else {
@@ -176,7 +191,19 @@ impl State {
         if user.spec.disabled {
             return Err(unauthenticated(format!("the user {} is disabled", user.metadata.name)));
         }
-        Ok(self.narrowed(self.bound_to(user), token))
+        Ok(self.narrowed(self.bound_to(user), &token.spec.roles, token.spec.project.as_ref()))
+    }
+
+    fn grants_of_workflow(&self, task: TaskId) -> Result<Grants, Rejected> {
+        let task = self.task(task).filter(|task| !task.status.phase.is_terminal());
+        let actor = task
+            .and_then(|task| task.status.actor.as_ref())
+            .ok_or_else(|| unauthenticated("the task has ended"))?;
+        let Some(user) = actor.user else { return Ok(Grants::everything()) };
+        let user = self.user(user).filter(|user| !user.spec.disabled);
+        let user =
+            user.ok_or_else(|| unauthenticated(format!("the user {} was deleted or disabled", actor.name)))?;
+        Ok(self.narrowed(self.bound_to(user), &actor.roles, actor.project.as_ref()))
     }
 
     /// What bindings allow a user, by name and by groups. A token may allow less.
@@ -198,22 +225,21 @@ impl State {
         grants
     }
 
-    fn narrowed(&self, mut grants: Grants, token: &ApiToken) -> Grants {
-        let spec = &token.spec;
-        if !spec.roles.is_empty() {
-            let roles = spec.roles.iter().filter_map(|role| self.role_named(role));
+    fn narrowed(&self, mut grants: Grants, roles: &BTreeSet<Name>, project: Option<&Name>) -> Grants {
+        if !roles.is_empty() {
+            let roles = roles.iter().filter_map(|role| self.role_named(role));
             let allowed = Allowed::by_all(roles.flat_map(|role| &role.spec.rules));
             for there in grants.projects.values_mut().chain([&mut grants.fleet]) {
                 *there = there.within(&allowed);
             }
         }
-        if let Some(project) = &spec.project {
+        if let Some(project) = project {
             let there = grants.in_scope(Scope::Project(project));
             grants.projects = [(project.clone(), there)].into();
             grants.fleet = Allowed::NOTHING;
         }
         if let Some((_, _, whole)) = &mut grants.me {
-            *whole = spec.roles.is_empty() && spec.project.is_none();
+            *whole = roles.is_empty() && project.is_none();
         }
         grants
     }

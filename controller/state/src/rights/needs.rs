@@ -29,6 +29,9 @@ pub struct Need<'a> {
 /// Needed to give somebody what a host has or runs, such as its files.
 const OPERATE_HOSTS: Need<'static> = Need { verb: Verb::Operate, kind: Kind::Host, scope: Scope::Fleet };
 
+/// Needed to have a host fetch a URL. Rights in a project are not enough, because hosts reach networks that its members must not.
+const FETCH: Need<'static> = Need { verb: Verb::Fetch, kind: Kind::Host, scope: Scope::Fleet };
+
 /// What a write is about, and which rights it needs: to check them, and for the audit log.
 #[derive(Clone, Debug)]
 pub struct Asked<'a> {
@@ -249,6 +252,14 @@ impl State {
             Write::UpdateSnapshot { uid, .. } => Asked::about(Verb::Update, self, Kind::Snapshot, uid.0),
             Write::DeleteSnapshot { uid } => Asked::about(Verb::Delete, self, Kind::Snapshot, uid.0),
             Write::CreateTask { spec, .. } => self.asked_of_task(spec),
+            Write::StartWorkflow { spec, .. } => self.asked_of_workflow(spec),
+            Write::WithImages { write, images } => {
+                let mut asked = self.asked(write);
+                asked.more.extend(
+                    images.iter().map(|uid| Asked::owned(Verb::Delete, self, Kind::Image, uid.0).main),
+                );
+                asked
+            }
             Write::CancelTask { uid } => self.asked_of_task_cancel(*uid),
             Write::DecideRecommendation { uid, .. } => {
                 let vm = self.recommendation(*uid).map(|found| found.spec.vm);
@@ -256,7 +267,14 @@ impl State {
             }
             Write::CreateToken { role, .. } => token(*role),
             Write::Rights(write) => self.asked_of_rights(write),
-            Write::Object(write) => self.asked_of_plain(write),
+            Write::Object(write) => {
+                let mut asked = self.asked_of_plain(write);
+                if write.kind() == Kind::Notifier {
+                    // Whoever says where events go can read them.
+                    asked.more.push(Need { verb: Verb::Read, kind: Kind::Event, scope: Scope::Fleet });
+                }
+                asked
+            }
         }
     }
 
@@ -283,6 +301,22 @@ impl State {
                 Asked { more, ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
             }
             _ => Asked::about(verb_of_task(spec.kind), self, spec.kind, spec.uid),
+        }
+    }
+
+    /// The rights for what a workflow creates are checked with each of its steps.
+    fn asked_of_workflow(&self, spec: &TaskSpec) -> Asked<'_> {
+        let scope = self.scope_of_task(spec);
+        match &spec.act {
+            Act::ImportImage(import) => {
+                Asked { more: vec![FETCH], ..Asked::new(Verb::Create, Kind::Image, scope, &import.name) }
+            }
+            // As for a download: who may change VMs could read the volume with one.
+            Act::CopyVolume(_) => {
+                let more = vec![Need { verb: Verb::Update, kind: Kind::Vm, scope }];
+                Asked { more, ..Asked::about(Verb::Update, self, Kind::Volume, spec.uid) }
+            }
+            _ => Asked::about(Verb::Update, self, Kind::Vm, spec.uid),
         }
     }
 
@@ -335,6 +369,10 @@ impl State {
 
     fn asked_of_task_cancel(&self, uid: TaskId) -> Asked<'_> {
         match self.task(uid) {
+            Some(task) if matches!(task.spec.act, Act::ImportImage(_)) => {
+                let asked = Asked::about(Verb::Create, self, Kind::Task, uid.0);
+                Asked { main: Need { kind: Kind::Image, ..asked.main }, ..asked }
+            }
             Some(task) if matches!(task.spec.kind, Kind::Host | Kind::Pool | Kind::Volume) => {
                 let kind = task.spec.kind;
                 let asked = Asked::about(verb_of_task(kind), self, Kind::Task, uid.0);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use dunlin_model::event::About;
 use dunlin_model::kinds::Belongs;
 use dunlin_model::rights::Verb;
-use dunlin_model::task::Task;
-use dunlin_model::{Kind, Object, VmId, VolumeId};
+use dunlin_model::task::TaskSpec;
+use dunlin_model::{Kind, Object, ProjectId, VmId, VolumeId};
 
 use super::{Grants, Scope};
 use crate::State;
@@ -24,7 +24,7 @@ impl State {
             Object::Migration(migration) => self.scope_of_vm(migration.spec.vm),
             Object::Recommendation(found) => self.scope_of_vm(found.spec.vm),
             Object::Snapshot(snapshot) => self.scope_of_vm(snapshot.spec.vm),
-            Object::Task(task) => self.scope_of_task(task),
+            Object::Task(task) => self.scope_of_task(&task.spec),
             Object::Event(event) => self.scope_about(&event.spec.about),
             other => match other.kind().facts().belongs {
                 Belongs::Everybody => Scope::Anywhere,
@@ -61,13 +61,16 @@ impl State {
         self.vm(vm).map_or(Scope::Fleet, |vm| Scope::Project(&vm.spec.project))
     }
 
-    /// Where the VM or the volume is that a task is about.
-    fn scope_of_task(&self, task: &Task) -> Scope<'_> {
-        match task.spec.kind {
-            Kind::Vm => self.scope_of_vm(VmId(task.spec.uid)),
+    /// Where the object is that a task is about.
+    pub(crate) fn scope_of_task(&self, spec: &TaskSpec) -> Scope<'_> {
+        match spec.kind {
+            Kind::Vm => self.scope_of_vm(VmId(spec.uid)),
             Kind::Volume => {
-                let volume = self.volume(VolumeId(task.spec.uid));
+                let volume = self.volume(VolumeId(spec.uid));
                 volume.map_or(Scope::Fleet, |volume| Scope::Project(&volume.spec.project))
+            }
+            Kind::Project => {
+                Scope::of(self.project(ProjectId(spec.uid)).map(|project| &project.metadata.name))
             }
             _ => Scope::Fleet,
         }

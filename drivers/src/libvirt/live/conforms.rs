@@ -147,6 +147,7 @@ impl Fixture for LibvirtFixture {
             initrd: Some(files.join("initrd.img")),
             nics: Vec::new(),
             layout: None,
+            offers_tablet: false,
             mode: LaunchMode::Boot,
             paused: false,
         }

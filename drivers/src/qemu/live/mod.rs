@@ -175,6 +175,7 @@ impl Fleet {
             initrd: Some(files.join("initrd.img")),
             nics: vec![LaunchNic::User],
             layout: None,
+            offers_tablet: false,
             mode: LaunchMode::Boot,
             paused: false,
         }

@@ -16,7 +16,8 @@ const SOURCE_MAX: u64 = 1_024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VolumeUpload {
-    /// SHA-256 of the file, 64 lower-case hex digits.
+    /// SHA-256 of the file, 64 lower-case hex digits. Empty: the file is not checked against a hash.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sha256: String,
     /// Size of the file, bytes.
     pub size_bytes: u64,
@@ -32,7 +33,7 @@ impl VolumeUpload {
     /// Refuses an invalid digest or size, and a raw file that is too large for the volume. For other formats only the host can tell the
     /// size of the disk.
     pub(super) fn validate(&self, volume: &VolumeSpec) -> Result<(), Invalid> {
-        if !hex::is_bytes(&self.sha256, 32) {
+        if !self.sha256.is_empty() && !hex::is_bytes(&self.sha256, 32) {
             let problem = format!("{:?} is not a SHA-256 digest", self.sha256);
             return Err(Invalid::new("spec.upload.sha256", problem, "64 lower-case hex digits"));
         }

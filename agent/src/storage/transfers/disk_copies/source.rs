@@ -22,6 +22,8 @@ pub(crate) enum Source {
         driver: Arc<dyn Hypervisor>,
         vm: VmId,
         disk: SnapshotDisk,
+        /// The copy gets a random name in place of its hash.
+        unhashed: bool,
     },
     /// The file of a volume, in this version. No lock keeps VMs on any host from starting with the volume: whether one has written to it is
     /// checked afterwards.
@@ -32,7 +34,9 @@ impl Source {
     /// Most bytes that a copy can take.
     pub(super) async fn measure(&self) -> Result<u64, CopyError> {
         Ok(match self {
-            Self::Snapshot { driver, vm, disk } => driver.measure_snapshot_disk(*vm, disk.clone()).await?,
+            Self::Snapshot { driver, vm, disk, .. } => {
+                driver.measure_snapshot_disk(*vm, disk.clone()).await?
+            }
             Self::Volume(file, _) => file.measure().await?,
         })
     }
@@ -40,7 +44,7 @@ impl Source {
     /// Copies it to a new qcow2 file.
     pub(super) async fn copy(&self, to: PathBuf, packed: bool, tell: OnPercent) -> Result<(), CopyError> {
         match self {
-            Self::Snapshot { driver, vm, disk } => {
+            Self::Snapshot { driver, vm, disk, .. } => {
                 Ok(driver.copy_snapshot_disk(*vm, disk.clone(), to, packed, tell).await?)
             }
             Self::Volume(file, before) => {

@@ -7,11 +7,15 @@ use dunlin_model::ha::forecast::HaForecast;
 
 use super::{Answers, Route, Takes, WATCH, WRITE, act, created, place, schema};
 use crate::acts::{DecideBody, TaskBody, Token, TokenBody};
+use crate::batches::{CreatedVms, Documents, Outcomes};
 use crate::blobs::Stored;
-use crate::param::{CONSOLIDATE, CONTENT_RANGE, IDEMPOTENCY_KEY, IF_RANGE, LEVEL, OFFSET, RANGE};
+use crate::param::{
+    CONSOLIDATE, CONTENT_RANGE, DRY_RUN, FIELD_MANAGER, FORCE, FORMAT, IDEMPOTENCY_KEY, IF_RANGE, LEVEL,
+    OFFSET, OWNER, RANGE, UPLOAD,
+};
 use crate::questions::{BalanceBody, Balanced, CapacityBody, DrainBody};
-use crate::volume_content::Uploaded;
-use crate::{acts, blobs, events, questions, snapshot_disks, volume_content};
+use crate::volume_content::{Uploaded, UploadedImage};
+use crate::{acts, batches, blobs, events, questions, snapshot_disks, volume_content};
 
 pub(super) fn of_work() -> Vec<Route> {
     let post = Method::POST;
@@ -172,6 +176,17 @@ pub(super) fn of_streams() -> Vec<Route> {
             )
         },
         act(
+            (Method::PUT, "/v1/uploads/{name}"),
+            None,
+            (
+                "upload_blob_part",
+                "Upload a part of the bytes of an image, under a name that the caller chooses",
+            ),
+            &[&CONTENT_RANGE],
+            (Takes::Bytes, stored),
+            blobs::upload_part,
+        ),
+        act(
             (Method::GET, "/v1/blobs/{sha256}"),
             None,
             ("stat_blob", "Check whether this controller has these bytes"),
@@ -204,14 +219,20 @@ pub(super) fn of_disks() -> Vec<Route> {
             (Takes::Nothing, Answers::Bytes),
             snapshot_disks::download,
         ),
-        act(
-            (Method::GET, "/v1/volumes/{name}/content"),
-            Some(Kind::Volume),
-            ("download_volume", "Download a volume as a compressed qcow2; a host copies the volume first"),
-            &[&RANGE, &IF_RANGE],
-            (Takes::Nothing, Answers::Bytes),
-            volume_content::download,
-        ),
+        Route {
+            other_statuses: &[(206, "The requested range."), (416, "The range begins at the end.")],
+            ..act(
+                (Method::GET, "/v1/volumes/{name}/content"),
+                Some(Kind::Volume),
+                (
+                    "download_volume",
+                    "Download a volume as a compressed qcow2; a host copies the volume first",
+                ),
+                &[&RANGE, &IF_RANGE],
+                (Takes::Nothing, Answers::Bytes),
+                volume_content::download,
+            )
+        },
         act(
             (Method::PUT, "/v1/volumes/{name}/content"),
             Some(Kind::Volume),
@@ -222,6 +243,43 @@ pub(super) fn of_disks() -> Vec<Route> {
             &[&CONTENT_RANGE],
             (Takes::Bytes, Answers::Json(schema::<Uploaded>)),
             volume_content::upload,
+        ),
+        act(
+            (Method::PUT, "/v1/pools/{name}/image-upload"),
+            Some(Kind::Pool),
+            (
+                "upload_pool_image",
+                "Upload the file of an image that a storage pool is to keep, or a part of it",
+            ),
+            &[&UPLOAD, &FORMAT, &OWNER, &CONTENT_RANGE],
+            (Takes::Bytes, Answers::Json(schema::<UploadedImage>)),
+            volume_content::upload_image,
+        ),
+    ]
+}
+
+/// Routes for several writes at once.
+pub(super) fn of_batches() -> Vec<Route> {
+    let documents = Takes::Json(schema::<Documents>);
+    vec![
+        act(
+            (Method::POST, "/v1/apply"),
+            None,
+            (
+                "apply_documents",
+                "Apply documents of any kinds, each by itself: one that is refused does not stop the others",
+            ),
+            &[&DRY_RUN, &FIELD_MANAGER, &FORCE],
+            (documents, Answers::Json(schema::<Outcomes>)),
+            batches::apply,
+        ),
+        act(
+            (Method::POST, "/v1/vm-batches"),
+            Some(Kind::Vm),
+            ("create_vms", "Create several VMs: all of them, or none"),
+            WRITE,
+            (documents, Answers::Json(schema::<CreatedVms>)),
+            batches::create_vms,
         ),
     ]
 }

@@ -1,14 +1,15 @@
-//! Routes for actions on VMs, for unmanaged guests, and for questions to guests.
+//! Routes for actions on VMs, for unmanaged guests, for questions to guests, and for consoles.
 
 use axum::http::Method;
 use dunlin_model::Kind;
 use dunlin_model::guest::{GuestFacts, Program};
 use dunlin_model::vm::VmClone;
 
-use super::{Answers, CHANGE, Route, Takes, WRITE, act, created, schema};
+use super::{Answers, CHANGE, Route, Takes, WRITE, act, created, empty, schema};
 use crate::acts::{AdoptBody, PowerBody, RestoreBody, UnmanagedVms};
 use crate::guests::{Frozen, RanShown, Thawed};
-use crate::{acts, guests};
+use crate::param::FOLLOW;
+use crate::{acts, consoles, guests};
 
 pub(super) fn of_acts() -> Vec<Route> {
     let (post, put) = (Method::POST, Method::PUT);
@@ -91,6 +92,17 @@ pub(super) fn of_guests() -> Vec<Route> {
             facts,
             guests::look,
         ),
+        empty(
+            204,
+            ask(
+                get.clone(),
+                "/v1/vms/{name}/guest/ping",
+                "ping_guest",
+                "Check whether the guest agent answers",
+                facts,
+                guests::ping,
+            ),
+        ),
         ask(
             post.clone(),
             "/v1/vms/{name}/guest/freeze",
@@ -122,6 +134,24 @@ pub(super) fn of_guests() -> Vec<Route> {
             "Take a screenshot of a guest's display",
             Answers::Picture,
             guests::screenshot,
+        ),
+    ]
+}
+
+pub(super) fn of_consoles() -> Vec<Route> {
+    let get = |path, about, params, serve| {
+        act((Method::GET, path), Some(Kind::Vm), about, params, (Takes::Nothing, Answers::Bytes), serve)
+    };
+    let serial = ("open_serial_console", "Open a websocket that carries the bytes of the serial console");
+    let display = ("open_display", "Open a websocket that carries a VNC connection to the display");
+    vec![
+        empty(101, get("/v1/vms/{name}/console", serial, &[], consoles::serial)),
+        empty(101, get("/v1/vms/{name}/display", display, &[], consoles::display)),
+        get(
+            "/v1/vms/{name}/log",
+            ("read_serial_log", "Read the output of the serial console"),
+            &[&FOLLOW],
+            consoles::log,
         ),
     ]
 }

@@ -7,7 +7,7 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
-use dunlin_model::observed::{Report, Sample, UnmanagedVm};
+use dunlin_model::observed::{Report, UnmanagedVm};
 use dunlin_model::{ErrorCode, Fault, Level};
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::{is_awaited, is_news};
@@ -20,6 +20,7 @@ use uuid::Uuid;
 use super::hello::{Opened, too_old};
 use crate::calls::Node;
 use crate::calls::certificates::authorities;
+use crate::hosts::Measurements;
 use crate::{clock, metrics};
 
 /// How often a session that nothing has woken checks whether its host was sent everything. It costs little even with a thousand hosts, and
@@ -116,15 +117,20 @@ impl<'a> HostSession<'a> {
         self.node.reports.take_in(self.opened.host, self.opened.session, report).desired
     }
 
-    /// Takes in measurements of VMs, made at `at_ms` by the clock of the host.
-    pub fn take_samples(&self, at_ms: u64, samples: Vec<Sample>) {
+    /// Takes in measurements of the host and its VMs.
+    pub fn take_measurements(&self, mut report: Measurements) {
         // While a VM migrates, both hosts measure it. Only the host that the VM belongs to counts.
         let (view, host) = (self.node.replica.read(), self.opened.host);
-        let own = samples.into_iter().filter_map(|sample| {
+        let own = report.samples.iter().filter_map(|sample| {
             let vm = view.vm(sample.vm).filter(|vm| vm.status.host == Some(host))?;
-            Some((sample, u64::from(vm.spec.cpus) * 1_000))
+            Some((*sample, u64::from(vm.spec.cpus) * 1_000))
         });
-        self.node.reports.measured(host, at_ms, &own.collect::<Vec<_>>());
+        let own: Vec<_> = own.collect();
+        if !report.samples.is_empty() {
+            self.node.reports.measured(host, report.at_ms, &own);
+        }
+        report.samples = own.into_iter().map(|(sample, _)| sample).collect();
+        self.node.meters.take(host, &report);
     }
 
     /// Takes in the list of unmanaged guests on the host.

@@ -56,7 +56,7 @@ async fn read_here(node: &Node, caller: &Caller, asked: &VolumeQuery) -> Result<
 }
 
 /// Refuses LUNs, volumes that are being uploaded, and those that a guest writes to, and says what to do instead.
-fn refuse_unfit(state: &State, volume: &Volume) -> Result<(), Fault> {
+pub(super) fn refuse_unfit(state: &State, volume: &Volume) -> Result<(), Fault> {
     let name = &volume.metadata.name;
     if volume.spec.lun.is_some() {
         let message = format!("volume {name} is a LUN: read it from its target");

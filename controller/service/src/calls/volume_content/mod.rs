@@ -6,6 +6,7 @@
 //! ```
 //! Controllers pass the data on, and store none of it.
 
+pub(super) mod copy;
 mod download;
 mod upload;
 
@@ -56,13 +57,8 @@ fn host_of(state: &State, volume: &Volume) -> Result<(HostId, String), Fault> {
 
 /// A host that has a storage pool now, with its name. For the same uid it is always the same one if possible.
 pub(super) fn host_with(state: &State, name: &Name, uid: u128) -> Result<(HostId, String), Fault> {
-    let is_up = |host: &&Host| host.status.phase == HostPhase::Up;
     let pool = state.find::<Pool>(name).map_err(fault::rejected)?;
-    let seen = state.hosts_of_pool(pool);
-    let is_it = |seen: &HostPool| seen.is_ready() && seen.prepared_by == pool.status.prepared_by;
-    let has_it = |host: &&Host| seen.get(&host.metadata.name).is_some_and(is_it);
-    let able = state.hosts().filter(is_up).filter(has_it);
-    let nearest = able.min_by_key(|host| host.metadata.uid.0.as_u128() ^ uid);
+    let nearest = hosts_with(state, pool).into_iter().min_by_key(|host| host.metadata.uid.0.as_u128() ^ uid);
     let host = nearest.ok_or_else(|| {
         // If a host has prepared the pool before, one may have it again soon.
         let was_there = pool.status.prepared_by.is_some();
@@ -71,6 +67,14 @@ pub(super) fn host_with(state: &State, name: &Name, uid: u128) -> Result<(HostId
         Fault::new(code, format!("no host that is up has storage pool {name}{why}"))
     })?;
     Ok((host.metadata.uid, host.metadata.name.to_string()))
+}
+
+/// The hosts that are up and have a storage pool now.
+fn hosts_with<'a>(state: &'a State, pool: &Pool) -> Vec<&'a Host> {
+    let seen = state.hosts_of_pool(pool);
+    let is_it = |seen: &HostPool| seen.is_ready() && seen.prepared_by == pool.status.prepared_by;
+    let has_it = |host: &&Host| seen.get(&host.metadata.name).is_some_and(is_it);
+    state.hosts().filter(|host| host.status.phase == HostPhase::Up).filter(has_it).collect()
 }
 
 /// The error for a volume on one host that cannot be reached. If the host is down, clients are told to try again.

@@ -114,12 +114,22 @@ async fn begin(
     let (uid, over) = (volume.metadata.uid, CancellationToken::new());
     let agent = node.sessions.agent(&host)?;
     let parts = agent.upload_volume(&host.1, volume, offset, data, &over).await?;
+    Ok(settled(node, uid, parts, over))
+}
+
+/// Passes the messages of a host on, and commits the end that they report. `over` is cancelled if the volume is deleted meanwhile.
+pub(super) fn settled(
+    node: &Arc<Node>,
+    uid: VolumeId,
+    parts: UploadParts,
+    over: CancellationToken,
+) -> UploadParts {
     tokio::spawn(until_gone(Arc::clone(node), uid, over));
     let own = Arc::clone(node);
-    Ok(Box::pin(parts.then(move |part| {
+    Box::pin(parts.then(move |part| {
         let node = Arc::clone(&own);
         async move { settle(&node, uid, part).await }
-    })))
+    }))
 }
 
 /// Ends an upload when its volume is deleted.
@@ -199,7 +209,7 @@ async fn look(node: &Arc<Node>, volume: &Volume) -> Result<(), Fault> {
     let mut parts = begin(node, volume, host, 0, Box::pin(nothing)).await?;
     while let Some(part) = parts.next().await.transpose()? {
         if let UploadPart::State(state) = part
-            && is_given_up(state, size_bytes, age_s)
+            && is_given_up(&state, size_bytes, age_s)
         {
             let failure = format!("nobody has continued the upload for {} hours", IDLE_MAX_S / 3600);
             return end(node, volume.metadata.uid, &failure).await;
@@ -209,7 +219,7 @@ async fn look(node: &Arc<Node>, volume: &Volume) -> Result<(), Fault> {
 }
 
 /// Whether nobody has sent the rest for too long. If nothing was sent yet, the age of the volume counts.
-fn is_given_up(state: UploadState, size_bytes: u64, age_s: u64) -> bool {
+fn is_given_up(state: &UploadState, size_bytes: u64, age_s: u64) -> bool {
     !state.done && state.received_bytes < size_bytes && state.idle_s.min(age_s) > IDLE_MAX_S
 }
 
@@ -222,7 +232,7 @@ mod tests {
     fn an_upload_is_given_up_after_a_day() {
         let check = |received_bytes, idle_s, age_s, expect| {
             let state = UploadState { received_bytes, idle_s, ..UploadState::default() };
-            assert_eq!(is_given_up(state, 10, age_s), expect, "{state:?} after {age_s} s");
+            assert_eq!(is_given_up(&state, 10, age_s), expect, "{state:?} after {age_s} s");
         };
         let day_s = IDLE_MAX_S;
         check(5, day_s + 1, 9 * day_s, true);

@@ -15,6 +15,7 @@ impl Ask {
             Self::CloneVm { .. } => Level::CLONES,
             Self::Restore(_) => Level::BACKUPS,
             Self::StartTask { kind, act, .. } => act.level().max(since(*kind)),
+            Self::Delete(asked) if asked.is_of_template() => Level::WORKFLOWS,
             Self::Cancel { kind, .. }
             | Self::Patch(Patched { kind, .. })
             | Self::Apply(Applied { kind, .. })
@@ -33,7 +34,6 @@ fn since(kind: Kind) -> Level {
 
 #[cfg(test)]
 mod tests {
-    use dunlin_model::Revision;
     use dunlin_model::task::Act;
 
     use super::*;
@@ -42,8 +42,7 @@ mod tests {
     #[test]
     fn new_words_need_their_level() {
         let check = |ask: Ask, needs| assert_eq!(ask.needs(), needs, "{ask:?}");
-        let delete =
-            |kind| Ask::Delete(Deletion { kind, name: "x".into(), force: false, revision: Revision(0) });
+        let delete = |kind| Ask::Delete(Deletion::of(kind, "x".into()));
         let start = |kind, act| Ask::StartTask { kind, name: "x".into(), act };
         check(delete(Kind::Vm), Level::OLDEST);
         check(delete(Kind::Pool), Level::POOLS);

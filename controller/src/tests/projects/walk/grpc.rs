@@ -55,17 +55,7 @@ fn vm(spec: &Value, target: &str) -> Option<v1::Vm> {
 
 /// Probes for every call in the `.proto` files. `Logout` comes last, because it may end the token.
 pub(super) fn probes(site: &Site) -> Vec<Probe> {
-    let mut calls = Vec::new();
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/dunlin/v1")).unwrap() {
-        let (text, mut service) = (std::fs::read_to_string(file.unwrap().path()).unwrap(), "");
-        for line in text.lines() {
-            match line.trim().split([' ', '(']).collect::<Vec<_>>()[..] {
-                ["service", name, ..] => service = name,
-                ["rpc", name, ..] => calls.push(format!("{service}/{name}")),
-                _ => {}
-            }
-        }
-    }
+    let mut calls = crate::tests::parity::grpc_calls();
     calls.sort_by_key(|call| (call == "Access/Logout", call.clone()));
     let mut probes = Vec::new();
     for call in calls {
@@ -231,8 +221,14 @@ fn of_data(call: &str) -> Option<Requests> {
     let of_vm = Missing(Kind::Vm);
     Some(match call {
         "Fleet/Console" => {
-            let open = |vm: &str| v1::ConsoleOpen { vm: vm.into(), mode: 1, places: Vec::new() };
-            vec![request!(of_vm, |target| ConsoleChunk { open: open(target) })]
+            let open = |vm: &str, mode| v1::ConsoleOpen { vm: vm.into(), mode, places: Vec::new() };
+            [0, 1, 2, 3]
+                .map(|mode| request!(of_vm, |target| ConsoleChunk { open: open(target, mode) }))
+                .into()
+        }
+        "Monitor/ListLoad" => vec![request!(Clean, |_target| LoadQuery { kind: Kind::Vm.to_wire() })],
+        "Monitor/GetLoadHistory" => {
+            vec![request!(of_vm, |target| LoadHistoryRequest { kind: Kind::Vm.to_wire(), name: target })]
         }
         "Fleet/AskGuest" => vec![request!(of_vm, |target| AskGuestRequest {
             vm: target,
@@ -311,6 +307,8 @@ fn of_cluster(call: &str) -> Requests {
         | "Operator/Backup"
         | "Operator/Diagnose"
         | "Operator/Upgrade"
+        | "Monitor/ListFrames"
+        | "Monitor/GetFrame"
         | "AgentGate/Session"
         | "AgentGate/Tunnel"
         | "AgentGate/CertifyMigration"

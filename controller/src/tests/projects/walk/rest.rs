@@ -16,19 +16,27 @@ pub(super) fn probes(site: &Site, document: &Value) -> Vec<Probe> {
             let Some(id) = operation["operationId"].as_str() else { continue };
             let method: Method = method.to_uppercase().parse().unwrap();
             let media_type = match id {
-                "upload_blob" | "upload_volume" => "application/octet-stream",
+                "upload_blob" | "upload_blob_part" | "upload_volume" | "upload_pool_image" => {
+                    "application/octet-stream"
+                }
                 _ if method == Method::PATCH => "application/merge-patch+json",
                 _ => "application/json",
             };
             for (expect, body) in of_kinds(site, id).unwrap_or_else(|| of_route(id)) {
                 let name = if matches!(expect, Refused | Clean) { public_name(path) } else { TARGET };
-                let path = path.replace("{name}", name).replace("{sha256}", TARGET).replace("{disk}", "vda");
+                let path = path
+                    .replace("{name}", name)
+                    .replace("{sha256}", TARGET)
+                    .replace("{disk}", "vda")
+                    .replace("{id}", "1");
                 let body = if body.is_null() { String::new() } else { body.to_string() };
                 let body = Box::new(move |target: &str| body.replace(TARGET, target).into_bytes());
                 probes.push(Probe { method: method.clone(), path, media_type, body, expect });
             }
         }
     }
+    // It may end the token.
+    probes.sort_by_key(|probe| probe.path == "/v1/logout");
     probes
 }
 
@@ -37,6 +45,7 @@ fn public_name(path: &str) -> &'static str {
     match path.split('/').nth(2) {
         Some("pools") => "share",
         Some("roles") => "viewer",
+        Some("users") => "root",
         _ => "h1",
     }
 }
@@ -82,6 +91,9 @@ pub(super) fn plain_spec(kind: Kind) -> Value {
         Kind::Snapshot => json!({"vm_name": LAST}),
         Kind::Binding => json!({"project": "shop", "role": "viewer"}),
         Kind::Pool => json!({"path": "/srv/other"}),
+        Kind::Notifier => {
+            json!({"project": "shop", "webhook": {"url": "http://127.0.0.1:1", "secret": "a secret of some length"}})
+        }
         _ => json!({}),
     }
 }
@@ -121,7 +133,9 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         Kind::Binding => vec![in_project, (Refused, with("project", Value::Null))],
         Kind::Snapshot | Kind::Migration => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET}))],
         Kind::Backup => vec![(MissingName(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],
-        Kind::User | Kind::Role | Kind::Project | Kind::Pool => vec![(Refused, plain_spec(kind))],
+        Kind::User | Kind::Role | Kind::Project | Kind::Pool | Kind::Notifier => {
+            vec![(Refused, plain_spec(kind))]
+        }
         other => panic!("no probe creates a {other}"),
     }
 }
@@ -129,6 +143,7 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
 /// Tasks, as their kind, name and act.
 pub(super) fn tasks() -> Vec<(Expect, Value)> {
     let task = |kind: Kind, name: &str, act: Value| json!({"kind": kind, "name": name, "act": act});
+    let import = json!({"import_image": {"name": "new", "url": "http://127.0.0.1:1/disk"}});
     vec![
         (Missing(Kind::Vm), task(Kind::Vm, TARGET, json!("reset"))),
         (MissingName(Kind::Snapshot), task(Kind::Vm, LAST, json!({"revert": {"snapshot": TARGET}}))),
@@ -137,6 +152,33 @@ pub(super) fn tasks() -> Vec<(Expect, Value)> {
             task(Kind::Volume, TARGET, json!({"move_disk": {"disk": "vda", "pool": "share"}})),
         ),
         (Refused, task(Kind::Host, "h1", json!("drain"))),
+        (
+            Missing(Kind::Volume),
+            task(Kind::Volume, TARGET, json!({"copy_volume": {"name": "new", "project": "shop"}})),
+        ),
+        (Missing(Kind::Project), task(Kind::Project, TARGET, import.clone())),
+        (Refused, task(Kind::Project, "shop", import.clone())),
+        (Refused, task(Kind::Cluster, "", import)),
+        (
+            Missing(Kind::Vm),
+            task(Kind::Vm, TARGET, json!({"clone": {"vm": {"name": "new", "project": "shop"}}})),
+        ),
+        (
+            MissingName(Kind::Project),
+            task(Kind::Vm, LAST, json!({"clone": {"vm": {"name": "new", "project": TARGET}}})),
+        ),
+        (
+            Missing(Kind::Vm),
+            task(Kind::Vm, TARGET, json!({"create_template": {"name": "new", "project": "shop"}})),
+        ),
+        (
+            MissingName(Kind::Snapshot),
+            task(
+                Kind::Vm,
+                LAST,
+                json!({"create_image": {"name": "new", "snapshot": TARGET, "project": "shop"}}),
+            ),
+        ),
     ]
 }
 
@@ -151,8 +193,31 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         }
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
         "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],
-        "release_vm" | "look_into_guest" | "freeze_guest" | "thaw_guest" | "take_screenshot"
-        | "explain_vm" | "forecast_vm" => bare(vm),
+        "release_vm"
+        | "look_into_guest"
+        | "freeze_guest"
+        | "thaw_guest"
+        | "take_screenshot"
+        | "explain_vm"
+        | "forecast_vm"
+        | "ping_guest"
+        | "open_serial_console"
+        | "open_display"
+        | "read_serial_log"
+        | "get_vm_load_history" => bare(vm),
+        "list_vm_load"
+        | "list_host_load"
+        | "list_pool_load"
+        | "get_host_load_history"
+        | "get_pool_load_history" => bare(Clean),
+        "create_vms" => creations(Kind::Vm)
+            .into_iter()
+            .map(|(expect, spec)| (expect, json!({"items": [new(&spec)]})))
+            .collect(),
+        "apply_documents" => vec![(
+            Clean,
+            json!({"items": [{"kind": "Vm", "metadata": {"name": TARGET, "labels": {"taken": "yes"}}}]}),
+        )],
         "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
         "cancel_task" => bare(Missing(Kind::Task)),
         "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
@@ -167,7 +232,8 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "download_snapshot_disk" => bare(Missing(Kind::Snapshot)),
         "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
         "stat_blob" | "download_blob" => bare(MissingData),
-        "upload_blob" => vec![(Clean, json!("data"))],
+        "upload_blob" | "upload_blob_part" => vec![(Clean, json!("data"))],
+        "upload_pool_image" => vec![(Refused, json!("data"))],
         "forecast_ha" | "watch" | "healthz" | "readyz" => bare(Clean),
         "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
@@ -175,8 +241,33 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "count_capacity" => vec![(Refused, json!({"spec": {"mem_mib": 64}}))],
         "plan_drain" => vec![(Refused, json!({"hosts": ["h1"]}))],
         "apply_balance" => vec![(Refused, json!({}))],
+        other => of_cluster(other),
+    }
+}
+
+/// The routes that are about the whole cluster, or about the caller.
+fn of_cluster(id: &str) -> Vec<(Expect, Value)> {
+    let user = MissingName(Kind::User);
+    vec![match id {
+        "login" => (user, json!({"user": TARGET, "password": "a guess"})),
+        "login_by_id_token" => (Refused, json!({"id_token": "a.b.c", "nonce_secret": "d"})),
+        "set_password" => (Refused, json!({"password": "a new password"})),
+        "create_api_token" => (user, json!({"name": "new", "user": TARGET, "ttl_s": 60})),
+        "get_login_methods" | "get_account" | "logout" | "list_controllers" | "list_authorities" => {
+            (Clean, Value::Null)
+        }
+        "begin_oidc_login" | "finish_oidc_login" | "list_audit" | "verify_audit" | "diagnose"
+        | "remove_controller" | "back_up_cluster" => (Refused, Value::Null),
+        "add_controller" => (
+            Refused,
+            json!({"id": 2, "api_endpoint": "https://127.0.0.1:1", "raft_endpoint": "https://127.0.0.1:2"}),
+        ),
+        "transfer_leadership" | "upgrade_cluster" | "rotate_authority" => (Refused, json!({})),
+        "join" => (Refused, json!({"token": "a guess", "role": "admin", "name": "new", "public_key": ""})),
+        "renew_certificate" => (Refused, json!({"public_key": ""})),
+        "revoke_certificates" => (Refused, json!({"role": "agent", "name": "h1"})),
         other => {
             panic!("the route {other} has no probe: say here what members of another project get from it")
         }
-    }
+    }]
 }

@@ -4,14 +4,13 @@ use std::io::Read;
 use std::path::{Component, Path};
 use std::process::Stdio;
 
-use dunlin_drivers::disk_file::{self, Flaw, Kind};
 use dunlin_model::Invalid;
 use dunlin_model::image::ImageFormat;
 use tokio::process::Command;
 
 use super::program::{ProgramError, run};
-use super::{LocalFile, TemporaryFile, file_name, flawed};
-use crate::failure::Failure;
+use super::{ImportError, LocalFile, TemporaryFile, file_name, flawed};
+use crate::disk_file::{self, Flaw, Kind};
 
 /// Longest description of a VMware disk, bytes: QEMU reads no more.
 const DESCRIPTION_BYTES_MAX: u64 = 1 << 20;
@@ -23,7 +22,8 @@ pub(super) async fn to_qcow2(
     source: &str,
     given: &LocalFile,
     what: (&str, &str),
-) -> Result<LocalFile, Failure> {
+    scratch: TemporaryFile,
+) -> Result<LocalFile, ImportError> {
     let refuse = |error: &ProgramError| {
         let problem = format!("is {}, and {}", what.0, error.told("qemu-img"));
         let name = file_name(source);
@@ -31,7 +31,6 @@ pub(super) async fn to_qcow2(
         Invalid::new(source, problem, format!("a whole disk as qcow2, raw or vmdk: `{command}`"))
     };
     let disk = options(&given.path, what.1);
-    let scratch = TemporaryFile::new()?;
     let mut check = Command::new("qemu-img");
     let checked =
         run(check.args(["check", "--image-opts", &disk]).stdin(Stdio::null()).stdout(Stdio::null())).await;
@@ -56,8 +55,8 @@ fn options(path: &Path, format: &str) -> String {
 
 /// The description of a disk names the files with its data. Only files beside it are accepted, because its author must not be able to
 /// choose other files on this machine.
-pub(super) fn refuse_foreign_extents(source: &str, given: &LocalFile) -> Result<(), Failure> {
-    let reading = || Failure::io(format!("reading {source}"));
+pub(super) fn refuse_foreign_extents(source: &str, given: &LocalFile) -> Result<(), ImportError> {
+    let reading = || ImportError::io(format!("reading {source}"));
     let mut text = Vec::new();
     given
         .open()

@@ -40,8 +40,8 @@ impl Folder {
         name: &str,
         said: Option<ImageFormat>,
     ) -> Result<(LocalFile, ImageFormat), String> {
-        let progress = &mut Progress::new("image");
-        prepare(name, LocalFile::at(&self.at(name)), said, progress).await.map_err(|e| e.to_string())
+        let workspace = Workspace { folder: self.dir.path(), on_step: &mut |_| () };
+        prepare(name, LocalFile::at(&self.at(name)), said, workspace).await.map_err(|e| e.to_string())
     }
 
     /// The contents of the disk as a guest would see them.

@@ -1,7 +1,7 @@
 //! Converts disks and archives to images that hosts can use. Their formats are recognised by their contents, not by their names.
 //!
-//! Contains the order of the steps, and errors that say what to do. It uses programs of this machine, as hosts use `qemu-img`. If one is
-//! missing, the error contains the command for another machine.
+//! Contains the order of the steps, and errors that say what to do. It uses programs of the machine that it runs on: that of a client,
+//! or a host. If one is missing, the error contains the command for another machine.
 //!
 //! ```text
 //! file or download --Kind--> packed: unpack | archive: take out its disk | other format: convert --> look again
@@ -12,16 +12,17 @@ mod archive;
 mod convert;
 mod local_file;
 mod program;
-pub mod public_web;
 
-use dunlin_drivers::disk_file::{self, Flaw, Kind};
+use std::io;
+use std::path::Path;
+
 use dunlin_model::Invalid;
 use dunlin_model::image::{IMAGE_BYTES_MAX, ImageFormat};
+use thiserror::Error;
 
 pub use self::local_file::{LocalFile, TemporaryFile};
 use self::program::{ProgramError, run};
-use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::disk_file::{self, Flaw, Kind};
 
 /// Most layers of packing: a disk in a compressed archive has three.
 const LOOKS_MAX: usize = 6;
@@ -32,16 +33,62 @@ const GZIP_WARNING: Option<i32> = Some(2);
 /// Beginnings of initrds and kernels after unpacking. These are meant to be compressed, and stay so.
 const BOOT_FILES: [&[u8]; 3] = [b"070701", b"070702", b"\x7fELF"];
 
+/// Why a file cannot become an image.
+#[derive(Debug, Error)]
+pub enum ImportError {
+    /// The file is not what it has to be.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// A file of this machine could not be read or written.
+    #[error("{what}: {source}")]
+    Io {
+        /// What was being done.
+        what: String,
+        /// The error of the system.
+        source: io::Error,
+    },
+}
+
+impl ImportError {
+    /// For `map_err`: adds what was being done.
+    pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        let what = what.into();
+        move |source| Self::Io { what, source }
+    }
+}
+
+/// Where a file is prepared.
+pub struct Workspace<'a> {
+    /// The folder for temporary files.
+    pub folder: &'a Path,
+    /// Is called with the name of each step that begins.
+    pub on_step: &'a mut (dyn FnMut(&'static str) + Send),
+}
+
+impl std::fmt::Debug for Workspace<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Workspace").field("folder", &self.folder).finish_non_exhaustive()
+    }
+}
+
+impl Workspace<'_> {
+    /// Begins a step, and returns the file for its result.
+    fn begin(&mut self, step: &'static str) -> Result<TemporaryFile, ImportError> {
+        (self.on_step)(step);
+        TemporaryFile::new(self.folder)
+    }
+}
+
 /// Finds the disk in a file. `source` is its name for messages, `said` the format that the user has requested.
 /// A disk that is too large for an image is refused here, before its data are read.
 pub async fn prepare(
     source: &str,
     given: LocalFile,
     said: Option<ImageFormat>,
-    progress: &mut Progress,
-) -> Result<(LocalFile, ImageFormat), Failure> {
-    let (disk, format) = find_disk(source, given, said, progress).await?;
-    let bytes = disk.length().map_err(Failure::io(format!("reading {source}")))?;
+    workspace: Workspace<'_>,
+) -> Result<(LocalFile, ImageFormat), ImportError> {
+    let (disk, format) = find_disk(source, given, said, workspace).await?;
+    let bytes = disk.length().map_err(ImportError::io(format!("reading {source}")))?;
     if bytes > IMAGE_BYTES_MAX {
         let allowed = format!(
             "a file of at most {} TiB; `qemu-img convert -O qcow2` leaves out what is empty",
@@ -61,12 +108,11 @@ async fn find_disk(
     source: &str,
     mut given: LocalFile,
     said: Option<ImageFormat>,
-    progress: &mut Progress,
-) -> Result<(LocalFile, ImageFormat), Failure> {
-    let look = |given: &LocalFile| given.look().map_err(Failure::io(format!("reading {source}")));
+    mut workspace: Workspace<'_>,
+) -> Result<(LocalFile, ImageFormat), ImportError> {
+    let look = |given: &LocalFile| given.look().map_err(ImportError::io(format!("reading {source}")));
     if said == Some(ImageFormat::Raw) {
-        let (kind, _) = look(&given)?;
-        remark_own_format(source, kind);
+        look(&given)?;
         return Ok((given, ImageFormat::Raw));
     }
     for _ in 0..LOOKS_MAX {
@@ -80,24 +126,26 @@ async fn find_disk(
                 return with_format(source, given.without_end(VHD_FOOTER_BYTES), ImageFormat::Raw, said);
             }
             Kind::Packed(program) => {
-                progress.at(0, "unpacking");
-                match unpack(source, &given, program).await? {
+                match unpack(source, &given, program, workspace.begin("unpacking")?).await? {
                     Some(unpacked) => unpacked,
                     None => return with_format(source, given, ImageFormat::Raw, said),
                 }
             }
             Kind::Archive(what, command) => {
-                progress.at(0, "unpacking");
-                archive::disk(source, &given, (what, command)).await?
+                archive::disk(source, &given, (what, command), workspace.begin("unpacking")?).await?
             }
             Kind::VmdkDescription => {
                 convert::refuse_foreign_extents(source, &given)?;
-                progress.at(0, "converting");
-                convert::to_qcow2(source, &given, ("a VMware disk in several files", "vmdk")).await?
+                convert::to_qcow2(
+                    source,
+                    &given,
+                    ("a VMware disk in several files", "vmdk"),
+                    workspace.begin("converting")?,
+                )
+                .await?
             }
             Kind::Foreign(what, format) => {
-                progress.at(0, "converting");
-                convert::to_qcow2(source, &given, (what, format)).await?
+                convert::to_qcow2(source, &given, (what, format), workspace.begin("converting")?).await?
             }
             Kind::Luks => {
                 let allowed = "a disk that needs no key; or --format raw, if the guest has the key";
@@ -111,13 +159,10 @@ async fn find_disk(
     Err(Invalid::new(source, "is packed again and again", "a disk").into())
 }
 
-/// Informs a user who has requested raw that the file has another format, which the guest will see.
-fn remark_own_format(source: &str, kind: Kind) {
-    if let Kind::Disk(ImageFormat::Qcow2 | ImageFormat::Vmdk) | Kind::Foreign(..) = kind {
-        output::remark(&format!(
-            "{source} has a format of its own, and is taken as it is: the format is raw"
-        ));
-    }
+/// Whether a file has a disk format, which a guest would see if the file were taken as raw.
+#[must_use]
+pub fn has_own_format(file: &LocalFile) -> bool {
+    matches!(file.look(), Ok((Kind::Disk(ImageFormat::Qcow2 | ImageFormat::Vmdk) | Kind::Foreign(..), _)))
 }
 
 /// What the user should give instead of a file that is no disk.
@@ -137,7 +182,7 @@ fn with_format(
     given: LocalFile,
     found: ImageFormat,
     said: Option<ImageFormat>,
-) -> Result<(LocalFile, ImageFormat), Failure> {
+) -> Result<(LocalFile, ImageFormat), ImportError> {
     match said {
         Some(said) if said != found => {
             let problem = format!("{source} is not in the format {}", said.as_str());
@@ -152,10 +197,10 @@ async fn unpack(
     source: &str,
     packed: &LocalFile,
     program: &'static str,
-) -> Result<Option<LocalFile>, Failure> {
-    let scratch = TemporaryFile::new()?;
+    scratch: TemporaryFile,
+) -> Result<Option<LocalFile>, ImportError> {
     let mut command = tokio::process::Command::new(program);
-    let file = packed.open().map_err(Failure::io(format!("reading {source}")))?;
+    let file = packed.open().map_err(ImportError::io(format!("reading {source}")))?;
     let done = run(command.arg("-dc").stdin(file).stdout(scratch.writer()?)).await;
     let unpacked = LocalFile::from(scratch);
     if unpacked.begins_with(&BOOT_FILES) {

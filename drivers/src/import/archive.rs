@@ -4,15 +4,14 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::process::Stdio;
 
-use dunlin_drivers::disk_file::Kind;
 use dunlin_model::Invalid;
 use dunlin_model::image::ImageFormat;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
 use super::program::{ProgramError, run};
-use super::{LocalFile, TemporaryFile, file_name};
-use crate::failure::Failure;
+use super::{ImportError, LocalFile, TemporaryFile, file_name};
+use crate::disk_file::Kind;
 
 /// Most files of an archive that are examined. An appliance does not have more.
 const FILES_MAX: usize = 64;
@@ -28,10 +27,11 @@ pub(super) async fn disk(
     source: &str,
     given: &LocalFile,
     archive: (&str, &'static str),
-) -> Result<LocalFile, Failure> {
+    scratch: TemporaryFile,
+) -> Result<LocalFile, ImportError> {
     let (what, command) = archive;
     let name = file_name(source);
-    let refuse = |problem: String, allowed: &str| Failure::from(Invalid::new(source, problem, allowed));
+    let refuse = |problem: String, allowed: &str| ImportError::from(Invalid::new(source, problem, allowed));
     let unpacked = format!("the disk in it: `{command} {name}`, then import that");
     let Some(reader) = Reader::of(command) else {
         return Err(refuse(format!("is {what}"), &unpacked));
@@ -64,7 +64,6 @@ pub(super) async fn disk(
         };
         return Err(refuse(problem, &format!("one disk at a time: `{command} {name}`, then import each")));
     };
-    let scratch = TemporaryFile::new()?;
     let taken = run(reader.print(given, disk).stdout(scratch.writer()?)).await;
     taken.map_err(|error| unreadable(&error))?;
     Ok(LocalFile::from(scratch))

@@ -1,17 +1,17 @@
-//! Files that are needed only while a command runs.
+//! Files that are needed only while an import runs.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use dunlin_drivers::disk_file::{self, Flaw, Kind};
-
-use crate::failure::Failure;
+use super::ImportError;
+use crate::disk_file::{self, Flaw, Kind};
 
 /// A file, or the beginning of one.
 #[derive(Debug)]
 pub struct LocalFile {
+    /// Where it can be opened.
     pub path: PathBuf,
     /// Number of bytes that belong to the image.
     pub bytes_max: u64,
@@ -21,6 +21,7 @@ pub struct LocalFile {
 
 impl LocalFile {
     /// A file of the user.
+    #[must_use]
     pub fn at(path: &Path) -> Self {
         Self { path: path.to_owned(), bytes_max: u64::MAX, _scratch: None }
     }
@@ -60,7 +61,7 @@ impl From<TemporaryFile> for LocalFile {
     }
 }
 
-/// A temporary file without a name, which disappears when the command ends for any reason.
+/// A temporary file without a name, which disappears when the process ends for any reason.
 #[derive(Debug)]
 pub struct TemporaryFile {
     file: File,
@@ -69,9 +70,9 @@ pub struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    pub fn new() -> Result<Self, Failure> {
-        let folder = std::env::temp_dir();
-        let failed = || Failure::io(format!("making a file in {}", folder.display()));
+    /// Makes one in this folder.
+    pub fn new(folder: &Path) -> Result<Self, ImportError> {
+        let failed = || ImportError::io(format!("making a file in {}", folder.display()));
         let path = folder.join(format!("dunlin-import-{}", uuid::Uuid::new_v4().simple()));
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path).map_err(failed())?;
@@ -81,7 +82,7 @@ impl TemporaryFile {
     }
 
     /// The file, for another writer.
-    pub fn writer(&self) -> Result<File, Failure> {
-        self.file.try_clone().map_err(Failure::io("writing a temporary file"))
+    pub fn writer(&self) -> Result<File, ImportError> {
+        self.file.try_clone().map_err(ImportError::io("writing a temporary file"))
     }
 }

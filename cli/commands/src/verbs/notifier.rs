@@ -1,0 +1,129 @@
+//! Commands for notifiers.
+
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args, Subcommand};
+use dunlin_model::event::EventLevel;
+use dunlin_model::notifier::{Mail, Notifier, NotifierSpec, NotifierStatus, Webhook, default_reasons};
+use dunlin_model::{Kind, Name, NotifierId, Secret};
+
+use super::{Session, host, host_power, listing, rights};
+use crate::args::ListArgs;
+use crate::failure::Failure;
+use crate::output::table::{Cells, Columns, Heads, age};
+use crate::output::{self, Surroundings};
+
+#[derive(Debug, Subcommand)]
+pub enum NotifierVerb {
+    /// Create a notifier; it sends a first event at once
+    Create(Box<NotifierCreateArgs>),
+    /// List notifiers
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+    /// Show one notifier
+    Show { name: String },
+    /// Delete a notifier
+    Delete { name: String },
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("destination").required(true).args(["webhook", "smtp"]))]
+pub struct NotifierCreateArgs {
+    name: Name,
+    /// Post events to this URL as JSON
+    #[arg(long, value_name = "URL", requires = "secret_file")]
+    webhook: Option<String>,
+    /// File with the secret by which requests are signed, as from `echo whsec_$(openssl rand -base64 32)`
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    secret_file: Option<PathBuf>,
+    /// Mail events through this server: smtp://HOST[:PORT], or smtps://HOST[:PORT] for TLS from the start
+    #[arg(long, value_name = "URL", requires_all = ["from", "to"])]
+    smtp: Option<String>,
+    /// Address of the sender
+    #[arg(long, value_name = "ADDRESS", requires = "smtp")]
+    from: Option<String>,
+    /// Address of a recipient
+    #[arg(long, value_name = "ADDRESS", requires = "smtp", value_delimiter = ',')]
+    to: Vec<String>,
+    /// User at the mail server
+    #[arg(long, requires_all = ["smtp", "password_file"])]
+    user: Option<String>,
+    /// File with the password of that user
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+    /// Send all events [default: warnings, and restarts by high availability]
+    #[arg(long)]
+    all_events: bool,
+    /// Also send events with this reason, such as BackupMade
+    #[arg(long = "reason", value_name = "REASON", conflicts_with = "all_events", value_delimiter = ',')]
+    reasons: Vec<String>,
+    /// Send only the events of this project
+    #[arg(long)]
+    project: Option<Name>,
+}
+
+pub async fn run(session: &Session, verb: NotifierVerb) -> Result<(), Failure> {
+    match verb {
+        NotifierVerb::Create(args) => {
+            let spec = args.spec()?;
+            spec.validate()?;
+            let notifier = rights::new_object(args.name, NotifierId, spec, NotifierStatus::default());
+            output::done(session.format, "created", &rights::create(session, notifier).await?)
+        }
+        NotifierVerb::List(args) => listing::run(session, Kind::Notifier, &args).await,
+        NotifierVerb::Show { name } => host::show(session, Kind::Notifier, &name).await,
+        NotifierVerb::Delete { name } => rights::delete(session, Kind::Notifier, &name).await,
+    }
+}
+
+fn secret(file: Option<&Path>) -> Result<Option<Secret>, Failure> {
+    Ok(file.map(host_power::read).transpose()?.map(|text| Secret::new(text.trim_end_matches(['\r', '\n']))))
+}
+
+impl NotifierCreateArgs {
+    fn spec(&self) -> Result<NotifierSpec, Failure> {
+        let webhook = self.webhook.as_ref().zip(secret(self.secret_file.as_deref())?);
+        let password = secret(self.password_file.as_deref())?;
+        let mail = self.smtp.as_ref().map(|server| Mail {
+            server: server.trim().to_owned(),
+            user: self.user.clone().unwrap_or_default(),
+            password,
+            from: self.from.as_deref().unwrap_or_default().trim().to_owned(),
+            to: self.to.iter().map(|address| address.trim().to_owned()).collect(),
+        });
+        Ok(NotifierSpec {
+            webhook: webhook.map(|(url, secret)| Webhook { url: Secret::new(url.trim()), secret }),
+            mail,
+            level: if self.all_events { EventLevel::Normal } else { EventLevel::Warning },
+            reasons: default_reasons()
+                .into_iter()
+                .chain(self.reasons.iter().map(|reason| reason.trim().to_owned()))
+                .collect(),
+            project: self.project.clone(),
+        })
+    }
+}
+
+impl Columns for Notifier {
+    fn heads(&self) -> Heads {
+        (&["NAME", "TO", "EVENTS", "DELIVERED", "PROBLEM"], &["PROJECT"])
+    }
+
+    fn cells(&self, around: &Surroundings) -> Cells {
+        let (spec, status) = (&self.spec, &self.status);
+        let events = match spec.level {
+            EventLevel::Normal => vec!["all"],
+            EventLevel::Warning => {
+                ["warnings"].into_iter().chain(spec.reasons.iter().map(String::as_str)).collect()
+            }
+        };
+        let narrow = vec![
+            self.metadata.name.to_string(),
+            spec.mail.as_ref().map_or_else(|| "webhook".to_owned(), |mail| mail.to.join(",")),
+            events.join(","),
+            status.delivered.map_or_else(|| "never".to_owned(), |at| format!("{} ago", age(at, around))),
+            status.problem.clone(),
+        ];
+        (narrow, vec![spec.project.as_ref().map(Name::to_string).unwrap_or_default()])
+    }
+}

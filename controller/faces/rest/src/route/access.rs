@@ -1,0 +1,133 @@
+//! Routes for logins, accounts, API tokens and the audit log.
+
+use axum::http::Method;
+use dunlin_model::Kind;
+use dunlin_service::calls::accounts::Account;
+use dunlin_service::calls::audit_log::Verified;
+
+use super::{Answers, Route, Takes, act, empty, schema};
+use crate::accounts::{ApiTokenBody, NewToken, PasswordBody};
+use crate::audit::AuditLog;
+use crate::login::{IdTokenBody, LoginBody, LoginMethods, SessionShown};
+use crate::param::{
+    AFTER_LINE, CODE, CONTROLLER, ERROR, LINES, OUTCOME, RETURN_TO, SINCE, STATE, USER, VERB,
+};
+use crate::{accounts, audit, login};
+
+pub(super) fn of_logins() -> Vec<Route> {
+    vec![
+        act(
+            (Method::GET, "/v1/login"),
+            None,
+            ("get_login_methods", "Show how one can log in"),
+            &[],
+            (Takes::Nothing, Answers::Json(schema::<LoginMethods>)),
+            login::methods,
+        ),
+        act(
+            (Method::POST, "/v1/login"),
+            None,
+            ("login", "Begin a session with a password"),
+            &[],
+            (Takes::Json(schema::<LoginBody>), Answers::Json(schema::<SessionShown>)),
+            login::by_password,
+        ),
+        act(
+            (Method::POST, "/v1/login/id-token"),
+            None,
+            ("login_by_id_token", "Begin a session with an ID token of the identity provider"),
+            &[],
+            (Takes::Json(schema::<IdTokenBody>), Answers::Json(schema::<SessionShown>)),
+            login::by_id_token,
+        ),
+        empty(
+            303,
+            act(
+                (Method::GET, "/v1/login/oidc"),
+                None,
+                ("begin_oidc_login", "Send a browser to the identity provider"),
+                &[&RETURN_TO],
+                (Takes::Nothing, Answers::Nothing),
+                login::begin_at_provider,
+            ),
+        ),
+        // Providers add parameters of their own.
+        Route {
+            status: 303,
+            ignores_unknown: true,
+            ..act(
+                (Method::GET, login::CALLBACK),
+                None,
+                (
+                    "finish_oidc_login",
+                    "Begin the session of a browser that the identity provider has sent back",
+                ),
+                &[&CODE, &STATE, &ERROR],
+                (Takes::Nothing, Answers::Nothing),
+                login::callback,
+            )
+        },
+        empty(
+            204,
+            act(
+                (Method::POST, "/v1/logout"),
+                None,
+                ("logout", "End the session"),
+                &[],
+                (Takes::Nothing, Answers::Nothing),
+                login::logout,
+            ),
+        ),
+    ]
+}
+
+pub(super) fn of_accounts() -> Vec<Route> {
+    vec![
+        act(
+            (Method::GET, "/v1/account"),
+            None,
+            ("get_account", "Show who the caller is, and what the caller may do"),
+            &[],
+            (Takes::Nothing, Answers::Json(schema::<Account>)),
+            accounts::show,
+        ),
+        empty(
+            204,
+            act(
+                (Method::PUT, "/v1/users/{name}/password"),
+                Some(Kind::User),
+                ("set_password", "Set the password of a user, which ends all sessions of that user"),
+                &[],
+                (Takes::Json(schema::<PasswordBody>), Answers::Nothing),
+                accounts::set_password,
+            ),
+        ),
+        Route {
+            status: 201,
+            ..act(
+                (Method::POST, "/v1/api-tokens"),
+                Some(Kind::ApiToken),
+                ("create_api_token", "Create an API token; it is shown only once"),
+                &[],
+                (Takes::Json(schema::<ApiTokenBody>), Answers::Json(schema::<NewToken>)),
+                accounts::create_api_token,
+            )
+        },
+        act(
+            (Method::GET, "/v1/audit"),
+            None,
+            ("list_audit", "List the newest lines of the audit log"),
+            &[&USER, &VERB, &OUTCOME, &SINCE, &LINES, &CONTROLLER, &AFTER_LINE],
+            (Takes::Nothing, Answers::Json(schema::<AuditLog>)),
+            audit::list,
+        ),
+        act(
+            (Method::GET, "/v1/audit/check"),
+            None,
+            ("verify_audit", "Check that no line in the audit log of a controller was changed or removed"),
+            &[&CONTROLLER],
+            (Takes::Nothing, Answers::Json(schema::<Verified>)),
+            audit::verify,
+        ),
+    ]
+}

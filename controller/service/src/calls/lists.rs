@@ -1,0 +1,203 @@
+//! Lists of objects: filtered, searched, sorted and counted. Each page is from one revision, and has only what the caller may see.
+
+use std::collections::BTreeMap;
+
+use dunlin_model::fields::Projection;
+use dunlin_model::listing::{self, Search, Sort};
+use dunlin_model::selector::{FieldSelector, LabelSelector};
+use dunlin_model::{Fault, Invalid, Name, Object, Revision};
+use dunlin_state::State;
+use dunlin_state::rights::Grants;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::call::Call;
+use super::leader;
+use super::list_query::ListQuery;
+use super::node::Node;
+use super::pages::{self, Place};
+use super::reads::{json, reader, show};
+
+/// Most objects in one answer. For more, a client asks for the next page.
+const PAGE_MAX: usize = 1_000;
+/// Most bytes of one answer: below the 4 MiB that gRPC clients take by default.
+const PAGE_BYTES_MAX: usize = 3 << 20;
+
+/// One page of a list.
+#[derive(Debug)]
+pub struct Page<Item> {
+    pub revision: Revision,
+    pub items: Vec<Item>,
+    /// The token of the next page, when there is one.
+    pub next: Option<String>,
+    pub totals: Option<Totals>,
+}
+
+/// How many objects a list has.
+#[derive(Debug, Default, Serialize)]
+pub struct Totals {
+    /// On all pages.
+    pub total: u64,
+    /// By phase, as if the list had no filter for phases: so a page can show what choosing another phase would give.
+    pub phases: BTreeMap<&'static str, u64>,
+}
+
+/// An object on a page, before it is written in the format of the protocol.
+#[derive(Debug)]
+pub enum Listed {
+    Whole(Box<Object>),
+    /// Only some of its fields.
+    Part(Value),
+}
+
+/// One page of a list: of the newest revision, or of that at which the list was begun. `write` writes an object in the format in which it
+/// will be sent, and returns its length in bytes as well, since that decides where the page ends.
+pub async fn list<Item>(
+    node: &Node,
+    call: &Call,
+    query: &ListQuery,
+    write: impl Fn(Listed) -> (Item, usize) + Send,
+) -> Result<Page<Item>, Fault> {
+    let (view, after) = if query.page_token.is_empty() {
+        (leader::view(node, call, query.consistency).await?, None)
+    } else {
+        let place = pages::place(query)?;
+        (node.pages.at(place.revision)?, Some(place.after))
+    };
+    let wanted = Wanted::of(query)?;
+    // Later pages show what is allowed now, not what was allowed when the list was begun.
+    let rights_as_of = if after.is_some() { node.replica.read() } else { view.clone() };
+    let grants = reader(node, &call.caller, &rights_as_of, query.kind, "")?;
+    let listing =
+        Listing { node, state: &view, sees_all: grants.sees_all(query.kind), grants, query, wanted };
+    let (objects, totals) = listing.objects(after.as_ref());
+    let (mut items, mut bytes, revision) = (Vec::new(), 0, view.revision());
+    for object in objects.iter().take(listing.wanted.limit) {
+        let (item, length) = write(listing.item(object));
+        bytes += length;
+        if bytes > PAGE_BYTES_MAX && !items.is_empty() {
+            break;
+        }
+        items.push(item);
+    }
+    let next = (items.len() < objects.len()).then(|| {
+        node.pages.keep(&view);
+        pages::token(query, &Place { revision, after: objects[items.len() - 1].name().clone() })
+    });
+    Ok(Page { revision, items, next, totals })
+}
+
+/// A query, parsed.
+struct Wanted {
+    labels: LabelSelector,
+    fields: FieldSelector,
+    search: Search,
+    /// Empty: any.
+    phases: Vec<usize>,
+    sort: Sort,
+    projection: Projection,
+    limit: usize,
+}
+
+impl Wanted {
+    fn of(query: &ListQuery) -> Result<Self, Invalid> {
+        Ok(Self {
+            labels: LabelSelector::parse(&query.label_selector)?,
+            fields: FieldSelector::parse(query.kind, &query.field_selector)?,
+            search: Search::parse(&query.search)?,
+            phases: listing::parse_phases(query.kind, &query.phase)?,
+            sort: Sort::parse(&query.sort)?,
+            projection: Projection::parse(query.kind, &query.fields)?,
+            limit: usize::try_from(query.limit)
+                .ok()
+                .filter(|limit| (1..=PAGE_MAX).contains(limit))
+                .unwrap_or(PAGE_MAX),
+        })
+    }
+
+    fn is_in_phase(&self, object: &Object) -> bool {
+        self.phases.is_empty() || listing::phase(object).is_some_and(|phase| self.phases.contains(&phase))
+    }
+}
+
+/// One query of one caller, at one revision.
+struct Listing<'a> {
+    node: &'a Node,
+    state: &'a State,
+    grants: Grants,
+    sees_all: bool,
+    query: &'a ListQuery,
+    wanted: Wanted,
+}
+
+impl<'a> Listing<'a> {
+    /// The objects of the page that follows the one called `after`, and one more if there is another page.
+    fn objects(&self, after: Option<&Name>) -> (Vec<&'a Object>, Option<Totals>) {
+        let (query, wanted, mut buffer) = (self.query, &self.wanted, String::new());
+        let skip = if after.is_some() { 0 } else { usize::try_from(query.offset).unwrap_or(usize::MAX) };
+        if query.sort.is_empty() && !query.totals {
+            // The index has this order, so the work ends with the page.
+            let by_name = self.state.objects_by_name(query.kind, after).map(|object| &**object);
+            let found =
+                by_name.filter(|object| wanted.is_in_phase(object) && self.matches(object, &mut buffer));
+            return (found.skip(skip).take(wanted.limit + 1).collect(), None);
+        }
+        let all = self.state.objects_of(query.kind).map(|object| &**object);
+        let mut found: Vec<&Object> = all.filter(|object| self.matches(object, &mut buffer)).collect();
+        let phases = self.count_phases(&found);
+        found.retain(|object| wanted.is_in_phase(object));
+        let totals = query.totals.then_some(Totals { total: found.len() as u64, phases });
+        if let Some(last) = after.and_then(|name| self.state.object_named(query.kind, name)) {
+            found.retain(|object| wanted.sort.compare(object, last).is_gt());
+        }
+        (sorted_part(found, wanted.sort, skip, wanted.limit + 1), totals)
+    }
+
+    /// Whether the caller sees the object, and it passes all filters but that for phases. The cheap ones come first.
+    fn matches(&self, object: &Object, buffer: &mut String) -> bool {
+        let (query, wanted, labels) = (self.query, &self.wanted, object.labels());
+        query.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && wanted.labels.matches(labels)
+            && (query.project.is_empty()
+                || object.project().is_some_and(|project| project.as_str() == query.project))
+            && (self.sees_all || self.grants.sees(self.state, object))
+            && wanted.search.matches(object, buffer)
+            && (wanted.fields.is_any() || wanted.fields.matches(&json(&self.shown(object))))
+    }
+
+    fn count_phases(&self, objects: &[&Object]) -> BTreeMap<&'static str, u64> {
+        let names = listing::phases(self.query.kind);
+        let mut counts = vec![0; names.len()];
+        objects.iter().filter_map(|object| listing::phase(object)).for_each(|phase| counts[phase] += 1);
+        names.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect()
+    }
+
+    fn shown(&self, object: &Object) -> Object {
+        show(self.node, self.state, &self.grants, object)
+    }
+
+    fn item(&self, object: &Object) -> Listed {
+        match self.wanted.projection.is_all() {
+            true => Listed::Whole(Box::new(self.shown(object))),
+            false => Listed::Part(self.wanted.projection.of(json(&self.shown(object)))),
+        }
+    }
+}
+
+/// The `count` objects that follow the first `skip` in that order. The others are not sorted.
+fn sorted_part(mut objects: Vec<&Object>, sort: Sort, skip: usize, count: usize) -> Vec<&Object> {
+    let compare = |a: &&Object, b: &&Object| sort.compare(a, b);
+    if skip >= objects.len() {
+        return Vec::new();
+    }
+    if skip > 0 {
+        objects.select_nth_unstable_by(skip, compare);
+        objects.drain(..skip);
+    }
+    if count < objects.len() {
+        objects.select_nth_unstable_by(count, compare);
+        objects.truncate(count);
+    }
+    objects.sort_unstable_by(compare);
+    objects
+}

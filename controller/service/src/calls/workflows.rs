@@ -1,0 +1,153 @@
+//! Workflows: tasks that the leader carries out as a series of writes, for whoever has started them.
+//!
+//! ```text
+//!  dry run of every write --> the task --> snapshot --> an image of each disk --> the result --> clean up --> the task ends
+//! ```
+//! DECISION: no step is stored. What a workflow makes is named after its task, and each step begins by looking whether it is done. So a new
+//! leader runs the workflow from its beginning, and the same names say what there is to clean up.
+
+mod clone;
+mod image;
+mod import;
+mod steps;
+mod template;
+mod volume;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_model::task::{Act, Task};
+use dunlin_model::{ErrorCode, Fault, TaskId};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::node::Node;
+use super::writes::{Ask, WriteOptions};
+use crate::caller::Caller;
+use steps::{Rehearsal, Steps, Stop};
+
+/// Workflows that run at once. Hosts limit their copies themselves; this bounds the leader's part.
+const RUNNING_MAX: usize = 32;
+/// Least time between two searches for new workflows, so that a busy cluster is not searched at each of its writes.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Pause before a workflow is tried again, after a host was away or a controller overloaded.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long it is tried again: a host that was only restarted, or has to find a new leader, is back by then.
+const RETRY_LIMIT: Duration = Duration::from_secs(120);
+
+/// Refuses a request for a workflow that would fail, by dry runs of its writes. Does nothing for other requests.
+pub(super) async fn rehearse(
+    node: &Node,
+    caller: &Caller,
+    options: &WriteOptions,
+    ask: &Ask,
+) -> Result<(), Fault> {
+    let Ask::StartTask { kind, name, act } = ask else { return Ok(()) };
+    // A repeated request may find the result of its own task in the way.
+    if !act.is_workflow()
+        || act.applies_to(*kind).is_err()
+        || node.replica.read().answer(&options.key).is_some()
+    {
+        return Ok(());
+    }
+    let rehearsal = Rehearsal { node, caller };
+    // The rights to start it come first, so that no other error tells of what the caller may not see.
+    rehearsal.write(ask.clone()).await?;
+    match act {
+        Act::Clone(new) => clone::rehearse(&rehearsal, &rehearsal.vm(name)?, new).await,
+        Act::CreateTemplate(new) => template::rehearse(&rehearsal, &rehearsal.vm(name)?, new).await,
+        Act::CreateImage(new) => image::rehearse(&rehearsal, &rehearsal.vm(name)?, new).await,
+        Act::ImportImage(new) => import::rehearse(&rehearsal, (*kind, name), new).await,
+        Act::CopyVolume(new) => volume::rehearse(&rehearsal, name, new).await,
+        _ => Ok(()),
+    }
+}
+
+/// Carries out all workflows, the oldest first. Runs until it is dropped, at the end of the term.
+pub async fn run(node: &Arc<Node>, term: u64) {
+    let (mut views, mut running) = (node.replica.watch(), BTreeMap::<TaskId, AbortOnDropHandle<()>>::new());
+    // Until then the state may lack steps that the leader before has made.
+    while node.replica.linearizable().await.is_err() {
+        tokio::time::sleep(SEARCH_INTERVAL).await;
+    }
+    loop {
+        let view = views.borrow_and_update().clone();
+        let mut tasks: Vec<&Task> = view.active_tasks().filter(|task| task.spec.act.is_workflow()).collect();
+        tasks.sort_by_key(|task| task.metadata.created);
+        running.retain(|uid, _| tasks.iter().any(|task| task.metadata.uid == *uid));
+        for task in tasks {
+            // One that was cancelled while it waited only has to end.
+            if running.len() < RUNNING_MAX || task.status.cancel {
+                let start = || {
+                    AbortOnDropHandle::new(tokio::spawn(carry_out(Steps::new(
+                        Arc::clone(node),
+                        term,
+                        task.clone(),
+                    ))))
+                };
+                running.entry(task.metadata.uid).or_insert_with(start);
+            }
+        }
+        drop(view);
+        tokio::time::sleep(SEARCH_INTERVAL).await;
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn carry_out(steps: Steps) {
+    let mut deadline = None;
+    let result = loop {
+        let begun = Instant::now();
+        let result = attempt(&steps).await;
+        // A long copy that is interrupted has not been waiting all that time.
+        deadline = deadline.filter(|_| begun.elapsed() < RETRY_LIMIT);
+        match result {
+            Err(Stop::Failed(fault))
+                if is_passing(&fault)
+                    && Instant::now() < *deadline.get_or_insert(Instant::now() + RETRY_LIMIT) =>
+            {
+                steps.report(0, &format!("waiting: {}", fault.message)).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            result => break result,
+        }
+    };
+    while let Err(fault) = steps.clean_up().await {
+        tracing::debug!(%fault, "a workflow cannot clean up yet");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    while steps.end(&result).await.is_err() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns what was made, in words.
+async fn attempt(steps: &Steps) -> Result<String, Stop> {
+    if !steps.has_result() {
+        steps.check_cancelled()?;
+        match &steps.task.spec.act {
+            Act::Clone(new) => Box::pin(clone::run(steps, new)).await?,
+            Act::CreateTemplate(new) => Box::pin(template::run(steps, new)).await?,
+            Act::CreateImage(new) => Box::pin(image::run(steps, new)).await?,
+            Act::ImportImage(new) => Box::pin(import::run(steps, new)).await?,
+            Act::CopyVolume(new) => Box::pin(volume::run(steps, new)).await?,
+            _ => {}
+        }
+    }
+    Ok(match &steps.task.spec.act {
+        Act::Clone(new) => format!("vm {} was created", new.vm.name),
+        Act::CreateTemplate(new) => format!("template {} has a new version", new.name),
+        Act::CreateImage(new) => format!("image {} was created", new.name),
+        Act::ImportImage(new) => format!("image {} was imported", new.name),
+        Act::CopyVolume(new) => format!("volume {} was created", new.name),
+        _ => String::new(),
+    })
+}
+
+/// A stale revision means that another workflow has just added a version to the same template.
+fn is_passing(fault: &Fault) -> bool {
+    fault.code.retryable() || fault.code == ErrorCode::StaleRevision
+}

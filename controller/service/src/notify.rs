@@ -1,0 +1,57 @@
+//! Delivers a batch of events to a webhook or a mail server, once. Knows nothing of which events are due, or of retries.
+
+mod mail;
+mod webhook;
+
+use std::time::Duration;
+
+use dunlin_model::Name;
+use dunlin_model::event::Event;
+use dunlin_model::notifier::Notifier;
+
+/// How long one delivery may take. Standard Webhooks recommends 15 to 30 s.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Why events were not delivered. The text is stored and shown, so it has no secret, and nothing that the other side has sent but a code.
+#[derive(Debug, thiserror::Error)]
+pub enum NotifyError {
+    #[error("there was no response within {} s", DELIVERY_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("the webhook has responded with status {0}")]
+    Status(u16),
+    #[error("the mail server has responded with code {0}")]
+    Code(String),
+    #[error("{0}")]
+    Connection(String),
+}
+
+/// Events for one notifier.
+#[derive(Clone, Copy, Debug)]
+pub struct Batch<'a> {
+    pub cluster: &'a Name,
+    pub notifier: &'a Notifier,
+    /// At least one, the oldest first.
+    pub events: &'a [Event],
+}
+
+impl Batch<'_> {
+    /// The same for every attempt with these events, so that receivers can drop duplicates.
+    fn id(&self) -> String {
+        let [first, last] = [self.events.first(), self.events.last()]
+            .map(|event| event.map_or("", |event| event.metadata.name.as_str()));
+        format!("{}_{first}_{last}", self.notifier.metadata.uid.0.simple())
+    }
+
+    pub async fn deliver(&self) -> Result<(), NotifyError> {
+        let sent = async {
+            if let Some(to) = &self.notifier.spec.webhook {
+                webhook::post(to, self).await?;
+            }
+            if let Some(to) = &self.notifier.spec.mail {
+                mail::send(to, self).await?;
+            }
+            Ok(())
+        };
+        tokio::time::timeout(DELIVERY_TIMEOUT, sent).await.unwrap_or(Err(NotifyError::Timeout))
+    }
+}

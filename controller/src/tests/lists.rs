@@ -1,0 +1,41 @@
+//! Tests searching, sorting and counting on the server.
+
+use dunlin_model::ErrorCode;
+use serde_json::{Value, json};
+
+use super::rest::Http;
+use crate::testing::Cluster;
+
+fn names(list: &Value) -> Vec<&str> {
+    list["items"].as_array().unwrap().iter().map(|item| item["metadata"]["name"].as_str().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_are_searched_sorted_and_counted() {
+    let cluster = Cluster::start(1).await;
+    let http = Http::new(&cluster, 1);
+    let vms = [
+        ("db-1", 512, "stopped"),
+        ("web-1", 128, "running"),
+        ("web-2", 1024, "stopped"),
+        ("web-3", 256, "stopped"),
+    ];
+    let items = vms.map(|(name, mem_mib, power)| {
+        json!({"metadata": {"name": name, "labels": {"owner": "Shop"}}, "spec": {"mem_mib": mem_mib, "power": power}})
+    });
+    assert!(http.post("/v1/vm-batches", json!({"items": items})).await.status.is_success());
+    let list = async |query: &str| http.get(&format!("/v1/vms?{query}")).await.body;
+
+    let first = list("search=WEB%20shop&sort=-memory&limit=2&totals=true").await;
+    assert_eq!(names(&first), ["web-2", "web-3"], "{first}");
+    assert_eq!((&first["total"], &first["phases"]), (&json!(3), &json!({"Pending": 1, "Stopped": 2})));
+    let token = first["next_page_token"].as_str().unwrap();
+    assert_eq!(
+        names(&list(&format!("search=WEB%20shop&sort=-memory&limit=2&page_token={token}")).await),
+        ["web-1"]
+    );
+    assert_eq!(names(&list("sort=memory&offset=1&limit=2").await), ["web-3", "db-1"]);
+    assert_eq!(names(&list("phase=Pending").await), ["web-1"]);
+    assert!(names(&list("search=web%20db").await).is_empty());
+    assert!(http.get("/v1/vms?sort=colour").await.is(400, ErrorCode::InvalidArgument).contains("memory"));
+}

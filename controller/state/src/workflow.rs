@@ -1,0 +1,46 @@
+//! Starts workflows. The leader carries them out, and each of their steps is a write that is checked by itself.
+
+use dunlin_model::task::{Task, TaskPhase, TaskSpec};
+use dunlin_model::workflow::Actor;
+use dunlin_model::{ErrorCode, Invalid, Name, TaskId};
+
+use crate::draft::Draft;
+use crate::{Rejected, act, task};
+
+/// Workflows that run or wait at once for one project: enough to make a classroom of clones.
+const PER_PROJECT_MAX: usize = 256;
+
+pub(crate) fn start(
+    draft: &mut Draft,
+    (uid, name): (TaskId, &Name),
+    spec: &TaskSpec,
+    actor: &Actor,
+) -> Result<(), Rejected> {
+    if !spec.act.is_workflow() || spec.act.applies_to(spec.kind).is_err() {
+        let problem = format!("{} is no workflow of a {}", spec.act.as_str(), spec.kind);
+        return Err(Invalid::new("spec.act", problem, "a workflow").into());
+    }
+    let state = &*draft.state;
+    state.object(spec.kind, spec.uid).ok_or_else(|| Rejected::no_uid(spec.kind, spec.uid))?;
+    let scope = state.scope_of_task(spec);
+    let others = state
+        .active_tasks()
+        .filter(|task| task.spec.act.is_workflow() && state.scope_of_task(&task.spec) == scope);
+    if others.count() >= PER_PROJECT_MAX {
+        let message =
+            format!("{PER_PROJECT_MAX} copies and imports are being made {scope}; wait until some are done");
+        return Err(Rejected::new(ErrorCode::TooMany, message));
+    }
+    task::begin(draft, uid, name, spec.clone(), None)?;
+    let mut task = draft.take::<Task>(uid)?;
+    task.status.actor = Some(actor.clone().into());
+    draft.put(task);
+    Ok(())
+}
+
+pub(crate) fn fail(draft: &mut Draft, uid: TaskId, code: ErrorCode, message: &str) -> Result<(), Rejected> {
+    let mut task = draft.take::<Task>(uid)?;
+    task.status.code = Some(code);
+    draft.put(task);
+    act::progress(draft, uid, TaskPhase::Failed, 0, message, None)
+}

@@ -1,0 +1,27 @@
+//! Conversions of loads and of the counters that they are made from.
+
+use dunlin_model::Invalid;
+use dunlin_model::load as model;
+
+use super::{Wire, missing, read};
+use crate::v1;
+
+records!([default] Traffic { disk_read_bytes, disk_write_bytes, net_in_bytes, net_out_bytes });
+
+records!(GuestTraffic { vm, traffic });
+
+records!(Counters { cpu_ms, mem_mib, traffic });
+
+records!([default] Load { cpu_milli, mem_mib, disk_read_bytes_s, disk_write_bytes_s, net_in_bytes_s, net_out_bytes_s, space_mib });
+
+records!(LoadQuery { kind, names, label_selector, by, limit });
+
+records!(Loads { items, total });
+
+records!(ObjectLoad { name, uid, host_name, load, migration });
+
+records!(LoadHistory { step_s, points });
+
+records!(LoadPoint { at as at_ms, load });
+
+records!(FrameId { step_s, start_s });

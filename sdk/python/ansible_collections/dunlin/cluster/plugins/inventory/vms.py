@@ -1,0 +1,98 @@
+"""The Ansible inventory of a cluster's VMs."""
+
+from collections.abc import Iterator
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any
+
+from ansible.errors import AnsibleParserError
+from ansible.inventory.group import to_safe_group_name
+from ansible.plugins.inventory import BaseInventoryPlugin, Constructable
+from dunlin import Cluster, Context, DunlinError
+from dunlin.generated.models import Vm
+
+try:
+    from ansible.utils.unsafe_proxy import wrap_var
+except ImportError:  # From ansible-core 2.19 on, a value is no template unless it is marked as one.
+
+    def wrap_var(v: Any) -> Any:
+        return v
+
+
+DOCUMENTATION = """
+name: vms
+short_description: The VMs of a Dunlin cluster
+description:
+  - Reads a file whose name ends in C(dunlin.yml) or C(dunlin.yaml).
+  - Each VM is in the groups C(project_NAME), C(phase_NAME), C(host_NAME), and C(label_KEY_VALUE) for each label.
+  - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) is an address that its guest agent reports.
+extends_documentation_fragment:
+  - ansible.builtin.constructed
+options:
+  plugin:
+    description: The name of this plugin.
+    required: true
+    choices: [dunlin.cluster.vms]
+  context:
+    description: A context of the command line. The default is the current one.
+    type: str
+  config:
+    description: The context file. The default is that of the command line.
+    type: path
+  project:
+    description: Only the VMs of this project.
+    type: str
+  label_selector:
+    description: Only the VMs with these labels, such as C(tier=web,env!=test).
+    type: str
+"""
+
+
+class InventoryModule(BaseInventoryPlugin, Constructable):
+    NAME = "dunlin.cluster.vms"
+
+    def verify_file(self, path: str) -> bool:
+        return bool(super().verify_file(path)) and path.endswith(("dunlin.yml", "dunlin.yaml"))
+
+    def parse(self, inventory: Any, loader: Any, path: str, cache: bool = True) -> None:
+        super().parse(inventory, loader, path, cache)
+        self._read_config_data(path)
+        config = self.get_option("config")
+        filters = {name: value for name in ("project", "label_selector") if (value := self.get_option(name))}
+        try:
+            with Cluster(Context.load(self.get_option("context"), Path(config) if config else None)) as cluster:
+                for vm in cluster.list(Vm, **filters):
+                    self._add(inventory, vm.to_dict())
+        except DunlinError as error:
+            raise AnsibleParserError(str(error)) from error
+
+    def _add(self, inventory: Any, vm: dict[str, Any]) -> None:
+        name, strict = inventory.add_host(vm["metadata"]["name"]), self.get_option("strict")
+        # Users and guests write parts of a VM, so Ansible must not evaluate them.
+        variables = {"dunlin": wrap_var(vm)}
+        if address := next(_addresses(vm), None):
+            variables["ansible_host"] = address
+        for variable, value in variables.items():
+            inventory.set_variable(name, variable, value)
+        for group in _groups(vm):
+            inventory.add_child(inventory.add_group(to_safe_group_name(group, force=True, silent=True)), name)
+        self._set_composite_vars(self.get_option("compose"), variables, name, strict)
+        self._add_host_to_composed_groups(self.get_option("groups"), variables, name, strict)
+        self._add_host_to_keyed_groups(self.get_option("keyed_groups"), variables, name, strict)
+
+
+def _groups(vm: dict[str, Any]) -> Iterator[str]:
+    yield f"project_{vm['spec'].get('project', 'default')}"
+    yield f"phase_{vm['status']['phase'].lower()}"
+    if host := vm["status"].get("host_name"):
+        yield f"host_{host}"
+    for key, value in vm["metadata"].get("labels", {}).items():
+        yield f"label_{key}_{value}" if value else f"label_{key}"
+
+
+def _addresses(vm: dict[str, Any]) -> Iterator[str]:
+    """Those of the VM's own network cards, IPv4 first. A bridge in the guest, such as Docker's, cannot be reached."""
+    macs = {nic.get("mac") for nic in vm["spec"].get("nics", [])}
+    interfaces = (vm["status"].get("guest") or {}).get("interfaces", [])
+    found = [ip_address(text) for one in interfaces if one.get("mac") in macs for text in one.get("addresses", [])]
+    return (str(address) for address in sorted(found, key=lambda one: one.version) if not address.is_link_local)

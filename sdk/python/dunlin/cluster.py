@@ -1,0 +1,178 @@
+"""A connection to a cluster, with what the generated functions lack: logins, paging, watches and waiting."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Protocol, Self, TypeVar
+
+import httpx
+
+from .context import Context
+from .description import list_path
+from .errors import ApiError, DunlinError, Failed, ok
+from .generated import AuthenticatedClient
+from .generated.api.cluster import login, upload_blob
+from .generated.api.images import create_image
+from .generated.models import (
+    Backup,
+    Image,
+    ImageFormat,
+    ImageRequest,
+    ImageSpec,
+    LoginBody,
+    Migration,
+    Problem,
+    RequestMetadata,
+    Snapshot,
+    Task,
+    Vm,
+    VmPhase,
+)
+from .generated.types import UNSET, File
+from .transport import Failover
+from .watch import Change, changes
+
+# A controller that is down is left for the next after this time.
+CONNECT_TIMEOUT_S = 3.0
+# The longest that a controller takes for a request: it gives transfers ten minutes.
+READ_TIMEOUT_S = 610.0
+# The largest page that the API returns.
+PAGE_OBJECTS = 1000
+# Default time limit for waiting: enough for a boot, or for copying a small disk.
+WAIT_S = 600.0
+# The last phases of tasks, migrations, snapshots and backups.
+ENDED = {"Succeeded", "Ready", "Done", "Failed", "Cancelled", "Aborted", "Damaged", "Deleting"}
+# Those that mean success. For a migration that is an outcome.
+SUCCEEDED = {"Succeeded", "Ready", "moved"}
+
+
+class Object(Protocol):
+    """The model of a kind, such as `Vm`."""
+
+    @property
+    def metadata(self) -> Any: ...
+
+    @classmethod
+    def from_dict(cls, src_dict: Mapping[str, Any]) -> Self: ...
+
+
+T = TypeVar("T", bound=Object)
+Work = TypeVar("Work", Task, Migration, Snapshot, Backup)
+
+
+class Cluster:
+    """A connection to the controllers of a cluster. Generated functions take its `client`."""
+
+    def __init__(self, context: Context | None = None) -> None:
+        """Uses that context, or else the current one of the command line."""
+        self.context = context or Context.load()
+        self._http = httpx.Client(
+            base_url="https://cluster.invalid",
+            transport=Failover(self.context),
+            headers={"Authorization": f"Bearer {self.context.token}"} if self.context.token else {},
+            timeout=httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S),
+        )
+        self.client = AuthenticatedClient(base_url="", token="").set_httpx_client(self._http)
+
+    @classmethod
+    def login(cls, context: Context, user: str, password: str) -> Self:
+        """Begins a session. Of the context it uses only the controllers and the authorities."""
+        anonymous = replace(context, certificate=None, token=None)
+        with cls(anonymous) as cluster:
+            session = ok(login.sync(client=cluster.client, body=LoginBody(user=user, password=password)))
+        return cls(replace(anonymous, token=session.token or None))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections. A session stays valid."""
+        self._http.close()
+
+    def list(self, kind: type[T], **filters: str) -> Iterator[T]:
+        """Yields the objects of a kind, all at one revision. Filters are parameters of the API, such as `search`."""
+        query = {**filters, "limit": str(PAGE_OBJECTS)}
+        while True:
+            page = self._page(kind, query)
+            yield from map(kind.from_dict, page["items"])
+            if not page.get("next_page_token"):
+                return
+            query["page_token"] = page["next_page_token"]
+
+    def _page(self, kind: type[Object], query: dict[str, str]) -> Any:
+        response = self._http.get(list_path(kind.__name__), params=query)
+        if response.is_error:
+            raise ApiError(Problem.from_dict(response.json()))
+        return response.json()
+
+    def watch(
+        self, *kinds: type[Object], after: int = 0, timeout_s: float = float("inf"), **filters: str
+    ) -> Iterator[Change]:
+        """Yields every change after a revision, in order. Raises TimeoutError when the time is over."""
+        query = {**filters, "kinds": ",".join(kind.__name__ for kind in kinds)}
+        return changes(self._http, query, after, time.monotonic() + timeout_s)
+
+    def _states(self, awaited: T, timeout_s: float) -> Iterator[T]:
+        """The present state of an object and each later one, until it is deleted."""
+        kind, selector = type(awaited), f"metadata.name={awaited.metadata.name}"
+        page = self._page(kind, {"field_selector": selector})
+        now = [kind.from_dict(item) for item in page["items"] if item["metadata"]["uid"] == str(awaited.metadata.uid)]
+        if not now:
+            return
+        yield now[0]
+        for change in self.watch(kind, after=page["revision"], timeout_s=timeout_s, name=awaited.metadata.name):
+            if change.object.metadata.uid == awaited.metadata.uid:
+                if change.deleted:
+                    return
+                yield change.object
+
+    def wait(self, awaited: T, until: Callable[[T], bool], timeout_s: float = WAIT_S) -> T:
+        """Returns the object as soon as the condition holds. Raises Failed if it is deleted, or TimeoutError."""
+        for state in self._states(awaited, timeout_s):
+            if until(state):
+                return state
+        raise Failed(f"{_title(awaited)} was deleted")
+
+    def wait_deleted(self, awaited: Object, timeout_s: float = WAIT_S) -> None:
+        """Returns when the object is gone."""
+        for _ in self._states(awaited, timeout_s):
+            pass
+
+    def wait_phase(self, vm: Vm, phase: VmPhase, timeout_s: float = WAIT_S) -> Vm:
+        """Returns the VM in that phase. Raises Failed if the VM fails instead."""
+        # While its host is down, the phase is only the last known one.
+        vm = self.wait(
+            vm, lambda vm: vm.status.phase in (phase, "Failed") and vm.status.reason != "HostDown", timeout_s
+        )
+        if vm.status.phase != phase:
+            raise Failed(f"{_title(vm)} has failed: {vm.status.message}")
+        return vm
+
+    def finish(self, work: Work, timeout_s: float = WAIT_S) -> Work:
+        """Returns a task, migration, snapshot or backup when it has succeeded. Raises Failed if it ends otherwise."""
+        work = self.wait(work, lambda work: work.status.phase in ENDED, timeout_s)
+        outcome = work.status.outcome if isinstance(work, Migration) else work.status.phase
+        if outcome not in SUCCEEDED:
+            raise Failed(f"{_title(work)} has ended as {outcome}: {work.status.message}")
+        return work
+
+    def import_image(self, name: str, file: Path, format: ImageFormat, project: str | None = None) -> Image:
+        """Uploads a file, and creates an image of it. Without a project it is public."""
+        try:
+            with file.open("rb") as data:
+                blob = ok(upload_blob.sync(client=self.client, body=File(payload=data)))
+        except OSError as error:
+            raise DunlinError(f"cannot read {file}: {error.strerror}") from error
+        spec = ImageSpec(format_=format, sha256=blob.sha256, size_bytes=blob.size_bytes, source=file.name)
+        spec.project = project or UNSET
+        image: Image = ok(create_image.sync(client=self.client, body=ImageRequest(RequestMetadata(name=name), spec)))
+        return image
+
+
+def _title(found: Object) -> str:
+    return f"{type(found).__name__.lower()} {found.metadata.name}"

@@ -1,0 +1,46 @@
+"""Has schemathesis send generated requests to every route, and compare the responses with the description."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from dunlin import Cluster, Context
+
+CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
+LEFT_OUT = [
+    # It never ends.
+    "watch",
+    # These would end the session, or the cluster.
+    "logout",
+    "rotate_authority",
+    # With these the cluster would connect to generated addresses.
+    "add_controller",
+    "create_notifier",
+    "create_pool",
+    *(f"{verb}_{kind}" for verb in ("replace", "patch") for kind in ("notifier", "host", "pool", "cluster")),
+    "apply_documents",
+]
+
+# Nor may a host fetch a generated URL.
+verbs = ["read", "create", "update", "delete", "operate", "console", "exec", "audit"]
+role = {"kind": "Role", "metadata": {"name": "all-but-fetch"}, "spec": {"rules": [{"verbs": verbs, "any_kind": True}]}}
+binding = {"kind": "Binding", "metadata": {"name": "ada"}, "spec": {"role": "all-but-fetch", "users": ["ada"]}}
+for document in (role, binding):
+    subprocess.run(
+        [os.environ["DUNLIN"], "apply", "--force", "-f", "-"], input=json.dumps(document).encode(), check=True
+    )
+
+context = Context.load()
+token = Cluster.login(context, "ada", os.environ["PASSWORD"]).context.token
+description = json.loads((Path(__file__).parents[2] / "docs/openapi.json").read_text())
+# A log that is followed never ends.
+log = description["paths"]["/v1/vms/{name}/log"]["get"]
+log["parameters"] = [parameter for parameter in log["parameters"] if parameter["name"] != "follow"]
+Path("openapi.json").write_text(json.dumps(description))
+command = [Path(sys.executable).with_name("schemathesis"), "run", "openapi.json"]
+command += ["--url", context.endpoints[0], "--tls-verify", context.authorities]
+command += ["--header", f"Authorization: Bearer {token}", "--checks", CHECKS, "--seed", "1", "--max-examples", "10"]
+command += [option for operation in LEFT_OUT for option in ("--exclude-operation-id", operation)]
+sys.exit(subprocess.run(command).returncode)
