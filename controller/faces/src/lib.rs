@@ -20,6 +20,7 @@ pub fn router(node: &Arc<Node>) -> Router {
     let grpc = grpc::services(node).add_service(Gate::service(Arc::clone(node)));
     let grpc = grpc.prepare().into_axum_router().layer(axum::middleware::from_fn(grpc::refuse_excess));
     let router = rest::fallback(grpc.merge(rest::router(node)));
-    // Added last, so that it is in front of all of them.
-    router.layer(axum::middleware::from_fn_with_state(Arc::clone(node), front::authenticate))
+    // Added after them, so that it is in front of all of them.
+    let router = router.layer(axum::middleware::from_fn_with_state(Arc::clone(node), front::authenticate));
+    router.layer(axum::middleware::from_fn(front::discard_unread))
 }

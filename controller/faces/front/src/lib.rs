@@ -17,6 +17,7 @@ mod gate;
 mod listen;
 mod local;
 mod stamped;
+mod unread;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ use gate::Arrival;
 pub use gate::is_open;
 pub use local::{Local, LocalError};
 use stamped::Stamped;
+pub use unread::discard_unread;
 
 use dunlin_service::metrics;
 use dunlin_service::trust::Keys;
