@@ -142,15 +142,25 @@ impl<'a> Listing<'a> {
                 by_name.filter(|object| wanted.is_in_phase(object) && self.matches(object, &mut buffer));
             return (found.skip(skip).take(wanted.limit + 1).collect(), None);
         }
-        let all = self.state.objects_of(query.kind).map(|object| &**object);
-        let mut found: Vec<&Object> = all.filter(|object| self.matches(object, &mut buffer)).collect();
-        let phases = self.count_phases(&found);
-        found.retain(|object| wanted.is_in_phase(object));
-        let totals = query.totals.then_some(Totals { total: found.len() as u64, phases });
-        if let Some(last) = after.and_then(|name| self.state.object_named(query.kind, name)) {
-            found.retain(|object| wanted.sort.compare(object, last).is_gt());
-        }
-        (sorted_part(found, wanted.sort, skip, wanted.limit + 1), totals)
+        let last = after.and_then(|name| self.state.object_named(query.kind, name));
+        let names = listing::phases(query.kind);
+        let (mut total, mut counts) = (0, vec![0; names.len()]);
+        // One pass, because most of the time goes into fetching each object from memory.
+        let found = self.state.objects_of(query.kind).map(|object| &**object).filter(|object| {
+            if !self.matches(object, &mut buffer) {
+                return false;
+            }
+            listing::phase(object).into_iter().for_each(|phase| counts[phase] += 1);
+            let is_in_phase = wanted.is_in_phase(object);
+            total += u64::from(is_in_phase);
+            is_in_phase && last.is_none_or(|last| wanted.sort.compare(object, last).is_gt())
+        });
+        let first = smallest(found, wanted.sort, skip.saturating_add(wanted.limit + 1));
+        let phases = names.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect();
+        (
+            sorted_part(first, wanted.sort, skip, wanted.limit + 1),
+            query.totals.then_some(Totals { total, phases }),
+        )
     }
 
     /// Whether the caller sees the object, and it passes all filters but that for phases. The cheap ones come first.
@@ -165,13 +175,6 @@ impl<'a> Listing<'a> {
             && (wanted.fields.is_any() || wanted.fields.matches(&json(&self.shown(object))))
     }
 
-    fn count_phases(&self, objects: &[&Object]) -> BTreeMap<&'static str, u64> {
-        let names = listing::phases(self.query.kind);
-        let mut counts = vec![0; names.len()];
-        objects.iter().filter_map(|object| listing::phase(object)).for_each(|phase| counts[phase] += 1);
-        names.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect()
-    }
-
     fn shown(&self, object: &Object) -> Object {
         show(self.node, self.state, &self.grants, object)
     }
@@ -182,6 +185,21 @@ impl<'a> Listing<'a> {
             false => Listed::Part(self.wanted.projection.of(json(&self.shown(object)))),
         }
     }
+}
+
+/// At least the first `count` objects in that order, unsorted. Most others are dropped after one comparison.
+fn smallest<'a>(objects: impl Iterator<Item = &'a Object>, sort: Sort, count: usize) -> Vec<&'a Object> {
+    let (mut kept, mut bound) = (Vec::new(), None);
+    for object in objects {
+        if bound.is_none_or(|bound| sort.compare(object, bound).is_lt()) {
+            kept.push(object);
+        }
+        if kept.len() > count.saturating_mul(4) {
+            bound = Some(*kept.select_nth_unstable_by(count, |a, b| sort.compare(a, b)).1);
+            kept.truncate(count);
+        }
+    }
+    kept
 }
 
 /// The `count` objects that follow the first `skip` in that order. The others are not sorted.
@@ -200,4 +218,28 @@ fn sorted_part(mut objects: Vec<&Object>, sort: Sort, skip: usize, count: usize)
     }
     objects.sort_unstable_by(compare);
     objects
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_model::{Kind, document};
+
+    use super::*;
+
+    #[test]
+    fn a_page_is_that_part_of_the_sorted_list() {
+        let vm = |number: u64| serde_json::json!({"metadata": {"name": format!("vm-{}", number * 37 % 200)}, "spec": {"mem_mib": 64 + number % 7}});
+        let vms: Vec<Object> =
+            (0..200).map(|number| document::object(Kind::Vm, &vm(number)).unwrap()).collect();
+        for sort in ["name", "-name", "memory", "-memory"].map(|text| Sort::parse(text).unwrap()) {
+            let mut sorted: Vec<&Object> = vms.iter().collect();
+            sorted.sort_by(|a, b| sort.compare(a, b));
+            for skip in [0, 7, 195] {
+                assert_eq!(
+                    sorted_part(smallest(vms.iter(), sort, skip + 5), sort, skip, 5),
+                    sorted[skip..skip + 5]
+                );
+            }
+        }
+    }
 }
