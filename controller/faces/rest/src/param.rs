@@ -70,6 +70,11 @@ pub(super) const AFTER_REVISION: Param = query(
     "integer",
     "Return changes after this revision. The default is every change that is still available.",
 );
+pub(super) const SUMMARY: Param = query(
+    "summary",
+    "boolean",
+    "Send no objects, but at most once a second the kinds that have changed. By default this begins at the current revision.",
+);
 pub(super) const CONSOLIDATE: Param = query(
     "consolidate",
     "boolean",

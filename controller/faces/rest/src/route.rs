@@ -15,7 +15,7 @@ use super::incoming::Incoming;
 use super::param::{
     AFTER_REVISION, CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, IDEMPOTENCY_KEY,
     IF_MATCH, IF_NONE_MATCH, IMAGES, KINDS, LABEL_SELECTOR, LAST_EVENT_ID, LIMIT, NAME, PAGE_TOKEN, PHASE,
-    PROJECT, Param, SEARCH, SKIP, SORT, TIMEOUT, TOTALS, VERSION,
+    PROJECT, Param, SEARCH, SKIP, SORT, SUMMARY, TIMEOUT, TOTALS, VERSION,
 };
 use super::{Rest, Served, objects, place};
 
@@ -106,7 +106,8 @@ const LIST: &[&Param] = &[
     &PAGE_TOKEN,
     &TOTALS,
 ];
-const WATCH: &[&Param] = &[&KINDS, &NAME, &LABEL_SELECTOR, &FIELD_SELECTOR, &AFTER_REVISION, &LAST_EVENT_ID];
+const WATCH: &[&Param] =
+    &[&KINDS, &NAME, &LABEL_SELECTOR, &FIELD_SELECTOR, &AFTER_REVISION, &SUMMARY, &LAST_EVENT_ID];
 
 /// All routes.
 pub(super) fn routes() -> Vec<Route> {
