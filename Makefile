@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package image install guest
+.PHONY: help build portal portal-pictures demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -11,10 +11,18 @@ E2E_OF_RELEASE = DUNLIN_PROGRAM=$(CURDIR)/target/release/dunlin cargo test --loc
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1 \t/p' $(MAKEFILE_LIST) | expand -t 12
 
-build: install ## the program for tests and demos, target/debug/dunlin
+build: portal ## the program for tests and demos, target/debug/dunlin
 	$(BUILD)
 
-demo: install guest ## three controllers, three hosts, six real guests, on this machine; leaves them running
+portal: ## the portal, in web/dist, where a debug build reads it
+	@tests/install web
+	@npm --prefix web run --silent build
+
+portal-pictures: build ## a picture of every page in target/portal, wide and narrow, light and dark, with HOSTS=3 simulated hosts
+	@tests/install test
+	HOSTS=$(or $(HOSTS),3) tests/portal target/debug/dunlin pictures
+
+demo: portal guest ## three controllers, three hosts, six real guests, on this machine; leaves them running
 	$(BUILD)
 	tests/demo
 
@@ -51,7 +59,7 @@ test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS serve
 
 test-package: install guest ## packages, image, chart and alert rules: built, judged, installed by the manual; as root, two minutes
 	@tests/install test-package
-	$(BUILD)
+	DUNLIN_PORTAL=embed $(BUILD)
 	tests/package/run target/debug/dunlin
 
 test-clients: install ## the commands of older releases against a cluster of this one: OLD="PROGRAM..."; a minute for each
@@ -64,10 +72,11 @@ test-install: install guest ## `cargo install --git` and the main job without a 
 lint: ## formatting, clippy, dependencies
 	tests/lint
 
-bench: install guest ## the numbers of docs/PERFORMANCE.md
+bench: portal guest ## the numbers of docs/PERFORMANCE.md
 	@tests/install bench
 	cargo build --locked --profile dist
 	cargo bench --locked --profile dist --package dunlin-tests
+	tests/portal target/dist/dunlin bench
 
 chaos: install ## kill, stop and cut off controllers and agents under load for MINUTES=15, with the random faults of SEED=1, then look what is lost; as root
 	cargo build --locked --release
@@ -95,12 +104,12 @@ sim: install ## the fleet simulated, everything breaking that can: SEEDS=10000 r
 
 package: ## Debian packages in target/package; BINARY=path packs a program that is built already
 	@tests/install package
-	$(if $(BINARY),,cargo build --locked --profile dist)
+	$(if $(BINARY),,DUNLIN_PORTAL=embed cargo build --locked --profile dist)
 	charts/debian/build $(or $(BINARY),target/dist/dunlin) target/package
 
 image: ## a container image in target/image, without a container engine; BINARY=path as above
 	@tests/install package
-	$(if $(BINARY),,cargo build --locked --profile dist)
+	$(if $(BINARY),,DUNLIN_PORTAL=embed cargo build --locked --profile dist)
 	charts/image/build $(or $(BINARY),target/dist/dunlin) target/image
 
 install: ## what is missing on this machine

@@ -78,6 +78,8 @@ pub(crate) enum Noun {
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
     /// storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
+    /// Open the portal in a browser, logged in as the current context
+    Portal(dunlin_commands::verbs::portal::PortalArgs),
     /// Show which VMs, hosts or storage pools have the highest load
     Top(dunlin_commands::verbs::load::TopArgs),
     /// Manage the hosts that run VMs
@@ -189,6 +191,7 @@ impl Noun {
             Self::Cluster(verb) => boxed::cluster(session, verb),
             Self::Ca(verb) => boxed::authority(session, verb),
             Self::Host(verb) => boxed::host(session, verb),
+            Self::Portal(args) => boxed::portal(session, args),
             Self::Top(args) => boxed::top(session, args),
             Self::Doctor(args) => boxed::doctor(session, args),
             Self::Driver(verb) => boxed::driver(session, verb),

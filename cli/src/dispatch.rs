@@ -8,7 +8,7 @@ use dunlin_commands::verbs::authority::CaVerb;
 use dunlin_commands::verbs::{Surroundings, boxed, context, enrol, open, simulate};
 
 /// Runs one command.
-pub(crate) async fn run(cli: Cli, around: &Surroundings) -> Result<(), Failure> {
+pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failure> {
     let format = cli.output;
     match cli.noun {
         Noun::Context(verb) => return context::run(verb, cli.context.as_deref(), around, format).await,
@@ -20,6 +20,8 @@ pub(crate) async fn run(cli: Cli, around: &Surroundings) -> Result<(), Failure> 
         Noun::Completions { shell } => return completions(shell),
         Noun::Errors => return output::line(&dunlin_commands::errors::table()),
         Noun::Simulate(args) => return simulate::run(&args, format),
+        // Without a desktop, `xdg-open` would spend the link on a browser for terminals.
+        Noun::Portal(ref mut args) => args.no_browser |= !around.has_desktop,
         _ => {}
     }
     let session = open(&cli.endpoint, cli.context.as_deref(), around, format)?;

@@ -55,7 +55,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let endpoint = std::env::var("DUNLIN_ENDPOINT").ok();
             let token = std::env::var("DUNLIN_API_TOKEN").ok().filter(|token| !token.is_empty());
             let token = token.map(dunlin_model::Secret::new);
-            let surroundings = verbs::Surroundings { contexts, endpoint, token };
+            let has_desktop =
+                ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"].iter().any(|name| std::env::var_os(name).is_some());
+            let surroundings = verbs::Surroundings { contexts, endpoint, token, has_desktop };
             wait_for(trace::command(collector.as_deref(), dispatch::run(cli, &surroundings)))
         }
     }

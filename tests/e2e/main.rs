@@ -43,6 +43,7 @@ mod operations;
 mod pool;
 mod pool_faults;
 mod pool_room;
+mod portal;
 mod power;
 mod projects;
 mod provider;

@@ -110,6 +110,12 @@ impl Fleet {
         self
     }
 
+    /// The token that is sent with each request.
+    #[must_use]
+    pub const fn token(&self) -> Option<&Secret> {
+        self.credentials.token.as_ref()
+    }
+
     /// The same client with this correlation id: 1 to 64 of `A-Z a-z 0-9 - _ .`, which controllers write to their logs. By default each
     /// client has a random one.
     #[must_use]

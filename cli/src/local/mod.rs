@@ -64,7 +64,7 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     daemons.extend(start_agents(&plan, &dir, &fleet).await?);
     until_hosts_are_up(&fleet, usize::from(plan.hosts), &daemons).await?;
     output::remark(&format!(
-        "{} controllers and {} hosts are up; stop them with `dunlin down`",
+        "{} controllers and {} hosts are up; stop them with `dunlin down`, or see them with `dunlin portal`",
         plan.controllers, plan.hosts
     ));
     Ok(())

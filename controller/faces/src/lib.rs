@@ -1,4 +1,4 @@
-//! The protocols in which a controller is reached, on one port: gRPC, REST and the sessions of agents.
+//! The protocols in which a controller is reached, on one port: gRPC, REST, the sessions of agents, and the files of the portal.
 //!
 //! ```text
 //!  connection --> front: who calls --> grpc | rest | session --> dunlin-service
@@ -20,6 +20,7 @@ pub fn router(node: &Arc<Node>) -> Router {
     let grpc = grpc::services(node).add_service(Gate::service(Arc::clone(node)));
     let grpc = grpc.prepare().into_axum_router().layer(axum::middleware::from_fn(grpc::refuse_excess));
     let router = rest::fallback(grpc.merge(rest::router(node)));
+    let router = router.layer(axum::middleware::from_fn(dunlin_portal::serve));
     // Added after them, so that it is in front of all of them.
     let router = router.layer(axum::middleware::from_fn_with_state(Arc::clone(node), front::authenticate));
     router.layer(axum::middleware::from_fn(front::discard_unread))

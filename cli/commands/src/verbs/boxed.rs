@@ -25,6 +25,7 @@ use super::image::{self, ImageVerb};
 use super::load::{self, TopArgs};
 use super::notifier::{self, NotifierVerb};
 use super::pool::{self, PoolVerb};
+use super::portal::{self, PortalArgs};
 use super::record::{self, RecordVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use super::snapshot::{self, SnapshotVerb};
@@ -57,6 +58,7 @@ boxed! { session:
     cluster(verb: ClusterVerb) => cluster::run(session, verb);
     controller(verb: ControllerVerb) => controller::run(session, verb);
     delete(args: DeleteArgs) => apply::delete(session, &args);
+    portal(args: PortalArgs) => portal::run(session, &args);
     diff(args: DocumentArgs) => apply::diff(session, &args);
     doctor(args: DoctorArgs) => doctor::run(session, &args);
     driver(verb: DriverVerb) => driver::run(session, verb);

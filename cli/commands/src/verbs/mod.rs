@@ -42,6 +42,7 @@ mod pool_recover;
 mod pool_room;
 mod pool_schedule;
 mod pool_server;
+pub mod portal;
 mod provider;
 pub mod record;
 pub mod rights;
@@ -104,6 +105,8 @@ pub struct Surroundings {
     pub endpoint: Option<String>,
     /// Token from the environment.
     pub token: Option<Secret>,
+    /// Whether the environment names a display or a browser.
+    pub has_desktop: bool,
 }
 
 /// Connects to the controllers. The command line comes before the environment, and that before the context file.

@@ -1,0 +1,43 @@
+//! Runs the browser tests in web/tests, each against a cluster of its own.
+
+use std::process::Command;
+
+use anyhow::ensure;
+use dunlin_tests::fleet::{binary, guest_dir};
+use dunlin_tests::{Fleet, FleetOptions, pool};
+
+const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web");
+
+fn run(spec: &str, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers })?;
+    pool::share(&fleet, "nas", 2)?;
+    let status = Command::new(format!("{WEB}/node_modules/.bin/playwright"))
+        .args(["test", spec])
+        .current_dir(WEB)
+        .env("DUNLIN", binary()?)
+        .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
+        .env("CLUSTER", fleet.dir())
+        .env("GUEST", guest_dir()?)
+        .status()?;
+    ensure!(status.success(), "{spec}: {status}");
+    Ok(())
+}
+
+#[test]
+fn real_qemu_users_run_a_cluster_from_the_browser() -> anyhow::Result<()> {
+    run("main.spec.ts", 1, "qemu")
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn every_form_does_what_it_says() -> anyhow::Result<()> {
+        run("forms.spec.ts", 1, "qemu,test")
+    }
+
+    #[test]
+    fn pages_survive_faults_and_bad_input() -> anyhow::Result<()> {
+        run("faults.spec.ts", 3, "qemu,test")
+    }
+}

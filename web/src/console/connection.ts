@@ -1,0 +1,87 @@
+// Keeps a websocket to a console open: a migration, a reboot or a lost controller ends one, and the next is opened.
+
+import { api, isPassing, hasCode, messageOf, result } from "../api/client";
+import { named } from "../api/objects";
+
+const RETRY_MS = 500;
+/** After a refusal, which is not likely to pass soon and is written to the audit log. */
+const REFUSED_RETRY_MS = 10_000;
+/** Tries at the short interval, each a little later than the one before: enough for a guest to start. */
+const QUICK_TRIES = 10;
+
+export type Mode = "display" | "console";
+
+/** `Connected`, `Connecting`, or `Refused` with the reason. */
+export interface ConnectionState {
+  state: string;
+  reason?: string;
+}
+
+/** What a console offers to its toolbar. */
+export interface Controls {
+  type: (text: string) => void;
+  ctrlAltDel?: () => void;
+}
+
+export interface ViewProps {
+  name: string;
+  onState: (state: ConnectionState) => void;
+  onControls: (controls: Controls) => void;
+}
+
+/** A browser hides why a handshake has failed. The same request without an upgrade tells. */
+async function refusal(name: string, mode: Mode): Promise<unknown> {
+  const request = api.GET(`/v1/vms/{name}/${mode}`, named(name));
+  const error = await result(request).then(
+    () => undefined,
+    (thrown: unknown) => thrown,
+  );
+  const isAllowed = await request.then(
+    ({ response }) => response.status === 426,
+    () => false,
+  );
+  return isAllowed || isPassing(error) || hasCode(error, "unauthenticated") ? undefined : error;
+}
+
+/** Calls `attach` with each new socket, until the returned function is called. */
+export function keepOpen(
+  name: string,
+  mode: Mode,
+  attach: (socket: WebSocket) => void,
+  onState: ViewProps["onState"],
+): () => void {
+  let [socket, timer, failures, isClosed]: [WebSocket | undefined, number | undefined, number, boolean] = [
+    undefined,
+    undefined,
+    0,
+    false,
+  ];
+  const open = (): void => {
+    socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1/vms/${encodeURIComponent(name)}/${mode}`);
+    socket.binaryType = "arraybuffer";
+    let openedMs = Infinity;
+    socket.addEventListener("open", () => {
+      openedMs = Date.now();
+      onState({ state: "Connected" });
+    });
+    socket.addEventListener("close", () => void retry(openedMs));
+    attach(socket);
+  };
+  const retry = async (openedMs: number): Promise<void> => {
+    const error = openedMs === Infinity && !isClosed ? await refusal(name, mode) : undefined;
+    if (isClosed) return;
+    failures = Date.now() - openedMs > REFUSED_RETRY_MS ? 0 : failures + 1;
+    onState(error ? { state: "Refused", reason: messageOf(error) } : { state: "Connecting" });
+    timer = window.setTimeout(
+      open,
+      failures > QUICK_TRIES || hasCode(error, "forbidden") ? REFUSED_RETRY_MS : RETRY_MS * failures,
+    );
+  };
+  onState({ state: "Connecting" });
+  open();
+  return () => {
+    isClosed = true;
+    clearTimeout(timer);
+    socket?.close();
+  };
+}

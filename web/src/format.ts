@@ -1,0 +1,67 @@
+// Numbers, times and names as people read and type them.
+
+export const MIB = 2 ** 20;
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const TIME_UNITS: [string, number][] = [
+  ["d", 86_400],
+  ["h", 3_600],
+  ["min", 60],
+  ["s", 1],
+];
+
+const numbers = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+
+export const number = (value: number): string => numbers.format(value);
+
+export const count = (value: number, noun: string): string => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+export const percent = (part: number, whole: number): number => (whole > 0 ? Math.round((100 * part) / whole) : 0);
+
+export const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+export function bytes(value: number): string {
+  const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), UNITS.length - 1);
+  const scaled = value / 1024 ** power;
+  return `${number(scaled >= 100 ? Math.round(scaled) : scaled)} ${UNITS[power]}`;
+}
+
+export const mib = (value: number): string => bytes(value * MIB);
+
+/** A size for a form field: exact, so that saving the form changes nothing. */
+export const exactMib = (value: number): string =>
+  value > 0 && value % 1024 === 0 ? `${value / 1024} GiB` : `${value} MiB`;
+
+/** Reads `512`, `2G` or `1,5 GiB`. A number alone is in MiB, as on the command line. */
+export function parseMib(text: string): number | undefined {
+  // Three digits after a comma may be thousands, so they are refused.
+  const match = /^(\d+(?:\.\d+|,\d{1,2})?)\s*(?:([mgt])(?:i?b)?)?$/i.exec(text.normalize("NFKC").trim());
+  if (!match?.[1]) return undefined;
+  return Math.round(Number(match[1].replace(",", ".")) * 1024 ** "mgt".indexOf((match[2] ?? "m").toLowerCase()));
+}
+
+export function duration(seconds: number): string {
+  if (seconds < 1) return `${Math.round(seconds * 1000)} ms`;
+  const [unit, length] = TIME_UNITS.find(([, length]) => seconds >= length) ?? ["s", 1];
+  return `${Math.floor(seconds / length)} ${unit}`;
+}
+
+export function relativeTime(time: string, nowMs: number): string {
+  const seconds = (nowMs - Date.parse(time)) / 1000;
+  if (Math.abs(seconds) < 60) return "just now";
+  return seconds > 0 ? `${duration(seconds)} ago` : `in ${duration(-seconds)}`;
+}
+
+export const labelsText = (labels: Record<string, string> = {}): string =>
+  Object.entries(labels)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(", ");
+
+/** Quotes a word for a POSIX shell. */
+export const shellWord = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+
+/** A name for something that is made from `name` now, such as `web-20270131-1405`. */
+export function datedName(name: string): string {
+  const digits = new Date().toISOString().replace(/\D/g, "");
+  return `${name.slice(0, 46)}-${digits.slice(0, 8)}-${digits.slice(8, 14)}`;
+}

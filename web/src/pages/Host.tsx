@@ -1,0 +1,140 @@
+import type { ReactNode } from "react";
+import { useCan } from "../api/account";
+import { useLoads } from "../api/load";
+import { useObject } from "../api/objects";
+import type { Host } from "../api/types";
+import { count, mib, number, percent } from "../format";
+import { Button } from "../ui/Button";
+import { Facts, Labels, Meter, ObjectLink, Status, Time, Usage } from "../ui/display";
+import { LoadGraphs } from "../ui/LoadGraphs";
+import { Menu } from "../ui/Menu";
+import { Page, Panel, Tabs } from "../ui/Page";
+import { Loaded, Notice } from "../ui/states";
+import { yamlTab } from "../ui/yamlTab";
+import { useRoute } from "../url";
+import { Events } from "./activity/Events";
+import { TaskNotices } from "./activity/Tasks";
+import { actionsOf, drainAction } from "./hosts/actions";
+import { stateOfHost } from "./hosts/summaries";
+import { Prose } from "./overview/Attention";
+import { VmList } from "./vms/VmList";
+
+export default function HostPage(): ReactNode {
+  const { name, tab } = useRoute();
+  const [can, query] = [useCan(), useObject("Host", name)];
+  const host = query.data;
+  const drain = host && can("operate", "Host") && drainAction(host);
+  const actions = host && (
+    <>
+      {drain && (
+        <Button icon={drain.icon} onClick={drain.run}>
+          Drain
+        </Button>
+      )}
+      <Menu label="More actions" actions={actionsOf(host, can).filter((action) => !action || action.label !== "Drain")}>
+        More
+      </Menu>
+    </>
+  );
+  return (
+    <Page title={name} badge={host && <Status state={stateOfHost(host)} />} actions={actions}>
+      <Loaded query={query}>
+        {(shown) => (
+          <>
+            {[...new Set([shown.status.message, shown.status.capabilities.trouble])].map(
+              (text) =>
+                text && (
+                  <Notice key={text} tone="warning">
+                    <Prose text={text} />
+                  </Notice>
+                ),
+            )}
+            <TaskNotices about={shown} />
+            <Tabs
+              base={`/hosts/${name}`}
+              current={tab}
+              tabs={[
+                { id: "summary", label: "Summary", content: <Summary host={shown} /> },
+                { id: "vms", label: "VMs", content: <VmList host={name} /> },
+                { id: "events", label: "Events", content: <Events about={shown.metadata.uid} /> },
+                yamlTab(shown, can("update", "Host")),
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Summary({ host: { metadata, spec, status } }: { host: Host }): ReactNode {
+  const { capabilities: has, reserved } = status;
+  const { cpu_milli = 0, mem_mib = 0 } =
+    useLoads("hosts", { names: metadata.name })?.byName.get(metadata.name)?.load ?? {};
+  const facts = {
+    Address: has.address && <span className="address">{has.address}</span>,
+    Place: [spec.zone, spec.rack].filter(Boolean).join(" / "),
+    Processor: has.cpu_model,
+    Kernel: has.kernel,
+    Agent: status.agent_version,
+    Drivers: has.drivers.map(({ name, version, away }) => (
+      <div key={name}>
+        {name}: {away || version}
+      </div>
+    )),
+    Networks: Object.keys(has.networks ?? {}).join(", "),
+    Labels: metadata.labels && <Labels labels={metadata.labels} />,
+    [`${status.phase} since`]: <Time at={status.since} />,
+  };
+  return (
+    <>
+      <div className="meters tiles">
+        <Meter
+          label="VMs"
+          figure={number(reserved.vms)}
+          detail={`with ${count(reserved.cpus, "vCPU")}`}
+          value={0}
+          max={0}
+        />
+        <Meter
+          label="CPU"
+          figure={`${percent(cpu_milli, has.cpus * 1000)}%`}
+          detail={`of ${count(has.cpus, "CPU")}`}
+          value={cpu_milli}
+          max={has.cpus * 1000}
+        />
+        <Meter
+          label="Memory"
+          figure={`${percent(mem_mib, has.mem_mib)}%`}
+          detail={`${mib(reserved.mem_mib)} of ${mib(has.mem_mib)} reserved`}
+          value={mem_mib}
+          promised={reserved.mem_mib}
+          max={has.mem_mib}
+        />
+        <Meter label="Local storage" figure={mib(has.disk_free_mib)} detail="free" value={0} max={0} />
+      </div>
+      <LoadGraphs of="hosts" name={metadata.name} />
+      <div className="columns">
+        <Panel title="Details">
+          <Facts facts={facts} />
+        </Panel>
+        <Panel title="Storage pools" isFlush>
+          <ul className="rows">
+            {Object.entries(has.pools ?? {}).map(([name, { problem, total_mib, free_mib }]) => (
+              <li key={name}>
+                <span className="grow">
+                  <ObjectLink kind="Pool" name={name} />
+                </span>
+                {problem ? (
+                  <span className="bad">{problem}</span>
+                ) : (
+                  <Usage value={total_mib - free_mib} max={total_mib} text={`${mib(free_mib)} free`} />
+                )}
+              </li>
+            ))}
+          </ul>
+        </Panel>
+      </div>
+    </>
+  );
+}

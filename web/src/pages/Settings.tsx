@@ -1,0 +1,93 @@
+import { useQuery } from "@tanstack/react-query";
+import type { ReactNode } from "react";
+import { useCan } from "../api/account";
+import { api, result } from "../api/client";
+import { useObject } from "../api/objects";
+import { Status } from "../ui/display";
+import { Page, Panel, Tabs } from "../ui/Page";
+import { Loaded } from "../ui/states";
+import { Table } from "../ui/Table";
+import { yamlTab } from "../ui/yamlTab";
+import { useRoute } from "../url";
+import { Findings, useDiagnosis } from "./overview/Attention";
+import { Notifiers } from "./settings/Notifiers";
+import { Policies } from "./settings/Policies";
+
+/** That a follower is gone changes no object. */
+const CONTROLLERS_INTERVAL_MS = 10_000;
+
+export default function Settings(): ReactNode {
+  const [can, { tab }] = [useCan(), useRoute()];
+  return (
+    <Page title="Settings">
+      <Loaded query={useObject("Cluster", "")}>
+        {(cluster) => (
+          <Tabs
+            base="/settings"
+            current={tab}
+            tabs={[
+              {
+                id: "cluster",
+                label: "Cluster",
+                content: (
+                  <div className="columns top">
+                    <Policies cluster={cluster} />
+                    <Controllers />
+                  </div>
+                ),
+              },
+              { id: "health", label: "Health", content: <Health /> },
+              can("read", "Notifier") && { id: "notifications", label: "Notifications", content: <Notifiers /> },
+              yamlTab(cluster, can("update", "Cluster")),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Controllers(): ReactNode {
+  const query = useQuery({
+    queryKey: ["controllers"],
+    queryFn: () => result(api.GET("/v1/controllers")),
+    meta: { kinds: ["Cluster"] },
+    refetchInterval: CONTROLLERS_INTERVAL_MS,
+  });
+  return (
+    <Panel title="Controllers" isFlush>
+      <Loaded query={query}>
+        {({ controllers, leader }) => (
+          <Table
+            label="Controllers"
+            rows={controllers}
+            keyOf={({ id }) => String(id)}
+            columns={[
+              { title: "Controller", cell: ({ id }) => <b>{id}</b> },
+              { title: "State", cell: ({ answers }) => <Status state={answers ? "Up" : "Down"} /> },
+              { title: "Role", cell: ({ id, votes }) => (id === leader ? "leader" : votes ? "follower" : "learner") },
+              {
+                title: "Address",
+                cell: ({ api_endpoint }) => <span className="address">{api_endpoint.replace("https://", "")}</span>,
+              },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Panel>
+  );
+}
+
+function Health(): ReactNode {
+  return (
+    <Panel title="Checks" isFlush>
+      <Loaded query={useDiagnosis()}>
+        {({ findings }) => (
+          <ul className="rows">
+            <Findings findings={findings} />
+          </ul>
+        )}
+      </Loaded>
+    </Panel>
+  );
+}

@@ -1,0 +1,173 @@
+// Roles, and the bindings that give them to users.
+
+import { Link2, Pencil, ShieldCheck } from "lucide-react";
+import type { ReactNode } from "react";
+import { ANYWHERE, useCan, useProjects } from "../../api/account";
+import { create, patch } from "../../api/objects";
+import type { Kind, Schema, Verb } from "../../api/types";
+import { AddButton } from "../../ui/AddButton";
+import { deletion } from "../../ui/confirm";
+import { openDialog } from "../../ui/Dialog";
+import { Tags } from "../../ui/display";
+import { FormDialog, Input, Select, type Option } from "../../ui/Form";
+import type { Actions } from "../../ui/Menu";
+import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
+import { Empty } from "../../ui/states";
+import type { Values } from "../../ui/values";
+import { useNames } from "../choices";
+import { groupsOf } from "./Users";
+
+type Role = Schema["Role"];
+
+const CRUD: Verb[] = ["read", "create", "update", "delete"];
+
+/** The verbs that mean something for each kind. Rules for VMs, hosts and images also apply to what belongs to those. */
+const VERBS: [Kind, Verb[]][] = [
+  ["Vm", [...CRUD, "operate", "console", "exec"]],
+  ["Image", CRUD],
+  ["Host", [...CRUD, "operate", "fetch"]],
+  ["Project", CRUD],
+  ["User", CRUD],
+  ["Role", CRUD],
+  ["Binding", CRUD],
+  ["ApiToken", ["read", "create", "delete"]],
+  ["Notifier", CRUD],
+  ["Cluster", ["read", "update", "audit"]],
+  ["Task", ["read"]],
+  ["Migration", ["read"]],
+  ["Event", ["read"]],
+];
+
+const hasBox = (kind: Kind, verb: Verb): boolean => VERBS.some(([own, verbs]) => own === kind && verbs.includes(verb));
+
+/** Saving the form would drop what it has no box for. */
+const fitsForm = ({ spec: { rules = [] } }: Role): boolean =>
+  rules.every(
+    ({ any_kind, kinds = [], verbs }) => !any_kind && kinds.every((kind) => verbs.every((verb) => hasBox(kind, verb))),
+  );
+
+function RoleForm({ role }: { role?: Role }): ReactNode {
+  const allows = (kind: Kind, verb: Verb): boolean =>
+    !!role?.spec.rules?.some(({ kinds, verbs }) => kinds?.includes(kind) && verbs.includes(verb));
+  const save = async (values: Values): Promise<string> => {
+    const rules = VERBS.map(([kind]) => ({ kinds: [kind], verbs: values.all(kind) as Verb[] })).filter(
+      ({ verbs }) => verbs.length > 0,
+    );
+    const name = role?.metadata.name ?? values.text("name");
+    await (role ? patch("Role", name, { spec: { rules } }) : create("Role", { metadata: { name }, spec: { rules } }));
+    return `Saved role ${name}`;
+  };
+  return (
+    <FormDialog
+      title={role ? `Edit ${role.metadata.name}` : "Create a role"}
+      submit={role ? "Save" : "Create role"}
+      onSubmit={save}
+    >
+      {!role && <Input name="name" label="Name" required />}
+      {VERBS.map(([kind, verbs]) => (
+        <fieldset key={kind} className="verbs">
+          <legend>{kind}</legend>
+          <div>
+            {verbs.map((verb) => (
+              <label key={verb}>
+                <input type="checkbox" name={kind} value={verb} defaultChecked={allows(kind, verb)} />
+                {verb}
+              </label>
+            ))}
+          </div>
+        </fieldset>
+      ))}
+    </FormDialog>
+  );
+}
+
+export function Roles(): ReactNode {
+  const can = useCan();
+  const tools = can("create", "Role") && <AddButton dialog={<RoleForm />}>Create role</AddButton>;
+  const actionsOf = (role: Role): Actions =>
+    role.status.built_in
+      ? []
+      : [
+          can("update", "Role") && {
+            label: "Edit",
+            icon: Pencil,
+            obstacle: fitsForm(role) ? undefined : "needs the command line",
+            run: () => openDialog(<RoleForm role={role} />),
+          },
+          can("delete", "Role") && deletion(role, "Its rules are lost. A role that a binding names is not deleted."),
+        ];
+  const rules = ({ spec }: Role): ReactNode =>
+    spec.rules?.map(({ verbs, kinds, any_kind }, index) => (
+      <div key={index}>
+        {verbs.join(", ")} <span className="muted">on {any_kind ? "everything" : kinds?.join(", ")}</span>
+      </div>
+    ));
+  return (
+    <ObjectList
+      noun="roles"
+      listing={useListing("Role")}
+      tools={tools}
+      empty={<Empty icon={ShieldCheck} title="No roles" action={tools} />}
+      columns={[
+        NAME,
+        { title: "Origin", cell: ({ status }) => (status.built_in ? "built in" : "custom") },
+        { title: "Allows", look: "text", cell: rules },
+        menuColumn(actionsOf),
+      ]}
+    />
+  );
+}
+
+function NewBinding(): ReactNode {
+  const scopes: Option[] = [
+    ...useProjects("create", "Binding"),
+    ...(useCan()("create", "Binding") ? [["", "The whole cluster"] as const] : []),
+  ];
+  const save = async (values: Values): Promise<string> => {
+    const spec = {
+      role: values.text("role"),
+      users: values.list("users"),
+      groups: groupsOf(values),
+      project: values.optional("project"),
+    };
+    await create("Binding", { metadata: { name: values.text("name") }, spec });
+    return `Granted role ${spec.role}`;
+  };
+  return (
+    <FormDialog title="Grant a role" submit="Grant" onSubmit={save}>
+      <Input name="name" label="Name of the binding" required />
+      <Select name="role" label="Role" options={[["", "Choose a role"], ...useNames("Role")]} required />
+      <Select name="project" label="In project" options={scopes} />
+      <Input name="users" label="To users" hint="Separated by commas." />
+      <Input name="groups" label="To groups" />
+    </FormDialog>
+  );
+}
+
+export function Bindings(): ReactNode {
+  const can = useCan();
+  const tools = can("create", "Binding", ANYWHERE) && <AddButton dialog={<NewBinding />}>Grant role</AddButton>;
+  return (
+    <ObjectList
+      noun="bindings"
+      listing={useListing("Binding")}
+      tools={tools}
+      empty={
+        <Empty icon={Link2} title="No bindings yet" action={tools}>
+          A binding gives a role to users or groups, in one project or in the whole cluster.
+        </Empty>
+      }
+      columns={[
+        NAME,
+        { title: "Role", cell: ({ spec }) => spec.role },
+        { title: "Where", cell: ({ spec }) => spec.project ?? "whole cluster" },
+        { title: "Users", cell: ({ spec }) => <Tags items={spec.users ?? []} /> },
+        { title: "Groups", cell: ({ spec }) => <Tags items={spec.groups ?? []} /> },
+        menuColumn((binding: Schema["Binding"]) => [
+          can("delete", "Binding", binding.spec.project) &&
+            deletion(binding, `Its users and groups lose the role ${binding.spec.role} at once.`),
+        ]),
+      ]}
+    />
+  );
+}

@@ -1,0 +1,110 @@
+import { ListChecks } from "lucide-react";
+import type { ReactNode } from "react";
+import { ANYWHERE, currentProject, useCan } from "../../api/account";
+import { api, result } from "../../api/client";
+import { named, useList } from "../../api/objects";
+import type { AnyObject, Schema } from "../../api/types";
+import { capitalized } from "../../format";
+import { useStore } from "../../store";
+import { Button } from "../../ui/Button";
+import { None, ObjectLink, Status, Time, Usage } from "../../ui/display";
+import { ObjectList, useListing } from "../../ui/ObjectList";
+import { Empty, Notice } from "../../ui/states";
+import { perform } from "../../ui/Toasts";
+
+/** How long the page of an object shows that its last task has failed. */
+const FAILURE_SHOWN_MS = 600_000;
+/** Tasks that the page of an object looks at. */
+const RECENT = 5;
+
+type Task = Schema["Task"];
+
+const isActive = ({ status }: Task): boolean => ["Queued", "Running"].includes(status.phase);
+
+const titleOf = ({ spec: { act } }: Task): string =>
+  capitalized((typeof act === "string" ? act : Object.keys(act).join()).replaceAll("_", " "));
+
+/** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
+function Cancel({ task }: { task: Task }): ReactNode {
+  const [can, { kind, name }] = [useCan(), task.spec];
+  const isAllowed =
+    kind === "Vm" || kind === "Host"
+      ? can("operate", kind, ANYWHERE)
+      : can("update", kind === "Pool" ? kind : "Vm", ANYWHERE);
+  const cancel = (): void =>
+    perform(result(api.POST("/v1/tasks/{name}/cancel", named(task.metadata.uid))), "Cancelling the task");
+  return (
+    isActive(task) &&
+    isAllowed && (
+      <Button aria-label={`Cancel: ${titleOf(task)} ${name}`} disabled={task.status.cancel} onClick={cancel}>
+        Cancel
+      </Button>
+    )
+  );
+}
+
+export function TaskNotices({
+  about: {
+    metadata: { uid },
+  },
+}: {
+  about: AnyObject;
+}): ReactNode {
+  const query = useList(
+    "Task",
+    { field_selector: `spec.uid=${uid}`, sort: "-created", limit: RECENT },
+    useCan()("read", "Task", ANYWHERE),
+  );
+  const tasks = query.data?.items.filter(({ spec }) => spec.uid === uid) ?? [];
+  const [last] = tasks;
+  const hasFailed =
+    last?.status.phase === "Failed" && query.dataUpdatedAt - Date.parse(last.status.ended ?? "") < FAILURE_SHOWN_MS;
+  return (
+    <>
+      {hasFailed && (
+        <Notice tone="bad">
+          <b>{titleOf(last)} failed.</b> {capitalized(last.status.message ?? "")}
+        </Notice>
+      )}
+      {tasks.filter(isActive).map((task) => (
+        <div key={task.metadata.uid} className="panel progress">
+          <Status state={titleOf(task)} />
+          <Usage value={task.status.progress_percent} max={100} isProgress />
+          <span className="muted grow">{task.status.message}</span>
+          <Cancel task={task} />
+        </div>
+      ))}
+    </>
+  );
+}
+
+export function Tasks(): ReactNode {
+  return (
+    <ObjectList
+      noun="tasks"
+      listing={useListing("Task", { project: useStore(currentProject), sort: "-created" })}
+      empty={
+        <Empty icon={ListChecks} title="No tasks">
+          Drains, clones, backups and whatever else takes time appear here.
+        </Empty>
+      }
+      columns={[
+        { title: "Task", cell: (task) => <b>{titleOf(task)}</b> },
+        { title: "Object", cell: ({ spec }) => <ObjectLink kind={spec.kind} name={spec.name} /> },
+        {
+          title: "State",
+          sort: "phase",
+          cell: ({ status }) =>
+            status.phase === "Running" ? (
+              <Usage value={status.progress_percent} max={100} isProgress />
+            ) : (
+              <Status state={status.phase} />
+            ),
+        },
+        { title: "Started", sort: "created", cell: ({ metadata }) => <Time at={metadata.created} /> },
+        { title: "Message", look: "text", cell: ({ status }) => status.message || <None /> },
+        { title: "Actions", look: "end", cell: (task) => <Cancel task={task} /> },
+      ]}
+    />
+  );
+}

@@ -1,0 +1,98 @@
+// Turns the form for a new VM into a request, and into the command that does the same.
+
+import type { Schema, VmSpec } from "../../api/types";
+import { shellWord } from "../../format";
+import { InputError, type Values } from "../../ui/values";
+import { NO_NETWORK, nicsOf, PRIVATE } from "./network";
+
+export type Source = "image" | "iso" | "template";
+
+export interface Draft {
+  request: Schema["VmRequest"];
+  command: string;
+}
+
+/** Fields of the spec, and the flags of `dunlin vm create` that set them. */
+type Part = [Partial<VmSpec>, ...string[]];
+
+const flag = (name: string, value: string | number): string => `--${name} ${shellWord(String(value))}`;
+
+function storage(source: Source, values: Values, templates: Schema["Template"][]): Part {
+  const [name, pool, size_mib] = [values.text("source"), values.optional("pool"), values.mib("size")];
+  if (!name) throw new InputError("source", "choose what to make the VM from");
+  if (source === "template")
+    return [
+      templates.find(({ metadata }) => metadata.name === name)?.spec.versions.at(-1)?.vm ?? {},
+      flag("template", name),
+    ];
+  const inPool = pool ? `,pool=${pool}` : "";
+  if (source === "image") {
+    const disk = { name: "vda", source: { image: name }, format: "qcow2", size_mib, pool } as const;
+    return [
+      { disks: [disk] },
+      flag("disk", `image=${name},format=qcow2${size_mib ? `,size=${size_mib}` : ""}${inPool}`),
+    ];
+  }
+  if (!size_mib) throw new InputError("size", "enter the size of the disk to install on");
+  // The firmware tries the disk first: while that is blank the installer starts, and afterwards the installed system.
+  const disk = { name: "vda", source: { empty_mib: size_mib }, format: "qcow2", pool } as const;
+  return [
+    { disks: [disk], cdroms: [{ name: "cd0", medium: { image: name } }] },
+    flag("disk", `empty=${size_mib},format=qcow2${inPool}`),
+    flag("cd", `cd0=image:${name}`),
+  ];
+}
+
+function cloudInit(values: Values): Part | false {
+  const keys = values
+    .raw("keys")
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
+  if (keys.length === 0) return !!values.text("user_data") && userData(values.raw("user_data"));
+  if (values.text("user_data")) throw new InputError("keys", "put the keys into the user data, or leave that empty");
+  if (values.raw("keys").includes("PRIVATE KEY"))
+    throw new InputError("keys", "this is a private key; paste the public one, from the file that ends in .pub");
+  if (!keys.every((key) => /(^|\s)(ssh|ecdsa|sk)-\S+\s+AAAA/.test(key)))
+    throw new InputError("keys", "paste one public key on each line, such as ssh-ed25519 AAAA…");
+  return userData(`#cloud-config\nssh_authorized_keys: ${JSON.stringify(keys)}\n`);
+}
+
+const userData = (user_data: string): Part => [
+  { cloud_init: { user_data } },
+  `--user-data <(printf %s ${shellWord(user_data)})`,
+];
+
+function devices(values: Values): (Part | false)[] {
+  const [network, driver] = [values.text("network"), values.text("driver") as Schema["DriverName"]];
+  return [
+    network !== NO_NETWORK && [
+      { nics: nicsOf(network) },
+      flag("nic", network === PRIVATE ? "user" : `network=${network}`),
+    ],
+    driver !== "qemu" && [{ driver }, flag("driver", driver)],
+    values.flag("vnc") && [{ vnc: {} }, "--vnc auto"],
+    values.flag("guest_agent") && [{ guest_agent: {} }, "--guest-agent"],
+    values.flag("uefi") && [{ uefi: {} }, "--uefi"],
+    values.flag("tpm") && [{ tpm: true }, "--tpm"],
+  ];
+}
+
+export function draftOf(source: Source, values: Values, templates: Schema["Template"][]): Draft {
+  const [name, project, labels] = [values.text("name") || "new-vm", values.text("project"), values.labels("labels")];
+  const [cpus, mem_mib] = [values.integer("cpus") ?? 1, values.mib("mem_mib") ?? 512];
+  const all: (Part | false)[] = [
+    storage(source, values, templates),
+    [{ cpus, mem_mib }, flag("cpus", cpus), flag("mem-mib", mem_mib)],
+    project !== "default" && [{ project }, flag("project", project)],
+    ...(source === "template" ? [] : devices(values)),
+    cloudInit(values),
+    values.flag("ha") && [{ ha: {} }, "--ha"],
+    [{}, ...Object.entries(labels).map((pair) => flag("label", pair.join("=")))],
+    values.flag("start") ? [{ power: "running" }, "--start"] : [{ power: "stopped" }],
+  ];
+  const parts = all.filter((part) => !!part);
+  const spec = parts.reduce<VmSpec>((whole, [fields]) => ({ ...whole, ...fields }), { mem_mib });
+  const command = [`dunlin vm create ${shellWord(name)}`, ...parts.flatMap(([, ...flags]) => flags)].join(" \\\n  ");
+  return { request: { metadata: { name, labels }, spec }, command };
+}

@@ -1,0 +1,78 @@
+// The menu of a host.
+
+import { Ban, CircleCheck, LogOut, Pencil, PowerOff } from "lucide-react";
+import type { ReactNode } from "react";
+import type { Can } from "../../api/account";
+import { labelsPatch, patch, startTask } from "../../api/objects";
+import type { Host } from "../../api/types";
+import { count, labelsText } from "../../format";
+import { confirm, deletion } from "../../ui/confirm";
+import { openDialog } from "../../ui/Dialog";
+import { FormDialog, Input, Row } from "../../ui/Form";
+import type { Action, Actions } from "../../ui/Menu";
+import { perform } from "../../ui/Toasts";
+import type { Values } from "../../ui/values";
+import { Drain } from "./Drain";
+
+function Edit({ host: { metadata, spec } }: { host: Host }): ReactNode {
+  const save = async (values: Values): Promise<string> => {
+    const place = { zone: values.optional("zone") ?? null, rack: values.optional("rack") ?? null };
+    await patch("Host", metadata.name, {
+      metadata: { labels: labelsPatch(metadata.labels, values.labels("labels")) },
+      spec: place,
+    });
+    return `Changed ${metadata.name}`;
+  };
+  return (
+    <FormDialog title={`Edit ${metadata.name}`} submit="Save" onSubmit={save}>
+      <Row>
+        <Input name="zone" label="Zone" defaultValue={spec.zone ?? ""} />
+        <Input name="rack" label="Rack" defaultValue={spec.rack ?? ""} />
+      </Row>
+      <Input name="labels" label="Labels" placeholder="disk=ssd" defaultValue={labelsText(metadata.labels)} />
+    </FormDialog>
+  );
+}
+
+export const drainAction = ({ metadata: { name } }: Host): Action => ({
+  label: "Drain",
+  icon: LogOut,
+  run: () => openDialog(<Drain host={name} />),
+});
+
+function cordonAction({ metadata: { name }, spec: { cordoned } }: Host): Action {
+  const run = (): void =>
+    perform(
+      patch("Host", name, { spec: { cordoned: !cordoned } }),
+      cordoned ? `${name} takes VMs again` : `${name} takes no new VMs`,
+    );
+  return cordoned ? { label: "Uncordon", icon: CircleCheck, run } : { label: "Cordon", icon: Ban, run };
+}
+
+function confirmOffAction({ metadata: { name } }: Host): Action {
+  const consequence =
+    "Its VMs on shared storage start on other hosts. If the host still runs them, their disks are destroyed. Check that it has no power.";
+  const run = (): void =>
+    confirm({
+      title: `Is ${name} switched off?`,
+      submit: "It is off",
+      consequence,
+      run: () => startTask("Host", name, "confirm_off"),
+    });
+  return { label: "Confirm that it is off", icon: PowerOff, run };
+}
+
+export function actionsOf(host: Host, can: Can): Actions {
+  const { vms } = host.status.reserved;
+  const removal = deletion(
+    host,
+    "The host leaves the cluster, and its certificate is revoked. It needs a new token to join again.",
+  );
+  return [
+    can("operate", "Host") && drainAction(host),
+    can("update", "Host") && cordonAction(host),
+    can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<Edit host={host} />) },
+    can("delete", "Host") && host.status.phase === "Down" && confirmOffAction(host),
+    can("delete", "Host") && { ...removal, obstacle: vms > 0 ? `has ${count(vms, "VM")}` : undefined },
+  ];
+}

@@ -1,0 +1,104 @@
+// How the cluster places and moves VMs.
+
+import { Pencil } from "lucide-react";
+import type { ReactNode } from "react";
+import { useCan } from "../../api/account";
+import { patch } from "../../api/objects";
+import type { Schema } from "../../api/types";
+import { exactMib, mib } from "../../format";
+import { Button } from "../../ui/Button";
+import { openDialog } from "../../ui/Dialog";
+import { Facts } from "../../ui/display";
+import { FormDialog, Input, Row, Select } from "../../ui/Form";
+import { Panel } from "../../ui/Page";
+import type { Values } from "../../ui/values";
+
+const PLACEMENTS = {
+  spread: "Spread VMs over all hosts",
+  pack: "Pack VMs on few hosts",
+  power_saving: "Empty hosts to save power",
+};
+const MODES = { off: "Off", recommend: "Recommends moves", auto: "Moves VMs by itself" };
+
+function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
+  const save = async (values: Values): Promise<string> => {
+    const numbers = [
+      "cpu_overcommit_percent",
+      "mem_overcommit_percent",
+      "migrations_per_host",
+      "migrations_per_fleet",
+    ].map((name) => [name, values.integer(name)] as const);
+    const others = {
+      placement: values.text("placement"),
+      host_reserve_mib: values.mib("host_reserve_mib"),
+      balance: { mode: values.text("mode") },
+    };
+    await patch("Cluster", "", { spec: { ...Object.fromEntries(numbers), ...others } });
+    return "Changed the settings";
+  };
+  return (
+    <FormDialog title="Placement and balancing" submit="Save" onSubmit={save}>
+      <Select name="placement" label="Placement" options={Object.entries(PLACEMENTS)} defaultValue={spec.placement} />
+      <Select name="mode" label="Balancer" options={Object.entries(MODES)} defaultValue={spec.balance?.mode} />
+      <Row>
+        <Input
+          name="cpu_overcommit_percent"
+          label="vCPUs, in % of a host's CPUs"
+          inputMode="numeric"
+          defaultValue={spec.cpu_overcommit_percent}
+          required
+        />
+        <Input
+          name="mem_overcommit_percent"
+          label="Memory, in % of a host's"
+          inputMode="numeric"
+          defaultValue={spec.mem_overcommit_percent}
+          required
+        />
+      </Row>
+      <Input
+        name="host_reserve_mib"
+        label="Memory that each host keeps for itself"
+        defaultValue={exactMib(spec.host_reserve_mib ?? 0)}
+        required
+      />
+      <Row>
+        <Input
+          name="migrations_per_host"
+          label="Migrations at once per host"
+          inputMode="numeric"
+          defaultValue={spec.migrations_per_host}
+          required
+        />
+        <Input
+          name="migrations_per_fleet"
+          label="In the whole cluster"
+          inputMode="numeric"
+          defaultValue={spec.migrations_per_fleet}
+          required
+        />
+      </Row>
+    </FormDialog>
+  );
+}
+
+export function Policies({ cluster: { spec, status } }: { cluster: Schema["Cluster"] }): ReactNode {
+  const edit = useCan()("update", "Cluster") && (
+    <Button icon={Pencil} onClick={() => openDialog(<Edit spec={spec} />)}>
+      Edit
+    </Button>
+  );
+  const facts = {
+    Placement: PLACEMENTS[spec.placement ?? "spread"],
+    Balancer: MODES[spec.balance?.mode ?? "off"],
+    Overcommit: `${spec.cpu_overcommit_percent}% of CPUs, ${spec.mem_overcommit_percent}% of memory`,
+    "Host reserve": mib(spec.host_reserve_mib ?? 0),
+    "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in all`,
+    "Feature level": status.level,
+  };
+  return (
+    <Panel title="Placement and balancing" actions={edit}>
+      <Facts facts={facts} />
+    </Panel>
+  );
+}

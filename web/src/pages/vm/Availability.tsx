@@ -1,0 +1,86 @@
+// Whether a VM is restarted when its host fails, and how soon.
+
+import { useQuery } from "@tanstack/react-query";
+import type { ReactNode } from "react";
+import { useCan } from "../../api/account";
+import { api, result } from "../../api/client";
+import { named, patch } from "../../api/objects";
+import type { Vm } from "../../api/types";
+import { Button } from "../../ui/Button";
+import { openDialog } from "../../ui/Dialog";
+import { Status } from "../../ui/display";
+import { Checkbox, FormDialog, Input } from "../../ui/Form";
+import { Panel } from "../../ui/Page";
+import type { Values } from "../../ui/values";
+import { projectOf } from "../vms/facts";
+import { Sentences } from "./Placement";
+
+function Settings({
+  vm: {
+    metadata: { name },
+    spec,
+  },
+}: {
+  vm: Vm;
+}): ReactNode {
+  const save = async (values: Values): Promise<string> => {
+    await patch("Vm", name, {
+      spec: { ha: values.flag("ha") ? { priority: values.integer("priority"), after: values.list("after") } : null },
+    });
+    return `Changed ${name}`;
+  };
+  return (
+    <FormDialog title={`High availability of ${name}`} submit="Save" onSubmit={save}>
+      <Checkbox
+        name="ha"
+        paths="none"
+        label="Restart on another host when its own fails"
+        hint="All disks have to be in shared storage."
+        defaultChecked={!!spec.ha}
+      />
+      <Input
+        name="priority"
+        label="Priority"
+        hint="0 to 100. Higher ones are restarted first."
+        inputMode="numeric"
+        defaultValue={spec.ha?.priority ?? 50}
+      />
+      <Input
+        name="after"
+        label="Start after"
+        hint="VMs that have to run first."
+        defaultValue={spec.ha?.after?.join(", ")}
+      />
+    </FormDialog>
+  );
+}
+
+export function Availability({ vm }: { vm: Vm }): ReactNode {
+  const [{ name }, { ha }] = [vm.metadata, vm.spec];
+  const { data } = useQuery({
+    queryKey: ["forecast", name, vm.status.phase, ha],
+    queryFn: () => result(api.GET("/v1/vms/{name}/forecast", named(name))),
+    meta: { kinds: ["Vm", "Host", "Pool"], costly: true },
+    enabled: !!ha,
+  });
+  const forecast = data?.vms[0];
+  const [state, verdict] = !ha
+    ? ["Disabled", "Off. If its host fails, this VM stays down."]
+    : forecast?.bound_s
+      ? ["Fine", `If its host fails, it runs again within ${forecast.bound_s} s.`]
+      : ["Warning", "On, but not protected now."];
+  const change = useCan()("update", "Vm", projectOf(vm)) && (
+    <Button aria-label="Change high availability" onClick={() => openDialog(<Settings vm={vm} />)}>
+      Change
+    </Button>
+  );
+  return (
+    <Panel title="High availability" actions={change}>
+      <p className="verdict">
+        <Status state={state} isIconOnly />
+        {verdict}
+      </p>
+      {ha && <Sentences items={[...(forecast ? [forecast.why] : []), ...(data?.notes ?? [])]} />}
+    </Panel>
+  );
+}

@@ -1,0 +1,216 @@
+// The devices of a VM, and the forms that change them.
+
+import { Disc3, Eject, HardDrive, Maximize2, MoveRight, Network, Pencil, Plus, Trash2 } from "lucide-react";
+import type { ReactNode } from "react";
+import { useCan } from "../../api/account";
+import { startTask, useAll } from "../../api/objects";
+import type { Schema, Vm } from "../../api/types";
+import { bytes, mib } from "../../format";
+import { Button } from "../../ui/Button";
+import { confirm } from "../../ui/confirm";
+import { openDialog } from "../../ui/Dialog";
+import { Facts, None } from "../../ui/display";
+import { Menu, type Actions } from "../../ui/Menu";
+import { Panel } from "../../ui/Page";
+import { Empty } from "../../ui/states";
+import { Table, type Column } from "../../ui/Table";
+import { perform } from "../../ui/Toasts";
+import { isOwned, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
+import { AddDisk, AddNic, changeSpec, EditMachine, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
+
+interface Props {
+  vm: Vm;
+  mayEdit: boolean;
+}
+
+const add = (label: string, dialog: ReactNode): ReactNode => (
+  <Button icon={Plus} onClick={() => openDialog(dialog)}>
+    {label}
+  </Button>
+);
+
+const menu = <T,>(nameOf: (row: T) => string, actionsOf: (row: T) => Actions): Column<T> => ({
+  title: "Actions",
+  look: "end",
+  cell: (row) => <Menu label={`Actions for ${nameOf(row)}`} actions={actionsOf(row)} />,
+});
+
+export function Hardware({ vm }: { vm: Vm }): ReactNode {
+  const [props, { spec }] = [{ vm, mayEdit: useCan()("update", "Vm", projectOf(vm)) }, vm];
+  const facts = {
+    vCPUs: spec.cpus,
+    Memory: mib(spec.mem_mib),
+    Machine: `${spec.machine}, ${spec.arch}, by ${spec.driver}`,
+    Firmware: `${spec.uefi ? "UEFI" : "BIOS"}${spec.tpm ? " with a TPM" : ""}`,
+    "Boots from": typeof spec.boot === "object" ? "a kernel" : spec.boot === "cdrom" ? "CD-ROM" : "disk",
+    Display: spec.vnc ? "yes" : "no",
+    "Guest agent": spec.guest_agent ? "yes" : "no",
+  };
+  return (
+    <>
+      <Panel
+        title="Machine"
+        actions={
+          props.mayEdit && (
+            <Button icon={Pencil} onClick={() => openDialog(<EditMachine vm={vm} />)}>
+              Edit
+            </Button>
+          )
+        }
+      >
+        <Facts facts={facts} />
+      </Panel>
+      <Disks {...props} />
+      <KeptDisks {...props} />
+      <div className="columns">
+        <Nics {...props} />
+        <Drives {...props} />
+      </div>
+    </>
+  );
+}
+
+function Disks({ vm, mayEdit }: Props): ReactNode {
+  const disks = vm.spec.disks ?? [];
+  const detach = ({ name }: Schema["Disk"]): void =>
+    confirm({
+      title: `Detach disk ${name}?`,
+      submit: "Detach",
+      consequence: "The guest loses the disk. Its data are kept until you discard them.",
+      run: () => changeSpec(vm, (spec) => ({ disks: spec.disks?.filter((disk) => disk.name !== name) })),
+    });
+  const actionsOf = (disk: Schema["Disk"]): Actions => [
+    isOwned(disk) && { label: "Grow", icon: Maximize2, run: () => openDialog(<GrowDisk vm={vm} disk={disk} />) },
+    isOwned(disk) && {
+      label: "Move to a pool",
+      icon: MoveRight,
+      run: () => openDialog(<MoveDisk vm={vm} disk={disk} />),
+    },
+    { label: "Detach", icon: Eject, run: () => detach(disk) },
+  ];
+  const images = useAll("Image").data ?? [];
+  const size = (disk: Schema["Disk"]): ReactNode => {
+    const image = images.find(({ metadata }) => "image" in disk.source && metadata.name === disk.source.image);
+    const value = sizeMibOf(vm, disk);
+    return value ? mib(value) : image ? bytes(image.status.disk_bytes ?? image.spec.size_bytes) : <None />;
+  };
+  return (
+    <Panel title="Disks" actions={mayEdit && add("Add disk", <AddDisk vm={vm} />)} isFlush>
+      {disks.length === 0 ? (
+        <Empty icon={HardDrive} title="No disks" />
+      ) : (
+        <Table
+          label="Disks"
+          rows={disks}
+          keyOf={({ name }) => name}
+          columns={[
+            { title: "Name", cell: ({ name }) => <b>{name}</b> },
+            { title: "Size", cell: size },
+            { title: "Made from", cell: sourceOf },
+            { title: "Storage", cell: ({ pool, linked }) => `${pool ?? "on its host"}${linked ? ", linked" : ""}` },
+            { title: "Bus", look: "minor", cell: ({ bus }) => bus },
+            mayEdit && menu(({ name }) => name, actionsOf),
+          ]}
+        />
+      )}
+    </Panel>
+  );
+}
+
+function KeptDisks({ vm, mayEdit }: Props): ReactNode {
+  const kept = Object.entries({ ...vm.status.kept_disks, ...vm.status.kept_in_pools });
+  const discard = (disk: string, size: string): void =>
+    confirm({
+      title: `Discard disk ${disk}?`,
+      submit: "Discard",
+      consequence: `All data on this disk of ${size} are lost for good.`,
+      run: () => startTask("Vm", vm.metadata.name, { discard_disk: { disk } }),
+    });
+  if (kept.length === 0) return null;
+  return (
+    <Panel title="Detached disks" isFlush>
+      <ul className="rows">
+        {kept.map(([name, { size_mib }]) => (
+          <li key={name}>
+            <span className="grow">
+              <b>{name}</b> {mib(size_mib)}
+            </span>
+            {mayEdit && (
+              <Button icon={Trash2} onClick={() => discard(name, mib(size_mib))}>
+                Discard
+              </Button>
+            )}
+          </li>
+        ))}
+      </ul>
+    </Panel>
+  );
+}
+
+const networkOf = ({ network = "user" }: Schema["Nic"]): string =>
+  typeof network === "string" ? "private, with NAT" : "tap" in network ? `tap ${network.tap}` : network.network;
+
+function Nics({ vm, mayEdit }: Props): ReactNode {
+  const nics = vm.spec.nics ?? [];
+  const remove = ({ mac }: Schema["Nic"]): void =>
+    confirm({
+      title: `Remove the card ${mac}?`,
+      submit: "Remove",
+      consequence: "The guest loses its connections through this card.",
+      run: () => changeSpec(vm, (spec) => ({ nics: spec.nics?.filter((nic) => nic.mac !== mac) })),
+    });
+  return (
+    <Panel title="Network cards" actions={mayEdit && add("Add card", <AddNic vm={vm} />)} isFlush>
+      {nics.length === 0 ? (
+        <Empty icon={Network} title="No network cards" />
+      ) : (
+        <Table
+          label="Network cards"
+          rows={nics}
+          keyOf={({ mac }) => mac ?? ""}
+          columns={[
+            { title: "MAC address", cell: ({ mac }) => <span className="address">{mac}</span> },
+            { title: "Network", cell: networkOf },
+            { title: "Model", look: "minor", cell: ({ model }) => model },
+            mayEdit &&
+              menu<Schema["Nic"]>(
+                ({ mac }) => mac ?? "",
+                (nic) => [{ label: "Remove", icon: Trash2, run: () => remove(nic) }],
+              ),
+          ]}
+        />
+      )}
+    </Panel>
+  );
+}
+
+function Drives({ vm, mayEdit }: Props): ReactNode {
+  const drives = vm.spec.cdroms ?? [];
+  const eject = (name: string): void =>
+    perform(
+      changeSpec(vm, (spec) => ({ cdroms: spec.cdroms?.map((drive) => (drive.name === name ? { name } : drive)) })),
+      "Ejected",
+    );
+  const actionsOf = ({ name, medium }: Schema["Cdrom"]): Actions => [
+    { label: "Insert image", icon: Disc3, run: () => openDialog(<InsertMedium vm={vm} drive={name} />) },
+    { label: "Eject", icon: Eject, obstacle: medium ? undefined : "is empty", run: () => eject(name) },
+  ];
+  return (
+    <Panel title="CD-ROM drives" actions={mayEdit && add("Add drive", <InsertMedium vm={vm} />)} isFlush>
+      {drives.length === 0 ? (
+        <Empty icon={Disc3} title="No drives" />
+      ) : (
+        <Table
+          label="CD-ROM drives"
+          rows={drives}
+          keyOf={({ name }) => name}
+          columns={[
+            { title: "Name", cell: ({ name }) => <b>{name}</b> },
+            { title: "Medium", cell: ({ medium }) => (medium ? Object.values(medium).join() : "empty") },
+            mayEdit && menu(({ name }) => name, actionsOf),
+          ]}
+        />
+      )}
+    </Panel>
+  );
+}

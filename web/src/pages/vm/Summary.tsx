@@ -1,0 +1,103 @@
+import { useQuery } from "@tanstack/react-query";
+import { MonitorOff } from "lucide-react";
+import type { ReactNode } from "react";
+import { Link } from "wouter";
+import { useCan } from "../../api/account";
+import { api, result } from "../../api/client";
+import { named } from "../../api/objects";
+import type { Vm } from "../../api/types";
+import { count, mib } from "../../format";
+import { Facts, Labels, ObjectLink, Time } from "../../ui/display";
+import { LoadGraphs } from "../../ui/LoadGraphs";
+import { Panel } from "../../ui/Page";
+import { Addresses, addressesOf, describeDisk, projectOf } from "../vms/facts";
+import { Availability } from "./Availability";
+import { Placement } from "./Placement";
+
+const SCREENSHOT_INTERVAL_MS = 10_000;
+
+export function Summary({ vm }: { vm: Vm }): ReactNode {
+  const [can, { metadata, spec, status }] = [useCan(), vm];
+  const facts = {
+    Host:
+      status.host_name && (can("read", "Host") ? <ObjectLink kind="Host" name={status.host_name} /> : status.host_name),
+    Addresses:
+      addressesOf(vm).length > 0 ? (
+        <Addresses vm={vm} />
+      ) : (
+        <span className="muted">
+          {spec.guest_agent ? "None reported by the guest agent" : "Unknown without a guest agent"}
+        </span>
+      ),
+    System: status.guest?.os,
+    Size: `${count(spec.cpus ?? 1, "vCPU")}, ${mib(spec.mem_mib)} of memory`,
+    Disks: spec.disks?.map((disk) => describeDisk(vm, disk)).join(", "),
+    Project: projectOf(vm),
+    Labels: metadata.labels && <Labels labels={metadata.labels} />,
+    [`${status.phase} since`]: <Time at={status.since} />,
+    "From its restore": status.restore_notes?.join("; "),
+    Created: <Time at={metadata.created} />,
+  };
+  const isWaiting = status.phase === "Pending";
+  return (
+    <>
+      {isWaiting && <Placement vm={vm} />}
+      <div className="columns">
+        <Panel title="Details">
+          <Facts facts={facts} />
+        </Panel>
+        {spec.vnc && can("console", "Vm", projectOf(vm)) ? <Screen vm={vm} /> : <Availability vm={vm} />}
+      </div>
+      <LoadGraphs of="vms" name={metadata.name} />
+      <div className="columns">
+        {!isWaiting && <Placement vm={vm} />}
+        {spec.vnc && can("console", "Vm", projectOf(vm)) && <Availability vm={vm} />}
+      </div>
+    </>
+  );
+}
+
+/** As a data URL, which needs no release. */
+async function screenshot(name: string): Promise<string> {
+  const picture = await result(api.GET("/v1/vms/{name}/screenshot", { ...named(name), parseAs: "blob" }));
+  return new Promise((resolve) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(reader.result as string);
+    reader.readAsDataURL(picture);
+  });
+}
+
+function Screen({
+  vm: {
+    metadata: { name },
+    status,
+  },
+}: {
+  vm: Vm;
+}): ReactNode {
+  const isOn = ["Running", "Paused"].includes(status.phase);
+  const { data, isLoading } = useQuery({
+    queryKey: ["screenshot", name, status.incarnation],
+    queryFn: () => screenshot(name),
+    enabled: isOn,
+    refetchInterval: SCREENSHOT_INTERVAL_MS,
+    gcTime: 0,
+  });
+  const text = !isOn
+    ? "The VM is not running"
+    : isLoading
+      ? "Loading the screen…"
+      : "There is no picture of the screen";
+  return (
+    <Link className="screen" href={`/vms/${name}/console`}>
+      {isOn && data ? (
+        <img src={data} alt={`Screen of ${name}`} />
+      ) : (
+        <span>
+          <MonitorOff />
+          {text}
+        </span>
+      )}
+    </Link>
+  );
+}

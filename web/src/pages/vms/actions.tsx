@@ -1,0 +1,84 @@
+// The menu of a VM.
+
+import { Archive, Camera, Copy, LayoutTemplate } from "lucide-react";
+import type { ReactNode } from "react";
+import { ANYWHERE, type Can } from "../../api/account";
+import type { Vm } from "../../api/types";
+import { confirm, deletion } from "../../ui/confirm";
+import { openDialog } from "../../ui/Dialog";
+import type { Action, Actions } from "../../ui/Menu";
+import { perform } from "../../ui/Toasts";
+import { BackupDialog, CloneDialog, MigrateDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
+import { describeDisk, isOwned, projectOf } from "./facts";
+import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
+
+export function actionOf(operation: Operation, vm: Vm): Action {
+  const [{ icon, loss, doing }, { name }] = [operation, vm.metadata];
+  const label = operation === START && ["Paused", "Saved"].includes(vm.status.phase) ? "Resume" : operation.label;
+  const [run, done] = [() => operation.run(name), `${doing} ${name}`];
+  return {
+    label,
+    icon,
+    obstacle: applies(operation, vm) ? undefined : `is ${vm.status.phase.toLowerCase()}`,
+    run: () =>
+      loss
+        ? confirm({ title: `${label} ${name}?`, submit: label, consequence: loss, run, done })
+        : perform(run(), done),
+  };
+}
+
+export function powerActions(vm: Vm, can: Can): Actions {
+  return can("operate", "Vm", projectOf(vm)) ? POWER.map((operation) => actionOf(operation, vm)) : [];
+}
+
+export function otherActions(vm: Vm, can: Can): Actions {
+  const project = projectOf(vm);
+  const open = (dialog: ReactNode) => () => openDialog(dialog);
+  const mayCopy = can("update", "Vm", project) && can("create", "Image", project);
+  const obstacle = vm.status.incarnation === 0 && vm.spec.disks?.length ? "was never started" : undefined;
+  return [
+    can("operate", "Vm", project) && { ...actionOf(MIGRATE, vm), run: open(<MigrateDialog vm={vm} />) },
+    can("create", "Snapshot", project) && {
+      label: "Take snapshot",
+      icon: Camera,
+      obstacle,
+      run: open(<SnapshotDialog vm={vm} />),
+    },
+    can("create", "Backup", project) && {
+      label: "Back up",
+      icon: Archive,
+      obstacle,
+      run: open(<BackupDialog vm={vm} />),
+    },
+    mayCopy && can("create", "Vm", ANYWHERE) && { label: "Clone", icon: Copy, run: open(<CloneDialog vm={vm} />) },
+    mayCopy && { label: "Make template", icon: LayoutTemplate, obstacle, run: open(<TemplateDialog vm={vm} />) },
+    can("delete", "Vm", project) && deletion(vm, <Losses vms={[vm]} />),
+  ];
+}
+
+export const actionsOf = (vm: Vm, can: Can): Actions => [...powerActions(vm, can), ...otherActions(vm, can)];
+
+/** What deleting these VMs destroys. */
+export function Losses({ vms }: { vms: Vm[] }): ReactNode {
+  const loss = (vm: Vm): string => {
+    const disks = [
+      ...(vm.spec.disks ?? []).filter(isOwned).map((disk) => describeDisk(vm, disk)),
+      ...Object.keys({ ...vm.status.kept_disks, ...vm.status.kept_in_pools }),
+    ];
+    const data = disks.length > 0 ? `all data on ${disks.join(", ")}, and its snapshots` : "its configuration";
+    return ["Running", "Paused"].includes(vm.status.phase) ? `${data}; it is forced off first` : data;
+  };
+  return (
+    <>
+      <p>This is lost for good:</p>
+      <ul className="losses">
+        {vms.map((vm) => (
+          <li key={vm.metadata.uid}>
+            <b>{vm.metadata.name}</b>: {loss(vm)}
+          </li>
+        ))}
+      </ul>
+      <p className="muted">Backups, volumes and files on hosts stay.</p>
+    </>
+  );
+}

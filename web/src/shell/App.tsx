@@ -1,0 +1,86 @@
+// The login, and behind it all routes.
+
+import { Compass } from "lucide-react";
+import { lazy, Suspense, useEffect, type ReactNode } from "react";
+import { Route, Switch, useLocation } from "wouter";
+import { useAccount } from "../api/account";
+import { isLoggedOut } from "../api/client";
+import { followChanges } from "../api/live";
+import Overview from "../pages/Overview";
+import { useStore } from "../store";
+import { DialogHost } from "../ui/Dialog";
+import { Page } from "../ui/Page";
+import { Boundary, Empty, Failed, Skeleton } from "../ui/states";
+import { Toasts } from "../ui/Toasts";
+import { LoginDialog, LoginPage } from "./Login";
+import { Shell } from "./Shell";
+
+const ConsoleWindow = lazy(() => import("../console/ConsoleWindow"));
+
+const ROUTES = {
+  "/vms": lazy(() => import("../pages/Vms")),
+  "/vms/:name/:tab?": lazy(() => import("../pages/Vm")),
+  "/create": lazy(() => import("../pages/Create")),
+  "/hosts": lazy(() => import("../pages/Hosts")),
+  "/hosts/:name/:tab?": lazy(() => import("../pages/Host")),
+  "/storage/:tab?": lazy(() => import("../pages/Storage")),
+  "/pools/:name/:tab?": lazy(() => import("../pages/Pool")),
+  "/images/:tab?": lazy(() => import("../pages/Images")),
+  "/activity/:tab?": lazy(() => import("../pages/Activity")),
+  "/access/:tab?": lazy(() => import("../pages/Access")),
+  "/settings/:tab?": lazy(() => import("../pages/Settings")),
+};
+
+export function App(): ReactNode {
+  const [account, hasEnded] = [useAccount(), useStore(isLoggedOut)];
+  const isLive = !!account.data && !hasEnded;
+  useEffect(() => (isLive ? followChanges() : undefined), [isLive]);
+  if (!account.data) {
+    if (hasEnded) return <LoginPage />;
+    return account.error && <Failed error={account.error} retry={() => void account.refetch()} />;
+  }
+  return (
+    <>
+      <Switch>
+        <Route path="/console/:name">
+          <Suspense>
+            <ConsoleWindow />
+          </Suspense>
+        </Route>
+        <Route>
+          <Shell>
+            <Pages />
+          </Shell>
+        </Route>
+      </Switch>
+      <DialogHost />
+      {hasEnded && <LoginDialog user={account.data.name} />}
+      <Toasts />
+    </>
+  );
+}
+
+function Pages(): ReactNode {
+  const [path] = useLocation();
+  return (
+    <Boundary key={path.split("/", 2).join()}>
+      <Suspense fallback={<Skeleton />}>
+        <Switch>
+          <Route path="/">
+            <Overview />
+          </Route>
+          {Object.entries(ROUTES).map(([pattern, Component]) => (
+            <Route key={pattern} path={pattern}>
+              <Component />
+            </Route>
+          ))}
+          <Route>
+            <Page title="Not found">
+              <Empty icon={Compass} title="There is no such page" />
+            </Page>
+          </Route>
+        </Switch>
+      </Suspense>
+    </Boundary>
+  );
+}

@@ -1,0 +1,36 @@
+import {
+  Activity,
+  Database,
+  Disc3,
+  LayoutDashboard,
+  Monitor,
+  Server,
+  Settings,
+  ShieldCheck,
+  type LucideIcon,
+} from "lucide-react";
+import { ANYWHERE, useCan } from "../api/account";
+
+export interface Section {
+  path: string;
+  label: string;
+  icon: LucideIcon;
+  /** The beginning of other paths that belong to it. */
+  also?: string;
+}
+
+/** The parts of the portal that have something for this user. */
+export function useSections(): Section[] {
+  const can = useCan();
+  const sections: (Section | false)[] = [
+    { path: "/", label: "Overview", icon: LayoutDashboard },
+    can("read", "Vm", ANYWHERE) && { path: "/vms", label: "VMs", icon: Monitor, also: "/create" },
+    can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
+    can("read", "Volume", ANYWHERE) && { path: "/storage", label: "Storage", icon: Database, also: "/pools" },
+    can("read", "Image", ANYWHERE) && { path: "/images", label: "Images", icon: Disc3 },
+    can("read", "Event", ANYWHERE) && { path: "/activity", label: "Activity", icon: Activity },
+    { path: "/access", label: "Access", icon: ShieldCheck },
+    can("read", "Cluster") && { path: "/settings", label: "Settings", icon: Settings },
+  ];
+  return sections.filter((section) => !!section);
+}

@@ -1,0 +1,52 @@
+// Short messages about what the user has just done. Errors stay until they are dismissed.
+
+import { CircleAlert, CircleCheck, X } from "lucide-react";
+import type { ReactNode } from "react";
+import { messageOf } from "../api/client";
+import { refreshAll } from "../api/live";
+import { capitalized } from "../format";
+import { Store, useStore } from "../store";
+import { Button } from "./Button";
+
+const SHOWN_MS = 5_000;
+/** More would cover the page. */
+const TOASTS_MAX = 3;
+
+interface Toast {
+  text: string;
+  isError: boolean;
+}
+
+const toasts = new Store<Toast[]>([]);
+
+const dismiss = (toast: Toast): void => toasts.set(toasts.get().filter((other) => other !== toast));
+
+export function notify(text: string, isError = false): void {
+  const toast = { text, isError };
+  toasts.set([...toasts.get().filter((other) => other.text !== text), toast].slice(-TOASTS_MAX));
+  if (!isError) setTimeout(() => dismiss(toast), SHOWN_MS);
+}
+
+/** Reports the outcome of a write that has no form. */
+export function perform(write: Promise<unknown>, done: string): void {
+  write
+    .then(
+      () => notify(done),
+      (error: unknown) => notify(capitalized(messageOf(error)), true),
+    )
+    .finally(refreshAll);
+}
+
+export function Toasts(): ReactNode {
+  return (
+    <div className="toasts" role="status">
+      {useStore(toasts).map((toast) => (
+        <div key={toast.text} className="toast">
+          {toast.isError ? <CircleAlert className="bad" /> : <CircleCheck className="good" />}
+          <span>{toast.text}</span>
+          <Button tone="quiet" icon={X} label="Dismiss" onClick={() => dismiss(toast)} />
+        </div>
+      ))}
+    </div>
+  );
+}

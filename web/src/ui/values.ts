@@ -1,0 +1,80 @@
+// Parses what was typed into a form, or refuses it by field.
+
+import { parseMib } from "../format";
+
+export class InputError extends Error {
+  constructor(
+    readonly field: string,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+export class Values {
+  private readonly data: FormData;
+
+  constructor(form: HTMLFormElement) {
+    this.data = new FormData(form);
+  }
+
+  /** Exactly as typed, for passwords and documents. */
+  raw(name: string): string {
+    const value = this.data.get(name);
+    return typeof value === "string" ? value : "";
+  }
+
+  text(name: string): string {
+    return this.raw(name).trim();
+  }
+
+  optional(name: string): string | undefined {
+    return this.text(name) || undefined;
+  }
+
+  flag(name: string): boolean {
+    return this.data.has(name);
+  }
+
+  /** The checked boxes of this name. */
+  all(name: string): string[] {
+    return this.data.getAll(name).filter((value) => typeof value === "string");
+  }
+
+  file(name: string): File {
+    const file = this.data.get(name);
+    if (file instanceof File && file.size > 0) return file;
+    throw new InputError(name, "choose a file that is not empty");
+  }
+
+  list(name: string): string[] {
+    return this.raw(name)
+      .split(/[\s,;]+/)
+      .filter(Boolean);
+  }
+
+  integer(name: string): number | undefined {
+    const text = this.text(name).normalize("NFKC");
+    if (/^\d*$/.test(text)) return text ? Number(text) : undefined;
+    throw new InputError(name, "enter a whole number");
+  }
+
+  mib(name: string): number | undefined {
+    const size = parseMib(this.text(name));
+    if (size !== undefined || !this.text(name)) return size;
+    throw new InputError(name, "enter a size, such as 512 MiB or 20 GiB");
+  }
+
+  labels(name: string): Record<string, string> {
+    const pairs = this.raw(name)
+      .replace(/\s*=\s*/g, "=")
+      .split(/[\s,;]+/)
+      .filter(Boolean)
+      .map((pair) => {
+        const at = pair.indexOf("=");
+        if (at < 1) throw new InputError(name, `write “${pair}” as key=value`);
+        return [pair.slice(0, at), pair.slice(at + 1)] as const;
+      });
+    return Object.fromEntries(pairs);
+  }
+}
