@@ -27,6 +27,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         host.config.networks.iter().map(|(name, network)| (name.to_string(), network.to_string())).collect();
     let (cpus, mem_mib) =
         host.config.test.map_or((cpu.cpus, mem_mib), |played| (played.cpus, played.mem_mib));
+    let managed = host.networks.managed.report().borrow().clone();
     let problems = host.problems.borrow().clone();
     HostCapabilities {
         hostname: text(uname.nodename()),
@@ -40,6 +41,8 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         disk_free_mib: disk_free_mib - disk_free_mib % DISK_STEP_MIB,
         address: host.config.address.clone(),
         networks,
+        managed_networks: managed.networks,
+        other_addresses: managed.other_addresses,
         images: images_of(host),
         drivers: host.probes.borrow().values().cloned().collect(),
         trouble: crate::trouble::sentence(&problems),

@@ -21,8 +21,10 @@ pub struct Config {
     pub name: Name,
     /// Labels with which the host joins.
     pub labels: Labels,
-    /// Address at which other hosts reach this one; migrations are received on it.
+    /// Address at which other hosts reach this one, for overlays and migrations.
     pub address: String,
+    /// Address on which migrations are received instead.
+    pub migration_address: Option<String>,
     /// Run guests with QEMU.
     pub qemu: bool,
     /// The program of QEMU. None: the driver looks for it.
@@ -46,6 +48,8 @@ pub struct Config {
     pub level: Level,
     /// Networks that NICs of VMs on this host may name.
     pub networks: BTreeMap<Name, Network>,
+    /// Whether it may change links and firewall for managed networks.
+    pub manages_networks: bool,
 }
 
 /// The size of a simulated host.

@@ -42,6 +42,8 @@ const CHUNKS_WAITING_MAX: usize = 4;
 /// Time for the other end to take in the last bytes and close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+const SSH_PORT: u16 = 22;
+
 /// The open tunnels.
 #[derive(Debug)]
 pub(crate) struct Tunnels {
@@ -94,7 +96,8 @@ fn is_transfer(order: &v1::OpenTunnel) -> bool {
 /// What a tunnel was opened for.
 enum Target {
     Console(Client),
-    Display(Box<dyn Duplex>),
+    /// A display, or the SSH server of a guest.
+    Stream(Box<dyn Duplex>),
     Log {
         log: SerialLog,
         from: u64,
@@ -141,7 +144,11 @@ async fn open(host: &Arc<Host>, consoles: &Consoles, asked: &v1::OpenTunnel) -> 
         return consoles.join(vm, socket).await.map(Target::Console);
     }
     if asked.mode() == v1::ConsoleMode::Display {
-        return driver.display(vm).await.map(Target::Display).map_err(|error| error.to_string());
+        return driver.display(vm).await.map(Target::Stream).map_err(|error| error.to_string());
+    }
+    if asked.mode() == v1::ConsoleMode::Ssh {
+        let stream = host.networks.managed.connect(vm, SSH_PORT).await.map_err(|error| error.to_string())?;
+        return Ok(Target::Stream(Box::new(stream)));
     }
     let path = driver.serial_log(vm);
     let log = SerialLog::open(&path, &host.config.name).map_err(|e| match e.kind() {
@@ -194,7 +201,7 @@ impl Target {
     async fn serve(self, chunks: &Chunks, incoming: &mut Streaming<v1::TunnelChunk>) -> std::io::Result<()> {
         match self {
             Self::Console(client) => interactive(client, chunks, incoming).await,
-            Self::Display(stream) => display::relay(stream, chunks, incoming).await?,
+            Self::Stream(stream) => display::relay(stream, chunks, incoming).await?,
             Self::Log { log, mut from, follow: false } => read_log(&log, chunks, &mut from).await?,
             Self::Log { log, from, follow: true } => tokio::select! {
                 done = follow(&log, chunks, from) => done?,

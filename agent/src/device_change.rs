@@ -62,7 +62,7 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
         wants.is_some_and(|wants| has.limits != wants.limits && has.becomes(wants))
     });
     let limited = limited.map(|disk| Change::LimitDisk(disk.name.clone()));
-    let is_same = |(has, wants): &(&Nic, &Nic)| Nic { limits: wants.limits, ..(*has).clone() } == **wants;
+    let is_same = |(has, wants): &(&Nic, &Nic)| has.is_same_device(wants);
     let same = built.nics.iter().zip(&spec.nics).take_while(is_same).count();
     let limits = |index: &usize| built.nics[*index].limits != spec.nics[*index].limits;
     let limited_nic = (0..same).find(limits).map(Change::LimitNic);

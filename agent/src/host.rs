@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
-use dunlin_model::Level;
-use dunlin_model::Name;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostProblem};
 use dunlin_model::load::{Counters, GuestTraffic};
 use dunlin_model::observed::{Sample, UnmanagedVm};
+use dunlin_model::{Level, MigrationId, Name, VmId};
 use futures_util::future::BoxFuture;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -21,6 +20,7 @@ use crate::environment::Environment;
 use crate::identity::DirLock;
 use crate::journal::{Damaged, Journal, Record};
 use crate::lease::link::Leases;
+use crate::network::HostNetworks;
 use crate::storage::backups::Jobs;
 use crate::storage::images::Images;
 use crate::storage::limits::queues::Queues;
@@ -34,6 +34,9 @@ use crate::{Error, Folder};
 
 /// Why a driver is away that has not been probed yet.
 pub(crate) const TRYING: &str = "the driver is still being tested";
+
+/// Departures that wait for the session: many times the migrations that a host has at once.
+const DEPARTURES_MAX: usize = 64;
 
 /// The last measurements of this host and its guests.
 #[derive(Clone, Debug, Default)]
@@ -68,6 +71,9 @@ pub(crate) struct Host {
     pub(crate) volumes: Volumes,
     pub(crate) pools: Pools,
     pub(crate) leases: Leases,
+    pub(crate) networks: HostNetworks,
+    /// Migrations from this host whose destinations are to be sent the open connections of their guests.
+    pub(crate) departures: broadcast::Sender<(MigrationId, VmId)>,
     /// The feature level of the cluster, as of the last desired set.
     pub(crate) level: watch::Sender<Level>,
     /// Folder of VMs' saved memory.
@@ -129,6 +135,9 @@ impl Host {
             volumes,
             pools: Pools::on(&config.name, here),
             leases: Leases::default(),
+            networks: HostNetworks::open(&config, &folder("networks.json"))
+                .folder(folder("networks.json"))?,
+            departures: broadcast::Sender::new(DEPARTURES_MAX),
             level: watch::Sender::default(),
             saves,
             disk_copies,

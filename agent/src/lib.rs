@@ -179,7 +179,7 @@ async fn open_drivers(config: &Config) -> Result<Vec<Arc<dyn Hypervisor>>, Error
         let sim = SimConfig {
             cpus: simulated.cpus,
             mem_mib: simulated.mem_mib,
-            listen: config.address.clone(),
+            listen: config.migration_address.as_ref().unwrap_or(&config.address).clone(),
             ..SimConfig::new(config.data_dir.join("test"))
         };
         drivers.push(Arc::new(SimDriver::open(sim).await.map_err(Error::Driver)?));
@@ -218,6 +218,9 @@ async fn run_locked(
     let endpoints = enrolled.controllers.iter().chain(&config.controllers).cloned();
     let controllers = Arc::new(Controllers::new(endpoints, enrolled.keys.keyring.dialer()));
     let host = Host::open(config, drivers, controllers, lock, Environment::this_machine())?;
+    // Before any worker, which may wait for it.
+    let own = Arc::clone(&host);
+    host.spawn(async move { own.networks.managed.run().await });
     presence::watch_drivers(&host);
     if let Some(listener) = metrics {
         host.spawn(metrics_server::serve(Arc::clone(&host), listener));

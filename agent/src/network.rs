@@ -1,7 +1,7 @@
 //! Connects NICs on this host: to the hypervisor's NAT, or to a tap interface.
 //!
-//! Knows the networks of the configuration. Taps are made with iproute2. The caller is told which ones are made here, remembers them and
-//! has them removed. A tap that was there already is used and left alone.
+//! A NIC with a port is on a managed network, and any other on one of the configuration. Taps are made with iproute2. The caller is
+//! told which ones are made here, remembers them and has them removed. A tap that was there already is used and left alone.
 
 pub(crate) mod shaping;
 
@@ -10,11 +10,15 @@ use std::io;
 use std::path::Path;
 
 use dunlin_drivers::hypervisor::LaunchNic;
+use dunlin_model::Name;
+use dunlin_model::fnv::Fnv;
+use dunlin_model::network::DEFAULT_NETWORK;
 use dunlin_model::vm::{Nic, NicNetwork};
-use dunlin_model::{Name, VmId};
+use dunlin_network::{Mode, Networks};
 use thiserror::Error;
 
-use crate::config::Network;
+use crate::config::{Config, Network};
+use crate::journal::Record;
 
 /// Why a NIC cannot be connected.
 #[derive(Debug, Error)]
@@ -27,6 +31,17 @@ pub(crate) enum NetworkError {
         /// The networks that the configuration has.
         known: String,
     },
+    /// The NIC has settings that only a managed network would enforce.
+    #[error(
+        "the NIC has no port on network {name}: that is not a managed network, or the NIC's settings do not fit it"
+    )]
+    NoPort {
+        /// The network that the NIC names.
+        name: Name,
+    },
+    /// A managed network cannot take the NIC.
+    #[error("managed network: {0}")]
+    Managed(#[from] dunlin_network::Error),
     /// A container has to create its interfaces itself, but one of this name exists.
     #[error("interface {interface} already exists, but a container has to create it")]
     Taken {
@@ -53,27 +68,150 @@ pub(crate) enum NetworkError {
 }
 
 /// A tap that a NIC needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Tap {
     interface: String,
+    /// The bridge of a network of the configuration.
     bridge: Option<String>,
+    is_managed: bool,
+    mtu: Option<u16>,
 }
 
-/// The tap that a NIC needs. None: it uses the hypervisor's NAT.
+/// All networks of this host.
+#[derive(Debug)]
+pub(crate) struct HostNetworks {
+    defined: BTreeMap<Name, Network>,
+    pub(crate) managed: Networks,
+}
+
+impl HostNetworks {
+    /// `file` keeps the state of managed networks.
+    pub(crate) fn open(config: &Config, file: &Path) -> io::Result<Self> {
+        let has_real_guests = config.qemu || config.lxc || config.uml || config.libvirt.is_some();
+        let mode = match (has_real_guests, config.manages_networks) {
+            (false, _) => Mode::Simulated,
+            (true, true) => Mode::Kernel,
+            (true, false) => Mode::Off,
+        };
+        let reserved = config
+            .networks
+            .iter()
+            .filter(|(name, network)| name.as_str() != DEFAULT_NETWORK || **network != Network::User);
+        let managed = Networks::open(dunlin_network::Config {
+            file: file.to_owned(),
+            // Only a simulated host has something else for an address.
+            address: config.address.parse().unwrap_or([127, 0, 0, 1].into()),
+            mode,
+            reserved: reserved.map(|(name, _)| name.clone()).collect(),
+            resolv_conf: "/etc/resolv.conf".into(),
+        })?;
+        Ok(Self { defined: config.networks.clone(), managed })
+    }
+
+    fn resolve(&self, record: &Record, index: usize, nic: &Nic) -> Result<Option<Tap>, NetworkError> {
+        let Some(port) = self.managed.find(record.vm, nic) else {
+            return resolve(&self.defined, record, index, nic);
+        };
+        Ok(Some(Tap {
+            interface: tap_name(record, index),
+            bridge: None,
+            is_managed: true,
+            mtu: port.network.spec.mtu,
+        }))
+    }
+
+    /// The interfaces that have to be made for `nics`, so that they can be journaled before that.
+    pub(crate) fn missing(&self, record: &Record, nics: &[Nic]) -> Result<Vec<String>, NetworkError> {
+        let mut names = Vec::new();
+        for (index, nic) in nics.iter().enumerate() {
+            let Some(tap) = self.resolve(record, index, nic)? else { continue };
+            names.push(tap.interface);
+            names.extend((nic.limits.out_mib_s > 0).then(|| shaping::name(record, index)));
+        }
+        names.retain(|name| !is_there(name));
+        Ok(names)
+    }
+
+    /// The host's ends of a container's NICs, which are veth pairs. The driver makes them.
+    pub(crate) fn ends(&self, record: &Record, nics: &[Nic]) -> Result<Vec<LaunchNic>, NetworkError> {
+        let end = |(index, nic)| {
+            Ok(match self.resolve(record, index, nic)? {
+                Some(Tap { interface, bridge, mtu, .. }) => LaunchNic::Veth { interface, bridge, mtu },
+                None => LaunchNic::User,
+            })
+        };
+        nics.iter().enumerate().map(end).collect()
+    }
+
+    /// Puts the rules for those ends in force, and connects the ones that exist to their managed networks.
+    pub(crate) async fn attach_ends(&self, record: &Record, nics: &[Nic]) -> Result<(), NetworkError> {
+        for (index, nic) in nics.iter().enumerate() {
+            self.managed.attach(&tap_name(record, index), record.vm, nic).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the taps that are missing, and connects every NIC.
+    pub(crate) async fn plug(&self, record: &Record, nics: &[Nic]) -> Result<Vec<LaunchNic>, NetworkError> {
+        let mut plugged = Vec::with_capacity(nics.len());
+        for (index, nic) in nics.iter().enumerate() {
+            plugged.push(self.plug_one(record, index, nic).await?);
+        }
+        Ok(plugged)
+    }
+
+    /// Does the same for the NIC with that index.
+    pub(crate) async fn plug_one(
+        &self,
+        record: &Record,
+        index: usize,
+        nic: &Nic,
+    ) -> Result<LaunchNic, NetworkError> {
+        let Some(tap) = self.resolve(record, index, nic)? else { return Ok(LaunchNic::User) };
+        let was_there = is_there(&tap.interface);
+        if !was_there {
+            ip(&["tuntap", "add", "dev", &tap.interface, "mode", "tap"]).await?;
+        }
+        self.managed.attach(&tap.interface, record.vm, nic).await?;
+        if let Some(bridge) = &tap.bridge {
+            ip(&["link", "set", "dev", &tap.interface, "master", bridge]).await?;
+        }
+        if !tap.is_managed {
+            ip(&["link", "set", "dev", &tap.interface, "up"]).await?;
+        }
+        // An existing tap may still have the limits of another guest.
+        if was_there || !nic.limits.is_none() {
+            shaping::shape(&tap.interface, &shaping::name(record, index), nic.limits).await?;
+        }
+        Ok(LaunchNic::Tap { interface: tap.interface, mtu: tap.mtu })
+    }
+
+    /// Removes an interface, and then its rules.
+    pub(crate) async fn unplug(&self, interface: &str) -> Result<(), NetworkError> {
+        unplug(interface).await?;
+        self.managed.detach(interface);
+        Ok(())
+    }
+}
+
+/// The tap of a NIC without a port. None: it uses the hypervisor's NAT.
 fn resolve(
     networks: &BTreeMap<Name, Network>,
-    vm: VmId,
+    record: &Record,
     index: usize,
     nic: &Nic,
 ) -> Result<Option<Tap>, NetworkError> {
     match &nic.network {
         NicNetwork::User => Ok(None),
-        NicNetwork::Tap(interface) => Ok(Some(Tap { interface: interface.clone(), bridge: None })),
+        NicNetwork::Tap(interface) => Ok(Some(Tap { interface: interface.clone(), ..Tap::default() })),
+        NicNetwork::Network(name) if nic.needs_port() => Err(NetworkError::NoPort { name: name.clone() }),
         NicNetwork::Network(name) => match networks.get(name) {
             Some(Network::User) => Ok(None),
-            Some(Network::Bridge(bridge)) => {
-                Ok(Some(Tap { interface: tap_name(vm, index), bridge: Some(bridge.clone()) }))
-            }
+            Some(Network::Bridge(bridge)) => Ok(Some(Tap {
+                interface: tap_name(record, index),
+                bridge: Some(bridge.clone()),
+                ..Tap::default()
+            })),
             None => {
                 let known: Vec<_> = networks.keys().map(Name::as_str).collect();
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
@@ -83,41 +221,14 @@ fn resolve(
     }
 }
 
-/// `dl` + ten hex digits of the VM + the NIC: within Linux's 15 bytes, and the same at every start.
-pub(crate) fn tap_name(vm: VmId, index: usize) -> String {
-    let hex = vm.0.simple().to_string();
-    format!("dl{}n{index}", &hex[..10])
-}
-
-/// The interfaces that have to be made for `nics`, so that they can be journaled before that.
-pub(crate) fn missing(
-    networks: &BTreeMap<Name, Network>,
-    vm: VmId,
-    nics: &[Nic],
-) -> Result<Vec<String>, NetworkError> {
-    let mut names = Vec::new();
-    for (index, nic) in nics.iter().enumerate() {
-        let Some(tap) = resolve(networks, vm, index, nic)? else { continue };
-        names.push(tap.interface);
-        names.extend((nic.limits.out_mib_s > 0).then(|| shaping::name(vm, index)));
+/// `dl` + ten hex digits for the VM + the NIC: within Linux's 15 bytes, and the same at every start.
+pub(crate) fn tap_name(record: &Record, index: usize) -> String {
+    // Release 0.3 took the beginning of the uid, which is a time: VMs that are created together have the same.
+    let older = format!("dl{}n{index}", &record.vm.0.simple().to_string()[..10]);
+    if record.taps.contains(&older) {
+        return older;
     }
-    names.retain(|name| !is_there(name));
-    Ok(names)
-}
-
-/// The host's ends of a container's NICs, which are veth pairs. The driver makes them.
-pub(crate) fn ends(
-    networks: &BTreeMap<Name, Network>,
-    vm: VmId,
-    nics: &[Nic],
-) -> Result<Vec<LaunchNic>, NetworkError> {
-    let end = |(index, nic)| {
-        Ok(match resolve(networks, vm, index, nic)? {
-            Some(Tap { interface, bridge }) => LaunchNic::Veth { interface, bridge },
-            None => LaunchNic::User,
-        })
-    };
-    nics.iter().enumerate().map(end).collect()
+    format!("dl{:010x}n{index}", Fnv::of(record.vm.0.as_bytes()) & 0xff_ffff_ffff)
 }
 
 /// Refuses interfaces that exist and were not made for this container. Its own are made anew at each start, and vanish with it.
@@ -126,44 +237,8 @@ pub(crate) fn refuse_taken(names: &[String], own: &BTreeSet<String>) -> Result<(
     taken.map_or(Ok(()), |interface| Err(NetworkError::Taken { interface: interface.clone() }))
 }
 
-/// Makes the taps that are missing, and connects every NIC.
-pub(crate) async fn plug(
-    networks: &BTreeMap<Name, Network>,
-    vm: VmId,
-    nics: &[Nic],
-) -> Result<Vec<LaunchNic>, NetworkError> {
-    let mut plugged = Vec::with_capacity(nics.len());
-    for (index, nic) in nics.iter().enumerate() {
-        plugged.push(plug_one(networks, vm, index, nic).await?);
-    }
-    Ok(plugged)
-}
-
-/// Does the same for the NIC with that index.
-pub(crate) async fn plug_one(
-    networks: &BTreeMap<Name, Network>,
-    vm: VmId,
-    index: usize,
-    nic: &Nic,
-) -> Result<LaunchNic, NetworkError> {
-    let Some(tap) = resolve(networks, vm, index, nic)? else { return Ok(LaunchNic::User) };
-    let was_there = is_there(&tap.interface);
-    if !was_there {
-        ip(&["tuntap", "add", "dev", &tap.interface, "mode", "tap"]).await?;
-    }
-    if let Some(bridge) = &tap.bridge {
-        ip(&["link", "set", "dev", &tap.interface, "master", bridge]).await?;
-    }
-    ip(&["link", "set", "dev", &tap.interface, "up"]).await?;
-    // An existing tap may still have the limits of another guest.
-    if was_there || !nic.limits.is_none() {
-        shaping::shape(&tap.interface, &shaping::name(vm, index), nic.limits).await?;
-    }
-    Ok(LaunchNic::Tap(tap.interface))
-}
-
 /// Removes an interface. It is no error if there is none.
-pub(crate) async fn unplug(interface: &str) -> Result<(), NetworkError> {
+async fn unplug(interface: &str) -> Result<(), NetworkError> {
     if !is_there(interface) {
         return Ok(());
     }
@@ -194,6 +269,18 @@ pub(crate) async fn run(tool: &str, arguments: &[&str]) -> Result<String, Networ
 mod tests {
     use super::*;
 
+    fn record(uid: u128) -> Record {
+        Record::new(dunlin_model::VmId(uuid::Uuid::from_u128(uid)), "web".parse().unwrap())
+    }
+
+    #[test]
+    fn vms_of_one_instant_have_different_taps_and_running_ones_keep_theirs() {
+        let (mut first, second) = (record(1), record(2));
+        assert_ne!(tap_name(&first, 0), tap_name(&second, 0));
+        first.taps.insert("dl0000000000n0".to_owned());
+        assert_eq!(tap_name(&first, 0), "dl0000000000n0");
+    }
+
     /// A NIC finds its network by name, an unknown one is refused by name, and a VM's taps never collide.
     #[test]
     fn networks_resolve() {
@@ -201,9 +288,9 @@ mod tests {
             ("lan".parse().unwrap(), "bridge:br0".parse().unwrap()),
             ("nat".parse().unwrap(), Network::User),
         ]);
-        let nic = |network| Nic { mac: None, model: Default::default(), network, limits: Default::default() };
-        let vm = VmId(uuid::Uuid::from_u128(7));
-        let on = |index, network| resolve(&networks, vm, index, &nic(network));
+        let nic = |network| Nic { network, ..Default::default() };
+        let record = record(7);
+        let on = |index, network| resolve(&networks, &record, index, &nic(network));
         let named = |name: &str| NicNetwork::Network(name.parse().unwrap());
 
         assert_eq!(on(0, NicNetwork::User).unwrap(), None);

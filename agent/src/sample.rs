@@ -56,7 +56,7 @@ fn guest_traffic(host: &Host, interfaces: &Interfaces, vm: VmId) -> Option<Guest
     let (disk_read_bytes, disk_write_bytes) = pid.and_then(proc_files::disk_bytes).unwrap_or_default();
     let nics = look.record.assignment.as_ref().map_or(0, |assignment| assignment.spec.nics.len());
     // What the host receives on such an interface, the guest has sent.
-    let (net_out_bytes, net_in_bytes) = interfaces.sum((0..nics).map(|index| tap_name(vm, index)));
+    let (net_out_bytes, net_in_bytes) = interfaces.sum((0..nics).map(|index| tap_name(&look.record, index)));
     Some(GuestTraffic {
         vm,
         traffic: Traffic { disk_read_bytes, disk_write_bytes, net_in_bytes, net_out_bytes },

@@ -76,7 +76,7 @@ pub(crate) enum Noun {
     /// Check the health of the cluster and suggest fixes
     ///
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
-    /// storage pools, backups and notifiers.
+    /// networks, storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
     /// Open the portal in a browser, logged in as the current context
     Portal(dunlin_commands::verbs::portal::PortalArgs),
@@ -138,6 +138,12 @@ pub(crate) enum Noun {
     /// Take snapshots of VMs and revert to them
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
+    /// Manage networks: overlays across all hosts, and LANs with VLANs
+    #[command(subcommand)]
+    Network(dunlin_commands::verbs::network::NetworkVerb),
+    /// Manage security groups, the firewall rules of network cards
+    #[command(subcommand, visible_alias = "sg")]
+    SecurityGroup(dunlin_commands::verbs::security_group::SecurityGroupVerb),
     /// Manage notifiers, which send events to a webhook or by mail
     #[command(subcommand)]
     Notifier(dunlin_commands::verbs::notifier::NotifierVerb),
@@ -210,6 +216,8 @@ impl Noun {
             Self::Volume(verb) => boxed::volume(session, verb),
             Self::Vm(verb) => boxed::vm(session, verb),
             Self::Snapshot(verb) => boxed::snapshot(session, verb),
+            Self::Network(verb) => boxed::network(session, verb),
+            Self::SecurityGroup(verb) => boxed::security_group(session, verb),
             Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),
             Self::Migration(verb) => boxed::record(session, Kind::Migration, verb),

@@ -72,7 +72,16 @@ impl Decision {
     /// The reason of the largest group, for programs. `NoHosts` if there are no hosts.
     #[must_use]
     pub fn reason(&self) -> String {
-        self.refused.first().map_or("NoHosts".to_owned(), |first| format!("{:?}", first.reason))
+        // If the only host that a VM can be on lacks its network, it says nothing that the others are not that host.
+        let is_pin = |group: &&Refusal| {
+            matches!(group.reason, Reason::OtherHostAsked | Reason::SavedElsewhere | Reason::VolumesElsewhere)
+        };
+        let network = self
+            .refused
+            .iter()
+            .find(|group| !is_pin(group))
+            .filter(|group| group.reason == Reason::NetworkMissing);
+        network.or(self.refused.first()).map_or("NoHosts".to_owned(), |first| format!("{:?}", first.reason))
     }
 
     /// All groups in one line: "2 hosts: not enough memory (need 512 MiB, most free 300 MiB); 1 host: cordoned".

@@ -21,6 +21,7 @@ mod hosts;
 mod lists;
 mod load;
 mod migration;
+mod network;
 mod packing;
 mod rules;
 mod sides;
@@ -47,7 +48,7 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 23] = [
+    let all: [(&str, Bench); 27] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
@@ -66,6 +67,10 @@ fn main() -> anyhow::Result<()> {
         ("api-console", api::console::run),
         ("full-clone", storage::full_clone::run),
         ("hosts", hosts::run),
+        ("network-throughput", network::throughput::run),
+        ("network-changes", network::changes::run),
+        ("network-scale", hosts::networks::run),
+        ("network-migration", network::migration::run),
         ("place-decide", decide::run),
         ("place-packing", packing::run),
         ("place-rules", rules::run),

@@ -16,7 +16,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(60);
 fn real_qemu_guest_is_asked() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 1, drivers: "qemu" })?;
     fleet.import_guest_with("initrd-agent.img")?;
-    let more = ["--nic", "network=default", "--vnc", "auto", "--guest-agent=exec"];
+    let more = ["--nic", "user", "--vnc", "auto", "--guest-agent=exec"];
     fleet.create_guest("web", "image=disk,format=raw", "", &more)?;
     fleet.wait_phase("web", VmPhase::Running, BOOT_LIMIT)?;
     eventually("its address is known", BOOT_LIMIT, || {

@@ -37,6 +37,7 @@ mod lost_host;
 mod lun;
 mod manual;
 mod migration;
+mod network;
 mod network_disk;
 mod observe;
 mod operations;

@@ -10,6 +10,7 @@
 
 mod long;
 mod mutate;
+mod network;
 mod outside;
 mod readers;
 
@@ -57,6 +58,9 @@ pub(crate) const TARGETS: &[Target] = &[
     outside::QMP,
     outside::DOCUMENTS,
     outside::BODY,
+    network::DHCP,
+    network::DNS,
+    network::TEXTS,
 ];
 
 /// Runs cases `from..from + count` of a target. Each has its own seed and can be repeated alone. Returns how many were accepted.

@@ -13,6 +13,7 @@ pub mod folders;
 pub mod follower;
 pub mod libvirtd;
 pub mod linear;
+pub mod network;
 pub mod pool;
 pub mod process;
 mod program;

@@ -111,6 +111,8 @@ export function pages(vm: string, host: string, pool: string) {
     ...tabs(`/hosts/${host}`, "vms events yaml"),
     ...tabs("/storage", "volumes backups"),
     ...tabs(`/pools/${pool}`, "events yaml"),
+    ...tabs("/networking", "groups"),
+    "/networks/default",
     ...tabs("/images", "templates"),
     ...tabs("/activity", "migrations events audit"),
     ...tabs("/access", "roles bindings projects tokens"),

@@ -228,6 +228,33 @@ test("pools, volumes and images", async ({ page }) => {
   expect(dunlin("image list")).not.toContain("pooled");
 });
 
+test("networks", async ({ page }) => {
+  await visit(page, "/networking");
+  await open(page, "Create network", { Name: "blue", Subnet: " 10.90.0.0/24 " });
+  await open(page, "Create network", { Name: "lan", Kind: "LAN, on a bridge", Bridge: "br0", VLAN: "20" });
+  await link(page, "lan").click();
+  await expect(row(page, "host-1")).toContainText("there is no bridge br0");
+  await visit(page, "/networking");
+  await act(page, "Actions for lan", "Delete");
+  await link(page, "blue").click();
+  await button(page, "Check").click();
+  await expect(row(page, "host-2")).toContainText("1450");
+  await visit(page, "/networking/groups");
+  await open(page, "Create group", { Name: "front" });
+  await act(page, "Actions for front", "Add rule", { Ports: "443, 80", "Other end": "10.0.0.0/8" });
+  await act(page, "Actions for front", "Add rule", { Protocol: "icmp", "Other end": "front" });
+  await expect(row(page, "front")).toContainText("icmp from group front");
+  await act(page, "Actions for front", "Remove rule", { Rule: "icmp from group front" });
+  expect(json("sg show front").spec.rules).toMatchObject([{ ports: "80,443", subnet: "10.0.0.0/8" }]);
+  dunlin("vm create shop");
+  await visit(page, "/vms/shop/hardware");
+  await open(page, "Add card", { Network: "blue", "IPv4 address": "10.90.0.7", "Security groups": "front" });
+  await act(page, `Actions for ${specOf("shop").nics[0].mac}`, "Edit", { "Published ports": "8080:80" });
+  expect(json("vm show shop").status.ports).toMatchObject([
+    { ip: "10.90.0.7", groups: ["front"], publish: ["8080:80/tcp"] },
+  ]);
+});
+
 test("access and settings", async ({ page }) => {
   await visit(page, "/settings");
   await open(page, "Edit", { Balancer: "recommend", "Migrations at once per host": "3" });

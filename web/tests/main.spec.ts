@@ -127,6 +127,13 @@ test("an admin takes a real guest from an upload to a restore", async ({ page })
     dunlin("vm pause restored --wait");
   });
 
+  await test.step("create a network", async () => {
+    await link(page, "Networks").click();
+    await button(page, "Create network").click();
+    await submit(page, { Name: "blue", Subnet: "10.90.0.0/24" });
+    await expect(row(page, "blue")).toContainText("2 of 2");
+  });
+
   await test.step("read why a VM waits", async () => {
     dunlin("vm create large --mem-mib 200000 --start");
     await link(page, "Overview").click();

@@ -1,4 +1,4 @@
-//! Carries a VNC connection between a guest's display and a tunnel. Each side sends only as fast as the other reads.
+//! Carries a VNC or SSH connection between a guest and a tunnel. Each side sends only as fast as the other reads.
 
 use dunlin_drivers::hypervisor::Duplex;
 use dunlin_proto::v1;

@@ -24,7 +24,7 @@ use crate::durable;
 use crate::host::Host;
 use crate::journal::{ActRecord, Ended, JournalError, Record, Sending, Started, TOMBSTONES_MAX};
 use crate::metrics;
-use crate::network::{self, NetworkError};
+use crate::network::NetworkError;
 use crate::storage::pools::VOLUMES;
 use crate::storage::pools::pool_record::{self, kept_firmware};
 use crate::storage::volumes::VolumeError;
@@ -179,9 +179,18 @@ impl Host {
                 }
                 self.note_arrival(vm, look).await?;
                 let verb = if *step == Step::Pause { Verb::Pause } else { Verb::Resume };
-                self.verb(vm, look, verb).await
+                let has_arrived = look.guest.as_ref().is_some_and(|guest| guest.run == Run::Arrived);
+                let announce = async {
+                    if has_arrived {
+                        self.announce(vm).await;
+                    }
+                };
+                tokio::join!(announce, self.verb(vm, look, verb)).1
             }
-            Step::Switch => self.verb(vm, look, Verb::Switch).await,
+            Step::Switch => {
+                look.record.sending.iter().for_each(|sending| self.send_flows(sending.migration, vm));
+                self.verb(vm, look, Verb::Switch).await
+            }
             Step::CallOff => self.verb(vm, look, Verb::CallOff).await,
         }
     }
@@ -264,6 +273,7 @@ impl Host {
         let sending = |begun, failed| Some(Sending { migration, begun, failed });
         self.amend(vm, |record| record.sending = sending(false, None)).await?;
         let terms = self.terms(migration, limits, *tls).await?;
+        self.send_flows(migration, vm);
         let done = self.verb(vm, look, Verb::SendTo(endpoint, terms)).await;
         match done {
             Ok(()) => self.amend(vm, |record| record.sending = sending(true, None)).await,
@@ -274,10 +284,22 @@ impl Host {
         }
     }
 
+    /// Has the session send the open connections of a guest to its destination. Without a session the migration waits anyway.
+    fn send_flows(&self, migration: MigrationId, vm: VmId) {
+        let _ = self.departures.send((migration, vm));
+    }
+
+    /// Tells the VM's overlays where it is. If that fails, they learn it from the guest's next packet.
+    pub(super) async fn announce(&self, vm: VmId) {
+        if let Err(error) = Box::pin(self.networks.managed.announce(vm)).await {
+            tracing::warn!(%vm, %error, "could not announce the guest");
+        }
+    }
+
     /// Removes the network interfaces that were made for the VM.
-    async fn unplug(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
+    pub(super) async fn unplug(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
         for tap in &look.record.taps {
-            network::unplug(tap).await?;
+            self.networks.unplug(tap).await?;
         }
         self.amend(vm, |record| record.taps.clear()).await
     }

@@ -92,7 +92,7 @@ impl Host {
             }
             Change::PlugNic(index) => {
                 let nics = &spec.nics[..=*index];
-                let end = self.make_nic_end(vm, nics, *index).await?;
+                let end = self.make_nic_end(vm, look, nics, *index).await?;
                 driver.plug(vm, Device::Nic { index: *index, card: nics[*index].clone(), end }).await?;
             }
             Change::UnplugNic(index) => {
@@ -101,7 +101,7 @@ impl Host {
             }
             // A simulated guest sends nothing over its NICs.
             Change::LimitNic(_) if spec.driver == DriverName::Test => {}
-            Change::LimitNic(index) => drop(self.make_nic_end(vm, &spec.nics, *index).await?),
+            Change::LimitNic(index) => drop(self.make_nic_end(vm, look, &spec.nics, *index).await?),
         }
         Ok(())
     }
@@ -189,10 +189,20 @@ impl Host {
     }
 
     /// Makes the host's end of the NIC with that index, within its limits. Interfaces that are missing for these NICs are journaled first.
-    async fn make_nic_end(&self, vm: VmId, nics: &[Nic], index: usize) -> Result<LaunchNic, Trouble> {
-        let missing = network::missing(&self.config.networks, vm, nics)?;
+    async fn make_nic_end(
+        &self,
+        vm: VmId,
+        look: &Look,
+        nics: &[Nic],
+        index: usize,
+    ) -> Result<LaunchNic, Trouble> {
+        if look.driver == Some(DriverName::Test) && self.networks.managed.find(vm, &nics[index]).is_some() {
+            // A simulated guest sends nothing over its NICs.
+            return Ok(LaunchNic::User);
+        }
+        let missing = self.networks.missing(&look.record, nics)?;
         self.amend(vm, |record| record.taps.extend(missing)).await?;
-        Ok(network::plug_one(&self.config.networks, vm, index, &nics[index]).await?)
+        Ok(self.networks.plug_one(&look.record, index, &nics[index]).await?)
     }
 
     /// Journals that the guest may have a volume or a disk on the network, before it gets it. Refuses one that was taken out of the spec
@@ -214,9 +224,9 @@ impl Host {
     async fn remove_nic_end(&self, vm: VmId, look: &Look, index: usize) -> Result<(), Trouble> {
         let nic = look.record.built.as_ref().and_then(|built| built.nics.get(index));
         let Some(NicNetwork::Network(_)) = nic.map(|nic| &nic.network) else { return Ok(()) };
-        for interface in [network::tap_name(vm, index), shaping::name(vm, index)] {
+        for interface in [network::tap_name(&look.record, index), shaping::name(&look.record, index)] {
             if look.record.taps.contains(&interface) {
-                network::unplug(&interface).await?;
+                self.networks.unplug(&interface).await?;
                 self.amend(vm, |record| record.taps.retain(|kept| *kept != interface)).await?;
             }
         }

@@ -323,12 +323,7 @@ fn what_was_told_is_pending_at_once() {
     assert_eq!(built(&record, &after).as_deref(), Some("cpus: takes effect at the next start"));
     let user = dunlin_model::vm::NicNetwork::User;
     after.spec.cpus = 1;
-    after.spec.nics.push(dunlin_model::vm::Nic {
-        mac: None,
-        model: Default::default(),
-        network: user,
-        limits: Default::default(),
-    });
+    after.spec.nics.push(dunlin_model::vm::Nic { network: user, ..Default::default() });
     assert_eq!(built(&record, &after).as_deref(), Some(""), "it is about to be given a NIC");
 }
 

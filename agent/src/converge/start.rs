@@ -9,7 +9,7 @@ use dunlin_drivers::hypervisor::{Launch, LaunchMode, LaunchNic};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::observed::EndCause;
-use dunlin_model::vm::{Built, Power, VmSpec};
+use dunlin_model::vm::{Built, Nic, Power, VmSpec};
 use dunlin_model::{MigrationId, Name, Shared, VmId};
 
 use super::execute::{Trouble, is_transient};
@@ -110,6 +110,9 @@ impl Starting<'_> {
             built.as_ref().map_or_else(|| desired.spec.clone(), |built| built.onto(&desired.spec).into());
         let ready = self.prepare_files(&spec, given_up).await?;
         let nics = self.plug_nics(&spec).await?;
+        if matches!(mode, Start::Boot) {
+            host.networks.managed.forget_flows(vm).await.map_err(network::NetworkError::from)?;
+        }
         self.tell("starting");
         let offers_tablet = *host.level.borrow() >= dunlin_model::Level::DISPLAYS;
         Ok(Launch {
@@ -193,7 +196,7 @@ impl Starting<'_> {
 
     /// Makes the host's end of each NIC, unless the driver does that.
     async fn plug_nics(&self, spec: &VmSpec) -> Result<Vec<LaunchNic>, Trouble> {
-        let Self { host, vm, .. } = *self;
+        let (host, record) = (self.host, &*self.look.record);
         if spec.driver == DriverName::Test {
             // A simulated guest sends nothing over its NICs.
             return Ok(vec![LaunchNic::User; spec.nics.len()]);
@@ -203,18 +206,19 @@ impl Starting<'_> {
             _ => false,
         };
         if !makes_ends {
-            self.note_taps(network::missing(&host.config.networks, vm, &spec.nics)?).await?;
-            return Ok(network::plug(&host.config.networks, vm, &spec.nics).await?);
+            self.note_taps(host.networks.missing(record, &spec.nics)?).await?;
+            return Ok(host.networks.plug(record, &spec.nics).await?);
         }
-        let ends = network::ends(&host.config.networks, vm, &spec.nics)?;
+        let ends = host.networks.ends(record, &spec.nics)?;
         // The driver makes these interfaces, and they vanish with the container. They are journaled in case the host fails before that.
         let names = ends.iter().filter_map(|end| match end {
             LaunchNic::Veth { interface, .. } => Some(interface.clone()),
-            LaunchNic::User | LaunchNic::Tap(_) => None,
+            LaunchNic::User | LaunchNic::Tap { .. } => None,
         });
         let names: Vec<_> = names.collect();
         network::refuse_taken(&names, &self.look.record.taps)?;
         self.note_taps(names).await?;
+        host.networks.attach_ends(record, &spec.nics).await?;
         Ok(ends)
     }
 
@@ -239,7 +243,11 @@ impl Starting<'_> {
             }
             (Start::Receive(_), Role::Receive { migration, limits, tls, .. }) => {
                 let terms = self.host.terms(*migration, limits, *tls).await?;
-                LaunchMode::Incoming { listen: self.host.config.address.clone(), terms }
+                let config = &self.host.config;
+                LaunchMode::Incoming {
+                    listen: config.migration_address.as_ref().unwrap_or(&config.address).clone(),
+                    terms,
+                }
             }
             _ => LaunchMode::Boot,
         })
@@ -253,6 +261,7 @@ impl Starting<'_> {
         };
         let started = |up| Some(Started { incarnation, receiving, up });
         let built = Built::of(&launch.spec);
+        let has_veth = launch.nics.iter().any(|nic| matches!(nic, LaunchNic::Veth { .. }));
         host.amend(vm, |record| {
             record.started = started(false);
             record.built = Some(built.clone());
@@ -270,7 +279,7 @@ impl Starting<'_> {
                 host.amend(vm, |record| record.started = started(true)).await?;
                 host.refresh(vm, self.look).await?;
                 host.vms.doing(vm, None);
-                Ok(())
+                self.join_networks(if has_veth { &built.nics } else { &[] }).await
             }
             // The process was killed while it started, which is no refusal.
             Err(_) if host.vms.look(vm).is_some_and(|look| force_off::is_wanted(&look)) => Ok(()),
@@ -288,6 +297,15 @@ impl Starting<'_> {
         }
     }
 
+    /// Connects the interfaces that the driver has made for these NICs. A guest that is received is announced when it has arrived.
+    async fn join_networks(&self, made_by_driver: &[Nic]) -> Result<(), Trouble> {
+        self.host.networks.attach_ends(&self.look.record, made_by_driver).await?;
+        if self.migration().is_none() {
+            self.host.announce(self.vm).await;
+        }
+        Ok(())
+    }
+
     /// The migration that the process is to receive, if any.
     fn migration(&self) -> Option<MigrationId> {
         match self.mode {
@@ -300,7 +318,12 @@ impl Starting<'_> {
     async fn refuse(&self, message: String) -> Result<(), Trouble> {
         let (incarnation, cause, receiving) = (self.desired.incarnation, EndCause::Refused, self.migration());
         let ended = Ended { incarnation, cause, message, ever_ran: false, receiving };
-        self.host.note_end(self.vm, ended).await
+        self.host.note_end(self.vm, ended).await?;
+        // A port would keep its network on this host, even after that is deleted.
+        match self.host.vms.look(self.vm).filter(|look| look.guest.is_none()) {
+            Some(look) => self.host.unplug(self.vm, &look).await,
+            None => Ok(()),
+        }
     }
 }
 

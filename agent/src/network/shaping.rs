@@ -3,10 +3,10 @@
 //! Traffic to the guest leaves the host through the tap, and is limited there. The kernel limits only what leaves through an interface, so
 //! traffic from the guest is led through an interface of its own (ifb), which is removed with the tap.
 
-use dunlin_model::VmId;
 use dunlin_model::vm::NicLimits;
 
 use super::{NetworkError, ip, is_there, run, tap_name, unplug};
+use crate::journal::Record;
 
 /// Smallest burst, bytes: two of the largest packets that a guest sends.
 const BURST_BYTES_MIN: u64 = 128 << 10;
@@ -16,8 +16,8 @@ const BURST_PART: u64 = 50;
 const LATENCY: &str = "50ms";
 
 /// The name of the interface through which traffic from the guest is led.
-pub(crate) fn name(vm: VmId, index: usize) -> String {
-    tap_name(vm, index).replacen("dl", "di", 1)
+pub(crate) fn name(record: &Record, index: usize) -> String {
+    tap_name(record, index).replacen("dl", "di", 1)
 }
 
 /// Gives a tap these limits and no others.

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tonic::transport::Channel;
 
-use super::{Agent, End, Opened, fault_of, leases};
+use super::{Agent, End, Opened, fault_of, leases, networks};
 use crate::host::{Host, Measured};
 use crate::keys::{self, Keys, KeysError};
 use crate::lease::order::Order;
@@ -48,7 +48,8 @@ impl Agent {
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
         let lease_uplink = leases::uplink(&self.host, &outgoing);
-        tokio::pin!(uplink, lease_uplink);
+        let flow_uplink = networks::uplink(&self.host, &outgoing);
+        tokio::pin!(uplink, lease_uplink, flow_uplink);
         let mut renewals = interval(RENEWAL_INTERVAL);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -56,6 +57,7 @@ impl Agent {
                 message = timeout_at(heard + SILENCE_MAX, incoming.message()) => message,
                 end = &mut uplink => return end,
                 () = &mut lease_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
+                () = &mut flow_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
                 _ = renewals.tick() => {
                     self.renew_when_due(&channel);
                     continue;
@@ -104,6 +106,13 @@ impl Agent {
             Down::Threads(threads) => self.host.vms.follow(threads.ids),
             Down::LeaseGranted(grant) => drop(self.host.leases.grant.send_replace(grant.try_into().ok())),
             Down::Witness(asked) => leases::witness(&self.host, asked, outgoing),
+            Down::Networks(update) => match update.try_into() {
+                Ok(update) => self.host.networks.managed.update(update),
+                // The next ones would build on it.
+                Err(refusal) => return Some(End::Broken(Fault::from(refusal))),
+            },
+            Down::Flows(flows) => networks::import(&self.host, flows),
+            Down::Probe(request) => networks::probe(&self.host, request, outgoing),
             // A second one changes nothing.
             Down::Welcome(_) => {}
         }
@@ -195,11 +204,13 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     let (mut measured, mut probes) = (host.measured.subscribe(), host.probes.subscribe());
     let (mut unmanaged, mut trouble) = (host.unmanaged.subscribe(), host.problems.subscribe());
     let (mut pools, mut backups) = (host.pools.seen.subscribe(), host.backups.watch());
+    let mut networks = host.networks.managed.report();
     // Sent once in every session.
     unmanaged.mark_changed();
     // These may have changed since this host said Hello.
     trouble.mark_changed();
     pools.mark_changed();
+    networks.mark_changed();
     backups.mark_changed();
     let mut looks = interval(CAPABILITIES_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -233,6 +244,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
             Ok(()) = probes.changed() => other_capabilities(agent, &mut known),
             Ok(()) = trouble.changed() => other_capabilities(agent, &mut known),
             Ok(()) = pools.changed() => other_capabilities(agent, &mut known),
+            Ok(()) = networks.changed() => other_capabilities(agent, &mut known),
             _ = looks.tick() => other_capabilities(agent, &mut known),
         };
     }

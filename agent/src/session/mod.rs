@@ -9,6 +9,7 @@
 
 mod leases;
 mod live;
+mod networks;
 pub mod simulation;
 
 use std::sync::Arc;
@@ -257,6 +258,7 @@ impl Agent {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             capabilities: Some(capabilities.into()),
             level: self.host.config.level.0,
+            network_digest: self.host.networks.managed.digest(),
         }
     }
 }

@@ -104,6 +104,8 @@ fn config(id: HostId, data_dir: PathBuf) -> Config {
         image_cache_mib: 0,
         metrics_listen: None,
         level: dunlin_model::Level::NEWEST,
+        migration_address: None,
+        manages_networks: false,
         networks: BTreeMap::new(),
     }
 }

@@ -62,6 +62,8 @@ impl TestHost {
             image_cache_mib: 1024,
             metrics_listen: None,
             level: dunlin_model::Level::NEWEST,
+            migration_address: None,
+            manages_networks: false,
             networks: BTreeMap::new(),
         };
         Self { config, agent: None, driver: None, _dir: dir }

@@ -25,7 +25,7 @@ pub fn table() -> String {
     text.push_str(&format!(
         "\nThe CLI also exits with 0 (success), {EXIT_OTHER} (a problem on this machine: a file, a daemon or a local cluster), 2 (the \
          command line is not valid), {EXIT_WAIT} (with `--wait`: the operation ended differently than asked, or the time was up), \
-         {EXIT_DIFFERS} (`diff`: `apply` would change something) and {EXIT_SICK} (`doctor` found an error).\n"
+         {EXIT_DIFFERS} (`diff`: `apply` would change something) and {EXIT_SICK} (`doctor` or `network check` found an error).\n"
     ));
     text
 }

@@ -96,15 +96,21 @@ pub(crate) struct AgentArgs {
     /// Labels of this host, set when it joins
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) labels: Vec<(String, String)>,
-    /// Address at which other hosts reach this one for migrations
+    /// Address at which other hosts reach this one, for overlay networks and migrations
     #[arg(long, default_value = "127.0.0.1")]
     pub(crate) address: std::net::IpAddr,
+    /// Address on which this host receives migrations, to keep them on a network of their own [default: --address]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) migration_address: Option<std::net::IpAddr>,
     /// Hypervisor drivers to enable
     #[arg(long = "driver", value_delimiter = ',', default_value = "qemu")]
     pub(crate) drivers: Vec<DriverArg>,
     /// Network for VMs, and how this host provides it: NAME=user or NAME=bridge:INTERFACE; replaces the default one
     #[arg(long = "network", value_name = "NAME=KIND", value_parser = key_value, default_value = "default=user")]
     pub(crate) networks: Vec<(String, String)>,
+    /// Never change links or firewall for managed networks; VMs on those do not run here
+    #[arg(long)]
+    pub(crate) no_managed_networks: bool,
     /// Maximum size of the image cache, MiB; the least recently used images are removed first, but none that a VM here needs
     #[arg(long, default_value_t = 20_480, value_parser = clap::value_parser!(u64).range(..=1 << 30))]
     pub(crate) image_cache_mib: u64,

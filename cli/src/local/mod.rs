@@ -3,6 +3,7 @@
 
 mod args;
 mod namespace;
+mod network;
 mod process;
 mod record;
 mod subnet;
@@ -40,6 +41,7 @@ const FOLDERS: [&str; 2] = ["controller-", "host-"];
 pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     refuse_even(args.controllers)?;
     let dir = absolute(&args.dir)?;
+    let is_new = FleetRecord::read(&dir)?.is_none();
     let plan = recorded_or_new(&args, &dir)?;
     let endpoints = plan.endpoints();
     Contexts::read(contexts)?.vacant(&plan.context, &endpoints, args.force)?;
@@ -63,6 +65,9 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     let fleet = connect(&endpoints, Some(&keyring))?;
     daemons.extend(start_agents(&plan, &dir, &fleet).await?);
     until_hosts_are_up(&fleet, usize::from(plan.hosts), &daemons).await?;
+    if is_new && plan.namespaces && plan.hosts > 0 {
+        network::create_default(&plan, &fleet).await?;
+    }
     output::remark(&format!(
         "{} controllers and {} hosts are up; stop them with `dunlin down`, or see them with `dunlin portal`",
         plan.controllers, plan.hosts
@@ -284,6 +289,8 @@ fn agent(plan: &FleetRecord, dir: &Path, number: u8) -> Result<Daemon, Failure> 
     for id in 1..=plan.controllers {
         say("--controller", format!("https://{}", plan.api_address(id)));
     }
+    // These hosts share the network of this machine, which `up` must not change.
+    words.extend((!plan.namespaces).then(|| "--no-managed-networks".to_owned()));
     let namespace = plan.namespaces.then(|| plan.namespace(number));
     Daemon::new(dir.join(format!("host-{number}")), words, namespace)
 }

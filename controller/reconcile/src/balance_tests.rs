@@ -117,6 +117,7 @@ impl Fleet {
             cpus: 2,
             mem_mib: 4_096,
             drivers: vec![driver],
+            address: format!("192.0.2.{number}"),
             ..HostCapabilities::default()
         };
         let agent_version = "0.1".to_owned();
@@ -223,7 +224,7 @@ impl Fleet {
     }
 
     /// Completes every migration under way.
-    fn carry_through(&mut self) {
+    pub(super) fn carry_through(&mut self) {
         let all: Vec<MigrationId> = self.state.active_migrations().map(|m| m.metadata.uid).collect();
         for migration in all {
             let known = self.state.migration(migration).unwrap();

@@ -81,6 +81,8 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             Object::Image(_) | Object::Pool(_) => return Concerned::All,
             // The keeper of each storage pool writes there what the templates are.
             Object::Template(_) => hosts.extend(now.pools().filter_map(|pool| pool.status.keeper)),
+            // Hosts get these from the network feed.
+            Object::Network(_) | Object::SecurityGroup(_) => {}
             // Hosts are not told of these kinds.
             Object::ApiToken(_)
             | Object::Binding(_)

@@ -38,6 +38,7 @@ mod memory;
 mod memory_tests;
 mod migration;
 pub(crate) mod mirror;
+pub mod network_feed;
 pub mod observed;
 mod placement;
 mod pool_drain;

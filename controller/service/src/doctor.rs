@@ -6,6 +6,7 @@ mod clocks;
 mod controllers;
 mod ha;
 mod hosts;
+mod networks;
 mod notifiers;
 mod pools;
 #[cfg(test)]
@@ -19,7 +20,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 14] = [
+const CHECKS: [(&str, &str); 15] = [
     ("quorum", "every controller answers, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the disks of the log are fast enough"),
@@ -31,6 +32,7 @@ const CHECKS: [(&str, &str); 14] = [
     ("vm", "no VM is down that should run, and none has lost disks"),
     ("ha", "highly available VMs are protected, and BMCs could fence their hosts"),
     ("address", "no MAC address is used twice on one network"),
+    ("network", "all hosts have the managed networks, and no NIC names a missing one"),
     ("pool", "storage pools are where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
     ("notifier", "no notifier fails to deliver its events"),
@@ -118,6 +120,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     vms::vms(state, state.all::<Vm>(), now, &mut found);
     ha::high_availability(state, now, &mut found);
     addresses::addresses(state, &mut found);
+    networks::networks(state, &mut found);
     pools::pools(state, &mut found);
     notifiers::notifiers(state, &mut found);
     for (check, fine) in CHECKS {

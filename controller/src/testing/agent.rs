@@ -139,6 +139,7 @@ impl FakeAgent {
             agent_version: "fake".into(),
             capabilities: Some(capabilities().to_wire()),
             level: self.level.0,
+            network_digest: 0,
         };
         to.send(v1::FromAgent { message: Some(from_agent::Message::Hello(hello)) }).await.unwrap();
         let from = gate(&self.keyring, endpoint).session(ReceiverStream::new(stream)).await?.into_inner();
@@ -189,6 +190,9 @@ impl FakeAgent {
                 to_agent::Message::Ping(ping) => link.pong(ping.nonce).await,
                 to_agent::Message::Threads(_)
                 | to_agent::Message::LeaseGranted(_)
+                | to_agent::Message::Networks(_)
+                | to_agent::Message::Flows(_)
+                | to_agent::Message::Probe(_)
                 | to_agent::Message::Witness(_) => {}
                 to_agent::Message::Redirect(redirect) => {
                     self.seen.lock().unwrap().redirects += 1;

@@ -19,7 +19,7 @@ fn original() -> v1::CreateRequest {
     let spec = asked.spec.as_mut().unwrap();
     spec.disks = vec![Disk::new("vda".parse().unwrap(), DiskSource::EmptyMib(8)).to_wire()];
     let (model, network) = (NicModel::Virtio, NicNetwork::User);
-    spec.nics = vec![Nic { mac: None, model, network, limits: Default::default() }.to_wire()];
+    spec.nics = vec![Nic { model, network, ..Default::default() }.to_wire()];
     spec.vnc = Some(v1::Vnc { password: Some(PASSWORD.into()), ..v1::Vnc::default() });
     v1::CreateRequest { idempotency_key: key(), object: Some(object), dry_run: false }
 }

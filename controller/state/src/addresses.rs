@@ -114,7 +114,7 @@ mod tests {
         let network =
             if network.is_empty() { NicNetwork::User } else { NicNetwork::Network(network.parse().unwrap()) };
         let mac = Some(Mac([0x52, 0x54, 0, 0, 0, last]));
-        Nic { mac, model: Default::default(), network, limits: Default::default() }
+        Nic { mac, network, ..Default::default() }
     }
 
     fn create(fleet: &mut Fleet, number: u64, nics: Vec<Nic>) {

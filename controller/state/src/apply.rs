@@ -10,6 +10,7 @@ use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Rev
 
 use crate::command::{Command, Stamp, TrustChange, Write};
 use crate::draft::Draft;
+use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
     migration, notifier, plain, pool, recommendation, recovery, rights, sweep, token, vm, volume, workflow,
@@ -64,7 +65,9 @@ pub fn reaches(state: &State, needs: Level) -> Result<(), Rejected> {
 
 fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     readable(draft.state, command)?;
+    let networks = host_defined::affected(draft.state, command);
     carry_out(draft, command)?;
+    host_defined::list(draft, networks);
     ha::follow(draft, command)?;
     backup::follow(draft, command)
 }
@@ -221,11 +224,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             let spec = HostSpec { cordoned: *cordoned, rack, zone, taints, resources, bmc };
             host::update(draft, *uid, *revision, labels, spec)
         }
-        Write::RemoveHost { uid, force } => {
-            host::remove(draft, *uid, *force)?;
-            pool::settle(draft);
-            Ok(())
-        }
+        Write::RemoveHost { uid, force } => host::remove(draft, *uid, *force).map(|()| pool::settle(draft)),
         Write::CreateImage { uid, name, labels, spec } => image::create(draft, *uid, name, labels, spec),
         Write::DeleteImage { uid } => image::delete(draft, *uid),
         Write::UpdateCluster { revision, labels, spec } => update_cluster(draft, *revision, labels, spec),
@@ -249,7 +248,10 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             vm::snapshot::update(draft, *uid, *revision, labels, spec)
         }
         Write::DeleteSnapshot { uid } => vm::snapshot::delete(draft, *uid),
-        Write::Object(write) => plain::write(draft, write),
+        Write::Object(write) => {
+            host_defined::give_way(draft, write);
+            plain::write(draft, write)
+        }
         Write::Checked { expect, claim, write, .. } => {
             checked::write(draft, expect.as_ref(), claim.as_ref(), write, dispatch_write)
         }

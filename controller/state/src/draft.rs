@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
-use crate::{Rejected, State, Typed, addresses, own_names, owners, protection, reason, usage};
+use crate::{Rejected, State, Typed, addresses, claims, own_names, owners, ports, protection, reason, usage};
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
 pub(crate) const EVENTS_MAX: usize = 4_096;
@@ -102,6 +102,7 @@ impl<'a> Draft<'a> {
         if let Object::Vm(vm) = &mut object {
             reason::show_host_down(self.state, vm);
             protection::follow(self.state, vm);
+            ports::follow(self.state, vm);
         }
         let old = self.state.objects.get(&key).cloned();
         if old.as_deref() == Some(&object) {
@@ -239,6 +240,7 @@ impl<'a> Draft<'a> {
         }
         self.state.labels.follow(old, new);
         addresses::follow(&mut self.state.macs, old, new);
+        claims::follow(&mut self.state.claims, old, new);
         own_names::follow(&mut self.state.own_names, old, new);
         usage::follow(self.state, old, new);
         if let Some(old) = old {

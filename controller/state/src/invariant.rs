@@ -9,6 +9,7 @@ use dunlin_model::volume::Volume;
 use dunlin_model::{Identity, Incarnation, Kind, Object, TaskId};
 
 use crate::addresses::ByMac;
+use crate::claims::{self, Claim, Claims};
 use crate::draft::is_active;
 use crate::own_names::{self, OwnNames};
 use crate::reserve::{hosts_of, recount};
@@ -20,6 +21,7 @@ use crate::{State, addresses};
 pub fn check(state: &State) -> Result<(), String> {
     names(state)?;
     indexes(state)?;
+    check_claims(state)?;
     check_trust(state)?;
     state.hosts().try_for_each(|host| check_host(state, host))?;
     state.vms().try_for_each(|vm| {
@@ -69,6 +71,21 @@ fn names(state: &State) -> Result<(), String> {
     state.names.iter().try_for_each(|((kind, Listed(name)), uid)| {
         let is_its = state.objects.get(&(*kind, *uid)).is_some_and(|object| object.name() == name);
         ensure(is_its, || format!("{kind} {name} is not found by its name"))
+    })
+}
+
+/// No two VMs hold the same address or published port, and what they hold exists.
+fn check_claims(state: &State) -> Result<(), String> {
+    let mut all = Claims::default();
+    state.objects_of(Kind::Vm).for_each(|vm| claims::follow(&mut all, None, Some(vm)));
+    ensure(all == state.claims, || "the index of claims is wrong".to_owned())?;
+    all.iter().try_for_each(|(claim, _)| {
+        let is_sound = match claim {
+            Claim::Group(name) => state.security_group_named(name).is_some(),
+            Claim::Mac(network, _) if state.network_named(network).is_none() => false,
+            _ => state.holders(claim).count() == 1,
+        };
+        ensure(is_sound, || format!("{claim:?} is held twice, or does not exist"))
     })
 }
 

@@ -173,6 +173,7 @@ pub(crate) fn insert(state: &mut State, object: Arc<Object>) {
     }
     state.labels.follow(None, Some(&object));
     addresses::follow(&mut state.macs, None, Some(&object));
+    crate::claims::follow(&mut state.claims, None, Some(&object));
     own_names::follow(&mut state.own_names, None, Some(&object));
     state.event_count += usize::from(key.0 == Kind::Event);
     state.names.insert((key.0, Listed(object.name().clone())), key.1);

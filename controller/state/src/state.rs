@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::addresses::ByMac;
 use crate::answers::Answers;
 use crate::changes::History;
+use crate::claims::Claims;
 use crate::own_names::OwnNames;
 use crate::owners::Owners;
 use crate::rules::LabelIndex;
@@ -45,6 +46,8 @@ pub struct State {
     pub(crate) labels: LabelIndex,
     /// VMs by the MAC addresses of their NICs.
     pub(crate) macs: ByMac,
+    /// VMs by what their ports hold.
+    pub(crate) claims: Claims,
     /// Number of events among the objects.
     pub(crate) event_count: usize,
     pub(crate) fences: Tracked<VmId, Fence>,
@@ -331,12 +334,12 @@ impl State {
     }
 
     fn each_tracked(&mut self, act: fn(&mut dyn Undo)) {
-        let Self { objects, names, by_host, moves, kept, own_names, active, labels, macs, .. } = self;
+        let Self { objects, names, by_host, moves, kept, own_names, active, labels, macs, claims, .. } = self;
         let Self { fences, orders, trust, tokens, owners, passwords, bearers, usage, promised, .. } = self;
         let [carried, avoided] = labels.tracked();
-        let all: [&mut dyn Undo; 19] = [
+        let all: [&mut dyn Undo; 20] = [
             objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, orders,
-            trust, tokens, owners, passwords, bearers, usage, promised,
+            trust, tokens, owners, passwords, bearers, usage, promised, claims,
         ];
         all.into_iter().for_each(act);
     }

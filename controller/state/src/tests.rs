@@ -13,6 +13,7 @@ mod lost;
 mod luns;
 mod migrations;
 mod network_disks;
+mod networks;
 mod owners;
 mod planners;
 mod pool_disks;

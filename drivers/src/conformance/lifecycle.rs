@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_model::capabilities::DriverPower;
 use dunlin_model::migration::{Endpoint, MigrationLimits};
 use dunlin_model::observed::EndCause;
-use dunlin_model::vm::{DiskLimits, Nic, NicModel, NicNetwork};
+use dunlin_model::vm::{DiskLimits, Nic, NicNetwork};
 
 use super::world::{FIRST, World, refused};
 use super::{Check, Checked, Failed, check, ensure};
@@ -281,8 +281,7 @@ async fn is_refitted(world: &mut World<'_>) -> Checked {
     world.start().await?;
     let (host, vm) = (world.host(0), world.vm());
     let index = world.launch(0, FIRST).nics.len();
-    let card =
-        Nic { mac: None, model: NicModel::default(), network: NicNetwork::User, limits: Default::default() };
+    let card = Nic { network: NicNetwork::User, ..Default::default() };
     let nic = || Device::Nic { index, card: card.clone(), end: LaunchNic::User };
     host.plug(vm, nic()).await?;
     let with = world.guest(0).await?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dunlin_model::migration::MigrationLimits;
 use dunlin_model::vm::{
-    Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, NetworkDisk, Nic, VmSpec,
+    Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, NetworkDisk, Nic, NicModel, VmSpec,
 };
 use dunlin_model::{Incarnation, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
@@ -125,23 +125,38 @@ pub struct LaunchCdrom {
 pub enum LaunchNic {
     /// The hypervisor's own NAT.
     User,
-    /// A tap interface with this name, which exists.
-    Tap(String),
+    /// A tap interface, which exists.
+    Tap {
+        /// Its name.
+        interface: String,
+        /// The MTU that the guest is to use, if its network has one.
+        mtu: Option<u16>,
+    },
     /// A pair of veth interfaces, one of them in the container. The driver creates it with the guest, and it disappears with it.
     Veth {
         /// Name of the interface on the host.
         interface: String,
         /// The bridge to which that interface is attached, if any.
         bridge: Option<String>,
+        /// The MTU that the guest is to use, if its network has one.
+        mtu: Option<u16>,
     },
 }
 
 impl LaunchNic {
+    /// The MTU that a card of this model tells its guest. Only virtio can.
+    pub(crate) fn announced_mtu(&self, model: NicModel) -> Option<u16> {
+        match self {
+            Self::Tap { mtu, .. } if model == NicModel::Virtio => *mtu,
+            _ => None,
+        }
+    }
+
     /// The bridge to which the driver has to attach the interface on the host.
     pub(crate) fn bridge(&self) -> Option<&str> {
         match self {
             Self::Veth { bridge, .. } => bridge.as_deref(),
-            Self::User | Self::Tap(_) => None,
+            Self::User | Self::Tap { .. } => None,
         }
     }
 }

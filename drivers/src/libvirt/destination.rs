@@ -39,7 +39,9 @@ impl Destination {
         let names = launch::targets(launch.disks.iter().map(|disk| (&disk.name, disk.bus)), offers);
         let disks = names.iter().zip(&launch.disks).map(|(name, disk)| (name.to_string(), text(&disk.path)));
         let tap = |nic: &LaunchNic| match nic {
-            LaunchNic::Tap(tap) | LaunchNic::Veth { interface: tap, .. } => Some(tap.clone()),
+            LaunchNic::Tap { interface: tap, .. } | LaunchNic::Veth { interface: tap, .. } => {
+                Some(tap.clone())
+            }
             LaunchNic::User => None,
         };
         Self {

@@ -136,9 +136,12 @@ fn resolved(launch: &Launch, offers: &Offers, shareable: &BTreeSet<Name>) -> Dri
         spec.cdroms.push(Cdrom { name, medium });
     }
     for (nic, launch) in spec.nics.iter_mut().zip(&launch.nics) {
+        *nic = nic.card();
         nic.network = match launch {
             LaunchNic::User => NicNetwork::User,
-            LaunchNic::Tap(tap) | LaunchNic::Veth { interface: tap, .. } => NicNetwork::Tap(tap.clone()),
+            LaunchNic::Tap { interface: tap, .. } | LaunchNic::Veth { interface: tap, .. } => {
+                NicNetwork::Tap(tap.clone())
+            }
         };
     }
     Ok(spec)

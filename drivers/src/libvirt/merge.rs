@@ -304,12 +304,8 @@ mod tests {
                 ..Disk::new("vdb".parse().expect("name"), DiskSource::Path("/c.raw".into()))
             });
             let mac = Some("52:54:00:00:00:02".parse().expect("mac"));
-            spec.nics = vec![Nic {
-                mac,
-                model: NicModel::Virtio,
-                network: NicNetwork::User,
-                limits: Default::default(),
-            }];
+            spec.nics =
+                vec![Nic { mac, model: NicModel::Virtio, network: NicNetwork::User, ..Default::default() }];
         });
         for gone in ["/a.raw", "AB", "00:01", "<rom"] {
             assert!(!other.contains(gone), "{gone} in {other}");

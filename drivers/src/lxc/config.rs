@@ -87,7 +87,7 @@ fn networks(set: &mut impl FnMut(&str, String), launch: &Launch) -> Result<(), F
         set("lxc.net.0.type", "empty".to_owned());
     }
     for (index, nic) in launch.nics.iter().enumerate() {
-        let LaunchNic::Veth { interface, bridge } = nic else {
+        let LaunchNic::Veth { interface, bridge, mtu } = nic else {
             return Err(Fault::refused(format!("spec.nics[{index}].network: lxc has no NAT of its own")));
         };
         let mut of = |key: &str, value: String| set(&format!("lxc.net.{index}.{key}"), value);
@@ -95,6 +95,9 @@ fn networks(set: &mut impl FnMut(&str, String), launch: &Launch) -> Result<(), F
         of("veth.pair", interface.clone());
         if let Some(bridge) = bridge {
             of("link", bridge.clone());
+        }
+        if let Some(mtu) = mtu {
+            of("mtu", mtu.to_string());
         }
         of("name", format!("eth{index}"));
         of("flags", "up".to_owned());

@@ -7,9 +7,7 @@ use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::capabilities::Accel;
-use dunlin_model::vm::{
-    Arch, Boot, Clock, DiskBus, Mac, MachineType, Nic, NicModel, NicNetwork, Topology, VmSpec, Vnc, VncPort,
-};
+use dunlin_model::vm::{Arch, Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
 use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
 
@@ -424,17 +422,12 @@ pub(super) fn netdev(index: usize) -> String {
 fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, ports: &PciPorts) {
     let backend = match nic {
         LaunchNic::User => format!("user,id=net{index}"),
-        LaunchNic::Tap(name) | LaunchNic::Veth { interface: name, .. } => {
+        LaunchNic::Tap { interface: name, .. } | LaunchNic::Veth { interface: name, .. } => {
             format!("tap,id=net{index},ifname={name},script=no,downscript=no")
         }
     };
     words.pair("-netdev", backend);
-    let asked = launch.spec.nics.get(index).cloned().unwrap_or(Nic {
-        mac: None,
-        model: NicModel::default(),
-        network: NicNetwork::User,
-        limits: Default::default(),
-    });
+    let asked = launch.spec.nics.get(index).cloned().unwrap_or_default();
     let mac = asked.mac.unwrap_or_else(|| mac_of(launch.vm, index));
     // Without a boot ROM the guest boots faster, and no ROM file has to be the same on both hosts of a migration.
     let device = match launch.spec.machine {
@@ -442,7 +435,8 @@ fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, po
         _ => format!("{},romfile=", asked.model.device()),
     };
     let port = port_options(launch.spec.machine, ports, &DeviceName::Nic(index));
-    words.pair("-device", format!("{device}{port},netdev=net{index},mac={mac}"));
+    let mtu = nic.announced_mtu(asked.model).map(|mtu| format!(",host_mtu={mtu}")).unwrap_or_default();
+    words.pair("-device", format!("{device}{port},netdev=net{index},mac={mac}{mtu}"));
 }
 
 /// The MAC address for a NIC without one in the spec. It is the same on every host.

@@ -80,10 +80,10 @@ fn a_usual_guest() {
     let network = NicNetwork::User;
     let mac = Some("52:54:00:12:34:56".parse().expect("mac"));
     launch.spec.nics = vec![
-        Nic { mac, model: NicModel::Virtio, network: network.clone(), limits: Default::default() },
-        Nic { mac: None, model: NicModel::E1000, network, limits: Default::default() },
+        Nic { mac, model: NicModel::Virtio, network: network.clone(), ..Default::default() },
+        Nic { model: NicModel::E1000, network, ..Default::default() },
     ];
-    launch.nics = vec![LaunchNic::User, LaunchNic::Tap("tap7".into())];
+    launch.nics = vec![LaunchNic::User, LaunchNic::Tap { interface: "tap7".into(), mtu: None }];
     let password = Some(Secret::new("hunter2"));
     launch.spec.vnc = Some(Vnc { listen: String::new(), port: VncPort::Auto, password });
     check(&launch, Accel::Tcg, &[], include_str!("golden/usual.txt"));

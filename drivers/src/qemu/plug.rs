@@ -185,17 +185,20 @@ impl Owner {
         let _ = self.qmp.run("netdev_del", json!({ "id": netdev })).await;
         let backend = match end {
             LaunchNic::User => json!({ "type": "user", "id": netdev }),
-            LaunchNic::Tap(name) | LaunchNic::Veth { interface: name, .. } => {
+            LaunchNic::Tap { interface: name, .. } | LaunchNic::Veth { interface: name, .. } => {
                 json!({ "type": "tap", "id": netdev, "ifname": name, "script": "no", "downscript": "no" })
             }
         };
         self.qmp.run("netdev_add", backend).await?;
         let (bus, addr) = pci::address(self.record.machine, port);
         let mac = card.mac.unwrap_or_else(|| command::mac_of(self.record.vm, index));
-        let device = json!({
+        let mut device = json!({
             "driver": card.model.device(), "id": pci::id(port), "bus": bus, "addr": addr, "netdev": netdev,
             "mac": mac.to_string(), "romfile": "",
         });
+        if let Some(mtu) = end.announced_mtu(card.model) {
+            device["host_mtu"] = json!(mtu);
+        }
         self.qmp.run("device_add", device).await?;
         Ok(())
     }

@@ -52,7 +52,7 @@ pub(super) fn words(launch: &Launch, kernel: &Path, token: &str) -> Result<Vec<S
         files.push(format!("<{}", text(initrd)?));
     }
     for (index, nic) in launch.nics.iter().enumerate() {
-        let LaunchNic::Tap(interface) = nic else {
+        let LaunchNic::Tap { interface, .. } = nic else {
             return Err(Fault::refused(format!("spec.nics[{index}].network: uml has no NAT of its own")));
         };
         let mac = launch.spec.nics.get(index).and_then(|nic| nic.mac);

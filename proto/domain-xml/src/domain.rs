@@ -321,6 +321,7 @@ fn fleet(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Resu
         (spec.placement, spec.sim) = (fleet.placement, fleet.sim);
         spec.project = fleet.project.unwrap_or_else(default_project);
         spec.cloud_init = fleet.cloud_init;
+        super::nic::add_settings(&mut spec.nics, fleet.nics);
         if fleet.guest_exec {
             spec.guest_agent = Some(GuestAgent { exec: true });
         }

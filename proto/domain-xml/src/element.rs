@@ -56,6 +56,11 @@ impl Import {
         self.reading == Reading::Exact
     }
 
+    /// A VLAN needs a managed LAN. Who accepts losses, or adopts a running domain, gets the VM on any network.
+    pub(super) fn reads_vlans(&self) -> bool {
+        self.reading == Reading::Strict
+    }
+
     /// Sets which volumes the metadata of the document names.
     pub(super) fn know_volumes(&mut self, volumes: BTreeSet<Name>) {
         self.volumes = volumes;

@@ -46,7 +46,9 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::vm::{AccelChoice, CloudInit, DiskAuth, Placement, Power, RestartPolicy, SimSpec, VmSpec};
+use dunlin_model::vm::{
+    AccelChoice, CloudInit, DiskAuth, Nic, Placement, Power, RestartPolicy, SimSpec, VmSpec,
+};
 use dunlin_model::{Incarnation, Invalid, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -269,6 +271,9 @@ struct Fleet {
     /// Whether programs may be run through the guest agent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guest_exec: bool,
+    /// The NICs that have settings of a managed network.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nics: Vec<Nic>,
     /// File for the UEFI variables, as release 0.2 wrote it. It is now in `<nvram>`.
     #[serde(skip_serializing)]
     uefi_vars: String,

@@ -2,6 +2,7 @@
 //!
 //! A bridge or an interface of a host becomes a network of the same name. The agent's configuration says what is behind that name.
 
+use dunlin_model::network::Ranges;
 use dunlin_model::vm::{Mac, MachineType, Nic, NicLimits, NicModel, NicNetwork};
 use dunlin_model::{Invalid, Name};
 
@@ -46,8 +47,41 @@ pub(super) fn nic(
         element.remark(import, Loss::Detail, "a card behind the hypervisor's NAT has no limits");
         limits = NicLimits::default();
     }
+    let mut nic = Nic { mac, model, network, limits, ..Nic::default() };
+    if nic.network_name().is_some()
+        && import.reads_vlans()
+        && let Some(vlan) = element.child("vlan")
+    {
+        (nic.vlan, nic.trunk) = vlans(vlan, import)?;
+    }
     element.finish(import);
-    Ok(Some(Nic { mac, model, network, limits }))
+    Ok(Some(nic))
+}
+
+/// The VLAN of untagged frames, and the tagged ones. As in libvirt, several tags make a trunk.
+fn vlans(mut element: Element<'_>, import: &mut Import) -> Result<(Option<u16>, Ranges), XmlError> {
+    let tags = element.all("tag");
+    let is_trunk = element.attr("trunk") == Some("yes") || tags.len() > 1;
+    let (mut untagged, mut tagged) = (None, Vec::new());
+    for mut tag in tags {
+        let text = tag.attr("id").unwrap_or_default();
+        let id = text
+            .trim()
+            .parse()
+            .map_err(|_| tag.value("id", format!("{text:?} is not a VLAN"), "1 to 4094"))?;
+        match tag.attr("nativeMode") {
+            None if is_trunk => tagged.push(id),
+            Some("tagged") => {
+                tag.remark(import, Loss::Change, "frames without a tag are dropped");
+                tagged.push(id);
+            }
+            _ => untagged = Some(id),
+        }
+        tag.finish(import);
+    }
+    let trunk = Ranges::of(tagged).map_err(|e| element.value("trunk", e.problem, &e.allowed))?;
+    element.finish(import);
+    Ok((untagged, trunk))
 }
 
 /// The network of the card. The error says why the VM cannot have it.
@@ -139,4 +173,18 @@ fn limits(nic: &mut Element<'_>, import: &mut Import) -> Result<NicLimits, XmlEr
     }
     bandwidth.finish(import);
     Ok(limits)
+}
+
+/// Gives the cards what libvirt has no elements for. A card whose MAC address was changed or removed is found by its network.
+pub(super) fn add_settings(nics: &mut [Nic], in_metadata: Vec<Nic>) {
+    let mut cards: Vec<&mut Nic> = nics.iter_mut().collect();
+    for Nic { mac, network, ip, ip6, groups, allow_spoofing, publish, .. } in in_metadata {
+        let on_network = || cards.iter().enumerate().filter(|(_, card)| card.network == network);
+        let Some((at, _)) = on_network().find(|(_, card)| card.mac == mac).or_else(|| on_network().next())
+        else {
+            continue;
+        };
+        let card = cards.remove(at);
+        *card = Nic { ip, ip6, groups, allow_spoofing, publish, ..card.clone() };
+    }
 }

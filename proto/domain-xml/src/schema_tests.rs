@@ -36,7 +36,7 @@ fn spec() -> VmSpec {
     spec.cdroms = vec![Cdrom { name: name("hdc"), medium: Some(FileRef::Path("/d/cd.iso".to_owned())) }];
     let mac = Some("52:54:00:12:34:56".parse().unwrap());
     let network = NicNetwork::Tap("tap0".to_owned());
-    spec.nics = vec![Nic { mac, model: NicModel::E1000, network, limits: NicLimits::default() }];
+    spec.nics = vec![Nic { mac, model: NicModel::E1000, network, ..Default::default() }];
     spec.vnc = Some(Vnc { listen: "127.0.0.1".to_owned(), port: VncPort::Fixed(5901), password: None });
     spec
 }

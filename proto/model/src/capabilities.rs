@@ -2,6 +2,7 @@
 
 mod problem;
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
@@ -10,6 +11,7 @@ use uuid::Uuid;
 
 pub use self::problem::HostProblem;
 use crate::local_pool::is_local;
+use crate::network::HostNetwork;
 use crate::{HostId, Level, Name, PoolId};
 
 /// What an agent reports about its host.
@@ -39,12 +41,18 @@ pub struct HostCapabilities {
     pub mem_mib: u64,
     /// Free space for volumes when last reported, MiB.
     pub disk_free_mib: u64,
-    /// Address at which other hosts reach this one for migration.
+    /// Address at which other hosts reach this one.
     #[serde(default)]
     pub address: String,
-    /// Networks that NICs can use on this host, and what is behind each.
+    /// Networks that the agent defines, and what is behind each.
     #[serde(default)]
     pub networks: BTreeMap<String, String>,
+    /// Managed networks, as this host has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub managed_networks: BTreeMap<Name, HostNetwork>,
+    /// Its addresses besides `address`, which guests on overlays must not reach. Empty without managed networks.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_addresses: BTreeSet<IpAddr>,
     /// SHA-256 of images that are complete on this host, at most 64.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub images: BTreeSet<String>,
@@ -79,6 +87,14 @@ impl HostCapabilities {
         self.drivers.iter().find(|driver| driver.name == name)
     }
 
+    /// The networks that NICs can use on this host. A managed network hides one of the same name that the agent defines.
+    pub fn usable_networks(&self) -> impl Iterator<Item = &str> {
+        let is_hidden = |name: &str| self.managed_networks.keys().any(|managed| managed.as_str() == name);
+        let own = self.networks.keys().map(String::as_str).filter(move |name| !is_hidden(name));
+        let managed = self.managed_networks.iter().filter(|(_, network)| network.problem.is_empty());
+        own.chain(managed.map(|(name, _)| name.as_str()))
+    }
+
     /// Free space of the host's own storage, to which migrations copy disks, and how much of it is left free if another host will do, MiB.
     /// None: unknown.
     #[must_use]
@@ -96,6 +112,9 @@ impl HostCapabilities {
         let newer = |driver: &DriverCapabilities| {
             !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
         };
+        if !self.managed_networks.is_empty() || !self.other_addresses.is_empty() {
+            return Level::NETWORKS;
+        }
         if self.machine_uuid.is_some() {
             return Level::HIGH_AVAILABILITY;
         }
@@ -127,6 +146,10 @@ impl HostCapabilities {
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
+        if level < Level::NETWORKS {
+            self.managed_networks.clear();
+            self.other_addresses.clear();
+        }
         if level < Level::PROBLEM_KINDS {
             self.drop_problem_kinds();
         }

@@ -11,13 +11,15 @@ pub enum ConsoleMode {
     LogFollow,
     /// Connected to the display. The data are those of the VNC protocol (RFC 6143).
     Display,
+    /// Connected to TCP port 22 of the guest, on an overlay.
+    Ssh,
 }
 
 impl ConsoleMode {
     /// Whether the client is connected to a running guest, and can send input to it.
     #[must_use]
     pub const fn takes_input(self) -> bool {
-        matches!(self, Self::Interactive | Self::Display)
+        matches!(self, Self::Interactive | Self::Display | Self::Ssh)
     }
 }
 

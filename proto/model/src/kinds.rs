@@ -138,6 +138,25 @@ macro_rules! kinds {
             /// Sends events to a webhook or by mail.
             plain Notifier NotifierId $crate::notifier::Notifier [notifier notifier_named notifiers]
                 Facts { path: "notifiers", since: Level::NOTIFIERS, ..PLAIN };
+            /// An overlay or a LAN that NICs are connected to.
+            plain Network NetworkId $crate::network::Network [network network_named networks]
+                Facts {
+                    path: "networks",
+                    belongs: Belongs::Everybody,
+                    with: Some(Kind::Host),
+                    since: Level::NETWORKS,
+                    ..PLAIN
+                };
+            /// Firewall rules for NICs.
+            plain SecurityGroup SecurityGroupId $crate::network::SecurityGroup
+                [security_group security_group_named security_groups]
+                Facts {
+                    path: "security-groups",
+                    belongs: Belongs::Project,
+                    with: Some(Kind::Vm),
+                    since: Level::NETWORKS,
+                    ..PLAIN
+                };
         }
     };
 }

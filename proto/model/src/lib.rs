@@ -44,6 +44,7 @@ mod mac;
 pub mod merge;
 pub mod meta;
 pub mod migration;
+pub mod network;
 pub mod nfs;
 pub mod notifier;
 pub mod numbers;

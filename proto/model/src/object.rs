@@ -177,6 +177,8 @@ impl Object {
             Self::Volume(volume) => Some(&volume.spec.project),
             Self::Image(image) => image.spec.project.as_ref(),
             Self::Template(template) => template.spec.project.as_ref(),
+            Self::Network(network) => network.spec.project.as_ref(),
+            Self::SecurityGroup(group) => Some(&group.spec.project),
             Self::Backup(backup) => backup.status.project.as_ref(),
             Self::Binding(binding) => binding.spec.project.as_ref(),
             Self::Project(project) => Some(&project.metadata.name),

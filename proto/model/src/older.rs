@@ -172,6 +172,9 @@ impl Disk {
 
 impl Nic {
     fn lower(&mut self, level: Level) {
+        if level < Level::NETWORKS {
+            *self = self.card();
+        }
         if level < Level::MORE_MACHINE && self.model == NicModel::E1000e {
             self.model = NicModel::E1000;
         }
@@ -258,12 +261,7 @@ mod tests {
                     ..disk("vdh", DiskSource::Image(name("debian")))
                 },
             ],
-            nics: vec![Nic {
-                mac: None,
-                model: NicModel::E1000e,
-                network: Default::default(),
-                limits: Default::default(),
-            }],
+            nics: vec![Nic { model: NicModel::E1000e, network: Default::default(), ..Default::default() }],
             ..VmSpec::new(64)
         }
     }

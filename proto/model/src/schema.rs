@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::id::*;
 use crate::meta::NAME_MAX;
+use crate::network::{AddressRange, PublishedPort, Ranges, Subnet};
 use crate::time_of_day::TimeOfDay;
 use crate::vm::{CpuList, Mac, NetworkDisk};
 use crate::{Kind, Metadata, Name, Resource, Secret, Timestamp};
@@ -40,6 +41,10 @@ texts! {
     Mac { "pattern": "^([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2}$" }
     TimeOfDay { "pattern": "^([01][0-9]|2[0-3]):[0-5][0-9]$" }
     NetworkDisk { "format": "uri", "pattern": "^(iscsi|nbd|rbd):" }
+    Subnet { "description": "An IPv4 or IPv6 subnet, such as 10.90.0.0/24." }
+    AddressRange { "description": "IPv4 addresses, such as 10.90.0.100-10.90.0.199." }
+    Ranges { "description": "Numbers and ranges, such as 22,80-89." }
+    PublishedPort { "description": "A port of the host and one of the guest, such as 8080:80 or 5353:53/udp." }
     CpuList {
         "description": "Numbers and ranges of CPUs. Empty: all of them.",
         "pattern": "^([0-9]+(-[0-9]+)?(, ?[0-9]+(-[0-9]+)?)*)?$",

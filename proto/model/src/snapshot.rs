@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::invalid::in_range;
-use crate::vm::{Disk, DiskFormat, VmSpec};
+use crate::vm::{Disk, DiskFormat, Nic, VmSpec};
 use crate::{HostId, Invalid, Name, Resource, Shared, SnapshotId, TaskId, Timestamp, VmId};
 
 /// One snapshot.
@@ -174,10 +174,19 @@ impl VmSpec {
     }
 
     /// The spec after a revert to a snapshot in which it was `then`: the machine of the snapshot, but with the current project, power,
-    /// restart policy and placement.
+    /// restart policy and placement. NICs keep the settings of their ports, so that a revert does not open the firewall.
     #[must_use]
     pub fn reverted_to(&self, then: &Self) -> Self {
+        let reverted = |then: &Nic| match self
+            .nics
+            .iter()
+            .find(|now| (now.mac, &now.network) == (then.mac, &then.network))
+        {
+            Some(now) => Nic { model: then.model, limits: then.limits, ..now.clone() },
+            None => then.clone(),
+        };
         Self {
+            nics: then.nics.iter().map(reverted).collect(),
             project: self.project.clone(),
             power: self.power,
             restart: self.restart,

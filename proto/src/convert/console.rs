@@ -15,6 +15,7 @@ impl Wire<i32> for model::ConsoleMode {
             Self::Log => v1::ConsoleMode::Log,
             Self::LogFollow => v1::ConsoleMode::LogFollow,
             Self::Display => v1::ConsoleMode::Display,
+            Self::Ssh => v1::ConsoleMode::Ssh,
         };
         mode.into()
     }
@@ -25,6 +26,7 @@ impl Wire<i32> for model::ConsoleMode {
             Ok(v1::ConsoleMode::Log) => Ok(Self::Log),
             Ok(v1::ConsoleMode::LogFollow) => Ok(Self::LogFollow),
             Ok(v1::ConsoleMode::Display) => Ok(Self::Display),
+            Ok(v1::ConsoleMode::Ssh) => Ok(Self::Ssh),
             Err(_) => Err(refuse(number.to_string(), "a console mode")),
         }
     }
@@ -42,6 +44,7 @@ mod tests {
             model::ConsoleMode::Log,
             model::ConsoleMode::LogFollow,
             model::ConsoleMode::Display,
+            model::ConsoleMode::Ssh,
         ] {
             assert_eq!(model::ConsoleMode::from_wire(mode.to_wire()), Ok(mode));
         }

@@ -47,7 +47,7 @@ oneofs!(DiskSource in disk_source {
     Backup "backup" (disk),
 });
 
-records!(Nic { mac, model, network, limits });
+records!(Nic { mac, model, network, limits, ip, ip6, groups, allow_spoofing, publish, vlan, trunk });
 
 records!([default] NicLimits { in_mib_s, out_mib_s });
 

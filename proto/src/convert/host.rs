@@ -61,6 +61,8 @@ mod capabilities {
         disk_free_mib,
         address,
         networks,
+        managed_networks,
+        other_addresses,
         images,
         drivers,
         trouble,

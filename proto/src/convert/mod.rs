@@ -18,6 +18,7 @@ mod host;
 mod identity;
 mod load;
 mod migration;
+mod network;
 mod notifier;
 mod object;
 mod pool;

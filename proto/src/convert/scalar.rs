@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use dunlin_model::id::*;
 use dunlin_model::invalid::in_range;
+use dunlin_model::network::{AddressRange, PublishedPort, Ranges, Subnet};
 use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::{CpuList, Mac, NetworkDisk};
@@ -85,7 +86,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(ErrorCode Name Mac CpuList NetworkDisk TimeOfDay Weekday);
+texts!(ErrorCode Name Mac CpuList NetworkDisk TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort);
 
 macro_rules! uids {
     ($(
@@ -125,14 +126,25 @@ impl Wire<BTreeMap<String, String>> for BTreeMap<String, Secret> {
     }
 }
 
-impl Wire<String> for IpAddr {
-    fn to_wire(self) -> String {
-        self.to_string()
-    }
+macro_rules! addresses {
+    ($($kind:ident $allowed:literal)*) => {$(
+        impl Wire<String> for $kind {
+            fn to_wire(self) -> String {
+                self.to_string()
+            }
 
-    fn from_wire(wire: String) -> Result<Self, Invalid> {
-        wire.parse().map_err(|_| refuse(format!("{wire:?} is not an address"), "an IPv4 or IPv6 address"))
-    }
+            fn from_wire(wire: String) -> Result<Self, Invalid> {
+                wire.parse().map_err(|_| refuse(format!("{wire:?} is not an address"), $allowed))
+            }
+        }
+    )*};
+}
+
+addresses! {
+    IpAddr "an IPv4 or IPv6 address"
+    Ipv4Addr "an IPv4 address"
+    Ipv6Addr "an IPv6 address"
+    SocketAddr "an address with a port"
 }
 
 /// protobuf has no 16-bit integers.

@@ -131,6 +131,9 @@ records!([default] VmStatus {
     lease,
     outage,
     conditions,
+    ports,
+    published,
+    missing_networks,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

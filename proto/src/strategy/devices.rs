@@ -133,7 +133,7 @@ pub(super) fn nic(machine: MachineType) -> impl Strategy<Value = Nic> {
                 NicNetwork::User => NicLimits::default(),
                 _ => NicLimits { in_mib_s, out_mib_s },
             };
-            Nic { mac, model, network, limits }
+            Nic { mac, model, network, limits, ..Default::default() }
         },
     )
 }

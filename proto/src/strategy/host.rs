@@ -118,6 +118,8 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 disk_free_mib,
                 address,
                 networks,
+                managed_networks: Default::default(),
+                other_addresses: Default::default(),
                 images,
                 drivers,
                 trouble,

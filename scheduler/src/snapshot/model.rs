@@ -43,7 +43,7 @@ impl HostEntry {
             ..Amounts::new(u64::from(capabilities.cpus) * 1_000, capabilities.mem_mib)
         };
         let facts = capabilities.drivers.iter().flat_map(|driver| driver_facts(driver, &capabilities.arch));
-        let networks = capabilities.networks.keys().map(|name| Fact::new(FactKind::Network, name));
+        let networks = capabilities.usable_networks().map(|name| Fact::new(FactKind::Network, name));
         let pools = capabilities.pools.iter().filter(|(_, seen)| seen.is_ready());
         let pools = pools.map(|(name, _)| Fact::new(FactKind::Storage, format!("{POOL} {name}")));
         let own = capabilities.takes_vms().then(|| Fact::new(FactKind::Storage, OWN_DISK));

@@ -1,7 +1,7 @@
 //! Tests of the reasons that exclude a host, one for each filter.
 
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::vm::{AccelChoice, MachineType, Nic, NicModel, NicNetwork, SavedState, VmSpec};
+use dunlin_model::vm::{AccelChoice, MachineType, Nic, NicNetwork, SavedState, VmSpec};
 
 use dunlin_model::host::Host;
 
@@ -32,7 +32,7 @@ fn hosts_are_refused_for_what_they_lack() {
     refused(&spec(|spec| "host,+vmx".clone_into(&mut spec.cpu_model)), "CpuModel", "no CPU model host");
     let network = |spec: &mut VmSpec| {
         let network = NicNetwork::Network("lan".parse().unwrap());
-        spec.nics.push(Nic { mac: None, model: NicModel::default(), network, limits: Default::default() });
+        spec.nics.push(Nic { network, ..Default::default() });
     };
     refused(&spec(network), "NetworkMissing", "no network lan");
     refused(

@@ -5,6 +5,7 @@
 //! sessions ([`report`]) that report either one change or all guests. The latter is like managers that poll their hosts every few seconds.
 //! The same controller reads both.
 
+pub(crate) mod networks;
 mod play;
 mod report;
 

@@ -55,6 +55,8 @@ fn config(folder: &Path, endpoint: &str, number: usize, token: Secret) -> anyhow
         image_cache_mib: 0,
         metrics_listen: None,
         level: Level::NEWEST,
+        migration_address: None,
+        manages_networks: false,
         networks: std::collections::BTreeMap::new(),
     })
 }

@@ -120,6 +120,7 @@ impl Host {
             agent_version: "played".to_owned(),
             capabilities: Some(capabilities.into()),
             level: Level::NEWEST.0,
+            network_digest: 0,
         }))
         .await?;
         let mut from =

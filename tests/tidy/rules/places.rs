@@ -105,7 +105,7 @@ pub(super) fn check(subject: &Subject<'_>, facts: &Facts) -> Vec<Finding> {
         return findings;
     }
     for fact in subject.shipped(facts) {
-        if fact.kind == Kind::Unsafe && !subject.is_in("drivers/src") {
+        if fact.kind == Kind::Unsafe && !subject.is_in("drivers") {
             findings.push(subject.finding(fact.line, UNSAFE, format!("{} outside of drivers", fact.name)));
         }
         if fact.kind != Kind::Path {

@@ -7,8 +7,11 @@ import type { Kind, List, ListQuery, Schema } from "./types";
 type Request<K extends Kind> = `${K}Request` extends keyof Schema ? Schema[`${K}Request`] : never;
 
 /** The routes of all kinds have the same parameters, so those of VMs stand for them in the generated types. */
-const collection = (kind: Kind) => (kind === "ApiToken" ? "/v1/api-tokens" : `/v1/${kind.toLowerCase()}s`) as "/v1/vms";
+const collection = (kind: Kind) => `/v1/${kind.replace(/\B[A-Z]/, "-$&").toLowerCase()}s` as "/v1/vms";
 const member = (kind: Kind) => (kind === "Cluster" ? "/v1/cluster" : `${collection(kind)}/{name}`) as "/v1/vms/{name}";
+
+/** The kinds whose changes show in objects of this kind. */
+const sourcesOf = (kind: Kind): Kind[] => (kind === "Network" ? [kind, "Host"] : [kind]);
 
 export const named = (name: string) => ({ params: { path: { name } } });
 
@@ -60,7 +63,7 @@ export function useObject<K extends Kind>(kind: K, name: string, enabled = true)
   return useQuery({
     queryKey: [kind, "object", name],
     queryFn: () => get(kind, name),
-    meta: { kinds: [kind] },
+    meta: { kinds: sourcesOf(kind) },
     enabled,
   });
 }
@@ -71,7 +74,7 @@ export function useList<K extends Kind>(kind: K, query: ListQuery, enabled = tru
     queryKey: [kind, "list", query],
     queryFn: ({ signal }) => list(kind, query, signal),
     placeholderData: keepPreviousData,
-    meta: { kinds: [kind] },
+    meta: { kinds: sourcesOf(kind) },
     enabled,
   });
 }

@@ -29,7 +29,7 @@ export function deletion(
   consequence: ReactNode,
   query?: Parameters<typeof remove>[2],
 ): Action {
-  const noun = kind === "ApiToken" ? "token" : kind === "Vm" ? "VM" : kind.toLowerCase();
+  const noun = kind === "ApiToken" ? "token" : kind === "Vm" ? "VM" : kind.replace(/\B[A-Z]/, " $&").toLowerCase();
   const question = { title: `Delete ${noun} ${name}?`, submit: "Delete", consequence, done: `Deleted ${noun} ${name}` };
   return {
     label: "Delete",

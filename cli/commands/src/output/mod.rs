@@ -13,7 +13,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_model::invalid::shortened;
-use dunlin_model::vm::SameMac;
+use dunlin_model::vm::{SameMac, VmPhase};
 use dunlin_model::{ErrorCode, Name, Object, Revision, Timestamp};
 use serde::Serialize;
 
@@ -110,12 +110,24 @@ pub fn list(
 pub fn done(format: Format, what: &str, made: &Object) -> Result<(), Failure> {
     match format {
         Format::Table | Format::Wide => {
+            missing_networks(made);
             if let Object::Vm(vm) = made {
                 vm.status.same_macs.iter().for_each(|same| remark(&shared(vm.metadata.name.as_str(), same)));
             }
             line(&format!("{} {} {what}", made.kind().to_string().to_lowercase(), called(made)))
         }
         Format::Json | Format::Yaml => object(format, made),
+    }
+}
+
+/// Warns of each network that a VM names and the cluster does not have.
+pub fn missing_networks(object: &Object) {
+    let Object::Vm(vm) = object else { return };
+    for network in vm.status.missing_networks.iter().filter(|_| vm.status.phase != VmPhase::Deleting) {
+        remark(&format!(
+            "warning: project {} has no network {network}, and vm {} cannot start without it; see `dunlin network list`",
+            vm.spec.project, vm.metadata.name
+        ));
     }
 }
 

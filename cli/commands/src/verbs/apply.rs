@@ -102,6 +102,9 @@ pub async fn run(session: &Session, asked: &ApplyArgs) -> Result<(), Failure> {
     .await;
     drop(progress);
     vm_set::tell_restarts(session, &applied).await;
+    if matches!(session.format, Format::Table | Format::Wide) {
+        applied.iter().for_each(output::missing_networks);
+    }
     // Objects that were applied before an error are printed too.
     match (session.format, applied.as_slice()) {
         (Format::Table | Format::Wide, _) => {}

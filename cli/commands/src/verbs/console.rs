@@ -126,9 +126,9 @@ fn is_passing(fault: &Fault) -> bool {
 
 pub(super) type Opened = (mpsc::Sender<v1::ConsoleChunk>, tonic::Streaming<v1::ConsoleChunk>);
 
-/// Opens a VNC connection to the display of a VM.
-pub(super) async fn open_display(session: &Session, vm: &str) -> Result<Opened, Failure> {
-    open(session, vm.to_owned(), ConsoleMode::Display, &Places::default()).await
+/// Opens a connection to the display or the SSH server of a VM.
+pub(super) async fn open_stream(session: &Session, vm: &str, mode: ConsoleMode) -> Result<Opened, Failure> {
+    open(session, vm.to_owned(), mode, &Places::default()).await
 }
 
 async fn open(session: &Session, vm: String, mode: ConsoleMode, places: &Places) -> Result<Opened, Failure> {

@@ -1,8 +1,9 @@
 //! Parses the flags for network cards and CD-ROM drives, `--nic` and `--cd`, and their common form. Disks are in `disk_flag`.
 
 use dunlin_model::Invalid;
-use dunlin_model::vm::{Cdrom, Nic, NicLimits, NicModel, NicNetwork};
+use dunlin_model::vm::{Cdrom, Nic, NicLimits, NicNetwork};
 
+use super::port_flags;
 use super::vm_flags::{file_ref, named, set, word};
 
 /// Parses `KEY=VALUE,KEY,...`, in which each key may occur once. Keys in `marks` have no value, all others need one.
@@ -56,8 +57,7 @@ pub(super) fn cdrom(text: &str, index: usize) -> Result<Cdrom, Invalid> {
 }
 
 pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
-    let limits = NicLimits::default();
-    let mut nic = Nic { mac: None, model: NicModel::Virtio, network: NicNetwork::User, limits };
+    let mut nic = Nic::default();
     let parts = parts("--nic", text, &["user"])?;
     if parts.iter().filter(|(key, _)| ["user", "network", "tap"].contains(key)).count() > 1 {
         let problem = format!("{text:?} has more than one network");
@@ -74,12 +74,13 @@ pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
                 nic.mac =
                     Some(value.parse().map_err(|e: Invalid| Invalid { field: "--nic mac".into(), ..e })?);
             }
+            key if port_flags::KEYS.contains(&key) => port_flags::set(&mut nic, "--nic", key, value)?,
             limit if nic_limit(&mut nic.limits, limit).is_some() => {
                 let wrong = |_| Invalid::new("--nic", format!("{value:?} is not a rate"), "MiB/s");
                 set_limit(nic_limit(&mut nic.limits, limit), value.parse().map_err(wrong)?);
             }
             other => {
-                let allowed = "user, network=NAME or tap=INTERFACE; then model=, mac=";
+                let allowed = "user, network=NAME or tap=INTERFACE; then model=, mac=, ip=, groups=A+B, publish=, vlan=, trunk=10+20";
                 return Err(Invalid::new("--nic", format!("{other:?} is not known in {text:?}"), allowed));
             }
         }
@@ -89,6 +90,8 @@ pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_model::vm::NicModel;
+
     use super::*;
 
     /// A network card gets what its flag says, and an error names the wrong part.

@@ -35,7 +35,7 @@ fn kinds() -> String {
 }
 
 fn kind(text: &str) -> Result<Kind, String> {
-    let singular = text.strip_suffix('s').unwrap_or(text);
+    let singular = text.strip_suffix('s').unwrap_or(text).replace('-', "");
     singular.parse().map_err(|_: Invalid| {
         let known = Kind::ALL.map(|kind| kind.to_string().to_lowercase());
         format!("{text:?} is not a kind; allowed: {}", document::choices(text, &known))

@@ -13,6 +13,7 @@ use dunlin_model::{Invalid, Secret};
 
 use super::device_flags::{cdrom, nic};
 use super::disk_flag::disk;
+use super::port_flags::PortFlags;
 use super::vm_flags::VmFlags;
 use crate::args::{key_value, once};
 use crate::cloud_init;
@@ -34,9 +35,12 @@ pub struct NewVmFlags {
     #[arg(long = "cd", value_name = "[NAME=]MEDIUM")]
     cds: Vec<String>,
     /// Network card: user, network=NAME or tap=INTERFACE; then model=virtio|e1000|e1000e|rtl8139, mac=, and limits:
-    /// in-mib-s= to the guest, out-mib-s= from it
+    /// in-mib-s= to the guest, out-mib-s= from it; on a managed network also ip=, ip6=, groups=NAME+NAME, publish=HOST:GUEST,
+    /// allow-spoofing, vlan= and trunk=10+20-29
     #[arg(long = "nic", value_name = "KIND[,KEY=VALUE]")]
     nics: Vec<String>,
+    #[command(flatten)]
+    ports: PortFlags,
     /// File with cloud-init user data: a cloud-config or a script
     #[arg(long, value_name = "FILE")]
     user_data: Option<PathBuf>,
@@ -74,6 +78,7 @@ impl NewVmFlags {
         for text in &self.nics {
             spec.nics.push(nic(text)?);
         }
+        self.ports.apply(&mut spec.nics)?;
         self.apply_files(spec)
     }
 

@@ -18,6 +18,7 @@ use super::vm_create::VmCreateArgs;
 use super::vm_display::{self, DisplayArgs};
 use super::vm_migrate::VmMigrateArgs;
 use super::vm_set::VmSetArgs;
+use super::vm_ssh::{self, IpArgs, SshArgs};
 use super::{
     Session, adoption, console, disk_move, guest, host, listing, rights, vm_backup, vm_clone, vm_create,
     vm_migrate, vm_set,
@@ -117,6 +118,10 @@ pub enum VmVerb {
     Console { name: String },
     /// Open the display of a VM on a local port, and start a VNC viewer if there is one
     Display(DisplayArgs),
+    /// Print the IP addresses of a VM
+    Ip(IpArgs),
+    /// Log in to a VM with ssh, through the controllers if it is on an overlay
+    Ssh(SshArgs),
     /// Print the serial console output of a VM
     Logs {
         name: String,
@@ -207,6 +212,8 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         }
         VmVerb::Console { name } => console::interactive(session, name).await,
         VmVerb::Display(args) => vm_display::run(session, &args).await,
+        VmVerb::Ip(args) => vm_ssh::ip(session, &args).await,
+        VmVerb::Ssh(args) => vm_ssh::ssh(session, &args).await,
         VmVerb::Logs { name, follow } => console::log(session, name, follow).await,
         VmVerb::Stats(args) => load::stats(session, Kind::Vm, &args).await,
         VmVerb::Guest(verb) => guest::run(session, verb).await,

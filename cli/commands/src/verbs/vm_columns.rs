@@ -1,18 +1,18 @@
 //! Table columns of VMs.
 
-use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::vm::{Vm, VmPhase, VmStatus};
 
 use crate::output::Surroundings;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
 
-/// Most addresses of a guest in one cell. `vm guest addresses` shows all of them.
+/// Most addresses of a guest in one cell. `vm ip` shows all of them.
 const ADDRESSES_SHOWN: usize = 2;
 
 impl Columns for Vm {
     fn heads(&self) -> Heads {
         (
-            &["NAME", "PHASE", "HOST", "CPUS", "MEMORY", "AGE", "REASON"],
-            &["ADDRESSES", "INCARNATION", "PID", "VNC", "RESTARTS", "MESSAGE"],
+            &["NAME", "PHASE", "HOST", "CPUS", "MEMORY", "AGE", "REASON", "ADDRESSES"],
+            &["INCARNATION", "PID", "VNC", "RESTARTS", "MESSAGE"],
         )
     }
 
@@ -40,15 +40,9 @@ impl Columns for Vm {
             mib(self.spec.mem_mib),
             age(self.metadata.created, around),
             reason,
+            dash(addresses(status)),
         ];
-        let mut reached =
-            status.guest.iter().flat_map(|facts| facts.addresses()).map(|address| address.to_string());
-        let shown: Vec<String> = reached.by_ref().take(ADDRESSES_SHOWN).collect();
-        let further = reached.count();
-        let further = if further == 0 { String::new() } else { format!(" and {further} more") };
-        let addresses = Some(shown.join(" ") + &further).filter(|text| !text.is_empty());
         let more = vec![
-            dash(addresses),
             status.incarnation.to_string(),
             dash(status.pid.map(|pid| pid.to_string())),
             dash(status.vnc.clone()),
@@ -56,5 +50,17 @@ impl Columns for Vm {
             message,
         ];
         (narrow, more)
+    }
+}
+
+/// The IPv6 address of a port that has an IPv4 address too is left out, because it would double the width of the list.
+fn addresses(status: &VmStatus) -> Option<String> {
+    let mut all = status.addresses();
+    all.retain(|address| status.ports.iter().all(|port| port.addresses().nth(1) != Some(*address)));
+    let shown = all.iter().take(ADDRESSES_SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    match all.len() {
+        0 => None,
+        1..=ADDRESSES_SHOWN => Some(shown),
+        count => Some(format!("{shown} and {} more", count - ADDRESSES_SHOWN)),
     }
 }

@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use clap::Args;
+use dunlin_proto::v1::ConsoleMode;
 use dunlin_proto::{OrFault as _, v1};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 
@@ -36,7 +37,7 @@ pub struct DisplayArgs {
 
 pub(super) async fn run(session: &Session, args: &DisplayArgs) -> Result<(), Failure> {
     // So that a refusal is the error of the command, and not a viewer that closes at once.
-    drop(console::open_display(session, &args.name).await?);
+    drop(console::open_stream(session, &args.name, ConsoleMode::Display).await?);
     let listener = TcpListener::bind(args.listen).await.map_err(Failure::io("opening the local port"))?;
     let address = listener.local_addr().map_err(Failure::io("opening the local port"))?;
     match session.format {
@@ -96,11 +97,17 @@ async fn serve(session: &Session, vm: &str, listener: &TcpListener) -> Result<()
 /// Returns when the viewer or the display has closed the connection.
 async fn relay(session: &Session, vm: &str, mut viewer: TcpStream) -> Result<(), Failure> {
     viewer.set_nodelay(true).map_err(Failure::io("setting up the connection"))?;
-    let (input, mut display) = console::open_display(session, vm).await?;
-    let (mut from_viewer, mut to_viewer) = viewer.split();
+    carry(console::open_stream(session, vm, ConsoleMode::Display).await?, viewer.split()).await
+}
+
+/// Copies both ways between a console and a local program, until either has closed its end.
+pub(super) async fn carry(
+    (input, mut output): console::Opened,
+    (mut from_program, mut to_program): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+) -> Result<(), Failure> {
     let inwards = async {
         let mut buffer = vec![0; INPUT_BYTES];
-        while let Ok(count @ 1..) = from_viewer.read(&mut buffer).await {
+        while let Ok(count @ 1..) = from_program.read(&mut buffer).await {
             let chunk = v1::ConsoleChunk { data: buffer[..count].to_vec(), ..Default::default() };
             if input.send(chunk).await.is_err() {
                 // The other direction has the reason.
@@ -110,8 +117,8 @@ async fn relay(session: &Session, vm: &str, mut viewer: TcpStream) -> Result<(),
         Ok(())
     };
     let outwards = async {
-        while let Some(chunk) = display.message().await.or_fault()? {
-            if to_viewer.write_all(&chunk.data).await.is_err() {
+        while let Some(chunk) = output.message().await.or_fault()? {
+            if to_program.write_all(&chunk.data).await.and(to_program.flush().await).is_err() {
                 break;
             }
         }

@@ -4,7 +4,7 @@ use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::migration::{Migration, MigrationCause, MigrationLimits, MigrationSpec, MigrationStatus};
 use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_model::{ErrorCode, Fault, Invalid, Labels, Metadata, MigrationId, Object, Resource};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Metadata, MigrationId, Object, Resource};
 
 use super::vm::{derived_name, fetch};
 use super::{Session, vm_flags};
@@ -47,13 +47,41 @@ pub(super) async fn run(session: &Session, args: &VmMigrateArgs) -> Result<(), F
     let vm = fetch(session, &args.name).await?;
     refuse_off(&vm)?;
     let limits = limits(args)?;
+    let losses = losses(session, &vm).await;
     let migration = migration(args, vm, limits)?;
     let made = session.fleet.create(migration, &idempotency_key()).await?;
+    losses.iter().for_each(|loss| output::remark(loss));
     if !args.wait.wait {
         return output::done(session.format, "started", &made);
     }
     let ended = wait::until(&session.fleet, args.wait, made, wait::migration_done).await?;
     output::done(session.format, &summary(&ended)?, &ended)
+}
+
+/// What depends on the address of the VM's host, and so does not survive a migration.
+async fn losses(session: &Session, vm: &Vm) -> Vec<String> {
+    let (name, mut losses) = (&vm.metadata.name, Vec::new());
+    for port in &vm.status.ports {
+        let Ok(Object::Network(network)) = session.fleet.get(Kind::Network, port.network.as_str()).await
+        else {
+            continue;
+        };
+        if network.spec.is_overlay() {
+            let nat = if network.spec.has_nat() { " and through NAT" } else { "" };
+            losses.push(format!(
+                "network {}: connections between guests stay open; those of `vm ssh`{nat} end",
+                port.network
+            ));
+        } else if !port.groups.is_empty() && port.ip.is_none() {
+            losses.push(format!("network {}: the address of {name} is not known, so its security groups may interrupt connections", port.network));
+        }
+    }
+    if !vm.status.published.is_empty() {
+        losses.push(format!(
+            "its published ports move to the address of the new host: see `dunlin vm show {name}`"
+        ));
+    }
+    losses
 }
 
 /// Refuses a VM that is off, and says how it comes to another host.

@@ -6,6 +6,7 @@ use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_limit};
+use super::port_flags::{PortFlags, set_nic};
 use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
 use super::without_flags::WithoutFlags;
@@ -46,6 +47,12 @@ pub struct VmSetArgs {
     /// Remove a network card, by its index from 0
     #[arg(long = "remove-nic", value_name = "INDEX")]
     remove_nics: Vec<usize>,
+    /// Change a network card on a managed network at once, by its index from 0: ip=, ip6=, groups=, publish=, allow-spoofing=, vlan= and
+    /// trunk= as with --nic; the value none removes a setting
+    #[arg(long = "set-nic", value_name = "INDEX,KEY=VALUE")]
+    set_nics: Vec<String>,
+    #[command(flatten)]
+    ports: PortFlags,
     #[command(flatten)]
     without: WithoutFlags,
     #[command(flatten)]
@@ -89,6 +96,7 @@ pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     };
     let before = super::vm::fetch(session, &args.name).await?;
     refuse_absent(&before, args)?;
+    change_nics(&mut before.spec.nics.clone(), args, &added)?;
     let vm = session.fleet.update(Kind::Vm, &args.name, edit).await?;
     follow(session, vm, args.wait, "changed").await
 }
@@ -188,20 +196,27 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
     for (name, limits) in &args.disk_limits {
         spec.disks.iter_mut().filter(|disk| disk.name == *name).for_each(|disk| disk.limits = *limits);
     }
-    for (index, limits) in &args.nic_limits {
-        spec.nics.iter_mut().skip(*index).take(1).for_each(|nic| nic.limits = *limits);
-    }
-    let mut index = 0;
-    spec.nics.retain(|_| {
-        index += 1;
-        !args.remove_nics.contains(&(index - 1))
-    });
     for text in &added.disks {
         if let Some(disk) = next_disk(text, &spec.disks, &vm.status) {
             spec.disks.push(Disk { detect_format: disk.detect_format && added.detects, ..disk });
         }
     }
-    spec.nics.extend(added.nics.iter().cloned());
+    let _ = change_nics(&mut spec.nics, args, added);
+}
+
+/// Indexes are those before the change.
+fn change_nics(nics: &mut Vec<Nic>, args: &VmSetArgs, added: &Added) -> Result<(), Invalid> {
+    args.set_nics.iter().try_for_each(|text| set_nic(nics, text))?;
+    for (index, limits) in &args.nic_limits {
+        nics.iter_mut().skip(*index).take(1).for_each(|nic| nic.limits = *limits);
+    }
+    let mut index = 0;
+    nics.retain(|_| {
+        index += 1;
+        !args.remove_nics.contains(&(index - 1))
+    });
+    nics.extend(added.nics.iter().cloned());
+    args.ports.apply(nics)
 }
 
 /// A display that changes its port keeps its address and password, unless new ones are given.

@@ -89,6 +89,10 @@ fn lower(spec: &mut VmSpec, level: Level) -> merge::Fields {
     lowered = lowered.at(level);
     // With other firmware the guest would not boot, so the VM is refused instead.
     lowered.uefi.clone_from(&spec.uefi);
+    // So is one that would be outside its VLAN or its security groups.
+    if spec.nics.iter().any(Nic::needs_port) {
+        lowered.nics.clone_from(&spec.nics);
+    }
     let changed = merge::changed(&fields(spec), &fields(&lowered));
     *spec = lowered;
     changed
@@ -300,7 +304,7 @@ mod tests {
     #[test]
     fn what_needs_a_higher_level_is_left_out() {
         let path = || Disk::new(name("vda"), DiskSource::Path("/srv/a.qcow2".into()));
-        let nic = |model| Nic { mac: None, model, network: NicNetwork::User, limits: Default::default() };
+        let nic = |model| Nic { model, network: NicNetwork::User, ..Default::default() };
         let root = Disk { cache: DiskCache::None, detect_format: true, ..path() };
         let remote = Disk::new(name("vdb"), DiskSource::Url("nbd://nas/data".parse().unwrap()));
         let spec = VmSpec {

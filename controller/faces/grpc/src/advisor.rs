@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dunlin_model::advice::{BalancePlan, DrainPlan};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::network::NetworkCheck;
 use dunlin_model::{Fault, Invalid};
 use dunlin_proto::v1::advisor_server::{Advisor, AdvisorServer};
 use dunlin_proto::{Answered, read, v1};
@@ -12,6 +13,7 @@ use tonic::{Request, Response};
 use super::translate::Translate as _;
 use super::{MESSAGE_BYTES_MAX, admit};
 use dunlin_service::calls::advice::{self, About, Balanced, Flavour, Wish};
+use dunlin_service::calls::network_check::CHECK_DEADLINE;
 use dunlin_service::calls::{CALL_DEADLINE, Node, Question, ask};
 
 #[derive(Debug)]
@@ -92,6 +94,16 @@ impl Advice {
     }
 
     #[tracing::instrument(skip_all)]
+    fn check_network(&self, request: Request<v1::CheckNetworkRequest>) -> Answered<'_, v1::NetworkCheck> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CHECK_DEADLINE)?;
+            let check: NetworkCheck =
+                ask(&self.node, &call, &Question::CheckNetwork(request.into_inner().network)).await?;
+            Ok(Response::new(check.into()))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
     fn count_capacity(&self, request: Request<v1::CapacityRequest>) -> Answered<'_, v1::Capacity> {
         Box::pin(async move {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
@@ -109,5 +121,6 @@ impl Advisor for Advice {
         apply_balance(v1::ApplyBalanceRequest) -> v1::ApplyBalanceResponse;
         count_capacity(v1::CapacityRequest) -> v1::Capacity;
         forecast_ha(v1::ForecastHaRequest) -> v1::HaForecast;
+        check_network(v1::CheckNetworkRequest) -> v1::NetworkCheck;
     }
 }

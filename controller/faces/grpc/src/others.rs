@@ -8,6 +8,7 @@ use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::load::{FrameId, Loads};
+use dunlin_model::network::NetworkCheck;
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
 use dunlin_pki::NotOurs;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
@@ -78,6 +79,9 @@ impl Others for Peers {
             Question::ForecastHa(vm) => {
                 answer!(advisor.forecast_ha(v1::ForecastHaRequest { vm }), HaForecast::try_from)
             }
+            Question::CheckNetwork(network) => {
+                answer!(advisor.check_network(v1::CheckNetworkRequest { network }), NetworkCheck::try_from)
+            }
             Question::PlanBalance(wish) => {
                 answer!(advisor.plan_balance(v1::PlanBalanceRequest::of(wish)), BalancePlan::try_from)
             }
@@ -105,10 +109,7 @@ impl Others for Peers {
                 answer!(access.create_api_token(v1::CreateApiTokenRequest::of(new)), api_token_made)
             }
             Question::Join(who) => answer!(identities.join(v1::JoinRequest::of(who)) => Credentials),
-            Question::Renew(key) => {
-                let asked = v1::RenewRequest { public_key: key.as_bytes().to_vec() };
-                answer!(identities.renew(asked) => Credentials)
-            }
+            Question::Renew(key) => answer!(identities.renew(renew_request(key.as_bytes())) => Credentials),
             Question::Revoke(whose) => answer!(identities.revoke(v1::RevokeRequest::of(whose)) => Revoked),
             Question::Rotate(drop) => answer!(identities.rotate(v1::RotateRequest { drop }) => Authorities),
         }
@@ -313,4 +314,8 @@ fn unless_older(status: &Status, cannot: &str) -> Fault {
     }
     let message = "the leading controller has an older release, which cannot";
     Fault::new(ErrorCode::Unsupported, format!("{message} {cannot}: upgrade it first"))
+}
+
+fn renew_request(public_key: &[u8]) -> v1::RenewRequest {
+    v1::RenewRequest { public_key: public_key.to_vec() }
 }

@@ -23,6 +23,10 @@ pub(super) fn display(rest: &Rest, incoming: Incoming) -> Served<'_> {
     connect(rest, incoming, ConsoleMode::Display)
 }
 
+pub(super) fn ssh(rest: &Rest, incoming: Incoming) -> Served<'_> {
+    connect(rest, incoming, ConsoleMode::Ssh)
+}
+
 fn connect(rest: &Rest, mut incoming: Incoming, mode: ConsoleMode) -> Served<'_> {
     Box::pin(async move {
         let request = ConsoleRequest { vm: incoming.name(), mode, places: Vec::new() };

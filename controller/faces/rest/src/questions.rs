@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::migration::Migration;
+use dunlin_model::network::NetworkCheck;
 use dunlin_model::vm::{Vm, VmSpec, VmStatus};
 use dunlin_model::{
     Generation, Invalid, Kind, Labels, Metadata, Object, Revision, Timestamp, VmId, document,
@@ -16,6 +17,7 @@ use super::param::{CONSOLIDATE, LEVEL};
 use super::problem::Refused;
 use super::{Rest, Served, json};
 use dunlin_service::calls::advice::{self, About, Flavour, Wish};
+use dunlin_service::calls::network_check::CHECK_DEADLINE;
 use dunlin_service::calls::{Answer, CALL_DEADLINE, Question, ask};
 
 /// Has the leader answer a question.
@@ -107,6 +109,14 @@ fn forecast(rest: &Rest, incoming: Incoming, vm: String) -> Served<'_> {
     Box::pin(async move {
         let forecast: HaForecast = answer(rest, incoming, Question::ForecastHa(vm)).await?;
         Ok(json(StatusCode::OK, &forecast))
+    })
+}
+
+pub(super) fn check_network(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let call = incoming.call(&rest.node, CHECK_DEADLINE)?;
+        let check: NetworkCheck = ask(&rest.node, &call, &Question::CheckNetwork(incoming.name())).await?;
+        Ok(json(StatusCode::OK, &check))
     })
 }
 

@@ -115,6 +115,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(vms::of_acts());
     all.extend(fleet::of_work());
     all.extend(fleet::of_ha());
+    all.push(fleet::check_network());
     all.extend(vms::of_adoption());
     all.extend(vms::of_guests());
     all.extend(fleet::of_advice());

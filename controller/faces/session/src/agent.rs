@@ -4,11 +4,12 @@ use async_trait::async_trait;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
+use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
-use dunlin_model::{Fault, VmId};
-use dunlin_proto::v1;
+use dunlin_model::{Fault, MigrationId, VmId};
 use dunlin_proto::v1::to_agent::Message;
+use dunlin_proto::{Wire as _, v1};
 use dunlin_service::hosts::{
     Agent, ConsoleOrder, ConsoleParts, DiskOrder, DiskParts, Typed, UploadData, UploadParts, not_connected,
 };
@@ -33,6 +34,22 @@ impl Agent for AgentConnection {
             return Err(not_connected(host));
         }
         response.await.unwrap_or_else(|_| Err(not_connected(host)))
+    }
+
+    async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault> {
+        let (id, response) = self.probes.expect();
+        if !self.say(Message::Probe(v1::Probe { id, request: Some(request.into()) })) {
+            return Err(not_connected(host));
+        }
+        Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)
+    }
+
+    fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>) {
+        self.say(Message::Flows(v1::Flows {
+            migration: migration.to_wire(),
+            vm: vm.to_wire(),
+            flows: flows.to_wire(),
+        }));
     }
 
     async fn ask_guest(&self, host: &str, vm: VmId, question: &GuestQuestion) -> Result<GuestAnswer, Fault> {

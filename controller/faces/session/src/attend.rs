@@ -125,6 +125,7 @@ impl Session<'_> {
         let lost = self.node.leads_no_longer(self.opened.term);
         let replaced = replaced.wait_for(|replaced| *replaced).map(drop);
         tokio::pin!(lost, replaced);
+        let mut networks = self.node.networks.subscribe();
         let mut send_at = Some(Instant::now());
         loop {
             tokio::select! {
@@ -149,6 +150,7 @@ impl Session<'_> {
                     self.host.store_capabilities().await;
                     self.due = true;
                 }
+                Ok(()) = networks.changed() => self.send_networks(),
                 () = until(send_at) => match self.send_orders() {
                     Ok(again_at) => send_at = again_at,
                     Err(end) => return end,
@@ -169,11 +171,21 @@ impl Session<'_> {
     /// Sends what the host should be doing. If the agent has not yet received earlier messages, it gets the newest desired set later,
     /// instead of behind older ones. Then this returns when.
     fn send_orders(&mut self) -> Result<Option<Instant>, End> {
-        if self.to_agent.capacity() < TO_AGENT_MAX / 2 {
+        if self.is_crowded() {
             return Ok(Some(Instant::now() + CROWDED_PAUSE));
         }
         self.host.send_orders(|order| say(self.to_agent, to_message(order)))?;
         Ok(None)
+    }
+
+    /// Sends what has changed about networks, or leaves it to the next orders.
+    fn send_networks(&mut self) {
+        self.due |=
+            self.is_crowded() || !self.host.send_networks(|order| say(self.to_agent, to_message(order)));
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.to_agent.capacity() < TO_AGENT_MAX / 2
     }
 
     /// Asks the agent for a sign of life. If the last one was too long ago, the session ends.
@@ -231,7 +243,16 @@ impl Session<'_> {
             Some(from_agent::Message::RenewLease(renewal)) => {
                 self.renewals.push(self.host.renew_lease(read(renewal, "renew_lease").map_err(nonsense)?));
             }
-            Some(from_agent::Message::Witnessed(response)) => self.agent.witnesses.respond(response),
+            Some(from_agent::Message::Witnessed(v1::Witnessed { id, heartbeat, error })) => {
+                self.agent.witnesses.respond(id, heartbeat, error);
+            }
+            Some(from_agent::Message::Probed(v1::Probed { id, response, error })) => {
+                self.agent.probes.respond(id, response.unwrap_or_default(), error);
+            }
+            Some(from_agent::Message::Flows(v1::Flows { migration, flows, .. })) => {
+                let migration = read(migration, "migration").map_err(nonsense)?;
+                self.host.take_flows(migration, read(flows, "flows").map_err(nonsense)?);
+            }
             Some(from_agent::Message::Pong(pong)) => self.compare_clocks(&pong),
             // A newer agent has sent a message that this release does not know. It is a sign of life all the same.
             None => {}
@@ -255,6 +276,12 @@ fn to_message(order: Order) -> to_agent::Message {
             let ids = ids.into_iter().map(|(uid, id)| (uid.to_string(), id)).collect();
             to_agent::Message::Threads(v1::Threads { ids })
         }
+        Order::Networks(update) => {
+            let message = to_agent::Message::Networks(update.into());
+            metrics::SESSION_NETWORK_UPDATES.inc();
+            metrics::SESSION_NETWORK_BYTES.add(message.encoded_len() as u64);
+            message
+        }
         Order::Desired(desired) => to_agent::Message::Desired((*desired).to_wire()),
     }
 }
@@ -271,6 +298,8 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Lease(_)) => "lease",
         Some(from_agent::Message::RenewLease(_)) => "renew_lease",
         Some(from_agent::Message::Witnessed(_)) => "witnessed",
+        Some(from_agent::Message::Flows(_)) => "flows",
+        Some(from_agent::Message::Probed(_)) => "probed",
         None => "unknown",
     }
 }

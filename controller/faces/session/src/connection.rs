@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 
+use super::requests::Requests;
 use super::tunnels::{Dialled, ToAgentStream, Tunnels};
-use super::witnesses::Witnesses;
 
 /// How long an agent may take to open a tunnel: it is told to over an open session, and connects within its own network.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,12 +31,18 @@ pub(super) struct AgentConnection {
     /// Weak: a task that waits for an answer must not keep the stream open after the session has ended.
     to_agent: mpsc::WeakSender<Result<v1::ToAgent, Status>>,
     tunnels: Arc<Tunnels>,
-    pub(super) witnesses: Witnesses,
+    pub(super) witnesses: Requests<u64>,
+    pub(super) probes: Requests<v1::ProbeResponse>,
 }
 
 impl AgentConnection {
     pub(super) fn new(to_agent: &ToAgentSender, tunnels: Arc<Tunnels>) -> Self {
-        Self { to_agent: to_agent.downgrade(), tunnels, witnesses: Witnesses::default() }
+        Self {
+            to_agent: to_agent.downgrade(),
+            tunnels,
+            witnesses: Requests::default(),
+            probes: Requests::default(),
+        }
     }
 
     /// Sends a message to the agent. Returns whether the agent has a session, and there was room for the message.

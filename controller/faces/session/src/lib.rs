@@ -20,10 +20,10 @@ mod consoles;
 mod guests;
 mod hello;
 mod pool_images;
+mod requests;
 mod snapshot_disks;
 mod tunnels;
 mod volumes;
-mod witnesses;
 
 use std::pin::Pin;
 use std::sync::Arc;

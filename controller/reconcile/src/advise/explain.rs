@@ -47,6 +47,7 @@ pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let mut explanation = empty(fleet, Kind::Vm, &vm.metadata.name);
     explanation.facts = vm_facts(fleet, vm);
     explanation.facts.extend(fleet.state.vm_conditions(vm).iter().map(fact));
+    explanation.facts.extend(network_facts(fleet, vm));
     let migration = last_move(fleet, vm);
     let chosen = migration.and_then(|m| m.status.chosen.as_deref()).or(vm.status.chosen.as_deref());
     explanation.decided = chosen.cloned();
@@ -54,6 +55,18 @@ pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let request = snapshot.start(&mirror::to_be_started(fleet.state, vm));
     decide(&mut snapshot, &request, &mut explanation);
     explanation
+}
+
+/// For each network of the VM that hosts lack, the reason of the first.
+fn network_facts(fleet: &FleetView<'_>, vm: &Vm) -> Vec<String> {
+    let missing =
+        fleet.state.missing_networks(vm).into_iter().map(|name| format!("network {name} does not exist"));
+    let lacking = vm.status.ports.iter().filter_map(|port| {
+        let hosts = fleet.state.hosts_of_network(fleet.state.network_named(&port.network)?);
+        let (host, state) = hosts.into_iter().find(|(_, state)| !state.problem.is_empty())?;
+        Some(format!("network {} is missing on host {host}: {}", port.network, state.problem))
+    });
+    missing.chain(lacking).collect()
 }
 
 fn fact(condition: &Condition) -> String {

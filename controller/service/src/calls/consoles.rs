@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::console::{ConsoleMode, LogPlace};
+use dunlin_model::network::Port;
 use dunlin_model::rights::Verb;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, HostId, Kind, Level, VmId};
@@ -92,6 +93,13 @@ fn find<'a>(
         awake(vm)?;
     }
     let host = host_of(vm)?;
+    let is_on_overlay =
+        |port: &Port| state.network_named(&port.network).is_some_and(|network| network.spec.is_overlay());
+    if request.mode == ConsoleMode::Ssh && !vm.status.ports.iter().any(is_on_overlay) {
+        let message =
+            format!("VM {} has no NIC on an overlay, so its host cannot reach it", vm.metadata.name);
+        return Err(Fault::new(ErrorCode::Unsupported, message));
+    }
     if request.mode != ConsoleMode::Display {
         return Ok((vm, host));
     }
@@ -134,8 +142,12 @@ async fn connect(
     let order = ConsoleOrder { vm: opened.vm, mode, places };
     let parts = node.sessions.agent(&host)?.open_console(&host.1, order, typed).await?;
     if mode.takes_input() {
-        let act = if mode == ConsoleMode::Display { "display" } else { "serial" }.to_owned();
-        let entry = Entry { act, ..Entry::of(caller, Verb::Console.as_str()) };
+        let act = match mode {
+            ConsoleMode::Display => "display",
+            ConsoleMode::Ssh => "ssh",
+            _ => "serial",
+        };
+        let entry = Entry { act: act.to_owned(), ..Entry::of(caller, Verb::Console.as_str()) };
         let entry = entry.about("Vm", vm.metadata.name.as_str(), Some(vm.spec.project.to_string()));
         node.audit.note(entry.with_outcome("ok")).await;
     }

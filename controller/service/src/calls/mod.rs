@@ -36,6 +36,7 @@ pub mod load_history;
 pub mod many;
 pub mod measures;
 pub mod members;
+pub mod network_check;
 mod node;
 pub mod operations;
 mod others;

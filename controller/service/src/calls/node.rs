@@ -20,7 +20,7 @@ use crate::clock::ClusterTime;
 use crate::config::Config;
 use crate::correlation::CorrelationIds;
 use crate::disk_reserve::DiskReserve;
-use crate::hosts::{HostReports, Meters, Sessions};
+use crate::hosts::{HostReports, Meters, NetworkUpdates, Sessions};
 use crate::login::{Attempts, Passwords, Provider};
 use crate::trust::Keys;
 use dunlin_raft::fleet::{Replica, View};
@@ -55,6 +55,7 @@ pub struct Node {
     pub others: Arc<dyn Others>,
     /// Sessions of agents with this controller; only the leader has any.
     pub sessions: Sessions,
+    pub networks: NetworkUpdates,
     /// What those agents have reported.
     pub reports: HostReports,
     /// The loads that they have measured.
@@ -102,6 +103,7 @@ impl Node {
             others,
             keys,
             sessions: Sessions::default(),
+            networks: NetworkUpdates::default(),
             reports: HostReports::new(Arc::clone(&time)),
             meters: Meters::default(),
             history: OnceCell::new(),

@@ -8,6 +8,7 @@ use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::load::{LoadQuery, Loads};
+use dunlin_model::network::NetworkCheck;
 use dunlin_model::observed::Unmanaged;
 use futures_util::future::BoxFuture;
 
@@ -20,6 +21,7 @@ use super::join_tokens::{self, JoinTokenMade, NewJoinToken};
 use super::load;
 use super::many::{self, MadeVms, NewVms};
 use super::members::{self, Controllers};
+use super::network_check;
 use super::node::Node;
 use super::workflows;
 use super::writes::{self, Ask, WriteOptions, Written};
@@ -42,6 +44,8 @@ pub enum Question {
     PlanBalance(Wish),
     /// Name or uid of a VM; empty: all.
     ForecastHa(String),
+    /// Name or uid of a network.
+    CheckNetwork(String),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
     ListLoad(LoadQuery),
@@ -85,6 +89,7 @@ impl Question {
             Self::PlanDrain(hosts) => answer!(advice::drain_here(node, caller, hosts)),
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
+            Self::CheckNetwork(network) => answer!(network_check::check_here(node, caller, network)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
             Self::ListLoad(query) => {
                 Box::pin(async move { Ok(load::list_here(node, caller, query)?.into()) })
@@ -143,6 +148,7 @@ answers! {
     BalancePlan(BalancePlan),
     Balanced(Balanced),
     HaForecast(HaForecast),
+    NetworkCheck(NetworkCheck),
     Loads(Loads),
     Controllers(Controllers),
     Session(Session),

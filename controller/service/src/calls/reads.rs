@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dunlin_model::pool::PoolStatus;
 use dunlin_model::rights::Verb;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object};
+use dunlin_state::claims::Claim;
 use dunlin_state::rights::{Grants, widest};
 use dunlin_state::{Rejected, State};
 use serde_json::Value;
@@ -25,6 +26,8 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     shown.redact();
     if let Object::Vm(vm) = &mut shown {
         vm.status.same_macs = state.same_macs(vm);
+        vm.status.missing_networks = state.missing_networks(vm);
+        vm.status.published = state.published_ports(vm);
         vm.status.conditions = state.vm_conditions(vm);
         let host = vm.status.host.and_then(|host| state.host(host));
         vm.status.needs_restart =
@@ -32,6 +35,13 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     }
     if let Object::Host(host) = &mut shown {
         host.status.conditions = State::host_conditions(host);
+    }
+    if let Object::Network(network) = &mut shown {
+        network.status.nics = state.vms_on_network(&network.metadata.name).count() as u64;
+        network.status.hosts = state.hosts_of_network(network);
+    }
+    if let Object::SecurityGroup(group) = &mut shown {
+        group.status.vms = state.holders(&Claim::Group(group.metadata.name.clone())).count() as u64;
     }
     if let Object::Project(project) = &mut shown {
         project.status.used = state.used(&project.metadata.name);

@@ -9,9 +9,10 @@ use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::{ImageFormat, ImageSpec};
+use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
-use dunlin_model::{ErrorCode, Fault, Name, VmId};
+use dunlin_model::{ErrorCode, Fault, MigrationId, Name, VmId};
 use futures_util::Stream;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +27,12 @@ pub trait Agent: Debug + Send + Sync {
 
     /// Has the agent look at the lease of another host in a storage pool, and returns that host's heartbeat.
     async fn witness(&self, host: &str, request: WitnessRequest) -> Result<u64, Fault>;
+
+    /// Has the agent take part in the check of a network.
+    async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault>;
+
+    /// Sends the open connections of a guest that migrates to the host. They are dropped if there is no room for them.
+    fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>);
 
     /// Asks a guest on the host.
     async fn ask_guest(&self, host: &str, vm: VmId, question: &GuestQuestion) -> Result<GuestAnswer, Fault>;

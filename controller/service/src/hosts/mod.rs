@@ -4,6 +4,7 @@
 
 mod agent;
 mod meters;
+mod networks;
 mod reports;
 mod sessions;
 
@@ -12,5 +13,6 @@ pub use agent::{
     UploadData, UploadPart, UploadParts, UploadState, not_connected,
 };
 pub use meters::{Measurements, Meters};
+pub use networks::NetworkUpdates;
 pub use reports::HostReports;
 pub use sessions::{PING_EVERY, SessionHandle, Sessions};

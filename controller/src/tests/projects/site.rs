@@ -126,6 +126,11 @@ impl Site {
         owner
             .create(Kind::Volume, "hush-volume", json!({"project": "hush", "pool": "share", "size_mib": 1}))
             .await;
+        owner.create(Kind::SecurityGroup, "hush-group", json!({"project": "hush"})).await;
+        self.root
+            .create(Kind::Network, "hush-network", json!({"project": "hush", "subnet": "10.1.0.0/24"}))
+            .await;
+        self.root.create(Kind::Network, "public", json!({"subnet": "10.2.0.0/24"})).await;
         for vm in ["hush-vm", "hush-backed-up", "hush-moving"] {
             let disks = json!([{"name": "vda", "pool": "share", "source": {"empty_mib": 1}}]);
             owner

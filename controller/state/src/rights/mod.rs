@@ -6,6 +6,7 @@
 
 mod allowed;
 mod needs;
+mod nics;
 mod people;
 mod policy;
 mod seed;

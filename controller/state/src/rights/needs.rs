@@ -194,10 +194,11 @@ fn token(role: Role) -> Asked<'static> {
 
 /// What a VM with this spec uses of its host that does not belong to its project: files and interfaces by name, or, with a
 /// chosen uid, what another VM may have left there. What the stored spec had was checked before.
-fn reaches(spec: &VmSpec, stored: Option<&VmSpec>, own_uid: bool) -> Option<String> {
+fn reaches(state: &State, spec: &VmSpec, stored: Option<&VmSpec>, own_uid: bool) -> Option<String> {
     let had = stored.map(VmSpec::named_on_hosts).unwrap_or_default();
     let named = spec.named_on_hosts().into_iter().find(|name| !had.contains(name));
     let named = named.map(|name| format!("to use {name} on the host of the VM"));
+    let named = named.or_else(|| super::nics::privilege(state, spec, stored));
     named.or_else(|| own_uid.then(|| "to choose the uid of the VM".to_owned()))
 }
 
@@ -222,7 +223,7 @@ impl State {
             Write::CreateVm { name, own_uid, spec, .. } => {
                 let asked = Asked::new(Verb::Create, Kind::Vm, Scope::Project(&spec.project), name);
                 let backups = self.backups_for(spec, None).collect();
-                Asked { backups, reaches: reaches(spec, None, *own_uid), ..asked }
+                Asked { backups, reaches: reaches(self, spec, None, *own_uid), ..asked }
             }
             Write::CreateVms { vms } => self.asked_of_several(vms),
             Write::UpdateVm { uid, spec, .. } => self.asked_of_vm_update(*uid, spec),
@@ -273,6 +274,10 @@ impl State {
                     // Whoever says where events go can read them.
                     asked.more.push(Need { verb: Verb::Read, kind: Kind::Event, scope: Scope::Fleet });
                 }
+                if write.kind() == Kind::Network && !matches!(write, ObjectWrite::Delete { .. }) {
+                    // A subnet becomes a route of the hosts, and a LAN opens their interfaces.
+                    asked.reaches = Some("to set up a network on the hosts".to_owned());
+                }
                 asked
             }
         }
@@ -285,7 +290,7 @@ impl State {
         let (verb, kind, scope) = (Verb::Create, Kind::Vm, Scope::Project(&spec.project));
         let more = moves.then_some(Need { verb, kind, scope }).into_iter().collect();
         let backups = self.backups_for(spec, stored).collect();
-        Asked { more, backups, reaches: reaches(spec, stored, false), ..asked }
+        Asked { more, backups, reaches: reaches(self, spec, stored, false), ..asked }
     }
 
     fn asked_of_task(&self, spec: &TaskSpec) -> Asked<'_> {
@@ -324,7 +329,7 @@ impl State {
     fn asked_of_clone<'a>(&'a self, from: VmId, new: &'a NewVm) -> Asked<'a> {
         let asked = Asked::new(Verb::Create, Kind::Vm, Scope::Project(&new.spec.project), &new.name);
         let more = vec![Need { verb: Verb::Update, kind: Kind::Vm, scope: self.scope_of_vm(from) }];
-        Asked { more, reaches: reaches(&new.spec, None, new.own_uid), ..asked }
+        Asked { more, reaches: reaches(self, &new.spec, None, new.own_uid), ..asked }
     }
 
     fn asked_of_several<'a>(&'a self, vms: &'a [NewVm]) -> Asked<'a> {
@@ -335,7 +340,7 @@ impl State {
         };
         let main = vms.first().map_or(Scope::Fleet, |vm| Scope::Project(&vm.spec.project));
         let asked = Asked::new(Verb::Create, Kind::Vm, main, &format_args!("{} VMs", vms.len()));
-        let reaches = vms.iter().find_map(|vm| reaches(&vm.spec, None, vm.own_uid));
+        let reaches = vms.iter().find_map(|vm| reaches(self, &vm.spec, None, vm.own_uid));
         let backups = vms
             .iter()
             .enumerate()

@@ -98,10 +98,10 @@ fn rule() -> impl Strategy<Value = RoleRule> {
 fn says(rules: &[RoleRule], verb: Verb, kind: Kind) -> bool {
     rules.iter().any(|rule| {
         let verb = rule.verbs.contains(&verb) || rule.verbs.contains(&Verb::Any);
-        // Snapshots, volumes and backups go with the VMs, pools with the hosts, and templates with the images.
+        // A rule for VMs, hosts or images also covers the kinds that go with them.
         let kinds = match kind {
-            Kind::Snapshot | Kind::Volume | Kind::Backup => vec![kind, Kind::Vm],
-            Kind::Pool => vec![kind, Kind::Host],
+            Kind::Snapshot | Kind::Volume | Kind::Backup | Kind::SecurityGroup => vec![kind, Kind::Vm],
+            Kind::Pool | Kind::Network => vec![kind, Kind::Host],
             Kind::Template => vec![kind, Kind::Image],
             _ => vec![kind],
         };

@@ -9,7 +9,7 @@ use dunlin_model::image::{Image, ImageFormat, ImageSpec};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::vm::{
-    Adoption, Built, Disk, FileRef, HaltCause, MEMORY_DROPPED, Power, Vm, VmPhase, VmSpec, VmStatus,
+    Adoption, Built, Disk, FileRef, HaltCause, MEMORY_DROPPED, Nic, Power, Vm, VmPhase, VmSpec, VmStatus,
 };
 use dunlin_model::{ErrorCode, Invalid, Kind, Labels, Level, Name, Revision, Secret, VmId, meta};
 
@@ -18,7 +18,7 @@ use crate::command::NewVm;
 use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
 use crate::reserve::{check_room, check_size, held, size};
-use crate::{Rejected, State, disks, quota, task};
+use crate::{Rejected, State, disks, ports, quota, task};
 
 /// How a change of a spec came about. That says how much of it the user has meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,7 @@ pub(crate) fn create(
     let status = VmStatus { since: draft.now(), restoring, disk_sizes_mib, ..VmStatus::default() };
     let mut vm = Vm { metadata, spec: spec.into(), status };
     keep_secrets(&mut vm.spec, None)?;
+    ports::admit(draft.state, &vm)?;
     volume::tie(draft.state, &mut vm);
     if vm.spec.power != Power::Stopped {
         enter(draft, &mut vm, VmEvent::Start)?;
@@ -208,6 +209,9 @@ pub(super) fn change(
     disks::firmware::follow(draft.state, &mut vm);
     if let Some(stored) = draft.state.vm(uid) {
         disks::firmware::refuse_loss(stored, &vm)?;
+        if (&stored.spec.nics, &stored.spec.project) != (&vm.spec.nics, &vm.spec.project) {
+            ports::admit(draft.state, &vm)?;
+        }
     }
     if vm.status.built.is_some() {
         super::keep_disks_here(&mut vm);
@@ -291,6 +295,10 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
         ..VmSpec::clone(&vm.spec)
     };
     let mut may = "labels, power, restart and placement";
+    // The settings of ports are no hardware.
+    if same.nics.iter().map(Nic::card).eq(spec.nics.iter().map(Nic::card)) {
+        same.nics.clone_from(&spec.nics);
+    }
     let follow = |same: &VmSpec| VmSpec { cpu_model: same.cpu_model.clone(), ..Built::of(spec).onto(same) };
     if follows(state, vm) {
         same = follow(&same);
@@ -426,6 +434,7 @@ fn want(draft: &mut Draft, vm: &mut Vm, power: Power) -> Result<(), Rejected> {
     let on = power != Power::Stopped;
     match vm.status.phase {
         VmPhase::Stopped | VmPhase::Failed | VmPhase::Saved if on => {
+            ports::admit(draft.state, vm)?;
             if disks::lost::has_lost_host(draft.state, vm) {
                 // The host may have been removed while the cluster was at a lower feature level.
                 disks::untie(draft.state, vm);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use dunlin_model::vm::{Nic, NicLimits, NicModel, NicNetwork};
+use dunlin_model::vm::{Nic, NicNetwork};
 use dunlin_model::{Incarnation, VmId};
 
 use super::conforms::LibvirtFixture;
@@ -159,10 +159,9 @@ mod long {
         let mut launch = fixture.launch(0, vm, Incarnation(3));
         let (mac, tap) = (Some("52:54:00:12:34:56".parse().expect("mac")), "dltest0".to_owned());
         let network = NicNetwork::Tap(tap.clone());
-        launch.spec.nics =
-            vec![Nic { mac, model: NicModel::default(), network, limits: NicLimits::default() }];
+        launch.spec.nics = vec![Nic { mac, network, ..Default::default() }];
         launch.spec.cpus = 2;
-        launch.nics = vec![LaunchNic::Veth { interface: tap, bridge: None }];
+        launch.nics = vec![LaunchNic::Veth { mtu: None, interface: tap, bridge: None }];
         let mut spec = launch.spec.clone();
         spec.disks[0].source = dunlin_model::vm::DiskSource::Path(launch.disks[0].path.display().to_string());
         let started = driver.start(launch.clone()).await.expect("start");

@@ -238,5 +238,5 @@ fn network(end: &Options) -> Option<NicNetwork> {
 }
 
 fn nic(told: &Options, model: NicModel, network: NicNetwork) -> Nic {
-    Nic { mac: told.get("mac").and_then(|mac| mac.parse().ok()), model, network, limits: Default::default() }
+    Nic { mac: told.get("mac").and_then(|mac| mac.parse().ok()), model, network, ..Default::default() }
 }

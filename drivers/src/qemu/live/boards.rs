@@ -62,12 +62,7 @@ fn launch_on(
             launch.disks.push(LaunchDisk::of(&disk, path));
         }
     }
-    let nic = |model: &NicModel| Nic {
-        mac: None,
-        model: *model,
-        network: NicNetwork::User,
-        limits: Default::default(),
-    };
+    let nic = |model: &NicModel| Nic { model: *model, network: NicNetwork::User, ..Default::default() };
     launch.spec.nics = cards.iter().map(nic).collect();
     launch.nics = cards.iter().map(|_| LaunchNic::User).collect();
     launch

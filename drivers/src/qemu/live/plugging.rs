@@ -28,7 +28,7 @@ fn disk(path: &Path, bus: DiskBus) -> LaunchDisk {
 fn nic(index: usize, model: NicModel) -> Device {
     Device::Nic {
         index,
-        card: Nic { mac: None, model, network: NicNetwork::User, limits: Default::default() },
+        card: Nic { model, network: NicNetwork::User, ..Default::default() },
         end: LaunchNic::User,
     }
 }

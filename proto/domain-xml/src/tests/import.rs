@@ -71,7 +71,7 @@ fn what_libvirt_adds_is_taken_quietly() {
     spec.disks = vec![Disk::new(name("vda"), DiskSource::Path("/srv/mail.qcow2".to_owned()))];
     spec.cdroms = vec![Cdrom { name: name("sda"), medium: None }];
     let (mac, network) = (Some("52:54:00:0a:0b:0c".parse().unwrap()), NicNetwork::Network(name("office")));
-    spec.nics = vec![Nic { mac, model: NicModel::Virtio, network, limits: NicLimits::default() }];
+    spec.nics = vec![Nic { mac, model: NicModel::Virtio, network, ..Default::default() }];
     spec.vnc = Some(Vnc { listen: "127.0.0.1".to_owned(), ..Vnc::default() });
     spec.guest_agent = Some(GuestAgent::default());
     assert_eq!(parsed.spec, spec);

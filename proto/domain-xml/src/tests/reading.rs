@@ -23,7 +23,7 @@ fn listing_1_means_a_vm() {
         ..Disk::new("hda".parse().unwrap(), DiskSource::Path("/home/mtj/libvtest/ReactOS.vmdk".to_owned()))
     }];
     let network = NicNetwork::Network("default".parse().unwrap());
-    expected.nics = vec![Nic { mac: None, model: NicModel::Rtl8139, network, limits: NicLimits::default() }];
+    expected.nics = vec![Nic { model: NicModel::Rtl8139, network, ..Default::default() }];
     expected.vnc = Some(Vnc::default());
     assert_eq!(parsed.spec, expected);
 }

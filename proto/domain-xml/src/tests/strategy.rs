@@ -99,6 +99,7 @@ fn nic() -> impl Strategy<Value = Nic> {
         model,
         network,
         limits: NicLimits { in_mib_s, out_mib_s },
+        ..Default::default()
     })
 }
 

@@ -21,6 +21,29 @@ proptest! {
 }
 
 #[test]
+fn nics_keep_their_vlans_and_port_settings() {
+    let nic = |last| Nic {
+        mac: Some(Mac([0x52, 0x54, 0, 0, 0, last])),
+        network: NicNetwork::Network("lan".parse().unwrap()),
+        ..Nic::default()
+    };
+    let nics = vec![
+        Nic {
+            vlan: Some(20),
+            ip: "10.0.0.5".parse().ok(),
+            groups: ["web".parse().unwrap()].into(),
+            ..nic(1)
+        },
+        Nic { trunk: "30".parse().unwrap(), allow_spoofing: true, ..nic(2) },
+        Nic { vlan: Some(10), trunk: "20-22,30".parse().unwrap(), ..nic(3) },
+        Nic { publish: ["8080:80".parse().unwrap()].into(), ..nic(4) },
+    ];
+    let document = write(&vm(VmSpec { nics: nics.clone(), ..VmSpec::new(64) })).unwrap();
+    assert!(document.contains("<tag id='10' nativeMode='untagged'/>"), "{document}");
+    assert_eq!(read(&document).unwrap().spec.nics, nics);
+}
+
+#[test]
 fn volumes_have_their_pool() {
     // A volume is written with its pool, as in libvirt, and read back as a volume of Dunlin. Volumes of others are not.
     let pooled = |pool: &str| {

@@ -35,6 +35,18 @@ impl Writer<'_> {
         Ok(())
     }
 
+    fn vlans(&mut self, nic: &Nic) {
+        if nic.vlan.is_none() && nic.trunk.is_empty() {
+            return;
+        }
+        let (trunk, native) =
+            if nic.trunk.is_empty() { ("", "") } else { (" trunk='yes'", " nativeMode='untagged'") };
+        self.line(3, format_args!("<vlan{trunk}>"));
+        nic.vlan.iter().for_each(|id| self.line(4, format_args!("<tag id='{id}'{native}/>")));
+        nic.trunk.iter().flatten().for_each(|id| self.line(4, format_args!("<tag id='{id}'/>")));
+        self.line(3, format_args!("</vlan>"));
+    }
+
     fn nic(&mut self, nic: &Nic) -> Result<(), XmlError> {
         let (kind, plug) = match &nic.network {
             NicNetwork::User => ("user", String::new()),
@@ -59,6 +71,7 @@ impl Writer<'_> {
             NicModel::E1000e => "e1000e",
         };
         self.line(3, format_args!("<model type='{model}'/>"));
+        self.vlans(nic);
         // On a host the agent sets the limits.
         if !nic.limits.is_none() && self.host.is_none() {
             self.line(3, format_args!("<bandwidth>"));

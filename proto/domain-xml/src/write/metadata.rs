@@ -69,6 +69,7 @@ impl Fleet {
             disk_auth,
             cloud_init,
             guest_exec,
+            nics: spec.nics.iter().filter(|nic| nic.needs_port()).cloned().collect(),
             uefi_vars: String::new(),
         }
     }

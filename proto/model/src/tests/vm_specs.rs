@@ -20,7 +20,7 @@ fn bad_vm_specs_are_refused_by_field() {
         initrd: None,
         cmdline,
     };
-    let nic = |model, network| Nic { mac: None, model, network, limits: Default::default() };
+    let nic = |model, network| Nic { model, network, ..Default::default() };
     let vnc = |vnc: Vnc| VmSpec { vnc: Some(vnc), ..VmSpec::new(64) };
     let on = |machine| VmSpec { machine, ..VmSpec::new(64) };
     let table = [
@@ -122,7 +122,7 @@ fn excess_is_refused_at_the_edge_only() {
     };
     let nic = |mac: &str| {
         let (mac, network) = (Some(mac.parse().unwrap()), NicNetwork::User);
-        let nic = Nic { mac, model: NicModel::default(), network, limits: Default::default() };
+        let nic = Nic { mac, network, ..Default::default() };
         VmSpec { nics: vec![nic], ..VmSpec::new(64) }
     };
     let sized = |cpus, gib: u64, tweak: fn(&mut VmSpec)| {
@@ -157,7 +157,7 @@ fn bad_limits_are_refused_by_field() {
     let limits = DiskLimits { iops: 1, read_iops: 1, ..Default::default() };
     let twice = Disk { limits, ..disk("vda", DiskBus::Virtio, DiskSource::EmptyMib(64)) };
     let limits = NicLimits { in_mib_s: 1, out_mib_s: 0 };
-    let nat = Nic { mac: None, model: NicModel::Virtio, network: NicNetwork::User, limits };
+    let nat = Nic { model: NicModel::Virtio, network: NicNetwork::User, limits, ..Default::default() };
     for (field, spec) in [
         ("spec.disks[0].limits.iops", VmSpec { disks: vec![twice], ..VmSpec::new(64) }),
         ("spec.nics[0].limits", VmSpec { nics: vec![nat], ..VmSpec::new(64) }),

@@ -108,7 +108,8 @@ impl Built {
         let fresh = spec.cdroms.iter().filter(|drive| self.cdroms.iter().all(|has| has.name != drive.name));
         fields.extend(changed.chain(fresh).map(|drive| format!("cdroms[{}]", drive.name)));
         let most = self.nics.len().max(spec.nics.len());
-        let differs = |index: &usize| self.nics.get(*index) != spec.nics.get(*index);
+        let differs =
+            |index: &usize| self.nics.get(*index).map(Nic::card) != spec.nics.get(*index).map(Nic::card);
         fields.extend((0..most).filter(differs).map(|index| format!("nics[{index}]")));
         fields
     }
@@ -134,12 +135,7 @@ mod tests {
     fn differences_are_named() {
         let mut spec = VmSpec::new(128);
         spec.disks = vec![disk("vda"), disk("vdb")];
-        spec.nics = vec![Nic {
-            mac: None,
-            model: Default::default(),
-            network: NicNetwork::User,
-            limits: Default::default(),
-        }];
+        spec.nics = vec![Nic { network: NicNetwork::User, ..Default::default() }];
         let built = Built::of(&spec);
         assert!(built.pending(&spec).is_empty());
         let mut asked = spec.clone();

@@ -92,7 +92,9 @@ impl VmSpec {
         if let Some(project) = &asked.project {
             spec.project.clone_from(project);
         }
-        spec.nics.iter_mut().for_each(|nic| nic.mac = None);
+        for nic in &mut spec.nics {
+            (nic.mac, nic.ip, nic.ip6, nic.publish) = (None, None, None, Vec::new());
+        }
         spec.clear_places();
         Ok(spec)
     }
@@ -214,7 +216,7 @@ mod tests {
             mac,
             model: NicModel::E1000,
             network: NicNetwork::Network(name("lan")),
-            limits: Default::default(),
+            ..Default::default()
         };
         let vnc = |port| Some(Vnc { listen: "10.0.0.1".to_owned(), port, password: None });
         let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned() });

@@ -70,6 +70,7 @@ pub use vnc::{Vnc, VncPort};
 
 pub use crate::mac::Mac;
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
@@ -81,6 +82,7 @@ use crate::ha::condition::Condition;
 use crate::ha::lease::GuestLease;
 use crate::ha::{Outage, OutageCause};
 use crate::image::ImageSpec;
+use crate::network::Port;
 use crate::{HostId, Incarnation, MigrationId, Name, Resource, Shared, TaskId, Timestamp, VmId};
 
 /// One virtual machine.
@@ -222,6 +224,15 @@ pub struct VmStatus {
     /// What holds for its high availability now. Determined when the VM is read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
+    /// Addresses and settings of its NICs on managed networks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<Port>,
+    /// Where its published ports are now, such as `192.0.2.7:8080 -> 80/tcp`. Determined when the VM is read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub published: Vec<String>,
+    /// Networks of its NICs that the cluster does not have. Determined when the VM is read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_networks: BTreeSet<Name>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.
@@ -283,6 +294,15 @@ impl Vm {
 }
 
 impl VmStatus {
+    /// The addresses of its ports, and then those that the guest agent reports and that other machines can reach.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let mut all: Vec<IpAddr> = self.ports.iter().flat_map(Port::addresses).collect();
+        let reported = self.guest.iter().flat_map(|guest| guest.addresses());
+        all.extend(reported.filter(|address| !all.contains(address)).collect::<Vec<_>>());
+        all
+    }
+
     /// The host with the VM's process, or else the one with its disks. None: the VM was never started.
     #[must_use]
     pub fn place(&self) -> Option<HostId> {

@@ -1,13 +1,23 @@
 //! Network cards of a VM, and the networks that they are connected to.
 
+use core::net::{Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Mac, MachineType, NicLimits};
+use crate::invalid::in_range;
+use crate::network::{Port, PublishedPort, Ranges, Transport, VXLAN_PORT, validate_vlans};
 use crate::{Invalid, Name};
 
-/// One network card.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Most security groups of a NIC: a new connection is compared with each.
+const GROUPS_MAX: u64 = 16;
+/// Most published ports of a NIC. A VM that needs more belongs on a LAN.
+const PUBLISHED_MAX: u64 = 64;
+
+/// One network card. The fields from `ip` on need a managed network, and change at once while the VM runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nic {
     /// MAC address. Assigned when the VM is created, if it is not given.
@@ -22,13 +32,98 @@ pub struct Nic {
     /// Limits of the throughput.
     #[serde(default, skip_serializing_if = "NicLimits::is_none")]
     pub limits: NicLimits,
+    /// IPv4 address. By default the network assigns one, which is in `status.ports`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<Ipv4Addr>,
+    /// IPv6 address, which has to be configured in the guest too. By default it follows from the MAC address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip6: Option<Ipv6Addr>,
+    /// Security groups. Without any, all connections are allowed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<Name>,
+    /// The guest may send with other addresses, as a router or keepalived does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_spoofing: bool,
+    /// Ports of the VM's host that are forwarded to this card, on an overlay.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub publish: Vec<PublishedPort>,
+    /// The VLAN of untagged frames, on a LAN.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+    /// VLANs that the guest gets with their tags, on a LAN.
+    #[serde(default, skip_serializing_if = "Ranges::is_empty")]
+    pub trunk: Ranges,
 }
 
 impl Nic {
+    /// The card without the settings of its port, which are no concern of the hypervisor.
+    #[must_use]
+    pub fn card(&self) -> Self {
+        Self {
+            mac: self.mac,
+            model: self.model,
+            network: self.network.clone(),
+            limits: self.limits,
+            ..Self::default()
+        }
+    }
+
+    /// Is it the same device to the guest, on the same network?
+    #[must_use]
+    pub fn is_same_device(&self, other: &Self) -> bool {
+        (self.mac, self.model, &self.network) == (other.mac, other.model, &other.network)
+    }
+
+    /// Has it settings that need a managed network?
+    #[must_use]
+    pub fn needs_port(&self) -> bool {
+        *self != self.card()
+    }
+
+    /// The name of its network, if that has one.
+    #[must_use]
+    pub const fn network_name(&self) -> Option<&Name> {
+        match &self.network {
+            NicNetwork::Network(name) => Some(name),
+            NicNetwork::User | NicNetwork::Tap(_) => None,
+        }
+    }
+
+    /// Is this its port, among those of its VM?
+    #[must_use]
+    pub fn has_port(&self, port: &Port) -> bool {
+        self.mac == Some(port.mac) && self.network_name() == Some(&port.network)
+    }
+
+    fn validate_port(&self) -> Result<(), Invalid> {
+        in_range("groups", self.groups.len() as u64, 0..=GROUPS_MAX)?;
+        in_range("publish", self.publish.len() as u64, 0..=PUBLISHED_MAX)?;
+        if self.network_name().is_none() && self.needs_port() {
+            let problem = "addresses, security groups, published ports and VLANs need a managed network";
+            return Err(Invalid::new("network", problem, "a network from `dunlin network create`"));
+        }
+        if self.publish.iter().any(|port| (port.transport, port.host) == (Transport::Udp, VXLAN_PORT)) {
+            return Err(Invalid::new(
+                "publish",
+                format!("hosts need UDP port {VXLAN_PORT} for VXLAN"),
+                "another port",
+            ));
+        }
+        if !self.trunk.is_empty() && !self.groups.is_empty() {
+            return Err(Invalid::new(
+                "groups",
+                "a trunk cannot have security groups",
+                "none, or a NIC for each VLAN",
+            ));
+        }
+        validate_vlans(self.vlan, &self.trunk)
+    }
+
     pub(super) fn validate(&self, machine: MachineType) -> Result<(), Invalid> {
         if machine == MachineType::Microvm && self.model != NicModel::Virtio {
             return Err(Invalid::new("model", "microvm has no PCI bus", "virtio"));
         }
+        self.validate_port()?;
         self.limits.validate().map_err(|e| e.under("limits"))?;
         match &self.network {
             NicNetwork::User if !self.limits.is_none() => {
@@ -82,7 +177,7 @@ pub enum NicNetwork {
     /// The hypervisor's own NAT: the guest can open connections, but cannot be reached from outside.
     #[default]
     User,
-    /// A named network. The agent of each host defines what is behind the name.
+    /// A managed network, or one that the agent of each host defines.
     Network(Name),
     /// A tap interface with this name, created by the agent if it does not exist.
     Tap(String),

@@ -68,7 +68,7 @@ impl Comparison<'_> {
 
     fn changes_nic(&self, index: usize) -> bool {
         let (has, wants) = (self.built.nics.get(index), self.spec.nics.get(index));
-        let is_same = |(has, wants): (&Nic, &Nic)| Nic { limits: wants.limits, ..has.clone() } == *wants;
+        let is_same = |(has, wants): (&Nic, &Nic)| has.is_same_device(wants);
         let has_port = |nic: &Nic| nic.model == NicModel::Virtio || self.spec.machine == MachineType::Pc;
         has.zip(wants).is_some_and(is_same) || self.plugs(has.into_iter().chain(wants).all(has_port))
     }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     fn nic(model: NicModel) -> Nic {
-        Nic { mac: None, model, network: NicNetwork::User, limits: Default::default() }
+        Nic { model, network: NicNetwork::User, ..Nic::default() }
     }
 
     /// What needs a restart after `change`, if the driver has these powers and the host has reported `note`.

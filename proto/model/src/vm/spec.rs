@@ -319,6 +319,7 @@ impl VmSpec {
             self.ignition.as_ref().map(|_| Level::MORE_MACHINE),
             (!self.fw_cfg.is_empty() || self.floppy.is_some()).then_some(Level::MORE_MACHINE),
             self.nics.iter().any(|nic| nic.model == NicModel::E1000e).then_some(Level::MORE_MACHINE),
+            self.nics.iter().any(Nic::needs_port).then_some(Level::NETWORKS),
             (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];

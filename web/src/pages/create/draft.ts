@@ -3,7 +3,7 @@
 import type { Schema, VmSpec } from "../../api/types";
 import { shellWord } from "../../format";
 import { InputError, type Values } from "../../ui/values";
-import { NO_NETWORK, nicsOf, PRIVATE } from "./network";
+import { NO_NETWORK, nicsOf, portOf, PRIVATE } from "./network";
 
 export type Source = "image" | "iso" | "template";
 
@@ -63,12 +63,20 @@ const userData = (user_data: string): Part => [
   `--user-data <(printf %s ${shellWord(user_data)})`,
 ];
 
+function portKeys(values: Values): string[] {
+  const { allow_spoofing, ip, groups, publish, vlan, trunk } = portOf(values);
+  const given = Object.entries({ ip, groups, publish, vlan, trunk, "allow-spoofing": allow_spoofing }).filter(
+    ([, value]) => value,
+  );
+  return given.map(([key, value]) => `${key}=${String(value).replaceAll(",", "+")}`);
+}
+
 function devices(values: Values): (Part | false)[] {
   const [network, driver] = [values.text("network"), values.text("driver") as Schema["DriverName"]];
   return [
     network !== NO_NETWORK && [
-      { nics: nicsOf(network) },
-      flag("nic", network === PRIVATE ? "user" : `network=${network}`),
+      { nics: nicsOf(values) },
+      flag("nic", network === PRIVATE ? "user" : [`network=${network}`, ...portKeys(values)].join(",")),
     ],
     driver !== "qemu" && [{ driver }, flag("driver", driver)],
     values.flag("vnc") && [{ vnc: {} }, "--vnc auto"],

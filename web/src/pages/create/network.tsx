@@ -1,39 +1,100 @@
-import type { ReactNode } from "react";
-import { useCan } from "../../api/account";
-import { useList } from "../../api/objects";
+import { useState, type ReactNode } from "react";
+import { ANYWHERE, useCan } from "../../api/account";
+import { useAll } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { Input, Select, type Option } from "../../ui/Form";
+import { Checkbox, Input, Row, Select, type Option } from "../../ui/Form";
+import type { Values } from "../../ui/values";
 
-/** Hosts whose networks are offered. Nearly always all hosts have the same. */
-const HOSTS_READ = 200;
 /** Not a name, so that no network can have it. */
 export const PRIVATE = "";
 export const NO_NETWORK = "(none)";
 
-export function nicsOf(network: string): Schema["Nic"][] {
-  return network === NO_NETWORK ? [] : [{ network: network === PRIVATE ? "user" : { network } }];
+export function nicsOf(values: Values): Schema["Nic"][] {
+  const network = values.text("network");
+  return network === NO_NETWORK ? [] : [{ network: network === PRIVATE ? "user" : { network }, ...portOf(values) }];
 }
 
-/** Networks are known only to hosts, so whoever cannot see those types the name. */
+/** What `PortFields` hold. */
+export function portOf(values: Values): Schema["Nic"] {
+  const list = (name: string): string[] | undefined => (values.text(name) ? values.list(name) : undefined);
+  return {
+    ip: values.optional("ip"),
+    groups: list("groups"),
+    publish: list("publish"),
+    vlan: values.integer("vlan"),
+    trunk: values.optional("trunk"),
+    allow_spoofing: values.flag("allow_spoofing") || undefined,
+  };
+}
+
+export function useNetworks(): Schema["Network"][] {
+  return useAll("Network", { fields: "metadata.name,spec" }, useCan()("read", "Network", ANYWHERE)).data ?? [];
+}
+
+/** Whoever sees no networks, as in a cluster below feature level 4, types the name. */
 export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode {
-  const seesHosts = useCan()("read", "Host");
-  const hosts =
-    useList("Host", { fields: "status.capabilities.networks", limit: HOSTS_READ }, seesHosts).data?.items ?? [];
-  if (!seesHosts)
+  const [networks, [name, setName]] = [useNetworks(), useState(PRIVATE)];
+  if (networks.length === 0)
     return (
       <Input
         name="network"
-        paths="nics"
         label="Network"
         placeholder="Private, with NAT"
         hint="Or the name of a network, which your admin knows."
       />
     );
-  const names = new Set(hosts.flatMap(({ status }) => Object.keys(status?.capabilities?.networks ?? {})));
   const options: Option[] = [
     [PRIVATE, "Private, with NAT"],
-    ...names,
+    ...networks.map(({ metadata, spec }): Option => [
+      metadata.name,
+      spec.project ? `${metadata.name} (only for ${spec.project})` : metadata.name,
+    ]),
     ...(mayBeNone ? [[NO_NETWORK, "None"] as const] : []),
   ];
-  return <Select name="network" paths="nics" label="Network" options={options} />;
+  const chosen = networks.find(({ metadata }) => metadata.name === name)?.spec;
+  return (
+    <>
+      <Select name="network" label="Network" options={options} onChange={({ target }) => setName(target.value)} />
+      {chosen && !chosen.host_defined && <PortFields network={chosen} />}
+    </>
+  );
+}
+
+/** The settings of a card that its managed network offers. */
+export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec"]; nic?: Schema["Nic"] }): ReactNode {
+  const isLan = !!(network.bridge ?? network.uplink);
+  return (
+    <>
+      <Row>
+        <Input name="ip" label="IPv4 address" placeholder="Automatic" defaultValue={nic.ip ?? ""} />
+        <Input
+          name="groups"
+          label="Security groups"
+          placeholder="None: all is allowed"
+          defaultValue={nic.groups?.join(", ")}
+        />
+      </Row>
+      {!isLan && !network.isolated && (
+        <Input
+          name="publish"
+          label="Published ports"
+          placeholder="30080:80"
+          hint="Ports of the VM's host that lead to the guest."
+          defaultValue={nic.publish?.join(", ")}
+        />
+      )}
+      {isLan && !network.vlan && (
+        <Row>
+          <Input name="vlan" label="VLAN" inputMode="numeric" defaultValue={nic.vlan ?? ""} />
+          <Input name="trunk" label="Tagged VLANs" placeholder="10,20-29" defaultValue={nic.trunk} />
+        </Row>
+      )}
+      <Checkbox
+        name="allow_spoofing"
+        label="May send with other addresses"
+        hint="For routers and keepalived."
+        defaultChecked={nic.allow_spoofing}
+      />
+    </>
+  );
 }

@@ -9,14 +9,15 @@ import { bytes, mib } from "../../format";
 import { Button } from "../../ui/Button";
 import { confirm } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
-import { Facts, None } from "../../ui/display";
+import { Facts, None, Tags } from "../../ui/display";
 import { Menu, type Actions } from "../../ui/Menu";
 import { Panel } from "../../ui/Page";
 import { Empty } from "../../ui/states";
 import { Table, type Column } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
+import { useNetworks } from "../create/network";
 import { isOwned, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
-import { AddDisk, AddNic, changeSpec, EditMachine, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
+import { AddDisk, AddNic, changeSpec, EditMachine, EditNic, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
 
 interface Props {
   vm: Vm;
@@ -62,10 +63,9 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
       </Panel>
       <Disks {...props} />
       <KeptDisks {...props} />
-      <div className="columns">
-        <Nics {...props} />
-        <Drives {...props} />
-      </div>
+
+      <Nics {...props} />
+      <Drives {...props} />
     </>
   );
 }
@@ -159,6 +159,15 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
       consequence: "The guest loses its connections through this card.",
       run: () => changeSpec(vm, (spec) => ({ nics: spec.nics?.filter((nic) => nic.mac !== mac) })),
     });
+  const networks = useNetworks();
+  const actionsOf = (nic: Schema["Nic"]): Actions => {
+    const network = networks.find(({ metadata, spec }) => metadata.name === networkOf(nic) && !spec.host_defined)?.spec;
+    return [
+      !!network && { label: "Edit", icon: Pencil, run: () => openDialog(<EditNic {...{ vm, nic, network }} />) },
+      { label: "Remove", icon: Trash2, run: () => remove(nic) },
+    ];
+  };
+  const ipOf = ({ mac }: Schema["Nic"]): ReactNode => vm.status.ports?.find((port) => port.mac === mac)?.ip ?? <None />;
   return (
     <Panel title="Network cards" actions={mayEdit && add("Add card", <AddNic vm={vm} />)} isFlush>
       {nics.length === 0 ? (
@@ -171,12 +180,10 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
           columns={[
             { title: "MAC address", cell: ({ mac }) => <span className="address">{mac}</span> },
             { title: "Network", cell: networkOf },
+            { title: "Address", cell: (nic) => <span className="address">{ipOf(nic)}</span> },
+            { title: "Security groups", look: "minor", cell: ({ groups = [] }) => <Tags items={groups} /> },
             { title: "Model", look: "minor", cell: ({ model }) => model },
-            mayEdit &&
-              menu<Schema["Nic"]>(
-                ({ mac }) => mac ?? "",
-                (nic) => [{ label: "Remove", icon: Trash2, run: () => remove(nic) }],
-              ),
+            mayEdit && menu<Schema["Nic"]>(({ mac }) => mac ?? "", actionsOf),
           ]}
         />
       )}

@@ -29,6 +29,8 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
           {spec.guest_agent ? "None reported by the guest agent" : "Unknown without a guest agent"}
         </span>
       ),
+    "Published ports": status.published?.join(", "),
+    "Missing networks": status.missing_networks?.join(", "),
     System: status.guest?.os,
     Size: `${count(spec.cpus ?? 1, "vCPU")}, ${mib(spec.mem_mib)} of memory`,
     Disks: spec.disks?.map((disk) => describeDisk(vm, disk)).join(", "),

@@ -6,7 +6,7 @@ import { exactMib, labelsText } from "../../format";
 import { Checkbox, FormDialog, Input, Row, Select, type Option } from "../../ui/Form";
 import { InputError, type Values } from "../../ui/values";
 import { PoolSelect, useNames } from "../choices";
-import { NetworkSelect, nicsOf } from "../create/network";
+import { NetworkSelect, nicsOf, PortFields, portOf } from "../create/network";
 import { sizeMibOf } from "../vms/facts";
 
 /** A change of the status between reading and writing is rare, so a second try is nearly always the last. */
@@ -147,7 +147,7 @@ export function MoveDisk({ vm, disk: { name } }: { vm: Vm; disk: Schema["Disk"] 
 
 export function AddNic({ vm }: { vm: Vm }): ReactNode {
   const save = (values: Values): Promise<string> => {
-    const added = nicsOf(values.text("network")).map((nic) => ({
+    const added = nicsOf(values).map((nic) => ({
       ...nic,
       model: values.text("model") as Schema["NicModel"],
     }));
@@ -157,6 +157,26 @@ export function AddNic({ vm }: { vm: Vm }): ReactNode {
     <FormDialog shape="box" title="Add a network card" submit="Add card" onSubmit={save}>
       <NetworkSelect />
       <Select name="model" label="Model" options={["virtio", "e1000e", "e1000", "rtl8139"]} />
+    </FormDialog>
+  );
+}
+
+export function EditNic({
+  vm,
+  nic,
+  network,
+}: {
+  vm: Vm;
+  nic: Schema["Nic"];
+  network: Schema["NetworkSpec"];
+}): ReactNode {
+  const save = (values: Values): Promise<string> =>
+    changeSpec(vm, ({ nics = [] }) => ({
+      nics: nics.map((one) => (one.mac === nic.mac ? { ...one, ...portOf(values) } : one)),
+    }));
+  return (
+    <FormDialog shape="box" title={`Edit the card ${nic.mac}`} submit="Save" onSubmit={save}>
+      <PortFields network={network} nic={nic} />
     </FormDialog>
   );
 }

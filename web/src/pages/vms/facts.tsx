@@ -16,11 +16,12 @@ export function stateOfVm({ spec, status }: Vm): string {
 
 /** Those that others can reach, IPv4 first. */
 export function addressesOf({ status }: Vm): string[] {
-  const all =
+  const assigned = status.ports?.flatMap(({ ip, ip6 }) => [ip ?? [], ip6 ?? []].flat()) ?? [];
+  const reported =
     status.guest?.interfaces?.flatMap(({ addresses = [] }) =>
       addresses.map((address) => address.replace(/\/\d+$/, "")),
     ) ?? [];
-  return all
+  return [...new Set([...assigned, ...reported])]
     .filter((address) => !/^(127\.|::1$|fe80:)/.test(address))
     .sort((a, b) => Number(a.includes(":")) - Number(b.includes(":")));
 }

@@ -4,6 +4,7 @@ use axum::http::Method;
 use dunlin_model::Kind;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::network::NetworkCheck;
 
 use super::{Answers, Route, Takes, WATCH, WRITE, act, created, place, schema};
 use crate::acts::{DecideBody, TaskBody, Token, TokenBody};
@@ -151,6 +152,20 @@ pub(super) fn of_ha() -> Vec<Route> {
             questions::forecast_vm,
         ),
     ]
+}
+
+pub(super) fn check_network() -> Route {
+    act(
+        (Method::POST, "/v1/networks/{name}/check"),
+        Some(Kind::Network),
+        (
+            "check_network",
+            "Send probes between all hosts, and show reach, MTU and firewalls that are in the way",
+        ),
+        &[],
+        (Takes::Nothing, Answers::Json(schema::<NetworkCheck>)),
+        questions::check_network,
+    )
 }
 
 pub(super) fn of_streams() -> Vec<Route> {

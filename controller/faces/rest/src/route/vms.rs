@@ -144,9 +144,12 @@ pub(super) fn of_consoles() -> Vec<Route> {
     };
     let serial = ("open_serial_console", "Open a websocket that carries the bytes of the serial console");
     let display = ("open_display", "Open a websocket that carries a VNC connection to the display");
+    let ssh =
+        ("open_ssh", "Open a websocket that carries a connection to TCP port 22 of a guest on an overlay");
     vec![
         empty(101, get("/v1/vms/{name}/console", serial, &[], consoles::serial)),
         empty(101, get("/v1/vms/{name}/display", display, &[], consoles::display)),
+        empty(101, get("/v1/vms/{name}/ssh", ssh, &[], consoles::ssh)),
         get(
             "/v1/vms/{name}/log",
             ("read_serial_log", "Read the output of the serial console"),

@@ -27,6 +27,8 @@ pub struct Hello {
     /// The highest feature level that it reads.
     pub level: Level,
     pub capabilities: Result<HostCapabilities, Invalid>,
+    /// Identifies the table of networks that the agent has.
+    pub network_digest: u64,
 }
 
 /// A session that is open.
@@ -40,6 +42,8 @@ pub struct Opened {
     pub peer: Peer,
     /// What the agent reports about its host.
     pub capabilities: HostCapabilities,
+    /// Identifies the table of networks that the agent has.
+    pub network_digest: u64,
 }
 
 impl Opened {
@@ -76,7 +80,15 @@ pub async fn open(
         return Err(Fault::new(ErrorCode::AlreadyExists, message));
     }
     match commit(node, term, host, hello.version, &capabilities).await {
-        Ok(session) => Ok(Opened { host, session, term, handle, peer, capabilities }),
+        Ok(session) => Ok(Opened {
+            host,
+            session,
+            term,
+            handle,
+            peer,
+            capabilities,
+            network_digest: hello.network_digest,
+        }),
         Err(fault) => {
             node.sessions.leave(host, &handle);
             Err(fault)

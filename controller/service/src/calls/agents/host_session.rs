@@ -7,8 +7,9 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
+use dunlin_model::network::{Flow, NetworkUpdate};
 use dunlin_model::observed::{Report, UnmanagedVm};
-use dunlin_model::{ErrorCode, Fault, Level};
+use dunlin_model::{ErrorCode, Fault, Level, MigrationId};
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::{is_awaited, is_news};
 use dunlin_state::{Command, State};
@@ -66,6 +67,7 @@ pub enum Order {
     /// Correlation ids of the commands that led to objects, by the uid of the object.
     CorrelationIds(BTreeMap<Uuid, String>),
     Desired(Box<DesiredSet>),
+    Networks(NetworkUpdate),
 }
 
 /// An open session.
@@ -84,6 +86,8 @@ pub struct HostSession<'a> {
     sent_at: Option<Instant>,
     /// Epoch of the authorities that were sent last.
     trusted: Option<u64>,
+    /// Identifies the table of networks that the agent has been sent.
+    network_digest: u64,
     /// The correlation ids that were sent last.
     correlation_ids: BTreeMap<Uuid, String>,
     /// When it was last checked whether there is something to send.
@@ -101,6 +105,7 @@ impl<'a> HostSession<'a> {
             sent: None,
             sent_at: None,
             trusted: None,
+            network_digest: opened.network_digest,
             correlation_ids: BTreeMap::new(),
             looked: Instant::now(),
         }
@@ -227,6 +232,10 @@ impl<'a> HostSession<'a> {
             }
             self.trusted = Some(view.trust().epoch());
         }
+        // First, because a VM that starts needs its ports.
+        if !self.send_networks(&mut say) {
+            return Err(not_receiving());
+        }
         let Some(desired) = self.node.reports.desired_set(&view, self.opened.host) else { return Ok(()) };
         if self.sent.as_ref().is_some_and(|sent| !is_news(&view, sent, &desired)) {
             return Ok(());
@@ -245,6 +254,30 @@ impl<'a> HostSession<'a> {
         metrics::SESSION_DESIRED_SETS.inc();
         (self.sent, self.sent_at) = (Some(desired), Some(Instant::now()));
         Ok(())
+    }
+
+    /// Sends what has changed about networks. Returns whether the host is up to date now.
+    pub fn send_networks(&mut self, say: impl FnOnce(Order) -> bool) -> bool {
+        let view = self.views.borrow().clone();
+        let Some(update) = self.node.networks.update_from(&view, self.network_digest) else { return true };
+        let digest = update.digest;
+        let is_sent = say(Order::Networks(update));
+        if is_sent {
+            self.network_digest = digest;
+        }
+        is_sent
+    }
+
+    /// Passes the connections of a guest on to its destination, if this host is the source.
+    pub fn take_flows(&self, migration: MigrationId, flows: Vec<Flow>) {
+        let view = self.node.replica.read();
+        if let Some(found) =
+            view.migration(migration).filter(|found| found.status.from == Some(self.opened.host))
+            && let Some(Ok(destination)) =
+                found.status.to.map(|to| self.node.sessions.agent(&(to, String::new())))
+        {
+            destination.send_flows(migration, found.spec.vm, flows);
+        }
     }
 
     /// Ends the session if the host was removed, revoked or marked as Down, or has a newer session, or if its agent cannot read what the

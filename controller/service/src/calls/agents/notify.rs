@@ -1,11 +1,31 @@
 //! Wakes the sessions of those hosts that a change concerns, and no others: a write costs nothing for a thousand idle hosts.
 
+use std::time::Duration;
+
 use dunlin_reconcile::{Concerned, concerned};
 
 use crate::calls::Node;
 
+/// Least time between two messages about networks, which go to every host: changes that come together are sent together.
+const NETWORKS_PAUSE: Duration = Duration::from_millis(50);
+
 /// Wakes sessions as long as this controller leads: the caller drops it when that ends. It also ends when the controller stops.
 pub async fn notify(node: &Node) {
+    tokio::join!(of_desired_sets(node), of_networks(node));
+}
+
+async fn of_networks(node: &Node) {
+    let mut views = node.replica.watch();
+    views.mark_changed();
+    while views.changed().await.is_ok() {
+        let view = views.borrow_and_update().clone();
+        if node.networks.publish(&view) {
+            tokio::time::sleep(NETWORKS_PAUSE).await;
+        }
+    }
+}
+
+async fn of_desired_sets(node: &Node) {
     let mut views = node.replica.watch();
     let mut before = views.borrow_and_update().clone();
     // Sessions that opened earlier may have seen a state older than `before`.

@@ -6,6 +6,7 @@ use dunlin_model::project::{default_project, is_default};
 use dunlin_model::rights::Verb;
 use dunlin_model::vm::{Boot, FileRef, Mac, MachineType, Nic, NicNetwork, Placement, VmSpec};
 use dunlin_model::{Kind, Name};
+use dunlin_state::claims::Claim;
 use dunlin_state::rights::Scope;
 
 use super::Plan;
@@ -23,6 +24,7 @@ impl<'a> Plan<'a> {
             self.fit_placement(&mut spec.placement);
         }
         self.fit_macs(spec);
+        self.fit_ports(spec);
     }
 
     /// The image of that name, if the caller sees it and VMs of the project may use it.
@@ -101,11 +103,22 @@ impl<'a> Plan<'a> {
         for (index, nic) in std::mem::take(&mut spec.nics).into_iter().enumerate() {
             let why = match &nic.network {
                 NicNetwork::Network(name)
-                    if self.is_on_no_host(|host| {
-                        host.status.capabilities.networks.contains_key(name.as_str())
-                    }) =>
+                    if self
+                        .state
+                        .network_named(name)
+                        .is_none_or(|network| !network.spec.is_open_to(&spec.project))
+                        && self.is_on_no_host(|host| {
+                            host.status.capabilities.networks.contains_key(name.as_str())
+                        }) =>
                 {
                     format!("no host has network {name}")
+                }
+                // Without its group the card would be open to all.
+                _ if nic.groups.iter().any(|group| {
+                    self.state.refuse_missing_group("groups", &spec.project, group).is_err()
+                }) =>
+                {
+                    "one of its security groups is gone".to_owned()
                 }
                 NicNetwork::Tap(tap) if !self.may_use(tap) => format!("it had {tap}, and {NEEDS_HOSTS}"),
                 _ => {
@@ -136,6 +149,30 @@ impl<'a> Plan<'a> {
             if self.is_on_no_host(|host| host.spec.resources.contains_key(&resource)) {
                 placement.resources.remove(&resource);
                 self.note(format!("it does without {resource}, because no host has that"));
+            }
+        }
+    }
+
+    /// Leaves out fixed addresses and published ports that another VM has by now.
+    fn fit_ports(&mut self, spec: &mut VmSpec) {
+        let (state, own) = (self.state, self.now.map(|vm| vm.metadata.uid));
+        let is_taken = |claim| state.holders(&claim).any(|holder| Some(holder) != own);
+        for (index, nic) in spec.nics.iter_mut().enumerate() {
+            let Some(network) = nic.network_name().cloned() else { continue };
+            let ip = nic
+                .ip
+                .take_if(|ip| is_taken(Claim::Address(network.clone(), (*ip).into())))
+                .map(|ip| ip.to_string());
+            let ip6 = nic
+                .ip6
+                .take_if(|ip| is_taken(Claim::Address(network.clone(), (*ip).into())))
+                .map(|ip| ip.to_string());
+            let ports =
+                nic.publish.extract_if(.., |port| is_taken(Claim::HostPort(port.transport, port.host)));
+            for taken in
+                ip.into_iter().chain(ip6).chain(ports.map(|port| format!("the published port {port}")))
+            {
+                self.note(format!("network card {index} does not get {taken}, because that is in use"));
             }
         }
     }

@@ -251,6 +251,9 @@ fn of_data(call: &str) -> Option<Requests> {
         "Fleet/UploadVolume" => {
             vec![request!(Missing(Kind::Volume), |target| UploadVolumeRequest { volume: target })]
         }
+        "Advisor/CheckNetwork" => {
+            vec![request!(Missing(Kind::Network), |target| CheckNetworkRequest { network: target })]
+        }
         "Advisor/ForecastHa" => vec![
             request!(Missing(Kind::Vm), |target| ForecastHaRequest { vm: target }),
             request!(Clean, |_target| ForecastHaRequest { vm: "" }),

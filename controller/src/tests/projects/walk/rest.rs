@@ -90,6 +90,8 @@ pub(super) fn plain_spec(kind: Kind) -> Value {
         Kind::Volume => json!({"project": "shop", "pool": "share", "size_mib": 1}),
         Kind::Snapshot => json!({"vm_name": LAST}),
         Kind::Binding => json!({"project": "shop", "role": "viewer"}),
+        Kind::Network => json!({"project": "shop", "subnet": "10.3.0.0/24"}),
+        Kind::SecurityGroup => json!({"project": "shop"}),
         Kind::Pool => json!({"path": "/srv/other"}),
         Kind::Notifier => {
             json!({"project": "shop", "webhook": {"url": "http://127.0.0.1:1", "secret": "a secret of some length"}})
@@ -106,12 +108,17 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         spec
     };
     let disks = |source: Value| json!([{"name": "vda", "source": source}]);
+    let nic =
+        |field: &str, value: Value| with("nics", json!([{"network": {"network": "public"}, field: value}]));
     let in_project = (MissingName(Kind::Project), with("project", json!(TARGET)));
     let image = MissingName(Kind::Image);
     match kind {
         Kind::Vm => vec![
             in_project,
             (image, with("disks", disks(json!({"image": TARGET})))),
+            (MissingName(Kind::SecurityGroup), nic("groups", json!([TARGET]))),
+            (Refused, nic("allow_spoofing", json!(true))),
+            (Refused, nic("publish", json!(["22:22"]))),
             (image, with("cdroms", json!([{"name": "cd", "medium": {"image": TARGET}}]))),
             (MissingName(Kind::Volume), with("disks", disks(json!({"volume": TARGET})))),
             (
@@ -130,10 +137,13 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
             vec![in_project, (image, with("versions", version)), (Refused, with("project", Value::Null))]
         }
         Kind::Volume => vec![in_project, (image, with("image", json!(TARGET)))],
+        Kind::SecurityGroup => {
+            vec![in_project, (MissingName(kind), with("rules", json!([{"group": TARGET}])))]
+        }
         Kind::Binding => vec![in_project, (Refused, with("project", Value::Null))],
         Kind::Snapshot | Kind::Migration => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET}))],
         Kind::Backup => vec![(MissingName(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],
-        Kind::User | Kind::Role | Kind::Project | Kind::Pool | Kind::Notifier => {
+        Kind::User | Kind::Role | Kind::Project | Kind::Pool | Kind::Notifier | Kind::Network => {
             vec![(Refused, plain_spec(kind))]
         }
         other => panic!("no probe creates a {other}"),
@@ -203,6 +213,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         | "ping_guest"
         | "open_serial_console"
         | "open_display"
+        | "open_ssh"
         | "read_serial_log"
         | "get_vm_load_history" => bare(vm),
         "list_vm_load"
@@ -221,11 +232,14 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
         "cancel_task" => bare(Missing(Kind::Task)),
         "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
+        "check_network" => bare(Missing(Kind::Network)),
         "decide" => vec![(Missing(Kind::Recommendation), json!({"approve": true}))],
         "explain_new_vm" => {
             let named = creations(Kind::Vm)
                 .into_iter()
-                .filter(|(expect, _)| !matches!(expect, MissingName(Kind::Backup)));
+                .filter(|(expect, _)| !matches!(expect, MissingName(Kind::Backup)))
+                // Placement does not depend on the settings of ports.
+                .map(|(expect, spec)| (if spec.get("nics").is_some() { Clean } else { expect }, spec));
             let too_large = (Clean, json!({"project": "shop", "mem_mib": 16_000}));
             named.chain([too_large]).map(|(expect, spec)| (expect, new(&spec))).collect()
         }

@@ -25,7 +25,7 @@ short_description: The VMs of a Dunlin cluster
 description:
   - Reads a file whose name ends in C(dunlin.yml) or C(dunlin.yaml).
   - Each VM is in the groups C(project_NAME), C(phase_NAME), C(host_NAME), and C(label_KEY_VALUE) for each label.
-  - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) is an address that its guest agent reports.
+  - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) is its address, from its guest agent or network.
 extends_documentation_fragment:
   - ansible.builtin.constructed
 options:
@@ -95,4 +95,5 @@ def _addresses(vm: dict[str, Any]) -> Iterator[str]:
     macs = {nic.get("mac") for nic in vm["spec"].get("nics", [])}
     interfaces = (vm["status"].get("guest") or {}).get("interfaces", [])
     found = [ip_address(text) for one in interfaces if one.get("mac") in macs for text in one.get("addresses", [])]
+    found += [ip_address(port["ip"]) for port in vm["status"].get("ports", []) if port.get("ip")]
     return (str(address) for address in sorted(found, key=lambda one: one.version) if not address.is_link_local)

@@ -1,0 +1,114 @@
+//! Parses the settings that a network card has on a managed network: in `--nic`, in `--set-nic`, and as flags for the first such card.
+
+use std::str::FromStr;
+
+use clap::Args;
+use dunlin_model::network::PublishedPort;
+use dunlin_model::vm::Nic;
+use dunlin_model::{Invalid, Name};
+
+use super::device_flags::parts;
+
+/// The keys of those settings.
+pub(super) const KEYS: [&str; 7] = ["ip", "ip6", "groups", "publish", "vlan", "trunk", "allow-spoofing"];
+
+#[derive(Debug, Args)]
+pub(super) struct PortFlags {
+    /// Forward a port of the VM's host to its first network card on a named network, as in 8080:80 or 5353:53/udp
+    #[arg(long, value_name = "HOST:GUEST", value_delimiter = ',')]
+    publish: Vec<PublishedPort>,
+    /// Put all network cards on named networks into this security group
+    #[arg(long = "security-group", value_name = "NAME", value_delimiter = ',')]
+    security_groups: Vec<Name>,
+}
+
+impl PortFlags {
+    pub(super) fn apply(&self, nics: &mut [Nic]) -> Result<(), Invalid> {
+        if self.publish.is_empty() && self.security_groups.is_empty() {
+            return Ok(());
+        }
+        let mut named: Vec<_> = nics.iter_mut().filter(|nic| nic.network_name().is_some()).collect();
+        named.iter_mut().for_each(|nic| nic.groups.extend(self.security_groups.iter().cloned()));
+        let first = named.first_mut().ok_or_else(|| {
+            Invalid::new(
+                "--publish, --security-group",
+                "the VM has no network card on a named network",
+                "a VM with --nic network=NAME",
+            )
+        })?;
+        first.publish.retain(|had| {
+            self.publish.iter().all(|new| (new.transport, new.host) != (had.transport, had.host))
+        });
+        first.publish.extend(&self.publish);
+        Ok(())
+    }
+}
+
+/// Carries out `INDEX,KEY=VALUE,...`.
+pub(super) fn set_nic(nics: &mut [Nic], text: &str) -> Result<(), Invalid> {
+    let ((index, settings), count) = (text.split_once(',').unwrap_or((text, "")), nics.len());
+    let nic = index.trim().parse().ok().and_then(|index: usize| nics.get_mut(index));
+    let nic = nic.ok_or_else(|| {
+        Invalid::new(
+            "--set-nic",
+            format!("there is no network card {index:?}"),
+            format!("an index below {count}"),
+        )
+    })?;
+    parts("--set-nic", settings, &[])?
+        .into_iter()
+        .try_for_each(|(key, value)| set(nic, "--set-nic", key, value))
+}
+
+/// Sets one of [`KEYS`]. The value `none` removes the setting, and `+` separates the items of a list.
+pub(super) fn set(nic: &mut Nic, flag: &str, key: &str, value: &str) -> Result<(), Invalid> {
+    let given = Some(value).filter(|value| *value != "none");
+    let items = given.into_iter().flat_map(|value| value.split('+'));
+    let result = match key {
+        "ip" => given.map(parse).transpose().map(|ip| nic.ip = ip),
+        "ip6" => given.map(parse).transpose().map(|ip| nic.ip6 = ip),
+        "vlan" => given.map(parse).transpose().map(|vlan| nic.vlan = vlan),
+        "trunk" => given.map(parse).transpose().map(|trunk| nic.trunk = trunk.unwrap_or_default()),
+        "groups" => items.map(parse).collect::<Result<_, _>>().map(|groups| nic.groups = groups),
+        "publish" => items.map(parse).collect::<Result<_, _>>().map(|ports| nic.publish = ports),
+        "allow-spoofing" => switch(value).map(|is_on| nic.allow_spoofing = is_on),
+        _ => return Err(Invalid::new(flag, format!("{key:?} is not known"), KEYS.join(", "))),
+    };
+    let allowed = "as in ip=10.90.0.7, ip6=fd00::7, groups=web+ssh, publish=8080:80+5353:53/udp, vlan=20, trunk=10+20-29; or none";
+    result.map_err(|wrong| Invalid::new(format!("{flag} {key}"), format!("{wrong:?} is invalid"), allowed))
+}
+
+fn parse<T: FromStr>(text: &str) -> Result<T, &str> {
+    text.trim().parse().ok().filter(|_| !text.is_empty()).ok_or(text)
+}
+
+fn switch(text: &str) -> Result<bool, &str> {
+    match text.to_ascii_lowercase().as_str() {
+        "" | "yes" | "true" | "on" => Ok(true),
+        "no" | "false" | "off" | "none" => Ok(false),
+        _ => Err(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::device_flags::nic;
+    use super::*;
+
+    #[test]
+    fn settings_are_given_and_taken_away() {
+        let mut nics =
+            [nic("network=blue,ip=10.90.0.7,groups=web+ssh,publish=8080:80+53/UDP,allow-spoofing").unwrap()];
+        set_nic(&mut nics, "0,ip=none,allow-spoofing=no,trunk=20-29+10").unwrap();
+        let expected = json!({
+            "model": "virtio", "network": {"network": "blue"}, "groups": ["ssh", "web"], "publish": ["8080:80/tcp", "53:53/udp"],
+            "trunk": "10,20-29",
+        });
+        assert_eq!(json!(nics[0]), expected);
+        for wrong in ["0", "1,vlan=2", "0,trunk", "0,ip=10.90.0", "0,mac=none", "0,publish=0:80"] {
+            assert!(set_nic(&mut nics, wrong).is_err(), "{wrong}");
+        }
+    }
+}

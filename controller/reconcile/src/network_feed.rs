@@ -1,0 +1,157 @@
+//! Derives the [`NetworkTable`] from the state, once for all hosts, and keeps its last changes for their sessions.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use dunlin_model::fnv::Fnv;
+use dunlin_model::network::{NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
+use dunlin_model::{HostId, Kind, Object, Revision};
+use dunlin_state::State;
+
+/// Most changes that are kept. A host that has missed more is sent the whole table, which is hardly larger then.
+const RECENT_MAX: usize = 8_192;
+
+/// The table as of some revision.
+#[derive(Debug, Default)]
+pub struct NetworkFeed {
+    revision: Revision,
+    table: NetworkTable,
+    /// Depends only on the content of the table, so a new leader has the same. It is 0 for an empty one.
+    digest: u64,
+    changes: u64,
+    /// The last changes, each with the digest before it.
+    recent: VecDeque<(u64, NetworkChange)>,
+}
+
+impl NetworkFeed {
+    /// Catches up with a state, unless it has seen a newer one.
+    pub fn advance(&mut self, state: &State) {
+        if state.revision() <= self.revision {
+            return;
+        }
+        let (digest, changes) = (self.digest, self.changes);
+        match state.changes_after(self.revision) {
+            _ if state.networks().all(|network| network.spec.host_defined) => *self = Self::default(),
+            Ok(changes) if !self.table.networks.is_empty() => {
+                self.follow(state, changes.map(|change| &*change.object));
+            }
+            _ => {
+                *self = Self::default();
+                let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host];
+                self.follow(
+                    state,
+                    kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object),
+                );
+                self.recent.clear();
+            }
+        }
+        self.revision = state.revision();
+        self.changes = changes + u64::from(self.digest != digest);
+    }
+
+    /// How often the table has changed. Unlike the digest, this also tells of a change that was undone.
+    #[must_use]
+    pub const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The message for a host whose table has this digest. None: it is up to date.
+    #[must_use]
+    pub fn update_from(&self, digest: u64) -> Option<NetworkUpdate> {
+        if digest == self.digest {
+            return None;
+        }
+        let first = self.recent.iter().rposition(|(before, _)| *before == digest);
+        let changes = match first {
+            Some(first) => self.recent.range(first..).map(|(_, change)| change.clone()).collect(),
+            None => self.table.clone().into_changes(),
+        };
+        Some(NetworkUpdate { complete: first.is_none(), changes, digest: self.digest })
+    }
+
+    /// Sets the entries that depend on these objects to what the state says now.
+    fn follow<'a>(&mut self, state: &State, objects: impl Iterator<Item = &'a Object>) {
+        let mut hosts = BTreeSet::new();
+        for object in objects {
+            match object {
+                // A host that a VM leaves has changed too, by what is reserved on it.
+                Object::Host(host) => hosts.extend([host.metadata.uid]),
+                Object::Vm(vm) => hosts.extend(vm.status.host),
+                Object::Migration(migration) => {
+                    hosts.extend(migration.status.from.into_iter().chain(migration.status.to));
+                }
+                _ => {}
+            }
+            if let Some(change) = entry(state, object) {
+                self.set(change);
+            }
+        }
+        for uid in hosts {
+            self.set(NetworkChange::Host { uid, value: peer(state, uid) });
+        }
+    }
+
+    fn set(&mut self, change: NetworkChange) {
+        let undo = self.table.apply(change.clone());
+        if undo == change {
+            return;
+        }
+        let before = self.digest;
+        self.digest = before.wrapping_sub(hash(&undo)).wrapping_add(hash(&change));
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((before, change));
+    }
+}
+
+/// Sums of FNV hashes of similar texts collide, so the hash is mixed once more.
+fn hash(change: &NetworkChange) -> u64 {
+    let mut sum = Fnv::default();
+    serde_json::to_writer(&mut sum, change).expect("entries have string keys");
+    Fnv::of(&sum.0.to_le_bytes())
+}
+
+fn entry(state: &State, object: &Object) -> Option<NetworkChange> {
+    let name = object.name();
+    Some(match object {
+        Object::Network(_) => {
+            let network = state.network_named(name).filter(|network| !network.spec.host_defined);
+            let value =
+                network.map(|network| NetworkOrder { vni: network.status.vni, spec: network.effective() });
+            NetworkChange::Network { name: name.clone(), value }
+        }
+        Object::SecurityGroup(_) => NetworkChange::Group {
+            name: name.clone(),
+            value: state.security_group_named(name).map(|group| group.spec.clone()),
+        },
+        Object::Vm(vm) => {
+            let now = state.vm(vm.metadata.uid).filter(|now| !now.status.ports.is_empty());
+            let value =
+                now.map(|now| VmPorts { name: now.metadata.name.clone(), ports: now.status.ports.clone() });
+            NetworkChange::Vm { uid: vm.metadata.uid, value }
+        }
+        Object::Cluster(_) => {
+            let controllers = state.cluster()?.status.controllers.iter();
+            let value =
+                controllers.map(|controller| controller.endpoint.trim_start_matches("https://").to_owned());
+            NetworkChange::Controllers { value: value.collect() }
+        }
+        _ => return None,
+    })
+}
+
+/// Both hosts of a migration get the VM's broadcasts, so that the destination is known before the hand-over.
+fn peer(state: &State, host: HostId) -> Option<NetworkPeer> {
+    let has = &state.host(host)?.status.capabilities;
+    let moving = state.host_migrations(host).filter_map(|migration| state.vm(migration.spec.vm));
+    let ports = state.host_vms(host).chain(moving).flat_map(|vm| &vm.status.ports);
+    let networks = ports.map(|port| port.network.clone()).collect();
+    Some(NetworkPeer {
+        address: has.address.parse().ok()?,
+        other_addresses: has.other_addresses.clone(),
+        networks,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+//! Tests that a host ends with the same table, whichever changes it has missed and whichever controller leads.
+
+use dunlin_model::cluster::BalanceMode;
+use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
+use dunlin_model::network::NetworkTable;
+use dunlin_model::{Kind, MigrationId, document};
+use dunlin_state::command::{ObjectWrite, Write};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::NetworkFeed;
+use crate::balance_tests::{Fleet, host, vm};
+
+fn create(fleet: &mut Fleet, kind: Kind, uid: u128, spec: &Value) {
+    let object = document::object(kind, &json!({"metadata": {"name": "blue"}, "spec": spec})).unwrap().into();
+    fleet.write(Write::Object(ObjectWrite::Create { uid: Uuid::from_u128(uid), object }));
+}
+
+fn start(fleet: &mut Fleet, number: u64, on: u64) {
+    let nic = json!({"network": {"network": "blue"}, "mac": format!("52:54:00:00:00:0{number}")});
+    fleet.begin(number, on, serde_json::from_value(json!({"mem_mib": 64, "nics": [nic]})).unwrap());
+}
+
+fn migrate(fleet: &mut Fleet) {
+    let (vm_name, to) = ("v4".parse().unwrap(), "h2".parse().ok());
+    let (cause, limits) = (MigrationCause::User, MigrationLimits::default());
+    let spec = MigrationSpec { vm: vm(4), vm_name, to, cause, limits, grounds: None };
+    let uid = MigrationId(Uuid::from_u128(5));
+    fleet.write(Write::CreateMigration { uid, name: "m".parse().unwrap(), spec });
+    fleet.carry_through();
+}
+
+#[test]
+fn changes_add_up_to_the_table_of_a_new_leader() {
+    let steps: [fn(&mut Fleet); 6] = [
+        |fleet| create(fleet, Kind::Network, 70, &json!({"subnet": "10.90.0.0/24"})),
+        |fleet| create(fleet, Kind::SecurityGroup, 71, &json!({})),
+        |fleet| start(fleet, 4, 0),
+        |fleet| start(fleet, 5, 1),
+        migrate,
+        |fleet| {
+            fleet.write(Write::Object(ObjectWrite::Delete {
+                kind: Kind::SecurityGroup,
+                uid: Uuid::from_u128(71),
+            }))
+        },
+    ];
+    let (mut fleet, mut feed) = (Fleet::new(BalanceMode::Off), NetworkFeed::default());
+    feed.advance(&fleet.state);
+    assert_eq!(feed.update_from(0), None, "a cluster without managed networks sends nothing");
+    let mut earlier = vec![(0, NetworkTable::default())];
+    for step in steps {
+        step(&mut fleet);
+        let mut of_new_leader = NetworkFeed::default();
+        feed.advance(&fleet.state);
+        of_new_leader.advance(&fleet.state);
+        assert_eq!(of_new_leader.update_from(feed.digest), None);
+        for (digest, mut table) in earlier.clone() {
+            let update = feed.update_from(digest).unwrap();
+            assert_eq!(update.complete, digest == 0);
+            table.update(update);
+            assert_eq!(table, of_new_leader.table);
+        }
+        earlier.push((feed.digest, of_new_leader.table));
+    }
+    assert_eq!([0, 1, 2].map(|number| feed.table.hosts[&host(number)].networks.len()), [0, 1, 1]);
+}

@@ -1,0 +1,39 @@
+//! The table of networks that all sessions send from.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use dunlin_model::network::NetworkUpdate;
+use dunlin_reconcile::network_feed::NetworkFeed;
+use dunlin_state::State;
+use tokio::sync::watch;
+
+/// The feed, and a signal of its own: its changes concern every host, but no desired set.
+#[derive(Debug, Default)]
+pub struct NetworkUpdates {
+    feed: Mutex<NetworkFeed>,
+    published: watch::Sender<u64>,
+}
+
+impl NetworkUpdates {
+    /// Signals the sessions if the table has changed with this state. Returns whether it has.
+    pub fn publish(&self, state: &State) -> bool {
+        let changes = self.at(state).changes();
+        self.published.send_if_modified(|published| std::mem::replace(published, changes) != changes)
+    }
+
+    /// The signal.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.published.subscribe()
+    }
+
+    /// What brings a host with this digest to this state, or to a newer one.
+    pub fn update_from(&self, state: &State, digest: u64) -> Option<NetworkUpdate> {
+        self.at(state).update_from(digest)
+    }
+
+    fn at(&self, state: &State) -> MutexGuard<'_, NetworkFeed> {
+        let mut feed = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
+        feed.advance(state);
+        feed
+    }
+}

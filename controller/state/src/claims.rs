@@ -1,0 +1,69 @@
+//! An index of what the ports of VMs hold: addresses, ports of hosts, and places in security groups.
+
+use core::net::IpAddr;
+
+use dunlin_model::network::{Port, Transport};
+use dunlin_model::vm::Mac;
+use dunlin_model::{Name, Object, VmId};
+use uuid::Uuid;
+
+use crate::State;
+use crate::tracked::TrackedSet;
+
+/// Something that a port holds. Only groups are shared.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// A MAC address on a network.
+    Mac(Name, Mac),
+    /// An address on a network.
+    Address(Name, IpAddr),
+    /// A published port. It is held on all hosts, so that the VM can move to any.
+    HostPort(Transport, u16),
+    /// A place in a security group.
+    Group(Name),
+}
+
+/// VMs by their claims.
+pub(crate) type Claims = TrackedSet<(Claim, VmId)>;
+
+/// All claims of a port.
+pub(crate) fn of(port: &Port) -> impl Iterator<Item = Claim> {
+    std::iter::once(Claim::Mac(port.network.clone(), port.mac))
+        .chain(port.addresses().map(|address| Claim::Address(port.network.clone(), address)))
+        .chain(port.publish.iter().map(|published| Claim::HostPort(published.transport, published.host)))
+        .chain(port.groups.iter().cloned().map(Claim::Group))
+}
+
+/// Updates the index after a change of an object.
+pub(crate) fn follow(claims: &mut Claims, old: Option<&Object>, new: Option<&Object>) {
+    let (had, has) = (ports(old), ports(new));
+    let Some(vm) = old.or(new).filter(|_| had != has).map(|object| VmId(object.uid())) else { return };
+    had.iter().flat_map(of).for_each(|claim| claims.remove(&(claim, vm)));
+    has.iter().flat_map(of).for_each(|claim| claims.insert((claim, vm)));
+}
+
+fn ports(object: Option<&Object>) -> &[Port] {
+    match object {
+        Some(Object::Vm(vm)) => &vm.status.ports,
+        _ => &[],
+    }
+}
+
+impl State {
+    /// The VMs that hold this.
+    pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = VmId> + use<'_> {
+        self.holders_between(claim.clone(), claim.clone())
+    }
+
+    /// The VM of each port on a network.
+    pub fn vms_on_network(&self, network: &Name) -> impl Iterator<Item = VmId> + use<'_> {
+        self.holders_between(
+            Claim::Mac(network.clone(), Mac([0; 6])),
+            Claim::Mac(network.clone(), Mac([0xff; 6])),
+        )
+    }
+
+    fn holders_between(&self, first: Claim, last: Claim) -> impl Iterator<Item = VmId> {
+        self.claims.range((first, VmId(Uuid::nil()))..=(last, VmId(Uuid::max()))).map(|(_, vm)| *vm)
+    }
+}

@@ -1,0 +1,99 @@
+//! Refuses settings of a NIC that do not fit its network or its project.
+
+use dunlin_model::network::{GATEWAY_MAC, Network, NetworkSpec};
+use dunlin_model::vm::Nic;
+use dunlin_model::{ErrorCode, Invalid, Name};
+
+use crate::{Rejected, State};
+
+/// The message of a refusal begins with the field of the NIC.
+pub(super) fn check(state: &State, project: &Name, network: &Network, nic: &Nic) -> Result<(), Rejected> {
+    let (name, spec) = (&network.metadata.name, &network.effective());
+    if !spec.is_open_to(project) {
+        return Err(Rejected::new(
+            ErrorCode::NotFound,
+            format!("network: project {project} has no network {name}"),
+        ));
+    }
+    if spec.host_defined && nic.needs_port() {
+        let problem = format!(
+            "{name} is defined by agents, so it has no addresses, security groups, published ports or VLANs"
+        );
+        return Err(Invalid::new("network", problem, "a network from `dunlin network create`").into());
+    }
+    nic.groups.iter().try_for_each(|group| state.refuse_missing_group("groups", project, group))?;
+    if !nic.publish.is_empty() && !spec.has_nat() {
+        return Err(Invalid::new(
+            "publish",
+            format!("network {name} has no NAT"),
+            "none, or an overlay that is not isolated",
+        )
+        .into());
+    }
+    if !spec.host_defined && nic.mac == Some(GATEWAY_MAC) {
+        return Err(
+            Invalid::new("mac", format!("{GATEWAY_MAC} belongs to the gateway"), "another address").into()
+        );
+    }
+    check_vlans(name, spec, nic)?;
+    Ok(check_addresses(name, spec, nic)?)
+}
+
+fn check_vlans(name: &Name, spec: &NetworkSpec, nic: &Nic) -> Result<(), Invalid> {
+    let field = if nic.trunk.is_empty() { "vlan" } else { "trunk" };
+    let mut chosen = nic.vlan.into_iter().chain(nic.trunk.iter().flatten()).peekable();
+    if chosen.peek().is_some() && (!spec.is_lan() || spec.vlan.is_some()) {
+        return Err(Invalid::new(
+            field,
+            format!("NICs on network {name} cannot choose VLANs"),
+            "none, or a LAN without a VLAN of its own",
+        ));
+    }
+    if !nic.trunk.is_empty() && spec.filter && !nic.allow_spoofing {
+        return Err(Invalid::new(
+            field,
+            format!("network {name} filters addresses, which it cannot do in a trunk"),
+            "a trunk with allow_spoofing",
+        ));
+    }
+    match chosen.find(|vlan| !spec.trunk.is_empty() && !spec.trunk.contains(*vlan)) {
+        Some(vlan) => {
+            Err(Invalid::new(field, format!("network {name} has no VLAN {vlan}"), spec.trunk.to_string()))
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_addresses(name: &Name, spec: &NetworkSpec, nic: &Nic) -> Result<(), Invalid> {
+    if let (Some(ip), Some(subnet)) = (nic.ip, spec.subnet)
+        && (nic.ip == spec.router() || !subnet.hosts().is_some_and(|hosts| hosts.contains(&ip)))
+    {
+        let allowed = format!("a host address in {subnet}, except that of the gateway");
+        return Err(Invalid::new("ip", format!("{ip} cannot be used on network {name}"), allowed));
+    }
+    let Some(ip) = nic.ip6.filter(|_| spec.is_overlay()) else { return Ok(()) };
+    let subnet =
+        spec.subnet6.ok_or_else(|| Invalid::new("ip6", format!("network {name} has no IPv6"), "none"))?;
+    let is_of_other_mac =
+        ip.octets()[11..13] == [0xff, 0xfe] && nic.mac.and_then(|mac| subnet.slaac(mac)) != nic.ip6;
+    if !subnet.contains(ip) || nic.ip6 <= spec.router6() || is_of_other_mac {
+        let allowed = format!(
+            "an address in {subnet}, except that of the gateway and those that follow from other MAC addresses"
+        );
+        return Err(Invalid::new("ip6", format!("{ip} cannot be used on network {name}"), allowed));
+    }
+    Ok(())
+}
+
+impl State {
+    /// Refuses the name of a security group that the project does not have.
+    pub fn refuse_missing_group(&self, field: &str, project: &Name, name: &Name) -> Result<(), Rejected> {
+        if self.security_group_named(name).is_some_and(|group| group.spec.project == *project) {
+            return Ok(());
+        }
+        Err(Rejected::new(
+            ErrorCode::NotFound,
+            format!("{field}: project {project} has no security group {name}"),
+        ))
+    }
+}

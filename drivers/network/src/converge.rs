@@ -1,0 +1,224 @@
+//! The loop that keeps the host as desired: after each change, and when somebody else has changed links or firewall.
+
+mod controllers;
+mod published;
+mod stack;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dunlin_model::Name;
+use dunlin_model::network::HostNetwork;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+pub(crate) use self::controllers::resolve_controllers;
+use self::stack::Stack;
+use crate::Error;
+use crate::desired::{self, Desired, Report};
+use crate::links::Links;
+use crate::plan::{Plan, Topology};
+
+/// How soon a flushed firewall or a removed link is noticed. It takes four system calls.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// How often everything is compared, for changes without an event: routes, flood entries, sysctls, ports that the host listens on.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
+/// The same after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// How long names of VMs on other hosts may be missing from the file. Each would otherwise rewrite it on every host.
+const STORE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The settings of one host.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The file that keeps the state between runs.
+    pub file: PathBuf,
+    /// The address from which it sends VXLAN.
+    pub address: IpAddr,
+    /// Whether the kernel is changed.
+    pub mode: Mode,
+    /// Names of networks that the agent defines by itself.
+    pub reserved: BTreeSet<Name>,
+    /// The file that names the resolvers to which DNS queries are forwarded.
+    pub resolv_conf: PathBuf,
+}
+
+/// Whether a host sets networks up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// It does.
+    Kernel,
+    /// Its guests are simulated and send nothing, so it has every network without any work.
+    Simulated,
+    /// It has no managed network.
+    Off,
+}
+
+/// The result of a round.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// That of the desired state with which it began.
+    pub(crate) generation: u64,
+    /// Why nothing was set up.
+    pub(crate) error: Option<String>,
+    /// Why single ports were not, by their interfaces.
+    pub(crate) failures: BTreeMap<String, String>,
+}
+
+/// What the loop shares with its callers.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: Config,
+    pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) outcome: watch::Sender<Outcome>,
+    pub(crate) report: watch::Sender<Report>,
+}
+
+pub(crate) async fn run(shared: &Shared) {
+    let mut changes = shared.desired.subscribe();
+    // A host without managed networks is left alone, and needs none of the programs.
+    drop(
+        changes
+            .wait_for(|desired| {
+                !desired.table.networks.is_empty()
+                    || !desired.attachments.is_empty()
+                    || desired.generation > 0
+            })
+            .await,
+    );
+    let mut converger =
+        Converger { shared, stack: None, stored: None, store_at: None, review_at: Instant::now() };
+    loop {
+        converger.round().await;
+        loop {
+            tokio::select! {
+                _ = changes.changed() => {
+                    converger.store_at.get_or_insert(Instant::now() + STORE_INTERVAL);
+                    break;
+                }
+                () = sleep(WATCH_INTERVAL), if shared.config.mode == Mode::Kernel || converger.store_at.is_some() => {
+                    if converger.is_due() {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
+
+struct Converger<'a> {
+    shared: &'a Shared,
+    stack: Option<Stack>,
+    /// The plan that follows from the file.
+    stored: Option<Plan>,
+    store_at: Option<Instant>,
+    review_at: Instant,
+}
+
+impl Converger<'_> {
+    fn is_due(&mut self) -> bool {
+        self.stack.as_mut().is_some_and(Stack::may_have_drifted)
+            || self.store_at.into_iter().chain([self.review_at]).any(|at| at <= Instant::now())
+    }
+
+    async fn round(&mut self) {
+        let Shared { config, desired, outcome, report } = self.shared;
+        let (generation, mut plan) = {
+            let desired = desired.borrow();
+            (desired.generation, Plan::of(&desired, config.address))
+        };
+        let is_review = self.review_at <= Instant::now();
+        if is_review {
+            self.review_at = Instant::now() + REVIEW_INTERVAL;
+        }
+        // First, or the next agent would bring back what this round removes. A full disk does not keep rules from changing.
+        let is_late = self.store_at.is_some_and(|at| at <= Instant::now());
+        let stored =
+            if is_late || self.stored.as_ref() != Some(&plan) { self.store(&plan).await } else { Ok(()) };
+        let warnings = published::withhold_busy(&mut plan.topology);
+        let is_awaited = generation > outcome.borrow().generation;
+        let links = self.apply(&plan, is_review || is_awaited).await;
+        let new = report_of(config, &plan.topology, &links, warnings);
+        let failures =
+            links.as_ref().ok().copied().flatten().map(|links| links.failures.clone()).unwrap_or_default();
+        let error = links.and(stored).err().map(|error| error.to_string());
+        if error.is_some() || !failures.is_empty() {
+            self.review_at = self.review_at.min(Instant::now() + RETRY_INTERVAL);
+        }
+        if new != *report.borrow() {
+            for (name, state) in new.networks.iter().filter(|(_, state)| **state != HostNetwork::default()) {
+                tracing::warn!(network = %name, state.problem, state.warning, "a network does not fully work");
+            }
+            report.send_replace(new);
+            self.store_at = Some(Instant::now());
+        }
+        outcome.send_replace(Outcome { generation, error, failures });
+    }
+
+    /// None: this host has no links.
+    async fn apply(&mut self, plan: &Plan, is_thorough: bool) -> Result<Option<&Links>, Error> {
+        let stack = match (self.shared.config.mode, &mut self.stack) {
+            (Mode::Simulated, _) => return Ok(None),
+            (Mode::Off, _) => {
+                return Err(Error::Unusable("its agent runs with --no-managed-networks".to_owned()));
+            }
+            (Mode::Kernel, Some(stack)) => stack,
+            (Mode::Kernel, none) => none.insert(Stack::open().await?),
+        };
+        stack.converge(self.shared, plan, is_thorough).await.map(Some)
+    }
+
+    async fn store(&mut self, plan: &Plan) -> Result<(), Error> {
+        let Shared { config, desired, report, .. } = self.shared;
+        (self.store_at, self.stored) = (None, None);
+        let (path, content) = (config.file.clone(), desired::encode(&desired.borrow(), &report.borrow()));
+        crate::error::blocking(&format!("write {}", config.file.display()), move || {
+            desired::store(&path, &content)
+        })
+        .await?;
+        self.stored = Some(plan.clone());
+        Ok(())
+    }
+}
+
+/// `warnings` are by the numbers of the networks.
+fn report_of(
+    config: &Config,
+    topology: &Topology,
+    links: &Result<Option<&Links>, Error>,
+    mut warnings: BTreeMap<u32, String>,
+) -> Report {
+    let mut report = Report::default();
+    if let Ok(Some(links)) = links
+        && !topology.networks.is_empty()
+    {
+        report.other_addresses = links.kernel.addresses_besides(config.address);
+        for (interface, failure) in &links.failures {
+            warnings.extend(
+                topology
+                    .attachments
+                    .get(interface)
+                    .map(|port| (port.network.vni, format!("{interface}: {failure}"))),
+            );
+        }
+    }
+    for (name, network) in &topology.networks {
+        let unusable = |problem| HostNetwork { problem, warning: String::new() };
+        let mut state = match links {
+            _ if config.reserved.contains(name) => {
+                unusable(format!("its agent has another network of this name, from --network {name}"))
+            }
+            Err(error) => unusable(error.to_string()),
+            Ok(links) => {
+                links.and_then(|links| links.networks.get(&network.vni)).cloned().unwrap_or_default()
+            }
+        };
+        if let Some(warning) = warnings.remove(&network.vni).filter(|_| state.problem.is_empty()) {
+            state.warning = warning;
+        }
+        report.networks.insert(name.clone(), state);
+    }
+    report
+}

@@ -1,0 +1,67 @@
+//! The network stack of this host, which one agent owns: firewall, links and servers, changed in that order.
+
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+use super::Shared;
+use crate::Error;
+use crate::firewall::Firewall;
+use crate::links::Links;
+use crate::netlink::LinkEvents;
+use crate::plan::{Plan, Topology};
+use crate::servers::Servers;
+
+pub(super) struct Stack {
+    firewall: Firewall,
+    events: LinkEvents,
+    servers: Servers,
+    links: Links,
+    /// What the links were brought to. None: they may differ from it.
+    linked: Option<Topology>,
+    /// An abstract socket exists once in each network namespace, and ends with its process.
+    _lock: UnixDatagram,
+}
+
+impl Stack {
+    pub(super) async fn open() -> Result<Self, Error> {
+        if !rustix::process::geteuid().is_root() {
+            return Err(Error::Unusable("its agent does not run as root".to_owned()));
+        }
+        let lock =
+            SocketAddr::from_abstract_name("dunlin-network").and_then(|name| UnixDatagram::bind_addr(&name));
+        let lock = lock
+            .map_err(|_| Error::Unusable("another agent manages the networks of this machine".to_owned()))?;
+        let events = LinkEvents::open().map_err(Error::system("watch links"))?;
+        Ok(Self {
+            firewall: Firewall::open().await?,
+            events,
+            servers: Servers::default(),
+            links: Links::default(),
+            linked: None,
+            _lock: lock,
+        })
+    }
+
+    pub(super) fn may_have_drifted(&mut self) -> bool {
+        let has_events = self.events.take();
+        self.linked.take_if(|_| has_events).is_some() || self.firewall.may_have_drifted()
+    }
+
+    /// `is_thorough`: compare the links even if nothing suggests that they have changed.
+    pub(super) async fn converge(
+        &mut self,
+        shared: &Shared,
+        plan: &Plan,
+        is_thorough: bool,
+    ) -> Result<&Links, Error> {
+        let (config, topology) = (&shared.config, &plan.topology);
+        self.firewall.converge(plan).await?;
+        if self.events.take() || is_thorough || self.linked.as_ref() != Some(topology) {
+            self.linked = None;
+            self.links = Links::converge(topology, config.address, self.firewall.tracking).await?;
+            self.servers.converge(topology, &mut self.links, &shared.desired, &config.resolv_conf);
+            self.linked = Some(topology.clone());
+        }
+        Ok(&self.links)
+    }
+}

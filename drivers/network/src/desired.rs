@@ -1,0 +1,113 @@
+//! What this host is to have: the leader's table and the NICs of its own guests. A file keeps it for the next agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::path::Path;
+
+use dunlin_model::network::{HostNetwork, NetworkOrder, NetworkTable, NetworkUpdate, Port};
+use dunlin_model::{Name, VmId};
+use serde::{Deserialize, Serialize};
+
+/// Version of the file.
+const VERSION: u32 = 1;
+
+/// A NIC of a guest on this host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// Its VM.
+    pub vm: VmId,
+    /// The name of that VM.
+    pub name: Name,
+    /// Its addresses and settings.
+    pub port: Port,
+    /// Its network.
+    pub network: NetworkOrder,
+}
+
+/// What the agent reports to the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Each managed network.
+    pub networks: BTreeMap<Name, HostNetwork>,
+    /// The addresses of this host besides the configured one.
+    pub other_addresses: BTreeSet<IpAddr>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Desired {
+    /// Counts the requests that somebody waits for.
+    #[serde(skip)]
+    pub(crate) generation: u64,
+    pub(crate) digest: u64,
+    pub(crate) table: NetworkTable,
+    /// The addresses of those controllers that are known by a name.
+    pub(crate) resolved: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// By the name of the tap or veth interface.
+    pub(crate) attachments: BTreeMap<String, Attachment>,
+    /// The networks that are being checked, by the nonce of the check.
+    #[serde(skip)]
+    pub(crate) probes: BTreeMap<u64, NetworkOrder>,
+}
+
+impl Desired {
+    /// A guest that the cluster has forgotten, as after a restore, keeps its port. It loses only what another VM has got since.
+    pub(crate) fn update(&mut self, update: NetworkUpdate) {
+        self.digest = update.digest;
+        self.table.update(update);
+        for attachment in self.attachments.values_mut() {
+            let had = &mut attachment.port;
+            if let Some(current) =
+                find(&self.table, attachment.vm, |port| (&port.network, port.mac) == (&had.network, had.mac))
+            {
+                *attachment = current;
+                continue;
+            }
+            had.publish.clear();
+            for other in self.table.ports().filter(|other| other.network == had.network) {
+                had.ip.take_if(|ip| other.ip == Some(*ip));
+                had.ip6.take_if(|ip| other.ip6 == Some(*ip));
+            }
+        }
+    }
+}
+
+/// The first port of a VM that matches.
+pub(crate) fn find(table: &NetworkTable, vm: VmId, matches: impl Fn(&Port) -> bool) -> Option<Attachment> {
+    let entry = table.vms.get(&vm)?;
+    let port = entry.ports.iter().find(|port| matches(port))?.clone();
+    let network = table.networks.get(&port.network)?.clone();
+    Some(Attachment { vm, name: entry.name.clone(), port, network })
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored<D, R> {
+    version: u32,
+    desired: D,
+    report: R,
+}
+
+pub(crate) fn encode(desired: &Desired, report: &Report) -> Vec<u8> {
+    serde_json::to_vec(&Stored { version: VERSION, desired, report }).expect("all keys are strings")
+}
+
+/// Replaces the file, completely or not at all.
+pub(crate) fn store(path: &Path, content: &[u8]) -> io::Result<()> {
+    let partial = path.with_extension("new");
+    let mut file = std::fs::File::create(&partial)?;
+    file.write_all(content)?;
+    file.sync_data()?;
+    std::fs::rename(partial, path)
+}
+
+/// Without a file, this host has never had a managed network.
+pub(crate) fn load(path: &Path) -> io::Result<(Desired, Report)> {
+    let stored: Stored<Desired, Report> = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
+        content => serde_json::from_slice(&content?)?,
+    };
+    if stored.version > VERSION {
+        return Err(io::Error::other("it was written by a newer release"));
+    }
+    Ok((stored.desired, stored.report))
+}

@@ -1,0 +1,100 @@
+//! Keeps the nftables tables `bridge dunlin` and `inet dunlin` as planned. Each change is one transaction.
+//!
+//! ```text
+//!  guest --> sources --> conntrack --> outbound rules --> bridge --> inbound rules --> guest
+//!                                                           +--> gateway: isolation, NAT, published ports
+//! ```
+
+mod gateway;
+mod groups;
+mod ruleset;
+mod sources;
+
+use std::path::Path;
+
+pub(crate) use self::gateway::VXLAN_SOURCE_PORT_MIN;
+use self::ruleset::Ruleset;
+pub(crate) use self::ruleset::TABLE;
+use crate::Error;
+use crate::netlink::{Attributes, Netfilter};
+use crate::plan::Plan;
+use crate::tool::NFT;
+
+/// `NFT_MSG_GETGEN` and `NFTA_GEN_ID` of linux/netfilter/nf_tables.h.
+const GET_GENERATION: u16 = 10 << 8 | 16;
+const GENERATION_ID: u16 = 1;
+
+/// How a bridge learns whether a packet belongs to an open connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tracking {
+    /// From `nf_conntrack_bridge`.
+    Bridge,
+    /// From `br_netfilter`, through a packet mark. That module is never loaded from here, because it would filter every bridge.
+    Mark,
+    /// It does not.
+    None,
+}
+
+#[derive(Debug)]
+pub(crate) struct Firewall {
+    pub(crate) tracking: Tracking,
+    netfilter: Netfilter,
+    /// What was loaded last, and the kernel's count of transactions after that.
+    loaded: Option<(Ruleset, u32)>,
+}
+
+impl Firewall {
+    /// Finds out what the kernel can do.
+    pub(crate) async fn open() -> Result<Self, Error> {
+        let probe = |rule: &str| {
+            format!("table bridge {TABLE} {{\nchain probe {{\n{rule}\n}}\n}}\ntable inet {TABLE} {{\n}}\n")
+        };
+        let tracking =
+            if NFT.run(&["--check", "--file", "-"], &probe("ct state established accept")).await.is_ok() {
+                Tracking::Bridge
+            } else {
+                NFT.run(&["--check", "--file", "-"], &probe("accept")).await?;
+                if Path::new("/proc/sys/net/bridge").exists() { Tracking::Mark } else { Tracking::None }
+            };
+        let netfilter = Netfilter::open().map_err(Error::system("open a netfilter socket"))?;
+        Ok(Self { tracking, netfilter, loaded: None })
+    }
+
+    /// Has anybody else changed any table since the last load?
+    pub(crate) fn may_have_drifted(&self) -> bool {
+        self.loaded.as_ref().is_some_and(|(ruleset, generation)| {
+            !ruleset.is_empty() && self.generation().ok() != Some(*generation)
+        })
+    }
+
+    /// Loads the chains and sets that have changed, or all of them if it is not certain what the kernel has.
+    pub(crate) async fn converge(&mut self, plan: &Plan) -> Result<(), Error> {
+        let mut ruleset = Ruleset::default();
+        if !plan.topology.segments.is_empty() {
+            sources::add(&mut ruleset, plan);
+            groups::add(&mut ruleset, plan, self.tracking);
+            gateway::add(&mut ruleset, plan);
+        }
+        let mut generation = self.generation()?;
+        let loaded = self
+            .loaded
+            .take()
+            .filter(|(loaded, then)| loaded.is_empty() || *then == generation)
+            .map(|(loaded, _)| loaded);
+        if loaded.as_ref() != Some(&ruleset) {
+            NFT.run(&["--file", "-"], &ruleset.script(loaded.as_ref())).await?;
+            generation = generation.wrapping_add(1);
+        }
+        self.loaded = Some((ruleset, generation));
+        Ok(())
+    }
+
+    fn generation(&self) -> Result<u32, Error> {
+        let mut generation = 0;
+        let read = |response: Attributes<'_>| {
+            generation = response.array(GENERATION_ID).map_or(0, u32::from_be_bytes);
+        };
+        self.netfilter.request((GET_GENERATION, 0, 0), &[], read).map_err(Error::system("query nftables"))?;
+        Ok(generation)
+    }
+}

@@ -1,0 +1,119 @@
+//! Rules for what a guest may send, before the bridge or conntrack learn anything from it. Pure.
+
+use std::collections::BTreeSet;
+use std::net::Ipv6Addr;
+
+use dunlin_model::network::{GATEWAY_MAC, NetworkSpec, Port, link_local};
+
+use super::ruleset::{BRIDGE, Ruleset, VERSIONS, dispatch, list, version};
+use crate::desired::Attachment;
+use crate::packet::PROBE_MAC;
+use crate::plan::Plan;
+
+/// Broadcasts of one NIC on an overlay. Each is sent to every host with a guest there, which takes a millisecond for 250 of them.
+const BROADCAST_LIMIT: &str = "limit rate over 100/second burst 1000 packets";
+/// Queries of one NIC to the DNS server of its host, which the other guests need too.
+const DNS_LIMIT: &str = "limit rate over 500/second burst 1000 packets";
+/// Has the kernel report the fate of probes: enough of them to find a chain that drops.
+pub(super) const TRACE: &str = "limit rate 100/second burst 100 packets meta nftrace set 1";
+
+pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
+    let attachments = &plan.topology.attachments;
+    for (interface, Attachment { port, network, .. }) in attachments {
+        let mut rules = services(port, &network.spec);
+        if port.allow_spoofing && network.spec.is_overlay() {
+            ruleset.addresses(BRIDGE, "protected", &plan.protected);
+            rules.extend(foreign_addresses(plan, &network.spec));
+        } else if !port.allow_spoofing
+            && (network.spec.is_overlay() || network.spec.filter || !port.groups.is_empty())
+        {
+            rules.extend(own_addresses(port, &network.spec));
+        }
+        ruleset.chain(BRIDGE, &format!("from_{interface}"), rules);
+    }
+    let trace = plan.topology.probes().next().map(|_| format!("ether daddr {PROBE_MAC} {TRACE}"));
+    let rules = trace.into_iter().chain(dispatch("iifname", "from", attachments.keys()));
+    ruleset.hook(BRIDGE, "sources", "filter hook prerouting priority -300", rules.collect());
+}
+
+/// Rules for every NIC, whatever addresses it may use.
+fn services(port: &Port, spec: &NetworkSpec) -> Vec<String> {
+    let mut rules = Vec::new();
+    if port.trunk.is_empty() {
+        rules.push("ether type { 8021q, 8021ad } drop".to_owned());
+    }
+    if spec.subnet.is_some() {
+        // The agent has read the request from the tap by now.
+        rules.push("ether type ip udp dport 67-68 drop".to_owned());
+    }
+    if spec.is_overlay() {
+        rules.push(format!("ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 {BROADCAST_LIMIT} drop"));
+        rules.push(format!("ether daddr {GATEWAY_MAC} udp dport 53 {DNS_LIMIT} drop"));
+    }
+    rules
+}
+
+/// A NIC that may spoof must still not make up connections of other networks or of the cluster: the host tracks all in one table.
+fn foreign_addresses(plan: &Plan, spec: &NetworkSpec) -> Vec<String> {
+    let mut rules = vec![format!("ether saddr {GATEWAY_MAC} drop")];
+    let others = plan
+        .topology
+        .networks
+        .values()
+        .filter(|other| other.spec.is_overlay() && other.spec.project != spec.project);
+    let subnets: Vec<_> = others.flat_map(|other| other.spec.subnets()).collect();
+    for ip in VERSIONS {
+        let subnets = list(subnets.iter().filter(|subnet| version(subnet.address()) == ip));
+        for set in subnets.into_iter().chain([format!("@{ip}_protected")]) {
+            rules.extend(["saddr", "daddr"].map(|field| format!("{ip} {field} {set} drop")));
+        }
+    }
+    rules
+}
+
+/// On a LAN, a version of IP in which the NIC has no known address is not restricted.
+fn own_addresses(port: &Port, spec: &NetworkSpec) -> Vec<String> {
+    let mac = port.mac;
+    let mut rules = vec![format!("ether saddr != {mac} drop")];
+    if spec.subnet.is_none() {
+        rules.extend(
+            ["ether type ip udp dport 68 drop", "ip saddr 0.0.0.0 udp dport 67 accept"].map(str::to_owned),
+        );
+    }
+    match port.ip {
+        Some(ip) => rules.extend([
+            format!("ip saddr {ip} accept"),
+            format!("arp saddr ether {mac} arp saddr ip {{ {ip}, 0.0.0.0 }} accept"),
+        ]),
+        None if spec.subnet.is_none() => {
+            rules.extend(["ether type ip accept".to_owned(), format!("arp saddr ether {mac} accept")]);
+        }
+        None => {}
+    }
+    rules.extend(
+        ["icmpv6 type { nd-router-advert, nd-redirect } drop", "ether type ip6 udp dport 546 drop"]
+            .map(str::to_owned),
+    );
+    let slaac = spec.subnet6.and_then(|subnet| subnet.slaac(mac));
+    match port.ip6 {
+        Some(ip) => rules.extend(own_ipv6(&[ip, link_local(mac)].into_iter().chain(slaac).collect())),
+        None if spec.is_lan() => rules.push("ether type ip6 accept".to_owned()),
+        None => {}
+    }
+    // QEMU announces a migrated guest by RARP.
+    rules.extend(["ether type 0x8035 accept", "drop"].map(str::to_owned));
+    rules
+}
+
+fn own_ipv6(own: &BTreeSet<Ipv6Addr>) -> Vec<String> {
+    // The target of neighbour discovery has no name before nftables 1.0.9.
+    let is_foreign: String =
+        own.iter().map(|address| format!("@th,64,128 != {:#x} ", address.to_bits())).collect();
+    let mut rules = vec![
+        format!("icmpv6 type nd-neighbor-advert {is_foreign}drop"),
+        format!("ip6 saddr :: icmpv6 type nd-neighbor-solicit {is_foreign}drop"),
+        "ip6 saddr :: icmpv6 type { nd-neighbor-solicit, mld2-listener-report } accept".to_owned(),
+    ];
+    rules.extend(own.iter().map(|address| format!("ip6 saddr {address} accept")));
+    rules
+}

@@ -1,0 +1,33 @@
+//! Managed networks on one host: links, firewall, DHCP, router advertisements and DNS.
+//!
+//! ```text
+//!  the leader's table, attached NICs --> Desired --> Plan --> firewall (nft) --> links (ip, bridge) --> servers
+//!                                           |                      ^----- changes by others (netlink)
+//!                                           +--> a file, for an agent that restarts without controllers
+//! ```
+//! The kernel forwards and filters, so traffic does not depend on this process. Start with [`Networks`].
+
+mod advert;
+mod conntrack;
+mod converge;
+mod desired;
+pub mod dhcp;
+pub mod dns;
+mod error;
+mod firewall;
+mod kernel;
+mod links;
+mod names;
+mod netlink;
+mod networks;
+mod packet;
+mod plan;
+mod probe;
+mod readiness;
+mod servers;
+mod tool;
+
+pub use converge::{Config, Mode};
+pub use desired::{Attachment, Report};
+pub use error::Error;
+pub use networks::Networks;

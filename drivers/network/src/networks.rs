@@ -1,0 +1,209 @@
+//! [`Networks`]: what an agent can do with the managed networks of its host.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use dunlin_model::VmId;
+use dunlin_model::network::{Flow, NetworkUpdate, ProbeRequest, ProbeResponse};
+use dunlin_model::vm::Nic;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
+
+use crate::converge::{self, Config, Mode, Shared};
+use crate::desired::{self, Attachment, Desired, Report};
+use crate::error::blocking;
+use crate::packet::PacketSocket;
+use crate::tool::BRIDGE;
+use crate::{Error, advert, conntrack, names, probe};
+
+/// Time to connect to a guest on this host: less than the leader waits for the tunnel.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Checks at the same time. Each has a port and a process.
+const PROBES_MAX: usize = 8;
+
+/// The managed networks of one host. Nothing happens unless [`Networks::run`] is running.
+#[derive(Debug)]
+pub struct Networks(Shared);
+
+impl Networks {
+    /// Reads what the last agent has stored.
+    pub fn open(config: Config) -> io::Result<Self> {
+        let (desired, report) = desired::load(&config.file)?;
+        Ok(Self(Shared {
+            config,
+            desired: watch::Sender::new(desired),
+            outcome: watch::Sender::default(),
+            report: watch::Sender::new(report),
+        }))
+    }
+
+    /// Keeps the host as desired, for ever. Dropping it ends DHCP and DNS, and leaves everything else in place.
+    pub async fn run(&self) {
+        tokio::join!(Box::pin(converge::run(&self.0)), converge::resolve_controllers(&self.0.desired));
+    }
+
+    /// Takes in a message of the leader.
+    pub fn update(&self, update: NetworkUpdate) {
+        self.0.desired.send_modify(|desired| desired.update(update));
+    }
+
+    /// The digest of the last such message.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        self.0.desired.borrow().digest
+    }
+
+    /// What to report to the leader.
+    #[must_use]
+    pub fn report(&self) -> watch::Receiver<Report> {
+        self.0.report.subscribe()
+    }
+
+    /// The port of a NIC. None: it is not on a managed network.
+    #[must_use]
+    pub fn find(&self, vm: VmId, nic: &Nic) -> Option<Attachment> {
+        desired::find(&self.0.desired.borrow().table, vm, |port| nic.has_port(port))
+    }
+
+    /// Puts the rules of a NIC in force, and then connects its interface. One that does not exist yet is connected when it appears.
+    /// For a NIC without a port, it only drops the rules that the interface had for an earlier NIC of the VM.
+    pub async fn attach(&self, interface: &str, vm: VmId, nic: &Nic) -> Result<(), Error> {
+        if self.find(vm, nic).is_none()
+            && self.0.desired.borrow().attachments.get(interface).is_none_or(|had| had.vm != vm)
+        {
+            return Ok(());
+        }
+        let add = |desired: &mut Desired| {
+            let found = desired::find(&desired.table, vm, |port| nic.has_port(port));
+            desired.attachments.remove(interface);
+            desired.attachments.extend(found.map(|attachment| (interface.to_owned(), attachment)));
+        };
+        self.change(interface, add).await
+    }
+
+    /// Drops the rules of an interface, which has to be gone or unused by now.
+    pub fn detach(&self, interface: &str) {
+        self.0.desired.send_if_modified(|desired| desired.attachments.remove(interface).is_some());
+    }
+
+    /// Tells the overlays of a VM that it is on this host now.
+    pub async fn announce(&self, vm: VmId) -> Result<(), Error> {
+        for (interface, Attachment { port, network, .. }) in self.on_overlays(vm) {
+            let socket =
+                PacketSocket::open(&names::bridge(&network), 0).map_err(Error::system("announce a guest"))?;
+            advert::arp_announcement(&port).iter().for_each(|frame| socket.send(frame));
+            // The bridge here does not learn from what it sends itself.
+            BRIDGE
+                .run(&["fdb", "replace", &port.mac.to_string(), "dev", &interface, "master", "dynamic"], "")
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The open connections of a VM's NICs that are in security groups.
+    pub async fn export_flows(&self, vm: VmId) -> Result<Vec<Flow>, Error> {
+        self.with_tracked(vm, conntrack::export).await
+    }
+
+    /// Takes over the connections of a VM that migrates here.
+    pub async fn import_flows(&self, vm: VmId, flows: Vec<Flow>) -> Result<(), Error> {
+        self.with_tracked(vm, move |addresses| conntrack::import(addresses, &flows)).await
+    }
+
+    /// Before a boot: connections that an earlier guest had with these addresses must not pass the rules of this one.
+    pub async fn forget_flows(&self, vm: VmId) -> Result<(), Error> {
+        self.with_tracked(vm, conntrack::forget).await
+    }
+
+    /// Connects to a TCP port of a guest, from the gateway of its first overlay.
+    pub async fn connect(&self, vm: VmId, port: u16) -> Result<TcpStream, Error> {
+        let found = self
+            .on_overlays(vm)
+            .into_iter()
+            .find_map(|(_, nic)| Some((names::bridge(&nic.network), nic.port.ip?)));
+        let (bridge, ip) =
+            found.ok_or_else(|| Error::Unusable("the VM has no NIC on an overlay".to_owned()))?;
+        let connect = async {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind_device(Some(bridge.as_bytes()))?;
+            socket.set_nodelay(true)?;
+            tokio::time::timeout(CONNECT_TIMEOUT, socket.connect((ip, port).into())).await?
+        };
+        connect.await.map_err(Error::system(format!("connect to {ip}:{port}")))
+    }
+
+    /// Does this host's part in a check. The network has links here for as long as that takes.
+    pub async fn probe(&self, request: &ProbeRequest) -> Result<ProbeResponse, Error> {
+        let refuse = |why: &str| Error::Unusable(why.to_owned());
+        let network = match &*self.0.desired.borrow() {
+            _ if self.0.config.mode == Mode::Simulated => {
+                return Err(refuse("a simulated host sends no packets"));
+            }
+            desired if desired.probes.len() >= PROBES_MAX => {
+                return Err(refuse("too many checks are running"));
+            }
+            desired => desired
+                .table
+                .networks
+                .get(&request.network)
+                .cloned()
+                .ok_or_else(|| refuse("it does not know the network yet"))?,
+        };
+        let [port, _] = names::probe(request.nonce);
+        let probe = async {
+            self.change(&port, |desired| drop(desired.probes.insert(request.nonce, network.clone()))).await?;
+            probe::run(request, &network.spec).await
+        };
+        let response = probe.await;
+        self.0.desired.send_modify(|desired| drop(desired.probes.remove(&request.nonce)));
+        response
+    }
+
+    /// Makes a change, and waits for the round that carries it out for this interface.
+    async fn change(&self, interface: &str, change: impl FnOnce(&mut Desired)) -> Result<(), Error> {
+        let mut generation = 0;
+        self.0.desired.send_modify(|desired| {
+            change(desired);
+            desired.generation += 1;
+            generation = desired.generation;
+        });
+        let mut outcomes = self.0.outcome.subscribe();
+        let outcome = outcomes
+            .wait_for(|outcome| outcome.generation >= generation)
+            .await
+            .expect("the sender is in `self`");
+        outcome
+            .error
+            .as_ref()
+            .or(outcome.failures.get(interface))
+            .map_or(Ok(()), |why| Err(Error::Unusable(why.clone())))
+    }
+
+    fn attachments(&self, selects: impl Fn(&Attachment) -> bool) -> Vec<(String, Attachment)> {
+        let desired = self.0.desired.borrow();
+        desired
+            .attachments
+            .iter()
+            .filter(|(_, nic)| selects(nic))
+            .map(|(interface, nic)| (interface.clone(), nic.clone()))
+            .collect()
+    }
+
+    fn on_overlays(&self, vm: VmId) -> Vec<(String, Attachment)> {
+        self.attachments(|nic| nic.vm == vm && nic.network.spec.is_overlay())
+    }
+
+    async fn with_tracked<T: Default + Send + 'static>(
+        &self,
+        vm: VmId,
+        work: impl FnOnce(&[IpAddr]) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let in_groups = self.attachments(|nic| nic.vm == vm && !nic.port.groups.is_empty());
+        let addresses: Vec<_> = in_groups.iter().flat_map(|(_, nic)| nic.port.addresses()).collect();
+        if addresses.is_empty() {
+            return Ok(T::default());
+        }
+        blocking("use the table of connections", move || work(&addresses)).await
+    }
+}

@@ -1,0 +1,216 @@
+//! Networks that NICs are connected to: overlays across all hosts, LANs, and those that agents define by themselves.
+
+/// Writes a type as its text, and reads it from that.
+macro_rules! serde_as_text {
+    ($kind:ty) => {
+        impl serde::Serialize for $kind {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $kind {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                <String as serde::Deserialize>::deserialize(deserializer)?
+                    .parse()
+                    .map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+mod check;
+mod port;
+mod ranges;
+mod security_group;
+mod subnet;
+mod table;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::check::{HostCheck, NetworkCheck, ProbeRequest, ProbeResponse};
+pub use self::port::{Flow, OPEN_HOST_PORTS, Port, PublishedPort, Transport};
+pub use self::ranges::Ranges;
+pub use self::security_group::{
+    Direction, Protocol, SecurityGroup, SecurityGroupSpec, SecurityGroupStatus, SecurityRule,
+};
+pub use self::subnet::{AddressRange, Subnet, link_local};
+pub use self::table::{NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
+pub(crate) use self::validate::validate_vlans;
+use crate::mac::Mac;
+use crate::{Name, NetworkId, Resource};
+
+/// The network that agents have without `--network`. A managed network can replace it.
+pub const DEFAULT_NETWORK: &str = "default";
+/// The MAC address of the gateway of every overlay on every host, so that a guest finds it again after a migration.
+pub const GATEWAY_MAC: Mac = Mac([0x02, 0x64, 0x6c, 0, 0, 1]);
+/// The UDP port on which hosts receive VXLAN (RFC 7348).
+pub const VXLAN_PORT: u16 = 4789;
+/// The usual MTU of Ethernet, bytes.
+pub const ETHERNET_MTU: u16 = 1500;
+
+/// What VXLAN adds to a guest's packet between hosts with such an address, bytes.
+#[must_use]
+pub const fn vxlan_overhead_bytes(host: IpAddr) -> u16 {
+    if host.is_ipv4() { 50 } else { 70 }
+}
+
+/// One network.
+pub type Network = Resource<NetworkId, NetworkSpec, NetworkStatus>;
+
+/// A LAN if it has `bridge` or `uplink`, and otherwise an overlay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NetworkSpec {
+    /// Only VMs of this project can use the network. None: all can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// An existing bridge of the hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bridge: Option<String>,
+    /// An interface of the hosts, on which they make a bridge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<String>,
+    /// The VLAN of all NICs on this LAN.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+    /// The VLANs that NICs may choose on a LAN without `vlan`. Empty: any, with the right to operate hosts.
+    #[serde(default, skip_serializing_if = "Ranges::is_empty")]
+    pub trunk: Ranges,
+    /// The IPv4 subnet. On a LAN it switches DHCP on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet: Option<Subnet>,
+    /// The IPv6 subnet of an overlay, a /64. By default it gets a unique local one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet6: Option<Subnet>,
+    /// The overlay has no IPv6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_ipv6: bool,
+    /// The addresses for NICs that ask for none. By default: the whole subnet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub range: Option<AddressRange>,
+    /// The address of the router. By default: the first of the subnet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Ipv4Addr>,
+    /// The DNS servers that DHCP names on a LAN.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns: Vec<Ipv4Addr>,
+    /// The overlay has no way to the outside.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
+    /// Guests on this LAN can only send with their own addresses, as on every overlay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filter: bool,
+    /// The MTU of the guests, bytes. By default an overlay has what fits into 1500, and a LAN leaves it to the guests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
+    /// Agents define this network with `--network`. The cluster only lists it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub host_defined: bool,
+}
+
+/// State of a network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NetworkStatus {
+    /// The number in the names of its interfaces on hosts, and the VXLAN identifier of an overlay.
+    #[serde(default)]
+    pub vni: u32,
+    /// The IPv6 subnet in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet6: Option<Subnet>,
+    /// The MTU in use, bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
+    /// Number of NICs on a managed network. Determined when it is read.
+    #[serde(default)]
+    pub nics: u64,
+    /// The network on each host. Determined when it is read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Name, HostNetwork>,
+}
+
+/// A network as one host has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostNetwork {
+    /// Why VMs on the host cannot use it; empty if they can.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// What does not work although they can.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub warning: String,
+}
+
+impl HostNetwork {
+    /// The problem of a host during the first moments of a new network.
+    pub const UNREPORTED: &str = "the host has not reported on it yet";
+}
+
+impl NetworkSpec {
+    /// Is it on a bridge or an uplink of the hosts?
+    #[must_use]
+    pub const fn is_lan(&self) -> bool {
+        self.bridge.is_some() || self.uplink.is_some()
+    }
+
+    /// Is it carried by VXLAN?
+    #[must_use]
+    pub const fn is_overlay(&self) -> bool {
+        !self.is_lan() && !self.host_defined
+    }
+
+    /// Do its guests reach the outside with the address of their host?
+    #[must_use]
+    pub const fn has_nat(&self) -> bool {
+        self.is_overlay() && !self.isolated
+    }
+
+    /// May VMs of this project use it?
+    #[must_use]
+    pub fn is_open_to(&self, project: &Name) -> bool {
+        self.project.as_ref().is_none_or(|owner| owner == project)
+    }
+
+    /// The IPv4 address of the router, if there is a subnet.
+    #[must_use]
+    pub fn router(&self) -> Option<Ipv4Addr> {
+        self.gateway.or_else(|| Some(*self.subnet?.hosts()?.start()))
+    }
+
+    /// The addresses that are assigned automatically. That of the router may be among them.
+    #[must_use]
+    pub fn assignable(&self) -> Option<RangeInclusive<Ipv4Addr>> {
+        self.range.map(|range| range.first..=range.last).or_else(|| self.subnet?.hosts())
+    }
+
+    /// The IPv6 address of the gateway, if there is such a subnet.
+    #[must_use]
+    pub fn router6(&self) -> Option<Ipv6Addr> {
+        self.subnet6?.address6(1)
+    }
+
+    /// The IPv4 and IPv6 addresses of the router.
+    pub fn routers(&self) -> impl Iterator<Item = IpAddr> + use<> {
+        self.router().map(IpAddr::V4).into_iter().chain(self.router6().map(IpAddr::V6))
+    }
+
+    /// Its IPv4 and IPv6 subnets.
+    pub fn subnets(&self) -> impl Iterator<Item = Subnet> + use<> {
+        self.subnet.into_iter().chain(self.subnet6)
+    }
+}
+
+impl Network {
+    /// The spec with the values that the cluster has chosen.
+    #[must_use]
+    pub fn effective(&self) -> NetworkSpec {
+        NetworkSpec { subnet6: self.status.subnet6, mtu: self.status.mtu, ..self.spec.clone() }
+    }
+}

@@ -1,0 +1,125 @@
+//! What every host knows about managed networks. The leader sends it once, and then only the entries that change.
+
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{NetworkSpec, Port, SecurityGroupSpec};
+use crate::{HostId, Name, VmId};
+
+/// All managed networks, and who is on them. Empty in a cluster without any.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkTable {
+    /// The networks.
+    pub networks: BTreeMap<Name, NetworkOrder>,
+    /// The security groups.
+    pub groups: BTreeMap<Name, SecurityGroupSpec>,
+    /// The VMs with ports. Where they run is left out: the kernel learns that.
+    pub vms: BTreeMap<VmId, VmPorts>,
+    /// All hosts.
+    pub hosts: BTreeMap<HostId, NetworkPeer>,
+    /// The controllers as `HOST:PORT`, which guests must not reach.
+    pub controllers: Vec<String>,
+}
+
+/// A managed network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkOrder {
+    /// Its number.
+    pub vni: u32,
+    /// Its [effective](super::Network::effective) spec.
+    pub spec: NetworkSpec,
+}
+
+/// The ports of a VM.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VmPorts {
+    /// Name of the VM, for DNS and DHCP.
+    pub name: Name,
+    /// Its ports.
+    pub ports: Vec<Port>,
+}
+
+/// A host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkPeer {
+    /// Where it receives VXLAN.
+    pub address: IpAddr,
+    /// Its other addresses, which guests must not reach either.
+    pub other_addresses: BTreeSet<IpAddr>,
+    /// The networks whose broadcasts it needs.
+    pub networks: BTreeSet<Name>,
+}
+
+/// The new value of one entry. None removes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub enum NetworkChange {
+    /// A network.
+    Network { name: Name, value: Option<NetworkOrder> },
+    /// A security group.
+    Group { name: Name, value: Option<SecurityGroupSpec> },
+    /// The ports of a VM.
+    Vm { uid: VmId, value: Option<VmPorts> },
+    /// A host.
+    Host { uid: HostId, value: Option<NetworkPeer> },
+    /// All controllers.
+    Controllers { value: Vec<String> },
+}
+
+/// One message of the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkUpdate {
+    /// The changes begin with an empty table.
+    pub complete: bool,
+    /// The changes, in order.
+    pub changes: Vec<NetworkChange>,
+    /// Identifies the resulting table. An agent names it in its next session, and is not sent the same table again.
+    pub digest: u64,
+}
+
+impl NetworkTable {
+    /// Makes a change, and returns the one that would undo it.
+    pub fn apply(&mut self, change: NetworkChange) -> NetworkChange {
+        use NetworkChange::{Controllers, Group, Host, Network, Vm};
+        match change {
+            Network { name, value } => Network { value: set(&mut self.networks, &name, value), name },
+            Group { name, value } => Group { value: set(&mut self.groups, &name, value), name },
+            Vm { uid, value } => Vm { value: set(&mut self.vms, &uid, value), uid },
+            Host { uid, value } => Host { value: set(&mut self.hosts, &uid, value), uid },
+            Controllers { value } => Controllers { value: std::mem::replace(&mut self.controllers, value) },
+        }
+    }
+
+    /// Makes all changes of a message.
+    pub fn update(&mut self, update: NetworkUpdate) {
+        if update.complete {
+            *self = Self::default();
+        }
+        update.changes.into_iter().for_each(|change| drop(self.apply(change)));
+    }
+
+    /// The changes that make this table of an empty one.
+    #[must_use]
+    pub fn into_changes(self) -> Vec<NetworkChange> {
+        use NetworkChange::{Controllers, Group, Host, Network, Vm};
+        let mut changes = vec![Controllers { value: self.controllers }];
+        changes.extend(self.networks.into_iter().map(|(name, value)| Network { name, value: Some(value) }));
+        changes.extend(self.groups.into_iter().map(|(name, value)| Group { name, value: Some(value) }));
+        changes.extend(self.vms.into_iter().map(|(uid, value)| Vm { uid, value: Some(value) }));
+        changes.extend(self.hosts.into_iter().map(|(uid, value)| Host { uid, value: Some(value) }));
+        changes
+    }
+
+    /// The ports of all VMs.
+    pub fn ports(&self) -> impl Iterator<Item = &Port> {
+        self.vms.values().flat_map(|vm| &vm.ports)
+    }
+}
+
+fn set<K: Ord + Clone, V>(map: &mut BTreeMap<K, V>, key: &K, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
+    }
+}

@@ -1,0 +1,146 @@
+//! Refuses specs of networks that contradict themselves.
+
+use core::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
+
+use super::{NetworkSpec, Ranges, Subnet};
+use crate::Invalid;
+use crate::invalid::in_range;
+
+/// 0 and 4095 are reserved (IEEE 802.1Q).
+const VLANS: RangeInclusive<u64> = 1..=4094;
+/// From the least that IPv6 works with (RFC 8200) to the largest jumbo frames.
+const MTUS: RangeInclusive<u64> = 1280..=9216;
+/// Most DNS servers: the C library of a guest uses three.
+const DNS_MAX: u64 = 3;
+
+impl NetworkSpec {
+    /// Refuses settings of the other kind of network, and addresses that do not fit together.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        if self.host_defined {
+            let has_settings = *self != Self { host_defined: true, ..Self::default() };
+            return refuse_set(&[("host_defined", has_settings)], "a network without other settings");
+        }
+        if self.is_lan() {
+            self.validate_lan()?;
+        } else {
+            self.validate_overlay()?;
+        }
+        self.mtu.map_or(Ok(()), |mtu| in_range("spec.mtu", mtu.into(), MTUS))?;
+        match self.subnet {
+            Some(subnet) => self.validate_addresses(subnet),
+            None => refuse_set(
+                &[
+                    ("range", self.range.is_some()),
+                    ("gateway", self.gateway.is_some()),
+                    ("dns", !self.dns.is_empty()),
+                ],
+                "a network with a subnet",
+            ),
+        }
+    }
+
+    fn validate_lan(&self) -> Result<(), Invalid> {
+        refuse_set(
+            &[("subnet6", self.subnet6.is_some()), ("no_ipv6", self.no_ipv6), ("isolated", self.isolated)],
+            "an overlay",
+        )?;
+        refuse_set(&[("uplink", self.bridge.is_some() && self.uplink.is_some())], "a LAN without a bridge")?;
+        refuse_set(
+            &[("trunk", self.vlan.is_some() && !self.trunk.is_empty())],
+            "a LAN without a VLAN of its own",
+        )?;
+        for (field, name) in [("spec.bridge", &self.bridge), ("spec.uplink", &self.uplink)] {
+            if let Some(name) = name.as_ref().filter(|name| !is_interface(name)) {
+                let allowed = "1 to 15 letters, digits, dots, dashes and underscores";
+                return Err(Invalid::new(
+                    field,
+                    format!("{name:?} is not the name of an interface"),
+                    allowed,
+                ));
+            }
+        }
+        in_range("spec.dns", self.dns.len() as u64, 0..=DNS_MAX)?;
+        validate_vlans(self.vlan, &self.trunk).map_err(|e| e.under("spec"))
+    }
+
+    fn validate_overlay(&self) -> Result<(), Invalid> {
+        refuse_set(
+            &[
+                ("vlan", self.vlan.is_some()),
+                ("trunk", !self.trunk.is_empty()),
+                ("dns", !self.dns.is_empty()),
+                ("filter", self.filter),
+            ],
+            "a network with a bridge or an uplink",
+        )?;
+        if self.subnet.is_none() {
+            let allowed = "a subnet such as 10.90.0.0/24 for an overlay, or a bridge or an uplink for a LAN";
+            return Err(Invalid::new("spec.subnet", "is missing", allowed));
+        }
+        let Some(subnet) = self.subnet6 else { return Ok(()) };
+        refuse_set(&[("subnet6", self.no_ipv6)], "an overlay with IPv6")?;
+        if subnet.address().is_ipv6() && subnet.prefix_len() == 64 && is_unicast(subnet) {
+            return Ok(());
+        }
+        Err(Invalid::new(
+            "spec.subnet6",
+            format!("{subnet} cannot be used"),
+            "a global or unique local /64, such as fd00:90::/64",
+        ))
+    }
+
+    fn validate_addresses(&self, subnet: Subnet) -> Result<(), Invalid> {
+        let Some(hosts) = subnet.hosts().filter(|_| subnet.prefix_len() >= 8 && is_unicast(subnet)) else {
+            let allowed = "an IPv4 subnet from /8 to /30 that is not loopback, link-local or multicast";
+            return Err(Invalid::new("spec.subnet", format!("{subnet} cannot be used"), allowed));
+        };
+        let inside = |field, address: Ipv4Addr| match hosts.contains(&address) {
+            true => Ok(()),
+            false => Err(Invalid::new(
+                field,
+                format!("{address} is no host address in {subnet}"),
+                format!("{} to {}", hosts.start(), hosts.end()),
+            )),
+        };
+        self.gateway.map_or(Ok(()), |gateway| inside("spec.gateway", gateway))?;
+        self.range
+            .iter()
+            .flat_map(|range| [range.first, range.last])
+            .try_for_each(|end| inside("spec.range", end))
+    }
+}
+
+/// Refuses numbers that are no VLANs.
+pub(crate) fn validate_vlans(vlan: Option<u16>, trunk: &Ranges) -> Result<(), Invalid> {
+    vlan.map_or(Ok(()), |vlan| in_range("vlan", vlan.into(), VLANS))?;
+    trunk
+        .iter()
+        .flat_map(|range| [*range.start(), *range.end()])
+        .try_for_each(|end| in_range("trunk", end.into(), VLANS))
+}
+
+fn refuse_set(fields: &[(&str, bool)], only_for: &str) -> Result<(), Invalid> {
+    match fields.iter().find(|(_, is_set)| *is_set) {
+        Some((field, _)) => {
+            Err(Invalid::new(format!("spec.{field}"), format!("is only for {only_for}"), "none"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Stricter than Linux, because these names stand in scripts for `ip` and `nft`.
+fn is_interface(name: &str) -> bool {
+    name.len() <= 15
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+fn is_unicast(subnet: Subnet) -> bool {
+    match subnet.address() {
+        IpAddr::V4(address) => {
+            (1..224).contains(&address.octets()[0]) && !address.is_loopback() && !address.is_link_local()
+        }
+        IpAddr::V6(address) => address.is_unique_local() || address.segments()[0] >> 13 == 1,
+    }
+}

@@ -1,0 +1,100 @@
+//! Conversions of networks and security groups.
+
+use dunlin_model::meta::validate_labels;
+use dunlin_model::network::{
+    self as model, Network, NetworkSpec, NetworkStatus, SecurityGroup, SecurityGroupSpec, SecurityGroupStatus,
+};
+use dunlin_model::project::default_project;
+use dunlin_model::{Invalid, Metadata, Resource};
+
+use super::{Wire, missing, read, refuse};
+use crate::v1;
+
+records!(NetworkSpec {
+    project,
+    bridge,
+    uplink,
+    vlan,
+    trunk,
+    subnet,
+    subnet6,
+    no_ipv6,
+    range,
+    gateway,
+    dns,
+    isolated,
+    filter,
+    mtu,
+    host_defined
+});
+
+records!([default] NetworkStatus { vni, subnet6, mtu, nics, hosts });
+
+records!(HostNetwork { problem, warning });
+
+records!(Port { network, mac, ip, ip6, groups, allow_spoofing, publish, vlan, trunk });
+
+records!(SecurityGroupSpec { project or default_project(), rules });
+
+records!([default] SecurityGroupStatus { vms });
+
+records!(SecurityRule { direction, protocol, ports, group, subnet });
+
+choices!([default] Direction { Inbound, Outbound });
+
+choices!([default] Protocol { Any, Tcp, Udp, Icmp });
+
+objects! {
+    Network NetworkSpec NetworkStatus NetworkSpec::validate;
+    SecurityGroup SecurityGroupSpec SecurityGroupStatus SecurityGroupSpec::validate;
+}
+
+records!(NetworkCheck { passed, mtu, hosts });
+
+records!(HostCheck { problem, received_from, missing, mtu, firewall });
+
+records!(ProbeRequest { network, nonce, position, hosts });
+
+records!(ProbeResponse { largest_bytes, firewall });
+
+records!(NetworkUpdate { complete, changes, digest });
+
+oneofs!(NetworkChange in network_change {
+    Network "network" { name, value } as NetworkEntry,
+    Group "group" { name, value } as GroupEntry,
+    Vm "vm" { uid, value } as VmEntry,
+    Host "host" { uid, value } as HostEntry,
+    Controllers "controllers" { value } as ControllersEntry,
+});
+
+records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
+
+records!(VmPorts { name, ports });
+
+records!(NetworkPeer { address, other_addresses, networks });
+
+choices!(Transport { Tcp, Udp });
+
+records!(Flow { transport, client, server });
+
+#[cfg(test)]
+mod tests {
+    /// Objects that together have all fields set.
+    const OBJECTS: &[&str] = &[
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"project": "shop", "subnet": "10.90.0.0/24", "subnet6": "fd00::/64",
+            "range": "10.90.0.5-10.90.0.9", "gateway": "10.90.0.254", "isolated": true, "mtu": 1400}, "status": {"vni": 7,
+            "subnet6": "fd00::/64", "mtu": 1400, "nics": 2, "hosts": {"a": {"problem": "p", "warning": "w"}}}}"#,
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"subnet": "10.90.0.0/24", "no_ipv6": true}, "status": {}}"#,
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"bridge": "br0", "vlan": 20, "subnet": "10.0.0.0/8",
+            "dns": ["10.0.0.2"], "filter": true}, "status": {}}"#,
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"uplink": "eth1", "trunk": "5,7-9"}, "status": {}}"#,
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"host_defined": true}, "status": {}}"#,
+        r#"{"kind": "SecurityGroup", "metadata": METADATA, "spec": {"project": "shop", "rules": [{"protocol": "tcp", "ports": "22",
+            "group": "web"}, {"direction": "outbound", "subnet": "fd00::/8"}]}, "status": {"vms": 3}}"#,
+    ];
+
+    #[test]
+    fn networks_survive_the_wire() {
+        crate::tests::survive(OBJECTS);
+    }
+}
