@@ -51,8 +51,10 @@ async fn try_out(lxc: &Lxc) -> Result<&'static str, Fault> {
     let dir = lxc.dir().join(format!("probe.{}", std::process::id()));
     let made = std::fs::create_dir_all(dir.join("trial/rootfs"));
     made.map_err(|e| Fault::file("make", &dir, &e))?;
-    let done = run_trial(&dir).await;
-    let cleared = super::groups::clear("trial").await;
+    // Clearing a group kills what is in it, and other agents of this machine may probe at the same time.
+    let group = format!("trial-{}", std::process::id());
+    let done = run_trial(&dir, &group).await;
+    let cleared = super::groups::clear(&group).await;
     let _ = std::fs::remove_dir_all(&dir);
     done?;
     cleared?;
@@ -62,7 +64,7 @@ async fn try_out(lxc: &Lxc) -> Result<&'static str, Fault> {
     })
 }
 
-async fn run_trial(dir: &Path) -> Result<(), Fault> {
+async fn run_trial(dir: &Path, group: &str) -> Result<(), Fault> {
     let config = dir.join("trial/config");
     let root = dir.join("trial/rootfs");
     // With a memory limit, as all guests have. Where control groups are hidden, as in `ip netns exec`, a container
@@ -75,7 +77,7 @@ async fn run_trial(dir: &Path) -> Result<(), Fault> {
         "lxc.rootfs.path = dir:/\nlxc.rootfs.options = ro\nlxc.rootfs.mount = {}\nlxc.net.0.type = empty\n\
          lxc.cgroup.dir = {}\n{bound} = {TRIAL_BYTES}\n",
         root.display(),
-        super::groups::of("trial"),
+        super::groups::of(group),
     );
     std::fs::write(&config, text).map_err(|e| Fault::file("write", &config, &e))?;
     let dir = dir.to_string_lossy();
