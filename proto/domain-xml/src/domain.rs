@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::project::default_project;
-use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, RestartPolicy, VmSpec};
+use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, Nic, RestartPolicy, VmSpec};
 use dunlin_model::{Invalid, Name, VmId};
 use roxmltree::{Document, ParsingOptions};
 
@@ -127,13 +127,13 @@ fn domain(
         element.finish(import);
     }
     lifecycle(&mut root, import, &mut spec);
-    let of_disks = fleet(&mut root, import, &mut spec)?;
+    let of_devices = fleet(&mut root, import, &mut spec)?;
     threads::read(&mut root, vcpu, import, &mut spec)?;
     sysinfo::read(&mut root, import, &mut spec);
     if let Some(devices) = root.child("devices") {
         device::devices(devices, import, &mut spec, is_container)?;
     }
-    of_disks.apply(&mut spec);
+    of_devices.apply(&mut spec);
     leave_to_libvirt(&root, import, &mut spec);
     root.finish(import);
     Ok((name, uuid, spec))
@@ -281,9 +281,9 @@ fn lifecycle(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     }
 }
 
-/// Settings of disks from the metadata that Dunlin writes, by the names of the disks.
+/// Settings of devices from the metadata that Dunlin writes. Those of disks are by their names.
 #[derive(Default)]
-struct OfDisks {
+struct OfDevices {
     /// Sizes of the disks, MiB.
     grown: BTreeMap<Name, u64>,
     /// Logins to the servers of the disks.
@@ -292,11 +292,14 @@ struct OfDisks {
     pools: BTreeMap<Name, Name>,
     /// Linked disks.
     linked: BTreeSet<Name>,
+    /// NICs with settings of their ports.
+    nics: Vec<Nic>,
 }
 
-impl OfDisks {
-    /// Sets these fields in the disks that are no volumes. For volumes they follow from the volume.
+impl OfDevices {
+    /// Sets these fields in the NICs, and in the disks that are no volumes. For volumes they follow from the volume.
     fn apply(mut self, spec: &mut VmSpec) {
+        super::nic::add_settings(&mut spec.nics, self.nics);
         for disk in spec.disks.iter_mut().filter(|disk| disk.volume().is_none()) {
             disk.size_mib = self.grown.remove(&disk.name);
             disk.auth = self.logins.remove(&disk.name).or(disk.auth.take());
@@ -306,10 +309,10 @@ impl OfDisks {
     }
 }
 
-/// Reads the metadata that Dunlin writes. Its settings of disks are returned, because the disks are read later.
-fn fleet(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Result<OfDisks, XmlError> {
-    let mut of_disks = OfDisks::default();
-    let Some(mut metadata) = root.child("metadata") else { return Ok(of_disks) };
+/// Reads the metadata that Dunlin writes. Its settings of devices are returned, because the devices are read later.
+fn fleet(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Result<OfDevices, XmlError> {
+    let mut of_devices = OfDevices::default();
+    let Some(mut metadata) = root.child("metadata") else { return Ok(of_devices) };
     if let Some(mut element) = metadata.foreign(NAMESPACE, "vm") {
         let allowed = "a JSON object, as `dunlin vm xml` writes it";
         let text = element.text();
@@ -321,20 +324,20 @@ fn fleet(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Resu
         (spec.placement, spec.sim) = (fleet.placement, fleet.sim);
         spec.project = fleet.project.unwrap_or_else(default_project);
         spec.cloud_init = fleet.cloud_init;
-        super::nic::add_settings(&mut spec.nics, fleet.nics);
+        of_devices.nics = fleet.nics;
         if fleet.guest_exec {
             spec.guest_agent = Some(GuestAgent { exec: true });
         }
         if let Some(uefi) = spec.uefi.as_mut().filter(|_| !fleet.uefi_vars.is_empty()) {
             uefi.vars = fleet.uefi_vars;
         }
-        (of_disks.grown, of_disks.logins) = (fleet.disk_mib, fleet.disk_auth);
-        (of_disks.pools, of_disks.linked) = (fleet.disk_pools, fleet.linked);
+        (of_devices.grown, of_devices.logins) = (fleet.disk_mib, fleet.disk_auth);
+        (of_devices.pools, of_devices.linked) = (fleet.disk_pools, fleet.linked);
         import.know_volumes(fleet.volumes);
         element.finish(import);
     }
     metadata.finish(import);
-    Ok(of_disks)
+    Ok(of_devices)
 }
 
 /// Removes settings that the driver libvirt does not support.
