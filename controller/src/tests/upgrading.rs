@@ -98,7 +98,7 @@ async fn nothing_new_is_written_before_all_can_read_it() {
     // More often than the controllers could write by themselves meanwhile.
     let refusals = 20;
     for _ in 0..refusals {
-        let (refused, message) = create_with_resources(&cluster, leader).await.unwrap_err();
+        let (refused, message) = Box::pin(create_with_resources(&cluster, leader)).await.unwrap_err();
         assert_eq!(refused, ErrorCode::WrongState, "{message}");
         assert!(
             message.contains("needs feature level 2") && message.contains("cluster upgrade"),
@@ -133,7 +133,7 @@ async fn nothing_new_is_written_before_all_can_read_it() {
     eventually("every controller has it", || (1..=3).all(|id| level(&cluster, id) == Level::NEWEST)).await;
     eventually("what the host says is written in full", || plugs(&cluster, leader)).await;
     eventually("every store is named", || (1..=3).all(|id| named_stores(&cluster, id) == 3)).await;
-    create_with_resources(&cluster, leader).await.unwrap();
+    Box::pin(create_with_resources(&cluster, leader)).await.unwrap();
     let again = upgrade(&cluster, leader, ASKED).await.unwrap();
     assert!(again[0].contains("the highest"), "{again:?}");
     says(upgrade(&cluster, leader, v1::UpgradeRequest { to: 1, ..ASKED }).await, "cannot be lowered to 1");

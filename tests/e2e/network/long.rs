@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 use dunlin_tests::fleet::BOOT_LIMIT;
 use dunlin_tests::network::{beside, command_beside};
+use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, eventually, pool};
 
 use super::{boot, has_pings, shows};
@@ -27,7 +28,7 @@ fn real_qemu_rules_are_in_force_before_a_restarted_guest_boots() -> anyhow::Resu
 
     let mut pings = command_beside(neighbour, "exec ping -q -i 0.02 -w 200 10.78.0.50").spawn()?;
     let daemons = [fleet.agent(host.as_str())?, fleet.lease_daemon(host.as_str())?];
-    daemons.iter().chain(&fleet.guests(&fleet.vm("db")?)).try_for_each(|process| process.kill())?;
+    daemons.iter().chain(&fleet.guests(&fleet.vm("db")?)).try_for_each(Process::kill)?;
     eventually("a restart", BOOT_LIMIT, || {
         shows(&fleet, "event list", "VmRecovered").map_err(|e| e.to_string())
     })?;

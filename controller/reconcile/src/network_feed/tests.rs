@@ -42,7 +42,7 @@ fn changes_add_up_to_the_table_of_a_new_leader() {
             fleet.write(Write::Object(ObjectWrite::Delete {
                 kind: Kind::SecurityGroup,
                 uid: Uuid::from_u128(71),
-            }))
+            }));
         },
     ];
     let (mut fleet, mut feed) = (Fleet::new(BalanceMode::Off), NetworkFeed::default());

@@ -25,7 +25,7 @@ short_description: The VMs of a Dunlin cluster
 description:
   - Reads a file whose name ends in C(dunlin.yml) or C(dunlin.yaml).
   - Each VM is in the groups C(project_NAME), C(phase_NAME), C(host_NAME), and C(label_KEY_VALUE) for each label.
-  - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) is its address, from its guest agent or network.
+  - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) comes from its guest agent or network.
 extends_documentation_fragment:
   - ansible.builtin.constructed
 options:
