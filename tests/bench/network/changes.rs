@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use dunlin_tests::network::command_beside;
-use dunlin_tests::{Fleet, FleetOptions};
+use dunlin_tests::{Fleet, FleetOptions, eventually};
 
 use super::Background;
 
@@ -21,28 +21,34 @@ pub(crate) fn run() -> anyhow::Result<()> {
     fleet.ok(&["security-group", "create", "all", "--allow", "any from all"])?;
     let ((sender, lines), mut monitors) = (mpsc::channel(), Vec::new());
     for host in (1..=HOSTS).map(|number| format!("host-{number}")) {
+        fleet.start_container(
+            &format!("on-{host}"),
+            &format!("--host {host} --nic network=default,groups=all"),
+        )?;
         let mut monitor = Background::start(command_beside(fleet.agent(&host)?.pid, "exec nft monitor new"))?;
         let (stdout, sender) = (BufReader::new(monitor.0.stdout.take().context("no pipe")?), sender.clone());
         std::thread::spawn(move || {
             stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
         monitors.push(monitor);
-        fleet.start_container(
-            &format!("on-{host}"),
-            &format!("--host {host} --nic network=default,groups=all"),
-        )?;
+        eventually("nft monitor", LIMIT, || {
+            let script = format!("nft add table {host}; nft delete table {host}");
+            fleet.on_host(&host, &script).map_err(|e| e.to_string())?;
+            lines.try_iter().find(|line| line.ends_with(&host)).ok_or_else(String::new)
+        })?;
     }
     println!(
         "| {CHANGES} times, {HOSTS} hosts | the command, ms | last host, median ms | ratio | p99 ms |\n| --- | --- | --- | --- | --- |"
     );
-    measure(&fleet, &lines, "a new rule", |n| {
-        (format!("security-group allow all tcp/{}", 20_000 + n), format!("dport {}", 20_000 + n))
-    })?;
+    // NICs come first: `nft monitor` no longer reports on a set once a new rule has named it.
     measure(&fleet, &lines, "a new NIC in the group", |n| {
         (
             format!("vm create new-{n} --nic network=default,groups=all,ip=10.78.1.{n}"),
             format!("10.78.1.{n} "),
         )
+    })?;
+    measure(&fleet, &lines, "a new rule", |n| {
+        (format!("security-group allow all tcp/{}", 20_000 + n), format!("dport {}", 20_000 + n))
     })
 }
 
