@@ -78,6 +78,9 @@ pub(crate) enum Noun {
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
     /// networks, storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
+    /// Use the cluster from virsh, virt-manager and other clients of libvirt
+    #[command(subcommand)]
+    Libvirt(dunlin_commands::verbs::libvirt::LibvirtVerb),
     /// Open the portal in a browser, logged in as the current context
     Portal(dunlin_commands::verbs::portal::PortalArgs),
     /// Show which VMs, hosts or storage pools have the highest load
@@ -197,6 +200,7 @@ impl Noun {
             Self::Cluster(verb) => boxed::cluster(session, verb),
             Self::Ca(verb) => boxed::authority(session, verb),
             Self::Host(verb) => boxed::host(session, verb),
+            Self::Libvirt(verb) => boxed::libvirt(session, verb),
             Self::Portal(args) => boxed::portal(session, args),
             Self::Top(args) => boxed::top(session, args),
             Self::Doctor(args) => boxed::doctor(session, args),

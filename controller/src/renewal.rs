@@ -57,7 +57,7 @@ async fn follow(node: &Node) {
         if let Err(error) = node.keys.mend(&believed) {
             tracing::error!(%error, "the certificate of this controller has expired and could not be replaced");
         }
-        if node.keys.is_due() && renew_from <= Instant::now() {
+        if (node.keys.is_due() || is_refused_by_libvirt(node)) && renew_from <= Instant::now() {
             let pause = renew(node).await;
             renew_from = Instant::now() + pause;
         }
@@ -69,6 +69,13 @@ async fn follow(node: &Node) {
             return;
         }
     }
+}
+
+/// Whether libvirt's clients would refuse the certificate, and the leader is new enough to issue one that they accept.
+fn is_refused_by_libvirt(node: &Node) -> bool {
+    node.config.libvirt.listen.is_some()
+        && node.replica.read().level() >= dunlin_model::Level::LIBVIRT
+        && node.keys.keyring.ring().shown.is_some_and(|shown| shown.has_key_usage())
 }
 
 /// Renews the certificate. Returns how long to wait before the next renewal, even if one is due again.

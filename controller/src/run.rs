@@ -18,6 +18,7 @@ use crate::foreign_data_dir::{self, ForeignDataDir};
 use crate::{Config, renewal};
 use dunlin_faces::front::{self, Local, LocalError};
 use dunlin_faces::grpc::Peers;
+use dunlin_faces::libvirt;
 use dunlin_raft::{MembershipError, OpenError, StopReason, Wire};
 use dunlin_service::audit::{Audit, AuditError, Files};
 use dunlin_service::blob::{BlobError, BlobStore};
@@ -49,6 +50,9 @@ pub enum RunError {
     /// The local socket cannot be opened.
     #[error(transparent)]
     Local(#[from] LocalError),
+    /// A port or socket for libvirt's clients cannot be opened.
+    #[error(transparent)]
+    Libvirt(#[from] libvirt::ListenError),
     /// The folder of image data cannot be used.
     #[error("cannot open the image store: {0}")]
     Blobs(String),
@@ -157,6 +161,7 @@ impl Controller {
         keys.follow(replica.read().trust())?;
         // Only this process uses the store by now, and so the socket beside it as well.
         let local = Local::open(&config.data_dir)?;
+        let listeners = libvirt::Listeners::open(&config).await?;
         let (id, endpoint) = (config.id, config.api_endpoint.clone());
         let others: Arc<dyn Others> = Arc::new(Peers::new(keys.keyring.dialer()));
         let node =
@@ -164,7 +169,9 @@ impl Controller {
         let node = Arc::new(node);
         let mut loops = start_loops(&node);
         let served = CancellationToken::new();
-        let router = dunlin_faces::router(&node);
+        let libvirt = libvirt::Face::new(&node, &listeners);
+        let router = dunlin_faces::router(&node, &libvirt);
+        loops.spawn(libvirt.serve(listeners));
         loops.spawn(local.serve(router.clone(), served.clone()));
         let server = tokio::spawn(front::serve(router, listener, keys, served.clone()));
         tracing::info!(controller = %id, endpoint, "controller started");

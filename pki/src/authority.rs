@@ -78,7 +78,7 @@ pub fn sign(authority: &Authority, key: &PublicKey, grant: &Grant) -> Result<Str
             Err(_) => SanType::DnsName(name.as_str().try_into()?),
         });
     }
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    // No key usage is stated: libvirt would want "key encipherment" in it, which RFC 8813 forbids for these keys.
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if grant.identity.role() == Role::Controller {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);

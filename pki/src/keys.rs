@@ -102,6 +102,14 @@ impl Shown {
         now.0.saturating_add(CLOCKS_APART_MS) < self.issued.0 || now.millis_since(self.issued) >= life / 2
     }
 
+    /// Whether the certificate states a key usage, as those of 0.3 do. libvirt's clients refuse such a server.
+    #[must_use]
+    pub fn has_key_usage(&self) -> bool {
+        /// The identifier of the extension (2.5.29.15) and "critical", in DER.
+        const EXTENSION: [u8; 8] = [0x06, 0x03, 0x55, 0x1d, 0x0f, 0x01, 0x01, 0xff];
+        self.certificate().is_ok_and(|der| der.windows(EXTENSION.len()).any(|bytes| bytes == EXTENSION))
+    }
+
     /// The certificate in DER.
     pub fn certificate(&self) -> Result<CertificateDer<'static>, PkiError> {
         CertificateDer::from_pem_slice(self.certificate.as_bytes())

@@ -8,6 +8,7 @@
 //! the same. `make fuzz` continues from there ([`long`]). An input that breaks a reader is printed as a byte string, so that it can be
 //! added as a case in [`readers`].
 
+mod libvirt;
 mod long;
 mod mutate;
 mod network;
@@ -58,6 +59,7 @@ pub(crate) const TARGETS: &[Target] = &[
     outside::QMP,
     outside::DOCUMENTS,
     outside::BODY,
+    libvirt::DOCUMENTS,
     network::DHCP,
     network::DNS,
     network::TEXTS,

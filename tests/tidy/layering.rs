@@ -60,7 +60,12 @@ const LAYERS: &[Layer] = &[
     },
     Layer { name: "dunlin-metrics", below: &[], outside: Outside::Only(&[]) },
     Layer { name: "dunlin-pki", below: &["dunlin-model"], outside: Outside::Any },
-    Layer { name: "dunlin-drivers", below: &["dunlin-domain-xml", "dunlin-model"], outside: Outside::Any },
+    Layer { name: "dunlin-libvirt-wire", below: &[], outside: Outside::Only(&["thiserror", "tokio"]) },
+    Layer {
+        name: "dunlin-drivers",
+        below: &["dunlin-domain-xml", "dunlin-libvirt-wire", "dunlin-model"],
+        outside: Outside::Any,
+    },
     Layer { name: "dunlin-network", below: &["dunlin-model"], outside: Outside::Any },
     Layer {
         name: "dunlin-agent",
@@ -130,12 +135,25 @@ const LAYERS: &[Layer] = &[
         below: &["dunlin-model", "dunlin-pki", "dunlin-proto", "dunlin-service"],
         outside: Outside::Any,
     },
+    Layer {
+        name: "dunlin-libvirt",
+        below: &[
+            "dunlin-domain-xml",
+            "dunlin-front",
+            "dunlin-libvirt-wire",
+            "dunlin-model",
+            "dunlin-proto",
+            "dunlin-service",
+        ],
+        outside: Outside::Any,
+    },
     Layer { name: "dunlin-portal", below: &[], outside: Outside::Any },
     Layer {
         name: "dunlin-faces",
         below: &[
             "dunlin-front",
             "dunlin-grpc",
+            "dunlin-libvirt",
             "dunlin-portal",
             "dunlin-rest",
             "dunlin-service",
@@ -193,6 +211,8 @@ const EVERYTHING: &[&str] = &[
     "dunlin-service",
     "dunlin-front",
     "dunlin-grpc",
+    "dunlin-libvirt",
+    "dunlin-libvirt-wire",
     "dunlin-portal",
     "dunlin-rest",
     "dunlin-session",
@@ -203,7 +223,8 @@ const EVERYTHING: &[&str] = &[
 ];
 
 /// More crates of the project that the tests of a crate may use, to compare with the real code.
-const IN_TESTS: &[(&str, &str)] = &[("dunlin-drivers", "dunlin-pki")];
+const IN_TESTS: &[(&str, &str)] =
+    &[("dunlin-drivers", "dunlin-pki"), ("dunlin-controller", "dunlin-libvirt-wire")];
 
 /// Dependencies that are reserved for these crates. Tests may always use them.
 const KEPT: &[(&str, &[&str])] = &[
@@ -216,6 +237,7 @@ const KEPT: &[(&str, &[&str])] = &[
             "dunlin-raft",
             "dunlin-front",
             "dunlin-grpc",
+            "dunlin-libvirt",
             "dunlin-rest",
             "dunlin-session",
             "dunlin-agent",

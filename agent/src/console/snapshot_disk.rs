@@ -73,7 +73,7 @@ pub(super) async fn open(
     let vm = look.record.vm;
     let path = host.file_of(vm, &look.record, disk)?;
     let stays = pool.is_some();
-    let key = (order.uid.0, disk.name.clone(), FileVersion::default(), pool);
+    let key = (order.uid.0, disk.name.clone(), FileVersion::default(), pool, false);
     let disk = SnapshotDisk {
         tag: order.uid.to_string(),
         name: disk.name.clone(),
@@ -130,7 +130,7 @@ impl Reading {
             size_bytes,
             offset,
             disk_bytes,
-            format: v1::ImageFormat::Qcow2.into(),
+            format: v1::ImageFormat::from(whole.format).into(),
         };
         let first = v1::TunnelChunk { copy: Some(copy), ..Default::default() };
         if chunks.send(first).await.is_ok() && send_from(&whole.file, offset..size_bytes, chunks).await {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_drivers::qemu::DiskFile;
-use dunlin_model::image::ImageSpec;
+use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::recovery::VolumeRecord;
 use dunlin_model::{ErrorCode, Invalid, Name, Revision, VolumeId};
 use dunlin_proto::{read, v1};
@@ -40,7 +40,8 @@ const WAITING: &str = "waiting for an earlier upload to end";
 pub(super) async fn download(host: &Arc<Host>, asked: v1::VolumeDownloadOrder) -> Result<Reading, String> {
     let (volume, name, file) = locate(host, asked.clone()).await?;
     let version = FileVersion::of(&file).await.map_err(|e| format!("{}: {e}", file.path.display()))?;
-    let (key, source) = ((volume.0, name, version, None), Source::Volume(file, version));
+    let format = if asked.raw { ImageFormat::Raw } else { ImageFormat::Qcow2 };
+    let (key, source) = ((volume.0, name, version, None, asked.raw), Source::Volume(file, version, format));
     let wanted = Wanted { host: Arc::clone(host), key, source, pool: None };
     Ok(Reading::new(wanted, asked.sha256, asked.offset))
 }

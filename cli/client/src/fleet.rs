@@ -14,6 +14,7 @@ use v1::access_client::AccessClient;
 use v1::advisor_client::AdvisorClient;
 use v1::fleet_client::FleetClient;
 use v1::identities_client::IdentitiesClient;
+use v1::libvirt_client::LibvirtClient;
 use v1::operator_client::OperatorClient;
 
 use crate::endpoint::{SOCKET, endpoint};
@@ -191,6 +192,14 @@ impl Fleet {
         ) -> Result<tonic::Response<T>, tonic::Status>,
     {
         self.until_answered(async |channel| call(v1::monitor_client::MonitorClient::new(channel)).await).await
+    }
+
+    /// Like [`Fleet::call`], for the service `Libvirt`.
+    pub async fn libvirt<T, F>(&self, call: F) -> Result<T, Fault>
+    where
+        F: AsyncFn(LibvirtClient<AuthorizedChannel>) -> Result<tonic::Response<T>, tonic::Status>,
+    {
+        self.until_answered(async |channel| call(LibvirtClient::new(channel)).await).await
     }
 
     /// Like [`Fleet::call`], for the service `Access`: logins, passwords, API tokens and the audit log.

@@ -57,6 +57,15 @@ pub(crate) struct DaemonArgs {
     /// Private key of that certificate, as PEM
     #[arg(long, value_name = "FILE", requires = "public_certificate")]
     pub(crate) public_key: Option<PathBuf>,
+    /// Address to listen on for libvirt's clients with qemu+tls://, as in 0.0.0.0:16514 [default: none]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) libvirt_listen: Option<std::net::SocketAddr>,
+    /// Answer qemu:///system on this machine, unless a libvirt daemon does
+    #[arg(long)]
+    pub(crate) libvirt_system: bool,
+    /// Ports on which libvirt's viewers reach displays, unencrypted, as in 5900-5999 [default: none]
+    #[arg(long, value_name = "PORTS")]
+    pub(crate) libvirt_display_ports: Option<dunlin_model::network::Ranges>,
     /// Controllers of the cluster to join, when joining with a token
     #[arg(long = "controller", value_name = "URL")]
     pub(crate) controllers: Vec<String>,

@@ -49,6 +49,11 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
             .public_certificate
             .zip(args.public_key)
             .map(|(chain, key)| dunlin_pki::PublicFiles { chain, key }),
+        libvirt: dunlin_controller::LibvirtConfig {
+            listen: args.libvirt_listen,
+            system_socket: args.libvirt_system,
+            display_ports: args.libvirt_display_ports.unwrap_or_default(),
+        },
         timers: dunlin_controller::Timers::default(),
         snapshots: dunlin_controller::SnapshotPolicy::default(),
         level: Level(args.level),

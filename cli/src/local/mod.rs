@@ -272,6 +272,11 @@ fn controller(plan: &FleetRecord, dir: &Path, id: u8) -> Result<Daemon, Failure>
     say("--data-dir", dir.join(format!("controller-{id}/data")).display().to_string());
     say("--listen", plan.api_address(id));
     say("--raft-listen", plan.raft_address(id));
+    // Any free port: a libvirt daemon on this machine may have the usual one.
+    say("--libvirt-listen", format!("{}:0", plan.controller_host()));
+    if plan.namespaces {
+        say("--libvirt-display-ports", "5900-5999".to_owned());
+    }
     for member in 1..=plan.controllers {
         say("--member", format!("{member}={}/{}", plan.api_address(member), plan.raft_address(member)));
     }

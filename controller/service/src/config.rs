@@ -28,6 +28,17 @@ pub struct Peer {
     pub raft_endpoint: String,
 }
 
+/// Where libvirt's clients reach a controller, besides the port of the API and the socket in the data directory.
+#[derive(Clone, Debug, Default)]
+pub struct LibvirtConfig {
+    /// The address for `qemu+tls`.
+    pub listen: Option<SocketAddr>,
+    /// Take the socket of `qemu:///system`.
+    pub system_socket: bool,
+    /// Ports on which displays are relayed to viewers.
+    pub display_ports: dunlin_model::network::Ranges,
+}
+
 /// The configuration of one controller.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -60,6 +71,8 @@ pub struct Config {
     pub provider: Option<ProviderConfig>,
     /// An operator's own certificate, for browsers that use one of its names.
     pub public_certificate: Option<PublicFiles>,
+    /// Where libvirt's clients reach it.
+    pub libvirt: LibvirtConfig,
     /// Intervals of heartbeats and elections.
     pub timers: Timers,
     /// When the log is compacted to a snapshot.
@@ -87,6 +100,7 @@ impl Config {
             clock: Clock::system(),
             provider: None,
             public_certificate: None,
+            libvirt: LibvirtConfig::default(),
             timers: Timers::default(),
             snapshots: SnapshotPolicy::default(),
             level: Level::NEWEST,

@@ -71,9 +71,15 @@ const SAME: &[(&str, &[&str])] = &[
     ("Operator/Upgrade", &["upgrade_cluster"]),
 ];
 
-/// The beginnings of calls that agents and controllers make among themselves.
-const INTERNAL: [&str; 5] =
-    ["AgentGate/", "RaftTransport/", "Operator/Inspect", "Monitor/ListFrames", "Monitor/GetFrame"];
+/// The beginnings of calls that agents and controllers make among themselves, and of those that only carry libvirt's protocol.
+const INTERNAL: [&str; 6] = [
+    "Libvirt/",
+    "AgentGate/",
+    "RaftTransport/",
+    "Operator/Inspect",
+    "Monitor/ListFrames",
+    "Monitor/GetFrame",
+];
 /// For these gRPC has its standard health service.
 const PROBES: [&str; 2] = ["healthz", "readyz"];
 

@@ -67,6 +67,7 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     readable(draft.state, command)?;
     let networks = host_defined::affected(draft.state, command);
     carry_out(draft, command)?;
+    vm::ended::follow(draft, command)?;
     host_defined::list(draft, networks);
     ha::follow(draft, command)?;
     backup::follow(draft, command)

@@ -90,6 +90,7 @@ fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     refuse_second(draft.state, &vm)?;
     let host_name = take_snapshot(draft, backup, &vm)?;
     let mut then = vm.spec.clone();
+    (then.transient, then.next) = (false, None);
     if !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
         // The VM may be meant to run nevertheless: see `BackupStatus::was_off`.
         then.power = Power::Stopped;

@@ -1,4 +1,4 @@
-//! An index of what the ports of VMs hold: addresses, ports of hosts, and places in security groups.
+//! An index of what VMs hold: ids, UUIDs, addresses, ports of hosts, and places in security groups.
 
 use core::net::IpAddr;
 
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::State;
 use crate::tracked::TrackedSet;
 
-/// Something that a port holds. Only groups are shared.
+/// Something that a VM or its port holds. Only groups are shared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
     /// A MAC address on a network.
@@ -21,6 +21,10 @@ pub enum Claim {
     HostPort(Transport, u16),
     /// A place in a security group.
     Group(Name),
+    /// The numeric id of a VM.
+    Id(u32),
+    /// A UUID beside the uid of a VM.
+    Uuid(Uuid),
 }
 
 /// VMs by their claims.
@@ -36,16 +40,23 @@ pub(crate) fn of(port: &Port) -> impl Iterator<Item = Claim> {
 
 /// Updates the index after a change of an object.
 pub(crate) fn follow(claims: &mut Claims, old: Option<&Object>, new: Option<&Object>) {
-    let (had, has) = (ports(old), ports(new));
+    let (had, has) = (held(old), held(new));
     let Some(vm) = old.or(new).filter(|_| had != has).map(|object| VmId(object.uid())) else { return };
-    had.iter().flat_map(of).for_each(|claim| claims.remove(&(claim, vm)));
-    has.iter().flat_map(of).for_each(|claim| claims.insert((claim, vm)));
+    had.0
+        .iter()
+        .flat_map(of)
+        .chain(had.1.into_iter().flatten())
+        .for_each(|claim| claims.remove(&(claim, vm)));
+    has.0.iter().flat_map(of).chain(has.1.into_iter().flatten()).for_each(|claim| claims.insert((claim, vm)));
 }
 
-fn ports(object: Option<&Object>) -> &[Port] {
+/// The ports of a VM, and its other claims.
+fn held(object: Option<&Object>) -> (&[Port], [Option<Claim>; 2]) {
     match object {
-        Some(Object::Vm(vm)) => &vm.status.ports,
-        _ => &[],
+        Some(Object::Vm(vm)) => {
+            (&vm.status.ports, [vm.status.id.map(Claim::Id), vm.spec.uuid.map(Claim::Uuid)])
+        }
+        _ => (&[], [None, None]),
     }
 }
 

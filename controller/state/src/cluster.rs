@@ -78,6 +78,11 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
     if from < Level::SAFE_RESTORES && to >= Level::SAFE_RESTORES {
         crate::vm::note_earlier_restores(draft);
     }
+    if from < Level::LIBVIRT && to >= Level::LIBVIRT {
+        // Storing them gives them their ids.
+        let running: Vec<_> = draft.state.active_vms().cloned().collect();
+        running.into_iter().for_each(|vm| draft.put(vm));
+    }
     if from < Level::LOCAL_POOL && to >= Level::LOCAL_POOL {
         rights::seed(draft)?;
         draft.answer(Kind::Cluster, uid.0);

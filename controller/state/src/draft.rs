@@ -12,7 +12,7 @@ use dunlin_model::event::{About, Event, EventLevel, EventSpec, EventStatus};
 use dunlin_model::host::Reserved;
 use dunlin_model::meta::Metadata;
 use dunlin_model::snapshot::SnapshotPhase;
-use dunlin_model::vm::VmPhase;
+use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{
     ErrorCode, EventId, Generation, HostId, Kind, Labels, Level, Name, Object, Resource, Revision, Timestamp,
     VmId,
@@ -21,7 +21,9 @@ use uuid::Uuid;
 
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
-use crate::{Rejected, State, Typed, addresses, claims, own_names, owners, ports, protection, reason, usage};
+use crate::{
+    Rejected, State, Typed, addresses, claims, own_names, owners, ports, protection, reason, usage, vm_ids,
+};
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
 pub(crate) const EVENTS_MAX: usize = 4_096;
@@ -103,6 +105,13 @@ impl<'a> Draft<'a> {
             reason::show_host_down(self.state, vm);
             protection::follow(self.state, vm);
             ports::follow(self.state, vm);
+            vm_ids::follow(self.state, vm);
+            let is_edit = |stored: &&Vm| {
+                stored.spec.next.is_some() && stored.spec.next == vm.spec.next && stored.spec != vm.spec
+            };
+            if let Some(stored) = self.state.vm(vm.metadata.uid).filter(is_edit) {
+                vm.spec.carry_changes(&stored.spec);
+            }
         }
         let old = self.state.objects.get(&key).cloned();
         if old.as_deref() == Some(&object) {

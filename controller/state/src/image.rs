@@ -1,13 +1,13 @@
 //! Images: names for data that are stored already.
 //!
-//! Users delete images. Only those that were made for clones are deleted automatically, once nothing needs them.
+//! Users delete images. Only those that were made for clones or as media are deleted automatically, once nothing needs them.
 
 pub(crate) mod project;
 
 use std::collections::BTreeSet;
 
 use dunlin_model::event::EventLevel;
-use dunlin_model::image::{Image, ImageSpec, ImageStatus};
+use dunlin_model::image::{Image, ImageSpec, ImageStatus, MEDIUM_LABEL};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::Snapshot;
@@ -21,6 +21,8 @@ use crate::{Rejected, State, quota};
 const NAMED_MAX: usize = 3;
 /// How long an image may wait for its linked clone, ms: the image of the first disk exists while the other disks are still copied.
 const CLONING_MAX_MS: u64 = 24 * 3_600_000;
+/// How long the copy of a volume may wait for its VM, ms: the other media of the VM are copied meanwhile.
+const MEDIUM_WAIT_MS: u64 = 3_600_000;
 
 pub(crate) fn create(
     draft: &mut Draft,
@@ -121,7 +123,11 @@ fn users(state: &State, image: &Image) -> Vec<String> {
         let mut copies = vm.status.disk_copies.values();
         image.spec.pool.is_some() && copies.any(|copy| copy.sha256 == image.spec.sha256)
     };
-    let vms = state.vms().filter(|vm| vm.spec.images().contains(name) || built(vm) || copied(vm));
+    let next = |vm: &&Vm| {
+        image.spec.is_open_to(Some(&vm.spec.project))
+            && vm.spec.next.as_ref().is_some_and(|next| next.images().contains(name))
+    };
+    let vms = state.vms().filter(|vm| vm.spec.images().contains(name) || built(vm) || copied(vm) || next(vm));
     // A VM keeps its images when it moves to another project, whose objects the owners of the image must not learn of.
     let is_own = |vm: &Vm| image.spec.is_open_to(Some(&vm.spec.project));
     let vms =
@@ -148,14 +154,15 @@ fn users(state: &State, image: &Image) -> Vec<String> {
 }
 
 impl State {
-    /// Images that were made for clones, and that nothing needs any more.
+    /// Images that were made for clones or as media, and that nothing needs any more.
     #[must_use]
     pub fn spent_images(&self, now: Timestamp) -> Vec<ImageId> {
         // While the snapshot of the original exists, a clone may still be made from the image. After a day that is no longer expected.
         let is_over = |image: &&Image| {
-            let is_old = now.millis_since(image.metadata.created) >= CLONING_MAX_MS;
+            let age_ms = now.millis_since(image.metadata.created);
             let from = image.spec.cloned_from.as_ref();
-            from.is_some_and(|from| is_old || self.snapshot(from.snapshot).is_none())
+            from.is_some_and(|from| age_ms >= CLONING_MAX_MS || self.snapshot(from.snapshot).is_none())
+                || age_ms >= MEDIUM_WAIT_MS && image.metadata.labels.contains_key(MEDIUM_LABEL)
         };
         let over: Vec<&Image> = self.images().filter(is_over).collect();
         if over.is_empty() {

@@ -56,6 +56,7 @@ mod tracked;
 pub mod trust;
 mod usage;
 pub mod vm;
+mod vm_ids;
 mod volume;
 pub mod volume_names;
 mod workflow;

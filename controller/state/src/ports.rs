@@ -131,7 +131,7 @@ impl<'a> Allocation<'a> {
                     .and_then(|holder| self.state.vm(holder))
             };
             let (holder, what) = match (holder, &claim) {
-                (None, _) | (_, Claim::Group(_)) => {
+                (None, _) | (_, Claim::Group(_) | Claim::Id(_) | Claim::Uuid(_)) => {
                     own.push(claim);
                     continue;
                 }

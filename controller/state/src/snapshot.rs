@@ -71,6 +71,7 @@ enum Line {
     Bearer(Secret, ApiTokenId),
     Answer(String, Answer),
     Owners(Kind, Uuid, Owners),
+    LastVmId(u32),
     End { lines: u64 },
 }
 
@@ -91,6 +92,9 @@ pub fn encode(state: &State, to: &mut impl Write) -> Result<(), SnapshotError> {
     state.owners.iter().try_for_each(|((kind, uid), own)| put(&Line::Owners(*kind, *uid, own.clone())))?;
     state.tokens.iter().try_for_each(|(sha256, token)| put(&Line::Token(sha256.clone(), token.clone())))?;
     put(&Line::Counters(state.trust.counters))?;
+    if *state.last_vm_id > 0 {
+        put(&Line::LastVmId(*state.last_vm_id))?;
+    }
     let authorities = state.trust.authorities.iter();
     authorities.cloned().try_for_each(|authority| put(&Line::Authority(Box::new(authority))))?;
     let holders = state.trust.holders.iter();
@@ -151,6 +155,7 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
         Line::Bearer(hash, token) => state.bearers.insert(hash, token),
         Line::Answer(key, answer) => state.answers.insert(&key, answer),
         Line::Owners(kind, uid, own) => state.owners.insert((kind, uid), own),
+        Line::LastVmId(id) => *state.last_vm_id = id,
         Line::End { .. } => {}
     }
     Ok(())

@@ -54,6 +54,8 @@ pub struct State {
     pub(crate) orders: Tracked<TaskId, OrderFor>,
     pub(crate) tokens: Tracked<String, Token>,
     pub(crate) trust: TrackedWhole<Trust>,
+    /// The last numeric id that a VM was given.
+    pub(crate) last_vm_id: TrackedWhole<u32>,
     /// Fields of objects by the field manager that owns them.
     pub(crate) owners: Tracked<(Kind, Uuid), Owners>,
     /// Hashes of users' passwords, in PHC form.
@@ -335,11 +337,23 @@ impl State {
 
     fn each_tracked(&mut self, act: fn(&mut dyn Undo)) {
         let Self { objects, names, by_host, moves, kept, own_names, active, labels, macs, claims, .. } = self;
-        let Self { fences, orders, trust, tokens, owners, passwords, bearers, usage, promised, .. } = self;
+        let Self {
+            fences,
+            orders,
+            trust,
+            tokens,
+            owners,
+            passwords,
+            bearers,
+            usage,
+            promised,
+            last_vm_id,
+            ..
+        } = self;
         let [carried, avoided] = labels.tracked();
-        let all: [&mut dyn Undo; 20] = [
+        let all: [&mut dyn Undo; 21] = [
             objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, orders,
-            trust, tokens, owners, passwords, bearers, usage, promised, claims,
+            trust, tokens, owners, passwords, bearers, usage, promised, claims, last_vm_id,
         ];
         all.into_iter().for_each(act);
     }

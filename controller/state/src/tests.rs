@@ -7,6 +7,7 @@ mod firmware;
 mod image_sizes;
 mod kept;
 mod levels;
+mod lifetimes;
 mod linked;
 mod local_pool;
 mod lost;

@@ -1,6 +1,7 @@
 //! VMs: the table of phases, and what a change of phase means for host, incarnation and status.
 
 mod adopt;
+pub(crate) mod ended;
 pub(crate) mod kept;
 pub(crate) mod lost;
 mod observe;

@@ -31,7 +31,8 @@ mod stale_containers;
 mod start;
 mod states;
 mod verbs;
-pub mod wire;
+
+pub use dunlin_libvirt_wire as wire;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -129,7 +130,9 @@ fn failed(verb: &'static str, error: &ClientError) -> DriverError {
         },
         ClientError::Deadline { .. } => DriverErrorKind::Deadline,
         ClientError::Connect { .. } | ClientError::Gone(_) => DriverErrorKind::Transient,
-        ClientError::Wire(_) | ClientError::Login(_) | ClientError::NoLogin(_) => DriverErrorKind::Refused,
+        ClientError::Wire(_) | ClientError::Login(_) | ClientError::NoLogin(_) | ClientError::Controller => {
+            DriverErrorKind::Refused
+        }
     };
     fail(verb, kind, error.to_string())
 }

@@ -171,7 +171,7 @@ fn escaped(path: &Path) -> String {
 fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     let spec = &launch.spec;
     words.pair("-name", format!("guest={},process={}", launch.name, launch.name));
-    words.pair("-uuid", launch.vm.to_string());
+    words.pair("-uuid", spec.uuid.unwrap_or(launch.vm.0).to_string());
     // No configuration files and no default devices: the machine has only what is listed here.
     for word in ["-nodefaults", "-no-user-config"] {
         words.word(word);
@@ -179,6 +179,9 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     words.pair("-display", "none");
     // When the guest powers off, the process stays, so that it can be asked for the reason or restart the machine.
     words.word("-no-shutdown");
+    if !spec.on_reboot.is_restart() {
+        words.word("-no-reboot");
+    }
     // vCPUs wait until the VNC password is set and the start is recorded.
     words.word("-S");
     words.pair("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");

@@ -411,8 +411,8 @@ impl Owner {
     }
 }
 
-/// Whether a SHUTDOWN event means that the guest has powered off. It is also sent for resets, and when we end the process.
+/// Whether a SHUTDOWN event means that the guest is off, as it is after a reset with `-no-reboot`. It is also sent when we end the process.
 fn is_power_off(data: &Value) -> bool {
     let reason = data["reason"].as_str().unwrap_or_default();
-    reason != "host-qmp-quit" && reason != "host-signal" && !reason.ends_with("reset")
+    reason != "host-qmp-quit" && reason != "host-signal"
 }

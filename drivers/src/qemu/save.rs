@@ -97,7 +97,7 @@ async fn with_file(qmp: &Qmp, command: &str, file: File) -> Result<(), Fault> {
     let Err(by_file @ QmpError::Refused { .. }) = run else { return Ok(run.map(drop)?) };
     qmp.give("memory", again.into()).await?;
     match qmp.run(command, json!({ "uri": "fd:memory" })).await {
-        Err(by_fd @ QmpError::Refused { .. }) => {
+        Err(by_fd @ QmpError::Refused { .. }) if by_fd.to_string() != by_file.to_string() => {
             Err(Fault::Refused(format!("QEMU does not accept an open file: {by_file}; {by_fd}")))
         }
         run => Ok(run.map(drop)?),

@@ -34,7 +34,9 @@ pub(super) fn display(devices: &mut Element<'_>, import: &mut Import) -> Result<
     let port = port(&mut element, is_vnc)?;
     let mut listen = element.attr("listen").unwrap_or_default();
     for mut inner in element.all("listen") {
-        listen = inner.attr("address").unwrap_or(listen);
+        // Clients define again what they have read of a running domain. That address is not the one in its spec.
+        let is_assigned = import.is_of_client() && inner.attr("type") == Some("network");
+        listen = if is_assigned { "" } else { inner.attr("address").unwrap_or(listen) };
     }
     let listen = if listen == "localhost" { "127.0.0.1" } else { listen };
     if !listen.is_empty() && listen.parse::<IpAddr>().is_err() {

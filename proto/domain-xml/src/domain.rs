@@ -5,22 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::project::default_project;
-use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, Nic, RestartPolicy, VmSpec};
+use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, Nic, RebootAction, RestartPolicy, VmSpec};
 use dunlin_model::{Invalid, Name, VmId};
-use roxmltree::{Document, ParsingOptions};
 
-use super::XML_DEVICES_MAX;
+use super::document::with_root;
 use super::element::{Element, Import};
 use super::machine::has_extras;
-use super::places::Places;
 use super::remark::Loss;
 use super::{
-    At, Fleet, NAMESPACE, Parsed, XML_NODES_MAX, XmlError, cpu, device, names, on_crash, os, scan, sysinfo,
-    threads, unit,
+    Fleet, NAMESPACE, Parsed, XmlError, cpu, device, names, notes, on_crash, os, sysinfo, threads, unit,
 };
 
-/// Longest beginning of a text without XML that an error message repeats, characters.
-const SHOWN_CHARS_MAX: usize = 40;
 const KINDS: &str = "qemu, kvm, test, lxc, uml, xen, vbox, openvz, vz or bhyve";
 /// Hypervisors that Dunlin controls only through libvirt.
 const BY_LIBVIRT: [&str; 5] = ["xen", "vbox", "openvz", "vz", "bhyve"];
@@ -38,63 +33,6 @@ pub(super) fn read(bytes: &[u8], mut import: Import, called: Option<Name>) -> Re
     let remarks = import.remarks()?;
     spec.validate().map_err(XmlError::Spec)?;
     Ok(Parsed { name, uuid, spec, remarks, images })
-}
-
-/// Calls `look` with the root element of a document, and with the place where another root element begins, if there is one.
-pub(super) fn with_root<T>(
-    bytes: &[u8],
-    look: impl FnOnce(Element<'_>, Option<At>) -> Result<T, XmlError>,
-) -> Result<T, XmlError> {
-    let text = scan::check(bytes)?;
-    let (text, other) = scan::first(text.as_ref());
-    let parsing =
-        ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };
-    let document = Document::parse_with_options(text, parsing).map_err(|e| syntax(text, &e))?;
-    let (root, places) = (document.root_element(), Places::of(text));
-    let devices = root.children().filter(|child| child.has_tag_name("devices"));
-    let mut devices = devices.flat_map(|devices| devices.children().filter(roxmltree::Node::is_element));
-    if let Some(device) = devices.nth(XML_DEVICES_MAX) {
-        let at = places.at(device.range().start);
-        return Err(XmlError::TooMany { what: "devices", most: XML_DEVICES_MAX, at });
-    }
-    look(Element::root(root, &places), other)
-}
-
-/// Converts an error of the XML parser. Adds a place if it has none, and a reason that helps to correct the document.
-fn syntax(text: &str, error: &roxmltree::Error) -> XmlError {
-    let place = |at: At, reason: String| XmlError::Syntax { at, reason };
-    let at = At { line: error.pos().row, column: error.pos().col };
-    let begins = text.trim_start_matches('\u{feff}').trim_start();
-    match error {
-        roxmltree::Error::DtdDetected => {
-            let found = scan::at(text, text.find("<!DOCTYPE").unwrap_or(0));
-            place(found, "document type definitions and custom entities are not supported".to_owned())
-        }
-        roxmltree::Error::NodesLimitReached => place(at, format!("more than {XML_NODES_MAX} nodes")),
-        roxmltree::Error::NoRootNode => place(at, "the document has no element".to_owned()),
-        roxmltree::Error::UnclosedRootNode | roxmltree::Error::UnexpectedEndOfStream => {
-            match scan::unclosed(text) {
-                Some((name, opened)) => place(opened, format!("<{name}> is never closed")),
-                None => place(scan::at(text, text.len()), "the document is incomplete".to_owned()),
-            }
-        }
-        _ if !begins.starts_with('<') => {
-            let line = begins.lines().next().unwrap_or_default();
-            let shown: String = line.chars().take(SHOWN_CHARS_MAX).collect();
-            place(at, format!("it begins with {shown:?}, and not with an element"))
-        }
-        _ if begins.starts_with("<xml ") => {
-            place(at, format!("{}; the XML declaration is written <?xml version=\"1.0\"?>", reason(error)))
-        }
-        _ => place(at, reason(error)),
-    }
-}
-
-/// The message of the parser, without the place at its end.
-fn reason(error: &roxmltree::Error) -> String {
-    let words = error.to_string();
-    let place = format!(" at {}", error.pos());
-    words.strip_suffix(&place).map_or(words.clone(), str::to_owned)
 }
 
 fn domain(
@@ -127,6 +65,9 @@ fn domain(
         element.finish(import);
     }
     lifecycle(&mut root, import, &mut spec);
+    if !import.is_exact() {
+        notes::read(&root, import, &mut spec);
+    }
     let of_devices = fleet(&mut root, import, &mut spec)?;
     threads::read(&mut root, vcpu, import, &mut spec)?;
     sysinfo::read(&mut root, import, &mut spec);
@@ -160,7 +101,7 @@ fn name(root: &mut Element<'_>, import: &mut Import, called: Option<Name>) -> Re
     let text = element.text();
     let name = match called {
         Some(name) => name,
-        None if import.is_exact() => {
+        None if import.is_exact() || import.is_of_client() => {
             text.trim().parse().map_err(|e: Invalid| element.value("", e.problem, &e.allowed))?
         }
         None => match text.trim().parse::<Name>() {
@@ -259,7 +200,12 @@ fn lifecycle(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     for (name, usual) in [("on_poweroff", "destroy"), ("on_reboot", "restart")] {
         if let Some(mut element) = root.child(name) {
             let text = element.text();
-            if text.trim() != usual {
+            if (name, text.trim()) == ("on_reboot", "destroy")
+                && has_extras(spec.driver)
+                && !import.is_exact()
+            {
+                spec.on_reboot = RebootAction::Destroy;
+            } else if text.trim() != usual {
                 element.remark(import, Loss::Change, format!("VMs have {usual:?}, not {:?}", text.trim()));
             }
             element.finish(import);

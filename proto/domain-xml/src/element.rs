@@ -16,6 +16,8 @@ pub(super) enum Reading {
     Strict,
     /// What the VM cannot have is left out.
     Lenient,
+    /// As strictly, for a client of libvirt: the name is not adjusted, and volumes are read as their paths.
+    Client,
     /// Only what a spec can express exactly is read, and nothing is replaced by something similar.
     Exact,
 }
@@ -58,7 +60,15 @@ impl Import {
 
     /// A VLAN needs a managed LAN. Who accepts losses, or adopts a running domain, gets the VM on any network.
     pub(super) fn reads_vlans(&self) -> bool {
-        self.reading == Reading::Strict
+        self.is_strict()
+    }
+
+    const fn is_strict(&self) -> bool {
+        matches!(self.reading, Reading::Strict | Reading::Client)
+    }
+
+    pub(super) fn is_of_client(&self) -> bool {
+        self.reading == Reading::Client
     }
 
     /// Sets which volumes the metadata of the document names.
@@ -116,10 +126,10 @@ impl Import {
 
     /// All remarks, the most serious first. An error if the document is refused because of them.
     pub(super) fn remarks(self) -> Result<Vec<Remark>, XmlError> {
-        let mut remarks = self.remarks;
+        let (is_strict, mut remarks) = (self.is_strict(), self.remarks);
         remarks.sort_by_key(|remark| (remark.loss, remark.at));
         let is_refused = remarks.first().is_some_and(|worst| worst.loss.refuses());
-        if is_refused && self.reading == Reading::Strict {
+        if is_refused && is_strict {
             return Err(XmlError::Unsupported { remarks });
         }
         Ok(remarks)
@@ -222,6 +232,52 @@ impl<'a> Element<'a> {
     pub(super) fn text(&mut self) -> String {
         self.text_read = true;
         self.node.children().filter(Node::is_text).filter_map(|text| text.text()).collect()
+    }
+
+    /// The element as the parser has it.
+    pub(super) const fn node(&self) -> Node<'a, 'a> {
+        self.node
+    }
+
+    /// Refuses a document of another kind.
+    pub(super) fn expect(&self, name: &str) -> Result<(), XmlError> {
+        if self.name() == name {
+            return Ok(());
+        }
+        Err(self.value("", format!("the document is a <{}>", self.name()), &format!("a <{name}>")))
+    }
+
+    /// The text of the child `<name>`, as a name.
+    pub(super) fn own_name(&mut self) -> Result<Name, XmlError> {
+        let text = self.child("name").ok_or_else(|| self.value("name", "is missing", "a <name>"))?.text();
+        text.trim().parse().map_err(|e: dunlin_model::Invalid| self.value("name", e.problem, &e.allowed))
+    }
+
+    /// The value of an attribute, parsed.
+    pub(super) fn parsed<T: std::str::FromStr>(
+        &mut self,
+        name: &'static str,
+        allowed: &str,
+    ) -> Result<Option<T>, XmlError> {
+        let text = self.attr(name);
+        let parse = |text: &str| {
+            text.trim()
+                .parse()
+                .map_err(|_| self.value(&format!("@{name}"), format!("{text:?} is invalid"), allowed))
+        };
+        text.map(parse).transpose()
+    }
+
+    /// Refuses the first child that was not read, except those that have no effect.
+    pub(super) fn refuse_rest(&self, ignored: &[&str]) -> Result<(), XmlError> {
+        match self.children.iter().find(|child| !ignored.iter().any(|name| is(child, name))) {
+            Some(child) => Err(Self::new(*child, &self.path, self.places).value(
+                "",
+                "is not supported",
+                "a document without it",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The error for an invalid or missing value.

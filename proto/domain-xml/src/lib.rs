@@ -15,18 +15,24 @@
 //! [`AccelChoice::Any`]: dunlin_model::vm::AccelChoice::Any
 
 mod bus;
+pub mod capabilities;
+pub mod client;
 mod container;
 mod cpu;
 mod device;
 mod disk;
 mod display;
+mod document;
 mod domain;
 mod drive;
 mod element;
+mod escape;
 mod machine;
 mod names;
+pub mod network;
 mod network_disk;
 mod nic;
+pub mod notes;
 mod os;
 mod places;
 mod remark;
@@ -34,7 +40,9 @@ mod scan;
 #[cfg(test)]
 mod schema_tests;
 mod settings;
+pub mod snapshot;
 mod source;
+pub mod storage;
 mod sysinfo;
 #[cfg(test)]
 mod tests;
@@ -57,7 +65,7 @@ use element::{Import, Reading};
 
 pub use container::{Behind, OS_TYPE as CONTAINER, write_container};
 pub use remark::{Loss, Remark};
-pub use write::{write, write_for_host};
+pub use write::{write, write_for_client, write_for_host};
 
 /// Longest document, bytes. The longest string in a call of libvirt is 4 MiB, but a domain with 16 disks and 16 NICs has only some 10 KiB.
 pub const XML_BYTES_MAX: usize = 1 << 20;
@@ -72,6 +80,8 @@ pub const XML_ATTRIBUTES_MAX: usize = 256;
 pub const XML_NAME_BYTES_MAX: usize = 256;
 /// Most elements in `<devices>`: a PC has at most 256 buses with their controllers, and devices are compared with each other.
 pub const XML_DEVICES_MAX: usize = 1_024;
+/// The folder under which libvirt's clients see volumes, as `POOL/NAME`. It exists on no host.
+pub const VOLUMES: &str = "/dunlin";
 /// Namespace of Dunlin's elements in the metadata.
 pub const NAMESPACE: &str = "https://dunlin.dev/xmlns/vm/1";
 
@@ -115,13 +125,13 @@ pub struct Parsed {
 /// Paths of the files on the host whose content the document passes to the guest. Empty if the document cannot be read.
 #[must_use]
 pub fn files(bytes: &[u8]) -> BTreeSet<String> {
-    domain::with_root(bytes, |root, _| Ok(sysinfo::paths(root))).unwrap_or_default()
+    document::with_root(bytes, |root, _| Ok(sysinfo::paths(root))).unwrap_or_default()
 }
 
 /// Pool and volume of each disk that the document names so. Empty if the document cannot be read.
 #[must_use]
 pub fn volumes(bytes: &[u8]) -> BTreeSet<(String, String)> {
-    domain::with_root(bytes, |root, _| Ok(source::volumes(root))).unwrap_or_default()
+    document::with_root(bytes, |root, _| Ok(source::volumes(root))).unwrap_or_default()
 }
 
 /// Reads a domain. `bytes` need not be valid in any way.
@@ -294,6 +304,17 @@ pub struct OnHost<'a> {
     pub spare: bool,
     /// Write disks that are devices of the host as type `block`, because new releases of QEMU do not open them as files.
     pub devices: bool,
+}
+
+/// What a client of libvirt is told about a domain that runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Running<'a> {
+    /// Its id.
+    pub id: u32,
+    /// The name of its host.
+    pub host: &'a Name,
+    /// Where the client reaches its display. None: not over the network.
+    pub display: Option<core::net::SocketAddr>,
 }
 
 /// The value of `on_crash` in libvirt.

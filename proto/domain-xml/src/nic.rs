@@ -37,7 +37,9 @@ pub(super) fn nic(
         address.finish(import);
     }
     if element.child("link").is_some_and(|mut link| link.attr("state") == Some("down")) {
-        element.remark(import, Loss::Change, "the card is connected from the start");
+        // A client is shown no remarks, and would believe that the guest is cut off.
+        let loss = if import.is_of_client() { Loss::Part } else { Loss::Change };
+        element.remark(import, loss, "the card is connected from the start");
     }
     if element.child("boot").is_some_and(|mut boot| boot.attr("order") == Some("1")) {
         element.remark(import, Loss::Change, NO_NETWORK_BOOT);

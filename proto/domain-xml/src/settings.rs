@@ -8,7 +8,7 @@ use super::remark::Loss;
 
 /// Parts without a remark. A `*` stands for everything else in that place, except for what [`TOLD`] names.
 const QUIET: &[&str] = &[
-    // Notes of people and programs, and isolation between domains on libvirt's hosts.
+    // Notes, which `notes` reads, and isolation between domains on libvirt's hosts.
     "/title",
     "/description",
     "/metadata/*",

@@ -7,7 +7,7 @@ use dunlin_model::{Invalid, Name};
 
 use super::element::{Element, Import};
 use super::remark::Loss;
-use super::{XmlError, unit};
+use super::{VOLUMES, XmlError, unit};
 
 /// The folder of libvirt's storage pool "default".
 const DEFAULT_POOL: &str = "/var/lib/libvirt/images";
@@ -56,6 +56,9 @@ pub(super) fn volumes(mut root: Element<'_>) -> BTreeSet<(String, String)> {
 pub(super) fn volume(origin: &mut Element<'_>, import: &mut Import) -> Result<DiskSource, Gone> {
     let (pool, volume) = (origin.attr("pool").unwrap_or_default(), origin.attr("volume").unwrap_or_default());
     match pool {
+        _ if import.is_of_client() && pool != "empty" => {
+            Ok(DiskSource::Path(format!("{VOLUMES}/{pool}/{volume}")))
+        }
         "image" => Ok(DiskSource::Image(named(origin, "@volume", volume)?)),
         "empty" => {
             let digits = volume.trim_end_matches(|c: char| !c.is_ascii_digit());

@@ -1,5 +1,6 @@
 //! Tests of reading valid and invalid documents, and of writing documents that are read back.
 
+mod clients;
 mod import;
 mod reading;
 mod strategy;

@@ -12,7 +12,9 @@ use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{AccelChoice, Vm, VmSpec};
 use dunlin_model::{Name, VmId};
 
-use super::{OnHost, XmlError, on_crash};
+pub(super) use super::escape::escaped;
+use super::escape::escaped_note;
+use super::{OnHost, Running, XmlError, on_crash};
 
 /// Writes the domain. A VNC password is written as it is in `vm`, and left out if it is redacted.
 ///
@@ -20,15 +22,31 @@ use super::{OnHost, XmlError, on_crash};
 /// [`XmlError::Unwritable`] if a text of the VM has a character that XML 1.0 does not allow, such as most control characters.
 pub fn write(vm: &Vm) -> Result<String, XmlError> {
     let mut out = Writer::default();
-    let kind = match (vm.spec.driver, vm.spec.accel) {
+    out.domain(kind(&vm.spec), &vm.metadata.name, vm.metadata.uid, &vm.spec)?;
+    Ok(out.text)
+}
+
+/// Writes a domain as libvirt shows it to its clients: with sizes in KiB, and without the settings that libvirt does not have.
+pub fn write_for_client(
+    name: &Name,
+    vm: VmId,
+    spec: &VmSpec,
+    running: Option<Running<'_>>,
+) -> Result<String, XmlError> {
+    let mut out = Writer { is_for_client: true, running, ..Writer::default() };
+    out.domain(kind(spec), name, vm, spec)?;
+    Ok(out.text)
+}
+
+/// The type of the domain.
+pub(super) const fn kind(spec: &VmSpec) -> &'static str {
+    match (spec.driver, spec.accel) {
         (DriverName::Test, _) => "test",
         (DriverName::Lxc, _) => "lxc",
         (DriverName::Uml, _) => "uml",
         (_, AccelChoice::Kvm) => "kvm",
         _ => "qemu",
-    };
-    out.domain(kind, &vm.metadata.name, vm.metadata.uid, &vm.spec)?;
-    Ok(out.text)
+    }
 }
 
 /// Writes the domain for one host's libvirt, with the files and devices of that host. In `spec` every image has to be replaced by the path
@@ -47,6 +65,8 @@ pub fn write_for_host(name: &Name, vm: VmId, spec: &VmSpec, host: &OnHost<'_>) -
 pub(super) struct Writer<'a> {
     pub(super) text: String,
     host: Option<&'a OnHost<'a>>,
+    is_for_client: bool,
+    running: Option<Running<'a>>,
 }
 
 impl Writer<'_> {
@@ -55,12 +75,18 @@ impl Writer<'_> {
     }
 
     fn domain(&mut self, kind: &str, name: &Name, vm: VmId, spec: &VmSpec) -> Result<(), XmlError> {
-        self.identity(kind, name, vm);
+        // On a host the UUID of the domain is how the driver finds its VM.
+        self.identity(kind, name, spec.uuid.filter(|_| self.host.is_none()).map_or(vm, VmId));
         match self.host {
             Some(host) => self.host_metadata(host),
-            None => self.fleet_metadata(spec)?,
+            None => self.notes(spec)?,
         }
-        self.line(1, format_args!("<memory unit='MiB'>{}</memory>", spec.mem_mib));
+        if self.is_for_client {
+            self.line(1, format_args!("<memory unit='KiB'>{}</memory>", spec.mem_mib << 10));
+            self.line(1, format_args!("<currentMemory unit='KiB'>{}</currentMemory>", spec.mem_mib << 10));
+        } else {
+            self.line(1, format_args!("<memory unit='MiB'>{}</memory>", spec.mem_mib));
+        }
         let cpuset = Some(&spec.cpu_affinity).filter(|cpus| !cpus.is_empty());
         let cpuset = cpuset.map(|cpus| format!(" cpuset='{cpus}'")).unwrap_or_default();
         self.line(1, format_args!("<vcpu{cpuset}>{}</vcpu>", spec.cpus));
@@ -71,7 +97,8 @@ impl Writer<'_> {
         self.files(spec)?;
         self.cpu(spec)?;
         self.line(1, format_args!("<on_poweroff>destroy</on_poweroff>"));
-        self.line(1, format_args!("<on_reboot>restart</on_reboot>"));
+        let reboot = if spec.on_reboot.is_restart() { "restart" } else { "destroy" };
+        self.line(1, format_args!("<on_reboot>{reboot}</on_reboot>"));
         // Dunlin restarts crashed guests, not the host's libvirt.
         let crash = if self.host.is_some() { "destroy" } else { on_crash(spec.restart) };
         self.line(1, format_args!("<on_crash>{crash}</on_crash>"));
@@ -82,35 +109,9 @@ impl Writer<'_> {
 
     /// Writes the type, name and UUID of the domain.
     pub(super) fn identity(&mut self, kind: &str, name: &Name, vm: VmId) {
-        self.line(0, format_args!("<domain type='{kind}'>"));
+        let id = self.running.map(|running| format!(" id='{}'", running.id)).unwrap_or_default();
+        self.line(0, format_args!("<domain type='{kind}'{id}>"));
         self.line(1, format_args!("<name>{name}</name>"));
         self.line(1, format_args!("<uuid>{vm}</uuid>"));
     }
-}
-
-/// Escapes a text for use in content and attributes. White space that a reader would change is written as character references.
-pub(super) fn escaped(field: &'static str, text: &str) -> Result<String, XmlError> {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '\'' => out.push_str("&apos;"),
-            '"' => out.push_str("&quot;"),
-            '\t' | '\n' | '\r' => {
-                write!(out, "&#{};", u32::from(character)).expect("a String takes any text");
-            }
-            // XML 1.0, production 2.
-            '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => {
-                return Err(XmlError::Unwritable { field, character });
-            }
-            // So that a terminal shows them, instead of obeying them.
-            _ if dunlin_model::document::is_unprintable(character) => {
-                write!(out, "&#{};", u32::from(character)).expect("a String takes any text");
-            }
-            _ => out.push(character),
-        }
-    }
-    Ok(out)
 }

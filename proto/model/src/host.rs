@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bmc::{Bmc, BmcStatus};
-use crate::capabilities::HostCapabilities;
+use crate::capabilities::{Accel, DriverName, DriverPower, HostCapabilities};
 use crate::ha::condition::Condition;
 use crate::ha::lease::HostLease;
 use crate::invalid::in_range;
@@ -138,6 +138,45 @@ pub enum HostPhase {
     Up,
     /// The session of the agent has ended. VMs on the host may still be running.
     Down,
+}
+
+/// What several hosts offer together. It names none of them, so that members of any project may read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostSummary {
+    /// Their CPUs.
+    pub cpus: u32,
+    /// Their memory, MiB.
+    pub mem_mib: u64,
+    /// Memory that is allocated to no VM, MiB.
+    pub free_mem_mib: u64,
+    /// One of them can use KVM.
+    pub has_kvm: bool,
+    /// The oldest release of QEMU among them.
+    pub qemu_version: Option<[u64; 3]>,
+    /// What QEMU can do on at least one of them.
+    pub powers: BTreeSet<DriverPower>,
+    /// The CPU models that it has on at least one of them.
+    pub cpu_models: BTreeSet<String>,
+}
+
+impl HostSummary {
+    /// Adds a host.
+    pub fn add(&mut self, HostStatus { capabilities, reserved, .. }: &HostStatus) {
+        self.cpus = self.cpus.saturating_add(capabilities.cpus);
+        self.mem_mib = self.mem_mib.saturating_add(capabilities.mem_mib);
+        self.free_mem_mib =
+            self.free_mem_mib.saturating_add(capabilities.mem_mib.saturating_sub(reserved.mem_mib));
+        let Some(qemu) = capabilities.driver(DriverName::Qemu) else { return };
+        let mut numbers =
+            qemu.version.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse().ok());
+        let version = [(); 3].map(|()| numbers.next().unwrap_or(0));
+        self.qemu_version = Some(self.qemu_version.map_or(version, |oldest| oldest.min(version)));
+        self.has_kvm |= qemu.can_run(Accel::Kvm);
+        self.powers.extend(&qemu.powers);
+        if !qemu.cpu_models.is_subset(&self.cpu_models) {
+            self.cpu_models.extend(qemu.cpu_models.iter().cloned());
+        }
+    }
 }
 
 /// Allocated capacity.

@@ -15,6 +15,10 @@ pub type Image = Resource<ImageId, ImageSpec, ImageStatus>;
 /// Largest image, bytes: 2 TiB, far more than any template needs.
 pub const IMAGE_BYTES_MAX: u64 = 2 << 40;
 
+/// Label of an image that is the copy of a volume, for a drive or a kernel. Its value is the uid of the volume. The cluster deletes
+/// such an image once nothing uses it.
+pub const MEDIUM_LABEL: &str = "dunlin.dev/medium-of";
+
 /// Format and content of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -12,7 +12,8 @@
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
 //! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, kept disks in
 //!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, high
-//!   availability, tablets, notifiers, networks, security groups, and tasks that make clones, templates and images.
+//!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, and what
+//!   libvirt's clients expect of VMs.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -174,6 +175,9 @@ impl Level {
     pub const RESUMABLE_UPLOADS: Self = Self(4);
     /// Networks and security groups are objects, and NICs on managed networks have ports.
     pub const NETWORKS: Self = Self(4);
+    /// VMs have notes, a UUID beside their uid, a numeric id and a spec for their next start. They can be transient, start with their
+    /// host, and power off in place of a reboot.
+    pub const LIBVIRT: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

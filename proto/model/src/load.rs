@@ -8,7 +8,7 @@ use crate::observed::SendProgress;
 use crate::{Invalid, Kind, Name, Timestamp, VmId};
 
 /// Bytes that a guest or a host has moved since it started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Traffic {
     /// Read from storage.
     pub disk_read_bytes: u64,
@@ -30,7 +30,7 @@ pub struct GuestTraffic {
 }
 
 /// The counters of a host or of a guest, at one moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Counters {
     /// CPU time used since the start, ms.
     pub cpu_ms: u64,
@@ -242,6 +242,9 @@ pub struct ObjectLoad {
     /// For a VM that is being migrated: how far the copy is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<SendProgress>,
+    /// What it has used since its process began. None for storage pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counters: Option<Counters>,
 }
 
 /// The past load of one object.

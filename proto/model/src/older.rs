@@ -88,6 +88,10 @@ impl VmSpec {
     pub fn at(mut self, level: Level) -> Self {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        if level < Level::LIBVIRT {
+            self.clear_notes();
+            (self.uuid, self.on_reboot, self.transient, self.autostart, self.next) = Default::default();
+        }
         if level < Level::HIGH_AVAILABILITY {
             (self.ha, self.watchdog) = (None, false);
         }

@@ -191,6 +191,9 @@ impl VmSpec {
             power: self.power,
             restart: self.restart,
             placement: self.placement.clone(),
+            transient: self.transient,
+            autostart: self.autostart,
+            next: None,
             ..then.clone()
         }
     }

@@ -18,7 +18,7 @@ records!(LoadQuery { kind, names, label_selector, by, limit });
 
 records!(Loads { items, total });
 
-records!(ObjectLoad { name, uid, host_name, load, migration });
+records!(ObjectLoad { name, uid, host_name, load, migration, counters });
 
 records!(LoadHistory { step_s, points });
 

@@ -40,6 +40,14 @@ records!(VmSpec {
     fw_cfg,
     floppy,
     sim,
+    title,
+    description,
+    xml_metadata,
+    uuid,
+    on_reboot,
+    transient,
+    autostart,
+    next,
     project or default_project(),
 });
 
@@ -66,6 +74,7 @@ oneofs!([default] Boot in boot { Disk "disk", Cdrom "cdrom", Kernel "kernel" { k
 oneofs!(FileRef in file_ref { Image "image" (name), Path "path" (path) });
 
 choices!([default] RestartPolicy { Never, OnCrash });
+choices!([default] RebootAction { Restart, Destroy });
 
 records!([default] Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources });
 
@@ -134,6 +143,7 @@ records!([default] VmStatus {
     ports,
     published,
     missing_networks,
+    id,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

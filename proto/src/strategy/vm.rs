@@ -64,7 +64,30 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
         }
         spec
     };
-    (machine_spec(), 0u32..=16, cpus, config, files, of(file())).prop_map(tuned).boxed()
+    (machine_spec(), 0u32..=16, cpus, config, files, of(file()))
+        .prop_map(tuned)
+        .prop_flat_map(with_notes_and_lifetime)
+        .boxed()
+}
+
+fn with_notes_and_lifetime(spec: VmSpec) -> impl Strategy<Value = VmSpec> {
+    let notes = ("[ -~]{0,9}", "[ -~\n]{0,9}", btree_map("urn:[a-z]", "[ -~]{1,9}", 0..2));
+    (notes, of(1..u128::MAX), 0..4).prop_map(move |((title, description, xml_metadata), uuid, lifetime)| {
+        let uuid = uuid.map(uuid::Uuid::from_u128).filter(|_| spec.driver != DriverName::Libvirt);
+        let mut spec = VmSpec {
+            title,
+            description,
+            xml_metadata,
+            uuid,
+            transient: lifetime == 1,
+            autostart: lifetime == 2,
+            ..spec.clone()
+        };
+        if lifetime == 3 && spec.driver == DriverName::Qemu {
+            spec.set_next(VmSpec { on_reboot: dunlin_model::vm::RebootAction::Destroy, ..spec.clone() });
+        }
+        spec
+    })
 }
 
 /// A spec without the settings that [`vm_spec`] adds.

@@ -13,6 +13,7 @@ const GENERATED_PLACES: &[&str] = &[
     "controller/faces/grpc/src",
     // The agents' sessions, and the tunnels that they open.
     "controller/faces/session/src",
+    "controller/faces/libvirt/src/tunnel",
     // The transport of the log, and its versioned records on disk.
     "controller/raft/src",
     "agent/src/session",

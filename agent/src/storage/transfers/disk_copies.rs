@@ -48,8 +48,8 @@ const UNREAD_MAX: Duration = Duration::from_secs(600);
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies a copy: the UID of the snapshot or volume, the name of the disk, and the version of a volume's file. Then the storage pool
-/// that is to keep the copy. None: the copy is removed once it was read.
-pub(crate) type Key = (Uuid, Name, FileVersion, Option<Name>);
+/// that is to keep the copy. None: the copy is removed once it was read. Last, whether the copy is raw.
+pub(crate) type Key = (Uuid, Name, FileVersion, Option<Name>, bool);
 
 /// Why there is no copy.
 #[derive(Clone, Debug, Error)]
@@ -133,6 +133,7 @@ pub(crate) struct FinishedCopy {
     pub(crate) size_bytes: u64,
     /// Size of the disk as a guest sees it.
     pub(crate) disk_bytes: u64,
+    pub(crate) format: ImageFormat,
 }
 
 #[derive(Debug)]
@@ -254,8 +255,9 @@ impl DiskCopies {
         }
         begun.copy.set(CopyState::Checking);
         let unhashed = matches!(source, Source::Snapshot { unhashed: true, .. });
+        let format = source.format();
         let open = move || {
-            let whole = unfinished.open(unhashed)?;
+            let whole = unfinished.open(unhashed, format)?;
             pool.map_or(Ok(()), |pool| bases::renew(&unfinished.0, &pool, &whole.sha256))?;
             io::Result::Ok(whole)
         };
@@ -363,14 +365,14 @@ impl Drop for NewCopy {
 struct Unfinished(PathBuf);
 
 impl Unfinished {
-    fn open(&self, unhashed: bool) -> io::Result<FinishedCopy> {
+    fn open(&self, unhashed: bool, format: ImageFormat) -> io::Result<FinishedCopy> {
         let sha256 = if unhashed { Sha256::hex(Uuid::new_v4().as_bytes()) } else { hash(&self.0)? };
         let file = File::open(&self.0)?;
         let size_bytes = file.metadata()?.len();
         let mut head = [0; HEADER_BYTES];
         let count = file.read_at(&mut head, 0)?;
-        let disk_bytes = disk_bytes_of(&head[..count], ImageFormat::Qcow2).unwrap_or_default();
-        Ok(FinishedCopy { file: Arc::new(file), sha256, size_bytes, disk_bytes })
+        let disk_bytes = disk_bytes_of(&head[..count], format).unwrap_or(size_bytes);
+        Ok(FinishedCopy { file: Arc::new(file), sha256, size_bytes, disk_bytes, format })
     }
 }
 
@@ -392,12 +394,18 @@ mod tests {
     use super::*;
 
     fn key() -> Key {
-        (Uuid::from_u128(1), "vda".parse().unwrap(), FileVersion::default(), None)
+        (Uuid::from_u128(1), "vda".parse().unwrap(), FileVersion::default(), None, false)
     }
 
     fn whole() -> Result<FinishedCopy, CopyError> {
         let file = Arc::new(File::open("/dev/null").unwrap());
-        Ok(FinishedCopy { file, sha256: String::new(), size_bytes: 0, disk_bytes: 0 })
+        Ok(FinishedCopy {
+            file,
+            sha256: String::new(),
+            size_bytes: 0,
+            disk_bytes: 0,
+            format: ImageFormat::Qcow2,
+        })
     }
 
     /// A folder with a leftover of an earlier agent, which is removed.

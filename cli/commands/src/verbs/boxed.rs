@@ -22,6 +22,7 @@ use super::get::{self, GetArgs};
 use super::ha::{self, HaVerb};
 use super::host::{self, HostVerb};
 use super::image::{self, ImageVerb};
+use super::libvirt::{self, LibvirtVerb};
 use super::load::{self, TopArgs};
 use super::network::{self, NetworkVerb};
 use super::notifier::{self, NotifierVerb};
@@ -69,6 +70,7 @@ boxed! { session:
     ha(verb: HaVerb) => ha::run(session, verb);
     host(verb: HostVerb) => host::run(session, verb);
     image(verb: ImageVerb) => image::run(session, verb);
+    libvirt(verb: LibvirtVerb) => libvirt::run(session, verb);
     list(kind: Kind, args: ListArgs) => listing::run(session, kind, &args);
     login(args: LoginArgs) => access::login(session, args);
     logout() => access::logout(session);

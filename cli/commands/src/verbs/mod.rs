@@ -32,6 +32,8 @@ pub mod host_power;
 pub mod host_set;
 pub mod image;
 mod image_upload;
+pub mod libvirt;
+mod lifecycle_flags;
 pub mod listing;
 pub mod load;
 pub mod network;

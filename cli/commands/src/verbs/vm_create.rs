@@ -184,10 +184,10 @@ async fn read(session: &Session, args: &VmCreateArgs) -> Result<Draft, Failure> 
                 trusts: args.trust,
             };
             let Parsed { name, uuid: uid, mut spec, images, .. } = vm_xml::read(&text, &told(path), &asked)?;
-            if args.ignore_unsupported
-                && let Some(level) = level(session).await
-            {
-                vm_xml::leave_out_newer(&mut spec, level);
+            match level(session).await {
+                Some(level) if args.ignore_unsupported => vm_xml::leave_out_newer(&mut spec, level),
+                Some(level) => vm_xml::leave_out_notes(&mut spec, level),
+                None => {}
             }
             Draft { name: Some(name), uid, labels: Labels::new(), spec, images }
         }

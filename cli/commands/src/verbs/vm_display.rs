@@ -20,8 +20,8 @@ use crate::output;
 
 /// Viewers at the same time. Further ones wait until one has left.
 const VIEWERS_MAX: usize = 16;
-/// Bytes of a viewer that are read at a time: keys and pointer movements are small.
-const INPUT_BYTES: usize = 4 << 10;
+/// Bytes of a local program that are read at a time: what a pipe holds, since it may be uploading a file.
+const INPUT_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 pub struct DisplayArgs {

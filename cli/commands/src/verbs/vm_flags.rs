@@ -9,6 +9,7 @@ use dunlin_model::vm::{
 use dunlin_model::{Invalid, Name, Secret};
 
 use super::ha_flags::HaFlags;
+use super::lifecycle_flags::LifecycleFlags;
 use super::rule_flag::{preference, resource, rule};
 use crate::args::{key_value, once, whole};
 
@@ -97,6 +98,8 @@ pub struct VmFlags {
     restart: Option<String>,
     #[command(flatten)]
     ha: HaFlags,
+    #[command(flatten)]
+    lifecycle: LifecycleFlags,
     /// Run only on this host
     #[arg(long)]
     host: Option<Name>,
@@ -172,6 +175,7 @@ impl VmFlags {
             });
         }
         self.ha.apply(spec)?;
+        self.lifecycle.apply(spec);
         self.apply_placement(spec)?;
         self.apply_sim(spec);
         Ok(())

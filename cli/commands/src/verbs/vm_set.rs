@@ -51,6 +51,9 @@ pub struct VmSetArgs {
     /// trunk= as with --nic; the value none removes a setting
     #[arg(long = "set-nic", value_name = "INDEX,KEY=VALUE")]
     set_nics: Vec<String>,
+    /// Leave the running machine as it is, and make the changes at its next start
+    #[arg(long)]
+    next: bool,
     #[command(flatten)]
     ports: PortFlags,
     #[command(flatten)]
@@ -91,14 +94,29 @@ pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     added.detects = !args.add_disks.is_empty() && detects_formats(session).await;
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
+            let running = args.next.then(|| swap_in_next(vm));
             apply(vm, args, &added);
+            if let Some(running) = running {
+                let next = VmSpec::clone(&vm.spec);
+                *vm.spec = running.with_policy_of(&next);
+                vm.spec.set_next(next);
+            }
         }
     };
-    let before = super::vm::fetch(session, &args.name).await?;
+    let mut before = super::vm::fetch(session, &args.name).await?;
+    if args.next {
+        swap_in_next(&mut before);
+    }
     refuse_absent(&before, args)?;
     change_nics(&mut before.spec.nics.clone(), args, &added)?;
     let vm = session.fleet.update(Kind::Vm, &args.name, edit).await?;
     follow(session, vm, args.wait, "changed").await
+}
+
+/// Gives the VM the spec of its next start, and returns the one that it had.
+fn swap_in_next(vm: &mut Vm) -> VmSpec {
+    let next = vm.spec.at_next_start();
+    std::mem::replace(&mut *vm.spec, next)
 }
 
 /// Prints what was changed. With `--wait`, it first waits until the running VM has the change.

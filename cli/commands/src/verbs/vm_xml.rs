@@ -13,7 +13,7 @@ use dunlin_model::meta::NAME_MAX;
 use dunlin_model::vm::device::DISK_MIB;
 use dunlin_model::vm::fw_cfg::FW_CFG_BYTES_MAX;
 use dunlin_model::vm::spec::DEVICES_MAX;
-use dunlin_model::vm::{Disk, DiskSource, FileRef, Nic, VmSpec};
+use dunlin_model::vm::{Disk, DiskSource, FileRef, Nic, RebootAction, VmSpec};
 use dunlin_model::{Invalid, Kind, Level, Name, Object, Secret, merge};
 use serde_json::{Value, json};
 
@@ -75,6 +75,20 @@ pub(super) fn leave_out_newer(spec: &mut VmSpec, level: Level) {
     for field in lower(spec, level) {
         let told = format!("the cluster is at feature level {level}; see `dunlin cluster upgrade`");
         output::remark(&format!("left out: {}: {told}", merge::readable(&field)));
+    }
+}
+
+/// Leaves out what release 0.3 left out, so that a cluster at its level still takes the domain.
+pub(super) fn leave_out_notes(spec: &mut VmSpec, level: Level) {
+    let before = spec.clone();
+    if level < Level::LIBVIRT {
+        spec.clear_notes();
+        spec.on_reboot = RebootAction::Restart;
+    }
+    if *spec != before {
+        output::remark(&format!(
+            "left out: title, description, metadata and on_reboot: the cluster is at feature level {level}"
+        ));
     }
 }
 

@@ -32,6 +32,15 @@ pub(super) struct WithoutFlags {
     /// Do not restart the VM when its host fails
     #[arg(long, conflicts_with_all = ["ha", "ha_priority", "ha_after", "ha_lease_pool"])]
     no_ha: bool,
+    /// Keep the VM when its guest ends
+    #[arg(long, conflicts_with = "transient")]
+    no_transient: bool,
+    /// Let the restart policy alone decide whether the VM starts again when its host is back
+    #[arg(long, conflicts_with = "autostart")]
+    no_autostart: bool,
+    /// Discard the changes that wait for the next start
+    #[arg(long, conflicts_with = "next")]
+    no_next: bool,
     /// Run on any host again that the placement rules allow
     #[arg(long, conflicts_with = "host")]
     no_host: bool,
@@ -59,6 +68,11 @@ impl WithoutFlags {
         spec.tpm &= !self.no_tpm;
         spec.rng &= !self.no_rng;
         spec.watchdog &= !self.no_watchdog;
+        spec.transient &= !self.no_transient;
+        spec.autostart &= !self.no_autostart;
+        if self.no_next {
+            spec.next = None;
+        }
         if self.no_ha {
             spec.ha = None;
         }

@@ -11,18 +11,18 @@ const FROM_ONE_MAX: usize = 1_024;
 
 /// Counts these connections by address.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Anonymous(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
+pub struct Anonymous(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
 /// The place of one such connection, which is free again when this is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub struct Place {
     all: Anonymous,
     from: IpAddr,
 }
 
 impl Anonymous {
     /// Counts a new connection. None when there are too many.
-    pub(super) fn admit(&self, from: IpAddr) -> Option<Place> {
+    pub fn admit(&self, from: IpAddr) -> Option<Place> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.values().sum::<usize>() >= ANONYMOUS_MAX {
             return None;

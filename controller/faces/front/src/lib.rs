@@ -9,12 +9,12 @@
 //! ```
 //! Knows connections and who calls, but not what is asked for.
 
-mod anonymous;
+pub mod anonymous;
 mod arrived;
 mod authenticate;
 pub mod browser;
 mod gate;
-mod listen;
+pub mod listen;
 mod local;
 mod stamped;
 mod unread;
@@ -57,7 +57,7 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 /// How long the answer to that test may take; a busy client is not cut off for being slow.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a TLS handshake may take: a thousand agents that come back at once are through in seconds.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take for its first request, and for the headers of any request over HTTP/1.1: one that sends nothing, or a byte a
 /// minute, must not hold a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

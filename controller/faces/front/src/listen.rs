@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// The next connection and its place; none when the controller is closing.
-pub(super) async fn next(
+pub async fn next(
     listener: &TcpListener,
     room: &Arc<Semaphore>,
     closing: &CancellationToken,

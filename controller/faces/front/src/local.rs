@@ -43,7 +43,12 @@ pub struct Local {
 impl Local {
     /// Creates the socket, in place of one that an earlier process has left. No other process may use the data directory by now.
     pub fn open(data_dir: &Path) -> Result<Self, LocalError> {
-        let path = data_dir.join(NAME);
+        Self::open_named(data_dir, NAME)
+    }
+
+    /// The same for a socket with another name, in any directory.
+    pub fn open_named(data_dir: &Path, name: &str) -> Result<Self, LocalError> {
+        let path = data_dir.join(name);
         let open = || {
             match std::fs::remove_file(&path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -51,7 +56,7 @@ impl Local {
             }
             // The address of a socket has at most 107 bytes, and paths may be longer, so it is given relative to the open folder.
             let folder = std::fs::File::open(data_dir)?;
-            let near = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(NAME);
+            let near = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(name);
             let listener = UnixListener::bind(near)?;
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
             Ok(Self { listener, owner: folder.metadata()?.uid() })
@@ -67,12 +72,23 @@ impl Local {
     async fn take_all(self, router: Router, closing: CancellationToken) {
         let connections = TaskTracker::new();
         let services = Stamped { router, arrival: Arrival::Local, info: None, spoke: Arc::default() };
-        while let Some(taken) = closing.run_until_cancelled(self.listener.accept()).await {
-            match taken {
-                Ok((stream, _)) if connections.len() < CONNECTIONS_MAX && self.may(&stream) => {
-                    let never = std::future::pending();
-                    connections.spawn(serve_connection(services.clone(), stream, never, closing.clone()));
-                }
+        while let Some(stream) = closing.run_until_cancelled(self.accept()).await {
+            if connections.len() < CONNECTIONS_MAX {
+                connections.spawn(serve_connection(
+                    services.clone(),
+                    stream,
+                    std::future::pending(),
+                    closing.clone(),
+                ));
+            }
+        }
+    }
+
+    /// The next connection of a user who may connect.
+    pub async fn accept(&self) -> UnixStream {
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, _)) if self.may(&stream) => return stream,
                 Ok(_) => {}
                 Err(error) => {
                     tracing::debug!(%error, "a local connection was not taken");

@@ -157,8 +157,8 @@ impl Others for Peers {
         call: &Call,
         asked: &VolumeQuery,
     ) -> Result<DiskParts, Fault> {
-        let VolumeQuery { volume, sha256, offset } = asked.clone();
-        let mut request = Request::new(v1::DownloadVolumeRequest { volume, sha256, offset });
+        let VolumeQuery { volume, sha256, offset, raw } = asked.clone();
+        let mut request = Request::new(v1::DownloadVolumeRequest { volume, sha256, offset, raw });
         mark(call, request.metadata_mut());
         let answer = fleet(self.own_channel(endpoint)?).download_volume(request).await;
         let answer = answer.map_err(|status| unless_older(&status, "read volumes out"))?;

@@ -14,11 +14,12 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use super::{Streamed, admit, streamed};
 
 /// The services for clients. Those of agents and of the replicated log are not listed.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "dunlin.v1.Access",
     "dunlin.v1.Advisor",
     "dunlin.v1.Fleet",
     "dunlin.v1.Identities",
+    "dunlin.v1.Libvirt",
     "dunlin.v1.Monitor",
     "dunlin.v1.Operator",
     "grpc.health.v1.Health",

@@ -20,8 +20,8 @@ pub(super) async fn download(
 ) -> Result<Streamed<v1::SnapshotDiskChunk>, Fault> {
     // As with consoles, one that was passed on counts for its client at the other controller.
     let place = node.streams.enter(call.client.filter(|_| !call.forwarded))?;
-    let v1::DownloadVolumeRequest { volume, sha256, offset } = asked;
-    let parts = volume_content::read(node, call, &VolumeQuery { volume, sha256, offset }).await?;
+    let v1::DownloadVolumeRequest { volume, sha256, offset, raw } = asked;
+    let parts = volume_content::read(node, call, &VolumeQuery { volume, sha256, offset, raw }).await?;
     Ok(Box::pin(parts.map(move |part| {
         let _held = &place;
         part.map(v1::SnapshotDiskChunk::of).map_err(Fault::into_status)

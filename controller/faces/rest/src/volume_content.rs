@@ -44,7 +44,7 @@ pub(super) fn download(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let sha256 = incoming.header(&IF_RANGE).unwrap_or_default().trim_matches('"').to_owned();
         let call = incoming.call(&rest.node, TRANSFER_DEADLINE)?;
         let place = rest.node.streams.enter(call.client)?;
-        let asked = VolumeQuery { volume: incoming.name(), sha256, offset };
+        let asked = VolumeQuery { volume: incoming.name(), sha256, offset, raw: false };
         let mut parts = volume_content::read(&rest.node, &call, &asked).await?;
         let copy = whole(&call, &mut parts).await?;
         let (status, range) = range_of(&copy);

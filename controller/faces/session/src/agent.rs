@@ -69,8 +69,14 @@ impl Agent for AgentConnection {
         snapshot_disks::read(self, host, order).await
     }
 
-    async fn read_volume(&self, host: &str, volume: &Volume, had: (String, u64)) -> Result<DiskParts, Fault> {
-        volumes::read(self, host, volume, had).await
+    async fn read_volume(
+        &self,
+        host: &str,
+        volume: &Volume,
+        had: (String, u64),
+        raw: bool,
+    ) -> Result<DiskParts, Fault> {
+        volumes::read(self, host, volume, had, raw).await
     }
 
     async fn upload_volume(

@@ -21,8 +21,9 @@ pub(super) async fn read(
     host: &str,
     volume: &Volume,
     (sha256, offset): (String, u64),
+    raw: bool,
 ) -> Result<DiskParts, Fault> {
-    let order = v1::VolumeDownloadOrder { sha256, offset, ..download_order(volume) };
+    let order = v1::VolumeDownloadOrder { sha256, offset, raw, ..download_order(volume) };
     let order = v1::OpenTunnel { volume_download: Some(order), ..v1::OpenTunnel::default() };
     read_copy(agent, host, order).await
 }

@@ -28,7 +28,7 @@ pub const SESSION_TTL_S: u64 = 12 * 3_600;
 /// Shortest and longest life of an API token, s: up to a year.
 const TOKEN_TTL_S: std::ops::RangeInclusive<u64> = 1..=366 * 86_400;
 /// How the tokens of users begin.
-const TOKEN_PREFIX: &str = "dlt_";
+pub const TOKEN_PREFIX: &str = "dlt_";
 /// Hex digits after this prefix: 256 bits.
 const TOKEN_DIGITS: usize = 64;
 /// How many hex digits of its idempotency key are in the name of a session.

@@ -1,7 +1,7 @@
 //! The present load of VMs, hosts and storage pools. Only the leader knows it.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::reads;
 use crate::caller::Caller;
 
 /// Most objects in a list of loads, and most names in its query: every host of the largest cluster, in under a megabyte.
-const ITEMS_MAX: u32 = 4_096;
+pub const ITEMS_MAX: u32 = 4_096;
 
 /// The per-VM series for Prometheus: name, help, and the value in thousandths of its unit.
 type Series = (&'static str, &'static str, fn(&Load) -> u64);
@@ -52,19 +52,27 @@ pub(super) fn of_pools(state: &State) -> impl Iterator<Item = (Uuid, Load)> {
     })
 }
 
-/// The measured objects of a kind that the caller sees.
+/// The measured objects of a kind that the caller sees: all, or those with these uids.
 fn measured<'a>(
     node: &Node,
     caller: &Caller,
     state: &'a State,
     kind: Kind,
+    only: Option<&BTreeSet<Uuid>>,
 ) -> Result<Vec<(&'a Object, Load)>, Fault> {
     let grants = reads::reader(node, caller, state, kind, "")?;
-    let loads: HashMap<_, _> =
-        if kind == Kind::Pool { of_pools(state).collect() } else { node.meters.present() };
+    let loads: HashMap<_, _> = match only {
+        _ if kind == Kind::Pool => {
+            of_pools(state).filter(|(uid, _)| only.is_none_or(|only| only.contains(uid))).collect()
+        }
+        Some(only) => only.iter().filter_map(|uid| Some((*uid, node.meters.load(*uid)?))).collect(),
+        None => node.meters.present(),
+    };
     let is_off = |object: &Object| matches!(object, Object::Vm(vm) if vm.status.host.is_none());
-    let seen = state.objects_of(kind).filter(|object| !is_off(object) && grants.sees(state, object));
-    Ok(seen.filter_map(|object| Some((&**object, *loads.get(&object.uid())?))).collect())
+    let all = BTreeMap::from_iter(loads)
+        .into_iter()
+        .filter_map(|(uid, load)| Some((&**state.object(kind, uid)?, load)));
+    Ok(all.filter(|(object, _)| !is_off(object) && grants.sees(state, object)).collect())
 }
 
 pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Result<Loads, Fault> {
@@ -78,10 +86,8 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
         .iter()
         .filter_map(|name| Some(reads::find(&view, query.kind, name).ok()?.uid()))
         .collect();
-    let mut found = measured(node, caller, &view, query.kind)?;
-    found.retain(|(object, _)| {
-        (query.names.is_empty() || named.contains(&object.uid())) && labels.matches(object.labels())
-    });
+    let mut found = measured(node, caller, &view, query.kind, (!query.names.is_empty()).then_some(&named))?;
+    found.retain(|(object, _)| labels.matches(object.labels()));
     let mut sum = LoadSum::default();
     found.iter().for_each(|(_, load)| sum.add(load));
     found.sort_unstable_by_key(|(object, load)| (Reverse(by.of(load)), object.name()));
@@ -91,7 +97,14 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
         let vm = if let Object::Vm(vm) = object { Some(vm) } else { None };
         let (host_name, migration) =
             (vm.and_then(|vm| vm.status.host_name.clone()), vm.and_then(|vm| progress(&observed, vm)));
-        ObjectLoad { name: object.name().clone(), uid: object.uid(), host_name, load, migration }
+        ObjectLoad {
+            name: object.name().clone(),
+            uid: object.uid(),
+            host_name,
+            load,
+            migration,
+            counters: node.meters.counters(object.uid()),
+        }
     });
     Ok(Loads { items: items.collect(), total: sum.total() })
 }
@@ -115,7 +128,7 @@ pub async fn exposition(node: Arc<Node>, caller: Arc<Caller>) -> Result<Expositi
 
 fn render(node: &Node, caller: &Caller) -> Result<Exposition, Fault> {
     let view = node.replica.read();
-    let mut vms = measured(node, caller, &view, Kind::Vm)?;
+    let mut vms = measured(node, caller, &view, Kind::Vm, None)?;
     vms.retain(|_| node.leading().is_some());
     let mut text = String::new();
     // Writing to a string does not fail, and names have nothing that would need escaping.

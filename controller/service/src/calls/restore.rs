@@ -176,7 +176,8 @@ impl Plan<'_> {
         let name = self.asked.name.as_ref().unwrap_or(&self.backup.spec.vm_name).clone();
         let same = self.same_machine();
         let disks = self.new_disks(same);
-        let mut spec = VmSpec { disks, power: Power::Stopped, ..self.then.clone() };
+        let uuid = self.then.uuid.filter(|uuid| same.is_some() && self.state.vm_with_uuid(*uuid).is_none());
+        let mut spec = VmSpec { disks, uuid, power: Power::Stopped, ..self.then.clone() };
         if name != self.backup.spec.vm_name {
             spec.clear_places();
         }

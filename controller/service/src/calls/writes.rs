@@ -17,6 +17,7 @@ pub(super) use whole::{address_nics, new_vm};
 use whole::{anew, update};
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use dunlin_model::image::ImageSpec;
 use dunlin_model::invalid::in_range;
@@ -36,7 +37,7 @@ use dunlin_state::{Outcome, State, Write};
 use uuid::Uuid;
 
 use super::adoption::{self, Adopt};
-use super::call::{Call, TRANSFER_DEADLINE};
+use super::call::{CALL_DEADLINE, Call, TRANSFER_DEADLINE};
 use super::node::Node;
 use super::question::Question;
 use super::reads::{find, show};
@@ -207,6 +208,21 @@ pub async fn write(
     let ask = admit(node, &call, &mut options, ask)?;
     let call = if ask.moves_bytes() { call.at_most(TRANSFER_DEADLINE) } else { call };
     leader::ask(node, &call, &Question::Write(options, Box::new(ask))).await
+}
+
+/// Makes a write as one step of a longer call, and returns once this controller's copy of the state has it.
+pub async fn step(
+    node: &Node,
+    caller: &Arc<Caller>,
+    dry_run: bool,
+    ask: Ask,
+) -> Result<Option<Box<Object>>, Fault> {
+    let call = || Call::on_behalf_of(Arc::clone(caller), CALL_DEADLINE);
+    let Written(object) = write(node, call(), WriteOptions { key: String::new(), dry_run }, Ok(ask)).await?;
+    if node.leading().is_none() {
+        leader::view(node, &call(), leader::Consistency::Linearizable).await?;
+    }
+    Ok(object)
 }
 
 /// Checks a request, and completes its key, before it is passed on to the leader. An unknown caller is refused as such, rather than told

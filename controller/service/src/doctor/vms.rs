@@ -29,6 +29,7 @@ enum Problem {
     Failed,
     NoHost,
     SlowStart,
+    NextSpecRefused,
 }
 
 impl Problem {
@@ -41,6 +42,7 @@ impl Problem {
             Self::Failed => ("have failed", "status.phase=Failed"),
             Self::NoHost => ("wait for a host", "status.phase=Pending"),
             Self::SlowStart => ("are still starting", "status.phase=Starting"),
+            Self::NextSpecRefused => ("cannot take their next spec", "spec.next,status.phase=Stopped"),
         }
     }
 }
@@ -82,6 +84,7 @@ fn problem(state: &State, vm: &Vm, now: Timestamp) -> Option<Problem> {
         VmPhase::Failed if should_run => Some(Problem::Failed),
         VmPhase::Pending if !status.reason.is_empty() || for_ms >= PENDING_MS => Some(Problem::NoHost),
         VmPhase::Starting if should_run && for_ms >= STARTING_MS => Some(Problem::SlowStart),
+        VmPhase::Stopped if vm.spec.next.is_some() => Some(Problem::NextSpecRefused),
         _ => None,
     }
 }
@@ -103,6 +106,12 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
             [found, halted.cause.advice().to_owned()]
         }
         Problem::LostDisks => state.lost(vm)?,
+        Problem::NextSpecRefused => [
+            "is stopped, and the spec for its next start could not take over".to_owned(),
+            format!(
+                "`dunlin vm start {name}` tries again and says what is missing; `dunlin vm set {name} --no-next` discards that spec"
+            ),
+        ],
         Problem::Failed => [
             format!("should run, and has failed at {since}{cause}"),
             format!(

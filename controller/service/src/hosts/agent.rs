@@ -50,7 +50,13 @@ pub trait Agent: Debug + Send + Sync {
 
     /// Has the agent copy a volume, and returns the copy. `had` is a hash and a number: the caller has so many bytes of the copy with this
     /// hash already. An empty hash stands for any copy.
-    async fn read_volume(&self, host: &str, volume: &Volume, had: (String, u64)) -> Result<DiskParts, Fault>;
+    async fn read_volume(
+        &self,
+        host: &str,
+        volume: &Volume,
+        had: (String, u64),
+        raw: bool,
+    ) -> Result<DiskParts, Fault>;
 
     /// Sends the file of a volume to the agent, from `offset` on. Ends when `over` is cancelled.
     async fn upload_volume(

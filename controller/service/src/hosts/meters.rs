@@ -84,6 +84,18 @@ impl Meters {
         fresh.filter_map(|(uid, meter)| Some((*uid, meter.load?))).collect()
     }
 
+    /// The present load of one VM or host.
+    pub fn load(&self, uid: Uuid) -> Option<Load> {
+        self.lock().get(&uid).filter(|meter| meter.reported.elapsed() <= AGE_MAX)?.load
+    }
+
+    /// The counters that were last reported for one VM or host.
+    pub fn counters(&self, uid: Uuid) -> Option<Counters> {
+        let (.., counters) =
+            self.lock().get(&uid).filter(|meter| meter.reported.elapsed() <= AGE_MAX)?.last?;
+        Some(counters)
+    }
+
     /// The average loads since the last call. Forgets what is no longer reported.
     pub fn drain(&self) -> Vec<(Uuid, Load)> {
         let (mut meters, now) = (self.lock(), Instant::now());

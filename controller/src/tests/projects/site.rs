@@ -29,7 +29,7 @@ pub(super) struct Site {
 pub(super) struct Client {
     http: reqwest::Client,
     base: String,
-    token: String,
+    pub(super) token: String,
 }
 
 impl Client {

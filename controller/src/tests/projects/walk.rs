@@ -3,6 +3,7 @@
 //! The routes come from the OpenAPI document and the calls from the `.proto` files, so a new one fails here until it has a probe.
 
 mod grpc;
+mod libvirt;
 mod rest;
 
 use std::collections::BTreeSet;

@@ -195,11 +195,21 @@ fn token(role: Role) -> Asked<'static> {
 /// What a VM with this spec uses of its host that does not belong to its project: files and interfaces by name, or, with a
 /// chosen uid, what another VM may have left there. What the stored spec had was checked before.
 fn reaches(state: &State, spec: &VmSpec, stored: Option<&VmSpec>, own_uid: bool) -> Option<String> {
-    let had = stored.map(VmSpec::named_on_hosts).unwrap_or_default();
-    let named = spec.named_on_hosts().into_iter().find(|name| !had.contains(name));
-    let named = named.map(|name| format!("to use {name} on the host of the VM"));
-    let named = named.or_else(|| super::nics::privilege(state, spec, stored));
-    named.or_else(|| own_uid.then(|| "to choose the uid of the VM".to_owned()))
+    let stored_next = stored.filter(|stored| stored.next.is_some()).map(VmSpec::at_next_start);
+    let next = spec.next.is_some().then(|| spec.at_next_start());
+    let had: BTreeSet<String> =
+        stored.into_iter().chain(&stored_next).flat_map(|stored| privileges(state, stored)).collect();
+    let new = [spec]
+        .into_iter()
+        .chain(&next)
+        .flat_map(|spec| privileges(state, spec))
+        .find(|privilege| !had.contains(privilege));
+    new.or_else(|| own_uid.then(|| "to choose the uid of the VM".to_owned()))
+}
+
+fn privileges(state: &State, spec: &VmSpec) -> impl Iterator<Item = String> {
+    let named = spec.named_on_hosts().into_iter().map(|name| format!("to use {name} on the host of the VM"));
+    named.chain(super::nics::privileges(state, spec))
 }
 
 /// A share that the hosts would newly mount. Its content appears at a path that the writer chooses, and on a host some
@@ -288,7 +298,10 @@ impl State {
         let stored = self.vm(uid).map(|vm| &*vm.spec);
         let moves = stored.is_some_and(|stored| stored.project != spec.project);
         let (verb, kind, scope) = (Verb::Create, Kind::Vm, Scope::Project(&spec.project));
-        let more = moves.then_some(Need { verb, kind, scope }).into_iter().collect();
+        let mut more = Vec::from_iter(moves.then_some(Need { verb, kind, scope }));
+        if spec.transient && stored.is_some_and(|stored| !stored.transient) {
+            more.push(Need { verb: Verb::Delete, ..asked.main });
+        }
         let backups = self.backups_for(spec, stored).collect();
         Asked { more, backups, reaches: reaches(self, spec, stored, false), ..asked }
     }

@@ -7,13 +7,8 @@ use dunlin_model::vm::VmSpec;
 
 use crate::State;
 
-/// The first such setting that the stored spec does not have, as the end of an error message.
-pub(super) fn privilege(state: &State, spec: &VmSpec, stored: Option<&VmSpec>) -> Option<String> {
-    let had = stored.map(|stored| privileges(state, stored)).unwrap_or_default();
-    privileges(state, spec).into_iter().find(|privilege| !had.contains(privilege))
-}
-
-fn privileges(state: &State, spec: &VmSpec) -> BTreeSet<String> {
+/// Such settings of a spec, each as the end of an error message.
+pub(super) fn privileges(state: &State, spec: &VmSpec) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     for (nic, name) in spec.nics.iter().filter_map(|nic| Some((nic, nic.network_name()?))) {
         let network = state

@@ -347,6 +347,14 @@ fn has_run_steadily(draft: &Draft, vm: &Vm) -> bool {
     vm.status.phase == VmPhase::Running && draft.now().millis_since(vm.status.since) >= STEADY_RUN_MS
 }
 
+/// Is the VM to start with its host, and has that just come back without it?
+fn starts_with_host(draft: &Draft, vm: &Vm) -> bool {
+    let is_back = |host: &Host| {
+        host.status.since > vm.status.since && draft.now().millis_since(host.status.since) < STEADY_RUN_MS
+    };
+    vm.spec.autostart && vm.status.host.and_then(|host| draft.state.host(host)).is_some_and(is_back)
+}
+
 fn died(draft: &mut Draft, vm: &mut Vm, message: &str) -> Result<(), Rejected> {
     if has_run_steadily(draft, vm) {
         vm.status.restarts = 0;
@@ -354,7 +362,9 @@ fn died(draft: &mut Draft, vm: &mut Vm, message: &str) -> Result<(), Rejected> {
     note(draft, vm, EventLevel::Warning, "VmCrashed", message);
     if vm.spec.power == Power::Stopped {
         enter(draft, vm, VmEvent::Ended)?;
-    } else if vm.spec.restart == RestartPolicy::OnCrash && vm.status.restarts < RESTARTS_MAX {
+    } else if (vm.spec.restart == RestartPolicy::OnCrash || starts_with_host(draft, vm))
+        && vm.status.restarts < RESTARTS_MAX
+    {
         enter(draft, vm, VmEvent::Restart)?;
         vm.status.restarts += 1;
         "Crashed".clone_into(&mut vm.status.reason);

@@ -17,11 +17,15 @@ pub(crate) fn choose_kind(draft: &mut Draft, uid: TaskId) -> Result<(), Rejected
     if !matches!(task.spec.act, Act::Reboot { .. }) || draft.state.level() < Level::COLD_REBOOTS {
         return Ok(());
     }
-    let Some(vm) = draft.state.vm(VmId(task.spec.uid)).filter(|vm| !vm.status.pending.is_empty()) else {
+    // A process that ends in place of a reboot cannot be reset.
+    let is_cold =
+        |vm: &&Vm| !vm.status.pending.is_empty() || vm.spec.next.is_some() || !vm.spec.on_reboot.is_restart();
+    let Some(vm) = draft.state.vm(VmId(task.spec.uid)).filter(is_cold) else {
         return Ok(());
     };
     if let Some(what) = needs_process(draft.state, vm) {
         let (name, fields) = (&vm.metadata.name, vm.status.pending.join(", "));
+        let fields = if fields.is_empty() { "its spec" } else { &fields };
         let message = format!(
             "VM {name} {what}, and a reboot would end its process to change {fields}; try again afterwards"
         );

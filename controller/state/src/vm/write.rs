@@ -18,7 +18,7 @@ use crate::command::NewVm;
 use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
 use crate::reserve::{check_room, check_size, held, size};
-use crate::{Rejected, State, disks, ports, quota, task};
+use crate::{Rejected, State, disks, ports, quota, task, vm_ids};
 
 /// How a change of a spec came about. That says how much of it the user has meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub(crate) fn create(
     network_disk::refuse_taken(draft.state, uid, &spec)?;
     volume::refuse_elsewhere(draft.state, None, &spec)?;
     quota::admit(draft.state, None, &spec)?;
+    admit_next(draft.state, None, &mut spec)?;
+    vm_ids::refuse_taken(draft.state, &spec)?;
     meta::validate_labels(labels)?;
     let metadata = draft.new_metadata::<Vm, _>(uid, uid.0, name, labels)?;
     if own_uid {
@@ -166,6 +168,29 @@ fn keep_secrets(spec: &mut VmSpec, stored: Option<&VmSpec>) -> Result<(), Reject
     Ok(())
 }
 
+/// Checks a new spec for the next start against the quota. The rest is checked when it takes over.
+fn admit_next(state: &State, vm: Option<&Vm>, spec: &mut VmSpec) -> Result<(), Rejected> {
+    if spec.next.is_none() {
+        return Ok(());
+    }
+    let (mut next, stored) = (spec.at_next_start(), vm.map(|vm| vm.spec.at_next_start()));
+    keep_secrets(&mut next, stored.as_ref())?;
+    if stored.as_ref() != Some(&next) {
+        quota::admit(state, vm, &next)?;
+    }
+    spec.set_next(next);
+    Ok(())
+}
+
+/// A spec without a UUID keeps that of the VM, and so does one from a backup.
+fn keep_uuid(vm: &Vm, spec: &mut VmSpec, intent: Intent) -> Result<(), Invalid> {
+    if intent != Intent::Restore && spec.uuid.is_some_and(|uuid| uuid != vm.uuid()) {
+        return Err(Invalid::new("spec.uuid", "cannot change", vm.uuid().to_string()));
+    }
+    spec.uuid = vm.spec.uuid;
+    Ok(())
+}
+
 pub(crate) fn update(
     draft: &mut Draft,
     uid: VmId,
@@ -197,6 +222,8 @@ pub(super) fn change(
     }
     kept::keep_sizes(draft.state, &vm, &mut spec);
     volume::fill(draft.state, &vm.metadata.name, &mut spec)?;
+    keep_uuid(&vm, &mut spec, intent)?;
+    admit_next(draft.state, Some(&vm), &mut spec)?;
     if spec != *vm.spec {
         if intent != Intent::Restore {
             replaced::refuse_swap(draft.state, &vm, &spec, intent == Intent::Document)?;
@@ -290,6 +317,12 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
         restart: spec.restart,
         ha: spec.ha.clone(),
         placement: spec.placement.clone(),
+        title: spec.title.clone(),
+        description: spec.description.clone(),
+        xml_metadata: spec.xml_metadata.clone(),
+        transient: spec.transient,
+        autostart: spec.autostart,
+        next: spec.next.clone(),
         // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
         guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),
         ..VmSpec::clone(&vm.spec)

@@ -27,7 +27,7 @@ use super::wire::calls::{
 };
 use super::wire::events::Event;
 use super::wire::xdr::{self, Chars, List, XdrError};
-use super::wire::{Call, Fault};
+use super::wire::{Call, FEATURE_DUNLIN, Fault};
 
 /// Deadline to connect and log in. libvirtd answers within milliseconds, and ssh may take a few seconds.
 const OPEN_DEADLINE: Duration = Duration::from_secs(30);
@@ -86,6 +86,9 @@ pub enum ClientError {
     /// The daemon asks for a login, but none is configured, or this client does not support the method.
     #[error("libvirt requires a login: {0}")]
     NoLogin(&'static str),
+    /// The cluster would take its own VMs for guests of this host.
+    #[error("a Dunlin controller answers at this URI, and not a libvirt daemon")]
+    Controller,
 }
 
 impl From<Fault> for ClientError {
@@ -136,6 +139,13 @@ impl Client {
             let keepalive = ConnectSupportsFeature { feature: FEATURE_KEEPALIVE };
             if client.call(&keepalive).await.is_ok_and(|yes| yes != 0) {
                 let _ = client.controls.send(Control::KeepAlive).await;
+            }
+            if client
+                .call(&ConnectSupportsFeature { feature: FEATURE_DUNLIN })
+                .await
+                .is_ok_and(|yes| yes != 0)
+            {
+                return Err(ClientError::Controller);
             }
             client.call(&ConnectOpen { name: Some(uri.name()), flags: 0 }).await?;
             Ok((client, events))

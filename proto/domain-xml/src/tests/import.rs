@@ -74,6 +74,11 @@ fn what_libvirt_adds_is_taken_quietly() {
     spec.nics = vec![Nic { mac, model: NicModel::Virtio, network, ..Default::default() }];
     spec.vnc = Some(Vnc { listen: "127.0.0.1".to_owned(), ..Vnc::default() });
     spec.guest_agent = Some(GuestAgent::default());
+    spec.title = "Mail".into();
+    spec.xml_metadata.insert(
+        "http://example.org/x".into(),
+        "<x:system xmlns:x='http://example.org/x' id='bsd/9'/>".into(),
+    );
     assert_eq!(parsed.spec, spec);
 }
 

@@ -189,8 +189,7 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
             let disks = disks.into_iter().map(|disk| Disk { cache: cache(&disk), auth: auth(&disk), ..disk });
             VmSpec {
                 project,
-                ha: None,
-                watchdog: false,
+
                 power,
                 cpus,
                 mem_mib,
@@ -222,6 +221,7 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
                 fw_cfg: if has_extras { fw_cfg } else { Default::default() },
                 floppy: floppy.filter(|_| has_extras && machine != MachineType::Microvm),
                 sim,
+                ..VmSpec::new(mem_mib)
             }
         },
     )

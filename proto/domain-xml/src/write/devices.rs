@@ -98,7 +98,21 @@ impl Writer<'_> {
         {
             attributes += &format!(" passwd='{}'", escaped("spec.vnc.password", password.expose())?);
         }
-        self.line(2, format_args!("<graphics type='vnc' {attributes}/>"));
+        match self.running.map(|running| running.display) {
+            None => self.line(2, format_args!("<graphics type='vnc' {attributes}/>")),
+            // Viewers then ask for a file descriptor.
+            Some(None) => self.line(2, format_args!("<graphics type='vnc'><listen type='none'/></graphics>")),
+            Some(Some(address)) => {
+                let (port, ip) = (address.port(), address.ip());
+                self.line(
+                    2,
+                    format_args!("<graphics type='vnc' port='{port}' autoport='yes' listen='{ip}'>"),
+                );
+                // With this type, the address is not a part of the definition.
+                self.line(3, format_args!("<listen type='network' network='cluster' address='{ip}'/>"));
+                self.line(2, format_args!("</graphics>"));
+            }
+        }
         Ok(())
     }
 

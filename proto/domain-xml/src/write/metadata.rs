@@ -1,12 +1,12 @@
-//! Writes the metadata: settings that libvirt does not have or, for a host, the incarnation of the VM.
+//! Writes the notes and the metadata: settings that libvirt does not have or, for a host, the incarnation of the VM.
 
 use dunlin_model::Secret;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::project::is_default;
 use dunlin_model::vm::{AccelChoice, CloudInit, Disk, Power, VmSpec};
 
-use super::{Writer, escaped};
-use crate::{Fleet, NAMESPACE, OnHost, XmlError};
+use super::{Writer, escaped, escaped_note};
+use crate::{Fleet, NAMESPACE, OnHost, XmlError, notes};
 
 impl Writer<'_> {
     /// Marks the domain as a VM of Dunlin, with its incarnation.
@@ -19,17 +19,36 @@ impl Writer<'_> {
         self.line(1, format_args!("</metadata>"));
     }
 
-    pub(super) fn fleet_metadata(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
+    pub(super) fn notes(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
+        for (name, text) in [("title", &spec.title), ("description", &spec.description)] {
+            if !text.is_empty() {
+                self.line(1, format_args!("<{name}>{}</{name}>", escaped_note(text)));
+            }
+        }
+        let own = self.own_metadata(spec)?;
+        let foreign = spec.xml_metadata.iter().filter(|(namespace, text)| notes::is_element(namespace, text));
+        let elements: Vec<&String> = foreign.map(|(_, text)| text).chain(&own).collect();
+        if !elements.is_empty() {
+            self.line(1, format_args!("<metadata>"));
+            elements.iter().for_each(|element| self.line(2, format_args!("{element}")));
+            self.line(1, format_args!("</metadata>"));
+        }
+        Ok(())
+    }
+
+    fn own_metadata(&self, spec: &VmSpec) -> Result<Option<String>, XmlError> {
+        if self.is_for_client {
+            return Ok(self.running.map(|running| {
+                format!("<dunlin:host xmlns:dunlin='{NAMESPACE}'>{}</dunlin:host>", running.host)
+            }));
+        }
         let fleet = Fleet::of(spec);
         if fleet == Fleet::default() {
-            return Ok(());
+            return Ok(None);
         }
         let json = serde_json::to_string(&fleet).expect("plain fields and maps of texts serialise");
-        self.line(1, format_args!("<metadata>"));
         let json = escaped("spec.placement", &json)?;
-        self.line(2, format_args!("<dunlin:vm xmlns:dunlin='{NAMESPACE}'>{json}</dunlin:vm>"));
-        self.line(1, format_args!("</metadata>"));
-        Ok(())
+        Ok(Some(format!("<dunlin:vm xmlns:dunlin='{NAMESPACE}'>{json}</dunlin:vm>")))
     }
 }
 

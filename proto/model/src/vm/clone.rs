@@ -88,7 +88,8 @@ impl VmSpec {
         }
         let copied = self.disks.iter().filter(|disk| !asked.without_disks.contains(&disk.name));
         let disks = copied.map(|disk| own(disk, asked)).collect::<Result<_, _>>()?;
-        let mut spec = Self { power: asked.power, disks, ..self.clone() };
+        let mut spec =
+            Self { power: asked.power, disks, uuid: None, transient: false, next: None, ..self.clone() };
         if let Some(project) = &asked.project {
             spec.project.clone_from(project);
         }

@@ -33,6 +33,7 @@ impl VmSpec {
         self.refuse_unreachable()?;
         self.refuse_stand_ins()?;
         self.refuse_false_ignition()?;
+        self.next.iter().try_for_each(|next| next.refuse_excess().map_err(super::next::in_next))?;
         let ide = self.disks.iter().filter(|disk| disk.bus == DiskBus::Ide).count();
         if self.machine == MachineType::Pc {
             in_range("spec.disks (on ide)", ide as u64, 0..=IDE_MAX as u64)?;

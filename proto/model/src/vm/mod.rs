@@ -33,7 +33,9 @@ pub mod limits;
 mod linked;
 mod named;
 pub mod network_disk;
+mod next;
 pub mod nic;
+pub mod notes;
 pub mod placement;
 mod reach;
 mod restart;
@@ -64,7 +66,7 @@ pub use network_disk::{DiskAuth, NetworkDisk, Server};
 pub use nic::{Nic, NicModel, NicNetwork};
 pub use placement::{Placement, Rule, Scope, Wants};
 pub use sim::{SimFault, SimPhase, SimSpec};
-pub use spec::{GuestAgent, Power, RestartPolicy, VmSpec};
+pub use spec::{GuestAgent, Power, RebootAction, RestartPolicy, VmSpec};
 pub use topology::Topology;
 pub use vnc::{Vnc, VncPort};
 
@@ -103,6 +105,9 @@ pub const LOST_WITH_HOST: &str = "LostWithHost";
 pub struct VmStatus {
     /// Phase of the VM.
     pub phase: VmPhase,
+    /// Number of this run, unique in the cluster: libvirt's domain id. It stays the same through migrations. None without a host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
     /// The host that may run the VM and has capacity reserved for it. None if the VM is stopped or waits for a host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
@@ -282,10 +287,20 @@ pub enum Adoption {
 }
 
 impl Vm {
+    /// The UUID that the guest and libvirt's clients see.
+    #[must_use]
+    pub fn uuid(&self) -> uuid::Uuid {
+        self.spec.uuid.unwrap_or(self.metadata.uid.0)
+    }
+
     /// The spec that the host gets: if it names no CPU model, it gets the one that the cluster has chosen.
     #[must_use]
     pub fn told(&self) -> Shared<VmSpec> {
         let mut spec = self.spec.clone();
+        if spec.transient || spec.next.is_some() {
+            // Hosts need neither, and a VM that is recovered from their records must not have them.
+            (spec.transient, spec.next) = (false, None);
+        }
         if !self.status.cpu_model.is_empty() && spec.takes_baseline() {
             spec.cpu_model.clone_from(&self.status.cpu_model);
         }

@@ -23,6 +23,7 @@ impl VmSpec {
     /// Replaces every secret by [`Secret::REDACTED`]. The API does that before it answers.
     pub fn redact(&mut self) {
         self.secrets_mut().for_each(|(_, secret)| hide(secret));
+        self.next.iter_mut().for_each(|next| next.redact());
     }
 
     /// Does the spec contain secrets?
@@ -33,9 +34,10 @@ impl VmSpec {
             || self.ignition.is_some()
             || !self.fw_cfg.is_empty()
             || has_passwords(&self.disks)
+            || self.next.as_ref().is_some_and(|next| next.has_secrets())
     }
 
-    /// All secrets, each with the path of its field.
+    /// All secrets but those of the next spec, each with the path of its field.
     pub fn secrets_mut(&mut self) -> impl Iterator<Item = (String, &mut Secret)> {
         let password = self.vnc.as_mut().and_then(|vnc| vnc.password.as_mut());
         let user_data = self.cloud_init.as_mut().and_then(|seed| seed.user_data.as_mut());

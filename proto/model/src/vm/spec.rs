@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{
     AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, MachineType, Nic,
@@ -124,6 +125,31 @@ pub struct VmSpec {
     /// How the test driver simulates the VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sim: Option<SimSpec>,
+    /// A short description in one line, at most 1 KiB.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub title: String,
+    /// Notes about the VM, at most 16 KiB.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// What other programs keep in the `<metadata>` of domain XML: one element for each namespace, at most 32 KiB in all.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub xml_metadata: BTreeMap<String, String>,
+    /// The UUID that the guest and libvirt's clients see. None: the uid. It is unique, and cannot change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uuid: Option<Uuid>,
+    /// What happens when the guest reboots.
+    #[serde(default, skip_serializing_if = "RebootAction::is_restart")]
+    pub on_reboot: RebootAction,
+    /// The VM is deleted with its own disks when its guest ends. Volumes stay.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub transient: bool,
+    /// If the VM ran when its host failed, it starts again when the host is back, whatever its restart policy.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub autostart: bool,
+    /// The spec that replaces this one once the VM has no process. Its project, power, placement, `ha`, `uuid`, `transient` and
+    /// `autostart` are ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Box<VmSpec>>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -176,6 +202,14 @@ impl VmSpec {
             fw_cfg: BTreeMap::new(),
             floppy: None,
             sim: None,
+            title: String::new(),
+            description: String::new(),
+            xml_metadata: BTreeMap::new(),
+            uuid: None,
+            on_reboot: RebootAction::default(),
+            transient: false,
+            autostart: false,
+            next: None,
         }
     }
 
@@ -208,6 +242,8 @@ impl VmSpec {
         self.validate_ignition()?;
         self.validate_fw_cfg()?;
         self.validate_floppy()?;
+        self.validate_notes()?;
+        self.validate_next()?;
         self.ha.iter().try_for_each(HaSpec::validate)?;
         if self.watchdog && self.machine == MachineType::Microvm {
             return Err(Invalid::new("spec.watchdog", "a microvm has none", "false, or machine q35 or pc"));
@@ -321,6 +357,8 @@ impl VmSpec {
             self.nics.iter().any(|nic| nic.model == NicModel::E1000e).then_some(Level::MORE_MACHINE),
             self.nics.iter().any(Nic::needs_port).then_some(Level::NETWORKS),
             (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
+            (self.has_notes() || self.uuid.is_some() || self.next.is_some()).then_some(Level::LIBVIRT),
+            (self.transient || self.autostart || !self.on_reboot.is_restart()).then_some(Level::LIBVIRT),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
         needs.into_iter().flatten().max().unwrap_or_default()
@@ -375,6 +413,25 @@ pub enum Power {
 pub struct GuestAgent {
     /// Allow users with the right `exec` to run programs in the guest. Can change while the VM runs.
     pub exec: bool,
+}
+
+/// What happens when a guest reboots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RebootAction {
+    /// It boots again, in the same process.
+    #[default]
+    Restart,
+    /// The VM is powered off, so that an installer does not run twice.
+    Destroy,
+}
+
+impl RebootAction {
+    /// Is it the default?
+    #[must_use]
+    pub fn is_restart(&self) -> bool {
+        *self == Self::Restart
+    }
 }
 
 /// What happens if the process of a VM dies unexpectedly.

@@ -53,6 +53,7 @@ impl VmSpec {
             (self.clock != Clock::Utc, "spec.clock"),
             (self.rng, "spec.rng"),
             (self.watchdog, "spec.watchdog"),
+            (!self.on_reboot.is_restart(), "spec.on_reboot"),
             (!self.topology.is_flat(), "spec.topology"),
             (self.io_threads > 0, "spec.io_threads"),
             (!self.cpu_affinity.is_empty(), "spec.cpu_affinity"),

@@ -10,7 +10,7 @@ use dunlin_drivers::Hypervisor;
 use dunlin_drivers::hypervisor::{OnPercent, SnapshotDisk};
 use dunlin_drivers::qemu::DiskFile;
 use dunlin_model::VmId;
-use dunlin_model::vm::DiskFormat;
+use dunlin_model::image::ImageFormat;
 
 use super::CopyError;
 use crate::durable;
@@ -26,30 +26,38 @@ pub(crate) enum Source {
         unhashed: bool,
     },
     /// The file of a volume, in this version. No lock keeps VMs on any host from starting with the volume: whether one has written to it is
-    /// checked afterwards.
-    Volume(DiskFile, FileVersion),
+    /// checked afterwards. The copy gets this format.
+    Volume(DiskFile, FileVersion, ImageFormat),
 }
 
 impl Source {
+    /// The format of the copy.
+    pub(super) const fn format(&self) -> ImageFormat {
+        match self {
+            Self::Snapshot { .. } => ImageFormat::Qcow2,
+            Self::Volume(.., format) => *format,
+        }
+    }
+
     /// Most bytes that a copy can take.
     pub(super) async fn measure(&self) -> Result<u64, CopyError> {
         Ok(match self {
             Self::Snapshot { driver, vm, disk, .. } => {
                 driver.measure_snapshot_disk(*vm, disk.clone()).await?
             }
-            Self::Volume(file, _) => file.measure().await?,
+            Self::Volume(file, ..) => file.measure().await?,
         })
     }
 
-    /// Copies it to a new qcow2 file.
+    /// Copies it to a new file.
     pub(super) async fn copy(&self, to: PathBuf, packed: bool, tell: OnPercent) -> Result<(), CopyError> {
         match self {
             Self::Snapshot { driver, vm, disk, .. } => {
                 Ok(driver.copy_snapshot_disk(*vm, disk.clone(), to, packed, tell).await?)
             }
-            Self::Volume(file, before) => {
-                let copied =
-                    file.copy(&DiskFile { path: to, format: DiskFormat::Qcow2 }, packed, &tell).await;
+            Self::Volume(file, before, format) => {
+                let packed = packed && *format == ImageFormat::Qcow2;
+                let copied = file.copy(&DiskFile { path: to, format: (*format).into() }, packed, &tell).await;
                 if FileVersion::of(file).await? != *before {
                     return Err(CopyError::Written);
                 }
@@ -90,9 +98,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("volume.raw");
         std::fs::write(&path, vec![7_u8; 1 << 20]).unwrap();
-        let file = DiskFile { path: path.clone(), format: DiskFormat::Raw };
+        let file = DiskFile { path: path.clone(), format: ImageFormat::Raw.into() };
         let version = FileVersion::of(&file).await.unwrap();
-        let source = Source::Volume(file, version);
+        let source = Source::Volume(file, version, ImageFormat::Qcow2);
         let quiet = OnPercent(Arc::new(|_| ()));
         source.copy(folder.path().join("one"), true, quiet).await.unwrap();
         let write = OnPercent(Arc::new(move |_| std::fs::write(&path, "longer").unwrap()));

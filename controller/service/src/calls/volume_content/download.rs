@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dunlin_model::rights::Verb;
 use dunlin_model::vm::{Disk, Vm, VmPhase};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Fault, Kind};
+use dunlin_model::{ErrorCode, Fault, Kind, Level, VolumeId};
 use dunlin_state::State;
 use futures_util::StreamExt as _;
 
@@ -14,7 +14,7 @@ use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::calls::call::Call;
 use crate::calls::node::Node;
-use crate::hosts::DiskParts;
+use crate::hosts::{DiskPart, DiskParts, UploadData};
 
 /// Which volume to download.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,10 +24,16 @@ pub struct VolumeQuery {
     /// What the caller has already, as in [`DiskQuery`](crate::calls::snapshot_disks::DiskQuery).
     pub sha256: String,
     pub offset: u64,
+    /// The disk is sent byte for byte, and not as a qcow2 file.
+    pub raw: bool,
 }
 
 /// Downloads a volume. Any controller can be called.
 pub async fn read(node: &Arc<Node>, call: &Call, asked: &VolumeQuery) -> Result<DiskParts, Fault> {
+    if asked.raw {
+        // An older leader or agent would send a qcow2 file.
+        dunlin_state::reaches(&node.replica.read(), Level::LIBVIRT).map_err(crate::fault::rejected)?;
+    }
     node.wait_for_leader().await;
     let parts = if node.leading().is_some() {
         read_here(node, &call.caller, asked).await?
@@ -39,6 +45,34 @@ pub async fn read(node: &Arc<Node>, call: &Call, asked: &VolumeQuery) -> Result<
     Ok(Box::pin(parts.take_until(node.closing.clone().cancelled_owned())))
 }
 
+/// The data of a whole volume, without the reports of progress. They end with an error unless they are complete.
+pub async fn read_data(
+    node: &Arc<Node>,
+    call: &Call,
+    volume: VolumeId,
+    raw: bool,
+) -> Result<UploadData, Fault> {
+    let parts =
+        read(node, call, &VolumeQuery { volume: volume.to_string(), raw, ..VolumeQuery::default() }).await?;
+    Ok(Box::pin(futures_util::stream::try_unfold(
+        (parts, u64::MAX),
+        |(mut parts, mut left_bytes)| async move {
+            loop {
+                match parts.next().await.transpose()? {
+                    Some(DiskPart::Making { .. }) => {}
+                    Some(DiskPart::Whole(copy)) => left_bytes = copy.size_bytes,
+                    Some(DiskPart::Data(data)) => {
+                        let left_bytes = left_bytes.saturating_sub(data.len() as u64);
+                        return Ok(Some((data, (parts, left_bytes))));
+                    }
+                    None if left_bytes == 0 => return Ok(None),
+                    None => return Err(Fault::new(ErrorCode::Unavailable, "the download was interrupted")),
+                }
+            }
+        },
+    )))
+}
+
 async fn read_here(node: &Node, caller: &Caller, asked: &VolumeQuery) -> Result<DiskParts, Fault> {
     let view = node.replica.read();
     // With this right, the caller could have a VM boot from the volume, and read everything on it.
@@ -47,7 +81,8 @@ async fn read_here(node: &Node, caller: &Caller, asked: &VolumeQuery) -> Result<
     refuse_unfit(&view, volume)?;
     let host = host_of(&view, volume)?;
     let had = (asked.sha256.clone(), asked.offset);
-    let parts = async { node.sessions.agent(&host)?.read_volume(&host.1, volume, had).await }.await;
+    let parts =
+        async { node.sessions.agent(&host)?.read_volume(&host.1, volume, had, asked.raw).await }.await;
     let (kind, project) = (Kind::Volume.to_string(), Some(volume.spec.project.to_string()));
     let entry = Entry::of(caller, "download").about(&kind, volume.metadata.name.as_str(), project);
     let outcome = parts.as_ref().map_or_else(|fault| fault.code.as_str(), |_| "ok");

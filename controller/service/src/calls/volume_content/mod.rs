@@ -4,10 +4,12 @@
 //!  client <--> this controller <--> the leader --order over the session--> agent of a host that has the pool
 //!                                       ^======data, over a tunnel that the agent dials======|
 //! ```
-//! Controllers pass the data on, and store none of it.
+//! Controllers pass the data on, and store none of it, except while they receive a file of unknown length.
 
 pub(super) mod copy;
 mod download;
+mod medium;
+mod replace;
 mod upload;
 
 use dunlin_model::capabilities::HostPool;
@@ -24,7 +26,9 @@ use super::{access, reads};
 use crate::caller::Caller;
 use crate::fault;
 
-pub use download::{VolumeQuery, read};
+pub use download::{VolumeQuery, read, read_data};
+pub use medium::copy_to_image;
+pub use replace::{check_replace, replace};
 pub use upload::{Becomes, UploadQuery, keep_uploads, upload};
 
 /// The volume that a caller names to `act` on its data, if he has the given right in its project.

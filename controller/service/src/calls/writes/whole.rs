@@ -74,6 +74,10 @@ pub(crate) fn address_nics(spec: &mut VmSpec, stored: Option<&VmSpec>, state: &S
         let free = || std::iter::repeat_with(mint::mac).take(MAC_TRIES_MAX).find(|mac| !state.has_mac(*mac));
         nic.mac = nic.mac.or(kept).or_else(free).or_else(|| Some(mint::mac()));
     }
+    if let Some(mut next) = spec.next.take() {
+        address_nics(&mut next, stored.and_then(|stored| stored.next.as_deref()).or(Some(spec)), state);
+        spec.next = Some(next);
+    }
 }
 
 fn made<Id, Spec, Status>(object: Resource<Id, Spec, Status>, wrap: impl Fn(Spec) -> RightsSpec) -> Write {

@@ -291,6 +291,8 @@ fn of_cluster(call: &str) -> Requests {
         | "Access/ShowProvider"
         | "Access/Logout"
         | "Identities/ShowAuthorities"
+        | "Libvirt/GetListeners"
+        | "Libvirt/Tunnel"
         | "Operator/ListControllers"
         | "Operator/Inspect" => empty(Clean),
         "Fleet/ListUnmanaged"

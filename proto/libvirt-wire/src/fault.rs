@@ -41,6 +41,32 @@ pub const CONFIG_UNSUPPORTED: i32 = 67;
 pub const NO_METADATA: i32 = 80;
 /// The hypervisor does not support this operation.
 pub const OPERATION_UNSUPPORTED: i32 = 84;
+/// An operation has failed.
+pub const OPERATION_FAILED: i32 = 9;
+/// A document is invalid.
+pub const XML_ERROR: i32 = 27;
+/// The connection is read-only.
+pub const OPERATION_DENIED: i32 = 29;
+/// There is no such network.
+pub const NO_NETWORK: i32 = 43;
+/// The login has failed.
+pub const AUTH_FAILED: i32 = 45;
+/// There is no such storage pool.
+pub const NO_POOL: i32 = 49;
+/// There is no such volume.
+pub const NO_VOLUME: i32 = 50;
+/// There is no such snapshot.
+pub const NO_SNAPSHOT: i32 = 72;
+/// The operation was cancelled.
+pub const OPERATION_ABORTED: i32 = 78;
+/// The daemon has too much to do.
+pub const RESOURCE_BUSY: i32 = 87;
+/// The caller lacks a right.
+pub const ACCESS_DENIED: i32 = 88;
+/// A volume of that name exists.
+pub const VOLUME_EXISTS: i32 = 90;
+/// The destination has cleaned up after a migration that failed at the source.
+pub const MIGRATE_FINISH_OK: i32 = 93;
 
 impl Fault {
     /// The message of the daemon.

@@ -5,10 +5,16 @@ use super::xdr::{self, XdrError};
 
 /// Numbers of the events in the life of a domain.
 pub mod lifecycle {
+    /// It was defined, or its definition has changed.
+    pub const DEFINED: i32 = 0;
+    /// Its definition was removed.
+    pub const UNDEFINED: i32 = 1;
     /// It was started.
     pub const STARTED: i32 = 2;
     /// Its vCPUs were stopped.
     pub const SUSPENDED: i32 = 3;
+    /// Its vCPUs run again.
+    pub const RESUMED: i32 = 4;
     /// It is no longer active.
     pub const STOPPED: i32 = 5;
     /// Detail of `STOPPED`: the guest has shut down.
@@ -52,7 +58,7 @@ macro_rules! events {
         pub const EVENTS: &[(i32, i32)] = &[$(($number, $registered)),*];
 
         #[cfg(test)]
-        pub(super) fn round_trips(dice: &mut super::tests::Dice) -> Vec<(i32, Vec<u8>)> {
+        pub(crate) fn round_trips(dice: &mut super::tests::Dice) -> Vec<(i32, Vec<u8>)> {
             vec![$(($number, super::tests::round_trip::<$name>(dice))),*]
         }
     };

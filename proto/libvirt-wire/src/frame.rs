@@ -145,12 +145,28 @@ impl Frame {
 pub struct Frames<R> {
     from: R,
     bytes: Vec<u8>,
+    frame_bytes_max: usize,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
     /// Reads frames from `from`.
     pub fn new(from: R) -> Self {
-        Self { from, bytes: Vec::new() }
+        Self { from, bytes: Vec::new(), frame_bytes_max: FRAME_BYTES_MAX }
+    }
+
+    /// Refuses longer frames from now on, as soon as their length has arrived.
+    pub const fn limit(&mut self, frame_bytes_max: usize) {
+        self.frame_bytes_max = frame_bytes_max;
+    }
+
+    /// Has a part of a frame arrived?
+    pub const fn is_within_frame(&self) -> bool {
+        !self.bytes.is_empty()
+    }
+
+    /// The header of the frame that is incomplete or was refused, if it can be read.
+    pub fn head(&self) -> Option<Head> {
+        xdr::decode(self.bytes.get(4..HEAD_BYTES)?).ok()
     }
 
     /// The next frame. `None` if the other end has closed the connection between two frames. May be cancelled at any await.
@@ -160,6 +176,10 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     pub async fn next(&mut self) -> std::io::Result<Option<Frame>> {
         loop {
             let invalid = |e| std::io::Error::new(std::io::ErrorKind::InvalidData, e);
+            let length = self.bytes.first_chunk().map_or(0, |word| u32::from_be_bytes(*word) as usize);
+            if length > self.frame_bytes_max {
+                return Err(invalid(XdrError::TooLong { length, max: self.frame_bytes_max }));
+            }
             if let Some((frame, length)) = Frame::decode(&self.bytes).map_err(invalid)? {
                 self.bytes.drain(..length);
                 if self.bytes.is_empty() && self.bytes.capacity() > READ_BYTES {

@@ -9,6 +9,7 @@
 //! ```
 //! Numbers and layouts are given by the protocol. Numbers are never reused (libvirt 0.3 to 12).
 
+pub mod answers;
 pub mod calls;
 pub mod events;
 pub mod fault;
@@ -23,3 +24,6 @@ pub use fault::Fault;
 pub use frame::{Frame, Head, Kind, Status};
 pub use types::{Domain, Param, Value};
 pub use xdr::{Xdr, XdrError};
+
+/// A feature that no libvirt has, by which the driver recognises a controller: "dunl" in ASCII.
+pub const FEATURE_DUNLIN: i32 = 0x6475_6e6c;

@@ -204,14 +204,30 @@ impl<T: Xdr> Xdr for Option<T> {
     fn get(from: &mut Reader<'_>) -> Result<Self, XdrError> {
         match u32::get(from)? {
             0 => Ok(None),
-            1 => T::get(from).map(Some),
-            word => Err(XdrError::Word { what: "presence flag", word }),
+            // Like libvirt's decoder, this takes any other word for true. go-libvirt sends 0x01000000.
+            _ => T::get(from).map(Some),
         }
     }
 
     #[cfg(test)]
     fn any(dice: &mut super::tests::Dice) -> Self {
         (dice.below(2) == 1).then(|| T::any(dice))
+    }
+}
+
+impl<A: Xdr, B: Xdr> Xdr for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) -> Result<(), XdrError> {
+        self.0.put(out)?;
+        self.1.put(out)
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, XdrError> {
+        Ok((A::get(from)?, B::get(from)?))
+    }
+
+    #[cfg(test)]
+    fn any(dice: &mut super::tests::Dice) -> Self {
+        (A::any(dice), B::any(dice))
     }
 }
 

@@ -10,29 +10,29 @@ macro_rules! records {
         #[allow(missing_docs)]
         pub struct $name { $(pub $field: $kind),* }
 
-        impl $crate::libvirt::wire::xdr::Xdr for $name {
+        impl $crate::xdr::Xdr for $name {
             #[allow(unused_variables)]
-            fn put(&self, out: &mut Vec<u8>) -> Result<(), $crate::libvirt::wire::xdr::XdrError> {
-                $($crate::libvirt::wire::xdr::Xdr::put(&self.$field, out)?;)*
+            fn put(&self, out: &mut Vec<u8>) -> Result<(), $crate::xdr::XdrError> {
+                $($crate::xdr::Xdr::put(&self.$field, out)?;)*
                 Ok(())
             }
 
             #[allow(unused_variables)]
             fn get(
-                from: &mut $crate::libvirt::wire::xdr::Reader<'_>,
-            ) -> Result<Self, $crate::libvirt::wire::xdr::XdrError> {
-                Ok(Self { $($field: $crate::libvirt::wire::xdr::Xdr::get(from)?),* })
+                from: &mut $crate::xdr::Reader<'_>,
+            ) -> Result<Self, $crate::xdr::XdrError> {
+                Ok(Self { $($field: $crate::xdr::Xdr::get(from)?),* })
             }
 
             #[cfg(test)]
             #[allow(unused_variables)]
-            fn any(dice: &mut $crate::libvirt::wire::tests::Dice) -> Self {
-                Self { $($field: $crate::libvirt::wire::xdr::Xdr::any(dice)),* }
+            fn any(dice: &mut $crate::tests::Dice) -> Self {
+                Self { $($field: $crate::xdr::Xdr::any(dice)),* }
             }
         }
     )*};
 }
-pub(super) use records;
+pub(crate) use records;
 
 /// Maximum number of domains in a list.
 pub const DOMAINS_MAX: usize = 16_384;
@@ -45,6 +45,10 @@ pub const COOKIE_BYTES_MAX: usize = 4 << 20;
 /// Maximum length of a message in a SASL exchange, characters.
 pub const SASL_CHARS_MAX: usize = 65_536;
 
+/// A list of objects of any kind. All have the limit of domains.
+pub type Many<T> = super::xdr::List<T, DOMAINS_MAX>;
+/// Such a list and its length. A client may ask for the length alone.
+pub type Counted<T> = (Many<T>, u32);
 /// A UUID.
 pub type Uuid = [u8; 16];
 /// Opaque data that the daemons of both hosts exchange during a migration.
@@ -57,6 +61,12 @@ records! {
     Domain { name: String, uuid: Uuid, id: i32 }
     /// A network.
     Network { name: String, uuid: Uuid }
+    /// A storage pool.
+    Pool { name: String, uuid: Uuid }
+    /// A volume: the name of its pool, its own name, and a key that is unique among all pools.
+    Volume { pool: String, name: String, key: String }
+    /// A snapshot of a domain.
+    Snapshot { name: String, domain: Domain }
     /// A named value with its type.
     Param { field: String, value: Value }
     /// Statistics of a domain.

@@ -1,0 +1,62 @@
+//! The procedures, by subject. Each file adds its own to the table.
+
+mod connect;
+mod consoles;
+mod definition;
+mod devices;
+mod domains;
+mod guests;
+mod lifecycle;
+mod lists;
+mod migration;
+mod networks;
+mod node;
+mod pools;
+mod saving;
+mod settings;
+mod snapshots;
+mod statistics;
+mod subscriptions;
+mod volumes;
+
+use std::sync::LazyLock;
+
+use dunlin_libvirt_wire::Entry;
+
+use crate::table::Table;
+pub(crate) use connect::log_out;
+
+type Subject = (&'static str, fn(&mut Table));
+
+const SUBJECTS: [Subject; 17] = [
+    ("connection and login", connect::add),
+    ("node", node::add),
+    ("listing and reading domains", domains::add),
+    ("defining", definition::add),
+    ("starting and stopping", lifecycle::add),
+    ("saving", saving::add),
+    ("settings", settings::add),
+    ("devices", devices::add),
+    ("migration", migration::add),
+    ("snapshots", snapshots::add),
+    ("consoles and displays", consoles::add),
+    ("guests", guests::add),
+    ("statistics", statistics::add),
+    ("events", subscriptions::add),
+    ("networks", networks::add),
+    ("storage pools", pools::add),
+    ("volumes", volumes::add),
+];
+
+pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| table_of(&SUBJECTS));
+
+fn table_of(subjects: &[Subject]) -> Table {
+    let mut table = Table::default();
+    subjects.iter().for_each(|(_, add)| add(&mut table));
+    table
+}
+
+/// All procedures that are served, by subject.
+pub fn supported() -> impl Iterator<Item = (&'static str, Vec<Entry>)> {
+    SUBJECTS.into_iter().map(|subject| (subject.0, table_of(&[subject]).entries().copied().collect()))
+}

@@ -1,0 +1,192 @@
+//! Attaches, detaches and changes disks, media and network cards.
+
+use std::time::Duration;
+
+use dunlin_domain_xml::client::{self, Device};
+use dunlin_libvirt_wire::calls::{
+    DomainAttachDevice, DomainAttachDeviceFlags, DomainBlockResize, DomainDetachDevice,
+    DomainDetachDeviceFlags, DomainUpdateDeviceFlags,
+};
+use dunlin_model::Object;
+use dunlin_model::vm::{Disk, Vm, VmSpec};
+use dunlin_service::calls::writes::Ask;
+use dunlin_service::mint;
+
+use super::settings::{self, CONFIG, Edit, Impact, LIVE};
+use super::volumes;
+use crate::error::{Error, Result, check_flags};
+use crate::paths;
+use crate::session::{SHORT_WAIT, Session};
+use crate::table::Table;
+
+/// A medium is ejected whether or not this is set.
+const FORCE: u32 = 4;
+/// The new size is in bytes, and not in KiB.
+const SIZE_IS_EXACT: u32 = 1;
+/// How long a call waits for the guest to release a device. As in libvirt, it then succeeds, and the device goes later.
+const DETACH_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) fn add(table: &mut Table) {
+    table.call(|session, DomainAttachDevice { domain, xml }| {
+        attach(session, DomainAttachDeviceFlags { domain, xml, flags: LIVE })
+    });
+    table.call(attach);
+    table.call(|session, DomainDetachDevice { domain, xml }| {
+        detach(session, DomainDetachDeviceFlags { domain, xml, flags: LIVE })
+    });
+    table.call(detach);
+    table.call(update);
+    table.call(resize);
+}
+
+async fn read(session: &Session, vm: &Vm, xml: &str) -> Result<Device> {
+    let (mut device, stored) =
+        (client::parse_device(xml, &vm.spec)?, vec![VmSpec::clone(&vm.spec), vm.spec.at_next_start()]);
+    match &mut device {
+        Device::Disk(disk) => paths::resolve_disk(&session.view()?, &vm.metadata.name, disk, &stored)?,
+        Device::Cdrom(drive) => {
+            if let Some(medium) = &mut drive.medium {
+                paths::resolve_file(session, medium, &stored).await?;
+            }
+        }
+        Device::Nic(_) => {}
+    }
+    Ok(device)
+}
+
+/// The position of a device among those of its kind.
+fn position(spec: &VmSpec, device: &Device) -> Result<usize> {
+    let (found, name) = match device {
+        Device::Disk(disk) => {
+            (spec.disks.iter().position(|has| has.name == disk.name), disk.name.to_string())
+        }
+        Device::Cdrom(drive) => {
+            (spec.cdroms.iter().position(|has| has.name == drive.name), drive.name.to_string())
+        }
+        Device::Nic(nic) => {
+            (spec.nics.iter().position(|has| has.mac == nic.mac), "with this MAC address".to_owned())
+        }
+    };
+    found.ok_or_else(|| Error::argument(format_args!("the domain has no device {name}")))
+}
+
+/// Makes a change of devices, unless the running machine is known to be unable to follow it.
+async fn change(session: &Session, vm: &Vm, impact: Impact, edit: Edit<'_>) -> Result<()> {
+    let mut tried = vm.clone();
+    impact.apply(&mut tried.spec, edit)?;
+    // Any other refusal comes again with the write itself.
+    if impact.live
+        && let Ok(Object::Vm(tried)) = session.dry_run(Ask::Update(tried.into())).await.as_deref()
+        && let Some(field) = new_field(&tried.status.needs_restart, vm)
+    {
+        return Err(Error::unsupported(format_args!(
+            "{field} cannot change while the domain runs; use --config"
+        )));
+    }
+    settings::change(session, vm, impact, edit).await
+}
+
+/// The first of these fields that was not pending before.
+fn new_field<'a>(fields: &'a [String], before: &Vm) -> Option<&'a String> {
+    fields.iter().find(|field| !before.status.pending.contains(field))
+}
+
+/// Waits until the running machine has a change, or its host has given up.
+async fn until_followed(session: &Session, before: &Vm, limit: Duration) -> Result<()> {
+    let uid = before.metadata.uid;
+    session
+        .until_vm(uid, limit, &|vm| {
+            new_field(&vm.status.pending, before).is_none() || vm.status.waits_for_restart()
+        })
+        .await?;
+    let vm = session.reread(uid)?;
+    let failed = vm.status.built.as_ref().filter(|_| new_field(&vm.status.pending, before).is_some());
+    failed.map_or(Ok(()), |built| Err(Error::failed(&built.note)))
+}
+
+async fn attach(session: Session, call: DomainAttachDeviceFlags) -> Result<()> {
+    let vm = session.vm(&call.domain)?;
+    let (impact, mut device) = (Impact::of(&vm, call.flags)?, read(&session, &vm, &call.xml).await?);
+    if let Device::Nic(nic) = &mut device {
+        // Chosen here, so that both definitions get the same one.
+        nic.mac.get_or_insert_with(mint::mac);
+    }
+    let add = |spec: &mut VmSpec| {
+        match (&device, position(spec, &device)) {
+            (Device::Cdrom(drive), Ok(at)) => spec.cdroms[at] = drive.clone(),
+            (Device::Disk(disk), Ok(_)) => {
+                return Err(Error::wrong_state(format_args!("target {} already exists", disk.name)));
+            }
+            (Device::Nic(_), Ok(_)) => {
+                return Err(Error::wrong_state("a network device with this MAC address already exists"));
+            }
+            (Device::Cdrom(drive), Err(_)) => spec.cdroms.push(drive.clone()),
+            (Device::Disk(disk), Err(_)) => spec.disks.push(Disk::clone(disk)),
+            (Device::Nic(nic), Err(_)) => spec.nics.push(nic.clone()),
+        }
+        Ok(())
+    };
+    change(&session, &vm, impact, &add).await?;
+    let followed = until_followed(&session, &vm, SHORT_WAIT).await;
+    if followed.is_err() && position(&vm.spec, &device).is_err() {
+        settings::change(&session, &vm, impact, &|spec| remove(spec, &device)).await?;
+    }
+    followed
+}
+
+fn remove(spec: &mut VmSpec, device: &Device) -> Result<()> {
+    let at = position(spec, device)?;
+    match device {
+        Device::Disk(_) => drop(spec.disks.remove(at)),
+        Device::Cdrom(_) => drop(spec.cdroms.remove(at)),
+        Device::Nic(_) => drop(spec.nics.remove(at)),
+    }
+    Ok(())
+}
+
+async fn detach(session: Session, call: DomainDetachDeviceFlags) -> Result<()> {
+    let vm = session.vm(&call.domain)?;
+    let device = client::parse_device(&call.xml, &vm.spec)?;
+    change(&session, &vm, Impact::of(&vm, call.flags)?, &|spec| remove(spec, &device)).await?;
+    tokio::time::timeout(DETACH_WAIT, until_followed(&session, &vm, SHORT_WAIT)).await.unwrap_or(Ok(()))
+}
+
+async fn update(session: Session, call: DomainUpdateDeviceFlags) -> Result<()> {
+    let vm = session.vm(&call.domain)?;
+    let (impact, device) = (Impact::of(&vm, call.flags & !FORCE)?, read(&session, &vm, &call.xml).await?);
+    let replace = |spec: &mut VmSpec| {
+        let at = position(spec, &device)?;
+        match device.clone() {
+            Device::Disk(disk) => spec.disks[at] = *disk,
+            Device::Cdrom(drive) => spec.cdroms[at] = drive,
+            Device::Nic(mut nic) => {
+                client::keep_port(&mut nic, &spec.nics[at]);
+                spec.nics[at] = nic;
+            }
+        }
+        Ok(())
+    };
+    change(&session, &vm, impact, &replace).await?;
+    until_followed(&session, &vm, SHORT_WAIT).await
+}
+
+async fn resize(session: Session, call: DomainBlockResize) -> Result<()> {
+    check_flags(call.flags, SIZE_IS_EXACT)?;
+    let (view, vm) = (session.view()?, session.active_vm(&call.domain)?);
+    let disk = paths::find_disk(&view, &vm.metadata.name, &vm.spec, &call.path)?;
+    let size_mib = call.size.div_ceil(if call.flags == SIZE_IS_EXACT { 1 << 20 } else { 1 << 10 });
+    if let Some(path) = paths::of_disk(&view, &vm.metadata.name, disk).filter(|_| disk.volume().is_some()) {
+        volumes::grow(&session, view.item_at(&path)?, size_mib).await?;
+    } else {
+        let grow = |spec: &mut VmSpec| {
+            spec.disks
+                .iter_mut()
+                .filter(|one| one.name == disk.name)
+                .for_each(|one| *one = one.sized(Some(size_mib)));
+            Ok(())
+        };
+        change(&session, &vm, Impact::of(&vm, if vm.spec.transient { LIVE } else { LIVE | CONFIG })?, &grow)
+            .await?;
+    }
+    until_followed(&session, &vm, SHORT_WAIT).await
+}

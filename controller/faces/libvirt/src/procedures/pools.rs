@@ -1,0 +1,142 @@
+//! Storage pools. They are active for as long as they are defined, except in maintenance.
+
+use std::time::Duration;
+
+use dunlin_domain_xml::VOLUMES;
+use dunlin_domain_xml::storage as xml;
+use dunlin_libvirt_wire::calls::{
+    ConnectListAllPools, ConnectListDefinedPools, ConnectListPools, ConnectNumOfDefinedPools,
+    ConnectNumOfPools, PoolBuild, PoolCreate, PoolDefineXml, PoolDestroy, PoolGetAutostart, PoolGetInfo,
+    PoolGetXml, PoolInfo, PoolIsActive, PoolIsPersistent, PoolLookupByName, PoolLookupByTargetPath,
+    PoolLookupByUuid, PoolLookupByVolume, PoolRefresh, PoolSetAutostart, PoolUndefine,
+};
+use dunlin_libvirt_wire::fault::NO_POOL;
+use dunlin_libvirt_wire::types as wire;
+use dunlin_model::capabilities::HostPool;
+use dunlin_model::pool::{Pool, PoolStatus};
+use dunlin_model::{Kind, Labels, Metadata, PoolId};
+use dunlin_service::calls::writes::Ask;
+use uuid::Uuid;
+
+use super::lists::{count, counted, first, passes, passes_always_on};
+use super::networks::{check_unused, keep_autostart};
+use crate::error::{Error, Result};
+use crate::events::Message;
+use crate::session::Session;
+use crate::table::Table;
+use crate::view::{DEFAULT_POOL, PoolView, View};
+
+/// The pool that virt-install defines for the files that it uploads, and its path. It gets the pool `default` instead.
+const SCRATCH: (&str, &str) = ("boot-scratch", "/var/lib/libvirt/boot");
+/// The flags for the types of pools, of which the first is `dir`.
+const TYPES: (u32, u32) = (6, 14);
+const INACTIVE: u32 = 0;
+const RUNNING: u32 = 2;
+/// How long hosts may take to prepare a new pool, or to mount it.
+const PREPARE_WAIT: Duration = Duration::from_secs(30);
+
+pub(super) fn add(table: &mut Table) {
+    table.read(|view, call: &ConnectListAllPools| {
+        let pools = view
+            .pools()
+            .filter(|pool| passes_always_on(call.flags, pool.is_active) && passes(call.flags, TYPES, || 0));
+        counted(call.need_results, pools.map(|pool| pool.reference()))
+    });
+    table.read(|view, _: &ConnectNumOfPools| count(names(view, true)));
+    table.read(|view, call: &ConnectListPools| first(call.max, names(view, true)));
+    table.read(|view, _: &ConnectNumOfDefinedPools| count(names(view, false)));
+    table.read(|view, call: &ConnectListDefinedPools| first(call.max, names(view, false)));
+    table.read(|view, call: &PoolLookupByName| Ok(view.pool(&call.name)?.reference()));
+    table.read(|view, call: &PoolLookupByVolume| Ok(view.pool(&call.volume.pool)?.reference()));
+    table.read(|view, call: &PoolLookupByUuid| {
+        find(view, "uuid", &Uuid::from_bytes(call.uuid).to_string(), |pool| pool.uid.to_string())
+    });
+    table.read(|view, call: &PoolLookupByTargetPath| {
+        find(view, "target path", call.path.trim_end_matches('/'), path)
+    });
+    table.read(|view, call: &PoolGetInfo| view.pool(&call.pool.name).map(|pool| info(&pool)));
+    table.read(|view, call: &PoolGetXml| {
+        view.pool(&call.pool.name).map(|pool| xml::write_pool(&pool.name, pool.uid, &pool.target, &pool.room))
+    });
+    table.read(|view, call: &PoolIsActive| Ok(view.pool(&call.pool.name)?.is_active.into()));
+    table.read(|view, call: &PoolIsPersistent| view.pool(&call.pool.name).map(|_| 1));
+    table.read(|view, call: &PoolGetAutostart| view.pool(&call.pool.name).map(|_| 1));
+    table
+        .read(|view, call: &PoolSetAutostart| view.pool(&call.pool.name).and(keep_autostart(call.autostart)));
+    table.call(define);
+    table.call(refresh);
+    table.call(|session, call: PoolBuild| until_ready(session, call.pool));
+    table.call(|session, call: PoolCreate| until_ready(session, call.pool));
+    table.call(|session, PoolDestroy { pool }| async move {
+        check_unused(&session, Kind::Pool, uid(&session, &pool)?).await
+    });
+    table.call(|session, PoolUndefine { pool }| async move {
+        session.delete(Kind::Pool, uid(&session, &pool)?).await
+    });
+}
+
+fn names(view: &View<'_>, is_active: bool) -> impl Iterator<Item = String> {
+    view.pools().filter(move |pool| pool.is_active == is_active).map(|pool| pool.name.to_string())
+}
+
+fn path(pool: &PoolView) -> String {
+    format!("{VOLUMES}/{}", pool.target)
+}
+
+fn find(view: &View<'_>, key: &str, value: &str, of_pool: fn(&PoolView) -> String) -> Result<wire::Pool> {
+    let found = view.pools().find(|pool| of_pool(pool) == value).map(|pool| pool.reference());
+    found.ok_or_else(|| Error::new(NO_POOL, format_args!("no storage pool with matching {key} '{value}'")))
+}
+
+fn info(PoolView { room, is_active, .. }: &PoolView) -> PoolInfo {
+    let [capacity, allocation, available] =
+        [Some(room.total_mib), room.used_mib, room.free_mib].map(|mib| mib.unwrap_or(0) << 20);
+    PoolInfo { state: if *is_active { RUNNING } else { INACTIVE }, capacity, allocation, available }
+}
+
+/// The uid of a pool that the cluster has under this name.
+fn uid(session: &Session, pool: &wire::Pool) -> Result<Uuid> {
+    let found = Some(session.view()?.pool(&pool.name)?)
+        .filter(|found| found.name == found.target && !found.has_images());
+    found
+        .map(|found| found.uid.0)
+        .ok_or_else(|| Error::wrong_state(format_args!("pool '{}' is built in", pool.name)))
+}
+
+async fn define(session: Session, call: PoolDefineXml) -> Result<wire::Pool> {
+    let ((name, spec), view) = (xml::parse_pool(&call.xml)?, session.view()?);
+    if (name.as_str(), spec.path.as_str()) == SCRATCH {
+        return Ok(view.pool(DEFAULT_POOL)?.reference());
+    }
+    if let Ok(pool) = view.pool(name.as_str()) {
+        let taken = || Error::failed(format_args!("pool '{name}' already exists with uuid {}", pool.uid));
+        return (spec.path == path(&pool)).then(|| pool.reference()).ok_or_else(taken);
+    }
+    let pool = Pool {
+        metadata: Metadata::new(name.clone(), PoolId(Uuid::nil()), Labels::new()),
+        spec,
+        status: PoolStatus::default(),
+    };
+    Ok(wire::Pool {
+        name: name.to_string(),
+        uuid: session.write(Ask::Create(pool.into())).await?.uid().into_bytes(),
+    })
+}
+
+/// Waits until a host has the pool.
+async fn until_ready(session: Session, pool: wire::Pool) -> Result<()> {
+    let (target, mut problem) = (session.view()?.pool(&pool.name)?.target, String::new());
+    let ready = session.until(PREPARE_WAIT, |inventory| {
+        let Some(pool) = inventory.named::<Pool>(target.as_str()) else { return Some(()) };
+        problem = pool.status.hosts.values().next().map(|seen| seen.problem.clone()).unwrap_or_default();
+        pool.status.hosts.values().any(HostPool::is_ready).then_some(())
+    });
+    ready.await.map_err(|_| Error::failed(format_args!("no host has pool '{target}': {problem}")))
+}
+
+/// Lists are always up to date, but virt-manager reads them only after the event.
+async fn refresh(session: Session, call: PoolRefresh) -> Result<()> {
+    let pool = session.view()?.pool(&call.pool.name)?;
+    session.subscriptions.publish(Message::refresh(&pool)).await;
+    Ok(())
+}

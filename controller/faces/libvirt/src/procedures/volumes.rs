@@ -1,0 +1,261 @@
+//! Volumes, with upload and download.
+
+use std::sync::Arc;
+
+use dunlin_domain_xml::storage::{self as xml, NewVolume};
+use dunlin_libvirt_wire::calls::{
+    PoolListAllVolumes, PoolListVolumes, PoolNumOfVolumes, VolumeCreateXml, VolumeCreateXmlFrom,
+    VolumeDelete, VolumeDownload, VolumeGetInfo, VolumeGetPath, VolumeGetXml, VolumeInfo, VolumeLookupByKey,
+    VolumeLookupByName, VolumeLookupByPath, VolumeResize, VolumeUpload,
+};
+use dunlin_libvirt_wire::fault::VOLUME_EXISTS;
+use dunlin_libvirt_wire::types as wire;
+use dunlin_model::local_pool::is_local;
+use dunlin_model::task::Act;
+use dunlin_model::vm::{DiskFormat, Vm, VmPhase};
+use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
+use dunlin_model::workflow::VolumeCopy;
+use dunlin_model::{Fault, Kind, Labels, Metadata, Name, VmId, VolumeId};
+use dunlin_service::calls::writes::Ask;
+use dunlin_service::calls::{blobs, volume_content};
+use dunlin_service::hosts::UploadData;
+use futures_util::{FutureExt as _, StreamExt as _};
+use uuid::Uuid;
+
+use super::lists::{count, counted, first};
+use crate::error::{Error, Result, check_flags};
+use crate::session::Session;
+use crate::table::Table;
+use crate::transfer::{Transfer, zeros};
+use crate::view::{IMAGE_POOL, Item, View};
+
+/// The type of every volume.
+const FILE: i32 = 0;
+/// A hint that changes nothing for guests.
+const PREALLOCATE_METADATA: u32 = 1;
+/// Holes are accepted, and none are sent.
+const SPARSE: u32 = 1;
+const RESIZE_BY: u32 = 2;
+
+pub(super) fn add(table: &mut Table) {
+    table.read(|view, call: &PoolListAllVolumes| {
+        counted(
+            call.need_results,
+            view.items(&call.pool.name)?.iter().map(|item| item.reference(&call.pool.name)),
+        )
+    });
+    table.read(|view, call: &PoolNumOfVolumes| count(view.items(&call.pool.name)?));
+    table.read(|view, call: &PoolListVolumes| {
+        first(call.max, view.items(&call.pool.name)?.iter().map(|item| item.name().to_string()))
+    });
+    table.read(|view, VolumeLookupByName { pool, name }| {
+        Ok(view.item(&pool.name, name)?.reference(&pool.name))
+    });
+    table.read(|view, VolumeLookupByKey { path }| view.item_at(path).map(|item| item.reference(item.pool())));
+    table
+        .read(|view, VolumeLookupByPath { path }| view.item_at(path).map(|item| item.reference(item.pool())));
+    table.read(|view, call: &VolumeGetPath| Ok(find(view, &call.volume)?.path()));
+    table.read(|view, call: &VolumeGetInfo| {
+        let capacity = find(view, &call.volume)?.size_mib() << 20;
+        Ok(VolumeInfo { kind: FILE, capacity, allocation: capacity })
+    });
+    table.read(|view, call: &VolumeGetXml| {
+        let item = find(view, &call.volume)?;
+        Ok(xml::write_volume(&item.pool().parse()?, item.name(), item.size_mib() << 20, item.format()))
+    });
+    table.call(|session, call: VolumeCreateXml| create(session, call, None));
+    table.call(|session, VolumeCreateXmlFrom { pool, xml, volume, flags }| {
+        create(session, VolumeCreateXml { pool, xml, flags }, Some(volume.key))
+    });
+    table.call(resize);
+    table.call(delete);
+    table.stream(upload);
+    table.stream(download);
+}
+
+fn find<'a>(view: &'a View<'_>, volume: &wire::Volume) -> Result<Item<'a>> {
+    view.item(&volume.pool, &volume.name)
+}
+
+/// Refuses an image. Scripts delete the storage of a domain with it, and an image may be there for many.
+fn writable(item: Item<'_>) -> Result<Volume> {
+    match item {
+        Item::Volume(volume) => Ok(volume.into_owned()),
+        Item::Image(_) => Err(images_are_read_only()),
+    }
+}
+
+fn images_are_read_only() -> Error {
+    Error::unsupported(format_args!("pool '{IMAGE_POOL}' is read-only; see `dunlin image --help`"))
+}
+
+/// Creates a volume: empty, or with the data at the path `from`.
+async fn create(session: Session, call: VolumeCreateXml, from: Option<String>) -> Result<wire::Volume> {
+    check_flags(call.flags, PREALLOCATE_METADATA)?;
+    let (view, new) = (session.view()?, xml::parse_volume(&call.xml)?);
+    let (pool, name) = (view.pool(&call.pool.name)?, new.name.as_str());
+    if pool.has_images() {
+        return Err(images_are_read_only());
+    }
+    if view.item(&call.pool.name, name).is_ok() {
+        return Err(Error::new(VOLUME_EXISTS, format_args!("storage volume '{name}' exists already")));
+    }
+    let original = from.as_ref().or(new.backing.as_ref()).map(|path| view.item_at(path)).transpose()?;
+    let mut spec = spec(&view, pool.target, &new, original.as_ref())?;
+    if let Some(Item::Volume(original)) = &original {
+        let copy = VolumeCopy {
+            name: new.name.clone(),
+            pool: Some(spec.pool),
+            host: spec.host,
+            project: Some(spec.project),
+        };
+        session.run_task(Kind::Volume, original.metadata.uid.0, Act::CopyVolume(copy.into())).await?;
+        grow(&session, session.view()?.item(&call.pool.name, name)?, spec.size_mib).await?;
+    } else {
+        spec.image = original.map(|image| image.name().clone());
+        spec.linked = new.backing.is_some() && spec.format == DiskFormat::Qcow2 && !is_local(&spec.pool);
+        let metadata = Metadata::new(new.name.clone(), VolumeId(Uuid::nil()), Labels::new());
+        session.write(Ask::Create(Volume { metadata, spec, status: VolumeStatus::default() }.into())).await?;
+    }
+    complete_definitions(&session, &view, &new.name).await;
+    Ok(session.view()?.item(&call.pool.name, name)?.reference(&call.pool.name))
+}
+
+fn spec(view: &View<'_>, pool: Name, new: &NewVolume, original: Option<&Item<'_>>) -> Result<VolumeSpec> {
+    let project = view.project()?;
+    let beside = match original {
+        Some(Item::Volume(volume)) => volume.spec.host.as_ref(),
+        _ => None,
+    };
+    let host = is_local(&pool)
+        .then(|| {
+            view.options
+                .host
+                .as_ref()
+                .or(beside)
+                .or_else(|| view.inventory.host_for_volume(&project))
+                .cloned()
+        })
+        .flatten();
+    let (size_mib, format) =
+        (new.size_mib.max(original.map_or(1, Item::size_mib)), new.format.unwrap_or(DiskFormat::Raw));
+    Ok(VolumeSpec {
+        project,
+        description: String::new(),
+        pool,
+        host,
+        size_mib,
+        format,
+        image: None,
+        lun: None,
+        upload: None,
+        linked: false,
+        sector_bytes: None,
+        shareable: false,
+    })
+}
+
+/// Has the next spec take over in the stopped VMs that were defined with this volume before it existed.
+async fn complete_definitions(session: &Session, view: &View<'_>, volume: &Name) {
+    let waits = |vm: &Vm| {
+        vm.status.phase == VmPhase::Stopped
+            && vm.spec.next.iter().flat_map(|next| &next.disks).any(|disk| disk.volume() == Some(volume))
+    };
+    let waiting: Vec<VmId> =
+        view.inventory.all::<Vm>().filter(|vm| waits(vm)).map(|vm| vm.metadata.uid).collect();
+    for vm in waiting {
+        // Any write does it. If this one is refused, the start of the VM says why.
+        let _ = session.update(vm, &|_| Ok(())).await;
+    }
+}
+
+pub(super) async fn grow(session: &Session, item: Item<'_>, size_mib: u64) -> Result<()> {
+    let mut volume = writable(item)?;
+    if std::mem::replace(&mut volume.spec.size_mib, size_mib) != size_mib {
+        session.write(Ask::Update(volume.into())).await?;
+    }
+    Ok(())
+}
+
+async fn resize(session: Session, call: VolumeResize) -> Result<()> {
+    check_flags(call.flags, RESIZE_BY)?;
+    let view = session.view()?;
+    let item = find(&view, &call.volume)?;
+    let size_mib =
+        call.capacity.div_ceil(1 << 20) + if call.flags == RESIZE_BY { item.size_mib() } else { 0 };
+    grow(&session, item, size_mib).await
+}
+
+async fn delete(session: Session, call: VolumeDelete) -> Result<()> {
+    check_flags(call.flags, 0)?;
+    let uid = writable(find(&session.view()?, &call.volume)?)?.metadata.uid;
+    session.delete(Kind::Volume, uid.0).await
+}
+
+async fn upload(session: Session, call: VolumeUpload) -> Result<((), Transfer)> {
+    check_flags(call.flags, SPARSE)?;
+    let volume = writable(find(&session.view()?, &call.volume)?)?;
+    // In libvirt the rest of the volume would stay.
+    let is_partial = volume.status.made
+        && volume.spec.format == DiskFormat::Raw
+        && (1..volume.spec.size_mib).contains(&call.length.div_ceil(1 << 20));
+    if call.offset != 0 || is_partial {
+        return Err(Error::unsupported("an upload replaces the whole volume"));
+    }
+    let (node, caller) = (Arc::clone(session.node()), Arc::clone(session.caller()?));
+    Box::pin(volume_content::check_replace(&node, &caller, &volume)).await?;
+    let (place, size_bytes) =
+        (node.streams.enter(Some(session.client.address))?, Some(call.length).filter(|length| *length > 0));
+    let receive = move |data| {
+        async move {
+            let _place = place;
+            Box::pin(volume_content::replace(&node, &caller, &volume, size_bytes, data)).await
+        }
+        .boxed()
+    };
+    Ok(((), Transfer::Upload(Box::new(receive))))
+}
+
+async fn download(session: Session, call: VolumeDownload) -> Result<((), Transfer)> {
+    check_flags(call.flags, SPARSE)?;
+    let (view, node) = (session.view()?, session.node());
+    let (item, place) = (find(&view, &call.volume)?, node.streams.enter(Some(session.client.address))?);
+    let is_raw = item.format() == DiskFormat::Raw;
+    let is_empty = |Volume { spec, status, .. }: &Volume| {
+        !status.made && status.vms.is_empty() && (&spec.image, &spec.upload, spec.lun) == (&None, &None, None)
+    };
+    let data = match &item {
+        Item::Image(image) => blobs::download(node, &session.call(), &image.spec.sha256, 0).await?.boxed(),
+        Item::Volume(volume) if is_raw && is_empty(volume) => zeros(item.size_mib() << 20),
+        Item::Volume(volume) => {
+            volume_content::read_data(node, &session.call(), volume.metadata.uid, is_raw).await?
+        }
+    };
+    let end = if call.length == 0 { u64::MAX } else { call.offset.saturating_add(call.length) };
+    Ok((
+        (),
+        Transfer::Download(
+            part(data, call.offset..end)
+                .inspect(move |_| {
+                    let _held = &place;
+                })
+                .boxed(),
+        ),
+    ))
+}
+
+/// The bytes of a stream that lie in a range.
+fn part(data: UploadData, range: std::ops::Range<u64>) -> UploadData {
+    let cut = move |offset: &mut u64, chunk: Result<Vec<u8>, Fault>| {
+        let begins = *offset;
+        let chunk = chunk.map(|chunk| {
+            *offset += chunk.len() as u64;
+            let within = |at: u64| {
+                usize::try_from(at.saturating_sub(begins)).map_or(chunk.len(), |at| at.min(chunk.len()))
+            };
+            chunk[within(range.start)..within(range.end)].to_vec()
+        });
+        std::future::ready((begins < range.end).then_some(chunk))
+    };
+    data.scan(0, cut).boxed()
+}

@@ -1,0 +1,205 @@
+//! Storage as clients see it: every pool is the folder `/dunlin/POOL`. Two pools are added: `default`, and `image` with the images.
+
+use std::borrow::Cow;
+
+use dunlin_domain_xml::VOLUMES;
+use dunlin_libvirt_wire::fault::{NO_POOL, NO_VOLUME};
+use dunlin_libvirt_wire::types as wire;
+use dunlin_model::image::{Image, MEDIUM_LABEL};
+use dunlin_model::local_pool::LOCAL_POOL;
+use dunlin_model::pool::Pool;
+use dunlin_model::pool_kind::PoolVerb;
+use dunlin_model::pool_room::PoolRoom;
+use dunlin_model::vm::DiskFormat;
+use dunlin_model::volume::Volume;
+use dunlin_model::{Name, PoolId};
+use uuid::Uuid;
+
+use super::View;
+use crate::error::{Error, Result};
+
+/// The pool that clients use unless they are told otherwise. If the cluster has none of this name, it stands for another one.
+pub(crate) const DEFAULT_POOL: &str = "default";
+/// The pool of the images. Domain XML has the same name for it.
+pub(crate) const IMAGE_POOL: &str = "image";
+
+pub(crate) fn path_of(pool: impl std::fmt::Display, name: &Name) -> String {
+    format!("{VOLUMES}/{pool}/{name}")
+}
+
+/// The pool and the rest of a path. None: it is a path on a host.
+pub(crate) fn split_path(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix(VOLUMES)?.strip_prefix('/')?.split_once('/')
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct PoolView {
+    pub(crate) name: Name,
+    pub(crate) uid: PoolId,
+    /// The pool that has the volumes.
+    pub(crate) target: Name,
+    pub(crate) room: PoolRoom,
+    pub(crate) is_active: bool,
+}
+
+impl PoolView {
+    pub(crate) fn of(Pool { metadata, spec, status }: &Pool) -> Self {
+        Self {
+            name: metadata.name.clone(),
+            uid: metadata.uid,
+            target: metadata.name.clone(),
+            room: status.room,
+            is_active: !spec.maintenance,
+        }
+    }
+
+    pub(crate) fn reference(&self) -> wire::Pool {
+        wire::Pool { name: self.name.to_string(), uuid: self.uid.0.into_bytes() }
+    }
+
+    pub(crate) fn has_images(&self) -> bool {
+        self.target.as_str() == IMAGE_POOL
+    }
+}
+
+/// What a client takes for a volume.
+#[derive(Clone, Debug)]
+pub(crate) enum Item<'a> {
+    Volume(Cow<'a, Volume>),
+    Image(Cow<'a, Image>),
+}
+
+impl Item<'_> {
+    pub(crate) fn name(&self) -> &Name {
+        match self {
+            Self::Volume(volume) => volume.called(),
+            Self::Image(image) => &image.metadata.name,
+        }
+    }
+
+    pub(crate) fn pool(&self) -> &str {
+        match self {
+            Self::Volume(volume) => volume.spec.pool.as_str(),
+            Self::Image(_) => IMAGE_POOL,
+        }
+    }
+
+    pub(crate) fn size_mib(&self) -> u64 {
+        match self {
+            Self::Volume(volume) => volume.spec.size_mib,
+            Self::Image(image) => image.disk_mib(),
+        }
+    }
+
+    pub(crate) fn format(&self) -> DiskFormat {
+        match self {
+            Self::Volume(volume) => volume.spec.format,
+            Self::Image(image) => image.spec.format.into(),
+        }
+    }
+
+    pub(crate) fn path(&self) -> String {
+        path_of(self.pool(), self.name())
+    }
+
+    /// `pool` is the name under which the client has found it.
+    pub(crate) fn reference(&self, pool: &str) -> wire::Volume {
+        wire::Volume { pool: pool.to_owned(), name: self.name().to_string(), key: self.path() }
+    }
+}
+
+impl View<'_> {
+    pub(crate) fn pools(&self) -> impl Iterator<Item = PoolView> {
+        const ADDED: [&str; 2] = [DEFAULT_POOL, IMAGE_POOL];
+        let stored = self
+            .inventory
+            .all::<Pool>()
+            .map(|pool| PoolView::of(&pool))
+            .filter(|pool| !ADDED.contains(&pool.name.as_str()));
+        stored.chain(ADDED.into_iter().filter_map(|name| self.pool(name).ok()))
+    }
+
+    pub(crate) fn pool(&self, name: &str) -> Result<PoolView> {
+        let missing = || Error::new(NO_POOL, format_args!("no storage pool with matching name '{name}'"));
+        let (own, cluster) = (name.parse::<Name>().map_err(|_| missing())?, self.inventory.cluster()?.1);
+        let added = |number: u128| PoolId(Uuid::from_u128(cluster.0.as_u128() ^ number));
+        match (name, self.inventory.named::<Pool>(name)) {
+            (IMAGE_POOL, _) => Ok(PoolView {
+                name: own.clone(),
+                uid: added(1),
+                target: own,
+                room: PoolRoom::default(),
+                is_active: true,
+            }),
+            (_, Some(pool)) => Ok(PoolView::of(&pool)),
+            (DEFAULT_POOL, None) => self
+                .usual_pool()
+                .map(|pool| PoolView { name: own, uid: added(2), ..PoolView::of(&pool) })
+                .ok_or_else(missing),
+            (_, None) => Err(missing()),
+        }
+    }
+
+    /// The pool that the URI names, or the oldest shared one that is not for backups, or else `local`.
+    fn usual_pool(&self) -> Option<Cow<'_, Pool>> {
+        if let Some(name) = &self.options.pool {
+            return self.inventory.named(name.as_str());
+        }
+        let fits = |pool: &Cow<'_, Pool>| {
+            !pool.spec.local && pool.spec.kind().can(PoolVerb::Upload) && pool.spec.plans().next().is_none()
+        };
+        self.inventory
+            .all::<Pool>()
+            .filter(fits)
+            .min_by_key(|pool| pool.metadata.created)
+            .or_else(|| self.inventory.named(LOCAL_POOL))
+    }
+
+    pub(crate) fn items(&self, pool: &str) -> Result<Vec<Item<'_>>> {
+        let pool = self.pool(pool)?;
+        if pool.has_images() {
+            let is_imported = |image: &Image| {
+                image.spec.cloned_from.is_none() && !image.metadata.labels.contains_key(MEDIUM_LABEL)
+            };
+            return Ok(self
+                .inventory
+                .all::<Image>()
+                .filter(|image| is_imported(image) && self.shows(image.spec.project.as_ref()))
+                .map(Item::Image)
+                .collect());
+        }
+        Ok(self
+            .inventory
+            .all::<Volume>()
+            .filter(|volume| volume.spec.pool == pool.target && self.shows(Some(&volume.spec.project)))
+            .map(Item::Volume)
+            .collect())
+    }
+
+    /// The pool that has the volumes of the one with this name.
+    pub(crate) fn target(&self, pool: &str) -> Result<Name> {
+        if pool == DEFAULT_POOL { Ok(self.pool(pool)?.target) } else { Ok(pool.parse()?) }
+    }
+
+    pub(crate) fn item(&self, pool: &str, name: &str) -> Result<Item<'_>> {
+        let found = if pool == IMAGE_POOL {
+            self.inventory
+                .named::<Image>(name)
+                .filter(|image| self.shows(image.spec.project.as_ref()))
+                .map(Item::Image)
+        } else {
+            let volume = self
+                .target(pool)
+                .ok()
+                .zip(name.parse().ok())
+                .and_then(|(pool, name)| self.inventory.volume_of_pool(&pool, &name));
+            volume.filter(|volume| self.shows(Some(&volume.spec.project))).map(Item::Volume)
+        };
+        found.ok_or_else(|| Error::new(NO_VOLUME, format_args!("no storage vol with matching name '{name}'")))
+    }
+
+    pub(crate) fn item_at(&self, path: &str) -> Result<Item<'_>> {
+        let found = split_path(path).and_then(|(pool, name)| self.item(pool, name).ok());
+        found.ok_or_else(|| Error::new(NO_VOLUME, format_args!("no storage vol with matching path '{path}'")))
+    }
+}

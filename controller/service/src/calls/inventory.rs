@@ -1,0 +1,180 @@
+//! What one caller may see of this controller's copy of the state, for clients that make many small reads and wait for results.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use dunlin_model::host::{Host, HostPhase, HostSummary};
+use dunlin_model::project::is_default;
+use dunlin_model::rights::Verb;
+use dunlin_model::snapshot::Snapshot;
+use dunlin_model::vm::Vm;
+use dunlin_model::volume::Volume;
+use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Name, Object, Revision, VmId};
+use dunlin_raft::fleet::View;
+use dunlin_state::Typed;
+use dunlin_state::rights::{Grants, Scope};
+use uuid::Uuid;
+
+use super::leader::{self, Consistency};
+use super::{Call, Node, access, reads};
+use crate::caller::Caller;
+
+/// The objects at one revision. They have no secrets. Of what is computed when an object is read, only pools are sure to have all.
+#[derive(Debug)]
+pub struct Inventory {
+    node: Arc<Node>,
+    view: View,
+    grants: Grants,
+}
+
+impl Inventory {
+    /// The state as this controller has it now. Refuses a caller whose token or certificate is no longer valid.
+    pub fn read(node: &Arc<Node>, caller: &Caller) -> Result<Self, Fault> {
+        node.keys.admit_caller(caller)?;
+        let view = node.replica.read();
+        Ok(Self { node: Arc::clone(node), grants: access::grants(node, caller, &view)?, view })
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.view.revision()
+    }
+
+    pub fn level(&self) -> Level {
+        self.view.level()
+    }
+
+    /// Name and uid of the cluster.
+    pub fn cluster(&self) -> Result<(&Name, ClusterId), Fault> {
+        let cluster = reads::find(&self.view, Kind::Cluster, "")?;
+        Ok((cluster.name(), ClusterId(cluster.uid())))
+    }
+
+    fn shown<'a, T: Typed + Clone>(&self, object: &'a Object) -> Option<Cow<'a, T>> {
+        if !self.grants.sees(&self.view, object) {
+            return None;
+        }
+        // Copying ten thousand VMs would take most of the time of a list.
+        let is_plain = match object {
+            Object::Vm(vm) => !vm.spec.has_secrets() && vm.status.built.is_none(),
+            Object::Volume(_) | Object::Image(_) | Object::Network(_) => true,
+            _ => false,
+        };
+        if is_plain {
+            return T::of(object).map(Cow::Borrowed);
+        }
+        T::of(&reads::show(&self.node, &self.view, &self.grants, object)).cloned().map(Cow::Owned)
+    }
+
+    /// All objects of a kind, in no particular order.
+    pub fn all<T: Typed + Clone>(&self) -> impl Iterator<Item = Cow<'_, T>> {
+        self.view.objects_of(T::KIND).filter_map(|object| self.shown(object))
+    }
+
+    pub fn get<T: Typed + Clone>(&self, uid: Uuid) -> Option<Cow<'_, T>> {
+        self.shown(self.view.object(T::KIND, uid)?)
+    }
+
+    pub fn named<T: Typed + Clone>(&self, name: &str) -> Option<Cow<'_, T>> {
+        self.shown(self.view.object_named(T::KIND, &name.parse().ok()?)?)
+    }
+
+    pub fn vm_with_id(&self, id: u32) -> Option<Cow<'_, Vm>> {
+        self.get(self.view.vm_with_id(id)?.metadata.uid.0)
+    }
+
+    pub fn vm_with_uuid(&self, uuid: Uuid) -> Option<Cow<'_, Vm>> {
+        self.get(self.view.vm_with_uuid(uuid)?.metadata.uid.0)
+    }
+
+    pub fn volume_of_pool(&self, pool: &Name, name: &Name) -> Option<Cow<'_, Volume>> {
+        self.get(self.view.volume_of_pool(pool, name)?.metadata.uid.0)
+    }
+
+    pub fn snapshots_of(&self, vm: VmId) -> impl Iterator<Item = Cow<'_, Snapshot>> {
+        self.view.snapshots_of(vm).filter_map(|snapshot| self.get(snapshot.metadata.uid.0))
+    }
+
+    /// May the caller read any object of this kind?
+    pub fn sees_any(&self, kind: Kind) -> bool {
+        self.grants.sees_any(kind)
+    }
+
+    /// May the caller do this to VMs of a project?
+    pub fn may(&self, verb: Verb, project: &Name) -> bool {
+        self.grants.may(verb, Kind::Vm, Scope::Project(project))
+    }
+
+    /// The projects in which the caller may create VMs. If `default` is among them, it alone.
+    pub fn own_projects(&self) -> Vec<&Name> {
+        let own: Vec<_> = self
+            .view
+            .projects()
+            .map(|project| &project.metadata.name)
+            .filter(|name| self.may(Verb::Create, name))
+            .collect();
+        own.iter().find(|name| is_default(name)).map(|name| vec![*name]).unwrap_or(own)
+    }
+
+    /// Is there such a host? Any caller learns that by asking for a VM on it.
+    pub fn has_host(&self, name: &Name) -> bool {
+        self.view.host_named(name).is_some()
+    }
+
+    /// Name and address of the host that has a VM's process or its disks.
+    pub fn host_of(&self, vm: &Vm) -> Option<(&Name, &str)> {
+        let host = self.view.host(vm.status.place()?)?;
+        Some((&host.metadata.name, &host.status.capabilities.address))
+    }
+
+    fn hosts_up(&self) -> impl Iterator<Item = &Host> {
+        self.view.hosts().filter(|host| host.status.phase == HostPhase::Up)
+    }
+
+    /// What the hosts that are up offer: all of them, or only this one.
+    pub fn host_summary(&self, only: Option<&Name>) -> HostSummary {
+        let mut summary = HostSummary::default();
+        self.hosts_up()
+            .filter(|host| only.is_none_or(|name| *name == host.metadata.name))
+            .for_each(|host| summary.add(&host.status));
+        summary
+    }
+
+    /// A host for a new volume in the pool `local`. If the project's last one has no VM yet, both may be for the same VM, and so get
+    /// the same host. Otherwise it is the host with the most free memory.
+    pub fn host_for_volume(&self, project: &Name) -> Option<&Name> {
+        let own = self
+            .view
+            .volumes()
+            .filter(|volume| volume.spec.project == *project && volume.status.host.is_some());
+        let last =
+            own.max_by_key(|volume| volume.metadata.created).filter(|volume| volume.status.vms.is_empty());
+        let rank = |host: &&Host| {
+            let free_mib = host.status.capabilities.mem_mib.saturating_sub(host.status.reserved.mem_mib);
+            (last.is_some_and(|last| last.status.host == Some(host.metadata.uid)), free_mib)
+        };
+        let open = self.hosts_up().filter(|host| !host.spec.cordoned && host.spec.taints.is_empty());
+        open.max_by_key(rank).map(|host| &host.metadata.name)
+    }
+}
+
+/// Returns when this controller's copy has every write that was confirmed before.
+pub async fn catch_up(node: &Node, call: &Call) -> Result<(), Fault> {
+    leader::view(node, call, Consistency::Linearizable).await.map(drop)
+}
+
+/// Calls `check` now and after every change of the state, until it returns something.
+pub async fn until<T>(
+    node: &Arc<Node>,
+    caller: &Caller,
+    mut check: impl FnMut(&Inventory) -> Option<T>,
+) -> Result<T, Fault> {
+    let mut views = node.replica.watch();
+    loop {
+        views.mark_unchanged();
+        if let Some(found) = check(&Inventory::read(node, caller)?) {
+            return Ok(found);
+        }
+        let changed = node.closing.run_until_cancelled(views.changed()).await.and_then(Result::ok);
+        changed.ok_or_else(|| Fault::new(ErrorCode::Unavailable, "this controller is stopping"))?;
+    }
+}

@@ -1,0 +1,157 @@
+//! Replaces the data of a volume by an uploaded file. A new volume is made from the file, and takes the place of the old one.
+
+use std::io::SeekFrom;
+use std::sync::Arc;
+
+use dunlin_model::image::{HEADER_BYTES, ImageFormat, disk_bytes_of};
+use dunlin_model::vm::DiskFormat;
+use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus, VolumeUpload};
+use dunlin_model::{ErrorCode, Fault, Kind, Metadata, Name, VolumeId};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
+use uuid::Uuid;
+
+use super::{Becomes, UploadQuery, upload};
+use crate::caller::Caller;
+use crate::calls::writes::{self, Ask, Deletion};
+use crate::calls::{CALL_DEADLINE, Call, Node, blobs, inventory};
+use crate::disk_reserve::IMAGE_RESERVE_BYTES;
+use crate::hosts::{UploadData, UploadPart};
+use crate::mint;
+
+/// By how much a file may be larger than its volume, MiB and percent: a qcow2 file has tables beside its data.
+const OVERHEAD: (u64, u64) = (1, 2);
+
+/// Refuses what [`replace`] would refuse only after the data have arrived: a missing right, or a volume that a VM has.
+pub async fn check_replace(node: &Node, caller: &Arc<Caller>, volume: &Volume) -> Result<(), Fault> {
+    if volume.spec.lun.is_some() {
+        return Err(Fault::new(
+            ErrorCode::Unsupported,
+            format!("volume {} is a LUN: write to its target", volume.called()),
+        ));
+    }
+    let explained =
+        |fault: Fault| Fault::new(fault.code, format!("an upload replaces the volume: {}", fault.message));
+    writes::step(node, caller, true, deletion(volume.metadata.uid)).await.map(drop).map_err(explained)
+}
+
+/// Replaces the data. The volume gets the format of the file, and grows if the disk in it is larger. After a failure it is as before.
+pub async fn replace(
+    node: &Arc<Node>,
+    caller: &Arc<Caller>,
+    old: &Volume,
+    size_bytes: Option<u64>,
+    data: UploadData,
+) -> Result<(), Fault> {
+    let (size_bytes, mut data) = match size_bytes {
+        Some(size_bytes) => (size_bytes, data),
+        None => spool(node, old.spec.size_mib, data).await?,
+    };
+    let mut head = Vec::new();
+    while head.len() < HEADER_BYTES
+        && let Some(chunk) = data.try_next().await?
+    {
+        head.extend(chunk);
+    }
+    let spec = spec_for(&old.spec, size_bytes, &head);
+    let data = Box::pin(stream::iter([Ok(head)]).chain(data));
+    let write = |ask| writes::step(node, caller, false, ask);
+    if !old.status.made {
+        // It has no data to lose, and would count for the quota twice.
+        write(deletion(old.metadata.uid)).await?;
+        let made = make(node, caller, creation(old, old.called().clone(), spec), data).await;
+        if made.is_err() {
+            write(creation(old, old.called().clone(), old.spec.clone())).await?;
+        }
+        return made.map(drop);
+    }
+    let staged = Name::with_tail(old.called().as_str(), &format!("upload-{}", mint::suffix()))?;
+    let mut new = make(node, caller, creation(old, staged, spec), data).await?;
+    if let Err(fault) = write(deletion(old.metadata.uid)).await {
+        return write(deletion(new.metadata.uid)).await.and(Err(fault));
+    }
+    new.metadata.name = old.called().clone();
+    write(Ask::Update(new.into())).await.map(drop)
+}
+
+fn spec_for(old: &VolumeSpec, size_bytes: u64, head: &[u8]) -> VolumeSpec {
+    let detected = [ImageFormat::Qcow2, ImageFormat::Vmdk]
+        .into_iter()
+        .find_map(|format| Some((format, disk_bytes_of(head, format)?)));
+    let (format, disk_bytes) = detected.unwrap_or((ImageFormat::Raw, size_bytes));
+    let upload =
+        VolumeUpload { sha256: String::new(), size_bytes, format: format.into(), source: String::new() };
+    let size_mib = old.size_mib.max(disk_bytes.div_ceil(1 << 20));
+    VolumeSpec {
+        size_mib,
+        format: DiskFormat::from(format.in_pool()),
+        upload: Some(upload),
+        image: None,
+        linked: false,
+        ..old.clone()
+    }
+}
+
+fn creation(old: &Volume, name: Name, spec: VolumeSpec) -> Ask {
+    let metadata = Metadata::new(name, VolumeId(Uuid::nil()), old.metadata.labels.clone());
+    Ask::Create(Volume { metadata, spec, status: VolumeStatus::default() }.into())
+}
+
+fn deletion(volume: VolumeId) -> Ask {
+    Ask::Delete(Deletion::of(Kind::Volume, volume.to_string()))
+}
+
+/// Creates a volume and uploads its file. If that fails, the volume is deleted.
+async fn make(
+    node: &Arc<Node>,
+    caller: &Arc<Caller>,
+    creation: Ask,
+    data: UploadData,
+) -> Result<Volume, Fault> {
+    let interrupted =
+        || Fault::new(ErrorCode::Unavailable, "the upload ended before the whole file had arrived");
+    let uid = VolumeId(writes::step(node, caller, false, creation).await?.ok_or_else(interrupted)?.uid());
+    let call = || Call::on_behalf_of(Arc::clone(caller), CALL_DEADLINE);
+    let uploaded = async {
+let mut parts = upload(node, &call(), &UploadQuery { becomes: Becomes::Volume(uid.to_string()), offset: 0 }, data).await?;
+while !matches!(parts.try_next().await?.ok_or_else(interrupted)?, UploadPart::State(state) if state.done) {}
+inventory::catch_up(node, &call()).await?;
+node.replica.read().volume(uid).cloned().ok_or_else(interrupted)
+}.await;
+    if uploaded.is_err() {
+        // A file that the host refuses has deleted its volume already.
+        let _ = writes::step(node, caller, false, deletion(uid)).await;
+    }
+    uploaded
+}
+
+/// Receives a file into one without a name, because a host has to know the length beforehand.
+async fn spool(node: &Node, volume_mib: u64, mut data: UploadData) -> Result<(u64, UploadData), Fault> {
+    let failed = |error| {
+        Fault::new(
+            ErrorCode::NoCapacity,
+            format!(
+                "the controller cannot store the upload: {error}; give its length, and it is passed on directly"
+            ),
+        )
+    };
+    let mut file = tokio::fs::File::from_std(tempfile::tempfile_in(&node.config.data_dir).map_err(failed)?);
+    let (mut size_bytes, most_mib) = (0, volume_mib + OVERHEAD.0 + volume_mib * OVERHEAD.1 / 100);
+    let room_bytes =
+        node.disk_reserve.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(IMAGE_RESERVE_BYTES) / 2);
+    while let Some(chunk) = data.try_next().await? {
+        size_bytes += chunk.len() as u64;
+        if size_bytes > most_mib << 20 {
+            return Err(Fault::new(
+                ErrorCode::TooLarge,
+                format!("the file is larger than the {volume_mib} MiB of the volume: resize that first"),
+            ));
+        }
+        if size_bytes > room_bytes || node.disk_reserve.is_short() {
+            return Err(failed(std::io::ErrorKind::StorageFull.into()));
+        }
+        file.write_all(&chunk).await.map_err(failed)?;
+    }
+    file.flush().await.and(file.seek(SeekFrom::Start(0)).await).map_err(failed)?;
+    Ok((size_bytes, Box::pin(blobs::chunks(file))))
+}

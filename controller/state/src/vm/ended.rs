@@ -1,0 +1,54 @@
+//! What follows when a VM has no process any more: a transient one is deleted, and the next spec takes over.
+
+use dunlin_model::event::EventLevel;
+use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::{ErrorCode, Kind, VmId};
+
+use super::write::{Intent, change, delete};
+use crate::command::{Command, Seen};
+use crate::draft::Draft;
+use crate::{Rejected, image};
+
+/// Completes a write of a VM, or a report about one.
+pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
+    let Some((Kind::Vm, uid)) = draft.about() else { return Ok(()) };
+    let is_due = |vm: &&Vm| (vm.spec.transient || vm.spec.next.is_some()) && vm.status.host.is_none();
+    let Some(vm) = draft.state.vm(VmId(uid)).filter(is_due).cloned() else { return Ok(()) };
+    match command {
+        // A VM that could not start stays, so that its owner can read why.
+        Command::Observe { seen: Seen::Refused { .. }, .. } => Ok(()),
+        Command::Observe { .. }
+            if vm.spec.transient && matches!(vm.status.phase, VmPhase::Stopped | VmPhase::Failed) =>
+        {
+            delete(draft, vm.metadata.uid)
+        }
+        Command::Observe { .. } => {
+            if let Err(refused) = take_over(draft, &vm) {
+                draft.event(EventLevel::Warning, "VmNextSpecRefused", &vm, refused.message);
+            }
+            Ok(())
+        }
+        Command::Write { .. } => match take_over(draft, &vm) {
+            // As in libvirt, a definition may name a volume that is made later. Only a start needs it.
+            Err(refused)
+                if vm.status.phase == VmPhase::Stopped
+                    && matches!(refused.code, ErrorCode::NotFound | ErrorCode::InUse) =>
+            {
+                Ok(())
+            }
+            result => result,
+        },
+        _ => Ok(()),
+    }
+}
+
+/// Replaces the spec by the next one, with the checks of any other change.
+fn take_over(draft: &mut Draft, Vm { metadata, spec, status }: &Vm) -> Result<(), Rejected> {
+    let is_off = matches!(status.phase, VmPhase::Stopped | VmPhase::Pending);
+    if spec.next.is_none() || !is_off || status.saved.is_some() || status.migration.is_some() {
+        return Ok(());
+    }
+    let next = spec.at_next_start();
+    image::project::refuse_new(draft.state, &next, &spec.images())?;
+    change(draft, metadata.uid, metadata.revision, &metadata.labels, &next, Intent::Edit)
+}

@@ -1,0 +1,99 @@
+//! Reads the domains and devices that libvirt's clients send, and completes them with what their XML cannot say.
+
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::{AccelChoice, Cdrom, Disk, Nic, VmSpec};
+
+use super::document::with_root;
+use super::element::{Import, Reading};
+use super::{Parsed, XmlError, domain, write};
+
+/// Reads a domain. Its volumes become paths below [`VOLUMES`](super::VOLUMES).
+pub fn parse(text: &str) -> Result<Parsed, XmlError> {
+    domain::read(text.as_bytes(), Import::new(Reading::Client), None)
+}
+
+/// A device that can be attached by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Device {
+    /// A disk.
+    Disk(Box<Disk>),
+    /// A CD-ROM drive.
+    Cdrom(Cdrom),
+    /// A network card.
+    Nic(Nic),
+}
+
+/// Reads a `<disk>` or an `<interface>` for a VM with this spec.
+pub fn parse_device(text: &str, spec: &VmSpec) -> Result<Device, XmlError> {
+    with_root(text.as_bytes(), |root, _| {
+        let (kind, machine, device) = (
+            write::kind(spec),
+            spec.machine.as_str(),
+            &root.node().document().input_text()[root.node().range()],
+        );
+        let os = format!("<os><type machine='{machine}'>hvm</type><kernel>/kernel</kernel></os>");
+        let domain = format!(
+            "<domain type='{kind}'><name>vm</name><memory unit='G'>1</memory>{os}<devices>{device}</devices></domain>"
+        );
+        let VmSpec { mut disks, mut cdroms, mut nics, .. } = parse(&domain)?.spec;
+        let device = disks
+            .pop()
+            .map(|disk| Device::Disk(Box::new(disk)))
+            .or(cdroms.pop().map(Device::Cdrom))
+            .or(nics.pop().map(Device::Nic));
+        device.ok_or_else(|| {
+            root.value(
+                "",
+                "cannot be changed by itself",
+                "a <disk> or an <interface>; define the whole domain for others",
+            )
+        })
+    })
+}
+
+/// The spec of a new definition, with those settings of the stored one that clients do not see: Dunlin's own, and secrets.
+#[must_use]
+pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
+    if write::kind(&new) == write::kind(stored)
+        && (stored.driver == DriverName::Libvirt || stored.accel != AccelChoice::Any)
+    {
+        (new.driver, new.accel) = (stored.driver, stored.accel);
+    }
+    if let Some((vnc, stored)) = new.vnc.as_mut().zip(stored.vnc.as_ref()) {
+        vnc.password = vnc.password.take().or_else(|| stored.password.clone());
+    }
+    for (index, nic) in new.nics.iter_mut().enumerate() {
+        let same = stored
+            .nics
+            .iter()
+            .enumerate()
+            .find(|(at, had)| if nic.mac.is_some() { had.mac == nic.mac } else { *at == index });
+        same.into_iter().for_each(|(_, had)| keep_port(nic, had));
+    }
+    VmSpec {
+        cloud_init: new.cloud_init.or_else(|| stored.cloud_init.clone()),
+        ignition: new.ignition.or_else(|| stored.ignition.clone()),
+        fw_cfg: stored.fw_cfg.clone().into_iter().chain(new.fw_cfg).collect(),
+        guest_agent: new.guest_agent.map(|agent| stored.guest_agent.unwrap_or(agent)),
+        sim: new.sim.or_else(|| stored.sim.clone()),
+        watchdog: stored.watchdog,
+        ..new
+    }
+    .with_policy_of(stored)
+}
+
+/// Gives a card the MAC address and the security groups that it had, and on the same network its other settings.
+pub fn keep_port(nic: &mut Nic, had: &Nic) {
+    nic.mac = had.mac;
+    if nic.network == had.network {
+        *nic = Nic {
+            model: nic.model,
+            limits: nic.limits,
+            vlan: nic.vlan,
+            trunk: nic.trunk.clone(),
+            ..had.clone()
+        };
+    } else {
+        nic.groups.clone_from(&had.groups);
+    }
+}

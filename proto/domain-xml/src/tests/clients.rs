@@ -1,0 +1,72 @@
+//! Tests of the documents that are exchanged with libvirt's clients.
+
+use dunlin_model::network::{Network, NetworkStatus};
+use dunlin_model::vm::{DiskFormat, VmSpec};
+use dunlin_model::{Labels, Metadata, Name};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use crate::{client, network, notes, storage, write_for_client};
+
+const UID: &str = "5b3f0c1e-7a52-4c0e-9d3b-1f6a8e2c4d70";
+
+fn name() -> Name {
+    "web".parse().unwrap()
+}
+
+fn written(spec: &VmSpec) -> String {
+    write_for_client(&name(), UID.parse().unwrap(), spec, None).unwrap()
+}
+
+fn element() -> impl Strategy<Value = String> {
+    "[a-zü &&[^x]]{0,5}"
+        .prop_recursive(3, 12, 3, |inner| {
+            ("[a-w]{1,4}", "( k='v>')?", prop::collection::vec(inner, 0..3)).prop_map(
+                |(name, attribute, inner)| {
+                    format!("<{name}{attribute}>{}<!--</a>--></{name}>", inner.concat())
+                },
+            )
+        })
+        .prop_map(|inner| format!("<top>{inner}<end/></top>"))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(39), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn notes_come_back_verbatim(title in "[ -~ü\t]{0,20}", description in "[ -~ü\t\r\n]{0,40}", element in element()) {
+        let xml_metadata = [("urn:app".to_owned(), notes::into_namespace(&element, "app", "urn:app").unwrap())].into();
+        let spec = VmSpec { title, description, xml_metadata, ..VmSpec::new(64) };
+        let read = client::redefined(client::parse(&written(&spec)).unwrap().spec, &spec);
+        prop_assert_eq!((&read.title, &read.description), (&spec.title, &spec.description));
+        prop_assert_eq!(notes::out_of_namespace(&read.xml_metadata["urn:app"], "urn:app").unwrap(), element);
+        prop_assert_eq!(written(&read), written(&spec));
+    }
+
+    #[test]
+    fn a_volume_is_read_as_written_and_rounded_up(bytes in 1_u64..1 << 44, is_raw: bool) {
+        let format = if is_raw { DiskFormat::Raw } else { DiskFormat::Qcow2 };
+        let read = storage::parse_volume(&storage::write_volume(&name(), &name(), bytes, format)).unwrap();
+        prop_assert_eq!((read.size_mib, read.format), (bytes.div_ceil(1 << 20), Some(format)));
+    }
+
+    #[test]
+    fn a_network_is_written_again_to_the_byte(second: u8, prefix in 16..28, forward in "(<forward/>)?") {
+        let again = |text: &str| {
+            let (name, spec) = network::parse(text).unwrap();
+            let metadata = Metadata::new(name, UID.parse().unwrap(), Labels::new());
+            network::write(&Network { metadata, spec, status: NetworkStatus::default() }).unwrap()
+        };
+        let first = again(&format!("<network><name>lab</name>{forward}<ip address='10.{second}.0.1' prefix='{prefix}'/></network>"));
+        prop_assert_eq!(first.contains("<forward"), !forward.is_empty());
+        prop_assert_eq!(again(&first), first);
+    }
+}
+
+/// Any text can be stored as metadata through the API.
+#[test]
+fn metadata_cannot_change_the_document_around_them() {
+    let text = "<a xmlns='urn:a'/></metadata><vcpu>9</vcpu><metadata>";
+    let spec = VmSpec { xml_metadata: [("urn:a".to_owned(), text.to_owned())].into(), ..VmSpec::new(64) };
+    assert_eq!(written(&spec), written(&VmSpec::new(64)));
+}
