@@ -18,6 +18,7 @@ mod decide;
 mod failover;
 mod ganeti;
 mod hosts;
+mod libvirt_face;
 mod lists;
 mod load;
 mod migration;
@@ -48,10 +49,11 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 27] = [
+    let all: [(&str, Bench); 28] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
+        ("libvirt-face", libvirt_face::run),
         ("shared-migration", shared_migration::run),
         ("disk-move", disk_move::run),
         ("incremental-backup", incremental_backup::run),

@@ -43,7 +43,8 @@ impl Libvirtd {
         Ok(pair)
     }
 
-    fn start(name: &str) -> anyhow::Result<Self> {
+    /// One host, without a network.
+    pub fn start(name: &str) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("lv").tempdir()?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("libvirt-host");
         let child = Command::new(script)
@@ -110,7 +111,9 @@ impl Libvirtd {
         process::below(self.dir.path()).into_iter().find(daemon).context("no libvirtd")
     }
 
-    fn socket(&self) -> PathBuf {
+    /// The socket of the daemon.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
         self.dir.path().join("run/libvirt-sock")
     }
 

@@ -88,7 +88,7 @@ impl Writer {
     async fn create(&self, name: &str) -> anyhow::Result<()> {
         let object = Some(new_vm(name));
         let request = v1::CreateRequest { idempotency_key: name.to_owned(), object, dry_run: false };
-        self.repeat(name, &Call::Create(Box::new(request))).await
+        Box::pin(self.repeat(name, &Call::Create(Box::new(request)))).await
     }
 
     async fn delete(&self, name: &str) -> anyhow::Result<()> {
@@ -98,7 +98,7 @@ impl Writer {
             idempotency_key: format!("d-{name}"),
             ..Default::default()
         };
-        self.repeat(name, &Call::Delete(request)).await
+        Box::pin(self.repeat(name, &Call::Delete(request))).await
     }
 
     /// Tries the controllers one after the other with the same key until one succeeds.

@@ -1,0 +1,84 @@
+//! Runs the tests in `tests/python/libvirt_clients`, which use the cluster with Debian's unmodified clients of libvirt.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use dunlin_tests::fleet::{binary, guest_dir};
+use dunlin_tests::libvirtd::Libvirtd;
+use dunlin_tests::{Fleet, FleetOptions, pool};
+
+fn cluster(controllers: u8) -> anyhow::Result<Fleet> {
+    let fleet = Fleet::start(FleetOptions { controllers, ..FleetOptions::default() })?;
+    pool::share(&fleet, "share", 3)?;
+    Ok(fleet)
+}
+
+/// The tests get an empty `/run`, so that `qemu:///system` is never a daemon of this machine.
+fn run(fleet: &Fleet, files: &[&str], variables: &[(&str, String)]) -> anyhow::Result<()> {
+    let pytest = r#"mount -t tmpfs run /run && exec /usr/bin/python3 -B -m pytest -q -p no:cacheprovider --tb=short "$@""#;
+    let status = Command::new("unshare")
+        .args(["--mount", "sh", "-c", pytest, "sh"])
+        .args(
+            files
+                .iter()
+                .map(|file| format!("{}/python/libvirt_clients/{file}.py", env!("CARGO_MANIFEST_DIR"))),
+        )
+        .current_dir(fleet.scratch())
+        .env_clear()
+        .env("PATH", format!("{}:/usr/bin:/usr/sbin", binary()?.parent().context("no folder")?.display()))
+        .env("HOME", fleet.scratch())
+        .env("LC_ALL", "C.UTF-8")
+        .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
+        .env("GUEST", guest_dir()?)
+        .envs(variables.iter().cloned())
+        .stdin(Stdio::null())
+        .status()?;
+    ensure!(status.success(), "{files:?}: {status}");
+    Ok(())
+}
+
+#[test]
+fn real_qemu_the_article_from_end_to_end() -> anyhow::Result<()> {
+    run(&Fleet::start(FleetOptions::default())?, &["article"], &[])
+}
+
+#[test]
+fn real_qemu_virsh_prints_the_same_as_with_libvirtd() -> anyhow::Result<()> {
+    let libvirtd = Libvirtd::start("peer")?;
+    run(&cluster(1)?, &["comparison"], &[("LIBVIRTD", libvirtd.uri())])
+}
+
+#[test]
+fn real_qemu_a_member_installs_and_clones() -> anyhow::Result<()> {
+    run(&cluster(1)?, &["installing"], &[])
+}
+
+#[test]
+fn real_qemu_python_and_ansible_manage_vms() -> anyhow::Result<()> {
+    let fleet = cluster(1)?;
+    fleet.import_guest()?;
+    run(&fleet, &["automation"], &[])
+}
+
+#[test]
+fn clients_connect_in_every_way_and_bad_ones_disturb_nobody() -> anyhow::Result<()> {
+    run(
+        &Fleet::start(FleetOptions { controllers: 3, hosts: 0, drivers: "test" })?,
+        &["transports", "faults"],
+        &[],
+    )
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn real_qemu_desktop_programs_show_a_display_and_a_client_in_go_works() -> anyhow::Result<()> {
+        run(&cluster(3)?, &["desktop"], &[])
+    }
+
+    #[test]
+    fn public_domains_are_defined_or_refused_by_field() -> anyhow::Result<()> {
+        run(&cluster(1)?, &["documents"], &[])
+    }
+}
