@@ -54,7 +54,11 @@ test.beforeEach(({ page }) => logIn(page, "admin"));
 
 test("hardware", async ({ page }) => {
   await visit(page, "/vms/web/hardware");
-  await open(page, "Edit", { Memory: "0,25 gb", Labels: "app = web; tier=front" });
+  await open(page, "Edit", {
+    Memory: "0,25 gb",
+    Labels: "app = web; tier=front",
+    Description: "Not <b>today\nor ever",
+  });
   await expect(page.getByText("take effect when you reboot")).toBeVisible();
   await open(page, "Add disk", { Size: "16M", "Storage pool": "nas" });
   await act(page, "Actions for vdb", "Grow", { "New size": "32 MiB" });
@@ -64,6 +68,7 @@ test("hardware", async ({ page }) => {
     metadata: { labels: { app: "web", tier: "front" } },
     spec: {
       mem_mib: 256,
+      description: "Not <b>today\nor ever",
       disks: [{}, { source: { empty_mib: 32 } }],
       nics: [{ model: "e1000e" }],
       cdroms: [{ medium: { image: "setup.iso" } }],

@@ -35,6 +35,12 @@ export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): 
       {!!needs_restart?.length && (
         <Notice tone="info">These changes take effect when you reboot the VM: {needs_restart.join(", ")}.</Notice>
       )}
+      {vm.spec.next && (
+        <Notice tone="info">
+          Another definition takes effect at the next start. See <code>next</code> on the YAML tab.
+        </Notice>
+      )}
+      {vm.spec.transient && <Notice tone="warning">This VM is transient: it is deleted when its guest stops.</Notice>}
       {current && <MigrationNotice migration={current} />}
       <TaskNotices about={vm} />
     </>

@@ -19,6 +19,8 @@ const SCREENSHOT_INTERVAL_MS = 10_000;
 export function Summary({ vm }: { vm: Vm }): ReactNode {
   const [can, { metadata, spec, status }] = [useCan(), vm];
   const facts = {
+    Title: spec.title,
+    Description: spec.description && <span className="verbatim">{spec.description}</span>,
     Host:
       status.host_name && (can("read", "Host") ? <ObjectLink kind="Host" name={status.host_name} /> : status.host_name),
     Addresses:
@@ -35,6 +37,7 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
     Size: `${count(spec.cpus ?? 1, "vCPU")}, ${mib(spec.mem_mib)} of memory`,
     Disks: spec.disks?.map((disk) => describeDisk(vm, disk)).join(", "),
     Project: projectOf(vm),
+    "ID in libvirt": status.id,
     Labels: metadata.labels && <Labels labels={metadata.labels} />,
     [`${status.phase} since`]: <Time at={status.since} />,
     "From its restore": status.restore_notes?.join("; "),

@@ -3,7 +3,7 @@ import { hasCode } from "../../api/client";
 import { get, labelsPatch, patch, startTask } from "../../api/objects";
 import type { Schema, Vm, VmSpec } from "../../api/types";
 import { exactMib, labelsText } from "../../format";
-import { Checkbox, FormDialog, Input, Row, Select, type Option } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, Row, Select, TextArea, type Option } from "../../ui/Form";
 import { InputError, type Values } from "../../ui/values";
 import { PoolSelect, useNames } from "../choices";
 import { NetworkSelect, nicsOf, PortFields, portOf } from "../create/network";
@@ -45,6 +45,9 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
       boot: values.optional("boot"),
       vnc: device("vnc"),
       guest_agent: device("guest_agent"),
+      title: values.raw("title"),
+      description: values.raw("description").replaceAll("\r\n", "\n"),
+      autostart: values.flag("autostart"),
     };
     await patch("Vm", metadata.name, {
       metadata: { labels: labelsPatch(metadata.labels, values.labels("labels")) },
@@ -74,6 +77,14 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
         label="Labels"
         placeholder="app=web, tier=front"
         defaultValue={labelsText(metadata.labels)}
+      />
+      <Input name="title" label="Title" defaultValue={spec.title} />
+      <TextArea name="description" label="Description" defaultValue={spec.description} />
+      <Checkbox
+        name="autostart"
+        label="Autostart"
+        hint="Starts again when its host is back after a failure."
+        defaultChecked={spec.autostart}
       />
       <Checkbox name="vnc" label="Display" defaultChecked={!!spec.vnc} />
       <Checkbox
