@@ -1,19 +1,12 @@
 """Programs on libvirt's Python: an event loop, a console that follows migrations, and Ansible."""
 
-import queue
 import re
-import threading
 from pathlib import Path
 
 import libvirt
-from harness import CMDLINE, HERE, LIMIT_S, domain, eventually, run, show
+from harness import CMDLINE, HERE, LIMIT_S, domain, eventually, run, show, subscribe
 
 KERNEL = f"<kernel>/dunlin/image/kernel</kernel><initrd>/dunlin/image/initrd</initrd><cmdline>{CMDLINE}</cmdline>"
-
-
-def run_event_loop():
-    while libvirt.virEventRunDefaultImpl() == 0:
-        pass
 
 
 def host_of(name):
@@ -34,12 +27,7 @@ def ping(console, word):
 
 
 def test_events_and_a_console_follow_a_vm_across_hosts(virsh):
-    libvirt.virEventRegisterDefaultImpl()
-    threading.Thread(target=run_event_loop, daemon=True).start()
-    conn, events = libvirt.open(virsh.uri), queue.Queue()
-    conn.setKeepAlive(1, LIMIT_S)
-    lifecycle = libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE
-    conn.domainEventRegisterAny(None, lifecycle, lambda _, dom, *event: events.put((dom.name(), *event[:2])), None)
+    conn, events = subscribe(virsh.uri)
 
     def expect(name):
         event, detail = (getattr(libvirt, f"VIR_DOMAIN_EVENT_{part}") for part in [name.split("_")[0], name])

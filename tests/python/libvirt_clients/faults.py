@@ -1,6 +1,5 @@
 """Clients that break the protocol, and leaders that change."""
 
-import contextlib
 import os
 import re
 import signal
@@ -12,7 +11,7 @@ from urllib.parse import urlsplit
 
 import libvirt
 import pytest
-from harness import LIMIT_S, controller_pid, domain, leader, run
+from harness import LIMIT_S, controller_pid, domain, leader, run, subscribe
 
 OPEN, GET_TYPE, GET_CAPABILITIES, LOOKUP_BY_NAME, AUTH_LIST = 1, 3, 7, 23, 66
 # Far less than the responses that a client leaves unread here.
@@ -90,12 +89,12 @@ def test_clients_that_stop_sending_or_reading_hold_nobody_up(virsh, is_admin):
 
 def test_a_change_of_the_leader_closes_no_connection():
     first = leader()
-    uri = f"qemu+unix:///system?socket={Path.cwd()}/f/controller-{first}/data/libvirt-sock"
-    with contextlib.closing(libvirt.open(uri)) as conn:
-        dom = conn.defineXML(Path(domain("steady")).read_text())
-        run(f"dunlin controller transfer {first % 3 + 1}")
-        dom.setAutostart(1)
-        assert dom.autostart() == 1 and leader() != first
-        os.kill(controller_pid(leader()), signal.SIGKILL)
-        dom.setAutostart(0)
-        assert dom.autostart() == 0
+    conn, events = subscribe(f"qemu:///system?socket={Path.cwd()}/f/controller-{first}/data/libvirt-sock")
+    dom = conn.defineXML(Path(domain("steady")).read_text())
+    run(f"dunlin controller transfer {first % 3 + 1}")
+    dom.setAutostart(1)
+    assert dom.autostart() == 1 and leader() != first
+    os.kill(controller_pid(leader()), signal.SIGKILL)
+    dom.undefine()
+    for event in [libvirt.VIR_DOMAIN_EVENT_DEFINED, libvirt.VIR_DOMAIN_EVENT_UNDEFINED]:
+        assert events.get(timeout=LIMIT_S) == ("steady", event, 0)

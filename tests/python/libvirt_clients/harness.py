@@ -3,10 +3,14 @@
 import contextlib
 import json
 import os
+import queue
 import shlex
 import subprocess
+import threading
 import time
 from pathlib import Path
+
+import libvirt
 
 HERE = Path(__file__).parent
 ROOT, GUEST = HERE.parents[2], Path(os.environ["GUEST"])
@@ -91,6 +95,22 @@ def domain(name, devices="", boot=""):
         f"<devices><serial type='pty'/>{devices}</devices></domain>"
     )
     return f"{name}.xml"
+
+
+def subscribe(uri):
+    """Starts the event loop. Returns a connection, and a queue of its lifecycle events."""
+
+    def run_event_loop():
+        while libvirt.virEventRunDefaultImpl() == 0:
+            pass
+
+    libvirt.virEventRegisterDefaultImpl()
+    threading.Thread(target=run_event_loop, daemon=True).start()
+    conn, events = libvirt.open(uri), queue.Queue()
+    conn.setKeepAlive(1, LIMIT_S)
+    lifecycle = libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE
+    conn.domainEventRegisterAny(None, lifecycle, lambda _, dom, *event: events.put((dom.name(), *event[:2])), None)
+    return conn, events
 
 
 class Virsh:

@@ -8,7 +8,7 @@ use dunlin_libvirt_wire::calls::{
     DomainDetachDeviceFlags, DomainUpdateDeviceFlags,
 };
 use dunlin_model::Object;
-use dunlin_model::vm::{Disk, Vm, VmSpec};
+use dunlin_model::vm::{Disk, Vm, VmPhase, VmSpec};
 use dunlin_service::calls::writes::Ask;
 use dunlin_service::mint;
 
@@ -91,8 +91,11 @@ fn new_field<'a>(fields: &'a [String], before: &Vm) -> Option<&'a String> {
     fields.iter().find(|field| !before.status.pending.contains(field))
 }
 
-/// Waits until the running machine has a change, or its host has given up.
+/// Waits until the running machine has a change, or its host has given up. A paused guest gets its devices when it is resumed.
 async fn until_followed(session: &Session, before: &Vm, limit: Duration) -> Result<()> {
+    if before.status.phase == VmPhase::Paused {
+        return Ok(());
+    }
     let uid = before.metadata.uid;
     session
         .until_vm(uid, limit, &|vm| {
