@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::ensure;
-use dunlin_libvirt_wire::calls::ConnectOpen;
-use dunlin_libvirt_wire::frame::{HEAD_BYTES, PROGRAM_REMOTE, VERSION};
-use dunlin_libvirt_wire::{Call as _, Frame, Head, Kind, Status, xdr};
+use dunlin_drivers::libvirt::wire::calls::ConnectOpen;
+use dunlin_drivers::libvirt::wire::frame::{HEAD_BYTES, PROGRAM_REMOTE, VERSION};
+use dunlin_drivers::libvirt::wire::{Call as _, Frame, Head, Kind, Status, xdr};
 use dunlin_tests::fleet::BOOT_LIMIT;
 use dunlin_tests::libvirtd::Libvirtd;
 use dunlin_tests::{Fleet, FleetOptions, Ring};
