@@ -1,8 +1,8 @@
 //! Tests notes, the next spec and transient VMs with the command line.
 
 use anyhow::ensure;
-use dunlin_tests::fleet::BOOT_LIMIT;
-use dunlin_tests::{Fleet, FleetOptions, eventually};
+
+use dunlin_tests::{Fleet, FleetOptions};
 
 #[test]
 fn a_vm_has_notes_and_a_next_spec_and_can_be_transient() -> anyhow::Result<()> {
@@ -28,8 +28,8 @@ fn a_vm_has_notes_and_a_next_spec_and_can_be_transient() -> anyhow::Result<()> {
     fleet.line("vm set web --no-next --transient")?;
     fleet.line("vm start web --wait")?;
     fleet.line("vm destroy web --wait")?;
-    eventually("the VM is deleted", BOOT_LIMIT, || {
-        let list = fleet.line("vm list").map_err(|e| e.to_string())?;
-        if list.contains("web") { Err(list) } else { Ok(()) }
-    })
+    fleet.line("vm create web --driver test --mem-mib 64 --transient --start --wait")?;
+    fleet.line("vm shutdown web --wait")?;
+    ensure!(!fleet.line("vm list")?.contains("web"));
+    Ok(())
 }

@@ -58,6 +58,9 @@ async fn follow(
 /// Waits for a phase of a VM. While its host is down, the phase is only the last known one and does not count.
 pub fn vm_phase(wanted: &[VmPhase]) -> impl Fn(&Change) -> Verdict {
     move |change| match &change.object {
+        Object::Vm(vm) if change.deleted && vm.spec.transient && wanted.contains(&VmPhase::Stopped) => {
+            Verdict::Reached
+        }
         _ if change.deleted => Verdict::Missed("was deleted".to_owned()),
         Object::Vm(vm) if vm.status.reason == HOST_DOWN => Verdict::Going(percent(vm.status.phase), why(vm)),
         Object::Vm(vm) if wanted.contains(&vm.status.phase) => Verdict::Reached,

@@ -110,6 +110,16 @@ fn outlived(task: &Task, vm: Option<&Vm>, ordered: dunlin_model::Incarnation) ->
         (Act::Shutdown { .. }, Some(VmPhase::Stopped)) => {
             progress(task, TaskPhase::Succeeded, 100, "the guest powered off")
         }
+        (Act::Shutdown { .. }, Some(VmPhase::Deleting))
+            if vm.is_some_and(|vm| vm.spec.transient && vm.status.host.is_none()) =>
+        {
+            progress(
+                task,
+                TaskPhase::Succeeded,
+                100,
+                "the guest powered off, and the transient VM is deleted",
+            )
+        }
         (Act::Save, Some(VmPhase::Saved)) => progress(task, TaskPhase::Succeeded, 100, "saved"),
         (_, Some(phase)) => {
             progress(task, TaskPhase::Failed, 0, format!("the VM became {phase} before the task ended"))
