@@ -169,6 +169,9 @@ pub fn has_own_format(file: &LocalFile) -> bool {
 fn instead_of(what: &str) -> &'static str {
     match what {
         disk_file::PROXMOX_BACKUP => "a disk; restore the backup with `qmrestore`, and import the VM's disk",
+        disk_file::PROXMOX_SETTINGS => {
+            "a disk; `pvesm path` finds those that the settings name; --format raw takes any file as it is"
+        }
         disk_file::VMWARE_SETTINGS | disk_file::XML => {
             "a disk; that of an appliance or a VM is in a file beside it; --format raw takes any file as it is"
         }

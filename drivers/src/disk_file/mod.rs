@@ -32,6 +32,7 @@ const SECTOR_BYTES: u64 = 512;
 /// Files that people often have of a VM, but that are no disks.
 pub const PROXMOX_BACKUP: &str = "a backup of Proxmox VE";
 pub const VMWARE_SETTINGS: &str = "the settings of a VMware VM";
+pub const PROXMOX_SETTINGS: &str = "the settings of a Proxmox VE VM";
 pub const XML: &str = "an XML document";
 /// Describes what a disk needs that only contains the changes since a snapshot.
 pub const PARENT: &str = "another disk since a snapshot";
@@ -89,14 +90,24 @@ const MARKS: [(usize, &[u8], Kind); 27] = [
 ];
 
 /// The beginnings of text files that a server may have sent instead of a disk, or that are often stored beside one, in lower case.
-const TEXTS: [(&[u8], &str); 7] = [
+const TEXTS: [(&[u8], &str); 5] = [
     (b"<!doctype html", "an HTML page"),
     (b"<html", "an HTML page"),
     (b"<", XML),
     (b"{\"", "a JSON document"),
     (b"{\n", "a JSON document"),
+];
+
+/// The beginnings of lines in the settings of a VM. Comments and other keys may come before them.
+const SETTINGS: [(&[u8], &str); 8] = [
     (b".encoding = ", VMWARE_SETTINGS),
     (b"config.version = ", VMWARE_SETTINGS),
+    (b"virtualhw.version = ", VMWARE_SETTINGS),
+    (b"boot: order=", PROXMOX_SETTINGS),
+    (b"bootdisk: ", PROXMOX_SETTINGS),
+    (b"cores: ", PROXMOX_SETTINGS),
+    (b"ostype: ", PROXMOX_SETTINGS),
+    (b"smbios1: ", PROXMOX_SETTINGS),
 ];
 
 impl Kind {
@@ -127,7 +138,11 @@ impl Kind {
             return *kind;
         }
         let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start().to_ascii_lowercase();
-        let found = TEXTS.iter().find(|(begins, _)| text.starts_with(begins) && !text.contains(&0));
+        let has_line = |begins| text.split(|byte| *byte == b'\n').any(|line| line.starts_with(begins));
+        let found = TEXTS.iter().find(|(begins, _)| text.starts_with(begins));
+        let found = found
+            .or_else(|| SETTINGS.iter().find(|(begins, _)| has_line(begins)))
+            .filter(|_| !text.contains(&0));
         found.map_or(Self::Disk(ImageFormat::Raw), |(_, what)| Self::NoDisk(what))
     }
 }

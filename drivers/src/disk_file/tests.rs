@@ -89,6 +89,8 @@ fn formats_are_known_by_their_bytes() {
     check(b"404: Not Found", Kind::NoDisk("an error message"));
     check(b"VMA\0\0\0\0\x01", Kind::NoDisk(PROXMOX_BACKUP));
     check(b".encoding = \"UTF-8\"\nconfig.version = \"8\"\n", Kind::NoDisk(VMWARE_SETTINGS));
+    check(b"#!/usr/bin/vmware\r\nvirtualHW.version = \"19\"\r\n", Kind::NoDisk(VMWARE_SETTINGS));
+    check(b"#the shop\nagent: 1\ncores: 2\n", Kind::NoDisk(PROXMOX_SETTINGS));
     for raw in [&b"disk"[..], &[7; 4096], b"", b"070701 an initrd", &[&b"<"[..], &[0; 600]].concat()] {
         check(raw, Kind::Disk(ImageFormat::Raw));
     }
