@@ -188,7 +188,10 @@ pub(crate) enum Noun {
     #[command(subcommand)]
     Context(ContextVerb),
     /// Print shell completions
-    Completions { shell: clap_complete::Shell },
+    Completions {
+        /// The shell that they are for
+        shell: clap_complete::Shell,
+    },
     /// Print the table of public error codes
     Errors,
 }
@@ -233,7 +236,7 @@ impl Noun {
             Self::Diff(args) => boxed::diff(session, args),
             Self::Delete(args) => boxed::delete(session, args),
             Self::Explain(args) => boxed::explain(session, args),
-            Self::Event(EventVerb::List(args)) => boxed::list(session, Kind::Event, args),
+            Self::Event(verb) => boxed::event(session, verb),
             Self::Controller(ControllerArgs { verb: Some(verb), .. }) => boxed::controller(session, verb),
             Self::Backup(args) => boxed::backup(session, args, offline::check),
             // `main` runs the daemons and the local cluster, because they need another runtime.

@@ -8,6 +8,7 @@
 mod command;
 mod daemon;
 mod dispatch;
+mod help;
 mod local;
 mod offline;
 
@@ -20,7 +21,8 @@ use dunlin_commands::failure::Failure;
 use dunlin_commands::{output, trace, verbs};
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli =
+        Cli::try_parse().unwrap_or_else(|error| help::message(std::env::args_os()).unwrap_or(error).exit());
     // Chosen explicitly, because with two linked providers the first TLS handshake would panic.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let format = cli.output;

@@ -24,6 +24,7 @@ mod firmware_copy;
 mod full_disk;
 mod guest;
 mod ha;
+mod habits;
 mod host_shutdown;
 mod hostless;
 mod input;

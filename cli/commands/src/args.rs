@@ -80,6 +80,9 @@ pub struct ListArgs {
     /// Read the local copy of the controller that answers, which may be out of date
     #[arg(long)]
     pub stale: bool,
+    /// In a list by time, the time of the oldest object to show.
+    #[arg(skip)]
+    pub since: dunlin_model::Timestamp,
 }
 
 impl ListArgs {

@@ -178,6 +178,10 @@ fn read_exactly<T: DeserializeOwned>(document: &Value) -> Result<T, Invalid> {
             (path, "") => path.to_owned(),
             (path, field) => format!("{path}.{field}"),
         };
+        if field.contains("nics[") && field.ends_with("].network") {
+            // People write the name of the network here, as they do on the command line.
+            return Invalid::new(field, refusal.problem, "user, {network: NAME} or {tap: NAME}");
+        }
         Invalid { field, ..refusal }
     })
 }

@@ -20,7 +20,10 @@ pub enum AuditVerb {
     #[command(visible_alias = "ls")]
     List(AuditListArgs),
     /// Export the audit logs of all controllers to a file, as JSON lines
-    Export { file: PathBuf },
+    Export {
+        /// The file to write
+        file: PathBuf,
+    },
     /// Check the audit log for entries that were changed or are missing
     Verify,
 }
@@ -104,7 +107,7 @@ async fn list(session: &Session, args: AuditListArgs) -> Result<(), Failure> {
 }
 
 /// Parses a time, or a duration before now.
-fn since(text: &str) -> Result<u64, Invalid> {
+pub(super) fn since(text: &str) -> Result<u64, Invalid> {
     let wrong = || {
         Invalid::new(
             "--since",

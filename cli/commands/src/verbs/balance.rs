@@ -27,6 +27,7 @@ pub enum BalanceVerb {
     },
     /// Approve recommendations; without names, plan now and start every move
     Apply {
+        /// Names of the recommendations
         names: Vec<String>,
         /// Balancing level, 1 to 5: the higher, the smaller the gain that is worth a move [default: the cluster's setting]
         #[arg(long, conflicts_with = "names", allow_negative_numbers = true, value_parser = whole::<u32>("1 to 5"))]
@@ -37,6 +38,7 @@ pub enum BalanceVerb {
     },
     /// Dismiss recommendations: the same moves are not recommended again for an hour
     Dismiss {
+        /// Names of the recommendations
         #[arg(required = true)]
         names: Vec<String>,
     },

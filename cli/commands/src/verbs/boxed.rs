@@ -6,6 +6,7 @@ use std::path::Path;
 use dunlin_model::Kind;
 use futures_util::future::LocalBoxFuture;
 
+use super::Session;
 use super::access::{self, LoginArgs};
 use super::apply::{self, ApplyArgs, DeleteArgs, DocumentArgs};
 use super::audit::{self, AuditVerb};
@@ -28,15 +29,13 @@ use super::network::{self, NetworkVerb};
 use super::notifier::{self, NotifierVerb};
 use super::pool::{self, PoolVerb};
 use super::portal::{self, PortalArgs};
-use super::record::{self, RecordVerb};
+use super::record::{self, EventVerb, RecordVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use super::security_group::{self, SecurityGroupVerb};
 use super::snapshot::{self, SnapshotVerb};
 use super::template::{self, TemplateVerb};
 use super::vm::{self, VmVerb};
 use super::volume::{self, VolumeVerb};
-use super::{Session, listing};
-use crate::args::ListArgs;
 use crate::failure::Failure;
 
 /// A command that is running.
@@ -71,7 +70,7 @@ boxed! { session:
     host(verb: HostVerb) => host::run(session, verb);
     image(verb: ImageVerb) => image::run(session, verb);
     libvirt(verb: LibvirtVerb) => libvirt::run(session, verb);
-    list(kind: Kind, args: ListArgs) => listing::run(session, kind, &args);
+    event(verb: EventVerb) => record::events(session, verb);
     login(args: LoginArgs) => access::login(session, args);
     logout() => access::logout(session);
     network(verb: NetworkVerb) => network::run(session, verb);

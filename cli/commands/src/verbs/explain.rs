@@ -14,6 +14,7 @@ use crate::output::advice;
 pub struct ExplainArgs {
     /// Kind of the object
     kind: ExplainKind,
+    /// Name of the object
     name: String,
 }
 

@@ -30,7 +30,8 @@ pub(super) async fn run_in_order(
     let Listed { revision, objects: items, more } = match time_of {
         None => session.fleet.select(ask.clone()).await?,
         Some(time_of) => {
-            let all = session.fleet.select(v1::ListRequest { limit: 0, ..ask.clone() }).await?;
+            let mut all = session.fleet.select(v1::ListRequest { limit: 0, ..ask.clone() }).await?;
+            all.objects.retain(|object| time_of(object) >= args.since);
             newest(all, args.limit, time_of)
         }
     };

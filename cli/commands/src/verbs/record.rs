@@ -34,7 +34,29 @@ pub enum RecordVerb {
 pub enum EventVerb {
     /// List events, oldest first
     #[command(visible_alias = "ls")]
-    List(ListArgs),
+    List {
+        /// Only events of this VM
+        #[arg(long)]
+        vm: Option<dunlin_model::Name>,
+        /// Only events since this time, as in 2026-11-23T10:00:00Z, or since this long ago, as in 2h or 30m
+        #[arg(long, conflicts_with = "sort")]
+        since: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+}
+
+pub async fn events(
+    session: &Session,
+    EventVerb::List { vm, since, mut list }: EventVerb,
+) -> Result<(), Failure> {
+    if let Some(vm) = vm {
+        let more = if list.field_selector.is_empty() { "" } else { "," };
+        list.field_selector = format!("spec.about.kind=Vm,spec.about.name={vm}{more}{}", list.field_selector);
+    }
+    let Some(since) = since else { return listing::run(session, Kind::Event, &list).await };
+    list.since = dunlin_model::Timestamp(super::audit::since(&since)?);
+    listing::run_in_order(session, Kind::Event, &list, Some(dunlin_model::Object::created)).await
 }
 
 pub async fn run(session: &Session, kind: Kind, verb: RecordVerb) -> Result<(), Failure> {

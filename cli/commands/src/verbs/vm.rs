@@ -43,6 +43,7 @@ pub enum VmVerb {
         unmanaged: bool,
     },
     /// Show one VM
+    #[command(visible_alias = "status")]
     Show {
         name: String,
         /// Keep watching and print the VM again at every change
@@ -52,6 +53,7 @@ pub enum VmVerb {
     /// Start VMs, or restore them if they were saved
     Start(VmChoice),
     /// Shut down VMs through their guest agents, or their power buttons if no agent answers
+    #[command(visible_alias = "stop")]
     Shutdown {
         #[command(flatten)]
         vms: VmChoice,
@@ -63,9 +65,10 @@ pub enum VmVerb {
     #[command(visible_alias = "power-off")]
     Destroy(VmEndChoice),
     /// Shut down a VM and start it again, with the changes that wait for a restart
+    #[command(visible_alias = "restart")]
     Reboot {
         #[command(flatten)]
-        act: VmActArgs,
+        vms: VmChoice,
         /// Give up after this many seconds, 1 to 86400
         #[arg(long, default_value_t = 60, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
         timeout_s: u64,
@@ -73,11 +76,11 @@ pub enum VmVerb {
     /// Reset a VM immediately, without a clean shutdown
     Reset(VmActArgs),
     /// Pause a VM: stop its vCPUs and keep its memory
-    Pause(VmActArgs),
+    Pause(VmChoice),
     /// Resume a paused VM
-    Resume(VmActArgs),
+    Resume(VmChoice),
     /// Save the memory of a VM to a file on its host and stop the VM
-    Save(VmActArgs),
+    Save(VmChoice),
     /// Start a saved VM from its saved memory, or restore a VM from a backup
     Restore(RestoreArgs),
     /// Back up the disks and the configuration of VMs while they run; for the state of the cluster see `dunlin backup`
@@ -92,6 +95,12 @@ pub enum VmVerb {
     },
     /// Change a VM, while it runs where possible; what is not given stays as it is
     Set(Box<VmSetArgs>),
+    /// Eject the media of all CD-ROM drives of a VM; for one drive see `vm set --eject`
+    Eject {
+        name: String,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// List the disks of a VM, also those that were removed from it or replaced by a restore, and are kept
     Disks {
         /// Name of the VM
@@ -113,6 +122,7 @@ pub enum VmVerb {
     /// Stop managing an adopted VM; it keeps running
     Release(VmActArgs),
     /// Stop VMs and delete them with their disks; their volumes stay
+    #[command(visible_alias = "rm")]
     Delete(VmEndChoice),
     /// Connect to the serial console of a VM; exit with Ctrl-]
     Console { name: String },
@@ -157,6 +167,18 @@ fn is_on(vm: &Vm) -> bool {
     stays(vm) && !AT_REST.contains(&vm.status.phase)
 }
 
+fn runs(vm: &Vm) -> bool {
+    vm.status.phase == VmPhase::Running
+}
+
+fn is_paused(vm: &Vm) -> bool {
+    vm.status.phase == VmPhase::Paused
+}
+
+fn has_memory(vm: &Vm) -> bool {
+    runs(vm) || is_paused(vm)
+}
+
 /// Would the VM lose anything if its power was cut? A saved one would lose its memory.
 fn can_be_cut_off(vm: &Vm) -> bool {
     stays(vm) && vm.status.phase != VmPhase::Stopped
@@ -190,17 +212,22 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             let vms = vms.find(session, "force off", can_be_cut_off).await?;
             power(session, &vms, Power::Stopped, STOPPED, "powered off").await
         }
-        VmVerb::Pause(args) => power(session, &args, Power::Paused, PAUSED, "paused").await,
-        VmVerb::Resume(args) => power(session, &args, Power::Running, RUNNING, "resumed").await,
+        VmVerb::Pause(vms) => {
+            power(session, &vms.find(session, runs).await?, Power::Paused, PAUSED, "paused").await
+        }
+        VmVerb::Resume(vms) => {
+            power(session, &vms.find(session, is_paused).await?, Power::Running, RUNNING, "resumed").await
+        }
         VmVerb::Shutdown { vms, timeout_s } => {
             act(session, &vms.find(session, is_on).await?, &Act::Shutdown { timeout_s }, STOPPED).await
         }
-        VmVerb::Reboot { act: args, timeout_s } => {
-            act(session, &args, &Act::Reboot { timeout_s }, RUNNING).await
+        VmVerb::Reboot { vms, timeout_s } => {
+            act(session, &vms.find(session, runs).await?, &Act::Reboot { timeout_s }, RUNNING).await
         }
         VmVerb::Reset(args) => act(session, &args, &Act::Reset, RUNNING).await,
-        VmVerb::Save(args) => act(session, &args, &Act::Save, SAVED).await,
+        VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
         VmVerb::Set(args) => vm_set::run(session, &args).await,
+        VmVerb::Eject { name, wait } => vm_set::eject(session, &name, wait).await,
         VmVerb::Disks { name } => super::vm_disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {
             host::start_task(session, Kind::Vm, name, Act::DiscardDisk { disk }, wait).await
@@ -218,13 +245,15 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Stats(args) => load::stats(session, Kind::Vm, &args).await,
         VmVerb::Guest(verb) => guest::run(session, verb).await,
         VmVerb::Screenshot(args) => guest::screenshot(session, &args.name, &args.file).await,
-        VmVerb::Xml { name } => {
-            let vm = fetch(session, &name).await?;
-            let text = dunlin_domain_xml::write(&vm)
-                .map_err(|e| Invalid::new(name, e.to_string(), "a VM that domain XML can describe"))?;
-            output::line(&text)
-        }
+        VmVerb::Xml { name } => print_xml(session, name).await,
     }
+}
+
+async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {
+    let vm = fetch(session, &name).await?;
+    let text = dunlin_domain_xml::write(&vm)
+        .map_err(|e| Invalid::new(name, e.to_string(), "a VM that domain XML can describe"))?;
+    output::line(&text)
 }
 
 /// Fetches one VM by name.
@@ -363,7 +392,13 @@ async fn act(
         host::follow_task(session, task, act.as_str(), wait).await?;
         if wait.wait {
             // The task ends when the host reports it. The phase of the VM changes a little later.
-            let vm = session.fleet.get(Kind::Vm, &name).await?;
+            let vm = match session.fleet.get(Kind::Vm, &name).await {
+                // A transient VM is deleted when it has shut down.
+                Err(fault) if fault.code == dunlin_model::ErrorCode::NotFound && wanted == STOPPED => {
+                    return Ok(());
+                }
+                found => found?,
+            };
             wait::until(&session.fleet, wait, vm, wait::vm_phase(wanted)).await?;
         }
         Ok(())

@@ -15,8 +15,8 @@ use crate::args::{key_value, once, whole};
 
 #[derive(Debug, Default, Args)]
 pub struct VmFlags {
-    /// Memory, MiB [default of a new VM: 512]
-    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("16 to 4194304"))]
+    /// Memory, in MiB or as in 2G [default of a new VM: 512]
+    #[arg(long, visible_alias = "memory", allow_negative_numbers = true, value_parser = memory_mib)]
     mem_mib: Option<u64>,
     /// Number of vCPUs [default of a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
@@ -134,6 +134,10 @@ pub struct VmFlags {
     /// Test driver: CPU demand, percent of one vCPU
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 and up"))]
     sim_cpu_percent: Option<u32>,
+}
+
+fn memory_mib(text: &str) -> Result<u64, String> {
+    super::size::mib(text).map_or_else(|| whole("16 to 4194304")(text), Ok)
 }
 
 impl VmFlags {

@@ -24,10 +24,10 @@ pub struct VmSetArgs {
     /// Remove a disk; its data is kept until the VM is deleted, and is back if a disk of that name is added again
     #[arg(long = "remove-disk", value_name = "NAME")]
     remove_disks: Vec<Name>,
-    /// Grow a disk to this size, as in vda=40G (a number alone is in MiB), whether or not the VM runs; the guest has to grow its file
-    /// system itself
+    /// Grow a disk to this size, as in vda=40G, or by it, as in vda=+10G (a number alone is in MiB), whether or not the VM runs; the guest
+    /// has to grow its file system itself
     #[arg(long = "disk-size", value_name = "NAME=SIZE", value_parser = disk_size)]
-    disk_sizes: Vec<(Name, u64)>,
+    disk_sizes: Vec<(Name, Growth)>,
     /// Set the limits of a disk, replacing all it had: iops=, mib-s=, and each with read- or write-; a name alone removes them
     #[arg(long = "disk-limit", value_name = "NAME,KEY=RATE", value_parser = disk_limits)]
     disk_limits: Vec<(Name, DiskLimits)>,
@@ -64,6 +64,12 @@ pub struct VmSetArgs {
     wait: WaitArgs,
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Growth {
+    ToMib(u64),
+    ByMib(u64),
+}
+
 /// The labels, disks and NICs to add. A disk without a name gets the next free one.
 struct Added {
     labels: Labels,
@@ -72,6 +78,8 @@ struct Added {
     detects: bool,
     drives: Vec<Cdrom>,
     nics: Vec<Nic>,
+    /// Found before the write, so that a repeated write does not grow a disk twice.
+    disk_sizes_mib: Vec<(Name, u64)>,
 }
 
 impl Added {
@@ -83,6 +91,7 @@ impl Added {
             labels: once("--label", &args.flags.labels)?,
             disks: args.add_disks.clone(),
             detects: false,
+            disk_sizes_mib: Vec::new(),
             drives: args.cds.iter().map(|text| cdrom(text, 0)).collect::<Result<_, _>>()?,
             nics: args.add_nics.iter().map(|text| nic(text)).collect::<Result<_, _>>()?,
         })
@@ -92,6 +101,15 @@ impl Added {
 pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     let mut added = Added::read(args)?;
     added.detects = !args.add_disks.is_empty() && detects_formats(session).await;
+    let mut before = super::vm::fetch(session, &args.name).await?;
+    if args.next {
+        swap_in_next(&mut before);
+    }
+    refuse_absent(&before, args)?;
+    change_nics(&mut before.spec.nics.clone(), args, &added)?;
+    for (name, growth) in &args.disk_sizes {
+        added.disk_sizes_mib.push((name.clone(), grown_mib(session, &before, name, *growth).await?));
+    }
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
             let running = args.next.then(|| swap_in_next(vm));
@@ -103,14 +121,37 @@ pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
             }
         }
     };
-    let mut before = super::vm::fetch(session, &args.name).await?;
-    if args.next {
-        swap_in_next(&mut before);
-    }
-    refuse_absent(&before, args)?;
-    change_nics(&mut before.spec.nics.clone(), args, &added)?;
     let vm = session.fleet.update(Kind::Vm, &args.name, edit).await?;
     follow(session, vm, args.wait, "changed").await
+}
+
+async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> Result<u64, Failure> {
+    let by_mib = match growth {
+        Growth::ToMib(mib) => return Ok(mib),
+        Growth::ByMib(mib) => mib,
+    };
+    let disk = vm.spec.disks.iter().find(|disk| disk.name == *name);
+    let mut size_mib = disk.and_then(Disk::asked_mib).max(vm.status.disk_sizes_mib.get(name).copied());
+    if let (None, Some(image)) = (size_mib, disk.and_then(|disk| disk.source.image()))
+        && let Object::Image(image) = session.fleet.get(Kind::Image, image.as_str()).await?
+    {
+        size_mib = Some(image.disk_mib());
+    }
+    let unknown =
+        || Invalid::new("--disk-size", format!("the size of {name} is not known"), "its new size, without +");
+    Ok(size_mib.ok_or_else(unknown)?.saturating_add(by_mib))
+}
+
+pub(super) async fn eject(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
+    if super::vm::fetch(session, name).await?.spec.cdroms.is_empty() {
+        return Err(Invalid::new(name, "has no CD-ROM drive", "a VM that has one").into());
+    }
+    let edit = |object: &mut Object| {
+        if let Object::Vm(vm) = object {
+            vm.spec.cdroms.iter_mut().for_each(|drive| drive.medium = None);
+        }
+    };
+    follow(session, session.fleet.update(Kind::Vm, name, edit).await?, wait, "changed").await
 }
 
 /// Gives the VM the spec of its next start, and returns the one that it had.
@@ -195,7 +236,7 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
     keep_display(display, spec.vnc.as_mut());
     args.flags.keep_boot(&boot, &mut spec.boot);
     spec.disks.retain(|disk| !args.remove_disks.contains(&disk.name));
-    for (name, mib) in &args.disk_sizes {
+    for (name, mib) in &added.disk_sizes_mib {
         spec.disks
             .iter_mut()
             .filter(|disk| disk.name == *name)
@@ -246,11 +287,15 @@ fn keep_display(had: Option<Vnc>, has: Option<&mut Vnc>) {
     has.password = has.password.take().or(had.password);
 }
 
-/// Reads `NAME=SIZE`.
-fn disk_size(text: &str) -> Result<(Name, u64), String> {
+/// Reads `NAME=SIZE` or `NAME=+SIZE`.
+fn disk_size(text: &str) -> Result<(Name, Growth), String> {
     let (name, mib) = text.split_once('=').ok_or("expected NAME=SIZE, as in vda=40G")?;
-    let mib = size::mib(mib).ok_or_else(|| format!("{mib:?} is not a size in MiB, nor one with G or T"))?;
-    Ok((name.parse().map_err(|e: Invalid| e.to_string())?, mib))
+    let growth = match mib.strip_prefix('+') {
+        Some(by) => size::mib(by).map(Growth::ByMib),
+        None => size::mib(mib).map(Growth::ToMib),
+    };
+    let growth = growth.ok_or_else(|| format!("{mib:?} is not a size in MiB, nor one with G or T"))?;
+    Ok((name.parse().map_err(|e: Invalid| e.to_string())?, growth))
 }
 
 /// Reads `DEVICE,KEY=RATE,...`. A device alone loses its limits.

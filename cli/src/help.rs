@@ -1,0 +1,145 @@
+//! What the command line prints when it runs no command: its help in groups, examples, and suggestions.
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{Command, CommandFactory as _};
+
+use crate::command::Cli;
+
+const GROUPS: [(&str, &str); 7] = [
+    ("Guests", "vm snapshot template image migration"),
+    ("Storage and networks", "pool volume network security-group"),
+    ("Hosts and cluster", "host cluster ha balance driver backup restore simulate"),
+    ("Monitoring", "portal doctor top event task explain notifier"),
+    ("Users and rights", "login logout whoami user role binding project api-token audit"),
+    ("Automation", "get apply diff delete libvirt completions errors"),
+    ("Installation", "up down controller agent lease-daemon token admin ca context"),
+];
+
+/// Each is shown in the help of the command that its first two words name.
+const EXAMPLES: [&str; 14] = [
+    "vm create web --memory 2G --cpus 2 --disk image=debian --nic network=default --start",
+    "vm create web-2 --template web --start",
+    "vm set web --memory 4G --disk-size vda=+10G",
+    "vm list -l tier=front --sort -memory",
+    "vm shutdown web --wait",
+    "vm reboot -l tier=front",
+    "vm migrate web --to host-2 --wait",
+    "vm clone web web-2",
+    "snapshot create web before-upgrade --wait",
+    "image import debian debian-12-genericcloud-amd64.qcow2",
+    "volume create data --pool share --size 100G",
+    "network create blue --subnet 10.90.0.0/24",
+    "host drain host-2 --wait",
+    "event list --vm web --since 2h",
+];
+
+/// Verbs that lose data or stop guests. A mistyped word is no reason to offer one.
+const DESTRUCTIVE: &str = "delete rm delete-backup destroy power-off stop reset discard-disk remove revert revoke fence off confirm-off down";
+
+/// The help or the refusal for these arguments. It is made only after they have failed to parse, so that commands do not pay for it.
+pub(crate) fn message(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> Option<clap::Error> {
+    let mut error = command().try_get_matches_from(arguments).err()?;
+    if let Some(ContextValue::Strings(mut verbs)) = error.remove(ContextKind::SuggestedSubcommand) {
+        verbs.retain(|verb| !DESTRUCTIVE.split(' ').any(|destructive| destructive == verb));
+        if !verbs.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(verbs));
+        }
+    }
+    Some(error)
+}
+
+fn command() -> Command {
+    let program = Cli::command();
+    // Programs read the commands from `Commands:` to the next empty line, so the groups have none between them.
+    let groups = GROUPS.map(|(title, nouns)| format!(" {title}\n{}", list(&program, nouns))).concat();
+    program
+        .help_template(format!(
+            "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:\n{groups}\n{{all-args}}"
+        ))
+        .override_usage("dunlin [OPTIONS] <COMMAND>")
+        .mut_subcommands(|noun| {
+            let name = noun.get_name().to_owned();
+            noun.hide(true).mut_subcommands(|verb| described(verb, &name))
+        })
+}
+
+/// These commands, as clap lists them.
+fn list(program: &Command, nouns: &str) -> String {
+    let nouns = nouns.split(' ').filter_map(|name| program.find_subcommand(name));
+    let nouns = nouns.enumerate().map(|(place, noun)| noun.clone().display_order(place));
+    Command::new("group")
+        .subcommands(nouns)
+        .disable_help_subcommand(true)
+        .help_template("{subcommands}")
+        .render_help()
+        .to_string()
+}
+
+/// Adds the examples of a verb, and describes the argument that names its object.
+fn described(verb: Command, noun: &str) -> Command {
+    let (head, object) = (
+        format!("{noun} {} ", verb.get_name()),
+        noun.replace("vm", "VM").replace("api", "API").replace('-', " "),
+    );
+    let examples: String = EXAMPLES
+        .iter()
+        .filter(|line| line.starts_with(&head))
+        .flat_map(|line| ["\n  dunlin ", line])
+        .collect();
+    let verb = verb.mut_subcommands(|inner| described(inner, noun)).mut_args(|argument| {
+        match (argument.get_id().as_str(), argument.get_help()) {
+            ("name", None) => argument.help(format!("Name of the {object}")),
+            ("names", None) => argument.help(format!("Names of the {object}s")),
+            _ => argument,
+        }
+    });
+    if examples.is_empty() { verb } else { verb.after_help(format!("Examples:{examples}")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(line: &str) -> Option<String> {
+        message(format!("dunlin {line}").split(' ').map(Into::into)).map(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let help = output("--help").unwrap();
+        for noun in Cli::command().get_subcommands().map(Command::get_name) {
+            assert_eq!(help.matches(&format!("\n  {noun} ")).count(), 1, "{noun}: {help}");
+        }
+    }
+
+    #[test]
+    fn every_argument_is_described() {
+        fn undescribed(command: &Command) -> Vec<String> {
+            let own = command
+                .get_arguments()
+                .filter(|argument| argument.get_help().is_none())
+                .map(|argument| argument.get_id().to_string());
+            own.chain(command.get_subcommands().flat_map(undescribed))
+                .map(|rest| format!("{} {rest}", command.get_name()))
+                .collect()
+        }
+        assert_eq!(undescribed(&command()), [""; 0]);
+    }
+
+    #[test]
+    fn examples_parse_and_are_shown() {
+        for example in EXAMPLES {
+            assert_eq!(output(example), None);
+            assert!(output(&format!("{example} --help")).unwrap().contains(example), "{example}");
+        }
+    }
+
+    #[test]
+    fn no_destructive_verb_is_suggested() {
+        let refusal = output("vm restrat web").unwrap();
+        assert!(
+            refusal.contains("'restart'") && !refusal.contains("'destroy'") && !refusal.contains("'reset'"),
+            "{refusal}"
+        );
+    }
+}
