@@ -2,6 +2,7 @@
 
 import os
 import re
+import select
 import shlex
 import shutil
 import signal
@@ -32,10 +33,9 @@ NAME = "ReactOS-on-QEMU"
 def system():
     """Restarts a follower with --libvirt-system. This process has a /run/libvirt of its own."""
     pid = controller_pid(leader() % 3 + 1)
-    cmdline = Path(f"/proc/{pid}/cmdline")
-    words = cmdline.read_text().split("\0")[:-1]
+    words, process = Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1], os.pidfd_open(pid)
     os.kill(pid, signal.SIGTERM)
-    eventually(lambda: not attempt(f"cat {cmdline}").stdout)
+    eventually(lambda: select.select([process], [], [], 0)[0])
     with background(shlex.join([*words, "--libvirt-system"])):
         eventually(lambda: attempt("virsh --connect qemu:///system list").returncode == 0)
         yield Virsh("qemu:///system")

@@ -12,7 +12,7 @@ LINES = [line for line in (HERE / "commands.txt").read_text().splitlines() if li
 MASKS = {
     "": r"^$",
     "Errors": r"^error: (?!Failed to).*",
-    "Sizes": r"^(Allocation|Available):.*",
+    "Sizes": r"^(Allocation|Available|Physical):.*|^Capacity:.*[GT]iB",
     "Networks and pools": r"^(Active|Bridge):.*",
     "Statistics": r"^Security (model|DOI):.*",
     "States": r"\(\w+\)|reason=\d+",
