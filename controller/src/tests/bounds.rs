@@ -34,3 +34,28 @@ async fn costly_requests_are_refused_at_once() {
     let (code, message) = code(cluster.client(1).create_many(many).await);
     assert!(code == ErrorCode::TooLarge && message.contains("too many fields"), "{message}");
 }
+
+/// The chain is as long as the decoders of protobuf and JSON allow.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chain_of_next_specs_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let mut object = crate::testing::vm("deep", dunlin_model::vm::Power::Stopped);
+    let Some(v1::object::Choice::Vm(v1::Vm { spec: Some(spec), .. })) = &mut object.choice else {
+        unreachable!()
+    };
+    *spec = (0..90).fold(spec.clone(), |next, _| v1::VmSpec { next: Some(Box::new(next)), ..spec.clone() });
+    let request = v1::CreateRequest {
+        object: Some(object),
+        idempotency_key: crate::testing::key(),
+        ..Default::default()
+    };
+    let refusal = cluster.client(1).create(request).await.unwrap_err();
+    assert!(refusal.message().contains("only one spec can wait"), "{refusal}");
+
+    let spec = (0..120).fold(Value::Null, |next, _| json!({"mem_mib": 64, "next": next}));
+    let (http, body) = (Http::new(&cluster, 1), json!({"metadata": {"name": "deep"}, "spec": spec}));
+    for (method, path) in [(Method::POST, "/v1/vms"), (Method::PUT, "/v1/vms/deep")] {
+        let reply = format!("{:?}", http.send(method, path, &[], Some(body.clone())).await);
+        assert!(reply.contains("only one spec can wait"), "{reply}");
+    }
+}

@@ -168,16 +168,6 @@ impl<M: Wire<W>, W> Wire<Option<W>> for Option<M> {
     }
 }
 
-impl<M: Wire<W>, W> Wire<Box<W>> for Box<M> {
-    fn to_wire(self) -> Box<W> {
-        Box::new(M::to_wire(*self))
-    }
-
-    fn from_wire(wire: Box<W>) -> Result<Self, Invalid> {
-        M::from_wire(*wire).map(Self::new)
-    }
-}
-
 impl<M: Wire<W> + Clone, W> Wire<W> for Shared<M> {
     fn to_wire(self) -> W {
         self.into_inner().to_wire()

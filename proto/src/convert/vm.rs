@@ -73,6 +73,20 @@ oneofs!([default] Boot in boot { Disk "disk", Cdrom "cdrom", Kernel "kernel" { k
 
 oneofs!(FileRef in file_ref { Image "image" (name), Path "path" (path) });
 
+/// The next spec. One inside it is refused unread: to convert a long chain of them would overflow the stack.
+impl Wire<Box<v1::VmSpec>> for Box<VmSpec> {
+    fn to_wire(self) -> Box<v1::VmSpec> {
+        Box::new((*self).to_wire())
+    }
+
+    fn from_wire(wire: Box<v1::VmSpec>) -> Result<Self, Invalid> {
+        if wire.next.is_some() {
+            return Err(Invalid::new("next", "only one spec can wait", "none"));
+        }
+        VmSpec::from_wire(*wire).map(Self::new)
+    }
+}
+
 choices!([default] RestartPolicy { Never, OnCrash });
 choices!([default] RebootAction { Restart, Destroy });
 

@@ -1,5 +1,7 @@
 //! The spec for the next start, which waits beside that of the running VM.
 
+use serde::de::{Deserialize as _, Deserializer, Error as _};
+
 use super::{Disk, VmSpec};
 use crate::Invalid;
 
@@ -72,6 +74,15 @@ impl VmSpec {
         }
         next.validate().map_err(in_next)
     }
+}
+
+/// Reads a next spec, unless it has one of its own: to read a long chain of them would overflow the stack.
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<VmSpec>>, D::Error> {
+    let next = serde_json::Value::deserialize(from)?;
+    if !next["next"].is_null() {
+        return Err(D::Error::custom("only one spec can wait"));
+    }
+    serde_json::from_value(next).map_err(D::Error::custom)
 }
 
 /// The same refusal for a field of the next spec.

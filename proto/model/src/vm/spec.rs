@@ -148,7 +148,7 @@ pub struct VmSpec {
     pub autostart: bool,
     /// The spec that replaces this one once the VM has no process. Its project, power, placement, `ha`, `uuid`, `transient` and
     /// `autostart` are ignored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::next::deserialize")]
     pub next: Option<Box<VmSpec>>,
 }
 
