@@ -73,7 +73,12 @@ impl Probe {
         // A call that is refused sends no message.
         let is_success =
             response.status().is_success() && (self.media_type != grpc::MEDIA_TYPE || !body.is_empty());
-        Answer { is_success, text: format!("{head} {body}").replace(target, TARGET) }
+        let mut text = format!("{head} {body}").replace(target, TARGET);
+        if text.replace("%20", " ").contains("too many wrong passwords") {
+            // The seconds until the next try count down between two requests.
+            text.retain(|character| !character.is_ascii_digit());
+        }
+        Answer { is_success, text }
     }
 
     /// What is wrong with the answers that a client gets.

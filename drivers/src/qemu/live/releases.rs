@@ -52,7 +52,11 @@ async fn a_guest_that_writes_too_fast_is_dealt_with() {
     {
         let b = with(&fleet, host, newer);
         let mut launch = fleet.incoming(&fleet.disk(host), false);
-        let limits = MigrationLimits { bandwidth_mib_s: 40, when_stuck, ..MigrationLimits::default() };
+        let mut limits = MigrationLimits { bandwidth_mib_s: 40, when_stuck, ..MigrationLimits::default() };
+        if when_stuck == WhenStuck::Throttle {
+            // Time for 24 of the 32 MiB. On a fast CPU the guest dirties 21 in a pass even when it is slowed down by 99 %.
+            limits.downtime_ms = 600;
+        }
         launch.mode = LaunchMode::Incoming { listen: "127.0.0.1".into(), terms: limits.clone().into() };
         let endpoint = b.start(launch).await.expect("incoming").endpoint.expect("endpoint");
         a.migrate_out(fleet.vm, endpoint, limits.into()).await.expect("begin");
