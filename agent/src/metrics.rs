@@ -1,4 +1,4 @@
-//! The metrics of this agent. docs/observing.md has them in a table.
+//! The metrics of this agent. docs/monitoring.md has them in a table.
 
 dunlin_metrics::table! {
     pub(crate) static;
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn the_page_has_every_metric() {
         let expected = dunlin_metrics::page(ALL);
-        let page = include_str!("../../docs/observing.md");
-        assert!(page.contains(&expected), "docs/observing.md should have:\n{expected}");
+        let page = include_str!("../../docs/monitoring.md");
+        assert!(page.contains(&expected), "docs/monitoring.md should have:\n{expected}");
     }
 }

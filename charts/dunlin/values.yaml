@@ -12,7 +12,7 @@ imagePullSecrets: []
 cluster: dunlin
 
 controllers:
-  # 1, 3 or 5. It cannot be changed later either: see "add a controller" in docs/upgrade-and-backup.md.
+  # 1, 3 or 5. It cannot be changed later either: see "add a controller" in docs/controllers.md.
   count: 3
   # Secret with the identities of several controllers, as `dunlin ca init` makes them.
   bundleSecret: dunlin-bundle

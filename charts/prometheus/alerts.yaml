@@ -1,5 +1,5 @@
 # What an operator is told of a Dunlin cluster: rules for Prometheus, tried out in tests/package/alerts.yaml.
-# One scrape job is one cluster, whose controllers are its targets; docs/observing.md has its settings. Limits
+# One scrape job is one cluster, whose controllers are its targets; docs/monitoring.md has its settings. Limits
 # are those of `dunlin doctor`.
 groups:
   - name: dunlin

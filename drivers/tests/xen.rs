@@ -20,8 +20,8 @@ use tokio::sync::Mutex;
 
 /// The folder of that host with the guest's kernel and initial file system.
 const GUEST: &str = "/guest";
-/// That host's copy of docs/drivers.md, into which the results are written.
-const PAGE: &str = "/drivers.md";
+/// That host's copy of docs/conformance.md, into which the results are written.
+const PAGE: &str = "/conformance.md";
 /// In this host, which is emulated itself, a guest boots in ten seconds.
 const PATIENCE: Duration = Duration::from_secs(120);
 

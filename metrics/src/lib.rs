@@ -1,7 +1,7 @@
 //! Counts and times what a process does, and writes it in the text format of Prometheus (version 0.0.4).
 //!
 //! Metrics are statics of the crate that counts: a process is one controller or one agent, so nothing has to be passed around, not even for
-//! what happens deep inside (a sync of the log). Each crate lists its metrics in one table. Only those are served, and docs/observing.md
+//! what happens deep inside (a sync of the log). Each crate lists its metrics in one table. Only those are served, and docs/monitoring.md
 //! lists the same ones.
 //!
 //! DECISION: no library, but three hundred lines of atomics. The `prometheus` crate takes a lock and allocates labels for each vector, and
@@ -72,7 +72,7 @@ pub fn render(tables: &[&[&dyn Metric]]) -> String {
     out
 }
 
-/// A table of metrics as docs/observing.md has it.
+/// A table of metrics as docs/monitoring.md has it.
 #[must_use]
 pub fn page(table: &[&dyn Metric]) -> String {
     let mut out = "| metric | kind | labels | what |\n| --- | --- | --- | --- |\n".to_owned();

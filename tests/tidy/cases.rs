@@ -264,7 +264,7 @@ fn the_metric_rule_can_fail() {
     let found = |path: &str, text: &str| {
         let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
         let page = "| `dunlin_up` | gauge |  | Up. |\n| `dunlin_wait_seconds` | histogram | why | Waits. |\n";
-        let findings = metrics::check(&[file("docs/observing.md", page), file(path, text)]);
+        let findings = metrics::check(&[file("docs/monitoring.md", page), file(path, text)]);
         findings.iter().map(|finding| (finding.rule, finding.line)).collect::<Vec<_>>()
     };
     let alerts = "charts/prometheus/a.yaml";

@@ -1,4 +1,4 @@
-//! Checks that dashboard and alerts use only existing metrics. These are listed in docs/observing.md, and each crate with metrics compares
+//! Checks that dashboard and alerts use only existing metrics. These are listed in docs/monitoring.md, and each crate with metrics compares
 //! its own list with that page.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use crate::tree::File;
 
 pub(crate) const METRIC: &str = "unknown-metric";
 
-const PAGE: &str = "docs/observing.md";
+const PAGE: &str = "docs/monitoring.md";
 
 /// Files that use metrics.
 const ASKING: &[&str] = &["charts/grafana", "charts/prometheus", "tests/package/alerts.yaml"];

@@ -1,4 +1,4 @@
-//! The metrics of the replicated core. docs/observing.md says what each is for.
+//! The metrics of the replicated core. docs/monitoring.md says what each is for.
 //!
 //! Events are counted where they happen. Gauges are set by whoever serves the metrics.
 

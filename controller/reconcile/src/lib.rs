@@ -4,7 +4,7 @@
 //! next step. It knows no clocks, sockets or log: the loop around it passes the time in, proposes the commands, and sends
 //! the desired sets. A command that is refused (somebody was faster) is forgotten; the next step sees why.
 //!
-//! The contract with the agents is docs/protocol.md.
+//! The contract with the agents is docs/life-cycle.md.
 
 pub mod advise;
 mod after_restore;

@@ -1,4 +1,4 @@
-//! The next step of each migration, from the reports of both hosts. docs/protocol.md has the table.
+//! The next step of each migration, from the reports of both hosts. docs/life-cycle.md has the table.
 
 mod switching;
 

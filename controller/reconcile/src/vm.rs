@@ -175,7 +175,7 @@ fn made_volumes(vm: &Vm, seen: &ObservedVm) -> bool {
 }
 
 /// The host has no process, and does not report that one has ended. That only proves something once the host has taken in a
-/// desired set that told it not to start one: see "After Hold an incarnation never starts again" in docs/protocol.md.
+/// desired set that told it not to start one: see "After Hold an incarnation never starts again" in docs/life-cycle.md.
 fn nothing(state: &State, view: &HostView, vm: &Vm) -> Option<Seen> {
     // If the VM is to run after all before this is committed, the host may start it. So the host itself reports when it never will.
     let closes = state.level() >= Level::CLOSING;

@@ -1,4 +1,4 @@
-//! The metrics of this crate. docs/observing.md lists them, and says what each is for.
+//! The metrics of this crate. docs/monitoring.md lists them, and says what each is for.
 //!
 //! What happens is counted where it happens. Gauges are set when somebody reads the metrics (`calls::measures`).
 

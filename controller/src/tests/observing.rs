@@ -81,13 +81,13 @@ async fn alive_is_not_ready() {
     }
 }
 
-/// docs/observing.md lists every metric with its labels, and no others.
+/// docs/monitoring.md lists every metric with its labels, and no others.
 #[test]
 fn the_page_has_every_metric() {
-    let page = include_str!("../../../docs/observing.md");
+    let page = include_str!("../../../docs/monitoring.md");
     let table: Vec<&dyn Metric> = [dunlin_raft::metrics::ALL, metrics::ALL].concat();
     let expected = dunlin_metrics::page(&table);
-    assert!(page.contains(&expected), "docs/observing.md should have:\n{expected}");
+    assert!(page.contains(&expected), "docs/monitoring.md should have:\n{expected}");
     let process = dunlin_metrics::page(dunlin_metrics::process("0"));
-    assert!(page.contains(&process), "docs/observing.md should have:\n{process}");
+    assert!(page.contains(&process), "docs/monitoring.md should have:\n{process}");
 }

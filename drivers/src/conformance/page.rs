@@ -1,4 +1,4 @@
-//! The table in docs/drivers.md with the results of all drivers. With `DUNLIN_BLESS` the tests write it, otherwise
+//! The table in docs/conformance.md with the results of all drivers. With `DUNLIN_BLESS` the tests write it, otherwise
 //! they compare it with their results.
 
 use std::collections::BTreeMap;
@@ -38,26 +38,26 @@ pub fn note(page: &Path, column: &str, report: &Report) -> std::io::Result<()> {
 #[cfg(test)]
 pub(crate) fn check(column: &str, report: &Report) {
     use rustix::fs::{FlockOperation, flock};
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/drivers.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/conformance.md");
     // Tests of several drivers may write to the page at the same time.
     let lock = std::fs::File::open(path.with_file_name(".")).expect("the folder of the page");
     flock(&lock, FlockOperation::LockExclusive).expect("lock the folder of the page");
-    let page = std::fs::read_to_string(&path).expect("docs/drivers.md");
+    let page = std::fs::read_to_string(&path).expect("docs/conformance.md");
     let updated = update(&page, column, report);
     if std::env::var_os("DUNLIN_BLESS").is_some() {
-        std::fs::write(&path, &updated).expect("write docs/drivers.md");
+        std::fs::write(&path, &updated).expect("write docs/conformance.md");
         return;
     }
     assert!(
         page == updated,
-        "docs/drivers.md tells something else of {column} than what ran: DUNLIN_BLESS=1 writes it anew\n{report}"
+        "docs/conformance.md tells something else of {column} than what ran: DUNLIN_BLESS=1 writes it anew\n{report}"
     );
 }
 
 /// The page with new results in this column. The rows are those of the suite, in its order.
 fn update(page: &str, column: &str, report: &Report) -> String {
-    let (before, rest) = page.split_once(BEGIN).expect("docs/drivers.md has a place for what was run");
-    let (table, after) = rest.split_once(END).expect("docs/drivers.md says where what was run ends");
+    let (before, rest) = page.split_once(BEGIN).expect("docs/conformance.md has a place for what was run");
+    let (table, after) = rest.split_once(END).expect("docs/conformance.md says where what was run ends");
     let mut matrix = read(table);
     if !matrix.columns.iter().any(|known| known == column) {
         matrix.columns.push(column.to_owned());

@@ -1,4 +1,4 @@
-//! A simple agent with its guests, by docs/protocol.md. It starts, ends and migrates them, and gives tasks up after a while.
+//! A simple agent with its guests, by docs/life-cycle.md. It starts, ends and migrates them, and gives tasks up after a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 

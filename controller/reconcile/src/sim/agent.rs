@@ -1,6 +1,6 @@
 //! A host of the simulation: guest processes, what the agent keeps on disk, and the agent itself.
 //!
-//! It follows docs/protocol.md alone, not the real agent, and so checks that document as well. Guest processes survive the
+//! It follows docs/life-cycle.md alone, not the real agent, and so checks that document as well. Guest processes survive the
 //! death of the agent, but not a loss of power, which only leaves what is on disk.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -30,7 +30,7 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
             "{alive} of {} voters answer, but {need} are needed: nothing can be changed",
             voters.len()
         );
-        let advice = "start the others; if they are lost for good, run `dunlin backup --stale` and restore that backup (docs/upgrade-and-backup.md)";
+        let advice = "start the others; if they are lost for good, run `dunlin backup --stale` and restore that backup (docs/controllers.md)";
         say(found, Grade::Error, "quorum", "cluster", what, advice);
     } else if alive < voters.len() {
         let what = format!("{alive} of {} voters answer; {} more may fail", voters.len(), alive - need);
