@@ -140,6 +140,12 @@ impl<T> Folder<T> for std::io::Result<T> {
     }
 }
 
+/// Joins the cluster with the token in `config`, and runs nothing. A host that has joined keeps its identity if the token is refused.
+pub async fn enrol(config: &Config) -> Result<(), IdentityError> {
+    let _lock = identity::DirLock::take(&config.data_dir)?;
+    Box::pin(identity::enrol(config)).await.map(drop)
+}
+
 /// Runs the agent of this host until `shutdown` is ready. Joins the cluster first, if the host has no identity yet. Guests keep running
 /// when the agent ends or is killed.
 pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> Result<(), Error> {

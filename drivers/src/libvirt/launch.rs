@@ -187,9 +187,7 @@ pub(super) fn targets<'a>(
     let is_xen = offers.offers("xen");
     let prefix = |bus| match bus {
         DiskBus::Virtio if is_xen => "xvd",
-        DiskBus::Virtio => "vd",
-        DiskBus::Sata => "sd",
-        DiskBus::Ide => "hd",
+        bus => bus.prefix(),
     };
     let fits = |name: &Name, bus| {
         let rest = name.as_str().strip_prefix(prefix(bus)).unwrap_or_default();

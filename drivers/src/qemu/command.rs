@@ -402,7 +402,9 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
                 format!("virtio-blk-{}{port}{thread},{tail}", transport(launch.spec.machine))
             }
             DiskBus::Ide => format!("{model},{},{tail}", ata.ide()),
-            DiskBus::Sata => format!("{model},{},{tail}", ata.sata(words)),
+            DiskBus::Sata | DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas => {
+                format!("{model},{},{tail}", ata.sata(words))
+            }
         };
         words.pair("-device", device);
     }

@@ -38,6 +38,7 @@ impl Board {
             _ if sector_bytes.is_some() => false,
             Ok(DiskBus::Ide) => self.machine == MachineType::Pc,
             Ok(DiskBus::Sata) => self.machine == MachineType::Q35,
+            Ok(DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas) => self.machine != MachineType::Microvm,
             Err(_) => false,
         };
         if let (Ok(bus), true) = (&asked, fits) {

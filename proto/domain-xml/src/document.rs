@@ -16,9 +16,7 @@ pub(super) fn with_root<T>(
 ) -> Result<T, XmlError> {
     let text = scan::check(bytes)?;
     let (text, other) = scan::first(text.as_ref());
-    let parsing =
-        ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };
-    let document = Document::parse_with_options(text, parsing).map_err(|e| syntax(text, &e))?;
+    let document = parse(text)?;
     let (root, places) = (document.root_element(), Places::of(text));
     let devices = root.children().filter(|child| child.has_tag_name("devices"));
     let mut devices = devices.flat_map(|devices| devices.children().filter(roxmltree::Node::is_element));
@@ -27,6 +25,18 @@ pub(super) fn with_root<T>(
         return Err(XmlError::TooMany { what: "devices", most: XML_DEVICES_MAX, at });
     }
     look(Element::root(root, &places), other)
+}
+
+/// Parses a document of another format within the same limits, and calls `read` with its root element.
+pub fn with_tree<T>(bytes: &[u8], read: impl FnOnce(roxmltree::Node<'_, '_>) -> T) -> Result<T, XmlError> {
+    let text = scan::check(bytes)?;
+    Ok(read(parse(scan::first(text.as_ref()).0)?.root_element()))
+}
+
+fn parse(text: &str) -> Result<Document<'_>, XmlError> {
+    let parsing =
+        ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };
+    Document::parse_with_options(text, parsing).map_err(|e| syntax(text, &e))
 }
 
 /// Converts an error of the XML parser. Adds a place if it has none, and a reason that helps to correct the document.

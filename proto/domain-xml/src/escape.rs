@@ -32,7 +32,8 @@ pub(super) fn escaped(field: &'static str, text: &str) -> Result<String, XmlErro
 }
 
 /// Escapes a note. A character that XML cannot have is replaced, so that one note does not make the whole document unreadable.
-pub(super) fn escaped_note(text: &str) -> String {
+#[must_use]
+pub fn escaped_note(text: &str) -> String {
     let escape = |character: char| match character {
         '\n' | '\t' | '\'' | '"' => character.to_string(),
         _ => escaped("", character.encode_utf8(&mut [0; 4]))

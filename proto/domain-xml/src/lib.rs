@@ -64,6 +64,9 @@ use thiserror::Error;
 use element::{Import, Reading};
 
 pub use container::{Behind, OS_TYPE as CONTAINER, write_container};
+pub use document::with_tree;
+pub use escape::escaped_note;
+pub use names::similar as similar_name;
 pub use remark::{Loss, Remark};
 pub use write::{write, write_for_client, write_for_host};
 

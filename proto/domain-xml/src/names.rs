@@ -4,7 +4,8 @@ use dunlin_model::Name;
 use dunlin_model::meta::NAME_MAX;
 
 /// The most similar valid name. None if no character of the text is allowed in names.
-pub(super) fn similar(text: &str) -> Option<Name> {
+#[must_use]
+pub fn similar(text: &str) -> Option<Name> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let words: Vec<&str> = text.split(|c: char| !fits(c)).filter(|word| !word.is_empty()).collect();
     let name = words.join("-");

@@ -423,6 +423,10 @@ pub enum DriverPower {
     Iscsi,
     /// Disks in Ceph.
     Rbd,
+    /// UEFI firmware for secure boot, with Microsoft's keys.
+    SecureBoot,
+    /// The devices of VMs from VMware: pvscsi, mptsas and vmxnet3. Some builds of QEMU leave them out.
+    VmwareDevices,
 }
 
 impl DriverPower {
@@ -449,6 +453,7 @@ impl DriverPower {
             | Self::Tpm
             | Self::PostCopy => Level::MORE_OF_HOSTS,
             Self::Iscsi | Self::Rbd => Level::NETWORK_DISKS,
+            Self::SecureBoot | Self::VmwareDevices => Level::MORE_DEVICES,
         }
     }
 }

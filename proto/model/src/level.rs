@@ -12,8 +12,8 @@
 //!   disks, disks on the network, recovery from storage pools, other texts of events, and more devices and settings of VMs.
 //! - Level 4: images and templates of projects, references to backups by uid, restores that keep a VM's identity, kept disks in
 //!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, high
-//!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, and what
-//!   libvirt's clients expect of VMs.
+//!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, what
+//!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -178,6 +178,12 @@ impl Level {
     /// VMs have notes, a UUID beside their uid, a numeric id and a spec for their next start. They can be transient, start with their
     /// host, and power off in place of a reboot.
     pub const LIBVIRT: Self = Self(4);
+    /// VMs can have disks on SCSI, more than 16 disks, NICs of model vmxnet3, a generation id, secure boot and settings for Windows.
+    pub const MORE_DEVICES: Self = Self(4);
+    /// VMs can be protected from deletion, and have a start order.
+    pub const SAFEGUARDS: Self = Self(4);
+    /// VMs can be renamed.
+    pub const RENAMES: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::rights::{RoleRule, RoleSpec};
+use crate::vm::built::OLDER_LAYOUT_MAX;
+use crate::vm::spec::DEVICES_MAX;
 use crate::vm::{
-    Built, Clock, CpuList, Disk, DiskCache, DiskSource, MachineType, Nic, NicModel, Topology, VmSpec,
+    Built, Clock, CpuList, Disk, DiskBus, DiskCache, DiskSource, MachineType, Nic, NicModel, Topology, VmSpec,
 };
 use crate::{Invalid, Level, Object, Shared};
 
@@ -39,6 +41,14 @@ impl Object {
             }
             Self::Snapshot(snapshot) => {
                 snapshot.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level));
+            }
+            Self::Backup(backup) => backup.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level)),
+            Self::Template(template) => {
+                template
+                    .spec
+                    .versions
+                    .iter_mut()
+                    .for_each(|version| version.vm = version.vm.clone().at(level));
             }
             Self::Role(role) => role.spec.lower(level),
             Self::Pool(pool) => pool.spec.lower(level),
@@ -88,6 +98,14 @@ impl VmSpec {
     pub fn at(mut self, level: Level) -> Self {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        if level < Level::SAFEGUARDS {
+            (self.protected, self.start_order) = (false, None);
+        }
+        if level < Level::MORE_DEVICES {
+            self.disks.truncate(DEVICES_MAX);
+            self.uefi.iter_mut().for_each(|uefi| uefi.secure_boot = false);
+            (self.os, self.generation_id) = Default::default();
+        }
         if level < Level::LIBVIRT {
             self.clear_notes();
             (self.uuid, self.on_reboot, self.transient, self.autostart, self.next) = Default::default();
@@ -133,6 +151,9 @@ impl Built {
     fn at(mut self, level: Level) -> Self {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        if level < Level::MORE_DEVICES && self.layout.len() > OLDER_LAYOUT_MAX {
+            self.layout.clear();
+        }
         self
     }
 }
@@ -149,6 +170,9 @@ impl Disk {
             self.source = DiskSource::Path(format!("{NEWER_DISKS}{}", self.name));
             // Marked as shared and without a size, so that no client treats it as a local file or tries to grow it.
             (self.shared, self.size_mib, self.shareable) = (true, None, false);
+        }
+        if level < Level::MORE_DEVICES && self.bus.is_scsi() {
+            self.bus = DiskBus::Virtio;
         }
         if level < Level::BACKUP_UIDS {
             self.clear_backup_uid();
@@ -178,6 +202,9 @@ impl Nic {
     fn lower(&mut self, level: Level) {
         if level < Level::NETWORKS {
             *self = self.card();
+        }
+        if level < Level::MORE_DEVICES && self.model == NicModel::Vmxnet3 {
+            self.model = NicModel::E1000;
         }
         if level < Level::MORE_MACHINE && self.model == NicModel::E1000e {
             self.model = NicModel::E1000;
@@ -244,6 +271,10 @@ mod tests {
             uefi: Some(Uefi::default()),
             clock: Clock::Local,
             rng: true,
+            os: crate::vm::GuestOs::Windows,
+            generation_id: true,
+            protected: true,
+            start_order: Some(crate::vm::StartOrder { order: 1, delay_s: 30 }),
             topology: Topology { sockets: 2, threads: 1 },
             io_threads: 1,
             cpu_affinity: "0-1".parse().unwrap(),
@@ -257,6 +288,7 @@ mod tests {
                 disk("vdd", DiskSource::Backup(from)),
                 Disk { pool: Some(name("share")), ..disk("vde", DiskSource::EmptyMib(8)) },
                 Disk { cache: DiskCache::None, ..disk("vdf", DiskSource::EmptyMib(8)) },
+                Disk { bus: DiskBus::Pvscsi, ..disk("sda", DiskSource::EmptyMib(8)) },
                 Disk { sector_bytes: Some(4_096), ..disk("vdi", DiskSource::EmptyMib(8)) },
                 Disk { detect_format: true, ..disk("vdg", DiskSource::Path("/srv/disk".into())) },
                 Disk {
@@ -265,7 +297,9 @@ mod tests {
                     ..disk("vdh", DiskSource::Image(name("debian")))
                 },
             ],
-            nics: vec![Nic { model: NicModel::E1000e, network: Default::default(), ..Default::default() }],
+            nics: [NicModel::E1000e, NicModel::Vmxnet3]
+                .map(|model| Nic { model, ..Default::default() })
+                .into(),
             ..VmSpec::new(64)
         }
     }

@@ -193,6 +193,8 @@ impl VmSpec {
             placement: self.placement.clone(),
             transient: self.transient,
             autostart: self.autostart,
+            protected: self.protected,
+            start_order: self.start_order,
             next: None,
             ..then.clone()
         }

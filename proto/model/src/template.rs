@@ -120,7 +120,7 @@ impl VmSpec {
         self.disks.iter_mut().for_each(|disk| disk.auth = None);
         (self.ignition, self.fw_cfg) = (None, BTreeMap::new());
         (self.project, self.placement.host) = (default_project(), None);
-        (self.uuid, self.transient, self.next) = (None, false, None);
+        (self.uuid, self.transient, self.protected, self.next) = (None, false, false, None);
         self
     }
 }

@@ -34,7 +34,7 @@ records!([default] DiskLimits { iops, read_iops, write_iops, mib_s, read_mib_s, 
 
 records!(Cdrom { name, medium });
 
-choices!([default] DiskBus { Virtio, Sata, Ide });
+choices!([default] DiskBus { Virtio, Sata, Ide, Scsi, Pvscsi, Mptsas });
 
 choices!([default] DiskFormat { Qcow2, Raw, Vmdk });
 
@@ -51,7 +51,7 @@ records!(Nic { mac, model, network, limits, ip, ip6, groups, allow_spoofing, pub
 
 records!([default] NicLimits { in_mib_s, out_mib_s });
 
-choices!([default] NicModel { Virtio, E1000, Rtl8139, E1000e });
+choices!([default] NicModel { Virtio, E1000, Rtl8139, E1000e, Vmxnet3 });
 
 oneofs!([default] NicNetwork in nic_network { User "user", Network "network" (name), Tap "tap" (name) });
 

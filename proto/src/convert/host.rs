@@ -107,5 +107,7 @@ mod capabilities {
         PostCopy,
         Iscsi,
         Rbd,
+        SecureBoot,
+        VmwareDevices,
     });
 }

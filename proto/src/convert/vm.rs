@@ -47,6 +47,10 @@ records!(VmSpec {
     on_reboot,
     transient,
     autostart,
+    os,
+    generation_id,
+    protected,
+    start_order,
     next,
     project or default_project(),
 });
@@ -55,7 +59,11 @@ records!(CloudInit { user_data, network_config });
 
 records!(GuestAgent { exec });
 
-records!(Uefi { vars });
+records!(Uefi { vars, secure_boot });
+
+records!(StartOrder { order, delay_s });
+
+choices!([default] GuestOs { Other, Windows });
 
 choices!([default] Power { Stopped, Running, Paused });
 

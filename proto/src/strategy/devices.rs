@@ -70,7 +70,8 @@ pub(super) fn disk(machine: MachineType) -> impl Strategy<Value = Disk> {
         })),
     ];
     let format = select(vec![DiskFormat::Qcow2, DiskFormat::Raw, DiskFormat::Vmdk]);
-    let buses = select(vec![DiskBus::Virtio, other]);
+    let scsi = DiskBus::SCSI.into_iter().filter(|_| machine != MachineType::Microvm);
+    let buses = select([DiskBus::Virtio, other].into_iter().chain(scsi).collect::<Vec<_>>());
     let flags = any::<[bool; 4]>();
     let how = (any::<[u16; 2]>(), select(DiskCache::ALL.to_vec()), of(name()), of("[a-z]{1,8}"));
     (name(), buses, format, source, flags, of(1u64..=64 << 20), how).prop_map(
@@ -116,7 +117,7 @@ pub(super) fn disk(machine: MachineType) -> impl Strategy<Value = Disk> {
 pub(super) fn nic(machine: MachineType) -> impl Strategy<Value = Nic> {
     let models = match machine {
         MachineType::Microvm => vec![NicModel::Virtio],
-        _ => vec![NicModel::Virtio, NicModel::E1000, NicModel::Rtl8139, NicModel::E1000e],
+        _ => vec![NicModel::Virtio, NicModel::E1000, NicModel::Rtl8139, NicModel::E1000e, NicModel::Vmxnet3],
     };
     let mac = any::<[u8; 6]>().prop_map(|mut bytes| {
         bytes[0] &= !1;

@@ -52,6 +52,8 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
         DriverPower::PostCopy,
         DriverPower::Iscsi,
         DriverPower::Rbd,
+        DriverPower::SecureBoot,
+        DriverPower::VmwareDevices,
         DriverPower::Screenshot,
     ];
     let texts = || btree_set("[a-z0-9]{1,6}", 0..4);

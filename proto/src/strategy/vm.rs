@@ -6,8 +6,8 @@ use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{
     AccelChoice, Adoption, Arch, Clock, CloudInit, CpuList, DiskCache, DiskFormat, FileRef, GuestAgent, Halt,
     HaltCause, Halted, KeptDisk, KeptPoolDisk, Mac, MachineType, Placement, Power, RestartPolicy, Rule,
-    SameMac, SavedState, Scope, SimFault, SimPhase, SimSpec, Topology, Uefi, Vm, VmPhase, VmSpec, VmStatus,
-    Wants,
+    SameMac, SavedState, Scope, SimFault, SimPhase, SimSpec, StartOrder, Topology, Uefi, Vm, VmPhase, VmSpec,
+    VmStatus, Wants,
 };
 use dunlin_model::{HostId, Labels, MigrationId, Secret, TaskId, VmId};
 use proptest::collection::{btree_map, btree_set, vec};
@@ -61,6 +61,7 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
         (spec.cpu_affinity, spec.ignition, spec.fw_cfg) = (cpus, config, files);
         if spec.machine != MachineType::Microvm {
             (spec.io_threads, spec.floppy) = (io_threads, floppy);
+            spec = if spec.clock == Clock::Local { spec.for_windows() } else { spec };
         }
         spec
     };
@@ -72,7 +73,9 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
 
 fn with_notes_and_lifetime(spec: VmSpec) -> impl Strategy<Value = VmSpec> {
     let notes = ("[ -~]{0,9}", "[ -~\n]{0,9}", btree_map("urn:[a-z]", "[ -~]{1,9}", 0..2));
-    (notes, of(1..u128::MAX), 0..4).prop_map(move |((title, description, xml_metadata), uuid, lifetime)| {
+    let order = of((any::<u32>(), 0..600_u32).prop_map(|(order, delay_s)| StartOrder { order, delay_s }));
+    (notes, of(1..u128::MAX), 0..4, order).prop_map(move |(notes, uuid, lifetime, start_order)| {
+        let (title, description, xml_metadata) = notes;
         let uuid = uuid.map(uuid::Uuid::from_u128).filter(|_| spec.driver != DriverName::Libvirt);
         let mut spec = VmSpec {
             title,
@@ -81,6 +84,8 @@ fn with_notes_and_lifetime(spec: VmSpec) -> impl Strategy<Value = VmSpec> {
             uuid,
             transient: lifetime == 1,
             autostart: lifetime == 2,
+            protected: lifetime > 1,
+            start_order,
             ..spec.clone()
         };
         if lifetime == 3 && spec.driver == DriverName::Qemu {
@@ -122,7 +127,9 @@ fn machine_spec() -> BoxedStrategy<VmSpec> {
                     // The driver libvirt does not support all of these.
                     let cloud_init = cloud_init.filter(|_| driver != DriverName::Libvirt);
                     let guest_agent = guest_agent.filter(|_| driver != DriverName::Libvirt);
-                    let uefi = firmware.0.map(|vars| Uefi { vars });
+                    let uefi = firmware
+                        .0
+                        .map(|vars| Uefi { vars, secure_boot: machine == MachineType::Q35 && firmware.1[0] });
                     let uefi =
                         uefi.filter(|_| driver != DriverName::Libvirt && machine != MachineType::Microvm);
                     let [tpm, is_local, rng, is_threaded] =

@@ -11,6 +11,8 @@ use super::vm_flags::{named, set, word};
 
 /// Keys for the source of a disk, of which a flag has exactly one.
 const SOURCES: [&str; 6] = ["image", "path", "empty", "volume", "url", "backup"];
+/// Allowed values of `bus=`.
+const BUSES: &str = "virtio, scsi, sata, ide, pvscsi or mptsas";
 /// Allowed values of `cache=`.
 const CACHES: &str = "default, none, writeback, writethrough, directsync or unsafe";
 
@@ -77,7 +79,7 @@ impl GivenDisk {
             }
             "name" => self.name = Some(named("--disk name", value)?),
             "pool" => self.pool = Some(named("--disk pool", value)?),
-            "bus" => set(&mut self.bus, word("--disk bus", Some(value), "virtio, sata or ide")?),
+            "bus" => set(&mut self.bus, word("--disk bus", Some(value), BUSES)?),
             "format" => self.format = word("--disk format", Some(value), "qcow2, raw or vmdk")?,
             "cache" => set(&mut self.cache, word("--disk cache", Some(value), CACHES)?),
             "sector" => self.sector_bytes = Some(sector(value)?),
@@ -97,7 +99,7 @@ impl GivenDisk {
         }
         let source = self.source.ok_or_else(|| refuse(format!("{text:?} has no source")))?;
         let (format_by_name, is_plain) = format_by_name(&source);
-        let name = self.name.map_or_else(|| default_name(self.bus, index), Ok)?;
+        let name = self.name.unwrap_or_else(|| self.bus.disk_name(index));
         if self.user.is_none() && self.password.is_some() {
             return Err(refuse("password= has no user="));
         }
@@ -174,16 +176,6 @@ fn format_by_name(source: &DiskSource) -> (DiskFormat, bool) {
         "raw" | "img" => (DiskFormat::Raw, false),
         _ => (DiskFormat::Qcow2, false),
     }
-}
-
-fn default_name(bus: DiskBus, index: usize) -> Result<Name, Invalid> {
-    let prefix = match bus {
-        DiskBus::Virtio => "vd",
-        DiskBus::Sata => "sd",
-        DiskBus::Ide => "hd",
-    };
-    let letter = u8::try_from(index).ok().and_then(|index| b'a'.checked_add(index)).map_or('z', char::from);
-    format!("{prefix}{letter}").parse()
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use clap::Args;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{
-    AccelChoice, Arch, Boot, Clock, CpuList, FileRef, GuestAgent, MachineType, RestartPolicy, SimSpec, Uefi,
-    VmSpec, Vnc, VncPort,
+    AccelChoice, Arch, Boot, Clock, CpuList, FileRef, GuestAgent, GuestOs, MachineType, RestartPolicy,
+    SimSpec, VmSpec, Vnc, VncPort,
 };
 use dunlin_model::{Invalid, Name, Secret};
 
@@ -48,7 +48,7 @@ pub struct VmFlags {
     /// CPU architecture: x86_64 or i686
     #[arg(long)]
     arch: Option<String>,
-    /// CPU model, as QEMU names it
+    /// CPU model: x86-64-v2, x86-64-v2-aes, x86-64-v3, x86-64-v4, or as QEMU names it
     #[arg(long)]
     cpu_model: Option<String>,
     /// Kernel to boot: name of an image, or absolute path on the host
@@ -72,6 +72,15 @@ pub struct VmFlags {
     /// Use UEFI firmware; its variables are stored on the VM's host, or in this file, which every host must reach
     #[arg(long, value_name = "VARIABLES", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     uefi: Option<String>,
+    /// Use UEFI firmware with secure boot and Microsoft's keys
+    #[arg(long)]
+    secure_boot: bool,
+    /// Operating system of the guest: windows, linux or other. windows sets Hyper-V features, local time and a generation id
+    #[arg(long)]
+    os: Option<String>,
+    /// Add a VM generation id, which changes when the VM is reverted, restored or cloned
+    #[arg(long)]
+    generation_id: bool,
     /// Add a TPM 2.0 device
     #[arg(long)]
     tpm: bool,
@@ -167,9 +176,7 @@ impl VmFlags {
         );
         self.apply_boot(spec)?;
         set(&mut spec.guest_agent, self.guest_agent.as_deref().map(guest_agent).transpose()?.map(Some));
-        set(&mut spec.uefi, self.uefi.clone().map(|vars| Some(Uefi { vars })));
-        spec.tpm |= self.tpm;
-        set(&mut spec.clock, word::<Clock>("--clock", self.clock.as_deref(), "utc or local")?);
+        self.apply_platform(spec)?;
         spec.rng |= self.rng;
         if let Some(port) = &self.vnc {
             spec.vnc = Some(Vnc {
@@ -182,6 +189,32 @@ impl VmFlags {
         self.lifecycle.apply(spec);
         self.apply_placement(spec)?;
         self.apply_sim(spec);
+        Ok(())
+    }
+
+    /// The operating system that `--os` names.
+    pub(super) fn os(&self) -> Result<Option<GuestOs>, Invalid> {
+        match self.os.as_deref() {
+            Some(os) if os.eq_ignore_ascii_case("linux") => Ok(Some(GuestOs::Other)),
+            os => word("--os", os, "windows, linux or other"),
+        }
+    }
+
+    /// Applies `--os`, and then the flags for firmware and clock, which override it.
+    fn apply_platform(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+        match self.os()? {
+            Some(GuestOs::Windows) => *spec = spec.clone().for_windows(),
+            os => set(&mut spec.os, os),
+        }
+        if let Some(vars) = &self.uefi {
+            spec.uefi.get_or_insert_default().vars.clone_from(vars);
+        }
+        if self.secure_boot {
+            spec.uefi.get_or_insert_default().secure_boot = true;
+        }
+        spec.tpm |= self.tpm;
+        spec.generation_id |= self.generation_id;
+        set(&mut spec.clock, word::<Clock>("--clock", self.clock.as_deref(), "utc or local")?);
         Ok(())
     }
 
@@ -259,14 +292,14 @@ pub(super) fn set<T>(field: &mut T, given: Option<T>) {
     }
 }
 
-/// Reads a value of an enum as it is written in YAML.
+/// Reads a value of an enum as it is written in YAML, in any letter case.
 pub(super) fn word<T: serde::de::DeserializeOwned>(
     flag: &str,
     text: Option<&str>,
     allowed: &str,
 ) -> Result<Option<T>, Invalid> {
     let Some(text) = text else { return Ok(None) };
-    let value = serde_json::from_value(serde_json::Value::String(text.to_owned()));
+    let value = serde_json::from_value(serde_json::Value::String(text.trim().to_ascii_lowercase()));
     value.map(Some).map_err(|_| Invalid::new(flag, format!("{text:?} is not a valid value"), allowed))
 }
 

@@ -18,8 +18,14 @@ pub(super) struct WithoutFlags {
     #[arg(long, conflicts_with = "guest_agent")]
     no_guest_agent: bool,
     /// Use BIOS firmware instead of UEFI
-    #[arg(long, conflicts_with = "uefi")]
+    #[arg(long, conflicts_with_all = ["uefi", "secure_boot"])]
     no_uefi: bool,
+    /// Use UEFI firmware without secure boot
+    #[arg(long, conflicts_with = "secure_boot")]
+    no_secure_boot: bool,
+    /// Remove the VM generation id
+    #[arg(long, conflicts_with_all = ["generation_id", "os"])]
+    no_generation_id: bool,
     /// Remove the TPM device
     #[arg(long, conflicts_with = "tpm")]
     no_tpm: bool,
@@ -38,6 +44,12 @@ pub(super) struct WithoutFlags {
     /// Let the restart policy alone decide whether the VM starts again when its host is back
     #[arg(long, conflicts_with = "autostart")]
     no_autostart: bool,
+    /// Allow the VM to be deleted
+    #[arg(long, conflicts_with = "protect")]
+    no_protect: bool,
+    /// Remove the start order
+    #[arg(long, conflicts_with = "start_order")]
+    no_start_order: bool,
     /// Discard the changes that wait for the next start
     #[arg(long, conflicts_with = "next")]
     no_next: bool,
@@ -65,6 +77,10 @@ impl WithoutFlags {
         if self.no_uefi {
             spec.uefi = None;
         }
+        spec.uefi.iter_mut().for_each(|uefi| uefi.secure_boot &= !self.no_secure_boot);
+        spec.generation_id &= !self.no_generation_id;
+        spec.protected &= !self.no_protect;
+        spec.start_order.take_if(|_| self.no_start_order);
         spec.tpm &= !self.no_tpm;
         spec.rng &= !self.no_rng;
         spec.watchdog &= !self.no_watchdog;

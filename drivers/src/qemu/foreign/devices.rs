@@ -192,11 +192,7 @@ fn disk(
     letters: &mut BTreeMap<&'static str, u8>,
     context: &ProcessContext<'_>,
 ) -> Result<Disk, String> {
-    let prefix = match bus {
-        DiskBus::Virtio => "vd",
-        DiskBus::Sata => "sd",
-        DiskBus::Ide => "hd",
-    };
+    let prefix = bus.prefix();
     let letter = letters.entry(prefix).or_insert(b'a');
     let name = format!("{prefix}{}", char::from(*letter));
     *letter = letter.saturating_add(1).min(b'z');

@@ -182,7 +182,8 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
             (cloud_init, exec, vars, tpm, parts),
         )| {
             let (clock, rng, threads, io_threads, cpu_affinity, ignition, fw_cfg, floppy) = parts;
-            let (guest_agent, uefi) = (exec.map(|exec| GuestAgent { exec }), vars.map(|vars| Uefi { vars }));
+            let (guest_agent, uefi) =
+                (exec.map(|exec| GuestAgent { exec }), vars.map(|vars| Uefi { vars, secure_boot: false }));
             let has_extras = driver != DriverName::Libvirt;
             let cache = |disk: &Disk| if has_extras { disk.cache } else { DiskCache::Default };
             let auth = |disk: &Disk| disk.auth.clone().filter(|_| has_extras);

@@ -69,6 +69,7 @@ impl Writer<'_> {
             NicModel::E1000 => "e1000",
             NicModel::Rtl8139 => "rtl8139",
             NicModel::E1000e => "e1000e",
+            NicModel::Vmxnet3 => "vmxnet3",
         };
         self.line(3, format_args!("<model type='{model}'/>"));
         self.vlans(nic);

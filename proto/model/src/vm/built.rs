@@ -13,8 +13,10 @@ use super::{Cdrom, Disk, FileRef, Nic, VmSpec};
 use crate::invalid::in_range;
 use crate::{Invalid, Name};
 
-/// Longest layout, bytes: the driver's own description of about forty devices.
-pub const LAYOUT_MAX: usize = 4096;
+/// Longest layout, bytes: the driver's own description of eighty devices with the longest names.
+pub const LAYOUT_MAX: usize = 8192;
+/// The same below [`crate::Level::MORE_DEVICES`], for forty devices.
+pub(crate) const OLDER_LAYOUT_MAX: usize = 4096;
 /// Longest note, bytes: one sentence for each device that cannot be changed.
 pub const NOTE_MAX: usize = 4096;
 

@@ -88,8 +88,15 @@ impl VmSpec {
         }
         let copied = self.disks.iter().filter(|disk| !asked.without_disks.contains(&disk.name));
         let disks = copied.map(|disk| own(disk, asked)).collect::<Result<_, _>>()?;
-        let mut spec =
-            Self { power: asked.power, disks, uuid: None, transient: false, next: None, ..self.clone() };
+        let mut spec = Self {
+            power: asked.power,
+            disks,
+            uuid: None,
+            transient: false,
+            protected: false,
+            next: None,
+            ..self.clone()
+        };
         if let Some(project) = &asked.project {
             spec.project.clone_from(project);
         }
@@ -220,7 +227,7 @@ mod tests {
             ..Default::default()
         };
         let vnc = |port| Some(Vnc { listen: "10.0.0.1".to_owned(), port, password: None });
-        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned() });
+        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), secure_boot: false });
         let root = Disk {
             size_mib: Some(64),
             pool: Some(name("nfs")),

@@ -265,10 +265,15 @@ impl Disk {
             DiskBus::Virtio => true,
             DiskBus::Ide => machine == MachineType::Pc,
             DiskBus::Sata => machine == MachineType::Q35,
+            DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas => machine != MachineType::Microvm,
         };
         if !fits {
             let problem = format!("machine {} has no {} bus", machine.as_str(), self.bus);
-            return Err(Invalid::new("bus", problem, "virtio everywhere, sata on q35, ide on pc"));
+            return Err(Invalid::new(
+                "bus",
+                problem,
+                "virtio everywhere, sata on q35, ide on pc; scsi, pvscsi and mptsas on both",
+            ));
         }
         Ok(())
     }
@@ -292,7 +297,7 @@ impl Disk {
 }
 
 /// Bus of a disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskBus {
     /// Paravirtual.
@@ -302,6 +307,46 @@ pub enum DiskBus {
     Sata,
     /// Parallel ATA, on pc: at most four.
     Ide,
+    /// SCSI with a paravirtual controller (virtio-scsi).
+    Scsi,
+    /// SCSI with VMware's paravirtual controller.
+    Pvscsi,
+    /// SCSI with an LSI SAS1068 controller, which VMware calls LSI Logic SAS.
+    Mptsas,
+}
+
+impl DiskBus {
+    /// The buses whose disks are on a SCSI controller.
+    pub const SCSI: [Self; 3] = [Self::Scsi, Self::Pvscsi, Self::Mptsas];
+
+    /// Are its disks on a SCSI controller?
+    #[must_use]
+    pub fn is_scsi(self) -> bool {
+        Self::SCSI.contains(&self)
+    }
+
+    /// How the names of its disks begin in Linux.
+    #[must_use]
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Self::Virtio => "vd",
+            Self::Ide => "hd",
+            Self::Sata | Self::Scsi | Self::Pvscsi | Self::Mptsas => "sd",
+        }
+    }
+
+    /// The usual name of the disk with this index: `sda` to `sdz`, then `sdaa`.
+    #[must_use]
+    pub fn disk_name(self, index: usize) -> Name {
+        format!("{}{}", self.prefix(), letters(index)).parse().expect("at most 16 letters")
+    }
+}
+
+/// Counts `a` to `z`, then `aa`.
+fn letters(index: usize) -> String {
+    let mut text = (index / 26).checked_sub(1).map(letters).unwrap_or_default();
+    text.extend(('a'..='z').nth(index % 26));
+    text
 }
 
 impl fmt::Display for DiskBus {
@@ -310,6 +355,9 @@ impl fmt::Display for DiskBus {
             Self::Virtio => "virtio",
             Self::Sata => "sata",
             Self::Ide => "ide",
+            Self::Scsi => "scsi",
+            Self::Pvscsi => "pvscsi",
+            Self::Mptsas => "mptsas",
         })
     }
 }

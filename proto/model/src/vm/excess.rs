@@ -8,7 +8,7 @@ use crate::meta::{LABEL_MAX, LABELS_MAX};
 use crate::{Invalid, Labels};
 
 use super::placement::RULES_MAX;
-use super::spec::{DEVICES_MAX, IDE_MAX};
+use super::spec::{DEVICES_MAX, DISKS_MAX, IDE_MAX};
 use super::{DiskBus, Mac, MachineType, Placement, VmSpec};
 
 impl VmSpec {
@@ -17,7 +17,7 @@ impl VmSpec {
     /// # Errors
     /// Names the list, as `validate` does.
     pub fn refuse_long_lists(&self) -> Result<(), Invalid> {
-        in_range("spec.disks", self.disks.len() as u64, 0..=DEVICES_MAX as u64)?;
+        in_range("spec.disks", self.disks.len() as u64, 0..=DISKS_MAX as u64)?;
         in_range("spec.nics", self.nics.len() as u64, 0..=DEVICES_MAX as u64)?;
         in_range("spec.cdroms", self.cdroms.len() as u64, 0..=IDE_MAX as u64)?;
         in_range("spec.placement.rules", self.placement.rules.len() as u64, 0..=RULES_MAX as u64)?;

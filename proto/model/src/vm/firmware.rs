@@ -15,6 +15,9 @@ pub struct Uefi {
     /// variables are stored on the VM's host, and copied to its storage pools.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub vars: String,
+    /// The firmware starts only programs that are signed with Microsoft's keys, or with keys that the guest has enrolled. Only on q35.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
 }
 
 impl VmSpec {
@@ -36,6 +39,12 @@ impl VmSpec {
         self.uefi.as_ref().map_or("", |uefi| uefi.vars.as_str())
     }
 
+    /// Does the firmware check signatures?
+    #[must_use]
+    pub fn has_secure_boot(&self) -> bool {
+        self.uefi.as_ref().is_some_and(|uefi| uefi.secure_boot)
+    }
+
     pub(super) fn validate_firmware(&self) -> Result<(), Invalid> {
         let Some(uefi) = &self.uefi else {
             return match (self.tpm, self.machine) {
@@ -47,6 +56,10 @@ impl VmSpec {
         };
         if self.machine == MachineType::Microvm {
             return Err(Invalid::new("spec.uefi", "microvm has no UEFI firmware", "machine q35 or pc"));
+        }
+        if uefi.secure_boot && self.machine != MachineType::Q35 {
+            let problem = "machine pc cannot protect the keys from the guest";
+            return Err(Invalid::new("spec.uefi.secure_boot", problem, "false, or machine q35"));
         }
         if uefi.vars.is_empty() { Ok(()) } else { validate_path("spec.uefi.vars", &uefi.vars) }
     }
@@ -60,7 +73,7 @@ mod tests {
     /// Machines with flash memory can have UEFI, `pc` since feature level 3. Data that one host stores ties the VM to it.
     #[test]
     fn firmware_has_its_board_and_its_place() {
-        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned() });
+        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), secure_boot: false });
         let check = |spec: VmSpec, local: bool, refused: &str| {
             assert_eq!(spec.has_local_state(), local, "{spec:?}");
             let problem = spec.validate().map_err(|e| e.field).err().unwrap_or_default();

@@ -4,7 +4,7 @@ use super::{MachineType, VmSpec};
 use crate::Invalid;
 use crate::invalid::in_range;
 
-/// Most threads of one VM: no VM has more disks.
+/// Most threads of one VM: more would outnumber the cores that a host can spare.
 pub const IO_THREADS_MAX: u32 = 16;
 
 impl VmSpec {

@@ -30,6 +30,8 @@ impl VmSpec {
             uuid: other.uuid,
             transient: other.transient,
             autostart: other.autostart,
+            protected: other.protected,
+            start_order: other.start_order,
             next: None,
             ..self
         }
@@ -47,8 +49,8 @@ impl VmSpec {
         }
         carry!(
             cpus mem_mib driver accel arch machine cpu_model boot vnc restart cloud_init guest_agent uefi tpm clock rng watchdog
-            topology io_threads cpu_affinity ignition fw_cfg floppy sim title description xml_metadata on_reboot;
-            disks cdroms nics project power placement ha uuid transient autostart next
+            topology io_threads cpu_affinity ignition fw_cfg floppy sim title description xml_metadata on_reboot os generation_id;
+            disks cdroms nics project power placement ha uuid transient autostart protected start_order next
         );
         carry_devices(&mut next.disks, &before.disks, &self.disks, |a, b| a.name == b.name);
         carry_devices(&mut next.cdroms, &before.cdroms, &self.cdroms, |a, b| a.name == b.name);

@@ -155,6 +155,8 @@ pub enum NicModel {
     Rtl8139,
     /// Intel 82574L.
     E1000e,
+    /// VMware's paravirtual card.
+    Vmxnet3,
 }
 
 impl NicModel {
@@ -166,6 +168,7 @@ impl NicModel {
             Self::E1000 => "e1000",
             Self::Rtl8139 => "rtl8139",
             Self::E1000e => "e1000e",
+            Self::Vmxnet3 => "vmxnet3",
         }
     }
 }

@@ -58,7 +58,8 @@ impl VmSpec {
             MachineType::Pc => 3 << 10,
             MachineType::Microvm => return u64::MAX,
         };
-        let is_amd = AMD.iter().any(|name| model.starts_with(name));
+        let is_amd =
+            AMD.iter().any(|name| model.starts_with(name)) || super::CpuLevel::named(model).is_some();
         PLAYED_MIB - board - if is_amd { HYPERTRANSPORT_MIB } else { 0 }
     }
 }

@@ -62,7 +62,12 @@ impl Comparison<'_> {
                     && (!has.grows_to(wants) || self.can(DriverPower::GrowDisk))
                     && (has.limits == wants.limits || self.can(DriverPower::LimitDisk))
             }
-            _ => self.plugs(disk.bus == DiskBus::Virtio),
+            _ => self.plugs(match disk.bus {
+                DiskBus::Virtio => true,
+                // No controller is added to a running guest.
+                DiskBus::Scsi | DiskBus::Pvscsi => self.built.disks.iter().any(|has| has.bus == disk.bus),
+                DiskBus::Sata | DiskBus::Ide | DiskBus::Mptsas => false,
+            }),
         }
     }
 

@@ -20,7 +20,8 @@ impl Disk {
     /// Refuses unsupported sector sizes, and large sectors on a bus that does not have them.
     pub(super) fn validate_sectors(&self) -> Result<(), Invalid> {
         validate("sector_bytes", self.sector_bytes)?;
-        if self.bus == DiskBus::Virtio || self.sector_bytes != Some(LARGE_SECTOR_BYTES) {
+        if self.bus == DiskBus::Virtio || self.bus.is_scsi() || self.sector_bytes != Some(LARGE_SECTOR_BYTES)
+        {
             return Ok(());
         }
         let problem = format!("disks on {} have sectors of {SECTOR_BYTES} bytes", self.bus);
@@ -51,7 +52,7 @@ mod tests {
         VmSpec { disks: vec![disk], ..VmSpec::new(64) }
     }
 
-    /// There are two sector sizes, and the large one only on virtio.
+    /// There are two sector sizes, and the large one only on virtio and SCSI.
     #[test]
     fn sectors_have_one_of_two_sizes() {
         let check = |bus, bytes, is_refused: bool| {

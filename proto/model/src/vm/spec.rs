@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
-    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, MachineType, Nic,
-    NicModel, Placement, SimSpec, Topology, Uefi, Vnc,
+    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, GuestOs, MachineType,
+    Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
 };
 use crate::capabilities::DriverName;
 use crate::ha::HaSpec;
@@ -20,8 +20,10 @@ use crate::{Invalid, Level, Name, Secret};
 pub const CPUS: std::ops::RangeInclusive<u64> = 1..=288;
 /// Allowed memory, MiB: up to 4 TiB.
 pub const MEM_MIB: std::ops::RangeInclusive<u64> = 16..=4 << 20;
-/// Most disks, and most NICs, of a VM: each needs a slot of the PCI root bus.
+/// Most NICs of a VM, and most disks below [`Level::MORE_DEVICES`]: each needs a slot of the PCI root bus.
 pub const DEVICES_MAX: usize = 16;
+/// Most disks of a VM: as many as one pvscsi controller has.
+pub const DISKS_MAX: usize = 64;
 /// Most disks and CD-ROM drives on IDE.
 pub const IDE_MAX: usize = 4;
 
@@ -54,7 +56,7 @@ pub struct VmSpec {
     /// Machine type.
     #[serde(default)]
     pub machine: MachineType,
-    /// CPU model, as QEMU names it. Empty: the driver's default.
+    /// CPU model, as QEMU names it, or `x86-64-v2`, `x86-64-v2-aes`, `x86-64-v3` or `x86-64-v4`. Empty: the driver's default.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cpu_model: String,
     /// What the VM boots from.
@@ -93,6 +95,12 @@ pub struct VmSpec {
     /// Whether the VM has an emulated TPM 2.0.
     #[serde(default, skip_serializing_if = "is_false")]
     pub tpm: bool,
+    /// Family of the guest's operating system.
+    #[serde(default, skip_serializing_if = "GuestOs::is_other")]
+    pub os: GuestOs,
+    /// Whether the guest sees a VM generation id. It changes when the VM is reverted to a snapshot, restored from a backup or cloned.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub generation_id: bool,
     /// Time that the hardware clock shows when the VM starts.
     #[serde(default, skip_serializing_if = "Clock::is_utc")]
     pub clock: Clock,
@@ -146,8 +154,14 @@ pub struct VmSpec {
     /// If the VM ran when its host failed, it starts again when the host is back, whatever its restart policy.
     #[serde(default, skip_serializing_if = "is_false")]
     pub autostart: bool,
-    /// The spec that replaces this one once the VM has no process. Its project, power, placement, `ha`, `uuid`, `transient` and
-    /// `autostart` are ignored.
+    /// The VM cannot be deleted.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub protected: bool,
+    /// Place of the VM among those that start at the same time. None: it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_order: Option<StartOrder>,
+    /// The spec that replaces this one once the VM has no process. Its project, power, placement, `ha`, `uuid`, `transient`,
+    /// `autostart`, `protected` and `start_order` are ignored.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::next::deserialize")]
     pub next: Option<Box<VmSpec>>,
 }
@@ -192,6 +206,8 @@ impl VmSpec {
             guest_agent: None,
             uefi: None,
             tpm: false,
+            os: GuestOs::default(),
+            generation_id: false,
             clock: Clock::default(),
             rng: false,
             watchdog: false,
@@ -209,6 +225,8 @@ impl VmSpec {
             on_reboot: RebootAction::default(),
             transient: false,
             autostart: false,
+            protected: false,
+            start_order: None,
             next: None,
         }
     }
@@ -219,7 +237,7 @@ impl VmSpec {
         in_range("spec.mem_mib", self.mem_mib, MEM_MIB)?;
         validate_cpu_model("spec.cpu_model", &self.cpu_model)?;
         self.boot.validate().map_err(|e| e.under("spec.boot"))?;
-        in_range("spec.disks", self.disks.len() as u64, 0..=DEVICES_MAX as u64)?;
+        in_range("spec.disks", self.disks.len() as u64, 0..=DISKS_MAX as u64)?;
         in_range("spec.nics", self.nics.len() as u64, 0..=DEVICES_MAX as u64)?;
         let mut names = BTreeSet::new();
         self.validate_disks(&mut names)?;
@@ -235,6 +253,7 @@ impl VmSpec {
             seed.validate().map_err(|e| e.under("spec.cloud_init"))?;
         }
         self.placement.validate().map_err(|e| e.under("spec.placement"))?;
+        self.validate_slots()?;
         self.validate_volumes()?;
         self.validate_firmware()?;
         self.validate_topology()?;
@@ -245,9 +264,8 @@ impl VmSpec {
         self.validate_notes()?;
         self.validate_next()?;
         self.ha.iter().try_for_each(HaSpec::validate)?;
-        if self.watchdog && self.machine == MachineType::Microvm {
-            return Err(Invalid::new("spec.watchdog", "a microvm has none", "false, or machine q35 or pc"));
-        }
+        self.start_order.iter().try_for_each(StartOrder::validate)?;
+        self.validate_microvm()?;
         if let Some(sim) = &self.sim {
             sim.validate().map_err(|e| e.under("spec.sim"))?;
         }
@@ -255,6 +273,22 @@ impl VmSpec {
             return Err(Invalid::new("spec.boot", "microvm cannot boot from disks", "a kernel"));
         }
         self.suits(self.driver)
+    }
+
+    /// Refuses what only a whole PC has.
+    fn validate_microvm(&self) -> Result<(), Invalid> {
+        let none = |field| Err(Invalid::new(field, "a microvm has none", "false, or machine q35 or pc"));
+        match self {
+            Self { machine: MachineType::Q35 | MachineType::Pc, .. } => Ok(()),
+            Self { os: GuestOs::Windows, .. } => Err(Invalid::new(
+                "spec.os",
+                "Windows does not run on a microvm",
+                "other, or machine q35 or pc",
+            )),
+            Self { watchdog: true, .. } => none("spec.watchdog"),
+            Self { generation_id: true, .. } => none("spec.generation_id"),
+            _ => Ok(()),
+        }
     }
 
     /// Validates each disk, and that their names are unique.
@@ -359,9 +393,22 @@ impl VmSpec {
             (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
             (self.has_notes() || self.uuid.is_some() || self.next.is_some()).then_some(Level::LIBVIRT),
             (self.transient || self.autostart || !self.on_reboot.is_restart()).then_some(Level::LIBVIRT),
+            (self.disks.len() > DEVICES_MAX).then_some(Level::MORE_DEVICES),
+            self.disks.iter().any(|disk| disk.bus.is_scsi()).then_some(Level::MORE_DEVICES),
+            self.nics.iter().any(|nic| nic.model == NicModel::Vmxnet3).then_some(Level::MORE_DEVICES),
+            (self.generation_id || !self.os.is_other() || self.has_secure_boot())
+                .then_some(Level::MORE_DEVICES),
+            (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
         needs.into_iter().flatten().max().unwrap_or_default()
+    }
+
+    /// Does the VM have a pvscsi or mptsas controller, or a vmxnet3 card?
+    #[must_use]
+    pub fn has_vmware_devices(&self) -> bool {
+        self.disks.iter().any(|disk| matches!(disk.bus, DiskBus::Pvscsi | DiskBus::Mptsas))
+            || self.nics.iter().any(|nic| nic.model == NicModel::Vmxnet3)
     }
 
     /// Does the VM have a disk that only its host can reach?

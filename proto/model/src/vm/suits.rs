@@ -50,6 +50,8 @@ impl VmSpec {
         let asked = [
             (self.uefi.is_some(), "spec.uefi"),
             (self.tpm, "spec.tpm"),
+            (!self.os.is_other(), "spec.os"),
+            (self.generation_id, "spec.generation_id"),
             (self.clock != Clock::Utc, "spec.clock"),
             (self.rng, "spec.rng"),
             (self.watchdog, "spec.watchdog"),
