@@ -42,3 +42,38 @@ fn the_usual_verbs_sizes_and_selectors_work() -> anyhow::Result<()> {
     assert_eq!(fleet.run(&["vm", "status", "db"])?.status, 3);
     Ok(())
 }
+
+#[test]
+fn vms_are_renamed_protected_and_started_in_order() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
+    fleet.line("vm create app --driver test --label app=shop --start-order 2")?;
+    fleet.line("vm create db --driver test --label app=shop --start-order 1,delay=1")?;
+    fleet.line("vm start -l app=shop --wait")?;
+    let (app, db) = (fleet.vm("app")?, fleet.vm("db")?);
+    ensure!(app.status.since.millis_since(db.status.since) >= 1_000, "{app:?} {db:?}");
+    ensure!(fleet.line("event list --vm app")?.contains("after VM db"));
+
+    fleet.line("vm rename db main")?;
+    let main = fleet.vm("main")?;
+    assert_eq!((main.metadata.uid, main.status.incarnation), (db.metadata.uid, db.status.incarnation));
+    ensure!(fleet.run(&["vm", "rename", "app", "main"])?.stderr.contains("main exists"));
+    fleet.line("vm migrate main --wait")?;
+    fleet.line("vm create db --driver test")?;
+    ensure!(fleet.line("event list --vm main")?.contains("VmCreated"));
+    ensure!(!fleet.line("event list --vm db")?.contains("VmStarted"));
+
+    fleet.line("vm set -l app=shop --protect --label tier=prod")?;
+    let listed = fleet.line("vm list --show-labels --sort -name")?;
+    ensure!(listed.lines().nth(1).is_some_and(|first| first.ends_with("app=shop,tier=prod")), "{listed}");
+    let refused = fleet.run(&["vm", "delete", "-l", "app=shop", "--yes"])?;
+    ensure!(refused.status != 0 && refused.stderr.matches("--no-protect").count() == 2, "{}", refused.stderr);
+    fleet.line("vm set main --no-protect")?;
+
+    let audit = fleet.line("audit list --vm main --since 1h -o json")?;
+    let lines = audit.lines().map(serde_json::from_str).collect::<Result<Vec<serde_json::Value>, _>>()?;
+    let acts: Vec<&str> = lines.iter().filter_map(|line| line["act"].as_str()).collect();
+    assert_eq!(acts, ["create", "start", "rename", "migrate", "protect", "delete", "unprotect"]);
+    fleet.line("vm delete main --wait")?;
+    ensure!(!fleet.line("cluster capacity")?.starts_with("0 more"));
+    Ok(())
+}

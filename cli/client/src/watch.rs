@@ -99,12 +99,24 @@ impl ObjectWatch {
                 change => break change?,
             }
         };
+        let is_gone = change.deleted || change.object.uid() != self.last.uid();
+        if is_gone && let Some(renamed) = self.renamed().await {
+            (self.last, self.watch) = (renamed.clone(), None);
+            return Ok(Change { object: renamed, deleted: false });
+        }
         if change.object.uid() != self.last.uid() {
             // The name now belongs to another object.
             return Ok(Change { object: self.last.clone(), deleted: true });
         }
         self.last = change.object.clone();
         Ok(change)
+    }
+
+    /// The object, if it has another name by now.
+    async fn renamed(&self) -> Option<Object> {
+        let kind = Some(self.last.kind()).filter(|kind| kind.facts().renames)?;
+        let found = Box::pin(self.fleet.get(kind, &self.last.uid().to_string())).await.ok()?;
+        (found.name() != self.last.name()).then_some(found)
     }
 
     async fn begin(&mut self) -> Result<Change, Fault> {

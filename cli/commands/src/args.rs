@@ -74,6 +74,9 @@ pub struct ListArgs {
     /// Maximum number of objects to list; 0 for all
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: u32,
+    /// Add a column with the labels of each object
+    #[arg(long)]
+    pub show_labels: bool,
     /// Keep watching and print every change
     #[arg(long, short = 'w')]
     pub watch: bool,

@@ -51,6 +51,8 @@ mod recovery;
 mod snapshot;
 #[cfg(test)]
 mod snapshot_tests;
+#[cfg(test)]
+mod start_order_tests;
 mod task;
 mod unknown_guests;
 mod vm;

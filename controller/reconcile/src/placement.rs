@@ -2,6 +2,7 @@
 //! given to one VM is taken for the rest of the step.
 
 mod destinations;
+mod start_order;
 mod waiting;
 
 use dunlin_model::Timestamp;
@@ -17,6 +18,7 @@ use super::observed::Sight;
 use super::unknown_guests::objection;
 use super::{Observed, mirror, record};
 pub(crate) use destinations::asked_by;
+use start_order::Turns;
 pub(super) use waiting::Waiting;
 
 /// Number of VMs that get a host in one step, or are told that there is none: as many as fit into one log batch. The rest
@@ -40,8 +42,10 @@ pub(super) fn step(
     let (mut pending, busy): (Vec<&Vm>, Vec<&Vm>) =
         open.into_iter().partition(|vm| state.disk_task(vm).is_none());
     explain_busy(state, now, &busy, waiting, commands);
+    let turns = Turns::new(state, observed, &pending, now);
     pending.retain(|vm| {
-        let Some((reason, message)) = order::predecessor(state, observed, vm, now) else { return true };
+        let objection = turns.objection(vm, now).or_else(|| order::predecessor(state, observed, vm, now));
+        let Some((reason, message)) = objection else { return true };
         commands.extend(waiting.explain(vm, reason, message, now));
         false
     });

@@ -194,6 +194,7 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
 fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
     image::project::refuse_foreign(draft.state, write)?;
     ha::refuse(draft.state, write)?;
+    vm::protected::refuse(draft.state, write)?;
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
             pool::refuse_discarded(draft.state, *uid)?;
@@ -208,6 +209,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             vm::create_clone(draft, *from, new, disk_copies)
         }
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
+        Write::RenameVm { uid, revision, name } => vm::rename(draft, *uid, *revision, name),
         Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
         Write::WithImages { write, images } => {
             dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))

@@ -26,6 +26,8 @@ pub struct Change {
     pub owner: Owner,
     /// Objects that got another owner by this change: the object itself, and what belongs to it, such as the snapshots of a VM.
     pub transfers: Option<Arc<[Transfer]>>,
+    /// The object as it was, if the change has renamed it.
+    pub renamed: Option<Arc<Object>>,
 }
 
 /// Whom an object belongs to. A project is given by its uid, because a later project may get its name.

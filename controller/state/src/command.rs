@@ -337,6 +337,12 @@ pub enum Write {
         /// `CreateVm` or `UpdateVm`.
         write: Box<Write>,
     },
+    /// Gives a VM another name, also in everything that refers to it.
+    RenameVm {
+        uid: VmId,
+        revision: Revision,
+        name: Name,
+    },
     /// Deletes a template, or one of its versions, and then those of these images that nothing uses.
     WithImages {
         write: Box<Write>,
@@ -366,6 +372,7 @@ impl Write {
             Self::UpdateImage { spec, .. } if spec.project.is_some() => spec.level(),
             Self::AdoptVm { spec, .. } => spec.level().max(Level::ADOPTION),
             Self::ReleaseVm { .. } => Level::ADOPTION,
+            Self::RenameVm { .. } => Level::RENAMES,
             Self::CreateSnapshot { .. } | Self::UpdateSnapshot { .. } | Self::DeleteSnapshot { .. } => {
                 Level::SNAPSHOTS
             }

@@ -35,7 +35,7 @@ pub(crate) struct Draft<'a> {
     revision: Revision,
     /// Changed objects, in the order of their first change. For a removed one, the object as it last was.
     touched: Vec<(Key, Option<Arc<Object>>)>,
-    /// Objects that have moved to another project, as they were before.
+    /// Objects that have moved to another project or were renamed, as they were before.
     moved: BTreeMap<Key, Arc<Object>>,
     events: Vec<EventSpec>,
     result: Option<(Kind, Uuid)>,
@@ -78,12 +78,9 @@ impl<'a> Draft<'a> {
         labels: &Labels,
     ) -> Result<Metadata<Id>, Rejected> {
         self.result = Some((T::KIND, raw));
-        let noun = T::KIND.to_string().to_ascii_lowercase();
-        if self.state.names.contains_key(&(T::KIND, Listed(name.clone()))) {
-            let message = format!("a {noun} called {name} exists");
-            return Err(Rejected::new(ErrorCode::AlreadyExists, message));
-        }
+        self.refuse_taken(T::KIND, name)?;
         if let Some(other) = self.state.objects.get(&(T::KIND, raw)) {
+            let noun = T::KIND.to_string().to_ascii_lowercase();
             let message = format!("metadata.uid: {raw} is the uid of the {noun} {}", other.name());
             return Err(Rejected::new(ErrorCode::AlreadyExists, message));
         }
@@ -95,6 +92,15 @@ impl<'a> Draft<'a> {
             revision: self.revision,
             created: self.now(),
         })
+    }
+
+    /// Refuses a name that an object of this kind has.
+    pub(crate) fn refuse_taken(&self, kind: Kind, name: &Name) -> Result<(), Rejected> {
+        if self.state.names.contains_key(&(kind, Listed(name.clone()))) {
+            let noun = kind.to_string().to_ascii_lowercase();
+            return Err(Rejected::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists")));
+        }
+        Ok(())
     }
 
     /// Stores an object, unless it is unchanged.
@@ -122,7 +128,9 @@ impl<'a> Draft<'a> {
         {
             owners::release(self.state, key, old, &object);
         }
-        if let Some(old) = old.as_ref().filter(|old| old.project() != object.project()) {
+        if let Some(old) =
+            old.as_ref().filter(|old| (old.project(), old.name()) != (object.project(), object.name()))
+        {
             self.moved.entry(key).or_insert_with(|| Arc::clone(old));
         }
         object.set_revision(self.revision);

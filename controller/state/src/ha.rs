@@ -12,7 +12,7 @@ mod lease;
 mod outage;
 pub(crate) mod power;
 
-pub(crate) use admit::refuse;
+pub(crate) use admit::{refuse, refuse_circle};
 pub(crate) use lease::change_length;
 
 use crate::Rejected;

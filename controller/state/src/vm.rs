@@ -5,7 +5,9 @@ pub(crate) mod ended;
 pub(crate) mod kept;
 pub(crate) mod lost;
 mod observe;
+pub(crate) mod protected;
 pub(crate) mod reboot;
+mod rename;
 mod restore;
 pub(crate) mod snapshot;
 mod write;
@@ -14,6 +16,7 @@ pub(crate) use adopt::{adopt, release};
 pub(crate) use observe::{
     bind, explain, firmware_copied, keep_disks_here, observe, refuse_moved, restarted, taker,
 };
+pub(crate) use rename::rename;
 pub(crate) use restore::{note_earlier_restores, restore};
 pub(crate) use write::{create, create_all, create_clone, delete, forget, set_power, update};
 
@@ -28,6 +31,9 @@ use crate::{Rejected, State};
 pub const RESTARTS_MAX: u32 = 5;
 /// After a run of this length, ms, the restarts of a VM are counted anew.
 pub const STEADY_RUN_MS: u64 = 600_000;
+
+/// The reason that a Pending VM shows while it waits for VMs with a lower start order.
+pub const START_ORDER: &str = "StartOrder";
 
 /// A step of a VM from phase to phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

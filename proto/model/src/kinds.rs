@@ -56,7 +56,7 @@ macro_rules! kinds {
                 Facts { path: "hosts", verbs: &[Verb::Update, Verb::Delete], ..PLAIN };
             /// A virtual machine or a container.
             document Vm VmId $crate::vm::Vm [vm vm_named vms]
-                Facts { path: "vms", belongs: Belongs::Project, ..PLAIN };
+                Facts { path: "vms", belongs: Belongs::Project, renames: true, ..PLAIN };
             /// A disk, kernel or initrd from which VMs are made.
             document Image ImageId $crate::image::Image [image image_named images]
                 Facts { path: "images", belongs: Belongs::Everybody, ..PLAIN };

@@ -52,8 +52,11 @@ pub fn explained(told: &Explanation, wide: bool) -> String {
             let _ = writeln!(text, "and {more} more hosts; -o wide shows them all");
         }
     }
+    if !told.would_help.is_empty() {
+        text.push_str("\nWhat would help:\n");
+    }
     for hint in &told.would_help {
-        let _ = writeln!(text, "would help: {}", one_line(hint));
+        let _ = writeln!(text, "  {}", one_line(hint));
     }
     if !told.make_room.is_empty() {
         text.push_str("\nThese moves would make room:\n");

@@ -47,6 +47,8 @@ pub struct Surroundings {
     /// Names of snapshots within their VMs, by their names in the cluster.
     pub snapshots: BTreeMap<Name, Name>,
     pub now: Timestamp,
+    /// Whether the labels are a last column.
+    pub shows_labels: bool,
 }
 
 impl Surroundings {

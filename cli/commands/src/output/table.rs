@@ -28,17 +28,23 @@ pub fn render(
 ) -> String {
     let Some(first) = items.first() else { return "none".to_owned() };
     let around = around.among(items);
-    let rows = items.iter().map(|item| row(of(item), wide, &around));
+    let rows = items.iter().map(|item| row(item, of(item), wide, &around));
     let (narrow, more) = of(first).heads();
-    let head: Vec<&str> = narrow.iter().chain(if wide { more } else { &[] }).copied().collect();
+    let mut head: Vec<&str> = narrow.iter().chain(if wide { more } else { &[] }).copied().collect();
+    head.extend(around.shows_labels.then_some("LABELS"));
     columns(&head, rows).trim_end().to_owned()
 }
 
 /// The cells of one row, each on one line.
-pub fn row(object: &dyn Columns, wide: bool, around: &Surroundings) -> Vec<String> {
-    let (mut cells, more) = object.cells(around);
+pub fn row(object: &Object, columns: &dyn Columns, wide: bool, around: &Surroundings) -> Vec<String> {
+    let (mut cells, more) = columns.cells(around);
     if wide {
         cells.extend(more);
+    }
+    if around.shows_labels {
+        let labels: Vec<String> =
+            object.labels().iter().map(|(key, value)| format!("{key}={value}")).collect();
+        cells.push(if labels.is_empty() { "-".to_owned() } else { labels.join(",") });
     }
     cells.iter().map(|cell| one_line(cell)).collect()
 }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use dunlin_model::{Invalid, Kind, Object, Timestamp};
+use dunlin_model::{Invalid, Kind, Level, Name, Object, Timestamp};
 use dunlin_proto::v1;
 use serde_json::Value;
 
@@ -39,6 +39,9 @@ pub struct AuditListArgs {
     /// Only entries with this outcome: ok, an error code, or missing
     #[arg(long, default_value = "")]
     outcome: String,
+    /// Only entries about this VM, its snapshots, backups, migrations and tasks
+    #[arg(long)]
+    vm: Option<Name>,
     /// Only entries since this time, as in 2026-11-23T10:00:00Z, or since this long ago, as in 2h or 30m
     #[arg(long)]
     since: Option<String>,
@@ -64,7 +67,12 @@ fn parsed(line: &str) -> Result<Value, Failure> {
 }
 
 async fn list(session: &Session, args: AuditListArgs) -> Result<(), Failure> {
+    if args.vm.is_some() {
+        // A controller of an older release would ignore the filter.
+        session.fleet.refuse_newer(Level::RENAMES).await?;
+    }
     let request = v1::ListAuditRequest {
+        vm: args.vm.as_ref().map(Name::to_string).unwrap_or_default(),
         user: args.user,
         verb: args.verb,
         outcome: args.outcome,

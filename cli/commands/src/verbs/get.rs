@@ -24,7 +24,8 @@ pub async fn run(session: &Session, args: GetArgs) -> Result<(), Failure> {
     match session.format {
         Format::Json | Format::Yaml => output::object(session.format, &object),
         Format::Table | Format::Wide => {
-            let around = listing::surroundings(session, args.kind).await?;
+            let mut around = listing::surroundings(session, args.kind).await?;
+            around.shows_labels = args.list.show_labels;
             listing::print(session, Revision(0), &[object], &around)
         }
     }

@@ -24,7 +24,7 @@ pub(super) async fn run_in_order(
     args: &ListArgs,
     time_of: Option<fn(&Object) -> Timestamp>,
 ) -> Result<(), Failure> {
-    let around = surroundings(session, kind).await?;
+    let around = Surroundings { shows_labels: args.show_labels, ..surroundings(session, kind).await? };
     let ask = ask(kind, args)?;
     let time_of = time_of.filter(|_| args.sort.is_empty());
     let Listed { revision, objects: items, more } = match time_of {
@@ -138,8 +138,10 @@ fn show(session: &Session, change: &Change, around: &Surroundings) -> Result<(),
         Format::Json => output::line(&output::marked(&change.object, change.deleted).to_string()),
         Format::Yaml => output::value(Format::Yaml, &output::marked(&change.object, change.deleted)),
         Format::Table | Format::Wide => {
-            let now = Surroundings { hosts: around.hosts.clone(), ..Surroundings::at_this_moment() };
-            let cells = table::row(columns(&change.object), session.format == Format::Wide, &now).join("  ");
+            let now = Surroundings { now: Surroundings::at_this_moment().now, ..around.clone() };
+            let cells =
+                table::row(&change.object, columns(&change.object), session.format == Format::Wide, &now)
+                    .join("  ");
             let mark = if change.deleted { "  (deleted)" } else { "" };
             output::line(&(sanitized(&cells) + mark))
         }

@@ -69,6 +69,7 @@ pub mod vm_disks;
 mod vm_display;
 mod vm_flags;
 mod vm_migrate;
+mod vm_rename;
 pub mod vm_set;
 mod vm_ssh;
 mod vm_xml;

@@ -52,7 +52,12 @@ pub async fn events(
 ) -> Result<(), Failure> {
     if let Some(vm) = vm {
         let more = if list.field_selector.is_empty() { "" } else { "," };
-        list.field_selector = format!("spec.about.kind=Vm,spec.about.name={vm}{more}{}", list.field_selector);
+        // By its uid if it exists, since it may have had another name.
+        let about = match session.fleet.get(Kind::Vm, vm.as_str()).await {
+            Ok(found) => format!("uid={}", found.uid()),
+            Err(_) => format!("name={vm}"),
+        };
+        list.field_selector = format!("spec.about.kind=Vm,spec.about.{about}{more}{}", list.field_selector);
     }
     let Some(since) = since else { return listing::run(session, Kind::Event, &list).await };
     list.since = dunlin_model::Timestamp(super::audit::since(&since)?);

@@ -17,6 +17,7 @@ use super::vm_clone::VmCloneArgs;
 use super::vm_create::VmCreateArgs;
 use super::vm_display::{self, DisplayArgs};
 use super::vm_migrate::VmMigrateArgs;
+use super::vm_rename::{self, RenameArgs};
 use super::vm_set::VmSetArgs;
 use super::vm_ssh::{self, IpArgs, SshArgs};
 use super::{
@@ -74,7 +75,7 @@ pub enum VmVerb {
         timeout_s: u64,
     },
     /// Reset a VM immediately, without a clean shutdown
-    Reset(VmActArgs),
+    Reset(VmEndChoice),
     /// Pause a VM: stop its vCPUs and keep its memory
     Pause(VmChoice),
     /// Resume a paused VM
@@ -93,8 +94,10 @@ pub enum VmVerb {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Change a VM, while it runs where possible; what is not given stays as it is
+    /// Change VMs, while they run where possible; what is not given stays as it is
     Set(Box<VmSetArgs>),
+    /// Give a VM another name, also while it runs; its UUID, disks, addresses, snapshots and backups stay
+    Rename(RenameArgs),
     /// Eject the media of all CD-ROM drives of a VM; for one drive see `vm set --eject`
     Eject {
         name: String,
@@ -224,9 +227,12 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Reboot { vms, timeout_s } => {
             act(session, &vms.find(session, runs).await?, &Act::Reboot { timeout_s }, RUNNING).await
         }
-        VmVerb::Reset(args) => act(session, &args, &Act::Reset, RUNNING).await,
+        VmVerb::Reset(vms) => {
+            act(session, &vms.find(session, "reset", runs).await?, &Act::Reset, RUNNING).await
+        }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
         VmVerb::Set(args) => vm_set::run(session, &args).await,
+        VmVerb::Rename(args) => vm_rename::run(session, args).await,
         VmVerb::Eject { name, wait } => vm_set::eject(session, &name, wait).await,
         VmVerb::Disks { name } => super::vm_disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {

@@ -13,7 +13,7 @@ use crate::args::{ListArgs, VmActArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct VmChoice {
     /// Names of the VMs
     #[arg(
@@ -53,8 +53,14 @@ impl VmChoice {
         let field_selector = given("--field-selector", field_selector)?;
         let all = ListArgs { selector, field_selector, ..ListArgs::default() };
         let found = session.fleet.select(listing::ask(Kind::Vm, &all)?).await?.objects;
-        let meant = found.iter().filter(|object| matches!(object, Object::Vm(vm) if is_for(vm)));
-        let names: Vec<String> = meant.map(|vm| vm.name().to_string()).collect();
+        let meant = found.iter().filter_map(|object| match object {
+            Object::Vm(vm) if is_for(vm) => Some(vm),
+            _ => None,
+        });
+        let mut meant: Vec<&Vm> = meant.collect();
+        // A VM waits only for those lower in the start order that have been asked to start.
+        meant.sort_by_key(|vm| vm.spec.start_order.map(|start| start.order));
+        let names: Vec<String> = meant.iter().map(|vm| vm.metadata.name.to_string()).collect();
         match (found.len(), names.len()) {
             (0, _) => output::remark("no VM is selected"),
             (_, 0) => output::remark("there is nothing to do for the selected VMs"),

@@ -1,12 +1,13 @@
-//! `vm set`: changes the settings and devices of a VM, running or not.
+//! `vm set`: changes the settings and devices of VMs, running or not.
 
 use clap::Args;
-use dunlin_model::vm::{Cdrom, Disk, DiskLimits, Nic, NicLimits, Vm, VmSpec, VmStatus, Vnc};
+use dunlin_model::vm::{Cdrom, Disk, DiskLimits, Nic, NicLimits, Vm, VmPhase, VmSpec, VmStatus, Vnc};
 use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_limit};
 use super::port_flags::{PortFlags, set_nic};
+use super::vm_choice::VmChoice;
 use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
 use super::without_flags::WithoutFlags;
@@ -17,7 +18,8 @@ use crate::{output, wait};
 
 #[derive(Debug, Args)]
 pub struct VmSetArgs {
-    name: String,
+    #[command(flatten)]
+    vms: VmChoice,
     /// Add a disk, as with --disk of `vm create`
     #[arg(long = "add-disk", value_name = "SOURCE[,KEY=VALUE]")]
     add_disks: Vec<String>,
@@ -60,8 +62,6 @@ pub struct VmSetArgs {
     without: WithoutFlags,
     #[command(flatten)]
     flags: VmFlags,
-    #[command(flatten)]
-    wait: WaitArgs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +71,7 @@ enum Growth {
 }
 
 /// The labels, disks and NICs to add. A disk without a name gets the next free one.
+#[derive(Clone)]
 struct Added {
     labels: Labels,
     disks: Vec<String>,
@@ -101,7 +102,20 @@ impl Added {
 pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     let mut added = Added::read(args)?;
     added.detects = !args.add_disks.is_empty() && detects_formats(session).await;
-    let mut before = super::vm::fetch(session, &args.name).await?;
+    let vms = args.vms.clone().find(session, |vm| vm.status.phase != VmPhase::Deleting).await?;
+    super::vm::each(session, &vms.names, async |name| {
+        follow(session, change(session, name, args, added.clone()).await?, vms.wait, "changed").await
+    })
+    .await
+}
+
+async fn change(
+    session: &Session,
+    name: &str,
+    args: &VmSetArgs,
+    mut added: Added,
+) -> Result<Object, Failure> {
+    let mut before = super::vm::fetch(session, name).await?;
     if args.next {
         swap_in_next(&mut before);
     }
@@ -121,8 +135,7 @@ pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
             }
         }
     };
-    let vm = session.fleet.update(Kind::Vm, &args.name, edit).await?;
-    follow(session, vm, args.wait, "changed").await
+    Ok(session.fleet.update(Kind::Vm, name, edit).await?)
 }
 
 async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> Result<u64, Failure> {

@@ -318,15 +318,15 @@ impl Of<Finding> for v1::Finding {
 
 impl Of<v1::ListAuditRequest> for AuditQuery {
     fn of(asked: v1::ListAuditRequest) -> Self {
-        let v1::ListAuditRequest { user, verb, outcome, since_ms, limit, controller, after } = asked;
-        Self { user, verb, outcome, since_ms, limit: limit.into(), controller, after }
+        let v1::ListAuditRequest { user, verb, outcome, since_ms, limit, controller, after, vm } = asked;
+        Self { user, verb, outcome, since_ms, limit: limit.into(), controller, after, vm }
     }
 }
 
 impl Of<AuditQuery> for v1::ListAuditRequest {
     fn of(asked: AuditQuery) -> Self {
-        let AuditQuery { user, verb, outcome, since_ms, limit, controller, after } = asked;
+        let AuditQuery { user, verb, outcome, since_ms, limit, controller, after, vm } = asked;
         let limit = u32::try_from(limit).unwrap_or(0);
-        Self { user, verb, outcome, since_ms, limit, controller, after }
+        Self { user, verb, outcome, since_ms, limit, controller, after, vm }
     }
 }

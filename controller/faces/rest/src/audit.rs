@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::incoming::Incoming;
-use super::param::{AFTER_LINE, CONTROLLER, LINES, OUTCOME, SINCE, USER, VERB};
+use super::param::{AFTER_LINE, CONTROLLER, LINES, OF_VM, OUTCOME, SINCE, USER, VERB};
 use super::{Rest, Served, json};
 
 /// Lines of the audit log, the oldest first.
@@ -31,6 +31,7 @@ pub(super) fn list(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
             user: incoming.text(&USER),
             verb: incoming.text(&VERB),
             outcome: incoming.text(&OUTCOME),
+            vm: incoming.text(&OF_VM),
             since_ms: since
                 .map_err(|e| Invalid::new(SINCE.name, e.to_string(), "a time such as 2026-11-23T10:00:00Z"))?
                 .map_or(0, |since| since.0),

@@ -135,6 +135,8 @@ pub(super) const USER: Param = query("user", "string", "Only lines of this user.
 pub(super) const VERB: Param = query("verb", "string", "Only lines with this verb.");
 pub(super) const OUTCOME: Param =
     query("outcome", "string", "Only lines with this outcome: `ok`, or an error code.");
+pub(super) const OF_VM: Param =
+    query("vm", "string", "Only lines about this VM, its snapshots, backups, migrations and tasks.");
 pub(super) const SINCE: Param = query("since", "string", "Only lines from this time on (RFC 3339).");
 pub(super) const LINES: Param = query("limit", "integer", "Largest number of lines, 1 to 2000.");
 pub(super) const CONTROLLER: Param =

@@ -119,7 +119,13 @@ fn verdict(snapshot: &Snapshot, weights: &Weights, request: &Request, host: Host
 fn would_help(snapshot: &Snapshot, request: &Request) -> Vec<String> {
     let found = remedies(snapshot, request, REMEDIES_MAX).into_iter();
     found
-        .map(|remedy| format!("host {} without this: {}", snapshot.host(remedy.host).name, remedy.text))
+        .map(|remedy| {
+            format!(
+                "host {} could take the VM if this were solved: {}",
+                snapshot.host(remedy.host).name,
+                remedy.text
+            )
+        })
         .collect()
 }
 

@@ -1,8 +1,8 @@
 //! Names the act of a write for the audit log. Its verb only names the right that it needs, which many acts share.
 
-use dunlin_model::task::Act;
+use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, Power, VmPhase, VmSpec};
-use dunlin_model::{Name, VmId};
+use dunlin_model::{BackupId, Kind, Name, Object, VmId};
 use dunlin_state::command::{ObjectWrite, RightsWrite};
 use dunlin_state::{State, Write};
 
@@ -30,6 +30,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::CreateVm { spec, .. } => restore(spec, None).unwrap_or_else(|| act("create")),
         Write::CreateVms { vms } => with("create", listed(vms.iter().map(|vm| &vm.name))),
         Write::UpdateVm { uid, spec, .. } => vm_update(state, *uid, spec),
+        Write::RenameVm { name, .. } => with("rename", format!("to {name}")),
         Write::SetPower { uid, power } => act(power_act(state, *uid, *power)),
         Write::AdoptVm { .. } => act("adopt"),
         Write::ReleaseVm { .. } => act("release"),
@@ -52,7 +53,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::CreateToken { .. } => act("create-token"),
         Write::Rights(RightsWrite::SetPassword { .. }) => act("set-password"),
         Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
-            dunlin_model::Object::Backup(backup) => with("backup", format!("vm {}", backup.spec.vm_name)),
+            Object::Backup(backup) => with("backup", format!("vm {}", backup.spec.vm_name)),
             _ => act("create"),
         },
         Write::CreateImage { .. } | Write::Rights(RightsWrite::Create { .. } | RightsWrite::Vouch { .. }) => {
@@ -71,6 +72,38 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
     }
 }
 
+/// The VM that a write is about, directly or through one of its snapshots, backups, migrations or tasks.
+pub(super) fn vm_of(state: &State, write: &Write) -> Option<VmId> {
+    let of_task = |spec: &TaskSpec| (spec.kind == Kind::Vm).then_some(VmId(spec.uid));
+    match write.inner() {
+        Write::CreateVm { uid, .. }
+        | Write::UpdateVm { uid, .. }
+        | Write::RenameVm { uid, .. }
+        | Write::SetPower { uid, .. }
+        | Write::DeleteVm { uid }
+        | Write::AdoptVm { uid, .. }
+        | Write::ReleaseVm { uid } => Some(*uid),
+        Write::CloneVm { new, .. } => Some(new.uid),
+        Write::CreateMigration { spec, .. } => Some(spec.vm),
+        Write::CancelMigration { uid } => Some(state.migration(*uid)?.spec.vm),
+        Write::DecideRecommendation { uid, .. } => Some(state.recommendation(*uid)?.spec.vm),
+        Write::CreateTask { spec, .. } | Write::StartWorkflow { spec, .. } => of_task(spec),
+        Write::CancelTask { uid } => of_task(&state.task(*uid)?.spec),
+        Write::CreateSnapshot { spec, .. } => Some(spec.vm),
+        Write::UpdateSnapshot { uid, .. } | Write::DeleteSnapshot { uid } => {
+            Some(state.snapshot(*uid)?.spec.vm)
+        }
+        Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
+            Object::Backup(backup) => Some(state.vm_named(&backup.spec.vm_name)?.metadata.uid),
+            _ => None,
+        },
+        Write::Object(ObjectWrite::Update { uid, .. } | ObjectWrite::Delete { uid, .. }) => {
+            state.backup(BackupId(*uid))?.status.vm
+        }
+        _ => None,
+    }
+}
+
 /// A patch or a file that switches a VM off is found under the same act as the command for that.
 fn vm_update(state: &State, uid: VmId, spec: &VmSpec) -> Description {
     let Some(stored) = state.vm(uid).map(|vm| &*vm.spec) else { return act("update") };
@@ -78,6 +111,8 @@ fn vm_update(state: &State, uid: VmId, spec: &VmSpec) -> Description {
         restore
     } else if stored.power != spec.power {
         with(power_act(state, uid, spec.power), "by a change of the spec")
+    } else if stored.protected != spec.protected {
+        act(if spec.protected { "protect" } else { "unprotect" })
     } else if stored.project != spec.project {
         with("update", format!("to project {}", spec.project))
     } else {

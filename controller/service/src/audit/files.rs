@@ -12,7 +12,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use dunlin_model::Timestamp;
+use dunlin_model::{Timestamp, VmId};
 
 use super::Entry;
 use super::chain::{BEGINNING, Head, Line, follows, open, seal};
@@ -247,6 +247,10 @@ pub struct Wanted {
     pub user: String,
     pub verb: String,
     pub outcome: String,
+    /// Name of a VM.
+    pub vm: String,
+    /// The VM that has this name now. Its lines match whatever it was called then.
+    pub vm_uid: Option<VmId>,
     pub since_ms: u64,
     pub limit: usize,
     /// The oldest lines after this number. None: the newest lines.
@@ -262,8 +266,19 @@ impl Wanted {
         (is(&self.user, &entry.who) || self.user == without_role)
             && (is(&self.verb, &entry.verb) || self.verb == entry.act)
             && is(&self.outcome, &entry.outcome)
+            && (self.vm.is_empty() || self.is_of_vm(entry))
             && entry.at.0 >= self.since_ms
             && self.after.is_none_or(|after| *seq > after)
+    }
+
+    fn is_of_vm(&self, entry: &Entry) -> bool {
+        if let Some((wanted, about)) = self.vm_uid.zip(entry.vm) {
+            return wanted == about;
+        }
+        // The VM is gone, or the line is no write, or is from an older release.
+        let is_in_detail = entry.detail.strip_prefix("vm ") == Some(&self.vm)
+            || entry.act == "create" && entry.detail.split(", ").any(|name| name == self.vm);
+        is_in_detail || entry.kind == "Vm" && entry.name == self.vm
     }
 }
 

@@ -19,7 +19,7 @@ mod unwritten;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dunlin_model::{Timestamp, causes};
+use dunlin_model::{Timestamp, VmId, causes};
 use dunlin_state::{State, Write};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,9 @@ pub struct Entry {
     pub name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
+    /// For a write: the UID of the VM that it is about, or whose snapshot, backup, migration or task it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<VmId>,
     /// `ok`, or a code of the public error table.
     pub outcome: String,
     pub correlation: String,
@@ -101,6 +104,7 @@ impl Entry {
             kind: String::new(),
             name: String::new(),
             project: None,
+            vm: None,
             outcome: "ok".to_owned(),
             correlation: caller.correlation.clone(),
             unwritten: 0,
@@ -115,7 +119,7 @@ impl Entry {
     /// Adds the act of a write that is about to be applied to `state`.
     pub fn with_act(self, state: &State, write: &Write) -> Self {
         let act::Description { act, detail } = act::describe(state, write);
-        Self { act: act.to_owned(), detail: cut(&detail).to_owned(), ..self }
+        Self { act: act.to_owned(), detail: cut(&detail).to_owned(), vm: act::vm_of(state, write), ..self }
     }
 
     /// Sets the outcome: `ok`, or the code of an error.

@@ -209,7 +209,8 @@ pub(super) async fn apply_here(node: &Node, caller: &Caller, wish: Wish) -> Resu
 
 fn explain(fleet: &FleetView<'_>, about: &About) -> Result<Explanation, Fault> {
     let cannot = |kind: Kind| {
-        Invalid::new("kind", format!("a {kind} cannot be explained"), "Vm, Host or Migration").into()
+        Invalid::new("kind", format!("objects of kind {kind} cannot be explained"), "Vm, Host or Migration")
+            .into()
     };
     let found = match about {
         About::New(vm) => return Ok(explain_vm(fleet, vm)),

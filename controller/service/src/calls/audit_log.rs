@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dunlin_model::causes::chain;
 use dunlin_model::rights::Verb;
-use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Timestamp};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Level, Timestamp};
+use dunlin_state::State;
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
@@ -16,6 +17,7 @@ use super::call::Call;
 use super::node::Node;
 use crate::audit::{self, AuditError, Wanted};
 use crate::caller::Caller;
+use crate::fault;
 
 /// Most lines in one answer, so that it fits into a message.
 const LINES_MAX: usize = 2_000;
@@ -30,6 +32,8 @@ pub struct AuditQuery {
     pub user: String,
     pub verb: String,
     pub outcome: String,
+    /// Name of a VM.
+    pub vm: String,
     pub since_ms: u64,
     pub limit: u64,
     /// With a controller: the oldest lines after this number. `u64::MAX`: the newest lines.
@@ -61,12 +65,14 @@ pub struct Verified {
 }
 
 impl AuditQuery {
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self, state: &State) -> Wanted {
         let limit = usize::try_from(self.limit).ok().filter(|limit| (1..=LINES_MAX).contains(limit));
         Wanted {
             user: self.user.clone(),
             verb: self.verb.clone(),
             outcome: self.outcome.clone(),
+            vm: self.vm.clone(),
+            vm_uid: self.vm.parse().ok().and_then(|name| state.vm_named(&name)).map(|vm| vm.metadata.uid),
             since_ms: self.since_ms,
             limit: limit.unwrap_or(LINES_MAX),
             after: (self.controller != 0 && self.after != u64::MAX).then_some(self.after),
@@ -77,7 +83,11 @@ impl AuditQuery {
 /// Lists the lines of one log, or of all.
 pub async fn list(node: &Node, call: &Call, query: &AuditQuery) -> Result<AuditLines, Fault> {
     may_audit(node, &call.caller)?;
-    let wanted = query.wanted();
+    if !query.vm.is_empty() {
+        // Controllers of an older release would send all of their lines.
+        dunlin_state::reaches(&node.replica.read(), Level::RENAMES).map_err(fault::rejected)?;
+    }
+    let wanted = query.wanted(&node.replica.read());
     if query.controller == 0 {
         return list_all(node, call, query, wanted).await;
     }

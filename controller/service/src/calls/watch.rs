@@ -235,7 +235,7 @@ impl Watching {
 
     /// Queues what the client may see of a change, and of the objects that get another owner by it.
     fn take(&mut self, change: &Change) {
-        let Change { revision, object, deleted, owner, transfers } = change;
+        let Change { revision, object, deleted, owner, transfers, renamed } = change;
         for Transfer { object: moved, from, to } in transfers.iter().flat_map(|transfers| transfers.iter()) {
             match (self.sees(*from, moved), self.sees(*to, moved)) {
                 (true, false) => self.send(*revision, moved, true),
@@ -247,6 +247,10 @@ impl Watching {
             }
         }
         if self.sees(*owner, object) {
+            // For a watch of the old name it is gone.
+            if let Some(before) = renamed.as_ref().filter(|_| !self.wants(object)) {
+                self.send(*revision, before, true);
+            }
             self.send(*revision, object, *deleted);
         }
     }

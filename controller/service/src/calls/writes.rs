@@ -325,7 +325,9 @@ fn delete(asked: &Deletion, key: &str, state: &State) -> Result<Write, Fault> {
         kind if kind.takes(Verb::Delete) => Write::Object(ObjectWrite::Delete { kind, uid }),
         other => {
             let allowed = Kind::list(|kind| kind.takes(Verb::Delete));
-            return Err(Invalid::new("kind", format!("a {other} cannot be deleted"), allowed).into());
+            return Err(
+                Invalid::new("kind", format!("objects of kind {other} cannot be deleted"), allowed).into()
+            );
         }
     };
     Ok(only_at(kind, uid, revision, write))
@@ -390,7 +392,7 @@ fn cancel(kind: Kind, name: &str, state: &State) -> Result<Write, Fault> {
         Kind::Migration => Ok(Write::CancelMigration { uid: MigrationId(find(state, kind, name)?.uid()) }),
         Kind::Task => Ok(Write::CancelTask { uid: TaskId(find(state, kind, name)?.uid()) }),
         other => {
-            let problem = format!("a {other} cannot be cancelled");
+            let problem = format!("objects of kind {other} cannot be cancelled");
             Err(Invalid::new("kind", problem, "Migration or Task").into())
         }
     }

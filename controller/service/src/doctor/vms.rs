@@ -6,6 +6,7 @@ use dunlin_model::invalid::shortened;
 use dunlin_model::vm::{HOST_DOWN, HaltCause, Power, Vm, VmPhase};
 use dunlin_model::{Name, Timestamp};
 use dunlin_state::State;
+use dunlin_state::vm::START_ORDER;
 
 use super::{Finding, Grade};
 
@@ -82,6 +83,8 @@ fn problem(state: &State, vm: &Vm, now: Timestamp) -> Option<Problem> {
         }
         _ if !state.lost_disks(vm).is_empty() => Some(Problem::LostDisks),
         VmPhase::Failed if should_run => Some(Problem::Failed),
+        // It waits as it was told to. A VM that holds it up is reported itself.
+        VmPhase::Pending if status.reason == START_ORDER => None,
         VmPhase::Pending if !status.reason.is_empty() || for_ms >= PENDING_MS => Some(Problem::NoHost),
         VmPhase::Starting if should_run && for_ms >= STARTING_MS => Some(Problem::SlowStart),
         VmPhase::Stopped if vm.spec.next.is_some() => Some(Problem::NextSpecRefused),

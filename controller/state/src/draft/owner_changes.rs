@@ -7,7 +7,7 @@ use dunlin_model::{Kind, Object, Revision, VmId};
 use crate::State;
 use crate::changes::{Change, Owner, Transfer};
 
-/// The change of an object. `before` is the object as it was, if it named another project then.
+/// The change of an object. `before` is the object as it was, if it had another project or name then.
 pub(super) fn change(
     state: &State,
     revision: Revision,
@@ -20,7 +20,7 @@ pub(super) fn change(
     let mut transfer = |from: Owner, to: Owner, objects: &mut dyn Iterator<Item = &Arc<Object>>| {
         transfers.extend(objects.map(|object| Transfer { object: Arc::clone(object), from, to }));
     };
-    if let Some(before) = before {
+    if let Some(before) = before.filter(|before| before.project() != object.project()) {
         transfer(
             state.owner_of(before),
             owner,
@@ -30,7 +30,8 @@ pub(super) fn change(
         transfer(owner, Owner::Cluster, &mut dependents(state, object));
     }
     let transfers = (!transfers.is_empty()).then(|| transfers.into());
-    Change { revision, object: Arc::clone(object), deleted, owner, transfers }
+    let renamed = before.filter(|before| before.name() != object.name()).cloned();
+    Change { revision, object: Arc::clone(object), deleted, owner, transfers, renamed }
 }
 
 /// The objects that are in the project of a VM or volume because they are about it. Events are left out: watches never report that

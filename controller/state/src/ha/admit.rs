@@ -54,7 +54,17 @@ fn refuse_spec(state: &State, name: &Name, spec: &VmSpec, before: Option<&VmSpec
     }
     let is_changed =
         before.and_then(|before| before.ha.as_ref()).is_none_or(|before| before.after != ha.after);
-    if is_changed && leads_to(state, &spec.project, &ha.after, name) {
+    if is_changed { refuse_circle(state, &spec.project, &ha.after, name) } else { Ok(()) }
+}
+
+/// Refuses that the VM called `name` starts after these VMs, if one of them starts after it.
+pub(crate) fn refuse_circle(
+    state: &State,
+    project: &Name,
+    after: &BTreeSet<Name>,
+    name: &Name,
+) -> Result<(), Rejected> {
+    if leads_to(state, project, after, name) {
         let problem = format!("VM {name} would have to start after itself");
         return Err(Invalid::new("spec.ha.after", problem, "VMs that do not start after this one").into());
     }

@@ -183,7 +183,7 @@ fn verb_of_task(kind: Kind) -> Verb {
 }
 
 fn token(role: Role) -> Asked<'static> {
-    let what = format_args!("join token of a {role}");
+    let what = format_args!("join token of {} {role}", if role == Role::Admin { "an" } else { "a" });
     let asked = Asked::new(Verb::Create, Kind::Host, Scope::Fleet, &what);
     match role {
         Role::Host => asked,
@@ -237,6 +237,7 @@ impl State {
             }
             Write::CreateVms { vms } => self.asked_of_several(vms),
             Write::UpdateVm { uid, spec, .. } => self.asked_of_vm_update(*uid, spec),
+            Write::RenameVm { uid, .. } => Asked::about(Verb::Update, self, Kind::Vm, uid.0),
             Write::SetPower { uid, .. } => Asked::about(Verb::Operate, self, Kind::Vm, uid.0),
             Write::AdoptVm { name, spec, .. } => {
                 let asked = Asked::new(Verb::Create, Kind::Vm, Scope::Project(&spec.project), name);
@@ -299,7 +300,9 @@ impl State {
         let moves = stored.is_some_and(|stored| stored.project != spec.project);
         let (verb, kind, scope) = (Verb::Create, Kind::Vm, Scope::Project(&spec.project));
         let mut more = Vec::from_iter(moves.then_some(Need { verb, kind, scope }));
-        if spec.transient && stored.is_some_and(|stored| !stored.transient) {
+        let nears_deletion =
+            |stored: &VmSpec| spec.transient && !stored.transient || stored.protected && !spec.protected;
+        if stored.is_some_and(nears_deletion) {
             more.push(Need { verb: Verb::Delete, ..asked.main });
         }
         let backups = self.backups_for(spec, stored).collect();

@@ -18,15 +18,15 @@ use crate::changes::Owner;
 use crate::command::{Command, ObjectWrite, RightsSpec, RightsWrite, Seen, Write};
 use crate::rights::Scope;
 
-const BACKUP: BackupId = BackupId(Uuid::from_u128(80));
+pub(super) const BACKUP: BackupId = BackupId(Uuid::from_u128(80));
 const SNAPSHOT: SnapshotId = SnapshotId(Uuid::from_u128(81));
 /// The task that takes the snapshot.
 const TAKING: TaskId = TaskId(Uuid::from_u128(82));
 /// The task that reads the snapshot.
 const MAKING: TaskId = TaskId(BACKUP.0);
-const POOL: Uuid = Uuid::from_u128(7);
+pub(super) const POOL: Uuid = Uuid::from_u128(7);
 
-fn create(vm: &str) -> Write {
+pub(super) fn create(vm: &str) -> Write {
     create_as("nightly", BACKUP, vm)
 }
 
@@ -48,7 +48,7 @@ fn delete() -> Write {
     Write::Object(ObjectWrite::Delete { kind: Kind::Backup, uid: BACKUP.0 })
 }
 
-fn backup(fleet: &Fleet) -> &Backup {
+pub(super) fn backup(fleet: &Fleet) -> &Backup {
     fleet.state.backup(BACKUP).unwrap()
 }
 
@@ -60,11 +60,11 @@ fn snapshot(fleet: &Fleet) -> Option<SnapshotPhase> {
     fleet.state.snapshot(SNAPSHOT).map(|snapshot| snapshot.status.phase)
 }
 
-fn taken() -> Command {
+pub(super) fn taken() -> Command {
     Command::SnapshotTaken { task: TAKING, size: SnapshotSize { disk_bytes: 7, memory_bytes: 0 } }
 }
 
-fn made() -> Command {
+pub(super) fn made() -> Command {
     let disks = [(name("vda"), 8 << 20)].into();
     let figures = BackupFigures {
         disks,
@@ -82,7 +82,7 @@ fn ended(task: TaskId, phase: TaskPhase, message: &str) -> Command {
 }
 
 /// Host h0 has the pool, or reports this problem with it.
-fn reports(fleet: &mut Fleet, problem: &str) {
+pub(super) fn reports(fleet: &mut Fleet, problem: &str) {
     let seen = HostPool {
         uid: PoolId(POOL),
         prepared_by: Some(host_id(0)),
@@ -99,7 +99,7 @@ fn reports(fleet: &mut Fleet, problem: &str) {
 }
 
 /// A pool, and a VM that runs with one disk that is backed up and one that it only reads.
-fn fleet() -> Fleet {
+pub(super) fn fleet() -> Fleet {
     fleet_at(Level::NEWEST)
 }
 

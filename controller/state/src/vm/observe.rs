@@ -6,9 +6,11 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::MigrationPhase;
 use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartPolicy, Vm, VmPhase};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, VmId};
+use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Level, VmId};
 
-use super::{RESTARTS_MAX, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot, unbind};
+use super::{
+    RESTARTS_MAX, START_ORDER, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot, unbind,
+};
 use crate::command::{FirmwareCopied, Seen};
 use crate::disks::{firmware, untie, volume};
 use crate::draft::Draft;
@@ -110,8 +112,10 @@ pub(crate) fn explain(
     let news = vm.status.reason != reason;
     reason.clone_into(&mut vm.status.reason);
     message.clone_into(&mut vm.status.message);
-    if news {
-        // Only a new reason is worth an event: the numbers in the message change all the time.
+    // Only a new reason is worth an event: the numbers in the message change all the time.
+    if news && reason == START_ORDER {
+        draft.event(EventLevel::Normal, "VmWaiting", &vm, message);
+    } else if news {
         draft.event(EventLevel::Warning, "VmUnschedulable", &vm, message);
     }
     draft.put(vm);
@@ -207,7 +211,12 @@ fn is_built(draft: &mut Draft, vm: &mut Vm, told: Option<&Built>) -> Result<(), 
     let message = match built {
         Some(built) if !vm.status.pending.is_empty() => {
             let note = if built.note.is_empty() { String::new() } else { format!(" ({})", built.note) };
-            format!("{} cannot follow before its next start{note}", vm.status.pending.join(", "))
+            let fields = vm.status.pending.join(", ");
+            if draft.state.level() >= Level::COLD_REBOOTS {
+                format!("the running VM does not have the change of {fields} yet{note}; a reboot applies it")
+            } else {
+                format!("{fields} cannot follow before its next start{note}")
+            }
         }
         _ if before.is_empty() => return Ok(()),
         _ => draft.worded("its process matches its spec", "its machine is as its spec asks").to_owned(),

@@ -13,7 +13,7 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{ErrorCode, Invalid, Kind, Labels, Level, Name, Revision, Secret, VmId, meta};
 
-use super::{VmEvent, enter, lost};
+use super::{VmEvent, enter, lost, protected};
 use crate::command::NewVm;
 use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
@@ -39,6 +39,7 @@ pub(crate) fn create(
     labels: &Labels,
     spec: &VmSpec,
 ) -> Result<(), Rejected> {
+    protected::refuse_transient(name, spec)?;
     let mut spec = spec.clone();
     volume::fill(draft.state, name, &mut spec)?;
     check_spec(draft.state, &spec)?;
@@ -214,6 +215,7 @@ pub(super) fn change(
     refuse_stale(vm.clone(), read)?;
     refuse_deleting(&vm)?;
     meta::validate_labels(labels)?;
+    protected::refuse_transient(&vm.metadata.name, spec)?;
     let mut spec = spec.clone();
     keep_secrets(&mut spec, Some(&vm.spec))?;
     backup_disk::pin(draft.state, &mut spec, Some(&vm.spec));
@@ -322,6 +324,8 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
         xml_metadata: spec.xml_metadata.clone(),
         transient: spec.transient,
         autostart: spec.autostart,
+        protected: spec.protected,
+        start_order: spec.start_order,
         next: spec.next.clone(),
         // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
         guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),
@@ -392,7 +396,7 @@ fn withdrawn(built: &Built, before: &VmSpec, spec: &VmSpec) -> Vec<Disk> {
     wanted.filter(|disk| !has(&built.disks, disk) && !has(&spec.disks, disk)).cloned().collect()
 }
 
-fn refuse_deleting(vm: &Vm) -> Result<(), Rejected> {
+pub(super) fn refuse_deleting(vm: &Vm) -> Result<(), Rejected> {
     if vm.status.phase == VmPhase::Deleting {
         let message = format!("VM {} is being deleted", vm.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));

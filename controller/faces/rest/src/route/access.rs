@@ -10,7 +10,7 @@ use crate::accounts::{ApiTokenBody, NewToken, PasswordBody};
 use crate::audit::AuditLog;
 use crate::login::{IdTokenBody, LoginBody, LoginMethods, SessionShown};
 use crate::param::{
-    AFTER_LINE, CODE, CONTROLLER, ERROR, LINES, OUTCOME, RETURN_TO, SINCE, STATE, USER, VERB,
+    AFTER_LINE, CODE, CONTROLLER, ERROR, LINES, OF_VM, OUTCOME, RETURN_TO, SINCE, STATE, USER, VERB,
 };
 use crate::{accounts, audit, login};
 
@@ -117,7 +117,7 @@ pub(super) fn of_accounts() -> Vec<Route> {
             (Method::GET, "/v1/audit"),
             None,
             ("list_audit", "List the newest lines of the audit log"),
-            &[&USER, &VERB, &OUTCOME, &SINCE, &LINES, &CONTROLLER, &AFTER_LINE],
+            &[&USER, &VERB, &OUTCOME, &OF_VM, &SINCE, &LINES, &CONTROLLER, &AFTER_LINE],
             (Takes::Nothing, Answers::Json(schema::<AuditLog>)),
             audit::list,
         ),

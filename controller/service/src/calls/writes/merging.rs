@@ -203,7 +203,22 @@ fn over(state: &State, stored: &Object, mut whole: Value, revision: Revision) ->
     let object = document::object(stored.kind(), &whole)?;
     let said = object.revision();
     let revision = if said == Revision(0) { revision } else { said };
+    if object.kind() == Kind::Vm && object.name() != stored.name() {
+        return Ok(rename_vm(stored, &object, revision)?);
+    }
     Ok(replaced(stored.uid(), revision, object, (Some(stored), state))?)
+}
+
+/// A new name comes alone: it has other checks than a new spec, and its own line in the audit log.
+fn rename_vm(stored: &Object, wanted: &Object, revision: Revision) -> Result<Write, Invalid> {
+    if wanted.intent() != stored.intent() {
+        return Err(Invalid::new(
+            "metadata.name",
+            "cannot change together with labels or spec",
+            "a patch with only the name",
+        ));
+    }
+    Ok(Write::RenameVm { uid: VmId(stored.uid()), revision, name: wanted.name().clone() })
 }
 
 fn refuse_other_uid(said: &Value, stored: &Object) -> Result<(), Invalid> {

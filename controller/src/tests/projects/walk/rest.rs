@@ -60,6 +60,10 @@ fn of_kinds(site: &Site, id: &str) -> Option<Vec<(Expect, Value)>> {
         "get" => vec![(or(Clean), Value::Null)],
         "list" => vec![(Clean, Value::Null)],
         "delete" => vec![(or(Refused), Value::Null)],
+        "patch" if kind == Kind::Vm => {
+            let patches = [json!({"labels": {"taken": "yes"}}), json!({"name": "new"})];
+            patches.map(|metadata| (Missing(kind), json!({ "metadata": metadata }))).into()
+        }
         "patch" => vec![(or(Refused), json!({"metadata": {"labels": {"taken": "yes"}}}))],
         "replace" => {
             let (expect, name) = if secret.is_some() {
