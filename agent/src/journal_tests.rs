@@ -64,6 +64,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         unsure_disks: Default::default(),
         labels: Default::default(),
         firmware: None,
+        generation_id: None,
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

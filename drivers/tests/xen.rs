@@ -103,6 +103,7 @@ impl Fixture for Xen {
             nics: Vec::new(),
             layout: None,
             offers_tablet: false,
+            generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,
         }

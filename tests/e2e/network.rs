@@ -157,7 +157,7 @@ fn real_qemu_a_domain_and_a_container_share_the_default_network() -> anyhow::Res
         .zip(listing.find("</interface>"))
         .map_or("", |(from, to)| &listing[from..to]);
     let (guest, cmdline) = (
-        guest_dir()?.join("realtek").display().to_string(),
+        guest_dir()?.join("general").display().to_string(),
         std::fs::read_to_string(guest_dir()?.join("cmdline"))?,
     );
     let domain = format!(

@@ -50,6 +50,9 @@ static int wanted(const char *when)
         return pci_has("vendor", "0x1af4");
     if (strcmp(when, "ide") == 0)
         return pci_has("class", "0x0101");
+    char attribute[16], hex[16];
+    if (sscanf(when, "%15[^=]=%15s", attribute, hex) == 2)
+        return pci_has(attribute, hex);
     return 1;
 }
 

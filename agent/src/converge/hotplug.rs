@@ -12,7 +12,7 @@ use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{Adjustment, Device, DeviceName, LaunchCdrom, LaunchNic};
 use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::vm::{Built, Cdrom, DiskBus, DiskLimits, MachineType, Nic, NicNetwork, VmSpec};
+use dunlin_model::vm::{Built, Cdrom, DiskLimits, MachineType, Nic, NicNetwork, VmSpec};
 use dunlin_model::{Name, VmId};
 
 use super::execute::Trouble;
@@ -247,7 +247,7 @@ fn refuse_fixed(
     driver: DriverName,
 ) -> Result<(), DriverError> {
     let disk = built.and_then(|built| built.disks.iter().find(|disk| disk.name == *name));
-    if disk.is_none_or(|disk| disk.bus == DiskBus::Virtio && machine != MachineType::Microvm) {
+    if disk.is_none_or(|disk| disk.bus.is_hot_pluggable() && machine != MachineType::Microvm) {
         return Ok(());
     }
     let why = format!("disk {name} cannot be removed while the VM runs, because of its bus");
@@ -316,6 +316,7 @@ fn is_final(trouble: &Trouble) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_model::vm::DiskBus;
     use dunlin_model::vm::{Disk, DiskSource};
 
     use super::*;
@@ -332,7 +333,7 @@ mod tests {
         assert!(!waits(&grow, DriverErrorKind::Refused));
     }
 
-    /// Only a virtio disk on PCI can be taken from a running guest; for others that is refused for good.
+    /// Only a disk on virtio or paravirtual SCSI can be taken from a running guest; for others that is refused for good.
     #[test]
     fn a_disk_that_the_guest_would_keep_is_not_removed() {
         let name: Name = "vdb".parse().unwrap();
@@ -344,6 +345,7 @@ mod tests {
         assert!(refused(DiskBus::Virtio, MachineType::Q35).is_none());
         let fixed = [
             (DiskBus::Sata, MachineType::Q35),
+            (DiskBus::Mptsas, MachineType::Q35),
             (DiskBus::Ide, MachineType::Pc),
             (DiskBus::Virtio, MachineType::Microvm),
         ];

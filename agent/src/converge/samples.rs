@@ -33,6 +33,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         unsure_disks: Default::default(),
         labels: Default::default(),
         firmware: None,
+        generation_id: None,
     }
 }
 

@@ -128,6 +128,7 @@ impl Starting<'_> {
             nics,
             layout: built.map(|built| built.layout).filter(|layout| !layout.is_empty()),
             offers_tablet,
+            generation_id: desired.generation_id,
             mode: self.launch_mode().await?,
             // A restored guest starts paused: its saved memory is removed before it may run. One under a lease has to be guarded first.
             paused: matches!(desired.role, Role::Run { power: Power::Paused, .. })

@@ -64,7 +64,7 @@ fn ring(identity: Identity) -> Ring {
 pub(super) fn token(secret: &str) -> Secret {
     let secret = if secret.is_empty() { SECRET } else { secret };
     let fingerprint = fingerprint(&roots()[0]);
-    Secret::new(JoinToken { role: Role::Host, secret: Secret::new(secret), fingerprint }.text())
+    Secret::new(JoinToken::new(Role::Host, Secret::new(secret), fingerprint).text())
 }
 
 /// Opens connections as a host that has joined.

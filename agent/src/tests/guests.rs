@@ -242,6 +242,7 @@ async fn a_guest_that_no_set_names_is_left_alone() {
         nics: Vec::new(),
         layout: None,
         offers_tablet: false,
+        generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,
     };

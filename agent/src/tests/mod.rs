@@ -164,6 +164,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         unsure_disks: Default::default(),
         labels: Default::default(),
         firmware: None,
+        generation_id: None,
     }
 }
 

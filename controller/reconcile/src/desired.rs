@@ -141,6 +141,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         unsure_disks: BTreeSet::new(),
         labels: Labels::new(),
         firmware: None,
+        generation_id: None,
         ha: HaOrder::default(),
     }
 }
@@ -197,6 +198,7 @@ fn known(
         unsure_disks: vm.status.unsure_disks.clone(),
         labels: if is_pooled { vm.metadata.labels.clone() } else { Labels::new() },
         firmware: vm.status.firmware_incarnation.filter(|_| is_behind),
+        generation_id: vm.generation_id(),
         ha: ha_order(state, vm, &role),
         role,
         named: Vec::new(),

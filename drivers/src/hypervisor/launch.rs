@@ -38,6 +38,8 @@ pub struct Launch {
     pub layout: Option<String>,
     /// A guest that boots with a display may get a tablet, by which its pointer follows that of a viewer.
     pub offers_tablet: bool,
+    /// The generation id that the guest sees. `None`: it has none.
+    pub generation_id: Option<uuid::Uuid>,
     /// Where its memory comes from.
     pub mode: LaunchMode,
     /// Start with stopped vCPUs. `Incoming` always does.

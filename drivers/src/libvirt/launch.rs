@@ -191,7 +191,7 @@ pub(super) fn targets<'a>(
     };
     let fits = |name: &Name, bus| {
         let rest = name.as_str().strip_prefix(prefix(bus)).unwrap_or_default();
-        rest.len() == 1 && rest.bytes().all(|byte| byte.is_ascii_lowercase())
+        (1..=2).contains(&rest.len()) && rest.bytes().all(|byte| byte.is_ascii_lowercase())
     };
     let mut taken: BTreeSet<Name> =
         disks.clone().filter(|(name, bus)| fits(name, *bus)).map(|(name, _)| name.clone()).collect();
@@ -199,9 +199,9 @@ pub(super) fn targets<'a>(
         if fits(name, bus) {
             return name.clone();
         }
-        let letters = ('a'..='z').map(|letter| format!("{}{letter}", prefix(bus)));
-        let mut names = letters.filter_map(|name| name.parse().ok());
-        // There are fewer disks than letters. More of them are refused earlier.
+        let usual = (0..=taken.len()).map(|index| bus.disk_name(index));
+        let mut names =
+            usual.filter_map(|name| name.as_str().replacen(bus.prefix(), prefix(bus), 1).parse().ok());
         let free = names.find(|free| !taken.contains(free)).unwrap_or_else(|| name.clone());
         taken.insert(free.clone());
         free
@@ -261,6 +261,7 @@ mod tests {
             nics: Vec::new(),
             layout: None,
             offers_tablet: false,
+            generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,
         }

@@ -21,6 +21,10 @@ use dunlin_domain_xml::parse_exact;
 /// Why the definition cannot be changed, as text for users.
 pub(super) fn merge(theirs: &str, ours: &str, now: &VmSpec, launch: &Launch) -> Result<String, String> {
     let unread = |why: String| format!("cannot update the VM's definition in libvirt: {why}");
+    // The definition has controllers of its own, which the addresses of our disks do not fit.
+    if let Some(disk) = launch.disks.iter().find(|disk| disk.bus.is_scsi()) {
+        return Err(unread(format!("disk {} is on {}; add disks on SCSI with virsh", disk.name, disk.bus)));
+    }
     let was = parse_exact(theirs.as_bytes()).map_err(|e| unread(e.to_string()))?.spec;
     let read = |xml| Document::parse(xml).map_err(|e| unread(e.to_string()));
     let (old, new) = (read(theirs)?, read(ours)?);
@@ -334,6 +338,7 @@ mod tests {
             nics: Vec::new(),
             layout: None,
             offers_tablet: false,
+            generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,
         }

@@ -56,6 +56,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         nics: Vec::new(),
         layout: None,
         offers_tablet: false,
+        generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,
     }

@@ -7,12 +7,12 @@ use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::capabilities::Accel;
-use dunlin_model::vm::{Arch, Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
+use dunlin_model::vm::{Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
 use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
 
 use super::pci::{self, PciPorts};
-use super::{caching, disk_device, floppy, network_disk};
+use super::{caching, cpu, disk_device, floppy, network_disk};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
@@ -23,9 +23,7 @@ const VNC_PORTS: u16 = 9999;
 /// The port of VNC display 0.
 pub(super) const VNC_PORT_BASE: u16 = 5900;
 /// Number of SATA ports of an AHCI controller. The board q35 has one controller built in.
-const AHCI_PORTS: usize = 6;
-/// The default CPU model without KVM. It corresponds to x86-64-v2, runs under any accelerator, and never changes.
-const CPU_DEFAULT_TCG: &str = "Nehalem";
+const AHCI_PORTS: usize = DiskBus::Sata.disks_per_controller();
 
 /// The board for a new guest, with its version. The name without a version means another board in each release of QEMU, and memory
 /// can only be restored on the same board. All releases since 7.2 have these two versions, so their guests can migrate to older and newer
@@ -189,8 +187,13 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         Some((code, vars)) => flash(words, host.board, code, vars),
         None => words.pair("-machine", host.board),
     }
+    if spec.has_secure_boot() {
+        // Only the firmware, in system management mode, can write the flash chip with the keys.
+        words.pair("-machine", "smm=on");
+        words.pair("-global", "driver=cfi.pflash01,property=secure,value=on");
+    }
     words.pair("-accel", accel(host.accel));
-    words.pair("-cpu", cpu(&spec.cpu_model, spec.arch, host.accel));
+    words.pair("-cpu", cpu::option(spec, host.accel));
     words.pair("-smp", vcpus(spec));
     words.pair("-m", format!("size={}M", spec.mem_mib));
     if spec.clock == Clock::Local {
@@ -201,8 +204,12 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         // With this device a kernel reports a panic. Otherwise the guest would look as if it still ran.
         words.pair("-device", if host.ports.isa_panic { pci::ISA_PANIC } else { pci::PCI_PANIC });
     }
-    for port in pci::ports(spec.machine, host.ports.ports) {
-        words.pair("-device", port);
+    if let Some(id) = launch.generation_id {
+        // QEMU does not migrate the id. It writes this one into memory that arrives, and tells the guest.
+        words.pair("-device", format!("vmgenid,guid={id}"));
+    }
+    for device in pci::ports(spec.machine, host.ports.ports).into_iter().chain(host.ports.scsi.devices()) {
+        words.pair("-device", device);
     }
 }
 
@@ -240,16 +247,6 @@ fn accel(accel: Accel) -> String {
         Accel::Tcg | Accel::Simulated | Accel::Container | Accel::Uml | Accel::Hypervisor => {
             format!("tcg,tb-size={TCG_CACHE_MIB}")
         }
-    }
-}
-
-/// The CPU model of the spec, or the default: the host's CPU with KVM, else a fixed model, since without KVM features cost the same.
-fn cpu(model: &str, arch: Arch, accel: Accel) -> String {
-    match (model, arch, accel) {
-        ("", Arch::I686, _) => "qemu32".to_owned(),
-        ("", Arch::X86_64, Accel::Kvm) => "host,migratable=on".to_owned(),
-        ("", Arch::X86_64, _) => CPU_DEFAULT_TCG.to_owned(),
-        (model, ..) => model.to_owned(),
     }
 }
 
@@ -341,6 +338,15 @@ fn port_options(machine: MachineType, ports: &PciPorts, device: &DeviceName) -> 
     format!(",id={},bus={bus},addr={addr}", pci::id(taken.port))
 }
 
+/// The options of a SCSI disk that give its place.
+fn scsi_options(ports: &PciPorts, disk: &LaunchDisk) -> String {
+    let options = |taken: &pci::PciDevice| {
+        let place = ports.scsi.place(taken.port)?;
+        Some(format!(",id={},bus={},scsi-id={}", pci::id(taken.port), place.qemu_bus, place.target))
+    };
+    ports.taken.get(&pci::key(&DeviceName::Disk(disk.name.clone()))).and_then(options).unwrap_or_default()
+}
+
 /// The option of a disk that names its I/O thread. Empty if the VM has none.
 fn thread(threads: u32, ports: &PciPorts, disk: &DeviceName) -> String {
     // There may be more disks than the board has ports. The others have none.
@@ -402,8 +408,9 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
                 format!("virtio-blk-{}{port}{thread},{tail}", transport(launch.spec.machine))
             }
             DiskBus::Ide => format!("{model},{},{tail}", ata.ide()),
-            DiskBus::Sata | DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas => {
-                format!("{model},{},{tail}", ata.sata(words))
+            DiskBus::Sata => format!("{model},{},{tail}", ata.sata(words)),
+            DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas => {
+                format!("scsi-hd{},{tail}", scsi_options(ports, disk))
             }
         };
         words.pair("-device", device);

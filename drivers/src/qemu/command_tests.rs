@@ -24,6 +24,7 @@ fn launch() -> Launch {
         nics: Vec::new(),
         layout: None,
         offers_tablet: false,
+        generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,
     }
@@ -234,4 +235,49 @@ fn odd_boards() {
     {
         assert!(got.contains(part), "{part} in {got}");
     }
+}
+
+/// Each SCSI bus has its own controllers, and one of mptsas has eight disks. A controller stays in the layout without its disks.
+#[test]
+fn disks_on_scsi_have_their_places() {
+    let mut launch = launch();
+    let buses = [DiskBus::Pvscsi, DiskBus::Scsi].into_iter().chain([DiskBus::Mptsas; 9]).enumerate();
+    launch.disks =
+        buses.map(|(index, bus)| disk(bus.disk_name(index).as_str(), "/d", DiskFormat::Raw, bus)).collect();
+    let controllers = "-device virtio-scsi-pci,id=scsi0\n-device pvscsi,id=pvscsi0\n\
+                       -device mptsas1068,id=mptsas0\n-device mptsas1068,id=mptsas1\n";
+    let second = "-device scsi-hd,id=seat100,bus=scsi0.0,scsi-id=0,";
+    let got = line(&launch, Accel::Tcg, &[]);
+    for part in
+        [controllers, second, "bus=mptsas0.0,scsi-id=7,drive=disk9,", "bus=mptsas1.0,scsi-id=0,drive=disk10,"]
+    {
+        assert!(got.contains(part), "{part} in {got}");
+    }
+    let mut ports = super::PciPorts { moved: true, ..super::PciPorts::of(&launch).expect("no layout") };
+    ports.taken.remove("disk:sda");
+    launch.disks.remove(0);
+    launch.layout = ports.layout();
+    let got = line(&launch, Accel::Tcg, &[]);
+    assert!(got.contains(controllers) && got.contains(second) && !got.contains("bus=pvscsi0.0"), "{got}");
+}
+
+/// Windows gets enlightenments only from KVM, and before the flags of its spec.
+#[test]
+fn a_guest_for_windows() {
+    let mut launch = launch();
+    launch.spec = launch.spec.for_windows();
+    launch.spec.cpu_model = "X86-64-v2,hv-ipi=off".to_owned();
+    launch.spec.uefi = Some(dunlin_model::vm::Uefi { secure_boot: true, ..Default::default() });
+    launch.generation_id = Some(uuid::Uuid::from_u128(7));
+    let got = line(&launch, Accel::Kvm, &[]);
+    for part in [
+        "-cpu qemu64,hv-relaxed,hv-vapic,hv-spinlocks=0x1fff,",
+        ",hv-ipi,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,hv-ipi=off,enforce\n",
+        "-machine smm=on\n-global driver=cfi.pflash01,property=secure,value=on\n",
+        "-rtc base=localtime",
+        "-device vmgenid,guid=00000000-0000-0000-0000-000000000007\n",
+    ] {
+        assert!(got.contains(part), "{part} in {got}");
+    }
+    assert!(!line(&launch, Accel::Tcg, &[]).contains("hv-relaxed"));
 }

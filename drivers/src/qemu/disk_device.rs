@@ -1,9 +1,14 @@
 //! Properties of a disk's device that do not depend on when the disk is added: at the start of the guest, or later.
 
+use dunlin_model::fnv::Fnv;
+use dunlin_model::vm::DiskBus;
 use serde_json::{Value, json};
 
 use super::{caching, halt};
 use crate::hypervisor::LaunchDisk;
+
+/// The first four bits of a world wide name that is assigned locally (NAA 3).
+const LOCAL_WWN: u64 = 3 << 60;
 
 /// The properties, by QEMU's names.
 pub(super) fn properties(disk: &LaunchDisk) -> Vec<(&'static str, Value)> {
@@ -17,6 +22,14 @@ pub(super) fn properties(disk: &LaunchDisk) -> Vec<(&'static str, Value)> {
     if let Some(bytes) = disk.sector_bytes {
         // QEMU refuses physical sectors that are smaller than logical ones.
         told.extend([("logical_block_size", json!(bytes)), ("physical_block_size", json!(bytes))]);
+    }
+    if disk.bus.is_scsi() {
+        // Without it the disk has no identifier, by which guests tell their disks apart.
+        told.push(("device_id", json!(disk.name)));
+    }
+    if disk.bus == DiskBus::Mptsas {
+        // The controller gives it as the SAS address, and Linux ignores a disk that has none.
+        told.push(("wwn", json!(LOCAL_WWN | Fnv::of(disk.name.as_str().as_bytes()) >> 4)));
     }
     if disk.shareable {
         // The lock on the image then admits other writers, if they have this property too.

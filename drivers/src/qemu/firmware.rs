@@ -26,13 +26,17 @@ use super::firmware_state;
 use super::process::Process;
 use super::record::{FW_CFG, IGNITION};
 use crate::files::{Files as _, ThisMachine, rename_durably};
-use crate::hypervisor::Launch;
+use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::RunDir;
 
 /// Folders with descriptions of firmware. The administrator's come before the distribution's.
 const DESCRIPTIONS: [&str; 2] = ["/etc/qemu/firmware", "/usr/share/qemu/firmware"];
-/// Features of firmware that our machines do not have. With such firmware they would not start.
+/// Features of firmware that only machines with secure boot can have. Others would not start with it.
 const NEEDS_MORE: [&str; 2] = ["requires-smm", "secure-boot"];
+/// Features of firmware for secure boot: it has keys, and the guest's kernel cannot replace them.
+const SECURE: [&str; 3] = ["requires-smm", "secure-boot", "enrolled-keys"];
+/// How the platform key begins in a file of variables: the GUID of UEFI's global variables, and the name `PK` in UTF-16.
+const PLATFORM_KEY: &[u8] = b"\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
 
 /// UEFI firmware, as its package describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,32 +77,33 @@ struct Target {
 }
 
 /// The firmware that this host prefers for a board, if it has any.
-pub(super) fn find(machine: MachineType) -> Option<Firmware> {
-    find_in(&DESCRIPTIONS.map(Path::new), machine)
+pub(super) fn find(machine: MachineType, secure_boot: bool) -> Option<Firmware> {
+    find_in(&DESCRIPTIONS.map(Path::new), machine, secure_boot)
 }
 
 /// A description in an earlier folder replaces those with the same name in later ones. Names also give the order of preference.
-fn find_in(folders: &[&Path], machine: MachineType) -> Option<Firmware> {
+fn find_in(folders: &[&Path], machine: MachineType, secure_boot: bool) -> Option<Firmware> {
     let mut files = BTreeMap::new();
     for folder in folders.iter().rev() {
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         files.extend(entries.map(|entry| (entry.file_name(), entry.path())));
     }
-    files.values().find_map(|file| described(&fs::read(file).ok()?, machine))
+    files.values().find_map(|file| described(&fs::read(file).ok()?, machine, secure_boot))
 }
 
-fn described(text: &[u8], machine: MachineType) -> Option<Firmware> {
+fn described(text: &[u8], machine: MachineType, secure_boot: bool) -> Option<Firmware> {
     let Description { interface_types, mapping, targets, features } = serde_json::from_slice(text).ok()?;
     // The prefix of all versions of the board.
     let versions = if machine == MachineType::Pc { "pc-i440fx" } else { "pc-q35" };
     let is_board = |name: &String| name.starts_with(versions) || name == machine.as_str();
     let fits = |target: &Target| target.architecture == "x86_64" && target.machines.iter().any(is_board);
-    let is_plain = !features.iter().any(|feature| NEEDS_MORE.contains(&feature.as_str()));
+    let has = |wanted: &&str| features.iter().any(|feature| feature == wanted);
+    let has_features = if secure_boot { SECURE.iter().all(has) } else { !NEEDS_MORE.iter().any(has) };
     let is_uefi = interface_types.iter().any(|kind| kind == "uefi") && mapping.device == "flash";
     let file = |image: Option<Image>| image.filter(|image| image.format == "raw").map(|image| image.filename);
     let firmware = Firmware { code: file(mapping.executable)?, template: file(mapping.nvram_template)? };
     let is_there = firmware.code.is_file() && firmware.template.is_file();
-    (is_uefi && is_plain && is_there && targets.iter().any(fits)).then_some(firmware)
+    (is_uefi && has_features && is_there && targets.iter().any(fits)).then_some(firmware)
 }
 
 /// What a process gets of the firmware and the TPM.
@@ -116,14 +121,21 @@ pub(super) struct Parts {
 pub(super) fn parts(dir: &RunDir, launch: &Launch) -> Result<Parts, Fault> {
     let mut parts = Parts::default();
     if let Some(uefi) = &launch.spec.uefi {
-        let none = || Fault::Refused("this host has no UEFI firmware: install Debian's ovmf".to_owned());
-        let firmware = find(launch.spec.machine).ok_or_else(none)?;
+        let kind = if uefi.secure_boot { "UEFI firmware for secure boot" } else { "UEFI firmware" };
+        let none = || Fault::Refused(format!("this host has no {kind}: install Debian's ovmf"));
+        let firmware = find(launch.spec.machine, uefi.secure_boot).ok_or_else(none)?;
         let vars = vars_file(dir, &uefi.vars);
         let failed = |source| Fault::File { verb: "cannot make", path: vars.clone(), source };
         make_vars(&firmware.template, &vars).map_err(failed)?;
         if !is_as_long(&firmware.template, &vars).map_err(failed)? {
             let why = "was written by other UEFI firmware than this host has, which cannot read it";
             let cure = "name another file in spec.uefi.vars, or none";
+            return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
+        }
+        // Memory that arrives brings its own variables.
+        if uefi.secure_boot && launch.mode == LaunchMode::Boot && !has_keys(&vars).map_err(failed)? {
+            let why = "has no keys for secure boot, so the firmware would start anything";
+            let cure = "delete it on the host or name another file in spec.uefi.vars; the boot entries in it are lost";
             return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
         }
         parts.flash = Some((firmware.code, vars));
@@ -181,6 +193,11 @@ fn make_vars(template: &Path, to: &Path) -> io::Result<()> {
 /// Whether the variables have the length that this build of the firmware uses. With another length it hangs.
 fn is_as_long(template: &Path, vars: &Path) -> io::Result<bool> {
     Ok(fs::metadata(template)?.len() == fs::metadata(vars)?.len())
+}
+
+/// Whether a platform key was ever enrolled in the variables. Those of a VM that began without secure boot have none.
+fn has_keys(vars: &Path) -> io::Result<bool> {
+    Ok(fs::read(vars)?.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY))
 }
 
 /// Starts the TPM of a VM. It ends by itself when the other end of the connection is closed.
@@ -259,12 +276,16 @@ mod tests {
             );
             fs::write(folder.join(name), text).expect("write");
         };
-        let on = |machine| find_in(&[&etc, &usr], machine).map(|firmware| firmware.code);
+        let on = |machine| find_in(&[&etc, &usr], machine, false).map(|firmware| firmware.code);
         let found = || on(MachineType::Q35);
         assert_eq!(found(), None);
         describe(&usr, "40-secure.json", &code, r#""secure-boot","requires-smm""#);
         fs::write(usr.join("50-broken.json"), "{").expect("write");
         assert_eq!(found(), None);
+        let secure = || find_in(&[&etc, &usr], MachineType::Q35, true);
+        assert_eq!(secure(), None, "without keys it would start anything");
+        describe(&usr, "45-keys.json", &code, r#""secure-boot","requires-smm","enrolled-keys""#);
+        assert!(secure().is_some() && found().is_none());
         describe(&usr, "60-plain.json", &code, r#""acpi-s3""#);
         assert_eq!(found(), Some(code.clone()));
         let own = file("own.fd");

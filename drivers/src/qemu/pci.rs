@@ -5,20 +5,21 @@
 //! one, and [`SPARE`] free ones. The number of ports is a part of the machine, so it stays the same in a migration and in a restore.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use dunlin_model::vm::built::LAYOUT_MAX;
+use dunlin_model::vm::slots::Q35_PORTS_MAX;
 use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel};
 use serde::{Deserialize, Serialize};
 
+use super::scsi::Controllers;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
 /// Number of free ports. Without KVM each one makes the boot 25 ms longer, and with KVM it costs next to nothing.
 const SPARE: u32 = 4;
-/// Maximum number of ports on q35: five slots with eight functions each, from slot 1e downwards.
-const Q35_PORTS_MAX: u32 = 40;
 /// Maximum number of ports on pc, from slot 1f downwards. The lower slots are for devices that cannot be removed.
 const PC_PORTS_MAX: u32 = 20;
-/// The last free slot on the root bus of q35. Slot 1f has the devices of the board.
+/// The last free slot on the root bus of q35, from which its ports go downwards. Slot 1f has the devices of the board.
 const Q35_LAST: u32 = 0x1e;
 /// The last slot of a PCI bus.
 const PC_LAST: u32 = 0x1f;
@@ -33,7 +34,7 @@ pub(super) const ISA_PANIC: &str = "pvpanic";
 pub(super) struct PciPorts {
     /// Number of ports of the machine.
     pub(super) ports: u32,
-    /// The devices in ports, by [`key`].
+    /// The devices in ports and on SCSI controllers, by [`key`].
     pub(super) taken: BTreeMap<String, PciDevice>,
     /// Whether devices are in other ports than after a fresh start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -47,6 +48,9 @@ pub(super) struct PciPorts {
     /// The machine has a USB controller with a tablet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tablet: bool,
+    /// The SCSI controllers of the machine.
+    #[serde(default, skip_serializing_if = "Controllers::is_empty")]
+    pub(super) scsi: Controllers,
 }
 
 /// A device in a port.
@@ -107,16 +111,30 @@ impl PciPorts {
         let keys: Vec<_> = disks.chain(nics.map(DeviceName::Nic)).map(|device| key(&device)).collect();
         let wanted = u32::try_from(keys.len()).unwrap_or(u32::MAX).saturating_add(SPARE);
         let ports = wanted.min(most(machine));
-        let taken = keys.into_iter().zip(0..ports).map(|(key, port)| (key, PciDevice { port, node: None }));
+        let scsi = Controllers::of(&launch.disks);
+        let on_scsi = DiskBus::SCSI.into_iter().flat_map(|bus| {
+            let disks = launch.disks.iter().filter(move |disk| disk.bus == bus);
+            disks.map(|disk| key(&DeviceName::Disk(disk.name.clone()))).zip(scsi.ports(bus))
+        });
+        let taken = keys
+            .into_iter()
+            .zip(0..ports)
+            .chain(on_scsi)
+            .map(|(key, port)| (key, PciDevice { port, node: None }));
         // Memory that comes without a layout is that of a machine without a tablet.
         let boots_with_display = launch.mode == LaunchMode::Boot && launch.spec.vnc.is_some();
         let tablet = launch.offers_tablet && boots_with_display && machine != MachineType::Microvm;
-        Self { ports, taken: taken.collect(), tablet, ..Self::default() }
+        Self { ports, taken: taken.collect(), tablet, scsi, ..Self::default() }
     }
 
     /// A free port.
     pub(super) fn free(&self) -> Option<u32> {
-        (0..self.ports).find(|port| self.taken.values().all(|device| device.port != *port))
+        self.free_among(0..self.ports)
+    }
+
+    /// A free one of these ports.
+    pub(super) fn free_among(&self, mut ports: Range<u32>) -> Option<u32> {
+        ports.find(|port| self.taken.values().all(|device| device.port != *port))
     }
 
     /// The layout that a process on another host needs to have the same devices in the same ports. `None` if a fresh start gives that.
@@ -141,7 +159,8 @@ fn parse(layout: &str) -> Result<PciPorts, String> {
     };
     let mut ports: Vec<u32> = pci.taken.values().map(|device| device.port).collect();
     ports.sort_unstable();
-    if ports.windows(2).any(|two| two[0] == two[1]) || ports.last().is_some_and(|last| *last >= pci.ports) {
+    let exists = |port: &u32| *port < pci.ports || pci.scsi.place(*port).is_some();
+    if ports.windows(2).any(|two| two[0] == two[1]) || !ports.iter().all(exists) {
         return refuse("two devices share a port, or a port does not exist".to_owned());
     }
     Ok(pci)

@@ -2,7 +2,7 @@
 //!
 //! An operation is recorded before it begins. If the agent is killed meanwhile, the next one can complete it when
 //! it is asked again. Whether a device exists is asked of QEMU each time. A device is removed when the guest's
-//! kernel has released it, which it may refuse, or never do.
+//! kernel has released it, which it may refuse, or never do. SCSI has no way to ask: such a disk is gone at once.
 
 use std::time::Duration;
 
@@ -79,9 +79,13 @@ impl Owner {
     pub(super) async fn unplug(&mut self, name: &DeviceName) -> Result<Answer, Fault> {
         self.be_free_to_change()?;
         let key = pci::key(name);
-        let Some(taken) = self.record.pci.taken.get(&key).cloned() else {
+        let pci = &self.record.pci;
+        let can_leave =
+            |taken: &&PciDevice| pci.scsi.place(taken.port).is_none_or(|at| at.bus.is_hot_pluggable());
+        let Some(taken) = pci.taken.get(&key).filter(can_leave).cloned() else {
             let DeviceName::Disk(disk) = name else { return Ok(Answer::Done) };
-            if self.record.local_disks.iter().any(|(_, local)| local == disk) {
+            if pci.taken.contains_key(&key) || self.record.local_disks.iter().any(|(_, local)| local == disk)
+            {
                 let why = format!("disk {disk} cannot be removed while the VM runs, because of its bus");
                 return Err(Fault::Refused(why));
             }
@@ -127,6 +131,11 @@ impl Owner {
     fn find_port(&self, device: &Device) -> Result<u32, Fault> {
         let machine = self.record.machine;
         let (fits, what) = match device {
+            Device::Disk(disk) if disk.bus.is_scsi() && disk.bus.is_hot_pluggable() => {
+                let (pci, bus) = (&self.record.pci, disk.bus);
+                let none = || Fault::Refused(format!("the VM gets a controller for {bus} at its next start"));
+                return pci.free_among(pci.scsi.ports(bus)).ok_or_else(none);
+            }
             Device::Disk(disk) => (pci::takes_disk(machine, disk.bus), "a disk on this bus"),
             Device::Nic { card, .. } => (pci::takes_nic(machine, card.model), "a NIC of this model"),
         };
@@ -164,19 +173,29 @@ impl Owner {
                 self.add_node(part).await?;
             }
         }
-        let (bus, addr) = pci::address(self.record.machine, port);
-        let mut device = json!({ "driver": "virtio-blk-pci", "id": pci::id(port), "bus": bus, "addr": addr, "drive": node });
-        for (name, value) in disk_device::properties(disk) {
+        let mut device = match self.record.pci.scsi.place(port) {
+            Some(place) => json!({ "driver": "scsi-hd", "bus": place.qemu_bus, "scsi-id": place.target }),
+            None => self.virtio_disk(port).await?,
+        };
+        let names = [("id", json!(pci::id(port))), ("drive", json!(node))];
+        for (name, value) in disk_device::properties(disk).into_iter().chain(names) {
             device[name] = value;
         }
+        self.qmp.run("device_add", device).await?;
+        Ok(())
+    }
+
+    /// The device of a virtio disk in this port.
+    async fn virtio_disk(&mut self, port: u32) -> Result<Value, Fault> {
+        let (bus, addr) = pci::address(self.record.machine, port);
+        let mut device = json!({ "driver": "virtio-blk-pci", "bus": bus, "addr": addr });
         // Only processes that this driver has started have ports, so all their I/O threads are for disks.
         let threads = self.qmp.run("query-iothreads", json!({})).await?;
         let threads = threads.as_array().and_then(|all| u32::try_from(all.len()).ok()).unwrap_or_default();
         if let Some(thread) = command::io_thread(threads, port) {
             device["iothread"] = json!(thread);
         }
-        self.qmp.run("device_add", device).await?;
-        Ok(())
+        Ok(device)
     }
 
     async fn plug_nic(&mut self, index: usize, card: &Nic, end: &LaunchNic, port: u32) -> Result<(), Fault> {

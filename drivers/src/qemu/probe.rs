@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower};
-use dunlin_model::vm::MachineType;
+use dunlin_model::vm::{CpuLevel, MachineType};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
@@ -55,6 +55,8 @@ const COMMANDS: &[(DriverPower, &[&str])] = &[
     (DriverPower::LimitDisk, &["block_set_io_throttle", "query-block"]),
     (DriverPower::GrowDisk, &["block_resize", "query-named-block-nodes"]),
     (DriverPower::Uefi, &["blockdev-add"]),
+    (DriverPower::SecureBoot, &["blockdev-add"]),
+    (DriverPower::VmwareDevices, &["device-list-properties"]),
     (DriverPower::Tpm, &["query-tpm-types"]),
     (DriverPower::Iscsi, &["blockdev-add"]),
     (DriverPower::Rbd, &["blockdev-add"]),
@@ -196,15 +198,18 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
     let machines = qmp.run("query-machines", json!({})).await?;
     let models = qmp.run("query-cpu-definitions", json!({})).await?;
     let commands = qmp.run("query-commands", json!({})).await?;
-    // A question about one type loads only that module. A list of types would load all modules.
-    let port = json!({ "typename": "pcie-root-port" });
-    let has_ports = qmp.run("device-list-properties", port).await.is_ok();
+    let widest = json!({ "type": "full", "model": { "name": "max" } });
+    let widest = qmp.run("query-cpu-model-expansion", widest).await.unwrap_or_default();
+    let mut cpu_models = known_models(&models, on_kvm);
+    cpu_models.extend(cpu_levels(&widest["model"]["props"]));
     let fetch = json!({ "capabilities": [{ "capability": "postcopy-ram", "state": true }] });
     let has = [
-        (DriverPower::HotPlug, has_ports),
+        (DriverPower::HotPlug, has_devices(&qmp, &["pcie-root-port"]).await),
         (DriverPower::MigrateTls, tls::is_offered(&qmp).await),
         (DriverPower::PostCopy, qmp.run("migrate-set-capabilities", fetch).await.is_ok()),
-        (DriverPower::Uefi, firmware::find(MachineType::Q35).is_some()),
+        (DriverPower::Uefi, firmware::find(MachineType::Q35, false).is_some()),
+        (DriverPower::SecureBoot, firmware::find(MachineType::Q35, true).is_some()),
+        (DriverPower::VmwareDevices, has_devices(&qmp, &["pvscsi", "mptsas1068", "vmxnet3"]).await),
         (DriverPower::Iscsi, network_disk::is_offered(&qmp, "iscsi://127.0.0.1/none/0").await),
         (DriverPower::Rbd, network_disk::is_offered(&qmp, "rbd:none/none").await),
     ];
@@ -220,9 +225,25 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
         version: version_text(&qmp.greeting),
         machines: known_machines(&machines),
         hardware,
-        cpu_models: known_models(&models, on_kvm),
+        cpu_models,
         powers: powers(&commands, &has),
     })
+}
+
+/// A question about one type loads only that module. A list of types would load all modules.
+async fn has_devices(qmp: &Qmp, devices: &[&str]) -> bool {
+    for device in devices {
+        if qmp.run("device-list-properties", json!({ "typename": device })).await.is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+/// The levels of x86-64 for which the accelerator has all features.
+fn cpu_levels(features: &Value) -> impl Iterator<Item = String> {
+    let runs = |level: &CpuLevel| level.features().all(|feature| features[feature] == true);
+    CpuLevel::ALL.into_iter().filter(runs).map(|level| level.name().to_owned())
 }
 
 fn text(value: &Value) -> Option<String> {

@@ -40,6 +40,7 @@ pub(super) fn launch(vm: VmId, incarnation: Incarnation, sim: SimSpec) -> Launch
         nics,
         layout: None,
         offers_tablet: false,
+        generation_id: None,
         mode,
         paused: false,
     }

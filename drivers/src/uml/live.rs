@@ -53,6 +53,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
         nics: Vec::new(),
         layout: None,
         offers_tablet: false,
+        generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,
     }

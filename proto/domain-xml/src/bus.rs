@@ -4,6 +4,7 @@ use dunlin_model::vm::{DiskBus, MachineType};
 
 use super::element::{Element, Import};
 use super::remark::Loss;
+use super::scsi::Controllers;
 
 /// A place in the boot order. Disks without one come last.
 pub(super) type Turn = u32;
@@ -21,24 +22,27 @@ pub(super) struct Board {
     pub(super) has_extras: bool,
     /// How many more disks from other buses fit on IDE.
     pub(super) ide_free: usize,
+    pub(super) scsi: Controllers,
 }
 
 impl Board {
-    /// The bus that the disk gets in the VM. None: the disk is left out. Only virtio supports another sector size.
+    /// The bus that the disk gets in the VM. None: the disk is left out. Only virtio and SCSI support another sector size.
     pub(super) fn attach<'a>(
         &mut self,
+        disk: &Element<'a>,
         target: &mut Element<'a>,
         import: &mut Import,
         dev: &'a str,
         sector_bytes: Option<u32>,
     ) -> Option<DiskBus> {
-        let asked = bus(target, dev);
+        let asked =
+            bus(target, dev).or_else(|name| self.scsi.bus_of(disk).filter(|_| name == "scsi").ok_or(name));
         let fits = match asked {
             Ok(DiskBus::Virtio) => true,
+            Ok(DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas) => self.machine != MachineType::Microvm,
             _ if sector_bytes.is_some() => false,
             Ok(DiskBus::Ide) => self.machine == MachineType::Pc,
             Ok(DiskBus::Sata) => self.machine == MachineType::Q35,
-            Ok(DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas) => self.machine != MachineType::Microvm,
             Err(_) => false,
         };
         if let (Ok(bus), true) = (&asked, fits) {

@@ -70,8 +70,8 @@ pub fn of_domains(hosts: &HostSummary, is_kvm: bool, arch: &str, machine: Machin
     out.line(1, format_args!("</cpu>"));
     out.line(1, format_args!("<devices>"));
     let buses = match machine {
-        MachineType::Pc => "virtio ide",
-        MachineType::Q35 => "virtio sata",
+        MachineType::Pc => "virtio ide scsi",
+        MachineType::Q35 => "virtio sata scsi",
         MachineType::Microvm => "virtio",
     };
     out.feature(2, "disk", &[("diskDevice", "disk cdrom floppy"), ("bus", buses)]);

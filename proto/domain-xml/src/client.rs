@@ -5,6 +5,7 @@ use dunlin_model::vm::{AccelChoice, Cdrom, Disk, Nic, VmSpec};
 
 use super::document::with_root;
 use super::element::{Import, Reading};
+use super::scsi::Controllers;
 use super::{Parsed, XmlError, domain, write};
 
 /// Reads a domain. Its volumes become paths below [`VOLUMES`](super::VOLUMES).
@@ -32,8 +33,12 @@ pub fn parse_device(text: &str, spec: &VmSpec) -> Result<Device, XmlError> {
             &root.node().document().input_text()[root.node().range()],
         );
         let os = format!("<os><type machine='{machine}'>hvm</type><kernel>/kernel</kernel></os>");
+        // A disk on SCSI is for the VM's own controller, or else for virtio-scsi.
+        let controller = Controllers::of(&spec.disks).elements().collect::<String>();
+        let controller =
+            if controller.is_empty() { "<controller type='scsi' model='virtio-scsi'/>" } else { &controller };
         let domain = format!(
-            "<domain type='{kind}'><name>vm</name><memory unit='G'>1</memory>{os}<devices>{device}</devices></domain>"
+            "<domain type='{kind}'><name>vm</name><memory unit='G'>1</memory>{os}<devices>{device}{controller}</devices></domain>"
         );
         let VmSpec { mut disks, mut cdroms, mut nics, .. } = parse(&domain)?.spec;
         let device = disks
@@ -77,6 +82,7 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
         guest_agent: new.guest_agent.map(|agent| stored.guest_agent.unwrap_or(agent)),
         sim: new.sim.or_else(|| stored.sim.clone()),
         watchdog: stored.watchdog,
+        os: stored.os,
         ..new
     }
     .with_policy_of(stored)

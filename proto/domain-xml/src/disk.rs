@@ -5,14 +5,17 @@
 
 use dunlin_model::vm::limits::RATE_MAX;
 use dunlin_model::vm::sector::LARGE_SECTOR_BYTES;
-use dunlin_model::vm::spec::{DEVICES_MAX, IDE_MAX};
-use dunlin_model::vm::{Boot, Disk, DiskAuth, DiskCache, DiskFormat, DiskLimits, DiskSource, VmSpec};
+use dunlin_model::vm::spec::{DEVICES_MAX, DISKS_MAX, IDE_MAX};
+use dunlin_model::vm::{
+    Boot, Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, MachineType, VmSpec,
+};
 
 use super::bus::{Board, Turn, turn};
 use super::drive::{drive, floppy, loss_of_drive};
 use super::element::{Element, Import};
 use super::machine::has_extras;
 use super::remark::Loss;
+use super::scsi::Controllers;
 use super::source::{Gone, absolute, left_out, named, volume};
 use super::{XmlError, network_disk, web};
 
@@ -28,7 +31,12 @@ pub(super) fn disks(
     };
     let ide_free = IDE_MAX.saturating_sub(elements.iter().filter(is_on_ide).count());
     let has_extras = has_extras(spec.driver) && !import.is_exact();
-    let mut board = Board { machine: spec.machine, has_extras, ide_free };
+    // An exact reading stays that of release 0.2.
+    let (scsi, most) = match import.is_exact() {
+        true => (Controllers::default(), DEVICES_MAX),
+        false => (Controllers::read(devices), DISKS_MAX),
+    };
+    let mut board = Board { machine: spec.machine, has_extras, ide_free, scsi };
     let (mut disks, mut drives) = (Vec::new(), Vec::new());
     for mut element in elements {
         match element.attr("device") {
@@ -38,8 +46,8 @@ pub(super) fn disks(
             }
             Some("cdrom") => drives.extend(drive(element, import, spec.machine)?),
             Some("floppy") => floppy(element, import, spec)?,
-            _ if disks.len() == DEVICES_MAX => {
-                element.remark(import, Loss::Disk, format!("VMs have at most {DEVICES_MAX} disks"));
+            _ if disks.len() == most => {
+                element.remark(import, Loss::Disk, format!("VMs have at most {most} disks"));
             }
             _ => disks.extend(disk(element, import, &mut board)?),
         }
@@ -55,6 +63,14 @@ pub(super) fn disks(
     }
     spec.disks.extend(disks.into_iter().map(|(_, disk)| disk));
     spec.cdroms.extend(drives.into_iter().map(|(_, drive)| drive));
+    if spec.hides_boot_disk() {
+        let first = &mut spec.disks[0];
+        let has_sata = spec.machine == MachineType::Q35 && first.sector_bytes.is_none();
+        let was = std::mem::replace(&mut first.bus, if has_sata { DiskBus::Sata } else { DiskBus::Scsi });
+        let told =
+            format!("disk {} is on {}, because UEFI firmware cannot boot from {was}", first.name, first.bus);
+        devices.remark(import, Loss::Change, told);
+    }
     Ok(())
 }
 
@@ -80,7 +96,7 @@ fn disk(
             return Ok(None);
         }
     };
-    let Some(bus) = board.attach(&mut target, import, dev, sector_bytes) else { return Ok(None) };
+    let Some(bus) = board.attach(&element, &mut target, import, dev, sector_bytes) else { return Ok(None) };
     let name = named(&target, "@dev", dev)?;
     target.finish(import);
     let mut flag = |name: &str| element.child(name).is_some();

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::project::default_project;
-use dunlin_model::vm::{AccelChoice, Clock, DiskAuth, GuestAgent, Nic, RebootAction, RestartPolicy, VmSpec};
+use dunlin_model::vm::{
+    AccelChoice, Clock, DiskAuth, GuestAgent, MachineType, Nic, RebootAction, RestartPolicy, VmSpec,
+};
 use dunlin_model::{Invalid, Name, VmId};
 
 use super::document::with_root;
@@ -63,6 +65,10 @@ fn domain(
     if let Some(mut element) = clock {
         spec.clock = clock_of(&mut element, import, spec.driver);
         element.finish(import);
+    }
+    if has_extras(spec.driver) && spec.machine != MachineType::Microvm && !import.is_exact() {
+        // The value is not kept: a copy of a domain is a new generation.
+        spec.generation_id = root.child("genid").is_some();
     }
     lifecycle(&mut root, import, &mut spec);
     if !import.is_exact() {
@@ -270,6 +276,7 @@ fn fleet(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Resu
         (spec.placement, spec.sim) = (fleet.placement, fleet.sim);
         spec.project = fleet.project.unwrap_or_else(default_project);
         spec.cloud_init = fleet.cloud_init;
+        (spec.os, spec.protected, spec.start_order) = (fleet.os, fleet.protected, fleet.start_order);
         of_devices.nics = fleet.nics;
         if fleet.guest_exec {
             spec.guest_agent = Some(GuestAgent { exec: true });

@@ -39,6 +39,7 @@ mod remark;
 mod scan;
 #[cfg(test)]
 mod schema_tests;
+mod scsi;
 mod settings;
 pub mod snapshot;
 mod source;
@@ -55,7 +56,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{
-    AccelChoice, CloudInit, DiskAuth, Nic, Placement, Power, RestartPolicy, SimSpec, VmSpec,
+    AccelChoice, CloudInit, DiskAuth, GuestOs, Nic, Placement, Power, RestartPolicy, SimSpec, StartOrder,
+    VmSpec,
 };
 use dunlin_model::{Incarnation, Invalid, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
@@ -287,6 +289,12 @@ struct Fleet {
     /// The NICs that have settings of a managed network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nics: Vec<Nic>,
+    #[serde(skip_serializing_if = "GuestOs::is_other")]
+    os: GuestOs,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    protected: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start_order: Option<StartOrder>,
     /// File for the UEFI variables, as release 0.2 wrote it. It is now in `<nvram>`.
     #[serde(skip_serializing)]
     uefi_vars: String,

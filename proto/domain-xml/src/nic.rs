@@ -143,6 +143,7 @@ fn model(
         "rtl8139" => Some(NicModel::Rtl8139),
         _ if import.is_exact() => None,
         "e1000e" => Some(NicModel::E1000e),
+        "vmxnet3" => Some(NicModel::Vmxnet3),
         // Other names of the same device.
         name if name.starts_with("virtio") || name == "netfront" => Some(NicModel::Virtio),
         "e1000-82540em" | "82540em" => Some(NicModel::E1000),

@@ -5,7 +5,7 @@ use dunlin_model::vm::{Arch, Boot, FileRef, MachineType, Uefi, VmSpec};
 use dunlin_model::{Invalid, Name};
 
 use super::element::{Element, Import};
-use super::machine::{LAST_FLOPPY, NO_NETWORK_BOOT};
+use super::machine::{LAST_FLOPPY, NO_NETWORK_BOOT, has_extras};
 use super::remark::Loss;
 use super::{XmlError, container};
 
@@ -13,6 +13,8 @@ use super::{XmlError, container};
 const UEFI_FILES: [&str; 3] = ["ovmf", "edk2", "efi"];
 /// Parts of the names of those that start only signed systems.
 const SECURE_FILES: [&str; 3] = ["secboot", "secure", ".ms."];
+/// Parts of the names of templates for variables that have Microsoft's keys: in Debian, in Red Hat's systems, and in SUSE's.
+const ENROLLED_FILES: [&str; 3] = [".ms.", "secboot", "-ms-"];
 /// Parts of the paths of default firmware: that of QEMU, and that of Xen.
 const USUAL_FILES: [&str; 2] = ["/seabios/", "/hvmloader"];
 
@@ -79,7 +81,10 @@ fn board(kind: &mut Element<'_>, import: &mut Import) -> MachineType {
 /// Reads whether the VM has UEFI: libvirt chooses the firmware, or the document names its file. The host uses its own file.
 fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     let mut is_uefi = os.attr("firmware") == Some("efi");
-    for mut feature in os.child("firmware").iter_mut().flat_map(|features| features.all("feature")) {
+    let features = os.child("firmware").map(|mut firmware| firmware.all("feature")).unwrap_or_default();
+    let can_be_secure = spec.machine == MachineType::Q35 && has_extras(spec.driver) && !import.is_exact();
+    let secure_boot = can_be_secure && has_keys(os, &features);
+    for mut feature in features.into_iter().filter(|_| !secure_boot) {
         if (feature.attr("name"), feature.attr("enabled")) == (Some("secure-boot"), Some("yes")) {
             feature.remark(import, Loss::Change, "the firmware also starts what is not signed");
         }
@@ -89,7 +94,7 @@ fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
         let file = text.trim();
         let has = |parts: &[&str]| parts.iter().any(|part| file.to_ascii_lowercase().contains(part));
         is_uefi |= loader.attr("type") == Some("pflash") || has(&UEFI_FILES);
-        if is_uefi && (loader.attr("secure") == Some("yes") || has(&SECURE_FILES)) {
+        if is_uefi && !secure_boot && (loader.attr("secure") == Some("yes") || has(&SECURE_FILES)) {
             let told =
                 format!("the host's own firmware stands for {file}, and also starts what is not signed");
             loader.remark(import, Loss::Change, told);
@@ -102,11 +107,20 @@ fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     if is_uefi && spec.machine == MachineType::Microvm {
         os.remark(import, Loss::Change, "a microvm has no UEFI firmware");
     } else if is_uefi {
-        spec.uefi = Some(Uefi {
-            vars: nvram.map(|nvram| variables(nvram, import)).unwrap_or_default(),
-            secure_boot: false,
-        });
+        spec.uefi =
+            Some(Uefi { vars: nvram.map(|nvram| variables(nvram, import)).unwrap_or_default(), secure_boot });
     }
+}
+
+/// Does the firmware of the domain check signatures? One that is built for secure boot does so only if its variables have keys.
+fn has_keys(os: &Element<'_>, features: &[Element<'_>]) -> bool {
+    let enabled = |name| {
+        let feature = features.iter().find(|feature| feature.peek(None, "name") == Some(name))?;
+        Some(feature.peek(None, "enabled") == Some("yes"))
+    };
+    let template = os.peek(Some("nvram"), "template");
+    let by_template = template.map(|file| ENROLLED_FILES.iter().any(|part| file.contains(part)));
+    enabled("enrolled-keys").or(by_template).or(enabled("secure-boot")).unwrap_or(false)
 }
 
 /// Path of the file in which the firmware stores its variables, if the document names a file.

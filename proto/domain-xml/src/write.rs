@@ -77,6 +77,9 @@ impl Writer<'_> {
     fn domain(&mut self, kind: &str, name: &Name, vm: VmId, spec: &VmSpec) -> Result<(), XmlError> {
         // On a host the UUID of the domain is how the driver finds its VM.
         self.identity(kind, name, spec.uuid.filter(|_| self.host.is_none()).map_or(vm, VmId));
+        if spec.generation_id {
+            self.line(1, format_args!("<genid/>"));
+        }
         match self.host {
             Some(host) => self.host_metadata(host),
             None => self.notes(spec)?,

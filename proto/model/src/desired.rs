@@ -207,6 +207,9 @@ pub struct Assignment {
     /// What the host does for the high availability of the VM.
     #[serde(default, skip_serializing_if = "HaOrder::is_none")]
     pub ha: HaOrder,
+    /// The generation id that the guest sees. None: it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation_id: Option<Uuid>,
 }
 
 /// What a host does for the high availability of a VM.

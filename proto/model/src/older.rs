@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::rights::{RoleRule, RoleSpec};
 use crate::vm::built::OLDER_LAYOUT_MAX;
-use crate::vm::spec::DEVICES_MAX;
+use crate::vm::spec::{DEVICES_MAX, IDE_MAX};
 use crate::vm::{
     Built, Clock, CpuList, Disk, DiskBus, DiskCache, DiskSource, MachineType, Nic, NicModel, Topology, VmSpec,
 };
@@ -96,15 +96,14 @@ impl VmSpec {
     /// The spec as a client at that level can read it.
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
+        if level < Level::MORE_DEVICES {
+            self.disks.truncate(DEVICES_MAX);
+            self.replace_newer_devices();
+        }
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
         if level < Level::SAFEGUARDS {
             (self.protected, self.start_order) = (false, None);
-        }
-        if level < Level::MORE_DEVICES {
-            self.disks.truncate(DEVICES_MAX);
-            self.uefi.iter_mut().for_each(|uefi| uefi.secure_boot = false);
-            (self.os, self.generation_id) = Default::default();
         }
         if level < Level::LIBVIRT {
             self.clear_notes();
@@ -130,6 +129,27 @@ impl VmSpec {
             floppy: None,
             ..self
         }
+    }
+
+    /// Replaces the devices of [`Level::MORE_DEVICES`] by the most similar older ones, or leaves them out. All disks stay.
+    pub fn replace_newer_devices(&mut self) {
+        let on_ide = self.disks.iter().filter(|disk| disk.bus == DiskBus::Ide).count() + self.cdroms.len();
+        let mut free_ide = on_ide..IDE_MAX;
+        for disk in self.disks.iter_mut().filter(|disk| disk.bus.is_scsi()) {
+            disk.bus = match self.machine {
+                _ if disk.sector_bytes.is_some() => DiskBus::Virtio,
+                MachineType::Q35 => DiskBus::Sata,
+                MachineType::Pc | MachineType::Microvm => {
+                    free_ide.next().map_or(DiskBus::Virtio, |_| DiskBus::Ide)
+                }
+            };
+        }
+        self.nics
+            .iter_mut()
+            .filter(|nic| nic.model == NicModel::Vmxnet3)
+            .for_each(|nic| nic.model = NicModel::E1000);
+        self.uefi.iter_mut().for_each(|uefi| uefi.secure_boot = false);
+        (self.os, self.generation_id) = Default::default();
     }
 
     /// Refuses paths that replace newer disks: written back, they would become disks without data.

@@ -168,6 +168,7 @@ fn secrets_do_not_show() {
         unsure_disks: Default::default(),
         labels: Default::default(),
         firmware: None,
+        generation_id: None,
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

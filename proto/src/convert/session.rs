@@ -52,6 +52,7 @@ records!(Assignment {
     unsure_disks,
     labels,
     firmware,
+    generation_id,
     ha,
 }; |assignment| {
     assignment.spec.validate()?;

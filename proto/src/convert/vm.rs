@@ -165,6 +165,7 @@ records!([default] VmStatus {
     ports,
     published,
     missing_networks,
+    rolled_back as rolled_back_ms,
     id,
 });
 

@@ -168,6 +168,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 unsure_disks,
                 labels,
                 firmware,
+                generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

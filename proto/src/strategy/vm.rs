@@ -211,6 +211,7 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
                 chosen: chosen.map(Into::into),
                 restarts,
                 since,
+                rolled_back: pid.map(|_| since),
                 last_host: last_host.map(HostId),
                 built: built.map(Into::into),
                 pending,

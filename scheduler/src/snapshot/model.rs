@@ -21,6 +21,8 @@ const ANYTHING: &str = "*";
 /// Machine types with these parts, which a driver may support.
 const UEFI: &str = "with UEFI firmware";
 const TPM: &str = "with a TPM";
+const SECURE_BOOT: &str = "with UEFI firmware for secure boot (the package ovmf has it)";
+const VMWARE_DEVICES: &str = "with pvscsi, mptsas and vmxnet3 (some builds of QEMU lack them)";
 /// Name under which a storage pool is listed among the storage that a host can reach.
 const POOL: &str = "pool";
 /// Beginning of the name of the resource for a pool's free space, MiB. The name of the pool follows.
@@ -101,7 +103,13 @@ fn driver_facts(driver: &DriverCapabilities, arch: &str) -> Vec<Fact> {
     facts.extend(machines.iter().map(|machine| Fact::new(FactKind::Machine, format!("{name} {machine}"))));
     facts.extend(same_microvm(driver));
     facts.extend(models.iter().map(|model| Fact::new(FactKind::CpuModel, format!("{name} {model}"))));
-    let parts = [(DriverPower::Uefi, UEFI), (DriverPower::Tpm, TPM)].into_iter();
+    let parts = [
+        (DriverPower::Uefi, UEFI),
+        (DriverPower::Tpm, TPM),
+        (DriverPower::SecureBoot, SECURE_BOOT),
+        (DriverPower::VmwareDevices, VMWARE_DEVICES),
+    ]
+    .into_iter();
     let parts = parts.filter(|(power, _)| driver.powers.contains(power));
     facts.extend(parts.map(|(_, part)| Fact::new(FactKind::Machine, format!("{name} {part}"))));
     let storage = [(DriverPower::Iscsi, ISCSI), (DriverPower::Rbd, CEPH)].into_iter();
@@ -168,7 +176,7 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
     needs.push(offered(FactKind::Arch, arch));
     needs.push(offered(FactKind::Machine, spec.machine.as_str()));
     // Flags follow the model after a comma. Only QEMU can tell whether they are supported.
-    let model = spec.cpu_model.split(',').next().unwrap_or_default();
+    let model = spec.cpu_model_name();
     if !model.is_empty() {
         needs.push(offered(FactKind::CpuModel, model));
     }
@@ -179,7 +187,14 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
     needs.extend(networks);
     needs.extend(spec.pools().into_iter().map(|name| one(FactKind::Storage, format!("{POOL} {name}"))));
     needs.extend(network_storage(spec).into_iter().map(|storage| one(FactKind::Storage, storage.to_owned())));
-    let parts = [(spec.uefi.is_some(), UEFI), (spec.tpm, TPM)];
+    // Other hypervisors do not report their devices.
+    let has_vmware_devices = driver == DriverName::Qemu && spec.has_vmware_devices();
+    let parts = [
+        (spec.uefi.is_some(), UEFI),
+        (spec.tpm, TPM),
+        (spec.has_secure_boot(), SECURE_BOOT),
+        (has_vmware_devices, VMWARE_DEVICES),
+    ];
     let parts = parts.into_iter().filter(|(is_asked, _)| *is_asked);
     needs.extend(parts.map(|(_, part)| one(FactKind::Machine, format!("{driver} {part}"))));
     let text = |(key, value): (&String, &String)| format!("{key}={value}");
@@ -201,7 +216,7 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
 /// The CPU features that a guest on this host may have seen, and therefore needs wherever it migrates. Empty if its CPU is emulated or a
 /// named model, because any hypervisor that has the model provides the same one.
 fn seen_features(spec: &VmSpec, host: &HostCapabilities) -> Vec<Vec<Fact>> {
-    let model = spec.cpu_model.split(',').next().unwrap_or_default();
+    let model = spec.cpu_model_name();
     // Without a model, QEMU uses the host's CPU if the guest runs on a real one.
     let is_hosts = matches!(model, "host" | "max") || model.is_empty() && spec.arch == Arch::X86_64;
     let driver = host.driver(spec.driver);

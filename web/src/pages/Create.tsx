@@ -25,6 +25,8 @@ const SOURCES = [
   ["template", "Template"],
 ] as const;
 
+const AUTOMATIC = ["", "Automatic"] as const;
+
 export default function Create(): ReactNode {
   const [[from, setFrom], [chosen, setChosen]] = [useParam("from", "image"), useParam("source")];
   const source = SOURCES.find(([id]) => id === from)?.[0] ?? "image";
@@ -140,6 +142,15 @@ function Fields({
             <PoolSelect none="On the VM's host" />
           </Row>
           <NetworkSelect mayBeNone />
+          <Select
+            name="os"
+            label="Operating system"
+            hint="Windows gets SATA, an Intel card, secure boot and a TPM. Windows 11 needs 2 vCPUs and 4 GiB."
+            options={[
+              ["other", "Linux or other"],
+              ["windows", "Windows"],
+            ]}
+          />
         </>
       )}
       {source !== "iso" && (
@@ -160,6 +171,7 @@ function Fields({
             label="High availability"
             hint="Restarts the VM elsewhere when its host fails. Needs a shared pool."
           />
+          <Checkbox name="protected" label="Protect from deletion" />
           {hasDevices && <Devices key={driver} driver={driver} />}
           <TextArea name="user_data" label="Cloud-init user data" placeholder="#cloud-config" />
         </div>
@@ -180,7 +192,18 @@ function Devices({ driver }: { driver: string }): ReactNode {
         defaultChecked
       />
       <Checkbox name="uefi" label="UEFI firmware" />
+      <Checkbox name="secure_boot" label="Secure boot" hint="Starts only systems that Microsoft's keys allow." />
       <Checkbox name="tpm" label="TPM 2.0" />
+      <Checkbox name="generation_id" label="Generation id" hint="Tells the guest when it was reverted or cloned." />
+      <Row>
+        <Select name="bus" label="Disk bus" options={[AUTOMATIC, "virtio", "scsi", "sata", "pvscsi", "mptsas"]} />
+        <Select
+          name="model"
+          label="Card model"
+          options={[AUTOMATIC, "virtio", "e1000", "e1000e", "vmxnet3", "rtl8139"]}
+        />
+      </Row>
+      <Input name="cpu_model" label="CPU model" placeholder="Automatic" hint="Such as x86-64-v2-aes or x86-64-v3." />
       <Select name="driver" label="Driver" defaultValue={driver} options={["qemu", "libvirt", "lxc", "uml", "test"]} />
     </>
   );

@@ -1,7 +1,7 @@
 //! Parses the flags for network cards and CD-ROM drives, `--nic` and `--cd`, and their common form. Disks are in `disk_flag`.
 
 use dunlin_model::Invalid;
-use dunlin_model::vm::{Cdrom, Nic, NicLimits, NicNetwork};
+use dunlin_model::vm::{Cdrom, Nic, NicLimits, NicModel, NicNetwork};
 
 use super::port_flags;
 use super::vm_flags::{file_ref, named, set, word};
@@ -57,13 +57,18 @@ pub(super) fn cdrom(text: &str, index: usize) -> Result<Cdrom, Invalid> {
 }
 
 pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
-    let mut nic = Nic::default();
+    nic_of(NicModel::default(), text)
+}
+
+/// The same, with `model` for a card that names none.
+pub(super) fn nic_of(model: NicModel, text: &str) -> Result<Nic, Invalid> {
+    let mut nic = Nic { model, ..Nic::default() };
     let parts = parts("--nic", text, &["user"])?;
     if parts.iter().filter(|(key, _)| ["user", "network", "tap"].contains(key)).count() > 1 {
         let problem = format!("{text:?} has more than one network");
         return Err(Invalid::new("--nic", problem, "one of user, network=NAME and tap=INTERFACE"));
     }
-    let models = "virtio, e1000, e1000e or rtl8139";
+    let models = "virtio, e1000, e1000e, rtl8139 or vmxnet3";
     for (key, value) in parts {
         match key {
             "user" => nic.network = NicNetwork::User,
@@ -90,8 +95,6 @@ pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
 
 #[cfg(test)]
 mod tests {
-    use dunlin_model::vm::NicModel;
-
     use super::*;
 
     /// A network card gets what its flag says, and an error names the wrong part.

@@ -18,11 +18,16 @@ const CACHES: &str = "default, none, writeback, writethrough, directsync or unsa
 
 /// Parses `image=NAME|path=PATH|empty=SIZE|volume=NAME|url=URL` with further keys. Disks without a name are called `vda`, `vdb` and so on.
 pub(super) fn disk(text: &str, index: usize) -> Result<Disk, Invalid> {
+    disk_on(DiskBus::default(), text, index)
+}
+
+/// The same, with `bus` for a disk that names none.
+pub(super) fn disk_on(bus: DiskBus, text: &str, index: usize) -> Result<Disk, Invalid> {
     let parts = with_pool(parts("--disk", text, &["shared", "ro", "linked"])?);
     if parts.iter().filter(|(key, _)| SOURCES.contains(key)).count() > 1 {
         return Err(refuse(format!("{text:?} has more than one source")));
     }
-    let mut given = GivenDisk::default();
+    let mut given = GivenDisk { bus, ..GivenDisk::default() };
     for (key, value) in parts {
         given.read(key, value, text)?;
     }

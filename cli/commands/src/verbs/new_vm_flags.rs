@@ -5,14 +5,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dunlin_model::vm::VmSpec;
 use dunlin_model::vm::cloud_init::{NETWORK_CONFIG_MAX, USER_DATA_MAX};
 use dunlin_model::vm::fw_cfg::FW_CFG_BYTES_MAX;
 use dunlin_model::vm::ignition::IGNITION_BYTES_MAX;
+use dunlin_model::vm::{DiskBus, GuestOs, MachineType, NicModel, Uefi, VmSpec, Vnc};
 use dunlin_model::{Invalid, Secret};
 
-use super::device_flags::{cdrom, nic};
-use super::disk_flag::disk;
+use super::device_flags::{cdrom, nic_of};
+use super::disk_flag::disk_on;
 use super::port_flags::PortFlags;
 use super::vm_flags::VmFlags;
 use crate::args::{key_value, once};
@@ -20,21 +20,37 @@ use crate::cloud_init;
 
 /// Memory of a VM without `--mem-mib`, MiB.
 const MEM_MIB_DEFAULT: u64 = 512;
+/// The same with `--os windows`: the least with which Windows 11 installs, MiB.
+const WINDOWS_MEM_MIB: u64 = 4_096;
 
 #[derive(Debug, Args)]
 pub struct NewVmFlags {
-    /// Disk: image=NAME, empty=SIZE (as in 20G; a number alone is in MiB), volume=NAME, backup=BACKUP/DISK, path=/ON/HOST or
-    /// url=URL (on the network: iscsi://, nbd:// or rbd:); then name=, size=SIZE to grow it to, pool=NAME (storage pool to create it
-    /// in), linked (store only what differs from the image, and read the rest from a copy that the pool keeps), bus=virtio|sata|ide,
-    /// format=qcow2|raw|vmdk, shared (all hosts have it), ro (read-only),
-    /// cache=default|none|writeback|writethrough|directsync|unsafe, sector=512|4096 (bytes), user= and password= for the server of a URL,
-    /// and limits: iops=, read-iops=, write-iops=, mib-s=, read-mib-s=, write-mib-s=
-    #[arg(long = "disk", value_name = "SOURCE[,KEY=VALUE]")]
+    /// Disk, such as image=debian,size=20G or empty=100G,bus=scsi; --help lists all keys
+    ///
+    /// One source:
+    ///   image=NAME          a copy of an image
+    ///   empty=SIZE          as in 20G; a number alone is in MiB
+    ///   volume=NAME         a volume, which outlives the VM
+    ///   backup=BACKUP/DISK  a disk from a backup
+    ///   path=/ON/HOST       a file or device; add shared if all hosts have it
+    ///   url=URL             iscsi://, nbd:// or rbd:, with user= and password=
+    /// Then any of:
+    ///   name=NAME           [default: vda, vdb, ... or sda, sdb, ...]
+    ///   size=SIZE           grow the disk to this size
+    ///   pool=NAME           storage pool to create it in
+    ///   linked              store only what differs from the image
+    ///   bus=BUS             virtio, scsi, sata, ide, pvscsi or mptsas
+    ///   format=FORMAT       qcow2, raw or vmdk
+    ///   ro                  read-only
+    ///   cache=MODE          default, none, writeback, writethrough, directsync or unsafe
+    ///   sector=BYTES        512 or 4096
+    ///   iops=N, mib-s=N     limits; also read-iops=, write-iops=, read-mib-s=, write-mib-s=
+    #[arg(long = "disk", value_name = "SOURCE[,KEY=VALUE]", verbatim_doc_comment)]
     disks: Vec<String>,
     /// CD-ROM drive with an image, with a file on the host, or without a medium: image:NAME, /PATH or empty
     #[arg(long = "cd", value_name = "[NAME=]MEDIUM")]
     cds: Vec<String>,
-    /// Network card: user, network=NAME or tap=INTERFACE; then model=virtio|e1000|e1000e|rtl8139, mac=, and limits:
+    /// Network card: user, network=NAME or tap=INTERFACE; then model=virtio|e1000|e1000e|rtl8139|vmxnet3, mac=, and limits:
     /// in-mib-s= to the guest, out-mib-s= from it; on a managed network also ip=, ip6=, groups=NAME+NAME, publish=HOST:GUEST,
     /// allow-spoofing, vlan= and trunk=10+20-29
     #[arg(long = "nic", value_name = "KIND[,KEY=VALUE]")]
@@ -61,22 +77,40 @@ impl NewVmFlags {
     /// Makes a spec from the flags alone.
     pub fn spec(&self) -> Result<VmSpec, Invalid> {
         let mut spec = VmSpec::new(MEM_MIB_DEFAULT);
+        let is_windows = self.settings.os()? == Some(GuestOs::Windows);
+        if is_windows {
+            (spec.mem_mib, spec.cpus, spec.vnc) = (WINDOWS_MEM_MIB, 2, Some(Vnc::default()));
+        }
         self.apply(&mut spec)?;
+        if is_windows && spec.machine == MachineType::Q35 && spec.uefi.is_none() {
+            // The installer of Windows 11 insists on both.
+            (spec.uefi, spec.tpm) = (Some(Uefi { secure_boot: true, ..Uefi::default() }), true);
+        }
         Ok(spec)
+    }
+
+    /// The bus of disks and the model of cards that name none. The installer of Windows has no drivers for virtio.
+    fn usual_devices(&self, machine: MachineType) -> Result<(DiskBus, NicModel), Invalid> {
+        Ok(match (self.settings.os()?, machine) {
+            (Some(GuestOs::Windows), MachineType::Q35) => (DiskBus::Sata, NicModel::E1000e),
+            (Some(GuestOs::Windows), MachineType::Pc) => (DiskBus::Ide, NicModel::E1000),
+            _ => Default::default(),
+        })
     }
 
     /// Applies the flags to `spec`, which may come from a file.
     pub fn apply(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
         self.settings.apply(spec)?;
+        let (bus, model) = self.usual_devices(spec.machine)?;
         for text in &self.disks {
-            spec.disks.push(disk(text, spec.disks.len())?);
+            spec.disks.push(disk_on(bus, text, spec.disks.len())?);
         }
         for text in &self.cds {
             let drive = cdrom(text, spec.cdroms.len())?;
             spec.cdroms.push(drive);
         }
         for text in &self.nics {
-            spec.nics.push(nic(text)?);
+            spec.nics.push(nic_of(model, text)?);
         }
         self.ports.apply(&mut spec.nics)?;
         self.apply_files(spec)
@@ -100,5 +134,45 @@ impl NewVmFlags {
                 cloud_init::read("--network-config", file, NETWORK_CONFIG_MAX)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    fn spec(line: &str) -> VmSpec {
+        #[derive(Parser)]
+        struct Line {
+            #[command(flatten)]
+            flags: NewVmFlags,
+        }
+        let spec = Line::parse_from(format!("create {line}").split(' ')).flags.spec().unwrap();
+        spec.validate().unwrap();
+        spec
+    }
+
+    /// `--os windows` gives what the installer needs, and every other flag overrides that.
+    #[test]
+    fn windows_gets_what_its_installer_needs() {
+        let usual = spec("--os Windows --disk empty=64G --nic user");
+        assert_eq!(usual.clone().for_windows(), usual);
+        assert!(usual.has_secure_boot() && usual.tpm && usual.vnc.is_some());
+        assert_eq!(
+            (usual.mem_mib, usual.disks[0].bus, usual.nics[0].model),
+            (4_096, DiskBus::Sata, NicModel::E1000e)
+        );
+        let own = spec(
+            "--os windows --memory 1G --uefi --clock utc --disk empty=1G,bus=SCSI --nic user,model=virtio",
+        );
+        assert!(!own.has_secure_boot() && !own.tpm && own.clock.is_utc());
+        assert_eq!(
+            (own.mem_mib, own.disks[0].bus, own.nics[0].model),
+            (1_024, DiskBus::Scsi, NicModel::Virtio)
+        );
+        let old = spec("--os windows --machine pc --disk empty=1G");
+        assert_eq!((old.uefi, old.disks[0].bus), (None, DiskBus::Ide));
     }
 }

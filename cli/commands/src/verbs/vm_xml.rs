@@ -12,7 +12,7 @@ use dunlin_domain_xml::{self as domain_xml, Loss, Parsed, XmlError};
 use dunlin_model::meta::NAME_MAX;
 use dunlin_model::vm::device::DISK_MIB;
 use dunlin_model::vm::fw_cfg::FW_CFG_BYTES_MAX;
-use dunlin_model::vm::spec::DEVICES_MAX;
+use dunlin_model::vm::spec::DISKS_MAX;
 use dunlin_model::vm::{Disk, DiskSource, FileRef, Nic, RebootAction, VmSpec};
 use dunlin_model::{Invalid, Kind, Level, Name, Object, Secret, merge};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ pub(super) struct Asked<'a> {
 /// Finds volumes of the domain that exist in the cluster. The others belong to libvirt.
 pub(super) async fn volumes(session: &Session, text: &[u8]) -> Vec<(Name, Name)> {
     let mut found = Vec::new();
-    for (pool, name) in domain_xml::volumes(text).into_iter().take(DEVICES_MAX) {
+    for (pool, name) in domain_xml::volumes(text).into_iter().take(DISKS_MAX) {
         let volume = session.fleet.get(Kind::Volume, &format!("{pool}/{name}")).await;
         if let (Ok(Object::Volume(volume)), Ok(name)) = (volume, name.parse::<Name>()) {
             found.push((volume.spec.pool, name));
@@ -90,6 +90,16 @@ pub(super) fn leave_out_notes(spec: &mut VmSpec, level: Level) {
             "left out: title, description, metadata and on_reboot: the cluster is at feature level {level}"
         ));
     }
+    if level < Level::MORE_DEVICES {
+        let before = fields(spec);
+        spec.replace_newer_devices();
+        for field in merge::changed(&before, &fields(spec)) {
+            output::remark(&format!(
+                "changed: {}: the cluster is at feature level {level}",
+                merge::readable(&field)
+            ));
+        }
+    }
 }
 
 /// Returns the fields that were changed.
@@ -102,7 +112,7 @@ fn lower(spec: &mut VmSpec, level: Level) -> merge::Fields {
     lowered.disks.retain(|disk| level >= Level::NETWORK_DISKS || !is_elsewhere(disk));
     lowered = lowered.at(level);
     // With other firmware the guest would not boot, so the VM is refused instead.
-    lowered.uefi.clone_from(&spec.uefi);
+    lowered.uefi = lowered.uefi.or_else(|| spec.uefi.clone());
     // So is one that would be outside its VLAN or its security groups.
     if spec.nics.iter().any(Nic::needs_port) {
         lowered.nics.clone_from(&spec.nics);

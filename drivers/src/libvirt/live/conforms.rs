@@ -148,6 +148,7 @@ impl Fixture for LibvirtFixture {
             nics: Vec::new(),
             layout: None,
             offers_tablet: false,
+            generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,
         }

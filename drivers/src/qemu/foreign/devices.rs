@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use dunlin_model::Name;
 use dunlin_model::vm::sector::LARGE_SECTOR_BYTES;
 use dunlin_model::vm::{Disk, DiskBus, DiskFormat, DiskSource, MachineType, Nic, NicModel, NicNetwork};
 
@@ -94,6 +93,7 @@ impl Devices {
             let bus = match device.first_or("driver") {
                 driver if driver.starts_with("virtio-blk") => DiskBus::Virtio,
                 "ide-hd" | "ide-cd" | "ide-drive" => ata,
+                "scsi-hd" => self.scsi_bus(device)?,
                 other => return Err(format!("it has a disk on {other}, which is not supported")),
             };
             let drive = self.drives.iter().find(|drive| drive.get("id") == Some(name));
@@ -103,11 +103,20 @@ impl Devices {
             let bytes = bytes.ok_or_else(|| format!("its disk {name} is not a file"))?;
             found.push((bus, bytes, sectors(device)?));
         }
-        let mut letters = BTreeMap::new();
+        let mut counts = BTreeMap::new();
         let disk = |(bus, bytes, sector_bytes)| {
-            disk(bus, bytes, &mut letters, context).map(|disk| Disk { sector_bytes, ..disk })
+            disk(bus, bytes, &mut counts, context).map(|disk| Disk { sector_bytes, ..disk })
         };
         found.into_iter().map(disk).collect()
+    }
+
+    /// The bus of a SCSI disk: that of the controller which it names, or of the first one.
+    fn scsi_bus(&self, disk: &Options) -> Result<DiskBus, String> {
+        let named = disk.get("bus").map(|bus| bus.strip_suffix(".0").unwrap_or(bus));
+        let mut controllers =
+            self.devices.iter().filter(|device| named.is_none() || device.get("id") == named);
+        let bus = controllers.find_map(|device| controller(device.first_or("driver")));
+        bus.ok_or_else(|| "it has a disk on scsi-hd whose controller is not supported".to_owned())
     }
 
     /// Follows a block node down to its file. The first format on the way is that of the disk.
@@ -189,13 +198,10 @@ fn bytes_of_drive(drive: &Options) -> Result<Bytes, String> {
 fn disk(
     bus: DiskBus,
     bytes: Bytes,
-    letters: &mut BTreeMap<&'static str, u8>,
+    counts: &mut BTreeMap<&'static str, usize>,
     context: &ProcessContext<'_>,
 ) -> Result<Disk, String> {
-    let prefix = bus.prefix();
-    let letter = letters.entry(prefix).or_insert(b'a');
-    let name = format!("{prefix}{}", char::from(*letter));
-    *letter = letter.saturating_add(1).min(b'z');
+    let name = bus.disk_name(*counts.entry(bus.prefix()).and_modify(|count| *count += 1).or_default());
     let Bytes { path, format, read_only } = bytes;
     if path.is_empty() {
         return Err(format!("its drive {name} is empty"));
@@ -205,7 +211,6 @@ fn disk(
     }
     let path = context.cwd.join(path.strip_prefix("file:").unwrap_or(&path));
     let format = disk_format(&format.unwrap_or_else(|| (context.format)(&path)), &path)?;
-    let name: Name = name.parse().map_err(|e: dunlin_model::Invalid| e.to_string())?;
     let source = DiskSource::Path(path.display().to_string());
     Ok(Disk { bus, format, read_only, ..Disk::new(name, source) })
 }
@@ -216,11 +221,21 @@ fn disk_format(name: &str, path: &Path) -> Result<DiskFormat, String> {
     found.ok_or_else(|| format!("{} has the unsupported format {name}", path.display()))
 }
 
+fn controller(driver: &str) -> Option<DiskBus> {
+    match driver {
+        driver if driver.starts_with("virtio-scsi") => Some(DiskBus::Scsi),
+        "pvscsi" => Some(DiskBus::Pvscsi),
+        "mptsas1068" => Some(DiskBus::Mptsas),
+        _ => None,
+    }
+}
+
 fn model(driver: &str) -> Option<NicModel> {
     match driver {
         driver if driver.starts_with("virtio-net") || driver == "virtio" => Some(NicModel::Virtio),
         "e1000" | "e1000-82540em" => Some(NicModel::E1000),
         "rtl8139" => Some(NicModel::Rtl8139),
+        "vmxnet3" => Some(NicModel::Vmxnet3),
         _ => None,
     }
 }

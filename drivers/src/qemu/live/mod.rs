@@ -176,6 +176,7 @@ impl Fleet {
             nics: vec![LaunchNic::User],
             layout: None,
             offers_tablet: false,
+            generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,
         }

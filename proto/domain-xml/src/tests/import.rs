@@ -128,11 +128,7 @@ fn network_cards_are_kept() {
     let on_bridge = format!("type='bridge'><source bridge='br-lan'/>{virtio}");
     check(&on_bridge, Some((NicModel::Virtio, "br-lan")), &[bridge]);
     let direct = "type='direct'><source dev='eno2' mode='bridge'/><model type='vmxnet3'/>";
-    check(
-        direct,
-        Some((NicModel::E1000, "eno2")),
-        &["--network eno2=bridge:BRIDGE", "a card of model e1000"],
-    );
+    check(direct, Some((NicModel::Vmxnet3, "eno2")), &["--network eno2=bridge:BRIDGE"]);
     let tagged = "type='network'><source network='lab'/><vlan><tag id='9'/></vlan>";
     check(tagged, Some((NicModel::Rtl8139, "lab")), &["use a network for that VLAN"]);
     let spaced = "type='network'><source network='VM Network'/>";
@@ -210,6 +206,22 @@ fn firmware_is_uefi_however_it_is_asked_for() {
         assert_eq!(bios.spec.uefi, None, "{file}");
         remarked(&bios, remarks);
     }
+}
+
+/// A domain has secure boot if its variables have keys. Firmware that is only built for it starts anything.
+#[test]
+fn secure_boot_needs_keys() {
+    let check = |machine: &str, os: &str, expect: bool| {
+        assert_eq!(read(&dump(machine, os, "", "")).spec.has_secure_boot(), expect, "{machine}: {os}");
+    };
+    let loader = "<loader type='pflash' secure='yes'>/OVMF_CODE.secboot.fd</loader>";
+    let with = |template: &str| format!("{loader}<nvram template='/{template}'/>");
+    check("q35", &with("OVMF_VARS_4M.ms.fd"), true);
+    check("q35", &with("OVMF_VARS.secboot.fd"), true);
+    check("q35", &with("OVMF_VARS.fd"), false);
+    check("pc", &with("OVMF_VARS_4M.ms.fd"), false);
+    let features = "<feature enabled='no' name='enrolled-keys'/><feature enabled='yes' name='secure-boot'/>";
+    check("q35", &format!("<firmware>{features}</firmware>{loader}"), false);
 }
 
 /// Enlightenments for Windows become flags of the CPU model. They need KVM.

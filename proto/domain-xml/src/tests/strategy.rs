@@ -45,7 +45,12 @@ fn disk() -> impl Strategy<Value = Disk> {
         proptest::sample::select(URLS.to_vec()).prop_map(|url| DiskSource::Url(url.parse().expect(url))),
     ];
     let format = prop_oneof![Just(DiskFormat::Raw), Just(DiskFormat::Qcow2), Just(DiskFormat::Vmdk)];
-    let bus = prop_oneof![Just(DiskBus::Virtio), Just(DiskBus::Sata), Just(DiskBus::Ide)];
+    let bus = prop_oneof![
+        Just(DiskBus::Virtio),
+        Just(DiskBus::Sata),
+        Just(DiskBus::Ide),
+        proptest::sample::select(DiskBus::SCSI.to_vec())
+    ];
     let cache = proptest::sample::select(DiskCache::ALL.to_vec());
     let parts = (name(), bus, format, source, any::<[bool; 3]>(), of(1_u64..9), limits(), cache, of(name()));
     parts.prop_map(|(name, bus, format, source, [flag, read_only, large], size_mib, limits, cache, pool)| {
@@ -54,7 +59,7 @@ fn disk() -> impl Strategy<Value = Disk> {
         let pool = pool.filter(|_| is_own);
         let linked = flag && source.image().is_some() && pool.is_some() && format == DiskFormat::Qcow2;
         let size_mib = size_mib.filter(|_| !matches!(source, DiskSource::Volume(_)));
-        let sector_bytes = (large && bus == DiskBus::Virtio).then_some(4_096);
+        let sector_bytes = (large && (bus == DiskBus::Virtio || bus.is_scsi())).then_some(4_096);
         let is_cached = !matches!(cache, DiskCache::Default | DiskCache::None | DiskCache::Directsync);
         let shareable = flag && !is_cached && matches!(source, DiskSource::Volume(_));
         let disk = Disk { limits, cache, pool, linked, sector_bytes, shareable, ..Disk::new(name, source) };
@@ -92,6 +97,7 @@ fn nic() -> impl Strategy<Value = Nic> {
         Just(NicModel::E1000),
         Just(NicModel::Rtl8139),
         Just(NicModel::E1000e),
+        Just(NicModel::Vmxnet3),
     ];
     let mac = of(any::<[u8; 6]>().prop_map(|[a, b, c, d, e, f]| Mac([a & !1, b, c, d, e, f])));
     (mac, model, network, 0_u64..9, 0_u64..9).prop_map(|(mac, model, network, in_mib_s, out_mib_s)| Nic {
@@ -182,13 +188,15 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
             (cloud_init, exec, vars, tpm, parts),
         )| {
             let (clock, rng, threads, io_threads, cpu_affinity, ignition, fw_cfg, floppy) = parts;
-            let (guest_agent, uefi) =
-                (exec.map(|exec| GuestAgent { exec }), vars.map(|vars| Uefi { vars, secure_boot: false }));
+            let (guest_agent, uefi) = (
+                exec.map(|exec| GuestAgent { exec }),
+                vars.map(|vars| Uefi { vars, secure_boot: tpm && machine == MachineType::Q35 }),
+            );
             let has_extras = driver != DriverName::Libvirt;
             let cache = |disk: &Disk| if has_extras { disk.cache } else { DiskCache::Default };
             let auth = |disk: &Disk| disk.auth.clone().filter(|_| has_extras);
             let disks = disks.into_iter().map(|disk| Disk { cache: cache(&disk), auth: auth(&disk), ..disk });
-            VmSpec {
+            let spec = VmSpec {
                 project,
 
                 power,
@@ -212,6 +220,7 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
                 tpm,
                 clock,
                 rng,
+                generation_id: rng && machine != MachineType::Microvm,
                 topology: Topology {
                     sockets: 1,
                     threads: if cpus.is_multiple_of(threads) { threads } else { 1 },
@@ -223,7 +232,8 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
                 floppy: floppy.filter(|_| has_extras && machine != MachineType::Microvm),
                 sim,
                 ..VmSpec::new(mem_mib)
-            }
+            };
+            if spec.hides_boot_disk() { VmSpec { uefi: None, ..spec } } else { spec }
         },
     )
 }

@@ -9,7 +9,9 @@ use crate::cpu::Parts;
 
 impl Writer<'_> {
     pub(super) fn cpu(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
-        let text = escaped("spec.cpu_model", &spec.cpu_model)?;
+        // A host's libvirt does not know the levels of x86-64.
+        let model = self.host.map_or_else(|| spec.cpu_model.clone(), |_| spec.expanded_cpu_model());
+        let text = escaped("spec.cpu_model", &model)?;
         // The reader accepts these flags only with KVM.
         let keeps_flags =
             self.host.is_some() || (spec.driver, spec.accel) == (DriverName::Qemu, AccelChoice::Kvm);

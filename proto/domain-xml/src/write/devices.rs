@@ -10,7 +10,7 @@ use crate::machine::AGENT;
 impl Writer<'_> {
     pub(super) fn devices(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
         self.line(1, format_args!("<devices>"));
-        spec.disks.iter().try_for_each(|disk| self.disk(disk))?;
+        self.disks(&spec.disks)?;
         spec.cdroms.iter().try_for_each(|drive| self.drive(drive, spec.machine))?;
         spec.floppy.iter().try_for_each(|disk| self.floppy(disk))?;
         spec.nics.iter().try_for_each(|nic| self.nic(nic))?;

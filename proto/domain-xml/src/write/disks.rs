@@ -6,13 +6,24 @@ use dunlin_model::vm::{
 };
 
 use super::{Writer, escaped};
+use crate::scsi::Controllers;
 use crate::{XmlError, network_disk};
 
 /// Names of pools in a document that stand for images and empty disks.
 const OWN_POOLS: [&str; 2] = ["image", "empty"];
 
 impl Writer<'_> {
-    pub(super) fn disk(&mut self, disk: &Disk) -> Result<(), XmlError> {
+    /// Writes the disks, and the SCSI controllers that they are on.
+    pub(super) fn disks(&mut self, disks: &[Disk]) -> Result<(), XmlError> {
+        let scsi = Controllers::of(disks);
+        for (index, disk) in disks.iter().enumerate() {
+            self.disk(disk, scsi.address(disk, &disks[..index]))?;
+        }
+        scsi.elements().for_each(|controller| self.line(2, format_args!("{controller}")));
+        Ok(())
+    }
+
+    fn disk(&mut self, disk: &Disk, address: Option<String>) -> Result<(), XmlError> {
         let (kind, source) = match &disk.source {
             DiskSource::Path(path) => self.at_path("spec.disks.source", path)?,
             DiskSource::Image(name) => ("volume", format!("pool='image' volume='{name}'")),
@@ -33,7 +44,11 @@ impl Writer<'_> {
         self.line(3, format_args!("<driver name='qemu' type='{}'{cache}{policy}/>", disk.format.as_str()));
         self.disk_source(disk, &source);
         let is_xen = self.host.is_some_and(|host| host.kind == "xen") && disk.bus == DiskBus::Virtio;
-        let bus = if is_xen { "xen".to_owned() } else { disk.bus.to_string() };
+        let bus = match disk.bus {
+            _ if is_xen => "xen".to_owned(),
+            bus if bus.is_scsi() => "scsi".to_owned(),
+            bus => bus.to_string(),
+        };
         self.line(3, format_args!("<target dev='{}' bus='{bus}'/>", disk.name));
         if disk.read_only {
             self.line(3, format_args!("<readonly/>"));
@@ -50,6 +65,7 @@ impl Writer<'_> {
             );
         }
         self.limits(&disk.limits);
+        address.into_iter().for_each(|address| self.line(3, format_args!("{address}")));
         self.line(2, format_args!("</disk>"));
         Ok(())
     }

@@ -89,6 +89,9 @@ impl Fleet {
             cloud_init,
             guest_exec,
             nics: spec.nics.iter().filter(|nic| nic.needs_port()).cloned().collect(),
+            os: spec.os,
+            protected: spec.protected,
+            start_order: spec.start_order,
             uefi_vars: String::new(),
         }
     }

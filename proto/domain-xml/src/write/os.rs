@@ -28,6 +28,13 @@ impl Writer<'_> {
             }
             _ => self.line(2, format_args!("<type arch='{arch}' machine='{machine}'>hvm</type>")),
         }
+        if spec.has_secure_boot() {
+            self.line(2, format_args!("<firmware>"));
+            for name in ["enrolled-keys", "secure-boot"] {
+                self.line(3, format_args!("<feature enabled='yes' name='{name}'/>"));
+            }
+            self.line(2, format_args!("</firmware>"));
+        }
         if let Some(uefi) = spec.uefi.as_ref().filter(|uefi| !uefi.vars.is_empty()) {
             let vars = escaped("spec.uefi.vars", &uefi.vars)?;
             self.line(2, format_args!("<nvram>{vars}</nvram>"));

@@ -325,6 +325,12 @@ impl DiskBus {
         Self::SCSI.contains(&self)
     }
 
+    /// Can its disks be added to a running guest, and removed from it? On SCSI the guest needs the controller already.
+    #[must_use]
+    pub const fn is_hot_pluggable(self) -> bool {
+        matches!(self, Self::Virtio | Self::Scsi | Self::Pvscsi)
+    }
+
     /// How the names of its disks begin in Linux.
     #[must_use]
     pub const fn prefix(self) -> &'static str {

@@ -34,6 +34,14 @@ impl VmSpec {
         self.refuse_stand_ins()?;
         self.refuse_false_ignition()?;
         self.next.iter().try_for_each(|next| next.refuse_excess().map_err(super::next::in_next))?;
+        if self.hides_boot_disk() {
+            let problem = format!("UEFI firmware cannot boot from {}", self.disks[0].bus);
+            return Err(Invalid::new(
+                "spec.disks[0].bus",
+                problem,
+                "sata, ide, scsi or virtio for the first disk",
+            ));
+        }
         let ide = self.disks.iter().filter(|disk| disk.bus == DiskBus::Ide).count();
         if self.machine == MachineType::Pc {
             in_range("spec.disks (on ide)", ide as u64, 0..=IDE_MAX as u64)?;

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::device::validate_path;
-use super::{MachineType, VmSpec};
+use super::{Boot, DiskBus, MachineType, VmSpec};
 use crate::Invalid;
 
 /// UEFI firmware instead of a BIOS. It stores variables, such as the boot order.
@@ -45,6 +45,14 @@ impl VmSpec {
         self.uefi.as_ref().is_some_and(|uefi| uefi.secure_boot)
     }
 
+    /// Is the first disk on a controller for which the firmware has no driver? Distributions build OVMF without pvscsi and mptsas.
+    #[must_use]
+    pub fn hides_boot_disk(&self) -> bool {
+        let is_hidden =
+            self.disks.first().is_some_and(|disk| matches!(disk.bus, DiskBus::Pvscsi | DiskBus::Mptsas));
+        is_hidden && self.uefi.is_some() && !matches!(self.boot, Boot::Kernel { .. })
+    }
+
     pub(super) fn validate_firmware(&self) -> Result<(), Invalid> {
         let Some(uefi) = &self.uefi else {
             return match (self.tpm, self.machine) {
@@ -69,6 +77,24 @@ impl VmSpec {
 mod tests {
     use super::*;
     use crate::Level;
+
+    /// UEFI firmware cannot boot from VMware's controllers. Further disks can be on them.
+    #[test]
+    fn the_boot_disk_is_one_that_uefi_sees() {
+        use crate::vm::{Disk, DiskSource};
+        let refused = |uefi, buses: [DiskBus; 2]| {
+            let disk = |(index, bus): (usize, DiskBus)| Disk {
+                bus,
+                ..Disk::new(bus.disk_name(index), DiskSource::EmptyMib(8))
+            };
+            let spec =
+                VmSpec { uefi, disks: buses.into_iter().enumerate().map(disk).collect(), ..VmSpec::new(64) };
+            spec.refuse_excess().map_err(|e| e.field).err().unwrap_or_default()
+        };
+        assert_eq!(refused(Some(Uefi::default()), [DiskBus::Pvscsi, DiskBus::Scsi]), "spec.disks[0].bus");
+        assert_eq!(refused(Some(Uefi::default()), [DiskBus::Scsi, DiskBus::Mptsas]), "");
+        assert_eq!(refused(None, [DiskBus::Pvscsi, DiskBus::Mptsas]), "");
+    }
 
     /// Machines with flash memory can have UEFI, `pc` since feature level 3. Data that one host stores ties the VM to it.
     #[test]

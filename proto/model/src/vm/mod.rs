@@ -27,6 +27,7 @@ mod excess;
 pub mod firmware;
 mod floppy;
 pub mod fw_cfg;
+mod generation_id;
 pub mod guest_os;
 pub mod halt;
 pub mod ignition;
@@ -245,6 +246,9 @@ pub struct VmStatus {
     /// Networks of its NICs that the cluster does not have. Determined when the VM is read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub missing_networks: BTreeSet<Name>,
+    /// When a VM with a generation id was last reverted to a snapshot or restored from a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolled_back: Option<Timestamp>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

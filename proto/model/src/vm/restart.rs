@@ -2,7 +2,7 @@
 //!
 //! The host has the last word: it tries each change. The rules here let the answer to a write say beforehand what cannot work.
 
-use super::{Built, Disk, DiskBus, MachineType, Nic, NicModel, Vm, VmSpec};
+use super::{Built, Disk, MachineType, Nic, NicModel, Vm, VmSpec};
 use crate::capabilities::{DriverCapabilities, DriverName, DriverPower};
 
 impl Vm {
@@ -62,12 +62,11 @@ impl Comparison<'_> {
                     && (!has.grows_to(wants) || self.can(DriverPower::GrowDisk))
                     && (has.limits == wants.limits || self.can(DriverPower::LimitDisk))
             }
-            _ => self.plugs(match disk.bus {
-                DiskBus::Virtio => true,
-                // No controller is added to a running guest.
-                DiskBus::Scsi | DiskBus::Pvscsi => self.built.disks.iter().any(|has| has.bus == disk.bus),
-                DiskBus::Sata | DiskBus::Ide | DiskBus::Mptsas => false,
-            }),
+            _ => {
+                // No SCSI controller is added to a running guest.
+                let has_bus = !disk.bus.is_scsi() || self.built.disks.iter().any(|has| has.bus == disk.bus);
+                self.plugs(disk.bus.is_hot_pluggable() && has_bus)
+            }
         }
     }
 
@@ -84,7 +83,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::vm::{DiskSource, NicNetwork, VmStatus};
+    use crate::vm::{DiskBus, DiskSource, NicNetwork, VmStatus};
     use crate::{Generation, Labels, Metadata, Revision, Timestamp, VmId};
 
     fn disk(name: &str, bus: DiskBus, size_mib: u64) -> Disk {

@@ -17,6 +17,9 @@ type Part = [Partial<VmSpec>, ...string[]];
 
 const flag = (name: string, value: string | number): string => `--${name} ${shellWord(String(value))}`;
 
+/** The installer of Windows has no drivers for virtio, so it gets other devices by default. */
+const isWindows = (values: Values): boolean => values.text("os") === "windows";
+
 function storage(source: Source, values: Values, templates: Schema["Template"][]): Part {
   const [name, pool, size_mib] = [values.text("source"), values.optional("pool"), values.mib("size")];
   if (!name) throw new InputError("source", "choose what to make the VM from");
@@ -25,20 +28,19 @@ function storage(source: Source, values: Values, templates: Schema["Template"][]
       templates.find(({ metadata }) => metadata.name === name)?.spec.versions.at(-1)?.vm ?? {},
       flag("template", name),
     ];
-  const inPool = pool ? `,pool=${pool}` : "";
+  const bus = (values.optional("bus") ?? (isWindows(values) ? "sata" : undefined)) as Schema["DiskBus"] | undefined;
+  const place = { name: bus && bus !== "virtio" ? "sda" : "vda", bus, pool };
+  const keys = (bus ? `,bus=${bus}` : "") + (pool ? `,pool=${pool}` : "");
   if (source === "image") {
-    const disk = { name: "vda", source: { image: name }, format: "qcow2", size_mib, pool } as const;
-    return [
-      { disks: [disk] },
-      flag("disk", `image=${name},format=qcow2${size_mib ? `,size=${size_mib}` : ""}${inPool}`),
-    ];
+    const disk = { ...place, source: { image: name }, format: "qcow2", size_mib } as const;
+    return [{ disks: [disk] }, flag("disk", `image=${name},format=qcow2${size_mib ? `,size=${size_mib}` : ""}${keys}`)];
   }
   if (!size_mib) throw new InputError("size", "enter the size of the disk to install on");
   // The firmware tries the disk first: while that is blank the installer starts, and afterwards the installed system.
-  const disk = { name: "vda", source: { empty_mib: size_mib }, format: "qcow2", pool } as const;
+  const disk = { ...place, source: { empty_mib: size_mib }, format: "qcow2" } as const;
   return [
     { disks: [disk], cdroms: [{ name: "cd0", medium: { image: name } }] },
-    flag("disk", `empty=${size_mib},format=qcow2${inPool}`),
+    flag("disk", `empty=${size_mib},format=qcow2${keys}`),
     flag("cd", `cd0=image:${name}`),
   ];
 }
@@ -71,17 +73,33 @@ function portKeys(values: Values): string[] {
   return given.map(([key, value]) => `${key}=${String(value).replaceAll(",", "+")}`);
 }
 
+/** What `--os windows` sets. Without a choice of firmware that is what Windows 11 insists on. */
+function windows(values: Values): Partial<VmSpec> {
+  const firmware = values.flag("uefi") || values.flag("secure_boot") ? {} : { uefi: { secure_boot: true }, tpm: true };
+  return { os: "windows", clock: "local", generation_id: true, vnc: {}, ...firmware };
+}
+
 function devices(values: Values): (Part | false)[] {
   const [network, driver] = [values.text("network"), values.text("driver") as Schema["DriverName"]];
+  const model = (values.optional("model") ?? (isWindows(values) ? "e1000e" : undefined)) as
+    Schema["NicModel"] | undefined;
+  const keys = network === PRIVATE ? ["user"] : [`network=${network}`, ...portKeys(values)];
   return [
+    isWindows(values) && [windows(values), "--os windows"],
     network !== NO_NETWORK && [
-      { nics: nicsOf(values) },
-      flag("nic", network === PRIVATE ? "user" : [`network=${network}`, ...portKeys(values)].join(",")),
+      { nics: nicsOf(values).map((nic) => ({ ...nic, model })) },
+      flag("nic", [...keys, ...(model ? [`model=${model}`] : [])].join(",")),
     ],
     driver !== "qemu" && [{ driver }, flag("driver", driver)],
     values.flag("vnc") && [{ vnc: {} }, "--vnc auto"],
     values.flag("guest_agent") && [{ guest_agent: {} }, "--guest-agent"],
     values.flag("uefi") && [{ uefi: {} }, "--uefi"],
+    values.flag("secure_boot") && [{ uefi: { secure_boot: true } }, "--secure-boot"],
+    values.flag("generation_id") && [{ generation_id: true }, "--generation-id"],
+    !!values.text("cpu_model") && [
+      { cpu_model: values.text("cpu_model") },
+      flag("cpu-model", values.text("cpu_model")),
+    ],
     values.flag("tpm") && [{ tpm: true }, "--tpm"],
   ];
 }
@@ -96,6 +114,7 @@ export function draftOf(source: Source, values: Values, templates: Schema["Templ
     ...(source === "template" ? [] : devices(values)),
     cloudInit(values),
     values.flag("ha") && [{ ha: {} }, "--ha"],
+    values.flag("protected") && [{ protected: true }, "--protect"],
     [{}, ...Object.entries(labels).map((pair) => flag("label", pair.join("=")))],
     values.flag("start") ? [{ power: "running" }, "--start"] : [{ power: "stopped" }],
   ];

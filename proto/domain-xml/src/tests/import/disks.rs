@@ -39,6 +39,24 @@ fn disks_come_to_the_nearest_bus() {
     assert_eq!(buses, [ide, ide, ide, virtio, virtio], "four places are all that ide has");
 }
 
+/// A disk on SCSI is on the controller that its address names. With a model that VMs lack it comes to another bus.
+#[test]
+fn disks_on_scsi_keep_their_controllers() {
+    let device = |(index, model): (usize, &str)| {
+        let dev = DiskBus::Scsi.disk_name(index);
+        format!(
+            "<disk type='file'><source file='/{dev}'/><target dev='{dev}' bus='scsi'/><address type='drive' controller='{index}'/></disk>\
+             <controller type='scsi' index='{index}' model='{model}'/>"
+        )
+    };
+    let devices: String =
+        ["lsisas1068", "lsilogic", "virtio-scsi", "vmpvscsi"].into_iter().enumerate().map(device).collect();
+    let parsed = read(&dump("q35", "", "", &devices));
+    let buses: Vec<DiskBus> = parsed.spec.disks.iter().map(|disk| disk.bus).collect();
+    assert_eq!(buses, [DiskBus::Mptsas, DiskBus::Sata, DiskBus::Scsi, DiskBus::Pvscsi]);
+    remarked(&parsed, &["disk sdb is on sata, not on scsi"]);
+}
+
 /// The cache mode is kept. An exact reading leaves it out.
 #[test]
 fn disks_are_cached_as_before() {
