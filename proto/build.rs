@@ -10,9 +10,9 @@ const SECRET: [&str; 6] = [
     "CreateTokenResponse",
 ];
 
-/// Fields that few tunnels need. They are boxed, because otherwise they would make every order for a tunnel larger, and every future that
-/// waits for an agent to dial.
-const RARE: [&str; 3] = ["VolumeUploadOrder.record", "OpenTunnel.pool_image", "OpenTunnel.image_upload"];
+/// Fields that are rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
+const RARE: [&str; 4] =
+    ["VmStatus.outage", "VolumeUploadOrder.record", "OpenTunnel.pool_image", "OpenTunnel.image_upload"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=dunlin/v1");

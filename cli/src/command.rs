@@ -7,6 +7,7 @@ use dunlin_model::Kind;
 use crate::daemon::{AgentArgs, DaemonArgs, LeaseDaemonArgs};
 use crate::local::{DownArgs, UpArgs};
 use crate::offline::{self, RestoreArgs};
+use crate::setup::{InitArgs, JoinArgs};
 use dunlin_commands::verbs::Session;
 use dunlin_commands::verbs::access::LoginArgs;
 use dunlin_commands::verbs::apply::{ApplyArgs, DeleteArgs, DocumentArgs};
@@ -15,11 +16,12 @@ use dunlin_commands::verbs::authority::CaVerb;
 use dunlin_commands::verbs::backup::BackupArgs;
 use dunlin_commands::verbs::balance::BalanceVerb;
 use dunlin_commands::verbs::boxed::{self, Running};
-use dunlin_commands::verbs::cluster::{ClusterVerb, TokenVerb};
+use dunlin_commands::verbs::cluster::ClusterVerb;
 use dunlin_commands::verbs::context::ContextVerb;
 use dunlin_commands::verbs::controller::ControllerVerb;
 use dunlin_commands::verbs::driver::DriverVerb;
 use dunlin_commands::verbs::enrol::AdminVerb;
+use dunlin_commands::verbs::enrol::token::TokenVerb;
 use dunlin_commands::verbs::explain::ExplainArgs;
 use dunlin_commands::verbs::get::GetArgs;
 use dunlin_commands::verbs::ha::HaVerb;
@@ -60,6 +62,16 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Noun {
+    /// Found a cluster, with this machine as its first controller and host
+    ///
+    /// Checks the machine, writes the options of the services to /etc/dunlin, starts them, and creates a context for you and the network
+    /// `default`. After an interruption, run it again.
+    Init(InitArgs),
+    /// Join this machine to a cluster, as a host, a controller or both
+    ///
+    /// Checks the machine, writes the options of the services to /etc/dunlin, starts them, and waits until the controller votes and the
+    /// host is up. After an interruption, run it again with the same token.
+    Join(JoinArgs),
     /// Run a controller (daemon), or manage the cluster's controllers
     Controller(ControllerArgs),
     /// Run the agent of this host (daemon)
@@ -243,6 +255,8 @@ impl Noun {
             Self::Controller(_)
             | Self::Agent(_)
             | Self::LeaseDaemon(_)
+            | Self::Init(_)
+            | Self::Join(_)
             | Self::Up(_)
             | Self::Down(_)
             | Self::Restore(_)

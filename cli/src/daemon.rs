@@ -17,6 +17,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::args::AgentVerb;
 pub(crate) use self::args::{AgentArgs, DaemonArgs, DriverArg, LeaseDaemonArgs, LogFormat};
+pub(crate) use self::config::own_member;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::trace::{Sender, Traces};
 
@@ -73,10 +74,7 @@ pub(crate) fn agent(args: AgentArgs, logs: Option<&str>, collector: Option<&str>
         .thread_stack_size(AGENT_STACK_BYTES)
         .build();
     let runtime = runtime.map_err(Failure::io("starting the runtime"))?;
-    let name = match &args.name {
-        Some(name) => name.clone(),
-        None => node_name()?,
-    };
+    let name = args.name.clone().map_or_else(node_name, Ok)?;
     let sender = Sender { service: "dunlin-agent", instance: name.to_string(), root: None };
     let collector = collector.map(|endpoint| (endpoint, sender));
     let json = args.log_json || args.log_format == LogFormat::Json;
@@ -127,9 +125,14 @@ pub(crate) fn driver_name(driver: DriverArg) -> DriverName {
     }
 }
 
-fn node_name() -> Result<Name, Failure> {
-    let uname = rustix::system::uname();
-    Ok(uname.nodename().to_string_lossy().parse()?)
+/// What an agent makes of these arguments.
+pub(crate) fn agent_config(args: AgentArgs) -> Result<dunlin_agent::Config, Failure> {
+    let name = args.name.clone().map_or_else(node_name, Ok)?;
+    Ok(config::agent(args, name)?)
+}
+
+pub(crate) fn node_name() -> Result<Name, Invalid> {
+    rustix::system::uname().nodename().to_string_lossy().parse()
 }
 
 /// Starts logging to standard error, filtered by `RUST_LOG`. A daemon that `up` started gets its own session, so that closing the terminal

@@ -2,9 +2,11 @@
 
 use crate::command::{Cli, Noun};
 use crate::offline;
+use dunlin_client::ContextError;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
 use dunlin_commands::verbs::authority::CaVerb;
+use dunlin_commands::verbs::vm::VmVerb;
 use dunlin_commands::verbs::{Surroundings, boxed, context, enrol, open, simulate};
 
 /// Runs one command.
@@ -24,8 +26,16 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
         Noun::Portal(ref mut args) => args.no_browser |= !around.has_desktop,
         _ => {}
     }
-    let session = open(&cli.endpoint, cli.context.as_deref(), around, format)?;
+    let session = match (open(&cli.endpoint, cli.context.as_deref(), around, format), &cli.noun) {
+        (Err(Failure::Context(ContextError::Nowhere)), Noun::Vm(VmVerb::Import(args))) if args.dry_run => {
+            return boxed::import_offline(args, format).await;
+        }
+        (session, _) => session?,
+    };
     let done = cli.noun.run(&session).await;
+    if done.is_ok() {
+        enrol::learn_controllers(&session).await;
+    }
     if let Some((keyring, files)) = &session.own {
         enrol::renew_when_due(&session.fleet, keyring, files).await;
     }

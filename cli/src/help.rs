@@ -12,11 +12,19 @@ const GROUPS: [(&str, &str); 7] = [
     ("Monitoring", "portal doctor top event task explain notifier"),
     ("Users and rights", "login logout whoami user role binding project api-token audit"),
     ("Automation", "get apply diff delete libvirt completions errors"),
-    ("Installation", "up down controller agent lease-daemon token admin ca context"),
+    ("Installation", "init token join up down controller agent lease-daemon admin ca context"),
 ];
 
-/// Each is shown in the help of the command that its first two words name.
-const EXAMPLES: [&str; 14] = [
+/// Each is shown in the help of the command that it begins with.
+const EXAMPLES: &[&str] = &[
+    "init",
+    "init --check",
+    "init --address 10.0.0.1 --cluster lab",
+    "token create --for both",
+    "token create --for host --ttl 600",
+    "join TOKEN",
+    "join --token-file token.txt --check",
+    "join TOKEN --name rack1-07 -- --network lan=bridge:br0 --label disk=ssd",
     "vm create web --memory 2G --cpus 2 --disk image=debian --nic network=default --start",
     "vm create web-2 --template web --start",
     "vm set web --memory 4G --disk-size vda=+10G",
@@ -59,7 +67,8 @@ fn command() -> Command {
         .override_usage("dunlin [OPTIONS] <COMMAND>")
         .mut_subcommands(|noun| {
             let name = noun.get_name().to_owned();
-            noun.hide(true).mut_subcommands(|verb| described(verb, &name))
+            let noun = noun.hide(true).mut_subcommands(|verb| described(verb, &name));
+            if noun.has_subcommands() { noun } else { with_examples(noun, &name) }
         })
 }
 
@@ -77,15 +86,8 @@ fn list(program: &Command, nouns: &str) -> String {
 
 /// Adds the examples of a verb, and describes the argument that names its object.
 fn described(verb: Command, noun: &str) -> Command {
-    let (head, object) = (
-        format!("{noun} {} ", verb.get_name()),
-        noun.replace("vm", "VM").replace("api", "API").replace('-', " "),
-    );
-    let examples: String = EXAMPLES
-        .iter()
-        .filter(|line| line.starts_with(&head))
-        .flat_map(|line| ["\n  dunlin ", line])
-        .collect();
+    let object = noun.replace("vm", "VM").replace("api", "API").replace('-', " ");
+    let path = format!("{noun} {}", verb.get_name());
     let verb = verb.mut_subcommands(|inner| described(inner, noun)).mut_args(|argument| {
         match (argument.get_id().as_str(), argument.get_help()) {
             ("name", None) => argument.help(format!("Name of the {object}")),
@@ -93,7 +95,14 @@ fn described(verb: Command, noun: &str) -> Command {
             _ => argument,
         }
     });
-    if examples.is_empty() { verb } else { verb.after_help(format!("Examples:{examples}")) }
+    with_examples(verb, &path)
+}
+
+/// Adds the examples that begin with these words.
+fn with_examples(command: Command, path: &str) -> Command {
+    let begins = |line: &&&str| format!("{line} ").starts_with(&format!("{path} "));
+    let examples: String = EXAMPLES.iter().filter(begins).flat_map(|line| ["\n  dunlin ", line]).collect();
+    if examples.is_empty() { command } else { command.after_help(format!("Examples:{examples}")) }
 }
 
 #[cfg(test)]
@@ -130,7 +139,8 @@ mod tests {
     fn examples_parse_and_are_shown() {
         for example in EXAMPLES {
             assert_eq!(output(example), None);
-            assert!(output(&format!("{example} --help")).unwrap().contains(example), "{example}");
+            let before_trailing = example.split(" -- ").next().unwrap();
+            assert!(output(&format!("{before_trailing} --help")).unwrap().contains(example), "{example}");
         }
     }
 

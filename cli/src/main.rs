@@ -11,6 +11,7 @@ mod dispatch;
 mod help;
 mod local;
 mod offline;
+mod setup;
 
 use std::process::ExitCode;
 
@@ -44,13 +45,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
     match cli.noun {
         Noun::Controller(ControllerArgs { verb: None, daemon: Some(mut args) }) => {
             // Not read by clap: it would treat the variable like an argument, and then allow no verb.
-            let told = std::env::var("DUNLIN_TOKEN").ok().filter(|token| !token.is_empty());
-            args.token = args.token.or(told);
+            args.token = args.token.or_else(join_token);
             daemon::controller(args, logs().as_deref(), collector.as_deref())
         }
         Noun::Restore(args) => offline::restore(&args),
         Noun::Agent(args) => daemon::agent(args, logs().as_deref(), collector.as_deref()),
         Noun::LeaseDaemon(args) => daemon::lease_daemon(args, logs().as_deref()),
+        Noun::Init(args) => wait_for(setup::init(&args, &contexts, cli.output)),
+        Noun::Join(args) => wait_for(setup::join(&args, join_token(), &contexts, cli.output)),
         Noun::Up(args) => wait_for(local::up(args, &contexts)),
         Noun::Down(args) => local::down(&args, &contexts),
         _ => {
@@ -73,6 +75,10 @@ fn wait_for(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Fa
     // A read from the terminal cannot be cancelled. Waiting for its thread would mean waiting for the next key.
     runtime.shutdown_background();
     done
+}
+
+fn join_token() -> Option<String> {
+    std::env::var("DUNLIN_TOKEN").ok().filter(|token| !token.is_empty())
 }
 
 /// The log filter from the environment.

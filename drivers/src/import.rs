@@ -7,21 +7,32 @@
 //! file or download --Kind--> packed: unpack | archive: take out its disk | other format: convert --> look again
 //!                      +---> raw, qcow2, vmdk: whole? then it is the image
 //! ```
+//! Whole VMs come as a [`Package`]. [`locate`] finds the [`Source`] of each of its disks, which is converted while it is uploaded.
 
 mod archive;
 mod convert;
+mod input;
 mod local_file;
+mod locate;
+mod package;
 mod program;
+mod source;
 
 use std::io;
 use std::path::Path;
 
+use dunlin_appliance::disk::DiskError;
 use dunlin_model::Invalid;
 use dunlin_model::image::{IMAGE_BYTES_MAX, ImageFormat};
 use thiserror::Error;
 
+pub use self::convert::to_streamed_vmdk;
+pub use self::input::ReadPercent;
 pub use self::local_file::{LocalFile, TemporaryFile};
+pub use self::locate::locate;
+pub use self::package::Package;
 use self::program::{ProgramError, run};
+pub use self::source::{Sink, Source, Survey, VolumeFile};
 use crate::disk_file::{self, Flaw, Kind};
 
 /// Most layers of packing: a disk in a compressed archive has three.
@@ -168,12 +179,12 @@ pub fn has_own_format(file: &LocalFile) -> bool {
 /// What the user should give instead of a file that is no disk.
 fn instead_of(what: &str) -> &'static str {
     match what {
-        disk_file::PROXMOX_BACKUP => "a disk; restore the backup with `qmrestore`, and import the VM's disk",
+        disk_file::PROXMOX_BACKUP => "a disk; `dunlin vm import` takes the backup",
         disk_file::PROXMOX_SETTINGS => {
-            "a disk; `pvesm path` finds those that the settings name; --format raw takes any file as it is"
+            "a disk; `dunlin vm import` takes the whole VM; --format raw takes any file as it is"
         }
         disk_file::VMWARE_SETTINGS | disk_file::XML => {
-            "a disk; that of an appliance or a VM is in a file beside it; --format raw takes any file as it is"
+            "a disk, which is in a file beside it; `dunlin vm import` takes the whole VM; --format raw takes any file as it is"
         }
         _ => "a disk, a kernel or an initrd; --format raw takes any file as it is",
     }
@@ -259,6 +270,24 @@ fn flawed(source: &str, flaw: Flaw) -> Invalid {
         ),
     };
     Invalid::new(source, problem, allowed)
+}
+
+/// The error for a file that cannot be read to its end. A failure of this machine is not the fault of the file.
+fn unreadable(name: &str, error: DiskError) -> ImportError {
+    match error {
+        DiskError::Io(source)
+            if !matches!(source.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput) =>
+        {
+            ImportError::Io { what: format!("reading {name}"), source }
+        }
+        DiskError::Excess(_) => Invalid::new(name, error.to_string(), "a disk within that limit").into(),
+        _ => Invalid::new(
+            name,
+            error.to_string(),
+            "the whole file as it was written; download or copy it again",
+        )
+        .into(),
+    }
 }
 
 /// The name of the file for a command line. For a URL, the name under which it would be saved.

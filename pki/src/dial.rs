@@ -16,6 +16,7 @@ use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
 use crate::Keyring;
+use crate::tls::PEERS_ONLY;
 
 /// Server name in the handshake if the host has none that TLS accepts; nobody looks at it.
 const NO_NAME: &str = "controller.dunlin.invalid";
@@ -47,7 +48,14 @@ impl Dialer {
         let stream = TcpStream::connect((bare, port)).await?;
         stream.set_nodelay(true)?;
         let connector = TlsConnector::from(self.keyring.caller());
-        connector.connect(name, stream).await.map_err(clearer)
+        let stream = connector.connect(name, stream).await.map_err(clearer)?;
+        if stream.get_ref().1.alpn_protocol() == Some(PEERS_ONLY) {
+            return Err(io::Error::other(format!(
+                "port {port} is the raft port, which only controllers use among themselves: give the API port, which is 7400 unless \
+                 `dunlin controller list` shows another"
+            )));
+        }
+        Ok(stream)
     }
 }
 

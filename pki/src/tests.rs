@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dunlin_model::identity::Authority;
-use dunlin_model::{ControllerId, Identity, Role, Secret, Timestamp};
+use dunlin_model::{ControllerId, Identity, Timestamp};
 use proptest::prelude::*;
 use rustls::AlertDescription;
 use tokio::io::AsyncReadExt as _;
@@ -232,7 +232,8 @@ async fn handshakes_refuse_whom_they_should() {
     assert_eq!(shake(strict(), &as_who(controller(2))).await.unwrap(), "hello");
     assert_eq!(alert(shake(strict(), &as_who(admin())).await), AlertDescription::AccessDenied);
     assert_eq!(alert(shake(strict(), &as_who(controller(9))).await), AlertDescription::CertificateRevoked);
-    assert_eq!(alert(shake(strict(), &caller(None)).await), AlertDescription::CertificateRequired);
+    let wrong_port = shake(strict(), &caller(None)).await.unwrap_err();
+    assert!(wrong_port.to_string().contains("is the raft port"), "{wrong_port}");
     let foreign = caller(Some(shown(&theirs, controller(2), 5)));
     assert_eq!(alert(shake(strict(), &foreign).await), AlertDescription::UnknownCA);
 
@@ -266,24 +267,7 @@ async fn handshakes_refuse_whom_they_should() {
     assert_eq!(alert(shake(strict(), &late).await), AlertDescription::CertificateExpired);
 }
 
-fn token() -> impl Strategy<Value = JoinToken> {
-    (prop::sample::select(&Role::ALL), "[0-9a-f]{64}", "[0-9a-f]{64}")
-        .prop_map(|(role, secret, fingerprint)| JoinToken { role, secret: Secret::new(secret), fingerprint })
-}
-
 proptest! {
-    /// The text of a token can be read back. It is refused if a part is missing, too long or spelt differently.
-    #[test]
-    fn a_token_reads_back(token in token(), cut in 0_usize..130, noise in "[g-zA-Z0-9.]") {
-        let text = token.text();
-        prop_assert_eq!(text.parse::<JoinToken>(), Ok(token.clone()));
-        prop_assert!(text[..cut.min(text.len() - 1)].parse::<JoinToken>().is_err());
-        let longer = text.clone() + &noise;
-        prop_assert!(longer.parse::<JoinToken>().is_err());
-        let shown = format!("{token:?} {token}");
-        prop_assert!(!shown.contains(token.secret.expose()));
-    }
-
     /// Any text that is no token, identity or identity file is refused, and nothing panics. The error never contains the text of a token.
     #[test]
     fn hostile_text_is_refused(text in "(dunlin:)?(host|admin|controller)?[./]?\\PC{0,80}") {

@@ -29,6 +29,10 @@ pub(crate) const HTTP_2: &[u8] = b"h2";
 /// The protocol of browsers and consoles.
 pub(crate) const HTTP_1: &[u8] = b"http/1.1";
 
+/// Offered only by callers without a certificate, and chosen only by the port between controllers. So they learn in the handshake that
+/// they are at the wrong port, which would otherwise just close the connection.
+pub(crate) const PEERS_ONLY: &[u8] = b"dunlin-peers-only";
+
 /// How a caller recognises controllers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
@@ -50,14 +54,13 @@ pub fn acceptor(ring: &Ring, judge: Option<Judge>) -> Result<Arc<ServerConfig>, 
     })?;
     let mut chain = vec![shown.certificate()?];
     chain.extend(ring.beside.iter().cloned());
-    let protocols =
-        if judge.is_some() { vec![HTTP_2.to_vec()] } else { vec![HTTP_2.to_vec(), HTTP_1.to_vec()] };
+    let protocols = if judge.is_some() { [PEERS_ONLY, HTTP_2] } else { [HTTP_2, HTTP_1] };
     let callers = Arc::new(Callers { provider: provider(), judge, authorities: subjects(&ring.trust) });
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(callers)
         .with_single_cert(chain, shown.key()?)?;
-    config.alpn_protocols = protocols;
+    config.alpn_protocols = protocols.map(<[u8]>::to_vec).into();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
@@ -90,6 +93,7 @@ pub(crate) fn caller(
         None => config.with_no_client_auth(),
     };
     config.alpn_protocols = vec![HTTP_2.to_vec()];
+    config.alpn_protocols.extend(shown.is_none().then(|| PEERS_ONLY.to_vec()));
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -49,7 +49,7 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 28] = [
+    let all: [(&str, Bench); 29] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
@@ -68,6 +68,7 @@ fn main() -> anyhow::Result<()> {
         ("api-history", api::history::run),
         ("api-console", api::console::run),
         ("full-clone", storage::full_clone::run),
+        ("import", storage::import::run),
         ("hosts", hosts::run),
         ("network-throughput", network::throughput::run),
         ("network-changes", network::changes::run),

@@ -37,6 +37,11 @@ mod long {
     }
 
     #[test]
+    fn appliances_are_imported_and_exported() -> anyhow::Result<()> {
+        run("import.spec.ts", 1, "qemu,test")
+    }
+
+    #[test]
     fn pages_survive_faults_and_bad_input() -> anyhow::Result<()> {
         run("faults.spec.ts", 3, "qemu,test")
     }

@@ -8,6 +8,7 @@
 //! the same. `make fuzz` continues from there ([`long`]). An input that breaks a reader is printed as a byte string, so that it can be
 //! added as a case in [`readers`].
 
+mod appliance;
 mod libvirt;
 mod long;
 mod mutate;
@@ -59,6 +60,10 @@ pub(crate) const TARGETS: &[Target] = &[
     outside::QMP,
     outside::DOCUMENTS,
     outside::BODY,
+    appliance::DESCRIPTORS,
+    appliance::FILE_LISTS,
+    appliance::STREAMED_VMDK,
+    appliance::VZDUMP,
     libvirt::DOCUMENTS,
     network::DHCP,
     network::DNS,

@@ -18,6 +18,7 @@ pub mod pool;
 pub mod process;
 mod program;
 pub mod ring;
+pub mod vzdump;
 
 pub use condition::eventually;
 pub use console::console;

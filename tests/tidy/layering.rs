@@ -58,12 +58,27 @@ const LAYERS: &[Layer] = &[
         below: &["dunlin-model"],
         outside: Outside::Only(&["roxmltree", "serde", "serde_json", "thiserror"]),
     },
+    Layer {
+        name: "dunlin-appliance",
+        below: &["dunlin-domain-xml", "dunlin-model"],
+        outside: Outside::Only(&[
+            "encoding_rs",
+            "flate2",
+            "md-5",
+            "percent-encoding",
+            "roxmltree",
+            "schemars",
+            "serde",
+            "thiserror",
+            "uuid",
+        ]),
+    },
     Layer { name: "dunlin-metrics", below: &[], outside: Outside::Only(&[]) },
     Layer { name: "dunlin-pki", below: &["dunlin-model"], outside: Outside::Any },
     Layer { name: "dunlin-libvirt-wire", below: &[], outside: Outside::Only(&["thiserror", "tokio"]) },
     Layer {
         name: "dunlin-drivers",
-        below: &["dunlin-domain-xml", "dunlin-libvirt-wire", "dunlin-model"],
+        below: &["dunlin-appliance", "dunlin-domain-xml", "dunlin-libvirt-wire", "dunlin-model"],
         outside: Outside::Any,
     },
     Layer { name: "dunlin-network", below: &["dunlin-model"], outside: Outside::Any },
@@ -122,12 +137,19 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "dunlin-grpc",
-        below: &["dunlin-front", "dunlin-model", "dunlin-pki", "dunlin-proto", "dunlin-service"],
+        below: &[
+            "dunlin-appliance",
+            "dunlin-front",
+            "dunlin-model",
+            "dunlin-pki",
+            "dunlin-proto",
+            "dunlin-service",
+        ],
         outside: Outside::Any,
     },
     Layer {
         name: "dunlin-rest",
-        below: &["dunlin-domain-xml", "dunlin-front", "dunlin-model", "dunlin-service"],
+        below: &["dunlin-appliance", "dunlin-domain-xml", "dunlin-front", "dunlin-model", "dunlin-service"],
         outside: Outside::Any,
     },
     Layer {
@@ -180,6 +202,7 @@ const LAYERS: &[Layer] = &[
         name: "dunlin-commands",
         // No daemon, so that a change to one does not rebuild the commands.
         below: &[
+            "dunlin-appliance",
             "dunlin-client",
             "dunlin-domain-xml",
             "dunlin-drivers",
@@ -195,6 +218,7 @@ const LAYERS: &[Layer] = &[
 ];
 
 const EVERYTHING: &[&str] = &[
+    "dunlin-appliance",
     "dunlin-domain-xml",
     "dunlin-metrics",
     "dunlin-model",

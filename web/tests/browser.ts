@@ -69,14 +69,14 @@ export async function choose(page: Page, menu: string, item: string) {
 }
 
 /** Fills fields by their labels. */
-export async function fill(page: Page, fields: Record<string, string | boolean>) {
+export async function fill(page: Page, fields: Record<string, string | string[] | boolean>) {
   const form = page.locator("form").last();
   for (const [label, value] of Object.entries(fields)) {
     const control = form.getByLabel(label, { exact: true });
     if (typeof value === "boolean") await control.setChecked(value);
     else if (await control.evaluate(({ tagName }) => tagName === "SELECT")) await control.selectOption(value);
     else if ((await control.getAttribute("type")) === "file") await control.setInputFiles(value);
-    else await control.fill(value);
+    else await control.fill(String(value));
   }
 }
 
@@ -106,7 +106,7 @@ export async function expectAccessible(page: Page) {
 export function pages(vm: string, host: string, pool: string) {
   const tabs = (base: string, names: string) => [base, ...names.split(" ").map((name) => `${base}/${name}`)];
   return [
-    ...["/", "/vms", "/create", "/hosts", "/hosts?view=map", "/hosts?view=balance"],
+    ...["/", "/vms", "/create", "/import", "/hosts", "/hosts?view=map", "/hosts?view=balance"],
     ...tabs(`/vms/${vm}`, "console hardware snapshots backups events yaml"),
     ...tabs(`/hosts/${host}`, "vms events yaml"),
     ...tabs("/storage", "volumes backups"),

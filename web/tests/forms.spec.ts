@@ -191,11 +191,9 @@ test("hosts and balancing", async ({ page }) => {
   await visit(page, "/hosts");
   await button(page, "Add host").click();
   await submit(page, { Name: "host-3" });
-  const command = (await page.locator(".snippet code").innerText()).replace(
-    "/var/lib/dunlin-agent",
-    `${CLUSTER}/host-3/data --driver test`,
-  );
-  execFileSync("bash", ["-c", `dunlin() { setsid -f "$0" "$@"; }; ${command}`, DUNLIN], { stdio: "ignore" });
+  const command = await page.locator(".snippet code").innerText();
+  const here = `--no-systemd --root ${CLUSTER}/host-3 --port 18400 -- --driver test --no-managed-networks`;
+  execFileSync("bash", ["-c", `dunlin() { "$0" "$@"; }; ${command} ${here}`, DUNLIN], { stdio: "ignore" });
   await expect(page.getByText("host-3 has joined.")).toBeVisible();
 });
 

@@ -1,5 +1,6 @@
 // The main path: an admin with a real guest, then a member of a project, and a viewer.
 
+import { randomBytes } from "node:crypto";
 import { expect, type Page } from "@playwright/test";
 import {
   button,
@@ -17,6 +18,7 @@ import {
   visit,
 } from "./browser";
 import { addUser, dunlin, endpoint, GUEST, json, portal } from "./cluster";
+import { descriptor, expectData, importFiles, ova, vmdk, withManifest } from "./ova";
 
 const hostOf = (vm: string): string => json(`vm show ${vm}`).status.host_name;
 
@@ -132,6 +134,19 @@ test("an admin takes a real guest from an upload to a restore", async ({ page })
     await button(page, "Create network").click();
     await submit(page, { Name: "blue", Subnet: "10.90.0.0/24" });
     await expect(row(page, "blue")).toContainText("2 of 2");
+  });
+
+  await test.step("import an OVA", async () => {
+    const data = randomBytes(1 << 20);
+    const files = { "vm.ovf": descriptor("Mail Server", "disk.vmdk", data.length), "disk.vmdk": vmdk(data) };
+    await importFiles(page, ova(withManifest(files)), {
+      "Deployment option": "large",
+      "Network for “VM Network”": "blue",
+    });
+    await expect(row(page, "mail-server")).toContainText("Stopped");
+    const nics = [{ network: { network: "blue" }, model: "vmxnet3", mac: "00:50:56:00:00:01" }];
+    expect(json("vm show mail-server").spec).toMatchObject({ mem_mib: 192, nics });
+    expectData("mail-server-sda", data);
   });
 
   await test.step("read why a VM waits", async () => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_agent::{Network, SimulatedHost};
 use dunlin_client::endpoint;
 use dunlin_model::{Invalid, Level, Name, Secret};
-use dunlin_pki::Clock;
+use dunlin_pki::{Clock, JoinToken};
 
 use super::{AgentArgs, DaemonArgs, DriverArg};
 use dunlin_commands::args::{MemberArg, once};
@@ -33,8 +33,8 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
         cluster_name: args.cluster,
         // Even if this is not empty, a controller that joined with a token never founds a cluster.
         init: if args.join { Vec::new() } else { args.members.iter().map(|member| member.id).collect() },
+        join_at: endpoints(&args.controllers, args.token.as_deref())?,
         token: args.token.map(Secret::new),
-        join_at: args.controllers.iter().map(|text| endpoint(text)).collect::<Result<_, Invalid>>()?,
         clock: Clock::system(),
         provider: args.oidc_issuer.zip(args.oidc_client_id).map(|(issuer, client_id)| {
             dunlin_controller::ProviderConfig {
@@ -60,8 +60,14 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
     })
 }
 
+/// The controllers that are given, and then those in the token. What is wrong with a token is reported when it is needed.
+fn endpoints(given: &[String], token: Option<&str>) -> Result<Vec<String>, Invalid> {
+    let in_token = token.and_then(|text| text.parse::<JoinToken>().ok()).map(|token| token.controllers);
+    given.iter().chain(in_token.iter().flatten()).map(|text| endpoint(text)).collect()
+}
+
 /// The member that is this controller. Every member may be given only once.
-fn own_member(args: &DaemonArgs) -> Result<MemberArg, Invalid> {
+pub(crate) fn own_member(args: &DaemonArgs) -> Result<MemberArg, Invalid> {
     let me = args.members.iter().find(|member| member.id.0 == args.id).ok_or_else(|| {
         let problem = format!("controller {} itself is missing", args.id);
         Invalid::new("--member", problem, format!("one for every controller, as in --member {}=...", args.id))
@@ -82,7 +88,7 @@ pub(super) fn agent(args: AgentArgs, name: Name) -> Result<dunlin_agent::Config,
     let has = |driver: DriverArg| args.drivers.contains(&driver);
     Ok(dunlin_agent::Config {
         data_dir: args.data_dir,
-        controllers: args.controllers.iter().map(|text| endpoint(text)).collect::<Result<_, Invalid>>()?,
+        controllers: endpoints(&args.controllers, args.token.as_deref())?,
         token: args.token.map(Secret::new),
         name,
         labels: once("--label", &args.labels)?,

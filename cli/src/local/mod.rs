@@ -21,7 +21,8 @@ use dunlin_proto::v1;
 use tokio::time::Instant;
 
 pub(crate) use self::args::{DownArgs, Namespaces, UpArgs};
-use self::process::Daemon;
+pub(crate) use self::network::{create_default_network, default_network};
+pub(crate) use self::process::Daemon;
 use self::record::FleetRecord;
 use dunlin_commands::connect::connect;
 use dunlin_commands::failure::Failure;
@@ -66,7 +67,9 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     daemons.extend(start_agents(&plan, &dir, &fleet).await?);
     until_hosts_are_up(&fleet, usize::from(plan.hosts), &daemons).await?;
     if is_new && plan.namespaces && plan.hosts > 0 {
-        network::create_default(&plan, &fleet).await?;
+        // The namespaces have no other route than that between them.
+        let subnet = if plan.subnet.starts_with("10.78.") { "10.79.0.0/16" } else { "10.78.0.0/16" };
+        create_default_network(&fleet, subnet.parse()?).await?;
     }
     output::remark(&format!(
         "{} controllers and {} hosts are up; stop them with `dunlin down`, or see them with `dunlin portal`",

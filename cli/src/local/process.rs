@@ -34,10 +34,10 @@ exec ip netns exec "$namespace" sh -c '
 ' sh "$kept" "$@"
 "#;
 
-/// One daemon of the cluster.
+/// One daemon that runs in the background.
 #[derive(Debug)]
-pub(super) struct Daemon {
-    /// Contains its data and its log.
+pub(crate) struct Daemon {
+    /// Contains its log.
     dir: PathBuf,
     words: Vec<String>,
     namespace: Option<String>,
@@ -46,13 +46,13 @@ pub(super) struct Daemon {
 }
 
 impl Daemon {
-    pub(super) fn new(dir: PathBuf, words: Vec<String>, namespace: Option<String>) -> Result<Self, Failure> {
+    pub(crate) fn new(dir: PathBuf, words: Vec<String>, namespace: Option<String>) -> Result<Self, Failure> {
         std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
         Ok(Self { dir, words, namespace, token: None })
     }
 
     /// Fails with the last line of the log if the daemon does not run.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         for _ in 0..EXEC_LOOKS {
             if self.runs()? {
                 return Ok(());
@@ -66,14 +66,15 @@ impl Daemon {
     }
 
     fn runs(&self) -> Result<bool, Failure> {
-        let data = self.dir.join("data");
+        let data = self.words.iter().skip_while(|word| *word != "--data-dir").nth(1);
+        let data = Path::new(data.expect("every daemon has a data directory"));
         Ok(processes()?
             .iter()
-            .any(|process| process.is_daemon_of(&data) && process.words.contains(&self.words[0])))
+            .any(|process| process.is_daemon_of(data) && process.words.contains(&self.words[0])))
     }
 
     /// Starts the daemon unless it runs. Returns whether it was started.
-    pub(super) fn start(&self) -> Result<bool, Failure> {
+    pub(crate) fn start(&self) -> Result<bool, Failure> {
         if self.runs()? {
             return Ok(false);
         }
@@ -96,9 +97,7 @@ impl Daemon {
             None => Command::new(&binary),
         };
         command.args(&self.words).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
-        if let Some(token) = &self.token {
-            command.env("DUNLIN_TOKEN", token);
-        }
+        command.env_remove("DUNLIN_TOKEN").envs(self.token.iter().map(|token| ("DUNLIN_TOKEN", token)));
         command.spawn().map_err(Failure::io(format!("starting {}", binary.display())))?;
         Ok(true)
     }

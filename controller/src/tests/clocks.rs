@@ -49,7 +49,7 @@ async fn let_in(cluster: &Cluster, id: u64, who: &Arc<Keyring>) {
 async fn create(cluster: &Cluster, id: u64, name: &str) {
     let object = Some(vm(name, Power::Stopped));
     let create = v1::CreateRequest { idempotency_key: key(), object, dry_run: false };
-    ok(cluster.client(id).create(create).await);
+    ok(Box::pin(cluster.client(id).create(create)).await);
 }
 
 /// Joins by the clocks as they are now. Returns the new certificate.

@@ -1,6 +1,7 @@
 //! Tests that nothing of one project reaches another. Every name in the other project contains [`SECRET`].
 
 mod images;
+mod imports;
 mod site;
 mod templates;
 mod uploads;

@@ -84,7 +84,7 @@ async fn certificates_that_do_not_hold_are_refused() {
     let mut pretends = tonic::Request::new(create);
     pretends.metadata_mut().insert("dunlin-caller", "admin/ada#1".parse().unwrap());
     pretends.metadata_mut().insert("dunlin-forwarded", "1".parse().unwrap());
-    assert_eq!(code(as_agent.create(pretends).await).0, ErrorCode::Forbidden);
+    assert_eq!(code(Box::pin(as_agent.create(pretends)).await).0, ErrorCode::Forbidden);
     // An admin cannot call the services for agents.
     let tunnel = AgentGateClient::new(as_shown(ours, admin("ada"), now, now + DAY));
     let chunks = tokio_stream::iter([v1::TunnelChunk::default()]);
@@ -240,7 +240,7 @@ async fn the_controllers_port_is_for_controllers() {
     let ours = &cluster.authority;
     assert!(alert(address, &agent.keyring).await.contains("AccessDenied"));
     assert!(alert(address, &keyring(ours, Some((admin("ada"), 5)))).await.contains("AccessDenied"));
-    assert!(alert(address, &keyring(ours, None)).await.contains("CertificateRequired"));
+    assert!(alert(address, &keyring(ours, None)).await.contains("is the raft port"));
     let theirs = dunlin_pki::make(clock::now()).unwrap();
     let foreign = keyring(&theirs, Some((Identity::Controller(ControllerId(2)), 2)));
     let trusting = Ring { trust: keyring(ours, None).ring().trust, ..foreign.ring() };

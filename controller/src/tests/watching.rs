@@ -12,7 +12,8 @@ use crate::testing::{Cluster, code, key, ok, soon, vm};
 
 async fn create(cluster: &Cluster, name: &str) -> Object {
     let object = Some(vm(name, Power::Stopped));
-    ok(cluster.client(1).create(v1::CreateRequest { idempotency_key: key(), object, dry_run: false }).await)
+    let request = v1::CreateRequest { idempotency_key: key(), object, dry_run: false };
+    ok(Box::pin(cluster.client(1).create(request)).await)
 }
 
 async fn next(watch: &mut Streaming<v1::WatchEvent>) -> v1::WatchEvent {

@@ -1,14 +1,18 @@
-//! Finds the disk in an archive, such as an OVA, by the first bytes of its files.
+//! Finds the disk in an archive, such as an OVA, by its descriptor or else by the first bytes of its files.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::process::Stdio;
 
+use dunlin_appliance::ovf;
 use dunlin_model::Invalid;
 use dunlin_model::image::ImageFormat;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
+use super::input::{Input, ReadPercent};
+use super::locate::extract;
+use super::package::Package;
 use super::program::{ProgramError, run};
 use super::{ImportError, LocalFile, TemporaryFile, file_name};
 use crate::disk_file::Kind;
@@ -36,6 +40,9 @@ pub(super) async fn disk(
     let Some(reader) = Reader::of(command) else {
         return Err(refuse(format!("is {what}"), &unpacked));
     };
+    if let Some(disk) = described_disk(source, given).await? {
+        return extract(source, disk, scratch).await;
+    }
     let unreadable =
         |error: &ProgramError| refuse(format!("is {what}, and {}", error.told(reader.program)), &unpacked);
     let files = run(reader.list(given).stdout(Stdio::piped())).await.map_err(|error| unreadable(&error))?;
@@ -62,11 +69,28 @@ pub(super) async fn disk(
             0 => format!("is {what} without a disk"),
             many => format!("is {what} with {many} disks: {}", told.join(", ")),
         };
-        return Err(refuse(problem, &format!("one disk at a time: `{command} {name}`, then import each")));
+        let allowed = format!(
+            "one disk at a time: `{command} {name}`, then import each; `dunlin vm import` takes a whole OVA"
+        );
+        return Err(refuse(problem, &allowed));
     };
     let taken = run(reader.print(given, disk).stdout(scratch.writer()?)).await;
     taken.map_err(|error| unreadable(&error))?;
     Ok(LocalFile::from(scratch))
+}
+
+/// Checks the manifest of an OVA, and returns its only disk. None: no descriptor tells which file that is.
+async fn described_disk(source: &str, given: &LocalFile) -> Result<Option<Input>, ImportError> {
+    let (path, name) = (given.path.clone(), source.to_owned());
+    let find = tokio::task::spawn_blocking(move || {
+        let Ok(package) = Package::of_archive(&path, &name) else { return Ok(None) };
+        package.verify(&ReadPercent::default())?;
+        Ok(match ovf::disk_files(&package.descriptor).as_deref() {
+            Ok([file]) => package.find(file),
+            _ => None,
+        })
+    });
+    find.await.map_err(|e| ImportError::io(format!("reading {source}"))(std::io::Error::other(e)))?
 }
 
 /// How likely it is that a file is a disk. Raw disks cannot be recognised, and neither can some other files in archives.

@@ -45,6 +45,21 @@ pub(super) async fn to_qcow2(
     Ok(LocalFile::from(scratch))
 }
 
+/// Converts a qcow2 file to the vmdk that OVAs have.
+///
+/// # Errors
+/// If this machine has no `qemu-img`, or no room.
+pub async fn to_streamed_vmdk(qcow2: &Path, vmdk: &Path) -> Result<(), ImportError> {
+    let mut command = Command::new("qemu-img");
+    command.args(["convert", "-q", "--image-opts", &options(qcow2, "qcow2")]);
+    command.args(["-O", "vmdk", "-o", "subformat=streamOptimized,adapter_type=lsilogic"]).arg(vmdk);
+    let failed = |error: ProgramError| ImportError::Io {
+        what: "converting a disk to vmdk, which --format qcow2 leaves out".to_owned(),
+        source: std::io::Error::other(error.told("qemu-img")),
+    };
+    run(command.stdin(Stdio::null()).stdout(Stdio::null())).await.map(drop).map_err(failed)
+}
+
 /// Options for `qemu-img` with the file and its format, in the only form that accepts any file name.
 fn options(path: &Path, format: &str) -> String {
     let file = path.display().to_string().replace(',', ",,");

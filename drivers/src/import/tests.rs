@@ -142,7 +142,7 @@ async fn refusals_say_what_to_do() {
         ("cut.vhdx", "is a Hyper-V disk (VHDX), and cannot be read: ", "qemu-img convert -f vhdx"),
         ("two.ova", "is a tar archive with 2 disks: a.qcow2, b.qcow2", "`tar -xf two.ova`"),
         ("xen.xva", "is an export of XenServer", "xe vdi-export"),
-        ("vzdump.vma", "is a backup of Proxmox VE", "qmrestore"),
+        ("vzdump.vma", "is a backup of Proxmox VE", "dunlin vm import"),
         ("vm.vmx", "is the settings of a VMware VM", "in a file beside it"),
         ("since.vdi", "builds on another disk since a snapshot", "VBoxManage clonemedium"),
         ("none.tar", "is a tar archive without a disk", "`tar -xf none.tar`"),

@@ -1,6 +1,6 @@
 //! High availability: the settings of VMs and of the cluster, and the times that follow from the length of a lease.
 //!
-//! docs/high-availability.md says what is promised, and docs/protocol.md how.
+//! docs/high-availability.md says what is promised, and docs/life-cycle.md how.
 
 pub mod condition;
 pub mod forecast;

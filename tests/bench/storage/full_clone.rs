@@ -11,7 +11,8 @@ use crate::median_and_worst;
 const ROUNDS: usize = 5;
 const DATA_BYTES: u64 = 2 << 30;
 
-fn seconds(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
+/// The time of some work, which begins with nothing left to write.
+pub(super) fn seconds(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     rustix::fs::sync();
     let began = Instant::now();
     work()?;

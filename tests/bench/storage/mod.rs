@@ -2,6 +2,7 @@
 
 pub(crate) mod disk_move;
 pub(crate) mod full_clone;
+pub(crate) mod import;
 pub(crate) mod incremental_backup;
 pub(crate) mod linked_clone;
 pub(crate) mod shared_migration;

@@ -9,6 +9,7 @@ pub(crate) const ASYNC: &str = "async-in-pure";
 pub(crate) const FLOAT: &str = "float-in-state";
 
 const PURE_PLACES: &[&str] = &[
+    "proto/appliance/src",
     "proto/domain-xml/src",
     "proto/model/src",
     "scheduler/src",

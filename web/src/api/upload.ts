@@ -18,6 +18,8 @@ export interface Upload {
   name: string;
   sizeBytes: number;
   sentBytes: number;
+  /** The step that it is at, if it has several. */
+  step?: string;
   /** Why it waits, or has failed. */
   problem?: string;
   hasFailed?: boolean;
@@ -26,17 +28,34 @@ export interface Upload {
 
 export const uploads = new Store<Upload[]>([]);
 
+/** What is sent: a file, or data that are unpacked on the way. */
+export interface Source {
+  size: number;
+  slice: (start: number, end: number) => Blob | Promise<Blob>;
+}
+
+/** Work that is shown among the uploads. */
+export interface Job {
+  signal: AbortSignal;
+  update: (change: Partial<Upload>) => void;
+}
+
 /** Sends one part. Returns how many bytes the server has, or true once the object exists. */
-export type Sender = (part: ReturnType<typeof partOf>) => Promise<number | true>;
+export type Sender = (part: Awaited<ReturnType<typeof partOf>>) => Promise<number | true>;
 
 /** The request for a range of the file. An empty range asks how much has arrived. */
-function partOf(file: File, start: number, end: number, signal: AbortSignal) {
+async function partOf(file: Source, start: number, end: number, signal: AbortSignal) {
   const range = start < end ? `${start}-${end - 1}` : "*";
   const headers = { "Content-Type": "application/octet-stream", "Content-Range": `bytes ${range}/${file.size}` };
-  return { body: "", bodySerializer: () => file.slice(start, end), headers, signal };
+  const data = await file.slice(start, end);
+  return { body: "", bodySerializer: () => data, headers, signal };
 }
 
 export function startUpload(name: string, file: File, send: Sender): void {
+  startJob(name, file.size, (job) => transfer(file, send, job));
+}
+
+export function startJob(name: string, sizeBytes: number, work: (job: Job) => Promise<void>): void {
   const [id, abort] = [Symbol(name), new AbortController()];
   const update = (change: Partial<Upload>): void =>
     uploads.set(uploads.get().map((one) => (one.id === id ? { ...one, ...change } : one)));
@@ -44,23 +63,18 @@ export function startUpload(name: string, file: File, send: Sender): void {
     abort.abort();
     uploads.set(uploads.get().filter((one) => one.id !== id));
   };
-  uploads.set([...uploads.get(), { id, name, sizeBytes: file.size, sentBytes: 0, cancel: forget }]);
-  transfer(file, send, abort.signal, update)
+  uploads.set([...uploads.get(), { id, name, sizeBytes, sentBytes: 0, cancel: forget }]);
+  work({ signal: abort.signal, update })
     .then(forget, (error: unknown) => update({ problem: messageOf(error), hasFailed: true }))
     .finally(refreshAll);
 }
 
-async function transfer(
-  file: File,
-  send: Sender,
-  signal: AbortSignal,
-  update: (change: Partial<Upload>) => void,
-): Promise<void> {
+export async function transfer(file: Source, send: Sender, { signal, update }: Job): Promise<void> {
   let [offset, tries]: [number | undefined, number] = [undefined, 0];
   while (!signal.aborted) {
     try {
       const end = offset === undefined ? 0 : Math.min(offset + PART_BYTES, file.size);
-      const received = await send(partOf(file, offset ?? 0, end, signal));
+      const received = await send(await partOf(file, offset ?? 0, end, signal));
       if (received === true) return;
       if (offset !== undefined) tries = 0;
       offset = received;
@@ -79,7 +93,7 @@ async function transfer(
 
 /** The format of a disk file, and the size of the disk in it, by its header. */
 export async function inspect(
-  file: File,
+  file: Blob,
 ): Promise<{ format: Schema["ImageFormat"]; diskBytes: number; packer?: string }> {
   const head = new Uint8Array(32);
   head.set(new Uint8Array(await file.slice(0, head.length).arrayBuffer()));

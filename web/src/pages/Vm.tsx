@@ -13,6 +13,7 @@ import { Page, Tabs } from "../ui/Page";
 import { Loaded } from "../ui/states";
 import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
+import { Audit } from "./activity/Audit";
 import { Events } from "./activity/Events";
 import { Backups } from "./storage/Backups";
 import { Hardware } from "./vm/Hardware";
@@ -87,6 +88,7 @@ function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
               </>
             ),
           },
+          can("audit", "Cluster") && { id: "audit", label: "Audit log", content: <Audit vm={name} /> },
           yamlTab(vm, can("update", "Vm", project)),
         ]}
       />

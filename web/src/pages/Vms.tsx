@@ -1,4 +1,4 @@
-import { Plus } from "lucide-react";
+import { Import, Plus } from "lucide-react";
 import type { ReactNode } from "react";
 import { Link } from "wouter";
 import { ANYWHERE, currentProject, useCan } from "../api/account";
@@ -8,10 +8,16 @@ import { VmList } from "./vms/VmList";
 
 export default function Vms(): ReactNode {
   const create = useCan()("create", "Vm", ANYWHERE) && (
-    <Link className="button accent" href="/create">
-      <Plus />
-      Create VM
-    </Link>
+    <>
+      <Link className="button" href="/import">
+        <Import />
+        Import
+      </Link>
+      <Link className="button accent" href="/create">
+        <Plus />
+        Create VM
+      </Link>
+    </>
   );
   return (
     <Page title="VMs" actions={create}>

@@ -21,6 +21,7 @@ const ROUTES = {
   "/vms": lazy(() => import("../pages/Vms")),
   "/vms/:name/:tab?": lazy(() => import("../pages/Vm")),
   "/create": lazy(() => import("../pages/Create")),
+  "/import": lazy(() => import("../pages/Import")),
   "/hosts": lazy(() => import("../pages/Hosts")),
   "/hosts/:name/:tab?": lazy(() => import("../pages/Host")),
   "/networking/:tab?": lazy(() => import("../pages/Networks")),

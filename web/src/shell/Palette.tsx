@@ -1,6 +1,6 @@
 // The command palette: goes to pages, VMs and hosts, and runs the actions of the VM that matches best.
 
-import { Monitor, Plus, Search, Server } from "lucide-react";
+import { Import, Monitor, Plus, Search, Server } from "lucide-react";
 import { useEffect, useState, type KeyboardEvent, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { ANYWHERE, useCan } from "../api/account";
@@ -28,7 +28,9 @@ function useCommands(text: string): Action[] {
   const hosts = useList("Host", { search, limit: MATCHES_MAX }, !!search && can("read", "Host"));
   const fixed = [
     ...sections.map(({ label, icon, path }) => visit(`Go to ${label}`, icon, path)),
-    ...(can("create", "Vm", ANYWHERE) ? [visit("Create a VM", Plus, "/create")] : []),
+    ...(can("create", "Vm", ANYWHERE)
+      ? [visit("Create a VM", Plus, "/create"), visit("Import a VM", Import, "/import")]
+      : []),
     ...themeActions(),
   ].filter(({ label }) => label.toLowerCase().includes(search.toLowerCase()));
   // Results of an earlier text are left out, because Enter would act on them.

@@ -29,7 +29,7 @@ export function Shell({ children }: { children: ReactNode }): ReactNode {
   const [[path], sections] = [useLocation(), useSections()];
   const [drawerAt, setDrawerAt] = useState<string>();
   const [, first = "", second = ""] = path.split("/");
-  const section = sections.find((one) => [one.path, one.also].includes(`/${first}`));
+  const section = sections.find((one) => [one.path, ...(one.also ?? [])].includes(`/${first}`));
   const isDrawerOpen = drawerAt === path;
   useEffect(() => {
     addEventListener("keydown", onShortcut);

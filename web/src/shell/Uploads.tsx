@@ -16,7 +16,7 @@ export function Uploads(): ReactNode {
     if (isSending) addEventListener("beforeunload", warn);
     return () => removeEventListener("beforeunload", warn);
   }, [isSending]);
-  return all.map(({ name, sentBytes, sizeBytes, problem, hasFailed, cancel }, index) => (
+  return all.map(({ name, step, sentBytes, sizeBytes, problem, hasFailed, cancel }, index) => (
     <div key={index} className="upload panel">
       <Upload />
       <b>{name}</b>
@@ -24,7 +24,7 @@ export function Uploads(): ReactNode {
       <span className={hasFailed ? "bad" : "muted"} role={hasFailed ? "alert" : undefined}>
         {problem
           ? `${capitalized(problem)}${hasFailed ? "" : "; trying again"}`
-          : `${bytes(sentBytes)} of ${bytes(sizeBytes)}`}
+          : `${step ? `${step}: ` : ""}${bytes(sentBytes)} of ${bytes(sizeBytes)}`}
       </span>
       <Button tone="quiet" icon={X} label={hasFailed ? "Dismiss" : `Cancel the upload of ${name}`} onClick={cancel} />
     </div>

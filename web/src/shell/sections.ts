@@ -16,8 +16,8 @@ export interface Section {
   path: string;
   label: string;
   icon: LucideIcon;
-  /** The beginning of other paths that belong to it. */
-  also?: string;
+  /** The beginnings of other paths that belong to it. */
+  also?: string[];
 }
 
 /** The parts of the portal that have something for this user. */
@@ -25,14 +25,14 @@ export function useSections(): Section[] {
   const can = useCan();
   const sections: (Section | false)[] = [
     { path: "/", label: "Overview", icon: LayoutDashboard },
-    can("read", "Vm", ANYWHERE) && { path: "/vms", label: "VMs", icon: Monitor, also: "/create" },
+    can("read", "Vm", ANYWHERE) && { path: "/vms", label: "VMs", icon: Monitor, also: ["/create", "/import"] },
     can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
-    can("read", "Volume", ANYWHERE) && { path: "/storage", label: "Storage", icon: Database, also: "/pools" },
+    can("read", "Volume", ANYWHERE) && { path: "/storage", label: "Storage", icon: Database, also: ["/pools"] },
     (can("read", "Network", ANYWHERE) || can("read", "SecurityGroup", ANYWHERE)) && {
       path: "/networking",
       label: "Networks",
       icon: Network,
-      also: "/networks",
+      also: ["/networks"],
     },
     can("read", "Image", ANYWHERE) && { path: "/images", label: "Images", icon: Disc3 },
     can("read", "Event", ANYWHERE) && { path: "/activity", label: "Activity", icon: Activity },

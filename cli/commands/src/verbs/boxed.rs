@@ -13,10 +13,11 @@ use super::audit::{self, AuditVerb};
 use super::authority::{self, CaVerb};
 use super::backup::{self, BackupArgs, Check};
 use super::balance::{self, BalanceVerb};
-use super::cluster::{self, ClusterVerb, TokenVerb};
+use super::cluster::{self, ClusterVerb};
 use super::controller::{self, ControllerVerb};
 use super::doctor::{self, DoctorArgs};
 use super::driver::{self, DriverVerb};
+use super::enrol::token::{self, TokenVerb};
 use super::enrol::{self, AdminVerb};
 use super::explain::{self, ExplainArgs};
 use super::get::{self, GetArgs};
@@ -35,7 +36,9 @@ use super::security_group::{self, SecurityGroupVerb};
 use super::snapshot::{self, SnapshotVerb};
 use super::template::{self, TemplateVerb};
 use super::vm::{self, VmVerb};
+use super::vm_import::{self, VmImportArgs};
 use super::volume::{self, VolumeVerb};
+use crate::args::Format;
 use crate::failure::Failure;
 
 /// A command that is running.
@@ -82,7 +85,7 @@ boxed! { session:
     security_group(verb: SecurityGroupVerb) => security_group::run(session, verb);
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);
     template(verb: TemplateVerb) => template::run(session, verb);
-    token(verb: TokenVerb) => cluster::token(session, verb);
+    token(verb: TokenVerb) => token::run(session, verb);
     top(args: TopArgs) => load::top(session, &args);
     user(verb: UserVerb) => rights::user(session, verb);
     vm(verb: VmVerb) => vm::run(session, verb);
@@ -98,4 +101,9 @@ pub fn admin(verb: AdminVerb, contexts: &Path) -> Running<'_> {
 /// A login at a cluster without a context.
 pub fn login_at(args: LoginArgs, contexts: &Path) -> Running<'_> {
     Box::pin(access::login_at(args, contexts))
+}
+
+/// A dry run of `vm import` on a machine without a context.
+pub fn import_offline(args: &VmImportArgs, format: Format) -> Running<'_> {
+    Box::pin(vm_import::run_offline(args, format))
 }

@@ -1,12 +1,13 @@
-//! Commands for the cluster and for join tokens.
+//! Commands for the cluster.
 
 use clap::{Args, Subcommand};
-use dunlin_client::{Listed, idempotency_key};
+use dunlin_client::Listed;
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, MigrationTls, PlacementPolicy};
-use dunlin_model::{Invalid, Kind, Object, Timestamp};
-use dunlin_proto::{Wire as _, v1};
+use dunlin_model::vm::VmSpec;
+use dunlin_model::{Invalid, Kind, Object};
+use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
-use serde_json::json;
 
 use super::new_vm_flags::NewVmFlags;
 use super::vm_flags::{set, word};
@@ -40,19 +41,6 @@ pub enum ClusterVerb {
     },
     /// Count how many more VMs of a given size fit
     Capacity(Box<CapacityArgs>),
-}
-
-#[derive(Debug, Subcommand)]
-pub enum TokenVerb {
-    /// Create a token; it is shown only once
-    Create {
-        /// Seconds until the token expires, 1 to 604800
-        #[arg(long, visible_alias = "ttl", default_value_t = 3600, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 604800"))]
-        ttl_s: u64,
-        /// What the token's holder joins as: host, controller or admin
-        #[arg(long, default_value = "host")]
-        role: dunlin_model::Role,
-    },
 }
 
 #[derive(Debug, Args)]
@@ -278,29 +266,33 @@ async fn baseline(session: &Session) -> Result<(), Failure> {
     output::line(text.trim_end())
 }
 
+/// The default driver if any host has it, and otherwise the one that most hosts have.
+async fn usual_driver(session: &Session, default: DriverName) -> DriverName {
+    // The request itself reports what keeps the hosts from being listed.
+    let hosts = session.fleet.list(Kind::Host, true).await.map(|listed| listed.objects).unwrap_or_default();
+    let mut drivers = Vec::new();
+    for host in &hosts {
+        let Object::Host(host) = host else { continue };
+        drivers.extend(host.status.capabilities.drivers.iter().map(|driver| driver.name));
+    }
+    let count = |driver: &DriverName| drivers.iter().filter(|other| *other == driver).count();
+    if drivers.contains(&default) {
+        default
+    } else {
+        drivers.iter().copied().max_by_key(count).unwrap_or(default)
+    }
+}
+
 async fn capacity(session: &Session, args: CapacityArgs) -> Result<(), Failure> {
-    let spec = args.flags.spec()?;
+    let mut spec = VmSpec::new(args.flags.spec()?.mem_mib);
+    spec.driver = usual_driver(session, spec.driver).await;
+    args.flags.apply(&mut spec)?;
     spec.validate()?;
     let labels = once("--label", &args.flags.settings.labels)?;
     let flavour = vm_create::example("flavour", labels, spec)?;
     let request = v1::CapacityRequest { vm: Some(flavour.into()), failures: args.failures };
     let told = session.fleet.advise(async |mut client| client.count_capacity(request.clone()).await).await?;
     output::advice::capacity(session.format, &told.try_into()?)
-}
-
-pub async fn token(session: &Session, verb: TokenVerb) -> Result<(), Failure> {
-    let TokenVerb::Create { ttl_s, role } = verb;
-    let (idempotency_key, role) = (idempotency_key(), role.to_wire());
-    let request =
-        v1::CreateTokenRequest { idempotency_key, ttl_s, role, ..v1::CreateTokenRequest::default() };
-    let made = session.fleet.call(async |mut client| client.create_token(request.clone()).await).await?;
-    match session.format {
-        Format::Table | Format::Wide => output::line(&made.token),
-        Format::Json | Format::Yaml => {
-            let told = json!({"token": made.token, "expires": Timestamp(made.expires_ms)});
-            output::line(&serde_json::to_string_pretty(&told).expect("a JSON value is JSON"))
-        }
-    }
 }
 
 impl Columns for Cluster {

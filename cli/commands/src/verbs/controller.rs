@@ -1,7 +1,7 @@
 //! Commands for controllers: list, add and remove them, and transfer the leadership.
 
 use clap::Subcommand;
-use dunlin_client::{AuthorizedChannel, endpoint};
+use dunlin_client::{AuthorizedChannel, Fleet, endpoint};
 use dunlin_model::{ErrorCode, Fault};
 use dunlin_proto::{GrpcFault as _, v1};
 use tonic::Streaming;
@@ -68,14 +68,14 @@ pub enum ControllerVerb {
 pub async fn run(session: &Session, verb: ControllerVerb) -> Result<(), Failure> {
     match verb {
         ControllerVerb::List => list(session).await,
-        ControllerVerb::Add { id, api, raft } => add(session, id, &api, raft, 0, false).await,
+        ControllerVerb::Add { id, api, raft } => add(&session.fleet, id, &api, raft, 0, false).await,
         ControllerVerb::Replace { lost, id, api, raft, force } => {
             if let Some(v1::ListControllersResponse { leader, .. }) =
                 state(session).await.ok().filter(|s| s.leader == lost)
             {
                 transfer(session, leader, 0).await?;
             }
-            add(session, id, &api, raft, lost, force).await
+            add(&session.fleet, id, &api, raft, lost, force).await
         }
         ControllerVerb::Remove { id, force } => {
             let leader = state(session).await?.leader;
@@ -100,8 +100,8 @@ async fn state(session: &Session) -> Result<v1::ListControllersResponse, Fault> 
     session.fleet.operate(call).await
 }
 
-async fn add(
-    session: &Session,
+pub(super) async fn add(
+    fleet: &Fleet,
     id: u64,
     api: &str,
     raft: String,
@@ -112,7 +112,7 @@ async fn add(
     let request = v1::AddControllerRequest { id, api_endpoint, raft_endpoint: raft, replaces, force };
     let call = async |mut client: Client| client.add_controller(request.clone()).await;
     for _ in 0..AGAIN_MAX {
-        match follow(session.fleet.operate(call).await?).await {
+        match follow(fleet.operate(call).await?).await {
             // The leader has changed. The next one continues where this one has stopped.
             Err(Failure::Fleet(fault)) if fault.code == ErrorCode::Unavailable => {
                 output::remark(&fault.message);
@@ -120,7 +120,7 @@ async fn add(
             told => return told,
         }
     }
-    follow(session.fleet.operate(call).await?).await
+    follow(fleet.operate(call).await?).await
 }
 
 /// Transfers the leadership. The old leader may be gone before it reports success, so the present leader decides.

@@ -1,13 +1,18 @@
-//! Gets a certificate for a context, with a one-time token or through the local socket of a controller.
+//! Gets a certificate for a context, with a one-time token or through the local socket of a controller, and keeps the context up to date.
+
+pub mod machine;
+pub mod token;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use dunlin_client::{Contexts, Fleet, IdentityFiles, check_name, endpoint, idempotency_key, renew};
-use dunlin_model::{Invalid, Name, Role};
-use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Trust};
+use dunlin_client::{Contexts, Fleet, IdentityFiles, check_name, endpoint, renew};
+use dunlin_model::{Fault, Invalid, Kind, Name, Object, Role};
+use dunlin_pki::{JoinToken, KeyPair, Keyring};
 use dunlin_proto::{Wire as _, v1};
 
+use super::Session;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::output;
@@ -15,7 +20,11 @@ use crate::output;
 /// Lifetime of a token that is used at once, s.
 const TOKEN_TTL_S: u64 = 60;
 /// Name of the socket in a controller's data directory.
-const SOCKET: &str = "admin.sock";
+pub const SOCKET: &str = "admin.sock";
+/// A context with so many controllers outlasts what a cluster of five outlasts. It looks for others only when its certificate is renewed.
+const KNOWN_CONTROLLERS_MIN: usize = 3;
+/// Longest time that looking for controllers adds to a command.
+const LEARN_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub enum AdminVerb {
@@ -86,14 +95,8 @@ pub async fn admin(verb: AdminVerb, contexts: &Path) -> Result<(), Failure> {
 /// Creates a token over a connection that already has the rights of an admin, and exchanges it for a certificate of the context.
 pub async fn enroll(fleet: &Fleet, name: Name, place: Place<'_>) -> Result<(), Failure> {
     check_name(place.name)?;
-    let request = v1::CreateTokenRequest {
-        idempotency_key: idempotency_key(),
-        ttl_s: TOKEN_TTL_S,
-        role: Role::Admin.to_wire(),
-        ..v1::CreateTokenRequest::default()
-    };
-    let made = fleet.call(async |mut client| client.create_token(request.clone()).await).await?;
-    trade(fleet, &made.token.parse()?, name, place, None).await
+    let (made, _) = token::create(fleet, Role::Admin, TOKEN_TTL_S).await?;
+    trade(fleet, &made.parse()?, name, place, None).await
 }
 
 /// Exchanges a token that the user was given for a certificate.
@@ -106,9 +109,7 @@ pub async fn join(args: JoinArgs, contexts: &Path) -> Result<(), Failure> {
     let endpoints: Vec<_> = args.endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, _>>()?;
     // Checked before the token is used up.
     Contexts::read(contexts)?.vacant(&args.context, &endpoints, args.force)?;
-    // The token contains the fingerprint of its cluster. It is not sent to any other server.
-    let ring = Ring { shown: None, trust: Trust::Pinned(token.fingerprint.clone()), beside: Vec::new() };
-    let fleet = connect(&endpoints, Some(&Keyring::new(ring, Clock::system())?))?;
+    let fleet = connect(&endpoints, Some(&machine::pinned(&token)?))?;
     let place = Place { contexts, name: &args.context, force: args.force };
     trade(&fleet, &token, args.name, place, Some(endpoints)).await
 }
@@ -150,4 +151,30 @@ pub async fn renew_when_due(fleet: &Fleet, keyring: &Keyring, files: &IdentityFi
             files.shown.display()
         ));
     }
+}
+
+/// The endpoints of the cluster's controllers.
+pub async fn controllers(fleet: &Fleet) -> Result<Vec<String>, Fault> {
+    let Object::Cluster(cluster) = fleet.get(Kind::Cluster, "").await? else { return Ok(Vec::new()) };
+    Ok(cluster.status.controllers.iter().map(|controller| controller.endpoint.clone()).collect())
+}
+
+/// Adds controllers that have joined to the context of an admin, so that it still works when the first one is lost. A context that names
+/// none by the cluster's own addresses, such as one for a load balancer, stays as it is. A failure is left to the next command.
+pub async fn learn_controllers(session: &Session) -> Option<()> {
+    let (keyring, files) = session.own.as_ref()?;
+    let is_due = session.endpoints.len() < KNOWN_CONTROLLERS_MIN || keyring.is_due();
+    if !is_due || session.fleet.token().is_some() || !files.shown.exists() {
+        return None;
+    }
+    let mut known = Contexts::read(&session.contexts).ok()?;
+    let name = session.context.clone().or_else(|| known.current.clone())?;
+    let context = known.contexts.get_mut(&name).filter(|context| context.endpoints == session.endpoints)?;
+    let all = tokio::time::timeout(LEARN_TIMEOUT, controllers(&session.fleet)).await.ok()?.ok()?;
+    let (old, new): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| context.endpoints.contains(one));
+    if old.is_empty() || new.is_empty() {
+        return None;
+    }
+    context.endpoints.extend(new);
+    known.write(&session.contexts).ok()
 }

@@ -355,8 +355,10 @@ async fn judge(
     if format == Some(ImageFormat::Raw) && import::has_own_format(&given) {
         output::remark(&format!("{told} has a format of its own, and is taken as it is: the format is raw"));
     }
+    let left_out = if format == Some(ImageFormat::Raw) { None } else { settings_in(&given, told) };
     let workspace = Workspace { folder: &std::env::temp_dir(), on_step: &mut |step| progress.at(0, step) };
     let (given, format) = import::prepare(told, given, format, workspace).await?;
+    left_out.iter().for_each(|remark| output::remark(remark));
     let (sha256, size_bytes) = digest(&given, told, progress).await?;
     if size_bytes == 0 {
         return Err(Invalid::new(told, "is empty", "a disk, a kernel or an initrd").into());
@@ -372,6 +374,17 @@ async fn judge(
     };
     spec.validate()?;
     Ok(Found { given, spec })
+}
+
+/// What an OVA has besides the disk that is taken from it. None: the file describes no VM.
+fn settings_in(given: &LocalFile, name: &str) -> Option<String> {
+    let package = import::Package::of_archive(&given.path, name).ok()?;
+    let plans = dunlin_appliance::plan(&package.descriptor, name, &Default::default(), &[]).ok()?;
+    let spec = &plans.first()?.spec;
+    let (firmware, disks) = (if spec.uefi.is_some() { "UEFI" } else { "BIOS" }, spec.disks.len());
+    let settings =
+        format!("vCPUs: {}, memory: {} MiB, firmware: {firmware}, disks: {disks}", spec.cpus, spec.mem_mib);
+    Some(format!("left out: the settings of the VM ({settings}); `dunlin vm import` takes all of it"))
 }
 
 /// Is the source a URL and not a file?

@@ -55,10 +55,24 @@ pub async fn download(session: &Session, args: &DownloadArgs) -> Result<(), Fail
 /// Writes a disk to a file, or to standard output.
 pub(super) async fn to_file(
     session: &Session,
+    ask: Ask,
+    file: &Path,
+    progress: Progress,
+) -> Result<(), Failure> {
+    let size_mib = receive(session, ask, file, progress).await?.div_ceil(1 << 20);
+    if file == Path::new("-") {
+        return Ok(());
+    }
+    output::line(&format!("{}: {size_mib} MiB, qcow2", file.display()))
+}
+
+/// The same without a report. Returns the size of the file, bytes.
+pub(super) async fn receive(
+    session: &Session,
     mut ask: Ask,
     file: &Path,
     mut progress: Progress,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let mut download = match file == Path::new("-") {
         true => Download::to_stdout(),
         false => Download::to_file(file)?,
@@ -74,11 +88,7 @@ pub(super) async fn to_file(
     };
     drop(progress);
     download.finish()?;
-    if file == Path::new("-") {
-        return Ok(());
-    }
-    let size_mib = copy.size_bytes.div_ceil(1 << 20);
-    output::line(&format!("{}: {size_mib} MiB, qcow2", file.display()))
+    Ok(copy.size_bytes)
 }
 
 /// Copies a disk to the controllers or to a storage pool, and returns that copy.

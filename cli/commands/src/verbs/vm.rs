@@ -16,6 +16,8 @@ use super::vm_choice::{VmChoice, VmEndChoice};
 use super::vm_clone::VmCloneArgs;
 use super::vm_create::VmCreateArgs;
 use super::vm_display::{self, DisplayArgs};
+use super::vm_export::{self, VmExportArgs};
+use super::vm_import::{self, VmImportArgs};
 use super::vm_migrate::VmMigrateArgs;
 use super::vm_rename::{self, RenameArgs};
 use super::vm_set::VmSetArgs;
@@ -34,6 +36,10 @@ pub enum VmVerb {
     Create(Box<VmCreateArgs>),
     /// Create a copy of a VM with the data on its disks; the VM keeps running
     Clone(Box<VmCloneArgs>),
+    /// Create VMs with their disks from files of VMware, VirtualBox, oVirt or Proxmox VE
+    Import(Box<VmImportArgs>),
+    /// Write a VM with its disks to an OVA; the VM keeps running
+    Export(VmExportArgs),
     /// List VMs
     #[command(visible_alias = "ls")]
     List {
@@ -191,6 +197,8 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
     match verb {
         VmVerb::Create(args) => vm_create::run(session, *args).await,
         VmVerb::Clone(args) => vm_clone::run(session, &args).await,
+        VmVerb::Import(args) => Box::pin(vm_import::run(session, &args)).await,
+        VmVerb::Export(args) => Box::pin(vm_export::run(session, &args)).await,
         VmVerb::List { list, unmanaged: false } => listing::run(session, Kind::Vm, &list).await,
         VmVerb::List { unmanaged: true, .. } => adoption::list(session).await,
         VmVerb::Adopt(args) => adoption::adopt(session, args).await,

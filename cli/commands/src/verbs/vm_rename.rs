@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dunlin_client::idempotency_key;
-use dunlin_model::{Kind, Level, Name};
+use dunlin_model::{Level, Name};
 use dunlin_proto::v1;
 use serde_json::json;
 

@@ -11,7 +11,7 @@ use dunlin_proto::{Answered, read, v1};
 use tonic::{Request, Response};
 
 use super::translate::Translate as _;
-use super::{MESSAGE_BYTES_MAX, admit};
+use super::{MESSAGE_BYTES_MAX, admit, imports};
 use dunlin_service::calls::advice::{self, About, Balanced, Flavour, Wish};
 use dunlin_service::calls::network_check::CHECK_DEADLINE;
 use dunlin_service::calls::{CALL_DEADLINE, Node, Question, ask};
@@ -111,6 +111,14 @@ impl Advice {
             Ok(Response::new(capacity.into()))
         })
     }
+
+    #[tracing::instrument(skip_all)]
+    fn plan_import(&self, request: Request<v1::PlanImportRequest>) -> Answered<'_, v1::PlanImportResponse> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            Ok(Response::new(imports::plan(&self.node, &call, request.into_inner()).await?))
+        })
+    }
 }
 
 impl Advisor for Advice {
@@ -122,5 +130,6 @@ impl Advisor for Advice {
         count_capacity(v1::CapacityRequest) -> v1::Capacity;
         forecast_ha(v1::ForecastHaRequest) -> v1::HaForecast;
         check_network(v1::CheckNetworkRequest) -> v1::NetworkCheck;
+        plan_import(v1::PlanImportRequest) -> v1::PlanImportResponse;
     }
 }

@@ -14,6 +14,7 @@ mod console;
 mod excess;
 mod fleet;
 mod identities;
+mod imports;
 mod monitor;
 mod older;
 mod operator;

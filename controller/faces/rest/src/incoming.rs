@@ -196,8 +196,12 @@ impl Incoming {
 
     /// The whole body, as JSON.
     pub(super) async fn json(&mut self) -> Result<Value, Refused> {
+        self.json_of_at_most(BODY_BYTES_MAX).await
+    }
+
+    async fn json_of_at_most(&mut self, bytes_max: usize) -> Result<Value, Refused> {
         let is_known = caller(&self.head.extensions).subject.is_ok();
-        let most = if is_known { BODY_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
+        let most = if is_known { bytes_max } else { ANONYMOUS_BODY_BYTES_MAX };
         let whole = tokio::time::timeout(CALL_DEADLINE, gather(self.take_body(), most)).await;
         let bytes = whole.map_err(|_| {
             Fault::new(ErrorCode::Deadline, "the request body did not arrive in time; nothing was done")
@@ -208,8 +212,16 @@ impl Incoming {
 
     /// The whole body, as the type that the route takes.
     pub(super) async fn body<T: DeserializeOwned>(&mut self) -> Result<T, Refused> {
+        self.body_of_at_most(BODY_BYTES_MAX).await
+    }
+
+    /// The same for a route with a limit of its own.
+    pub(super) async fn body_of_at_most<T: DeserializeOwned>(
+        &mut self,
+        bytes_max: usize,
+    ) -> Result<T, Refused> {
         self.expect_json()?;
-        Ok(document::read(&self.json().await?)?)
+        Ok(document::read(&self.json_of_at_most(bytes_max).await?)?)
     }
 
     /// Refuses a body that is not declared as JSON. Pages of other websites can have a browser send requests without asking, but only with

@@ -117,6 +117,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(fleet::of_ha());
     all.push(fleet::check_network());
     all.extend(vms::of_adoption());
+    all.push(vms::plan_import());
     all.extend(vms::of_guests());
     all.extend(fleet::of_advice());
     all.extend(fleet::of_streams());

@@ -68,7 +68,7 @@ async fn hold(
     tracing::info!("session opened");
     metrics::SESSION_OPENED.inc();
     let host = HostSession::new(node, &opened);
-    let welcome = v1::Welcome { session: opened.session, controllers: endpoints(node), name: host.name() };
+    let welcome = v1::Welcome { session: opened.session, controllers: host.endpoints(), name: host.name() };
     let end = if say(to_agent, to_agent::Message::Welcome(welcome)) {
         let renewals = FuturesUnordered::new();
         let mut session = Session {
@@ -91,7 +91,9 @@ async fn hold(
     match end {
         End::Gone(why) => tracing::info!(why, "session ended"),
         End::Moved => {
-            tracing::info!("session ended: this controller lost leadership or is stopping");
+            tracing::info!(
+                "session ended: this controller lost leadership or is stopping, or a controller was added"
+            );
             redirect(node, to_agent).await;
         }
         End::Dismissed(fault) => {
@@ -302,11 +304,6 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Probed(_)) => "probed",
         None => "unknown",
     }
-}
-
-/// The endpoints of all controllers, for agents.
-fn endpoints(node: &Node) -> Vec<String> {
-    node.controllers().into_iter().map(|controller| controller.endpoint).collect()
 }
 
 async fn until(at: Option<Instant>) {

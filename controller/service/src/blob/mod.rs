@@ -33,6 +33,10 @@ pub use writing::Writing;
 pub struct Digest(String);
 
 impl Digest {
+    pub fn of(bytes: &[u8]) -> Self {
+        Self(dunlin_pki::Sha256::hex(bytes))
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -16,13 +16,16 @@ use super::leader::{self, Consistency};
 use super::node::Node;
 use super::question::Question;
 use super::signing::{self, Certified, certify};
-use super::{access, commit, reads};
+use super::{access, commit, members, reads};
 use crate::audit::Entry;
 use crate::caller::{Caller, LOCAL_ADMIN, Peer};
 use crate::{fault, mint};
 
 /// Longest secret of a join token, bytes: those of this cluster have 64.
 const SECRET_BYTES_MAX: usize = 256;
+
+/// Stands for a controller that leaves its number to the leader. No controller has it.
+const UNNUMBERED: Identity = Identity::Controller(ControllerId(0));
 
 /// A request to join the cluster with a token.
 #[derive(Clone, Debug)]
@@ -56,6 +59,7 @@ impl Joining {
                 valid_name()?;
                 Identity::Host(host_uid.parse().map_err(|e| Invalid { field: "host_uid".to_owned(), ..e })?)
             }
+            Role::Controller if name.is_empty() => UNNUMBERED,
             Role::Controller => {
                 let wrong = || Invalid::new("name", format!("{name:?}"), "a controller's number");
                 Identity::Controller(ControllerId(name.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?))
@@ -175,6 +179,19 @@ async fn is_expected(
 }
 
 pub(super) async fn join(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credentials, Fault> {
+    if asked.identity != UNNUMBERED {
+        return admit(node, caller, asked).await;
+    }
+    let identity = Identity::Controller(members::number_for(node, &asked.key.sha256())?);
+    admit(node, caller, &Joining { identity, ..asked.clone() }).await.map_err(|fault| match fault.code {
+        ErrorCode::AlreadyExists => {
+            Fault::new(ErrorCode::Unavailable, "another controller has joined at the same moment: try again")
+        }
+        _ => fault,
+    })
+}
+
+async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credentials, Fault> {
     let Joining { token, identity, name, labels, key } = asked;
     let token_sha256 = mint::sha256_hex(token);
     let entry = Entry::of(caller, "join").about("", &identity.to_string(), None);

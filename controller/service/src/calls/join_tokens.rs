@@ -54,7 +54,7 @@ pub(super) async fn make(node: &Node, caller: &Caller, asked: &NewJoinToken) -> 
     }
     let secret = mint::secret();
     let write = Write::CreateToken { sha256: mint::sha256_hex(&secret), role, expires };
-    let token = JoinToken { role, secret: Secret::new(secret), fingerprint }.text();
+    let token = JoinToken::new(role, Secret::new(secret), fingerprint).text();
     // The token is stored nowhere, so a repeated request cannot get the same answer. Each try makes another token, and the client's key is
     // not used. A token whose answer was lost is known to nobody, and expires.
     commit::commit(node, caller, mint::secret(), false, |_| Ok(write)).await?;

@@ -98,6 +98,29 @@ pub(super) async fn list(node: &Node) -> Vec<Seen> {
     join_all(ask).await
 }
 
+/// The number for a controller that joins with this key: the one that it got before, or the next that was never used.
+pub(super) fn number_for(node: &Node, key_sha256: &str) -> Result<ControllerId, Fault> {
+    let (view, raft) = (node.replica.read(), node.replica.metrics());
+    let trust = view.trust();
+    let certified = || {
+        trust.holders().filter_map(|(identity, _)| match identity {
+            Identity::Controller(id) => Some(*id),
+            Identity::Host(_) | Identity::Admin(_) => None,
+        })
+    };
+    if let Some(id) = certified().find(|id| trust.issued(&Identity::Controller(*id), key_sha256).is_some()) {
+        return Ok(id);
+    }
+    if raft.voters.len() >= CONTROLLERS_MAX {
+        let message = format!(
+            "the cluster has {CONTROLLERS_MAX} controllers, the most allowed: remove one, or join this machine as a host"
+        );
+        return Err(Fault::new(ErrorCode::WrongState, message));
+    }
+    let last = certified().chain(raft.members.into_keys()).max();
+    Ok(ControllerId(last.map_or(0, |id| id.0).saturating_add(1)))
+}
+
 /// Adds a controller, in place of another one if the request says so.
 pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) -> Result<(), Fault> {
     let Addition { id, member, replaces, force } = asked;
@@ -120,14 +143,19 @@ pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) 
         return Ok(());
     }
     refuse_older(node, id, &member).await?;
-    let voters = voters_after(&seen, id, replaces, node.config.id, force)?;
+    voters_after(&seen, id, replaces, node.config.id, force)?;
     if known.is_none() {
+        let _turn = node.voter_change.acquire().await;
         report(format!("adding controller {id} at {} as a learner", member.raft));
         node.replica.add_learner(id, member.clone()).await.map_err(|e| not_changed(&e))?;
     }
     catch_up(node, id, &member, report).await?;
     report(format!("controller {id} has caught up and becomes a voter"));
+    // Counted again: another controller may have got its vote meanwhile, and would lose it.
+    let turn = node.voter_change.acquire().await;
+    let voters = voters_after(&list(node).await, id, replaces, node.config.id, force)?;
     node.replica.change_membership(&voters).await.map_err(|e| not_changed(&e))?;
+    drop(turn);
     founding::found(node, term).await;
     if let Some(lost) = replaces {
         revoke(node, term, lost).await;
@@ -282,6 +310,7 @@ pub async fn remove(
     force: bool,
     report: Progress<'_>,
 ) -> Result<(), Fault> {
+    let _turn = node.voter_change.acquire().await;
     let seen = list(node).await;
     let Some(old) = seen.iter().find(|one| one.id == id) else {
         return Err(Fault::new(ErrorCode::NotFound, format!("there is no controller {id}")));

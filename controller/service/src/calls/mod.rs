@@ -27,6 +27,7 @@ mod founding;
 pub mod guests;
 mod image_data;
 mod image_sizes;
+pub mod imports;
 pub mod inventory;
 pub mod join_tokens;
 mod leader;

@@ -78,6 +78,8 @@ pub struct Node {
     pub correlation_ids: CorrelationIds,
     /// One permit for each check of readiness.
     pub readiness: Semaphore,
+    /// One permit, for the change of voters that is under way.
+    pub voter_change: Semaphore,
     /// One permit for each question that the scheduler is answering.
     pub advice: Arc<Semaphore>,
     /// Cancelled when the controller stops.
@@ -118,6 +120,7 @@ impl Node {
             pages: Pages::default(),
             correlation_ids: CorrelationIds::default(),
             readiness: Semaphore::new(READINESS_MAX),
+            voter_change: Semaphore::new(1),
             advice: Arc::new(Semaphore::new(ADVICE_MAX)),
             closing: CancellationToken::new(),
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_model::rights::Verb;
-use dunlin_model::{ControllerId, ErrorCode, Fault, Kind};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Kind};
 use dunlin_state::rights::Scope;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc;
@@ -47,6 +47,12 @@ impl Operation {
         }
     }
 
+    /// Whether a controller asks to be added itself, and for nothing else.
+    fn is_own_promotion(&self, caller: &Caller) -> bool {
+        let Self::Add(Addition { id, replaces: None, force: false, .. }) = self else { return false };
+        caller.peer.as_ref().is_some_and(|peer| peer.identity == Identity::Controller(*id))
+    }
+
     async fn carry_out(self, node: &Node, term: u64, report: Progress<'_>) -> Result<(), Fault> {
         match self {
             Self::Upgrade(raise) => upgrade::raise(node, term, raise, report).await,
@@ -62,7 +68,9 @@ pub async fn begin(node: &Arc<Node>, call: &Call, operation: Operation) -> Resul
     let Some(term) = node.leading() else {
         return node.others.operate(&node.leader_for(call)?, call, operation).await;
     };
-    let right = (Verb::Operate, Kind::Cluster, Scope::Fleet);
+    // The admin who created a controller's token has allowed it to vote.
+    let verb = if operation.is_own_promotion(&call.caller) { Verb::Read } else { Verb::Operate };
+    let right = (verb, Kind::Cluster, Scope::Fleet);
     access::authorise(node, &call.caller, &node.replica.read(), right, operation.name())?;
     note(node, &call.caller, operation.name()).await;
     // An operation has a few dozen steps at most.

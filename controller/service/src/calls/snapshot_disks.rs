@@ -8,20 +8,21 @@
 
 use std::sync::Arc;
 
-use dunlin_model::capabilities::{DriverPower, unsupported};
+use dunlin_model::capabilities::{DriverName, DriverPower, unsupported};
 use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::rights::Verb;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
-use dunlin_model::vm::Disk;
+use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Kind, Level, Name, Object};
 use dunlin_state::rights::Scope;
 use dunlin_state::{State, volume_names};
 use futures_util::StreamExt as _;
 
 use super::call::Call;
+use super::leader::{self, Consistency};
 use super::node::Node;
 use super::{access, reads};
 use crate::audit::Entry;
@@ -96,6 +97,19 @@ pub(super) async fn read_here(
         Ok(DiskPart::Whole(copy)) if is_stored => node.receipts.note(&caller, &copy.sha256),
         _ => {}
     })))
+}
+
+/// The VM with the spec that it had in a snapshot, for a caller who may copy its disks.
+pub async fn vm_to_export(node: &Node, call: &Call, snapshot: &str) -> Result<Vm, Fault> {
+    let state = &leader::view(node, call, Consistency::Linearizable).await?;
+    let query = DiskQuery { snapshot: snapshot.to_owned(), ..DiskQuery::default() };
+    let Snapshot { spec, status, .. } = find(node, &call.caller, state, &query)?;
+    let gone = || Fault::new(ErrorCode::WrongState, format!("the VM of snapshot {snapshot} was deleted"));
+    let (vm, spec) = state.vm(spec.vm).zip(status.vm_spec.clone()).ok_or_else(gone)?;
+    if matches!(spec.driver, DriverName::Lxc | DriverName::Uml) {
+        return Err(Fault::new(ErrorCode::Unsupported, unsupported(spec.driver, "export as an OVA")));
+    }
+    Ok(Vm { spec, ..vm.clone() })
 }
 
 /// Returns the error that a copy would begin with.

@@ -36,6 +36,11 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
         let what = format!("{alive} of {} voters answer; {} more may fail", voters.len(), alive - need);
         let advice = "start the missing ones, or replace them with `dunlin controller replace`";
         say(found, Grade::Warning, "quorum", "cluster", what, advice);
+    } else if voters.len() == 2 {
+        let what =
+            "there are two voters, and both are needed: the cluster does not survive the loss of either";
+        let advice = "add a third: run `dunlin token create --for controller`, and `dunlin join TOKEN` on the new machine";
+        say(found, Grade::Warning, "quorum", "cluster", what.to_owned(), advice);
     }
     for silent in members.iter().filter(|one| one.report.is_none()) {
         let advice =

@@ -66,6 +66,7 @@ fn each_trouble_is_found() {
     let mut raised = well.clone();
     raised.iter_mut().filter_map(|one| one.report.as_mut()).for_each(|report| report.level = Level(2));
     assert_eq!(found(&raised, "version").0, Grade::Warning);
+    assert_eq!(found(&well[..2], "quorum").0, Grade::Warning);
     let mut one_lost = well.clone();
     one_lost[2].report = None;
     assert_eq!(found(&one_lost, "quorum").0, Grade::Warning);

@@ -35,6 +35,7 @@ pub(crate) fn restore(
     };
     let mut vm = draft.take::<Vm>(uid)?;
     vm.status.restore_notes = notes.to_vec();
+    vm.note_rollback(draft.now());
     let said: String = notes.iter().flat_map(|note| [". ", note]).collect();
     let level = if notes.is_empty() { EventLevel::Normal } else { EventLevel::Warning };
     draft.event(level, "VmRestored", &vm, format!("from backup {}{said}", backup.metadata.name));

@@ -332,6 +332,7 @@ pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState
         let had_firmware = vm.spec.has_local_firmware();
         vm.spec = then_spec.into();
         vm.spec.power = power;
+        vm.note_rollback(draft.now());
         vm.metadata.generation = vm.metadata.generation.next();
         for event in way(vm.status.phase, on) {
             enter(draft, &mut vm, *event)?;

@@ -13,12 +13,13 @@ const INTERVAL_MS = 10_000;
 /** Each read searches the files of all controllers, so it waits for a pause in typing. */
 const TYPING_MS = 300;
 
-export function Audit(): ReactNode {
+/** All lines, or those about one VM. */
+export function Audit({ vm }: { vm?: string }): ReactNode {
   const [typed, setUser] = useParam("user");
   const user = useSettled(typed.trim(), TYPING_MS) || undefined;
   const query = useQuery({
-    queryKey: ["audit", user],
-    queryFn: () => result(api.GET("/v1/audit", { params: { query: { user, limit: LINES } } })),
+    queryKey: ["audit", user, vm],
+    queryFn: () => result(api.GET("/v1/audit", { params: { query: { user, vm, limit: LINES } } })),
     placeholderData: keepPreviousData,
     refetchInterval: INTERVAL_MS,
   });

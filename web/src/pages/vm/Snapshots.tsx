@@ -1,4 +1,4 @@
-import { Camera, History } from "lucide-react";
+import { Camera, Download, History } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { startTask } from "../../api/objects";
@@ -11,12 +11,19 @@ import { None, Status, Time } from "../../ui/display";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
+import { notify } from "../../ui/Toasts";
 import { SnapshotDialog } from "../vms/dialogs";
 import { projectOf } from "../vms/facts";
 
 type Snapshot = Schema["Snapshot"];
 
 const nameOf = ({ metadata, status }: Snapshot): string => status.name_in_vm ?? metadata.name;
+
+function download({ metadata, spec }: Snapshot): void {
+  const link = { href: `/v1/snapshots/${metadata.uid}/ova`, download: `${spec.vm_name}.ova` };
+  Object.assign(document.createElement("a"), link).click();
+  notify("The download begins when the disks are copied");
+}
 
 export function Snapshots({ vm }: { vm: Vm }): ReactNode {
   const [can, project, { name, uid }] = [useCan(), projectOf(vm), vm.metadata];
@@ -44,6 +51,12 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
       icon: History,
       obstacle: snapshot.status.phase === "Ready" ? undefined : "is not ready",
       run: () => revert(snapshot),
+    },
+    can("update", "Vm", project) && {
+      label: "Download as OVA",
+      icon: Download,
+      obstacle: snapshot.status.phase === "Ready" ? undefined : "is not ready",
+      run: () => download(snapshot),
     },
     can("delete", "Snapshot", project) &&
       deletion(snapshot, "The VM can no longer go back to this point. Its current data stay."),

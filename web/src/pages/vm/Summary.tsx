@@ -37,6 +37,8 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
     Size: `${count(spec.cpus ?? 1, "vCPU")}, ${mib(spec.mem_mib)} of memory`,
     Disks: spec.disks?.map((disk) => describeDisk(vm, disk)).join(", "),
     Project: projectOf(vm),
+    "Protected from deletion": spec.protected ? "yes" : undefined,
+    "Start order": spec.start_order && `${spec.start_order.order}, then a delay of ${spec.start_order.delay_s ?? 0} s`,
     "ID in libvirt": status.id,
     Labels: metadata.labels && <Labels labels={metadata.labels} />,
     [`${status.phase} since`]: <Time at={status.since} />,

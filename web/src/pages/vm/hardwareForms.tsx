@@ -39,6 +39,7 @@ function freeName(prefix: string, tails: string, taken: string[]): string {
 export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
   const save = async (values: Values): Promise<string> => {
     const device = (name: string): object | null => (values.flag(name) ? {} : null);
+    const order = values.integer("order");
     const changed = {
       cpus: values.integer("cpus"),
       mem_mib: values.mib("mem_mib"),
@@ -48,6 +49,8 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
       title: values.raw("title"),
       description: values.raw("description").replaceAll("\r\n", "\n"),
       autostart: values.flag("autostart"),
+      protected: values.flag("protected"),
+      start_order: order === undefined ? null : { order, delay_s: values.integer("delay_s") ?? 0 },
     };
     await patch("Vm", metadata.name, {
       metadata: { labels: labelsPatch(metadata.labels, values.labels("labels")) },
@@ -86,6 +89,28 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
         hint="Starts again when its host is back after a failure."
         defaultChecked={spec.autostart}
       />
+      <Row>
+        <Input
+          name="order"
+          label="Start order"
+          hint="Of VMs that start together, lower numbers go first."
+          inputMode="numeric"
+          defaultValue={spec.start_order?.order}
+        />
+        <Input
+          name="delay_s"
+          label="Delay, s"
+          hint="How long the next ones wait once it runs."
+          inputMode="numeric"
+          defaultValue={spec.start_order?.delay_s}
+        />
+      </Row>
+      <Checkbox
+        name="protected"
+        label="Protect from deletion"
+        hint="Neither the VM nor its disks can be deleted."
+        defaultChecked={spec.protected}
+      />
       <Checkbox name="vnc" label="Display" defaultChecked={!!spec.vnc} />
       <Checkbox
         name="guest_agent"
@@ -116,7 +141,7 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
       <Select name="volume" label="Content" options={[["", "A new, blank disk"], ...volumes]} />
       <Input name="size" paths="empty_mib" label="Size" hint="For a blank disk." defaultValue="20 GiB" />
       <PoolSelect none="On the VM's host" />
-      <Select name="bus" label="Bus" options={["virtio", "sata", "ide"]} />
+      <Select name="bus" label="Bus" options={["virtio", "scsi", "pvscsi", "mptsas", "sata", "ide"]} />
     </FormDialog>
   );
 }
@@ -167,7 +192,7 @@ export function AddNic({ vm }: { vm: Vm }): ReactNode {
   return (
     <FormDialog shape="box" title="Add a network card" submit="Add card" onSubmit={save}>
       <NetworkSelect />
-      <Select name="model" label="Model" options={["virtio", "e1000e", "e1000", "rtl8139"]} />
+      <Select name="model" label="Model" options={["virtio", "e1000e", "e1000", "vmxnet3", "rtl8139"]} />
     </FormDialog>
   );
 }

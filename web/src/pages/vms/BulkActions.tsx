@@ -17,17 +17,18 @@ import { applies, MIGRATE, POWER, SHUT_DOWN, START, type Operation } from "./ope
 /** Errors in one message. */
 const ERRORS_MAX = 3;
 
-/** A page has at most a hundred VMs, so all requests are sent at once. One that fails does not stop the others. */
+const orderOf = ({ spec }: Vm): number => spec.start_order?.order ?? 0;
+
+/**
+ * A page has at most a hundred VMs, so all of one start order are sent at once. Lower orders go first, because a VM
+ * waits only for those that have been asked to start. One that fails does not stop the others.
+ */
 async function each(vms: Vm[], doing: string, run: (vm: Vm) => Promise<unknown>): Promise<void> {
-  const outcomes = await Promise.all(
-    vms.map((vm) =>
-      run(vm).then(
-        () => [],
-        (error: unknown) => [`${vm.metadata.name}: ${messageOf(error)}`],
-      ),
-    ),
-  );
-  const errors = outcomes.flat();
+  const errors: string[] = [];
+  const attempt = (vm: Vm): Promise<unknown> =>
+    run(vm).catch((error: unknown) => errors.push(`${vm.metadata.name}: ${messageOf(error)}`));
+  for (const order of new Set(vms.map(orderOf).toSorted((a, b) => a - b)))
+    await Promise.all(vms.filter((vm) => orderOf(vm) === order).map(attempt));
   if (errors.length < vms.length) notify(`${doing} ${count(vms.length - errors.length, "VM")}`);
   if (errors.length > 0)
     notify([`${count(errors.length, "VM")} failed:`, ...errors.slice(0, ERRORS_MAX)].join("\n"), true);
@@ -38,7 +39,7 @@ export function BulkActions({ vms, onDone }: { vms: Vm[]; onDone: () => void }):
   const can = useCan();
   const [operable, deletable] = [
     vms.filter((vm) => can("operate", "Vm", projectOf(vm))),
-    vms.filter((vm) => can("delete", "Vm", projectOf(vm))),
+    vms.filter((vm) => can("delete", "Vm", projectOf(vm)) && !vm.spec.protected),
   ];
   const actionOf = (operation: Operation): Action => {
     const [{ label, icon, loss, doing }, targets] = [operation, operable.filter((vm) => applies(operation, vm))];

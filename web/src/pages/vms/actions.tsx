@@ -1,6 +1,6 @@
 // The menu of a VM.
 
-import { Archive, Camera, Copy, LayoutTemplate } from "lucide-react";
+import { Archive, Camera, Copy, LayoutTemplate, TextCursorInput } from "lucide-react";
 import type { ReactNode } from "react";
 import { ANYWHERE, type Can } from "../../api/account";
 import type { Vm } from "../../api/types";
@@ -8,7 +8,7 @@ import { confirm, deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import type { Action, Actions } from "../../ui/Menu";
 import { perform } from "../../ui/Toasts";
-import { BackupDialog, CloneDialog, MigrateDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
+import { BackupDialog, CloneDialog, MigrateDialog, RenameDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
 import { describeDisk, isOwned, projectOf } from "./facts";
 import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
 
@@ -52,7 +52,11 @@ export function otherActions(vm: Vm, can: Can): Actions {
     },
     mayCopy && can("create", "Vm", ANYWHERE) && { label: "Clone", icon: Copy, run: open(<CloneDialog vm={vm} />) },
     mayCopy && { label: "Make template", icon: LayoutTemplate, obstacle, run: open(<TemplateDialog vm={vm} />) },
-    can("delete", "Vm", project) && deletion(vm, <Losses vms={[vm]} />),
+    can("update", "Vm", project) && { label: "Rename", icon: TextCursorInput, run: open(<RenameDialog vm={vm} />) },
+    can("delete", "Vm", project) && {
+      ...deletion(vm, <Losses vms={[vm]} />),
+      obstacle: vm.spec.protected ? "is protected" : undefined,
+    },
   ];
 }
 

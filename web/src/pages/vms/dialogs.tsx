@@ -1,8 +1,9 @@
 // Forms that start work on a VM.
 
 import type { ReactNode } from "react";
+import { navigate } from "wouter/use-browser-location";
 import { useCan } from "../../api/account";
-import { create, startTask } from "../../api/objects";
+import { create, patch, startTask } from "../../api/objects";
 import type { Vm } from "../../api/types";
 import { datedName } from "../../format";
 import { Checkbox, FormDialog, Input, Select, type Option } from "../../ui/Form";
@@ -84,6 +85,25 @@ export function BackupDialog({
       <Input name="name" label="Name" defaultValue={datedName(name)} required />
       <PoolSelect />
       <Input name="description" label="Description" />
+    </FormDialog>
+  );
+}
+
+export function RenameDialog({
+  vm: {
+    metadata: { name, uid },
+  },
+}: Props): ReactNode {
+  const rename = async (values: Values): Promise<string> => {
+    const [to, isOnItsPage] = [values.text("name"), `${location.pathname}/`.startsWith(`/vms/${name}/`)];
+    await patch("Vm", uid, { metadata: { name: to } });
+    if (isOnItsPage) navigate(`/vms/${to}`, { replace: true });
+    return `Renamed ${name} to ${to}`;
+  };
+  return (
+    <FormDialog shape="box" title={`Rename ${name}`} submit="Rename" onSubmit={rename}>
+      <p>Its UUID, disks, addresses, snapshots and backups stay. Its name in DNS changes.</p>
+      <Input name="name" label="Name" defaultValue={name} required />
     </FormDialog>
   );
 }

@@ -16,7 +16,7 @@ use crate::param::{
 };
 use crate::questions::{BalanceBody, Balanced, CapacityBody, DrainBody};
 use crate::volume_content::{Uploaded, UploadedImage};
-use crate::{acts, batches, blobs, events, questions, snapshot_disks, volume_content};
+use crate::{acts, batches, blobs, events, ova, questions, snapshot_disks, volume_content};
 
 pub(super) fn of_work() -> Vec<Route> {
     let post = Method::POST;
@@ -233,6 +233,14 @@ pub(super) fn of_disks() -> Vec<Route> {
             &[&OFFSET],
             (Takes::Nothing, Answers::Bytes),
             snapshot_disks::download,
+        ),
+        act(
+            (Method::GET, "/v1/snapshots/{name}/ova"),
+            Some(Kind::Snapshot),
+            ("download_snapshot_ova", "Download a VM as it was in a snapshot, as an OVA with qcow2 disks"),
+            &[],
+            (Takes::Nothing, Answers::Bytes),
+            ova::download,
         ),
         Route {
             other_statuses: &[(206, "The requested range."), (416, "The range begins at the end.")],

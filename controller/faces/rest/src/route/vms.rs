@@ -8,8 +8,9 @@ use dunlin_model::vm::VmClone;
 use super::{Answers, CHANGE, Route, Takes, WRITE, act, created, empty, schema};
 use crate::acts::{AdoptBody, PowerBody, RestoreBody, UnmanagedVms};
 use crate::guests::{Frozen, RanShown, Thawed};
+use crate::imports::{PlanImportRequest, PlanImportResponse};
 use crate::param::FOLLOW;
-use crate::{acts, consoles, guests};
+use crate::{acts, consoles, guests, imports};
 
 pub(super) fn of_acts() -> Vec<Route> {
     let (post, put) = (Method::POST, Method::PUT);
@@ -72,6 +73,17 @@ pub(super) fn of_adoption() -> Vec<Route> {
             acts::release,
         ),
     ]
+}
+
+pub(super) fn plan_import() -> Route {
+    act(
+        (Method::POST, "/v1/vm-imports/plan"),
+        Some(Kind::Vm),
+        ("plan_import", "Show which VMs a descriptor of another hypervisor would become; stores nothing"),
+        &[],
+        (Takes::Json(schema::<PlanImportRequest>), Answers::Json(schema::<PlanImportResponse>)),
+        imports::plan,
+    )
 }
 
 /// Routes for questions to running guests.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::cluster::Controller;
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
 use dunlin_model::network::{Flow, NetworkUpdate};
 use dunlin_model::observed::{Report, UnmanagedVm};
 use dunlin_model::{ErrorCode, Fault, Level, MigrationId};
-use dunlin_raft::fleet::View;
+use dunlin_raft::fleet::{View, controllers};
 use dunlin_reconcile::{is_awaited, is_news};
 use dunlin_state::{Command, State};
 use futures_util::future::BoxFuture;
@@ -36,7 +37,7 @@ const DESIRED_PAUSE: Duration = Duration::from_millis(5);
 pub enum End {
     /// The connection broke, or the agent fell silent.
     Gone(&'static str),
-    /// This controller no longer leads, or is stopping.
+    /// This controller no longer leads, or is stopping; or the cluster has a new controller.
     Moved,
     /// The agent is refused, and told why.
     Dismissed(Fault),
@@ -86,6 +87,8 @@ pub struct HostSession<'a> {
     sent_at: Option<Instant>,
     /// Epoch of the authorities that were sent last.
     trusted: Option<u64>,
+    /// The controllers that the agent was given when the session opened.
+    controllers: Vec<Controller>,
     /// Identifies the table of networks that the agent has been sent.
     network_digest: u64,
     /// The correlation ids that were sent last.
@@ -105,6 +108,7 @@ impl<'a> HostSession<'a> {
             sent: None,
             sent_at: None,
             trusted: None,
+            controllers: node.controllers(),
             network_digest: opened.network_digest,
             correlation_ids: BTreeMap::new(),
             looked: Instant::now(),
@@ -115,6 +119,11 @@ impl<'a> HostSession<'a> {
     pub fn name(&self) -> String {
         let view = self.node.replica.read();
         view.host(self.opened.host).map(|host| host.metadata.name.to_string()).unwrap_or_default()
+    }
+
+    /// The endpoints of all controllers, for the agent.
+    pub fn endpoints(&self) -> Vec<String> {
+        self.controllers.iter().map(|controller| controller.endpoint.clone()).collect()
     }
 
     /// Takes in a report. Returns whether the host's desired set may have changed with it.
@@ -281,7 +290,7 @@ impl<'a> HostSession<'a> {
     }
 
     /// Ends the session if the host was removed, revoked or marked as Down, or has a newer session, or if its agent cannot read what the
-    /// cluster writes.
+    /// cluster writes, or does not know all controllers.
     fn check(&self, state: &State) -> Result<(), End> {
         let Opened { host, session, peer, handle, .. } = self.opened;
         let dismissed = |message: String| End::Dismissed(Fault::new(ErrorCode::Unauthenticated, message));
@@ -298,6 +307,10 @@ impl<'a> HostSession<'a> {
         }
         if handle.level < state.level() {
             return Err(End::Dismissed(too_old("", handle.level, state.level())));
+        }
+        // Agents of every release learn the controllers only when a session opens. This one is redirected here, and opens the next at once.
+        if controllers(state).iter().any(|controller| !self.controllers.contains(controller)) {
+            return Err(End::Moved);
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_raft::fleet::controllers;
 use dunlin_reconcile::{Concerned, concerned};
 
 use crate::calls::Node;
@@ -33,6 +34,9 @@ async fn of_desired_sets(node: &Node) {
     while views.changed().await.is_ok() {
         let now = views.borrow_and_update().clone();
         node.sessions.wake(&concerned(&before, &now, &node.reports.snapshot()));
+        if controllers(&before) != controllers(&now) {
+            node.sessions.wake(&Concerned::All);
+        }
         before = now;
     }
 }

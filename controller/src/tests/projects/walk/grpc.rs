@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::Expect::{self, Clean, Missing, MissingData, MissingName, Refused};
 use super::rest::{creations, new, plain_spec, tasks};
 use super::{Body, Probe, Site, TARGET, secret_object};
+use crate::tests::projects::imports::DESCRIPTOR;
 use crate::tests::projects::site::LAST;
 
 pub(super) const MEDIA_TYPE: &str = "application/grpc";
@@ -274,6 +275,17 @@ fn of_cluster(call: &str) -> Requests {
     match call {
         "Fleet/Adopt" => vec![request!(Refused, |_target| AdoptRequest { name: "guest", project: "shop" })],
         "Fleet/CreateToken" => vec![request!(Refused, |_target| CreateTokenRequest { ttl_s: 60_u64 })],
+        "Advisor/PlanImport" => {
+            let of =
+                |project: &str| v1::ImportOptions { project: Some(project.to_owned()), ..Default::default() };
+            vec![
+                request!(MissingName(Kind::Project), |target| PlanImportRequest {
+                    descriptor: DESCRIPTOR,
+                    options: of(target)
+                }),
+                request!(Clean, |_target| PlanImportRequest { descriptor: DESCRIPTOR, options: of("shop") }),
+            ]
+        }
         "Advisor/PlanDrain" => {
             vec![request!(Refused, |_target| PlanDrainRequest { hosts: ["h1".to_owned()] })]
         }

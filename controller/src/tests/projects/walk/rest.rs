@@ -1,11 +1,14 @@
 //! The probes for each REST route.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use dunlin_model::Kind;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Expect::{self, Clean, Missing, MissingData, MissingName, Refused};
 use super::{Probe, Site, TARGET, secret_object};
+use crate::tests::projects::imports::DESCRIPTOR;
 use crate::tests::projects::site::{DATA, LAST};
 
 /// Probes for every route of the OpenAPI document.
@@ -247,7 +250,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
             let too_large = (Clean, json!({"project": "shop", "mem_mib": 16_000}));
             named.chain([too_large]).map(|(expect, spec)| (expect, new(&spec))).collect()
         }
-        "download_snapshot_disk" => bare(Missing(Kind::Snapshot)),
+        "download_snapshot_disk" | "download_snapshot_ova" => bare(Missing(Kind::Snapshot)),
         "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
         "stat_blob" | "download_blob" => bare(MissingData),
         "upload_blob" | "upload_blob_part" => vec![(Clean, json!("data"))],
@@ -257,6 +260,10 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
         "create_token" => vec![(Refused, json!({"ttl_s": 60}))],
         "count_capacity" => vec![(Refused, json!({"spec": {"mem_mib": 64}}))],
+        "plan_import" => {
+            let body = |project| json!({"file": "till.ovf", "descriptor": STANDARD.encode(DESCRIPTOR), "options": {"project": project}});
+            vec![(MissingName(Kind::Project), body(TARGET)), (Clean, body("shop"))]
+        }
         "plan_drain" => vec![(Refused, json!({"hosts": ["h1"]}))],
         "apply_balance" => vec![(Refused, json!({}))],
         other => of_cluster(other),

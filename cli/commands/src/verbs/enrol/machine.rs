@@ -1,0 +1,125 @@
+//! The requests with which `dunlin join` looks at a cluster, and makes its machine a controller of it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_client::{Fleet, IdentityFiles};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Role, Timestamp};
+use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Trust};
+use dunlin_proto::{Wire as _, v1};
+
+use crate::connect::connect;
+use crate::failure::Failure;
+use crate::verbs::controller;
+
+/// Longest time for a connection with its handshake. Behind a firewall that drops packets it would take minutes to fail.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+/// What a connection to a controller has shown.
+#[derive(Clone, Copy, Debug)]
+pub struct Reached {
+    /// The address of this machine on the way there.
+    pub from: IpAddr,
+    /// How far this machine's clock is ahead of the controller's, ms, give or take a second.
+    pub ahead_ms: Option<i64>,
+}
+
+/// Trusts the cluster of the token, and no other.
+pub(super) fn pinned(token: &JoinToken) -> Result<Arc<Keyring>, Failure> {
+    let ring = Ring { shown: None, trust: Trust::Pinned(token.fingerprint.clone()), beside: Vec::new() };
+    Ok(Keyring::new(ring, Clock::system())?)
+}
+
+/// Connects once to `host:port`, and checks that it is a controller of the token's cluster. The secret is not sent.
+pub async fn probe(token: &JoinToken, address: &str) -> Result<Reached, Failure> {
+    let keyring = pinned(token)?;
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    let port = port.parse().map_err(|_| Invalid::new("controller", "it has no port", "host:port"))?;
+    let dialer = keyring.dialer();
+    let connected = tokio::time::timeout(PROBE_TIMEOUT, dialer.connect(host, port)).await;
+    let connected = connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    let from =
+        connected.and_then(|stream| stream.get_ref().0.local_addr()).map_err(Failure::io(address))?.ip();
+    // Every HTTP response has the server's time, also one that refuses a caller without a certificate.
+    let fleet = Fleet::new(&[address.to_owned()], Some(&keyring))?;
+    let date = fleet.identities(async |mut client| {
+        let response = client.who_am_i(v1::WhoAmIRequest {}).await;
+        let headers = response.as_ref().map_or_else(tonic::Status::metadata, tonic::Response::metadata);
+        Ok(tonic::Response::new(headers.get("date").and_then(|date| http_date(date.to_str().ok()?))))
+    });
+    let ahead_ms = date.await?.and_then(|theirs| {
+        Some(i64::try_from(Clock::system().now().0).ok()? - i64::try_from(theirs.0).ok()?)
+    });
+    Ok(Reached { from, ahead_ms })
+}
+
+/// Reads a time such as `Sun, 06 Nov 1994 08:49:37 GMT` (RFC 9110, 5.6.7).
+fn http_date(text: &str) -> Option<Timestamp> {
+    let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let month = MONTHS.iter().position(|name| *name == month)? + 1;
+    serde_json::from_value(format!("{year}-{month:02}-{day}T{time}Z").into()).ok()
+}
+
+/// The certificate of a new controller, which is not stored yet.
+#[derive(Debug)]
+pub struct Admission {
+    /// The number that the leader has chosen.
+    pub id: ControllerId,
+    credentials: v1::Credentials,
+}
+
+impl Admission {
+    /// Exchanges the token for a certificate. The same key gets the same one again, although the token is used up by then.
+    pub async fn request(token: &JoinToken, key: &KeyPair) -> Result<Self, Failure> {
+        let request = v1::JoinRequest {
+            token: token.secret.expose().to_owned(),
+            role: Role::Controller.to_wire(),
+            public_key: key.public().as_bytes().to_vec(),
+            ..v1::JoinRequest::default()
+        };
+        let fleet = connect(&token.endpoints(), Some(&pinned(token)?))?;
+        let response = fleet.identities(async |mut client| client.join(request.clone()).await).await;
+        let credentials = response.map_err(|fault| {
+            let advice = match fault.code {
+                ErrorCode::Unauthenticated => "; create another with `dunlin token create --for`",
+                ErrorCode::InvalidArgument => {
+                    "; controllers before release 0.4 choose no number: upgrade them"
+                }
+                _ => "",
+            };
+            Fault { message: format!("{}{advice}", fault.message), ..fault }
+        })?;
+        match credentials.identity.parse()? {
+            Identity::Controller(id) => Ok(Self { id, credentials }),
+            other => Err(Failure::Local(format!("the cluster has sent the certificate of {other}"))),
+        }
+    }
+
+    pub fn store(&self, key: &KeyPair, files: &IdentityFiles) -> Result<(), Failure> {
+        Ok(files.keep(key, &self.credentials)?)
+    }
+}
+
+/// Has the leader give the controller its vote, and prints the progress. `fleet` shows that controller's certificate.
+pub async fn promote(fleet: &Fleet, id: ControllerId, api: &str, raft: &str) -> Result<(), Failure> {
+    controller::add(fleet, id.0, api, raft.to_owned(), 0, false).await
+}
+
+/// Whether the token names a controller at this address.
+pub fn names(token: &JoinToken, address: SocketAddr) -> bool {
+    token.controllers.iter().any(|known| known.parse() == Ok(address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn http_dates() {
+        assert_eq!(http_date("Sun, 06 Nov 1994 08:49:37 GMT"), Some(Timestamp(784_111_777_000)));
+        assert_eq!(http_date("Sunday, 06-Nov-94 08:49:37 GMT"), None);
+    }
+}

@@ -1,0 +1,172 @@
+//! What this machine is to become, and whether it can.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use dunlin_client::{Contexts, check_name};
+use dunlin_commands::failure::Failure;
+use dunlin_commands::verbs::enrol::Place;
+use dunlin_model::{Invalid, Name};
+
+use super::args::{METRICS_PORT_OFFSET, MachineArgs};
+use super::checks::Checks;
+use super::service::Service;
+use super::{env_file, steps};
+use crate::daemon::{self, AgentArgs, DaemonArgs};
+
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    pub(super) args: &'a MachineArgs,
+    pub(super) name: Name,
+    pub(super) is_controller: bool,
+    pub(super) is_host: bool,
+    pub(super) controller: Service,
+    pub(super) agent: Service,
+    pub(super) context: Place<'a>,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(
+        args: &'a MachineArgs,
+        is_controller: bool,
+        is_host: bool,
+        contexts: &'a Path,
+    ) -> Result<Self, Failure> {
+        check_name(&args.save_as)?;
+        env_file::validate(&args.agent_options)?;
+        if !is_host && !args.agent_options.is_empty() {
+            return Err(Invalid::new("AGENT_OPTIONS", "this machine becomes no host", "none").into());
+        }
+        if args.root.is_none() && !rustix::process::geteuid().is_root() {
+            return Err(Failure::Local("this command needs root: run it with sudo".to_owned()));
+        }
+        let root = std::path::absolute(args.root.as_deref().unwrap_or(Path::new("/")))
+            .map_err(Failure::io("--root"))?;
+        let name = match &args.name {
+            Some(name) => name.clone(),
+            None => {
+                daemon::node_name().map_err(|invalid| Invalid { field: "--name".to_owned(), ..invalid })?
+            }
+        };
+        let (controller, agent) =
+            (Service::controller(&root, !args.no_systemd), Service::agent(&root, !args.no_systemd));
+        let context = Place { contexts, name: &args.save_as, force: false };
+        Ok(Self { args, name, is_controller, is_host, controller, agent, context })
+    }
+
+    /// The services that are to run.
+    pub(super) fn services(&self) -> Vec<&Service> {
+        self.is_controller
+            .then_some(&self.controller)
+            .into_iter()
+            .chain(self.is_host.then_some(&self.agent))
+            .collect()
+    }
+
+    /// The options of a controller that belongs to a cluster already.
+    pub(super) fn existing_controller(&self) -> Result<Option<DaemonArgs>, Failure> {
+        if !self.controller.has_joined() {
+            return Ok(None);
+        }
+        Ok(Some(self.controller.parse(&self.controller.options()?)?))
+    }
+
+    /// The address of this machine, if it was given now or when its controller was set up.
+    pub(super) fn known_address(&self) -> Result<Option<IpAddr>, Failure> {
+        let listens =
+            self.existing_controller()?.map(|args| args.listen.ip()).filter(|ip| !ip.is_unspecified());
+        Ok(self.args.address.or(listens))
+    }
+
+    /// The options of the agent: those in its file if it has joined, or else new ones.
+    pub(super) fn agent_options(
+        &self,
+        address: IpAddr,
+        endpoints: &[String],
+    ) -> Result<Vec<String>, Failure> {
+        if self.agent.has_joined() {
+            return self.agent.options();
+        }
+        let given = &self.args.agent_options;
+        let metrics = SocketAddr::from((Ipv4Addr::LOCALHOST, self.args.port + METRICS_PORT_OFFSET));
+        let own = [
+            ("--name", self.name.to_string()),
+            ("--address", address.to_string()),
+            ("--metrics-listen", metrics.to_string()),
+        ];
+        let own = own
+            .into_iter()
+            .filter(|(flag, _)| !given.iter().any(|word| word.split('=').next() == Some(flag)));
+        let controllers = endpoints.iter().map(|endpoint| ("--controller", endpoint.clone()));
+        Ok(controllers
+            .chain(own)
+            .flat_map(|(flag, value)| [flag.to_owned(), value])
+            .chain(given.iter().cloned())
+            .collect())
+    }
+
+    /// Refuses a service that belongs to another cluster than the one with these authorities.
+    pub(super) fn check_cluster(
+        service: &Service,
+        fingerprints: &[String],
+        checks: &mut Checks,
+    ) -> Result<(), Failure> {
+        if service.has_joined() && !service.fingerprints()?.iter().any(|known| fingerprints.contains(known)) {
+            let (noun, unit, data) = (service.noun, service.unit(), service.data_dir.display());
+            let advice = format!(
+                "to leave it, remove this machine there, stop {unit}, and move {data} away with all that is in it"
+            );
+            checks.error("cluster", format!("the {noun} of this machine belongs to another cluster"), advice);
+        }
+        Ok(())
+    }
+
+    /// The checks that `init` and `join` share. `endpoints` are those of the cluster. Without an address, that has been reported.
+    pub(super) fn check(
+        &self,
+        address: Option<IpAddr>,
+        endpoints: &[String],
+        checks: &mut Checks,
+    ) -> Result<(), Failure> {
+        if !self.args.no_systemd {
+            checks.systemd(&self.services());
+            checks.clock_source();
+        }
+        let address = address.filter(|address| checks.address(*address));
+        if self.is_controller {
+            self.check_controller(address, endpoints, checks)?;
+        }
+        if self.is_host {
+            let options = self.agent_options(address.unwrap_or(Ipv4Addr::LOCALHOST.into()), endpoints)?;
+            let config = daemon::agent_config(self.agent.parse::<AgentArgs>(&options)?)?;
+            if let Some(metrics) = config.metrics_listen.filter(|_| !self.agent.has_joined()) {
+                checks.port(metrics);
+            }
+            checks.host(&config);
+        }
+        for service in self.services().into_iter().filter(|service| service.has_joined()) {
+            let (noun, file) = (service.noun, service.options_file.display());
+            let found = format!("the {noun} has joined before, and keeps its options");
+            checks.warning("options", found, format!("to change them, edit {file} and restart it"));
+        }
+        Ok(())
+    }
+
+    fn check_controller(
+        &self,
+        address: Option<IpAddr>,
+        endpoints: &[String],
+        checks: &mut Checks,
+    ) -> Result<(), Failure> {
+        if let Some(address) = address.filter(|_| !self.controller.has_joined()) {
+            let api = SocketAddr::new(address, self.args.port);
+            checks.port(api);
+            checks.port(steps::raft_address(api));
+        }
+        let vacant = Contexts::read(self.context.contexts)?.vacant(self.context.name, endpoints, false);
+        if let (Err(taken), false) = (vacant, steps::is_context_of(&self.controller, self.context)?) {
+            checks.error("context", taken.to_string(), "give --as with another name");
+        }
+        Ok(())
+    }
+}

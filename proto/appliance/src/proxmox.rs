@@ -1,0 +1,160 @@
+//! Reads the configuration of a VM of Proxmox VE, as in `/etc/pve/qemu-server`, from `qm config`, or in a vzdump backup.
+//!
+//! Source: qm.conf(5).
+
+mod drives;
+mod settings;
+
+use dunlin_model::Invalid;
+use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
+
+use self::settings::{Properties, Settings};
+use crate::Loss;
+use crate::machine::{Machine, SourceNic};
+use crate::text::{self, is_true, number, numbered};
+
+/// Memory of a VM that does not say, MiB.
+const DEFAULT_MEM_MIB: u64 = 512;
+/// Values of `ostype` for a Windows that do not begin with `win`.
+const OLD_WINDOWS: [&str; 5] = ["wxp", "w2k", "w2k3", "w2k8", "wvista"];
+/// Settings that are left out, by their keys without a number.
+const LEFT_OUT: [(&str, Loss, &str); 17] = [
+    ("hostpci", Loss::Part, "devices of a host cannot be passed through"),
+    ("virtiofs", Loss::Part, "folders of a host cannot be shared"),
+    ("args", Loss::Part, "VMs take no arguments for QEMU"),
+    ("hookscript", Loss::Part, "hosts run no scripts for VMs"),
+    ("ivshmem", Loss::Part, "VMs share no memory with their host"),
+    ("amd-sev", Loss::Part, "memory is not encrypted"),
+    ("vmstate", Loss::Part, "the VM is hibernated, and will boot as after a power cut"),
+    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
+    ("audio", Loss::Detail, "VMs have no sound card"),
+    ("parallel", Loss::Detail, "VMs have no parallel ports"),
+    ("unused", Loss::Detail, "the disk is not attached; `dunlin volume upload` takes it"),
+    ("cpulimit", Loss::Detail, "the CPU time of VMs is not limited"),
+    ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts"),
+    ("hugepages", Loss::Detail, "the VM has ordinary pages"),
+    ("parent", Loss::Detail, "snapshots are not imported: the VM is as it is now"),
+    ("template", Loss::Detail, "it becomes a VM; `dunlin template create` makes a template of that"),
+    ("vcpus", Loss::Detail, "the VM starts with all its vCPUs"),
+];
+
+pub(crate) fn is_configuration(text: &str) -> bool {
+    let settings = Settings::parse(text);
+    let keys = ["boot", "bootdisk", "cores", "memory", "ostype", "smbios1", "scsihw", "vmgenid", "sockets"];
+    keys.iter().any(|key| settings.get(key).is_some())
+}
+
+pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
+    let settings = Settings::parse(text);
+    if settings.get("rootfs").is_some() {
+        return Err(Invalid::new("", "describes a container of Proxmox VE", "the configuration of a VM"));
+    }
+    if let Some(arch) = settings.get("arch").filter(|arch| !arch.eq_ignore_ascii_case("x86_64")) {
+        return Err(Invalid::new("arch", format!("is {arch}"), "x86_64"));
+    }
+    let memory = settings.properties("memory", "current");
+    let mem_mib = memory.get("current").map_or(Ok(DEFAULT_MEM_MIB), |mib| number("memory", mib))?;
+    let mut machine = Machine::new(settings.get("name").unwrap_or_default(), mem_mib);
+    let count = |key| settings.get(key).map_or(Ok(1_u32), |value| number(key, value));
+    machine.set_cpus(count("sockets")?.saturating_mul(count("cores")?), count("cores")?, 1);
+    read_system(&settings, &mut machine);
+    read_cpu_model(&settings, &mut machine);
+    read_policies(&settings, &mut machine)?;
+    drives::read(&settings, &mut machine)?;
+    for (key, value) in settings.numbered("net") {
+        let nic = read_nic(key, &Properties::parse(value, "model"), &mut machine)?;
+        machine.nics.push(nic);
+    }
+    for key in settings.keys() {
+        if let Some((_, loss, why)) =
+            LEFT_OUT.iter().find(|(kind, ..)| key == *kind || numbered(key, kind).is_some())
+        {
+            machine.remark(*loss, key, why);
+        }
+    }
+    Ok(machine)
+}
+
+fn read_system(settings: &Settings, machine: &mut Machine) {
+    let os = settings.get("ostype").unwrap_or_default().to_lowercase();
+    if text::is_windows(&os) || OLD_WINDOWS.contains(&os.as_str()) {
+        machine.spec = machine.spec.clone().for_windows();
+    }
+    let is_q35 = settings.get("machine").is_some_and(|machine| machine.to_lowercase().contains("q35"));
+    machine.chipset = Some(if is_q35 { MachineType::Q35 } else { MachineType::Pc });
+    let spec = &mut machine.spec;
+    if let Some(is_local) = settings.get("localtime").map(is_true) {
+        spec.clock = if is_local { Clock::Local } else { Clock::Utc };
+    }
+    if settings.get("bios").is_some_and(|bios| bios.eq_ignore_ascii_case("ovmf")) {
+        let secure_boot = settings.properties("efidisk0", "file").is_on("pre-enrolled-keys");
+        spec.uefi = Some(Uefi { secure_boot, ..Uefi::default() });
+    }
+    spec.tpm = settings.get("tpmstate0").is_some();
+    spec.rng = settings.get("rng0").is_some();
+    spec.watchdog = settings.get("watchdog").is_some();
+    spec.guest_agent = settings.properties("agent", "enabled").is_on("enabled").then(GuestAgent::default);
+    spec.generation_id = settings.get("vmgenid").is_some_and(|id| id != "0");
+    spec.uuid = settings.properties("smbios1", "").get("uuid").and_then(text::uuid);
+    spec.description = settings.notes();
+}
+
+fn read_cpu_model(settings: &Settings, machine: &mut Machine) {
+    let cpu = settings.properties("cpu", "cputype");
+    let model = cpu.get("cputype").unwrap_or_default().to_lowercase();
+    match model.as_str() {
+        "" | "kvm64" | "qemu64" => {}
+        "x86-64-v2" | "x86-64-v2-aes" | "x86-64-v3" | "x86-64-v4" => machine.spec.cpu_model = model,
+        _ => {
+            let message =
+                format!("the VM gets the cluster's CPU model instead of {model}, so that it can migrate");
+            machine.remark(Loss::Change, "cpu", message);
+        }
+    }
+    if let Some(flags) = cpu.get("flags") {
+        machine.remark(Loss::Detail, "cpu", format!("the flags {flags} are those of the model"));
+    }
+}
+
+/// How the VM is treated, as opposed to what it has.
+fn read_policies(settings: &Settings, machine: &mut Machine) -> Result<(), Invalid> {
+    machine.spec.autostart = settings.get("onboot").is_some_and(is_true);
+    machine.spec.protected = settings.get("protection").is_some_and(is_true);
+    let startup = settings.properties("startup", "order");
+    if let Some(order) = startup.get("order") {
+        let delay_s = startup.get("up").map_or(Ok(0), |up| number("startup: up", up))?;
+        machine.spec.start_order = Some(StartOrder { order: number("startup: order", order)?, delay_s });
+    }
+    let tags = settings.get("tags").unwrap_or_default().split([';', ',', ' ']).filter(|tag| !tag.is_empty());
+    machine.labels = tags.map(|tag| (tag.to_owned(), "true".to_owned())).collect();
+    Ok(())
+}
+
+/// A card is written `MODEL=MAC`, or with the properties `model` and `macaddr`.
+fn read_nic(key: &str, card: &Properties, machine: &mut Machine) -> Result<SourceNic, Invalid> {
+    let short = card.iter().find(|(name, value)| *name != "macaddr" && value.matches(':').count() == 5);
+    let (model, mac) = short
+        .map_or_else(|| (card.get("model"), card.get("macaddr")), |(model, mac)| (Some(model), Some(mac)));
+    let trunk = card.get("trunks").map(|trunks| trunks.replace(';', ",").parse()).transpose();
+    for (property, loss, message) in [
+        ("firewall", Loss::Part, "the rules of its firewall; `dunlin security-group` has such rules"),
+        ("link_down", Loss::Change, "its link is up"),
+    ] {
+        if card.is_on(property) {
+            machine.remark(loss, key, message);
+        }
+    }
+    if card.get("rate").is_some() {
+        machine.remark(Loss::Detail, key, "its rate is not limited");
+    }
+    Ok(SourceNic {
+        key: key.to_owned(),
+        model: machine.nic_model(key, model.unwrap_or("e1000")),
+        mac: machine.mac(key, mac),
+        network: card.get("bridge").unwrap_or("nat").to_owned(),
+        vlan: card.get("tag").map(|tag| number(&format!("{key}: tag"), tag)).transpose()?,
+        trunk: trunk
+            .map_err(|e: Invalid| Invalid { field: format!("{key}: trunks"), ..e })?
+            .unwrap_or_default(),
+    })
+}

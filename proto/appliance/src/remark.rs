@@ -1,0 +1,42 @@
+//! Differences between a VM and the file that it is imported from.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// How serious a difference is for the guest, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ImportLoss")]
+pub enum Loss {
+    /// A disk is missing.
+    Disk,
+    /// A network card is missing, or its network.
+    Nic,
+    /// Something else is missing that the guest may depend on.
+    Part,
+    /// The guest has something similar instead.
+    Change,
+    /// Something is missing that few guests need.
+    Detail,
+}
+
+/// A difference between a VM and its file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "ImportRemark")]
+pub struct Remark {
+    /// How serious it is.
+    pub loss: Loss,
+    /// The device or setting, as the file calls it.
+    pub subject: String,
+    /// What the VM has instead, or what the user can do.
+    pub message: String,
+}
+
+impl fmt::Display for Remark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let how = if self.loss == Loss::Change { "changed" } else { "left out" };
+        write!(f, "{how}: {}: {}", self.subject, self.message)
+    }
+}

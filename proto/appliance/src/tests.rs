@@ -1,0 +1,242 @@
+//! Reads each format, also as other programs would have saved it, and reads back what is written.
+
+use dunlin_model::network::{Network, NetworkSpec};
+use dunlin_model::vm::{
+    Clock, DiskBus, DiskFormat, DiskSource, GuestOs, MachineType, NicModel, StartOrder, Vm, VmStatus,
+};
+use dunlin_model::{Labels, Metadata, Name, NetworkId, VmId};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use crate::{DiskData, Loss, Options, Plan, ovf, plan};
+
+const OVF: &str = include_str!("tests/shop.ovf");
+const VMX: &str = include_str!("tests/shop.vmx");
+const PROXMOX: &str = include_str!("tests/shop.conf");
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+fn read_with(text: &str, options: &Options, networks: &[Network]) -> Plan {
+    plan(text.as_bytes(), "file", options, networks).unwrap().remove(0)
+}
+
+fn read(text: &str) -> Plan {
+    read_with(text, &Options::default(), &[])
+}
+
+fn buses(plan: &Plan) -> Vec<DiskBus> {
+    plan.spec.disks.iter().map(|disk| disk.bus).collect()
+}
+
+#[test]
+fn an_ovf() {
+    let plan = read(OVF);
+    let spec = &plan.spec;
+    assert_eq!((plan.name.as_str(), spec.title.as_str()), ("Caf-shop", "Café shop"));
+    assert_eq!((spec.cpus, spec.topology.sockets, spec.mem_mib), (4, 2, 2_048));
+    assert_eq!(
+        (spec.os, spec.clock, spec.tpm, spec.uefi.is_some()),
+        (GuestOs::Windows, Clock::Local, true, true)
+    );
+    assert_eq!(buses(&plan), [DiskBus::Sata, DiskBus::Mptsas]);
+    assert_eq!(
+        (&plan.disks[0].data, plan.disks[0].size_bytes),
+        (&DiskData::File("shop-1.vmdk".into()), Some(8 << 30))
+    );
+    assert_eq!(spec.disks[1].source, DiskSource::EmptyMib(100));
+    assert_eq!((spec.nics[0].model, spec.nics[0].mac), (NicModel::Vmxnet3, "00:50:56:01:02:03".parse().ok()));
+    assert_eq!(plan.remarks[0].loss, Loss::Nic);
+    let large = Options { configuration: Some("Large".into()), ..Options::default() };
+    assert_eq!(read_with(OVF, &large, &[]).spec.mem_mib, 8_192);
+}
+
+#[test]
+fn the_extensions_of_virtualbox_and_ovirt() {
+    let with = |settings: &str| {
+        read(
+            &OVF.replace(r#"<vmw:Config vmw:key="firmware" vmw:value="efi"/>"#, "")
+                .replace("</VirtualSystem>", &format!("{settings}</VirtualSystem>")),
+        )
+        .spec
+    };
+    let vbox = with(
+        "<Machine><Firmware type='EFI64'/><RTC localOrUTC='UTC'/><Adapter/><Adapter enabled='true' MACAddress='080027010203' type='virtio'/></Machine>",
+    );
+    assert_eq!((vbox.uefi.is_some(), vbox.clock), (true, Clock::Utc));
+    assert_eq!((vbox.nics[0].model, vbox.nics[0].mac), (NicModel::Virtio, "08:00:27:01:02:03".parse().ok()));
+    let firmware = |bios: u8| with(&format!("<BiosType>{bios}</BiosType>")).uefi.map(|uefi| uefi.secure_boot);
+    assert_eq!([0, 1, 2, 3].map(firmware), [None, None, Some(false), Some(true)]);
+}
+
+#[test]
+fn a_vmx() {
+    let options = Options {
+        pool: Some(name("share")),
+        map: [("SSD".to_owned(), name("fast"))].into(),
+        ..Options::default()
+    };
+    let plan = read_with(VMX, &options, &[]);
+    let spec = &plan.spec;
+    assert_eq!((spec.cpus, spec.topology.sockets, spec.mem_mib, spec.cdroms.len()), (4, 2, 4_096, 1));
+    assert_eq!(spec.description, "Orders\nand \"bills\"");
+    assert_eq!(spec.uuid, "564d0102-0304-0506-0708-090a0b0c0d0e".parse().ok());
+    assert_eq!(buses(&plan), [DiskBus::Pvscsi, DiskBus::Sata]);
+    assert_eq!(
+        plan.disks.iter().map(|disk| disk.pool.clone()).collect::<Vec<_>>(),
+        [Some(name("share")), Some(name("fast"))]
+    );
+    assert!(plan.remarks.iter().any(|remark| remark.subject == "nvme0:0" && remark.loss == Loss::Change));
+}
+
+#[test]
+fn a_vmx_in_the_code_page_that_it_declares() {
+    let text = VMX.replace("UTF-8", "windows-949-2000").replace("Café", "상점");
+    let bytes = encoding_rs::EUC_KR.encode(&text).0;
+    assert_eq!(plan(&bytes, "file", &Options::default(), &[]).unwrap()[0].spec.title, "상점 shop");
+}
+
+#[test]
+fn a_configuration_of_proxmox() {
+    let plan = read(PROXMOX);
+    let spec = &plan.spec;
+    assert_eq!(
+        (spec.cpus, spec.topology.sockets, spec.mem_mib, spec.cpu_model.as_str()),
+        (4, 2, 4_096, "x86-64-v2-aes")
+    );
+    assert_eq!(
+        (spec.machine, spec.uefi.as_ref().map(|uefi| uefi.secure_boot)),
+        (MachineType::Q35, Some(true))
+    );
+    assert_eq!(
+        (spec.description.as_str(), spec.start_order),
+        ("Café shop: orders", Some(StartOrder { order: 2, delay_s: 30 }))
+    );
+    let disks: Vec<_> = plan.disks.iter().map(|disk| (disk.data.clone(), disk.size_bytes)).collect();
+    let volume = |id: &str, format| DiskData::Volume { id: id.to_owned(), format };
+    let boot = (volume("local-lvm:vm-100-disk-1", DiskFormat::Raw), Some(32 << 30));
+    assert_eq!(disks, [boot, (volume("nas:100/vm-100-disk-0.qcow2", DiskFormat::Qcow2), Some(3 << 29))]);
+    assert_eq!((spec.nics[0].vlan, spec.nics[1].trunk.to_string()), (Some(20), "10,30-39".to_owned()));
+    assert_eq!((plan.labels.len(), plan.remarks[0].subject.as_str()), (2, "hostpci0"));
+}
+
+#[test]
+fn a_disk_that_a_backup_lacks_is_the_first_remark() {
+    let plan = read(&format!("{PROXMOX}#qmdump#map:scsi1:drive-scsi1:local-lvm:raw:\n"));
+    assert_eq!(
+        plan.disks.iter().map(|disk| &disk.data).collect::<Vec<_>>(),
+        [&DiskData::Device("drive-scsi1".into())]
+    );
+    assert_eq!((plan.remarks[0].loss, plan.remarks[0].subject.as_str()), (Loss::Disk, "scsi0"));
+}
+
+#[test]
+fn ide_needs_the_machine_pc_and_sata_q35() {
+    let check = |disks: &str, machine, expected: &[DiskBus]| {
+        let plan = read(&format!("memory: 64\n{disks}"));
+        assert_eq!((plan.spec.machine, buses(&plan).as_slice()), (machine, expected), "{disks}");
+    };
+    check("ide0: a:b\nvirtio0: a:c", MachineType::Pc, &[DiskBus::Ide, DiskBus::Virtio]);
+    check("ide0: a:b\nsata0: a:c", MachineType::Q35, &[DiskBus::Sata, DiskBus::Sata]);
+    check("scsi0: a:b", MachineType::Q35, &[DiskBus::Sata]);
+    check("scsi0: a:b\nscsihw: pvscsi", MachineType::Pc, &[DiskBus::Pvscsi]);
+}
+
+#[test]
+fn cards_find_their_networks() {
+    let network = |called: &str, bridge: Option<&str>, vlan| {
+        let spec = NetworkSpec { bridge: bridge.map(str::to_owned), vlan, ..NetworkSpec::default() };
+        Network {
+            metadata: Metadata::new(name(called), NetworkId(uuid::Uuid::nil()), Labels::new()),
+            spec,
+            status: Default::default(),
+        }
+    };
+    let networks = [
+        network("default", None, None),
+        network("lan", Some("vmbr0"), None),
+        network("office", Some("vmbr0"), Some(20)),
+    ];
+    let check = |card: &str, map: &[(&str, &str)], expected: (&str, Option<u16>, bool)| {
+        let options = Options {
+            map: map.iter().map(|(old, new)| ((*old).to_owned(), name(new))).collect(),
+            ..Options::default()
+        };
+        let plan = read_with(&format!("memory: 64\nnet0: virtio,{card}"), &options, &networks);
+        let nic = &plan.spec.nics[0];
+        assert_eq!(
+            (nic.network_name().unwrap().as_str(), nic.vlan, !plan.remarks.is_empty()),
+            expected,
+            "{card}"
+        );
+    };
+    check("bridge=vmbr0", &[], ("lan", None, false));
+    check("bridge=vmbr0,tag=20", &[], ("office", None, false));
+    check("bridge=vmbr0,tag=30", &[], ("lan", Some(30), false));
+    check("bridge=vmbr1", &[], ("default", None, true));
+    check("bridge=vmbr1,tag=30", &[], ("vmbr1", Some(30), false));
+    check("bridge=vmbr1,tag=30", &[("VMBR1", "lan")], ("lan", Some(30), false));
+    check("bridge=vmbr1,tag=30", &[("vmbr1", "lan"), ("vmbr1.30", "office")], ("office", None, true));
+}
+
+#[test]
+fn refusals_name_the_place() {
+    let check = |text: &str, expected: &str| {
+        let refusal = plan(text.as_bytes(), "file", &Options::default(), &[]).unwrap_err().to_string();
+        assert!(refusal.starts_with(expected), "{refusal}");
+    };
+    check("", "file: is empty");
+    check("hello", "file: describes no VM");
+    check("<domain/>", "file: is a domain of libvirt");
+    check(&OVF.replace(">2048<", ">lots<"), "file: <VirtualQuantity> in line 15:");
+    check(&OVF.replace("disk/data", "disk/other"), "file: <Item> in line 19: refers to the disk");
+    check(&VMX.replace("4096", "4 GB"), "file: memsize:");
+    check("encryption.data = \"abc\"", "file: is encrypted");
+    check(&PROXMOX.replace("32G", "32X"), "file: scsi1: size:");
+    check("memory: 512\nrootfs: local:subvol-1", "file: describes a container");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(40), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn how_a_file_was_saved_does_not_matter(
+        text in prop::sample::select(&[OVF, VMX, PROXMOX][..]),
+        ending in prop::sample::select(&["\n", "\r\n", "\r", "\n\n", "\n\t"][..]),
+        encoding in 0..5,
+        has_upper_keys: bool,
+    ) {
+        let upper = |line: &str| match line.find([' ', '#', '<']) {
+            Some(end) if has_upper_keys => line[..end].to_uppercase() + &line[end..],
+            _ => line.to_owned(),
+        };
+        let saved: String = text.lines().map(|line| upper(line) + ending).collect();
+        let bytes = match encoding {
+            0 => format!("\u{feff}{saved}").into_bytes(),
+            1 => format!("\u{feff}{saved}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            2 => saved.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            3 => encoding_rs::WINDOWS_1252.encode(&saved).0.into_owned(),
+            _ => saved.into_bytes(),
+        };
+        prop_assert_eq!(plan(&bytes, "file", &Options::default(), &[]), Ok(vec![read(text)]));
+    }
+
+    #[test]
+    fn a_vm_comes_back_from_its_ovf(
+        buses in prop::collection::vec(prop::sample::select(&["virtio", "scsi", "sata"][..]), 0..12),
+        (sockets, cores) in (1..4_u32, 1..4_u32),
+        model in prop::sample::select(&["virtio", "e1000", "e1000e", "rtl8139", "vmxnet3"][..]),
+        (os, bios) in (prop::sample::select(&["l26", "win10"][..]), prop::sample::select(&["seabios", "ovmf"][..])),
+        notes in "[a-z][ -~é\n]{0,20}[a-z]",
+    ) {
+        let disks: String = buses.iter().zip(0..).map(|(bus, number)| format!("{bus}{number}: a:b\n")).collect();
+        let system = format!("name: web\nsockets: {sockets}\ncores: {cores}\nostype: {os}\nbios: {bios}\nscsihw: virtio-scsi-pci\nagent: 1\n");
+        let mut spec = read(&format!("{system}{disks}ide2: none,media=cdrom\nnet0: {model}=BC:24:11:01:02:03,bridge=lan,tag=7\n")).spec;
+        (spec.description, spec.uuid) = (notes, Some(uuid::Uuid::from_u128(7)));
+        let files = vec![ovf::ExportedDisk { capacity_bytes: 1 << 30, file: Some(("disk.vmdk".into(), DiskFormat::Vmdk, 1)) }; buses.len()];
+        let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::new());
+        let vm = Vm { metadata, spec: spec.clone().into(), status: VmStatus::default() };
+        prop_assert_eq!(read(&ovf::write(&vm, &files)).spec, spec);
+    }
+}

@@ -1,0 +1,193 @@
+//! Reads the `.vmx` files of ESXi, Workstation and Fusion: lines of `key = "value"`, with keys in any letter case.
+//!
+//! VMware publishes no reference. Keys and defaults are as libvirt's driver for VMware documents them.
+
+use std::collections::BTreeMap;
+
+use dunlin_model::Invalid;
+use dunlin_model::vm::{Clock, DiskBus, Uefi};
+
+use crate::Loss;
+use crate::machine::{Controller, DiskData, Machine, SourceDisk, SourceNic};
+use crate::text::{self, is_true, number, numbered};
+
+/// Kinds of controllers, in the order in which the firmware tries their disks.
+const CONTROLLERS: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
+/// Devices that are left out, by the beginning of their keys.
+const LEFT_OUT: [(&str, Loss, &str); 6] = [
+    ("pcipassthru", Loss::Part, "devices of a host cannot be passed through"),
+    ("sharedfolder", Loss::Part, "folders of a host cannot be shared"),
+    ("nvdimm", Loss::Part, "VMs have no persistent memory"),
+    ("parallel", Loss::Detail, "VMs have no parallel ports"),
+    ("sound", Loss::Detail, "VMs have no sound card"),
+    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
+];
+
+/// The values by their keys in lower case.
+struct Settings(BTreeMap<String, String>);
+
+impl Settings {
+    fn parse(text: &str) -> Self {
+        let entries = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let entries = entries.filter_map(|line| line.split_once('='));
+        Self(entries.map(|(key, value)| (key.trim().to_lowercase(), unquoted(value.trim()))).collect())
+    }
+
+    fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn of(&self, device: &str, key: &str) -> Option<&str> {
+        self.get(&format!("{device}.{key}"))
+    }
+
+    fn is_on(&self, key: &str) -> bool {
+        self.get(key).is_some_and(is_true)
+    }
+
+    fn devices(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, value)| is_true(value)).filter_map(|(key, _)| key.strip_suffix(".present"))
+    }
+}
+
+/// A value without its quotes and comment. VMware writes special characters as `|` and two hex digits.
+fn unquoted(value: &str) -> String {
+    let value = match value.strip_prefix(['"', '“', '„']) {
+        Some(rest) => rest.split(['"', '“', '”']).next(),
+        None => value.split('#').next().map(str::trim),
+    };
+    let value = value.unwrap_or_default().replace('%', "%25");
+    let is_escape =
+        |at: usize| value.get(at + 1..at + 3).is_some_and(|hex| hex.bytes().all(|c| c.is_ascii_hexdigit()));
+    let value: String =
+        value.char_indices().map(|(at, c)| if c == '|' && is_escape(at) { '%' } else { c }).collect();
+    percent_encoding::percent_decode_str(&value).decode_utf8_lossy().into_owned()
+}
+
+pub(crate) fn is_vmx(text: &str) -> bool {
+    let settings = Settings::parse(text);
+    ["config.version", "virtualhw.version", "memsize", "encryption.data"]
+        .iter()
+        .any(|key| settings.get(key).is_some())
+}
+
+pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
+    let settings = Settings::parse(text);
+    let Some(memory) = settings.get("memsize") else {
+        return Err(match settings.get("encryption.data") {
+            Some(_) => Invalid::new("", "is encrypted", "a VM whose encryption was removed in VMware"),
+            None => Invalid::new("memsize", "is missing", "the memory of the VM, MiB"),
+        });
+    };
+    let mut machine =
+        Machine::new(settings.get("displayname").unwrap_or_default(), number("memsize", memory)?);
+    let count = |key| settings.get(key).map_or(Ok(1), |value| number(key, value));
+    machine.set_cpus(count("numvcpus")?, count("cpuid.corespersocket")?.max(1), 1);
+    read_system(&settings, &mut machine);
+    read_drives(&settings, &mut machine);
+    read_nics(&settings, &mut machine);
+    for device in settings.devices() {
+        if let Some((_, loss, why)) =
+            LEFT_OUT.iter().find(|(kind, ..)| device == *kind || numbered(device, kind).is_some())
+        {
+            machine.remark(*loss, device, why);
+        }
+    }
+    if settings.get("checkpoint.vmstate").is_some() {
+        machine.remark(
+            Loss::Part,
+            "checkpoint.vmState",
+            "the VM is suspended, and will boot as after a power cut",
+        );
+    }
+    Ok(machine)
+}
+
+fn read_system(settings: &Settings, machine: &mut Machine) {
+    if settings.get("guestos").is_some_and(text::is_windows) {
+        machine.spec = machine.spec.clone().for_windows();
+    }
+    let spec = &mut machine.spec;
+    if settings.get("firmware").is_some_and(|firmware| firmware.to_lowercase().starts_with("efi")) {
+        spec.uefi = Some(Uefi { secure_boot: settings.is_on("uefi.secureboot.enabled"), ..Uefi::default() });
+    }
+    if settings.get("rtc.difffromutc") == Some("0") {
+        spec.clock = Clock::Utc;
+    }
+    spec.tpm = settings.is_on("vtpm.present");
+    spec.generation_id |= settings.get("vm.genid").is_some();
+    spec.uuid = settings.get("uuid.bios").and_then(text::uuid);
+    spec.description = settings.get("annotation").unwrap_or_default().to_owned();
+}
+
+/// The place of a drive such as `scsi0:1`: the kind of its controller in [`CONTROLLERS`], the number of that, and the unit.
+fn place(device: &str) -> Option<(usize, u32, u32)> {
+    let (controller, unit) = device.split_once(':')?;
+    let mut kinds = CONTROLLERS.iter().enumerate();
+    let (kind, number) = kinds.find_map(|(kind, name)| Some((kind, numbered(controller, name)?)))?;
+    Some((kind, number, numbered(unit, "")?))
+}
+
+fn read_drives(settings: &Settings, machine: &mut Machine) {
+    let mut drives: Vec<_> = settings.devices().filter_map(|device| Some((place(device)?, device))).collect();
+    let boot_order = settings.get("bios.hddorder").unwrap_or_default().to_lowercase();
+    let first = boot_order.split(',').next().unwrap_or_default().trim();
+    // A second disk on SATA or IDE is usually for data: VMware creates VMs with SCSI.
+    let has_first_scsi = settings.of("scsi0:0", "filename").is_some();
+    drives
+        .sort_by_key(|(place, device)| (*device != first, !(has_first_scsi && *device == "scsi0:0"), *place));
+    for ((kind, number, _), device) in drives {
+        let controller = format!("{}{number}", CONTROLLERS[kind]);
+        if settings.of(&controller, "present").is_none_or(is_true) {
+            read_drive(settings, device, (CONTROLLERS[kind], &controller), machine);
+        }
+    }
+}
+
+fn read_drive(settings: &Settings, device: &str, (kind, controller): (&str, &str), machine: &mut Machine) {
+    let device_type = settings.of(device, "devicetype").unwrap_or_default().to_lowercase();
+    let file = settings.of(device, "filename");
+    let image = file.filter(|file| file.to_lowercase().ends_with(".iso"));
+    if device_type.contains("cdrom") || image.is_some() {
+        return machine.add_cdrom(device, image);
+    }
+    let Some(file) = file.filter(|_| !device_type.contains("passthru")) else {
+        return machine.remark(Loss::Disk, device, "it is a device of the host, or has no file");
+    };
+    let controller = match kind {
+        "ide" => Controller::Bus(DiskBus::Ide),
+        "sata" => Controller::Bus(DiskBus::Sata),
+        "nvme" => Controller::nvme(),
+        _ => Controller::scsi(settings.of(controller, "virtualdev").unwrap_or("buslogic")),
+    };
+    if settings.of(device, "sharing").is_some_and(|sharing| sharing.eq_ignore_ascii_case("multi-writer")) {
+        machine.remark(
+            Loss::Part,
+            device,
+            "other VMs write to this disk too; this VM gets a copy of its own",
+        );
+    }
+    let datastore = file.strip_prefix("/vmfs/volumes/").and_then(|path| path.split('/').next());
+    let disk = SourceDisk::new(device, controller, Some(DiskData::File(file.to_owned())));
+    machine.disks.push(SourceDisk { storage: datastore.map(str::to_owned), ..disk });
+}
+
+fn read_nics(settings: &Settings, machine: &mut Machine) {
+    let cards = settings.devices().filter_map(|device| Some((numbered(device, "ethernet")?, device)));
+    for device in cards.collect::<BTreeMap<_, _>>().into_values() {
+        let of = |key| settings.of(device, key);
+        let is_static = of("addresstype").is_none_or(|kind| kind.eq_ignore_ascii_case("static"));
+        let mac = of("address").filter(|_| is_static).or_else(|| of("generatedaddress"));
+        let is_custom = of("connectiontype").is_some_and(|kind| kind.eq_ignore_ascii_case("custom"));
+        let network = of("networkname").or_else(|| of("dvs.portgroupid"));
+        let network = network.or_else(|| of("vnet").filter(|_| is_custom)).or_else(|| of("connectiontype"));
+        let nic = SourceNic {
+            key: device.to_owned(),
+            model: machine.nic_model(device, of("virtualdev").unwrap_or("vlance")),
+            mac: machine.mac(device, mac),
+            network: network.unwrap_or("bridged").to_owned(),
+            ..SourceNic::default()
+        };
+        machine.nics.push(nic);
+    }
+}
