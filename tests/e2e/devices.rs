@@ -42,11 +42,13 @@ fn sees_disks(fleet: &Fleet, drivers: &[(&str, usize)]) -> anyhow::Result<()> {
 fn generation_id(fleet: &Fleet) -> anyhow::Result<String> {
     let address = "$(od -An -td8 /sys/firmware/qemu_fw_cfg/by_name/etc/vmgenid_addr/raw)";
     let read = format!(
-        "sh insmod /modules.d/qemu_fw_cfg.ko; a={address}; echo id-$((1+1)) $(devmem $a 64) $(devmem $((a+8)) 64)"
+        "sh insmod /modules.d/qemu_fw_cfg.ko; a={address}; echo id-$((1+1)) $(dd if=/dev/mem bs=8 skip=$((a/8)) count=2 2>/dev/null | od -An -tx8)"
     );
     let line = console::ask(fleet, "web", &read, "id-2 ", BOOT_LIMIT)?;
-    ensure!(line.matches(" 0x").count() == 2 && !line.contains("0x0000000000000000"), "{line}");
-    Ok(line.rsplit("id-2 ").take(1).collect())
+    let id: String = line.rsplit("id-2 ").take(1).collect();
+    let is_half = |word: &&str| u64::from_str_radix(word, 16).is_ok_and(|half| half != 0);
+    ensure!(id.split_whitespace().filter(is_half).count() == 2, "{line}");
+    Ok(id)
 }
 
 /// A guest sees its disks on each SCSI controller, more than 16 in all, and its card, CPU and generation id.

@@ -143,10 +143,10 @@ test("an admin takes a real guest from an upload to a restore", async ({ page })
       "Deployment option": "large",
       "Network for “VM Network”": "blue",
     });
-    await expect(row(page, "mail-server")).toContainText("Stopped");
+    await expect(row(page, "Mail-Server")).toContainText("Stopped");
     const nics = [{ network: { network: "blue" }, model: "vmxnet3", mac: "00:50:56:00:00:01" }];
-    expect(json("vm show mail-server").spec).toMatchObject({ mem_mib: 192, nics });
-    expectData("mail-server-sda", data);
+    expect(json("vm show Mail-Server").spec).toMatchObject({ mem_mib: 192, nics });
+    expectData("Mail-Server-sda", data);
   });
 
   await test.step("read why a VM waits", async () => {

@@ -57,6 +57,7 @@ pub mod trust;
 mod usage;
 pub mod vm;
 mod vm_ids;
+mod vm_rename;
 mod volume;
 pub mod volume_names;
 mod workflow;

@@ -7,7 +7,6 @@ pub(crate) mod lost;
 mod observe;
 pub(crate) mod protected;
 pub(crate) mod reboot;
-mod rename;
 mod restore;
 pub(crate) mod snapshot;
 mod write;
@@ -16,9 +15,10 @@ pub(crate) use adopt::{adopt, release};
 pub(crate) use observe::{
     bind, explain, firmware_copied, keep_disks_here, observe, refuse_moved, restarted, taker,
 };
-pub(crate) use rename::rename;
 pub(crate) use restore::{note_earlier_restores, restore};
-pub(crate) use write::{create, create_all, create_clone, delete, forget, set_power, update};
+pub(crate) use write::{
+    create, create_all, create_clone, delete, forget, refuse_deleting, set_power, update,
+};
 
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Incarnation, VmId};

@@ -234,7 +234,7 @@ mod tests {
     /// Disks get names that belong to their bus, keep names that do so already, and have no name twice.
     #[test]
     fn disks_have_names_libvirt_takes() {
-        let names = ["root", "vda", "data", "sdb", "vdaa"].map(|name| name.parse::<Name>().expect("name"));
+        let names = ["root", "vda", "data", "sdb", "vd1"].map(|name| name.parse::<Name>().expect("name"));
         let buses = [DiskBus::Virtio, DiskBus::Virtio, DiskBus::Sata, DiskBus::Ide, DiskBus::Virtio];
         let found = targets(names.iter().zip(buses), &Offers::default());
         assert_eq!(found.iter().map(Name::as_str).collect::<Vec<_>>(), ["vdb", "vda", "sda", "hda", "vdc"]);

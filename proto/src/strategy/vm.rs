@@ -127,11 +127,9 @@ fn machine_spec() -> BoxedStrategy<VmSpec> {
                     // The driver libvirt does not support all of these.
                     let cloud_init = cloud_init.filter(|_| driver != DriverName::Libvirt);
                     let guest_agent = guest_agent.filter(|_| driver != DriverName::Libvirt);
-                    let uefi = firmware
-                        .0
-                        .map(|vars| Uefi { vars, secure_boot: machine == MachineType::Q35 && firmware.1[0] });
-                    let uefi =
-                        uefi.filter(|_| driver != DriverName::Libvirt && machine != MachineType::Microvm);
+                    let has_uefi = driver != DriverName::Libvirt && machine != MachineType::Microvm;
+                    let secure_boot = machine == MachineType::Q35 && firmware.1[0];
+                    let uefi = firmware.0.filter(|_| has_uefi).map(|vars| Uefi { vars, secure_boot });
                     let [tpm, is_local, rng, is_threaded] =
                         firmware.1.map(|is_asked| is_asked && driver != DriverName::Libvirt);
                     let tpm = tpm && machine != MachineType::Microvm;

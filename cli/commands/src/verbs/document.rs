@@ -198,7 +198,7 @@ mod tests {
         );
         check(
             "spec: {mem_mib: 64, nics: [{model: e100}]}",
-            ": spec.nics[0].model: \"e100\" is not known; allowed: virtio, e1000, rtl8139, e1000e; did you mean `e1000`?",
+            ": spec.nics[0].model: \"e100\" is not known; allowed: virtio, e1000, rtl8139, e1000e, vmxnet3; did you mean `e1000`?",
         );
         assert!(refused("spec: {mem_mib: 64, nics: [{network: default}]}").contains("{network: NAME}"));
         check("spec: {cpus: 1}", ": spec.mem_mib: is missing; allowed: a value");

@@ -15,7 +15,7 @@ pub(super) const DESCRIPTOR: &str = r#"<Envelope>
   <References><File id="file" href="till.vmdk"/></References>
   <DiskSection><Disk diskId="disk" fileRef="file" capacity="8388608"/></DiskSection>
   <DeploymentOptionSection><Configuration id="large"/><Configuration id="small" default="true"/></DeploymentOptionSection>
-  <VirtualSystem id="Till"><VirtualHardwareSection>
+  <VirtualSystem id="till"><VirtualHardwareSection>
     <Item><ResourceType>3</ResourceType><VirtualQuantity>2</VirtualQuantity></Item>
     <Item configuration="small"><ResourceType>4</ResourceType><VirtualQuantity>128</VirtualQuantity></Item>
     <Item configuration="large"><ResourceType>4</ResourceType><VirtualQuantity>512</VirtualQuantity></Item>

@@ -396,7 +396,7 @@ fn withdrawn(built: &Built, before: &VmSpec, spec: &VmSpec) -> Vec<Disk> {
     wanted.filter(|disk| !has(&built.disks, disk) && !has(&spec.disks, disk)).cloned().collect()
 }
 
-pub(super) fn refuse_deleting(vm: &Vm) -> Result<(), Rejected> {
+pub(crate) fn refuse_deleting(vm: &Vm) -> Result<(), Rejected> {
     if vm.status.phase == VmPhase::Deleting {
         let message = format!("VM {} is being deleted", vm.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));

@@ -20,6 +20,7 @@ const HEADER_BYTES_MAX: usize = 20 << 20;
 const CONFIG_NAMES: usize = 2_044;
 const CONFIG_DATA: usize = 3_068;
 const DEVICES: usize = 4_096;
+/// Length of the header of an extent, which lists the clusters that follow it.
 const EXTENT_HEADER_BYTES: usize = 512;
 /// Blocks of zeros are left out of a cluster.
 const BLOCK_BYTES: usize = 4_096;

@@ -188,17 +188,12 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
             (cloud_init, exec, vars, tpm, parts),
         )| {
             let (clock, rng, threads, io_threads, cpu_affinity, ignition, fw_cfg, floppy) = parts;
-            let (guest_agent, uefi) = (
-                exec.map(|exec| GuestAgent { exec }),
-                vars.map(|vars| Uefi { vars, secure_boot: tpm && machine == MachineType::Q35 }),
-            );
             let has_extras = driver != DriverName::Libvirt;
             let cache = |disk: &Disk| if has_extras { disk.cache } else { DiskCache::Default };
             let auth = |disk: &Disk| disk.auth.clone().filter(|_| has_extras);
             let disks = disks.into_iter().map(|disk| Disk { cache: cache(&disk), auth: auth(&disk), ..disk });
             let spec = VmSpec {
                 project,
-
                 power,
                 cpus,
                 mem_mib,
@@ -215,8 +210,8 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
                 restart,
                 placement,
                 cloud_init,
-                guest_agent,
-                uefi,
+                guest_agent: exec.map(|exec| GuestAgent { exec }),
+                uefi: vars.map(|vars| Uefi { vars, secure_boot: tpm && machine == MachineType::Q35 }),
                 tpm,
                 clock,
                 rng,

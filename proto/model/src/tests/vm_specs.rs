@@ -79,7 +79,7 @@ fn bad_disks_are_refused_by_field() {
     let volume = |name| disk(name, DiskBus::Virtio, DiskSource::Volume("data".parse().unwrap()));
     for (field, spec) in [
         ("spec.disks[1].source.volume", disks(vec![volume("vda"), volume("vdb")])),
-        ("spec.disks", disks(vec![empty(); 17])),
+        ("spec.disks", disks(vec![empty(); 65])),
         ("spec.disks[1].name", disks(vec![empty(); 2])),
         ("spec.disks[0].bus", disks(vec![disk("hda", DiskBus::Ide, DiskSource::EmptyMib(64))])),
         ("spec.disks[0].source.empty_mib", disks(vec![disk("a", DiskBus::Virtio, DiskSource::EmptyMib(0))])),

@@ -275,17 +275,7 @@ fn of_cluster(call: &str) -> Requests {
     match call {
         "Fleet/Adopt" => vec![request!(Refused, |_target| AdoptRequest { name: "guest", project: "shop" })],
         "Fleet/CreateToken" => vec![request!(Refused, |_target| CreateTokenRequest { ttl_s: 60_u64 })],
-        "Advisor/PlanImport" => {
-            let of =
-                |project: &str| v1::ImportOptions { project: Some(project.to_owned()), ..Default::default() };
-            vec![
-                request!(MissingName(Kind::Project), |target| PlanImportRequest {
-                    descriptor: DESCRIPTOR,
-                    options: of(target)
-                }),
-                request!(Clean, |_target| PlanImportRequest { descriptor: DESCRIPTOR, options: of("shop") }),
-            ]
-        }
+        "Advisor/PlanImport" => of_import(),
         "Advisor/PlanDrain" => {
             vec![request!(Refused, |_target| PlanDrainRequest { hosts: ["h1".to_owned()] })]
         }
@@ -339,4 +329,15 @@ fn of_cluster(call: &str) -> Requests {
             panic!("the call {other} has no probe: say here what members of another project get from it")
         }
     }
+}
+
+fn of_import() -> Requests {
+    let of = |project: &str| v1::ImportOptions { project: Some(project.to_owned()), ..Default::default() };
+    vec![
+        request!(MissingName(Kind::Project), |target| PlanImportRequest {
+            descriptor: DESCRIPTOR,
+            options: of(target)
+        }),
+        request!(Clean, |_target| PlanImportRequest { descriptor: DESCRIPTOR, options: of("shop") }),
+    ]
 }

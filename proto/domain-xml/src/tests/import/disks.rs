@@ -102,15 +102,15 @@ fn disks_keep_their_sectors() {
 #[test]
 fn what_has_no_room_is_named() {
     let disk = |number| {
-        let target = format!("<target dev='disk{number}' bus='virtio'/>");
+        let target = format!("<target dev='disk{number}' bus='sata'/>");
         format!("<disk type='file'><source file='/{number}'/>{target}</disk>")
     };
-    let disks: String = (0..18).map(disk).collect();
+    let disks: String = (0..66).map(disk).collect();
     let cards = "<interface type='network'><source network='lab'/></interface>".repeat(17);
     let document = dump("q35", "", "", &format!("{disks}{cards}"));
     let parsed = parse(document.as_bytes(), LENIENT).unwrap();
-    assert_eq!((parsed.spec.disks.len(), parsed.spec.nics.len()), (16, 16));
-    remarked(&parsed, &["disk[17]", "disk[18]", "interface[17]"]);
+    assert_eq!((parsed.spec.disks.len(), parsed.spec.nics.len()), (64, 16));
+    remarked(&parsed, &["disk[65]", "disk[66]", "interface[17]"]);
 }
 
 /// Disks whose data a guest would see differently are left out, each with a remark that says what to do.

@@ -10,8 +10,8 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 
-use super::write::refuse_deleting;
 use crate::draft::{Draft, refuse_stale};
+use crate::vm::refuse_deleting;
 use crate::{Rejected, State, ha};
 
 /// The kinds of objects that can contain the name of a VM. Volumes do too, but follow their VMs by themselves.
