@@ -222,7 +222,7 @@ fn bursting(trace: &LoadTrace) -> LoadTrace {
         let days = vm.days.iter().filter(|day| bursts(vm, day)).cloned().collect();
         TracedVm { name: vm.name.clone(), days, ..*vm }
     });
-    LoadTrace { vms: vms.filter(|vm| !vm.days.is_empty()).collect() }
+    LoadTrace { vms: vms.filter(|vm| !vm.days.is_empty()).collect(), incomplete: Vec::new() }
 }
 
 fn mean(day: &[u32]) -> u64 {

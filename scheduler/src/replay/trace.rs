@@ -1,7 +1,7 @@
 //! Reads CPU loads of VMs over several days, in the format of the bitbrains archive, and draws random VMs from them.
 //!
 //! ```text
-//! vms.csv    vm,...,cpu_count,cpu_mhz_total,mem...     one VM in each line; columns are found by their names
+//! vms.csv    vm,...,cpu_count,cpu_mhz_total,mem_mib    one VM in each line; columns are found by their names
 //! cpu.csv    vm,timestamp,duration_ms,cpu_count,cpu_mhz   mean use during the time that ends at the timestamp (UTC)
 //! ```
 
@@ -33,6 +33,16 @@ const CPUS_MAX: u64 = 4_096;
 /// Most memory of a VM, KiB: 64 TiB.
 const MEM_KIB_MAX: u64 = 1 << 36;
 
+/// Columns for the memory of a VM, with their unit in KiB. The last is that of the bitbrains archive, whose VMs with 2 GiB have 2,092,352.
+const MEM_COLUMNS: [(&str, u64); 6] = [
+    ("mem_mib", 1 << 10),
+    ("mem_mb", 1 << 10),
+    ("mem_gib", 1 << 20),
+    ("mem_gb", 1 << 20),
+    ("mem_kib", 1),
+    ("mem_mb_or_unit_as_in_source", 1),
+];
+
 /// Highest total of a VM, thousandths of a MHz: a million GHz.
 const MHZ_MILLI_MAX: u64 = 1_000_000_000_000;
 
@@ -45,7 +55,7 @@ pub struct TracedVm {
     pub cpus: u64,
     /// Memory, MiB.
     pub mem_mib: u64,
-    /// Each complete day from midnight to midnight: the CPU used in each slot, thousandths of a CPU.
+    /// Each complete day, beginning at midnight UTC: the CPU used in each slot, thousandths of a CPU.
     pub days: Vec<Vec<u32>>,
 }
 
@@ -54,6 +64,8 @@ pub struct TracedVm {
 pub struct LoadTrace {
     /// In the order of the file, without those that have no complete day.
     pub vms: Vec<TracedVm>,
+    /// Names of those others.
+    pub incomplete: Vec<String>,
 }
 
 /// A randomly chosen VM, with one of its days.
@@ -97,8 +109,9 @@ impl LoadTrace {
         for (at, slots) in series {
             known[at].0.days = days(&slots);
         }
-        let whole = known.into_iter().map(|(vm, _)| vm).filter(|vm| !vm.days.is_empty());
-        Ok(Self { vms: whole.collect() })
+        let (vms, incomplete): (Vec<_>, Vec<_>) =
+            known.into_iter().map(|(vm, _)| vm).partition(|vm| !vm.days.is_empty());
+        Ok(Self { vms, incomplete: incomplete.into_iter().map(|vm| vm.name).collect() })
     }
 
     /// Chooses that many VMs, each with one day. The time of day is kept, so that all have their mornings together.
@@ -119,8 +132,11 @@ impl LoadTrace {
 /// Reads the VMs, each with its total MHz in thousandths.
 fn read_vms(file: &str, text: &str) -> Result<Vec<(TracedVm, u64)>, BadInput> {
     let mut lines = Line::all(file, text);
-    let names = ["vm", "cpu_count", "cpu_mhz_total", "mem_mb_or_unit_as_in_source"];
-    let columns = Columns::of(&mut lines, file, &names)?;
+    let header = Line::all(file, text).find(|line| !line.is_blank()).map_or("", |line| line.text);
+    let has = |name: &str| header.split(',').any(|column| column.trim().eq_ignore_ascii_case(name));
+    let (mem_column, unit_kib) =
+        MEM_COLUMNS.into_iter().find(|(name, _)| has(name)).unwrap_or(MEM_COLUMNS[0]);
+    let columns = Columns::of(&mut lines, file, &["vm", "cpu_count", "cpu_mhz_total", mem_column])?;
     let mut vms: Vec<(TracedVm, u64)> = Vec::new();
     let mut known = std::collections::BTreeSet::new();
     for line in lines.filter(|line| !line.is_blank()) {
@@ -131,8 +147,8 @@ fn read_vms(file: &str, text: &str) -> Result<Vec<(TracedVm, u64)>, BadInput> {
         let vm = TracedVm {
             name: name.to_owned(),
             cpus: line.whole("cpu_count", cpus, 1..=CPUS_MAX)?,
-            // Memory in the archive is in KiB, whatever the name of the column says: VMs with one vCPU have 2,092,352.
-            mem_mib: line.whole("mem_mb_or_unit_as_in_source", mem, 0..=MEM_KIB_MAX)?.div_ceil(1_024),
+            mem_mib: (line.milli(mem_column, mem, 0..=MEM_KIB_MAX * 1_000 / unit_kib)? * unit_kib)
+                .div_ceil(1_024_000),
             days: Vec::new(),
         };
         vms.push((vm, line.milli("cpu_mhz_total", mhz, 1..=MHZ_MILLI_MAX)?));
@@ -210,10 +226,17 @@ fn zone(text: &str) -> Option<(&str, i64)> {
     Some((stamp, if zone.starts_with('-') { -seconds } else { seconds }))
 }
 
+/// The complete calendar days. Without any, days are counted from the first sample.
 fn days(slots: &BTreeMap<u64, u32>) -> Vec<Vec<u32>> {
+    let first = slots.keys().next().copied().unwrap_or(0);
+    Some(days_from(slots, 0)).filter(|days| !days.is_empty()).unwrap_or_else(|| days_from(slots, first))
+}
+
+/// The complete periods of 24 hours from that slot on. In each, a sample keeps its time of day.
+fn days_from(slots: &BTreeMap<u64, u32>, first: u64) -> Vec<Vec<u32>> {
     let mut days: BTreeMap<u64, Vec<Option<u32>>> = BTreeMap::new();
     for (slot, used) in slots {
-        let (day, at) = (slot / DAY_SLOTS as u64, slot % DAY_SLOTS as u64);
+        let (day, at) = ((slot - first) / DAY_SLOTS as u64, slot % DAY_SLOTS as u64);
         let day = days.entry(day).or_insert_with(|| vec![None; DAY_SLOTS]);
         day[usize::try_from(at).unwrap_or(0)] = Some(*used);
     }
@@ -287,6 +310,38 @@ mod tests {
         assert_eq!(read(&format!("\n{saved}")), read(&samples()));
     }
 
+    /// 24 hours count from whatever time they begin. Less is no day, and the VM is named.
+    #[test]
+    fn a_day_may_begin_at_any_time() {
+        let from_ten = |slots: usize| {
+            let line = |slot: usize| {
+                let (day, hour, minute) = (4 + slot / DAY_SLOTS, slot % DAY_SLOTS / 12, slot % 12 * 5);
+                format!(
+                    "7,2024-03-0{day} {hour:02}:{minute:02}:00Z,300000,{}\n",
+                    if hour == 12 { 5_200 } else { 0 }
+                )
+            };
+            let samples: String = (120..120 + slots).map(line).collect();
+            LoadTrace::read(("vms", VMS), ("cpu", &format!("vm,timestamp,duration_ms,cpu_mhz\n{samples}")))
+                .unwrap()
+        };
+        let day = &from_ten(DAY_SLOTS).vms[0].days[0];
+        assert_eq!((day[2 * 12], day[12 * 12]), (0, 2_000), "noon stays noon");
+        assert_eq!(from_ten(DAY_SLOTS / 2).incomplete, ["7", "9"]);
+    }
+
+    /// The name of the column says in which unit memory is given.
+    #[test]
+    fn memory_has_the_unit_of_its_column() {
+        for (column, value) in
+            [("mem_mib", "1536"), ("Mem_MB", "1536"), ("mem_gib", "1.5"), ("mem_kib", "1572864")]
+        {
+            let vms =
+                read_vms("vms", &format!("vm,cpu_count,cpu_mhz_total,{column}\n1,1,1,{value}\n")).unwrap();
+            assert_eq!(vms[0].0.mem_mib, 1_536, "{column}");
+        }
+    }
+
     /// Times in all time zones are converted to UTC.
     #[test]
     fn stamps_have_a_zone() {
@@ -319,13 +374,12 @@ mod tests {
             "vm,cpu_count\n",
             head,
             "vms.csv:1: cpu_mhz_total: there is no such column; needed: vm, cpu_count, \
-               cpu_mhz_total, mem_mb_or_unit_as_in_source",
+               cpu_mhz_total, mem_mib",
         );
         check(
             "",
             head,
-            "vms.csv:0: vm: there is no such column; needed: vm, cpu_count, cpu_mhz_total, \
-               mem_mb_or_unit_as_in_source",
+            "vms.csv:0: vm: there is no such column; needed: vm, cpu_count, cpu_mhz_total, mem_mib",
         );
         check(
             &VMS.replace("7,x,2", "7,x,0"),

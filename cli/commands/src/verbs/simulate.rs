@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dunlin_model::Invalid;
+use dunlin_model::numbers::plural;
 use dunlin_scheduler::Policy;
 use dunlin_scheduler::ganeti::loads::{Loads, Measured};
 use dunlin_scheduler::ganeti::plan::{Limits, apply};
@@ -51,7 +52,7 @@ pub struct SimulateArgs {
     /// use - for standard input
     #[arg(long)]
     trace: Option<PathBuf>,
-    /// For a load trace: file with the sizes of its VMs (vm,cpu_count,cpu_mhz_total,...)
+    /// For a load trace: file with the sizes of its VMs (vm,cpu_count,cpu_mhz_total,mem_mib)
     #[arg(long)]
     vms: Option<PathBuf>,
     /// For a load trace: number of VMs to draw from it [default: as many as it has]
@@ -93,6 +94,9 @@ pub fn run(args: &SimulateArgs, format: Format) -> Result<(), Failure> {
     let mut reports = Vec::new();
     for name in policies.into_iter().flatten() {
         let hosts = hosts(args, &fleet, policy(name)?)?;
+        if reports.is_empty() {
+            warn_of_empty_hosts(args, &hosts);
+        }
         reports.push(replay(hosts, &trace, &options).0);
     }
     match format {
@@ -216,6 +220,23 @@ fn hosts(args: &SimulateArgs, text: &str, policy: Policy) -> Result<Snapshot, Fa
     Ok(snapshot)
 }
 
+/// Without this, a forgotten size would only show as VMs that are rejected.
+fn warn_of_empty_hosts(args: &SimulateArgs, fleet: &Snapshot) {
+    let file = told(&args.fleet);
+    let sizes = || fleet.hosts().map(|(_, host)| host.physical);
+    if sizes().next().is_none() {
+        output::remark(&format!(
+            "warning: {file} has no hosts, such as `host a cpus=8 mem=16G`: every VM is rejected"
+        ));
+    } else if sizes().all(|size| size.cpu_milli == 0) {
+        output::remark(&format!("warning: no host in {file} has CPUs, such as cpus=8: every VM is rejected"));
+    } else if sizes().all(|size| size.mem_mib + size.huge_mib == 0) {
+        output::remark(&format!(
+            "warning: no host in {file} has memory, such as mem=16G: every VM is rejected"
+        ));
+    }
+}
+
 fn trace(path: &Path, text: &str, seed: u64) -> Result<Trace, Failure> {
     if has_column(text, "flavor_vcpus") {
         return huawei::read_requests(&told(path), text.as_bytes()).map_err(bad);
@@ -244,8 +265,15 @@ fn load(
     };
     let known = read_table(sizes)?;
     let trace = LoadTrace::read((&told(sizes), &known), (&told(path), samples)).map_err(bad)?;
+    if let Some(first) = trace.incomplete.first() {
+        let (vms, file) = (plural(trace.incomplete.len(), "VM"), told(path));
+        output::remark(&format!(
+            "warning: left out {vms} with less than a day of samples in {file}, such as {first:?}"
+        ));
+    }
     let count = args.draw.map_or(trace.vms.len(), |count| count as usize);
     let hosts = hosts(args, fleet, Policy::spread())?;
+    warn_of_empty_hosts(args, &hosts);
     simulate_load::run(&hosts, &trace, (count, args.seed), &rules, format)
 }
 
