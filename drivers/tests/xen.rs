@@ -102,7 +102,7 @@ impl Fixture for Xen {
             initrd: Some(file("initrd.img")),
             nics: Vec::new(),
             layout: None,
-            offers_tablet: false,
+            offers_extras: false,
             generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,

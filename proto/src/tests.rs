@@ -235,7 +235,7 @@ pub(crate) fn survive(objects: &[&str]) {
 const SMALL_OBJECTS: &[&str] = &[
     r#"{"kind": "Cluster", "metadata": METADATA,
         "spec": {"placement": "pack", "cpu_overcommit_percent": 150, "host_reserve_mib": 0, "migrations_per_host": 3,
-            "migrations_per_fleet": 9, "spare_hosts": 1, "balance": {"mode": "auto", "level": 5},
+            "migrations_per_fleet": 9, "spare_hosts": 1, "balance": {"mode": "auto", "level": 5, "hours": "sat 22:00-06:00 UTC"},
             "weights": {"load": 7}, "without": ["apart-from"], "mem_overcommit_percent": 120},
         "status": {"controllers": [{"id": 1, "endpoint": "https://c1:7000"}], "leader": 1}}"#,
     r#"{"kind": "Image", "metadata": METADATA, "spec": {"format": "qcow2", "sha256":

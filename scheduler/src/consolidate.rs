@@ -17,8 +17,6 @@ use crate::balance::load_table::LoadTable;
 use crate::balance::search::{Choice, Search, in_waves};
 use crate::balance::{Ask, BalancePlan, Left, Why};
 use crate::evacuate::is_open;
-use crate::filter;
-use crate::request::Request;
 use crate::snapshot::{HostIdx, HostState, Snapshot, VmIdx};
 use crate::waves::{Step, location};
 
@@ -200,7 +198,6 @@ fn room_for(
 ) -> Option<Choice> {
     let table = &search.table;
     let cost = search.cost(vm)?;
-    let request = Request::to_move(&table.fleet, vm);
     let mut hosts: Vec<(i128, HostIdx)> = table
         .open()
         .filter(|(host, _)| *host != victim && !closed.contains(host) && is_open(&table.fleet, *host))
@@ -212,17 +209,12 @@ fn room_for(
         let kept = i128::from(cell.capacity_milli) * i128::from(100 - frugality.fill_percent.min(100)) / 100;
         table.spare_with(vm, host) >= kept
     };
-    let fits = |host: &HostIdx| {
-        comfortable(*host)
-            && !search.is_banned(vm, *host)
-            && filter::refuse(&table.fleet, &request, *host).is_none()
-    };
     let to = hosts
         .into_iter()
         .map(|(_, host)| host)
         .filter(|host| comfortable(*host))
         .take(ASKED_MAX)
-        .find(fits)?;
+        .find(|to| search.takes(Step { vm, to: *to }))?;
     let location = location(&table.fleet, Step { vm, to })?;
     Some(Choice { vm, from: victim, location, gain_milli: 0, gain_cpu_ms: 0, cost })
 }

@@ -21,7 +21,7 @@ use crate::snapshot::{
 
 pub(crate) const NOW_MS: u64 = 1_000_000_000;
 
-fn host_id(number: usize) -> HostId {
+pub(crate) fn host_id(number: usize) -> HostId {
     HostId(format!("{number:032x}").parse::<VmId>().unwrap().0)
 }
 

@@ -1,5 +1,7 @@
 //! Tests the scheduler with real guests: an uneven cluster is balanced, and a host is drained under load.
 
+mod memory;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -114,7 +114,7 @@ impl Starting<'_> {
             host.networks.managed.forget_flows(vm).await.map_err(network::NetworkError::from)?;
         }
         self.tell("starting");
-        let offers_tablet = *host.level.borrow() >= dunlin_model::Level::DISPLAYS;
+        let offers_extras = *host.level.borrow() >= dunlin_model::Level::DISPLAYS;
         Ok(Launch {
             vm,
             name: desired.name.clone(),
@@ -127,7 +127,7 @@ impl Starting<'_> {
             initrd: ready.initrd,
             nics,
             layout: built.map(|built| built.layout).filter(|layout| !layout.is_empty()),
-            offers_tablet,
+            offers_extras,
             generation_id: desired.generation_id,
             mode: self.launch_mode().await?,
             // A restored guest starts paused: its saved memory is removed before it may run. One under a lease has to be guarded first.

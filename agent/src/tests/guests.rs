@@ -241,7 +241,7 @@ async fn a_guest_that_no_set_names_is_left_alone() {
         initrd: None,
         nics: Vec::new(),
         layout: None,
-        offers_tablet: false,
+        offers_extras: false,
         generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,

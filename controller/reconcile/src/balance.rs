@@ -3,7 +3,7 @@
 //! ```text
 //! off         nothing; what is still recommended expires
 //! recommend   plan -> a recommendation for each move; those that no plan wants any more expire
-//! auto        plan -> migrations of its first wave; the next plan when they are over
+//! auto        plan -> migrations of its first wave; the next plan when they are over. Outside its hours: as recommend
 //! ```
 //! Every migration keeps its reason and its predicted effect, and gets the measured effect later. This file remembers nothing itself.
 
@@ -33,7 +33,7 @@ const PLANNED_MAX_MS: u64 = 60_000;
 #[must_use]
 pub fn balance(state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
     let mut commands = Vec::new();
-    let mode = state.cluster().map(|cluster| cluster.spec.balance.mode).unwrap_or_default();
+    let mode = state.cluster().map(|cluster| cluster.spec.balance.mode_at(now)).unwrap_or_default();
     if mode == BalanceMode::Off && !wants_judgement(state) {
         expire_all(state, "balancing is off", &mut commands);
         return commands;

@@ -7,7 +7,7 @@ use dunlin_model::cluster::{BalanceMode, BalanceSpec, ClusterSpec};
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::migration::{Endpoint, MigrationFigures, MigrationOutcome};
 use dunlin_model::observed::{ObservedVm, Process, Report, Sample};
-use dunlin_model::vm::{DiskSource, Power, VmSpec};
+use dunlin_model::vm::{DiskSource, Power, Vm, VmSpec};
 use dunlin_model::{ClusterId, HostId, ImageId, Incarnation, Labels, MigrationId, Role, Timestamp, VmId};
 use dunlin_state::{Command, MigrationEvent, Seen, Stamp, State, Write, apply, invariant};
 use uuid::Uuid;
@@ -167,7 +167,8 @@ impl Fleet {
 
     fn mode(&mut self, mode: BalanceMode) {
         let revision = self.state.cluster().unwrap().metadata.revision;
-        let spec = ClusterSpec { balance: BalanceSpec { mode, level: 5 }, ..ClusterSpec::default() };
+        let spec =
+            ClusterSpec { balance: BalanceSpec { mode, level: 5, hours: None }, ..ClusterSpec::default() };
         self.write(Write::UpdateCluster { revision, labels: Labels::new(), spec });
     }
 
@@ -259,6 +260,43 @@ fn nothing_moves_unmeasured_or_unasked() {
     let mut fleet = Fleet::new(BalanceMode::Off);
     fleet.run(60);
     assert_eq!(fleet.look(), []);
+}
+
+/// Outside its hours `auto` only recommends, and it never moves a VM that has opted out.
+#[test]
+fn hours_and_opting_out_hold_the_balancer_back() {
+    let moves_with = |hours: &str| {
+        let mut fleet = Fleet::new(BalanceMode::Auto);
+        let mut cluster = fleet.state.cluster().unwrap().clone();
+        cluster.spec.balance.hours = Some(hours.parse().unwrap());
+        fleet.write(Write::UpdateCluster {
+            revision: cluster.metadata.revision,
+            labels: Labels::new(),
+            spec: cluster.spec,
+        });
+        fleet.run(60);
+        fleet.settle();
+        (fleet.state.active_migrations().count(), fleet.state.open_recommendations().count())
+    };
+    let hour = START_MS / 3_600_000 % 24;
+    assert_eq!(moves_with(&format!("{hour}-{}", (hour + 2) % 24)), (2, 0));
+    assert_eq!(moves_with(&format!("{}-{hour}", (hour + 2) % 24)), (0, 2));
+
+    let mut fleet = Fleet::new(BalanceMode::Auto);
+    for number in [0, 1] {
+        let Vm { metadata, spec, .. } = fleet.state.vm(vm(number)).unwrap().clone();
+        let mut spec = spec.into_inner();
+        spec.placement.no_balancing = true;
+        fleet.write(Write::UpdateVm {
+            uid: metadata.uid,
+            revision: metadata.revision,
+            labels: metadata.labels,
+            spec,
+        });
+    }
+    fleet.run(60);
+    fleet.settle();
+    assert_eq!(fleet.state.active_migrations().map(|m| m.spec.vm).collect::<Vec<_>>(), [vm(2)]);
 }
 
 /// Recommendations stay while the cluster does not change. A dismissed one is not made again, and none stays open when

@@ -33,6 +33,9 @@ pub(crate) fn of(state: &State, observed: &Observed, now: Timestamp) -> Snapshot
     let asks_for_room = state.level() >= Level::DISK_ROOM;
     for (at, vm) in known {
         snapshot.observe_vm(at, observed.loads().of(vm));
+        if state.vm(vm).is_some_and(|vm| vm.spec.placement.no_balancing) {
+            snapshot.exempt_from_balancing(at);
+        }
         if let Some(why) = state.held(vm) {
             snapshot.tie(at, why);
         }

@@ -1,6 +1,6 @@
 //! The cluster object: founding, controllers, settings and feature level.
 
-use dunlin_model::cluster::{Cluster, ClusterSpec, ClusterStatus, Controller};
+use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, ClusterStatus, Controller};
 use dunlin_model::event::EventLevel;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
@@ -25,7 +25,11 @@ pub(crate) fn found(
     }
     let metadata = draft.new_metadata::<Cluster, _>(uid, uid.0, name, &Labels::new())?;
     let status = ClusterStatus { controllers: controllers.to_vec(), leader: None, level, restored_at: None };
-    draft.put(Cluster { metadata, spec: ClusterSpec::default(), status });
+    let mut spec = ClusterSpec::default();
+    if level >= Level::BALANCE_LIMITS {
+        spec.balance.mode = BalanceMode::Recommend;
+    }
+    draft.put(Cluster { metadata, spec, status });
     rights::seed(draft)?;
     draft.answer(Kind::Cluster, uid.0);
     Ok(())

@@ -379,6 +379,7 @@ impl Write {
             Self::CreateTask { spec, .. } => spec.act.level(),
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
+            Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             Self::UpdateHost { resources, .. } if !resources.is_empty() => Level::RESOURCES,
             Self::UpdateCluster { spec, .. } if !spec.migration_tls.is_default() => Level::MIGRATION_TLS,

@@ -36,8 +36,9 @@ pub struct Launch {
     pub nics: Vec<LaunchNic>,
     /// On which ports its devices have to be, as in [`Guest::layout`](super::Guest::layout). `None`: the driver chooses.
     pub layout: Option<String>,
-    /// A guest that boots with a display may get a tablet, by which its pointer follows that of a viewer.
-    pub offers_tablet: bool,
+    /// A guest that boots may get devices that hosts of older releases cannot receive: a balloon that reports free pages, and with a display
+    /// a tablet, by which its pointer follows that of a viewer.
+    pub offers_extras: bool,
     /// The generation id that the guest sees. `None`: it has none.
     pub generation_id: Option<uuid::Uuid>,
     /// Where its memory comes from.

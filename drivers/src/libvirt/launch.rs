@@ -260,7 +260,7 @@ mod tests {
             initrd: None,
             nics: Vec::new(),
             layout: None,
-            offers_tablet: false,
+            offers_extras: false,
             generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,

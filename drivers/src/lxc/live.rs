@@ -55,7 +55,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
-        offers_tablet: false,
+        offers_extras: false,
         generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,

@@ -138,9 +138,13 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
         words.pair("-device", "i6300esb");
     }
     if host.ports.tablet {
-        // Last, so that the other devices keep their addresses. USB, because every guest has a driver for it.
+        // After the older devices, so that they keep their addresses. USB, because every guest has a driver for it.
         words.pair("-device", "qemu-xhci,id=usb");
         words.pair("-device", "usb-tablet,bus=usb.0");
+    }
+    if host.ports.balloon {
+        // It is never inflated. The host only takes back the pages that the guest reports as free.
+        words.pair("-device", "virtio-balloon-pci,free-page-reporting=on");
     }
     if launch.mode != LaunchMode::Boot {
         words.pair("-incoming", "defer");

@@ -23,7 +23,7 @@ fn launch() -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
-        offers_tablet: false,
+        offers_extras: false,
         generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,

@@ -48,6 +48,9 @@ pub(super) struct PciPorts {
     /// The machine has a USB controller with a tablet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tablet: bool,
+    /// The machine has a balloon, by which its guest reports free pages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) balloon: bool,
     /// The SCSI controllers of the machine.
     #[serde(default, skip_serializing_if = "Controllers::is_empty")]
     pub(super) scsi: Controllers,
@@ -121,10 +124,12 @@ impl PciPorts {
             .zip(0..ports)
             .chain(on_scsi)
             .map(|(key, port)| (key, PciDevice { port, node: None }));
-        // Memory that comes without a layout is that of a machine without a tablet.
-        let boots_with_display = launch.mode == LaunchMode::Boot && launch.spec.vnc.is_some();
-        let tablet = launch.offers_tablet && boots_with_display && machine != MachineType::Microvm;
-        Self { ports, taken: taken.collect(), tablet, scsi, ..Self::default() }
+        // Memory that comes without a layout is that of a machine without these devices.
+        let has_extras =
+            launch.offers_extras && launch.mode == LaunchMode::Boot && machine != MachineType::Microvm;
+        let (tablet, balloon) =
+            (has_extras && launch.spec.vnc.is_some(), has_extras && launch.spec.has_spare_slot());
+        Self { ports, taken: taken.collect(), tablet, balloon, scsi, ..Self::default() }
     }
 
     /// A free port.
@@ -142,7 +147,7 @@ impl PciPorts {
         let taken = self.taken.iter();
         let taken = taken.map(|(key, device)| (key.clone(), PciDevice { node: None, ..device.clone() }));
         let told = Self { taken: taken.collect(), ..self.clone() };
-        (self.moved || self.board.is_some() || self.isa_panic || self.tablet)
+        (self.moved || self.board.is_some() || self.isa_panic || self.tablet || self.balloon)
             .then(|| serde_json::to_string(&told).expect("strings and numbers"))
     }
 }

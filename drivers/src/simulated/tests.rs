@@ -39,7 +39,7 @@ pub(super) fn launch(vm: VmId, incarnation: Incarnation, sim: SimSpec) -> Launch
         initrd: None,
         nics,
         layout: None,
-        offers_tablet: false,
+        offers_extras: false,
         generation_id: None,
         mode,
         paused: false,

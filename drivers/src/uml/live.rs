@@ -52,7 +52,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: Some(initrd),
         nics: Vec::new(),
         layout: None,
-        offers_tablet: false,
+        offers_extras: false,
         generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,

@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ha::{HaSettings, LEASE_S};
-use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, invalid::in_range};
+use crate::hours::Hours;
+use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, Timestamp, invalid::in_range};
 
 /// The cluster object. There is exactly one.
 pub type Cluster = Resource<ClusterId, ClusterSpec, ClusterStatus>;
@@ -93,6 +94,9 @@ pub struct BalanceSpec {
     /// load is slightly uneven.
     #[serde(default = "default_level")]
     pub level: u32,
+    /// When `auto` migrates VMs; at other times it only recommends. None: at any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hours: Option<Hours>,
 }
 
 /// What the balancer may do.
@@ -117,7 +121,16 @@ const fn default_level() -> u32 {
 
 impl Default for BalanceSpec {
     fn default() -> Self {
-        Self { mode: BalanceMode::default(), level: default_level() }
+        Self { mode: BalanceMode::default(), level: default_level(), hours: None }
+    }
+}
+
+impl BalanceSpec {
+    /// What the balancer may do at that time.
+    #[must_use]
+    pub fn mode_at(&self, now: Timestamp) -> BalanceMode {
+        let is_outside = self.hours.as_ref().is_some_and(|hours| !hours.contains(now));
+        if self.mode == BalanceMode::Auto && is_outside { BalanceMode::Recommend } else { self.mode }
     }
 }
 

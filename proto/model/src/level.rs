@@ -184,6 +184,8 @@ impl Level {
     pub const SAFEGUARDS: Self = Self(4);
     /// VMs can be renamed.
     pub const RENAMES: Self = Self(4);
+    /// The balancer has hours, and VMs can opt out of it. New clusters begin with its recommendations.
+    pub const BALANCE_LIMITS: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -31,6 +31,7 @@ pub mod guest;
 pub mod ha;
 pub mod hex;
 pub mod host;
+pub mod hours;
 pub mod id;
 pub mod identity;
 pub mod image;

@@ -102,6 +102,7 @@ impl VmSpec {
         }
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        self.placement.no_balancing &= level >= Level::BALANCE_LIMITS;
         if level < Level::SAFEGUARDS {
             (self.protected, self.start_order) = (false, None);
         }

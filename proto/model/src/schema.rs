@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema, schema_for};
 use serde_json::Value;
 
+use crate::hours::Hours;
 use crate::id::*;
 use crate::meta::NAME_MAX;
 use crate::network::{AddressRange, PublishedPort, Ranges, Subnet};
@@ -40,6 +41,7 @@ texts! {
     Secret { "description": "A secret, shown as ********. Writing that text back keeps the secret." }
     Mac { "pattern": "^([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2}$" }
     TimeOfDay { "pattern": "^([01][0-9]|2[0-3]):[0-5][0-9]$" }
+    Hours { "description": "Hours of the week, such as 22:00-06:00 (UTC) or mon-fri 22:00-06:00 Europe/Berlin." }
     NetworkDisk { "format": "uri", "pattern": "^(iscsi|nbd|rbd):" }
     Subnet { "description": "An IPv4 or IPv6 subnet, such as 10.90.0.0/24." }
     AddressRange { "description": "IPv4 addresses, such as 10.90.0.100-10.90.0.199." }

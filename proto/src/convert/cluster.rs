@@ -27,7 +27,7 @@ records!([default] ClusterSpec {
     ha,
 });
 
-records!([default] BalanceSpec { mode, level or BalanceSpec::default().level });
+records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });
 
 choices!([default] BalanceMode { Off, Recommend, Auto });
 

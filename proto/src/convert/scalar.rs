@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use dunlin_model::hours::Hours;
 use dunlin_model::id::*;
 use dunlin_model::invalid::in_range;
 use dunlin_model::network::{AddressRange, PublishedPort, Ranges, Subnet};
@@ -86,7 +87,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(ErrorCode Name Mac CpuList NetworkDisk TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort);
+texts!(ErrorCode Name Mac CpuList NetworkDisk Hours TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort);
 
 macro_rules! uids {
     ($(

@@ -98,7 +98,7 @@ impl Wire<Box<v1::VmSpec>> for Box<VmSpec> {
 choices!([default] RestartPolicy { Never, OnCrash });
 choices!([default] RebootAction { Restart, Destroy });
 
-records!([default] Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources });
+records!([default] Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing });
 
 records!(Rule { wants, with, over, weight });
 

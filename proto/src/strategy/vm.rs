@@ -306,17 +306,10 @@ pub(crate) fn vm() -> BoxedStrategy<Vm> {
 
 fn placement() -> impl Strategy<Value = Placement> {
     let prefers = btree_map("[a-z]{1,4}=[a-z]{0,4}", 1u32..=100, 0..3);
-    (of(name()), labels(), labels(), vec(rule(), 0..3), tolerated(), prefers, resources()).prop_map(
-        |(host, host_labels, apart_from, rules, tolerates, prefers, resources)| Placement {
-            host,
-            host_labels,
-            apart_from,
-            rules,
-            tolerates,
-            prefers,
-            resources,
-        },
-    )
+    (of(name()), labels(), labels(), vec(rule(), 0..3), tolerated(), prefers, resources(), any::<bool>())
+        .prop_map(|(host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing)| {
+            Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing }
+        })
 }
 
 fn sim() -> impl Strategy<Value = SimSpec> {

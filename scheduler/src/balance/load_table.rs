@@ -1,9 +1,11 @@
-//! The CPU demand, capacity and pain of each host. It is updated while the balancer tries migrations.
+//! The demand, capacity and pain of each host. It is updated while the balancer tries migrations.
 
 use super::level::Thresholds;
+use super::memory::{MemoryScale, MemoryUse};
 use super::pain::{Demand, Fairness, HostPain, Pain};
 use crate::distrust::{self, Doubt};
-use crate::snapshot::{HostIdx, HostState, Load, Location, Snapshot, VmIdx};
+use crate::policy::Term;
+use crate::snapshot::{Amounts, HostIdx, HostState, Load, Location, Snapshot, VmIdx};
 
 /// Assumed CPU use of a VM without a trusted measurement, percent of the CPU time that it was promised.
 const UNKNOWN_PERCENT: u64 = 10;
@@ -18,7 +20,12 @@ pub(crate) struct HostLoad {
     pub(crate) open: bool,
     pub(crate) capacity_milli: u64,
     pub(crate) demand: Demand,
+    /// Its memory without the reserve for the host itself.
+    pub(crate) capacity_mib: u64,
+    pub(crate) memory: MemoryUse,
     pub(crate) pain: HostPain,
+    /// The part of that pain which is from memory.
+    pub(crate) memory_pain: HostPain,
     /// Number of VMs on the host whose load is not trusted.
     pub(crate) doubted: u32,
     /// CPU that the host can take on while it still serves all demand, thousandths of a CPU.
@@ -28,6 +35,7 @@ pub(crate) struct HostLoad {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct VmLoad {
     pub(crate) demand: Demand,
+    pub(crate) memory: MemoryUse,
     /// The measured load, if it can be trusted.
     pub(crate) load: Option<Load>,
 }
@@ -39,6 +47,7 @@ pub(crate) struct LoadTable {
     pub(crate) hosts: Vec<HostLoad>,
     pub(crate) vms: Vec<VmLoad>,
     pub(crate) fairness: Fairness,
+    pub(crate) memory_scale: MemoryScale,
 }
 
 impl LoadTable {
@@ -49,16 +58,17 @@ impl LoadTable {
         for (host, row) in fleet.hosts() {
             let cell = &mut hosts[host.at()];
             cell.capacity_milli = row.physical.cpu_milli;
+            cell.capacity_mib = row.physical.mem_mib.saturating_sub(fleet.policy.host_reserve_mib);
             cell.open = row.state == HostState::Up && row.physical.cpu_milli > 0;
         }
         for (vm, row) in fleet.vms() {
-            let promised = fleet.profile(row.profile).amounts.cpu_milli;
-            let (cell, doubt) = vm_load(row.load, promised, fleet.now_ms);
+            let (cell, doubt) = vm_load(row.load, fleet.profile(row.profile).amounts, fleet.now_ms);
             vms[vm.at()] = cell;
             // A VM that is being migrated counts on its destination.
             if let Some(location) = row.held.or(row.at) {
                 let host = &mut hosts[location.host.at()];
                 host.demand = host.demand.plus(cell.demand);
+                host.memory = host.memory.plus(cell.memory);
                 host.doubted += u32::from(doubt.is_some());
             }
         }
@@ -66,10 +76,14 @@ impl LoadTable {
         let demand = open().map(|host| host.demand.mean_milli).sum();
         let capacity = open().map(|host| host.capacity_milli).sum();
         let fairness = Fairness::new(demand, capacity, thresholds);
+        let memory =
+            (open().map(|host| host.memory.used_mib).sum(), open().map(|host| host.capacity_mib).sum());
+        let memory_scale =
+            MemoryScale::new(memory, capacity, thresholds, fleet.policy.weight(Term::Spread) > 0);
         for host in &mut hosts {
-            host.refresh(&fairness);
+            host.refresh(&fairness, &memory_scale);
         }
-        Self { fleet, hosts, vms, fairness }
+        Self { fleet, hosts, vms, fairness, memory_scale }
     }
 
     pub(crate) fn open(&self) -> impl Iterator<Item = (HostIdx, &HostLoad)> {
@@ -86,12 +100,36 @@ impl LoadTable {
 
     /// By how much a migration lowers the pain, thousandths of a CPU. None if it does not.
     pub(crate) fn gain_milli(&self, vm: VmIdx, from: HostIdx, to: HostIdx) -> Option<u64> {
-        let demand = self.vms[vm.at()].demand;
+        u64::try_from(self.change_milli(vm, from, to)).ok().filter(|gain| *gain > 0)
+    }
+
+    /// The same, and negative if the migration raises the pain.
+    pub(crate) fn change_milli(&self, vm: VmIdx, from: HostIdx, to: HostIdx) -> i128 {
+        let VmLoad { demand, memory, .. } = self.vms[vm.at()];
         let (a, b) = (&self.hosts[from.at()], &self.hosts[to.at()]);
-        let left = self.fairness.pain(&a.demand.minus(demand), a.capacity_milli);
-        let taken = self.fairness.pain(&b.demand.plus(demand), b.capacity_milli);
-        let before = a.pain.all_milli() + b.pain.all_milli();
-        before.checked_sub(left.all_milli() + taken.all_milli()).filter(|gain| *gain > 0)
+        let change = |host: &HostLoad, demand: Demand, memory: MemoryUse| {
+            let of_memory = self.memory_scale.pain(memory, host.capacity_mib);
+            let after = self.fairness.pain(&demand, host.capacity_milli).plus(of_memory);
+            i128::from(host.pain.all_milli()) - i128::from(after.all_milli())
+        };
+        change(a, a.demand.minus(demand), a.memory.minus(memory))
+            + change(b, b.demand.plus(demand), b.memory.plus(memory))
+    }
+
+    pub(crate) fn promised_mib(&self, vm: VmIdx) -> u64 {
+        self.fleet.profile(self.fleet.vm(vm).profile).amounts.mem_mib
+    }
+
+    /// The shortage of memory that the host would have with the VM.
+    pub(crate) fn shortage_with_mib(&self, vm: VmIdx, host: HostIdx) -> u64 {
+        let cell = &self.hosts[host.at()];
+        cell.memory.plus(self.vms[vm.at()].memory).shortage_mib(cell.capacity_mib)
+    }
+
+    /// Memory that has to be freed on the host before it can take the VM, by what is promised or by what is used.
+    pub(crate) fn lacking_mib(&self, vm: VmIdx, host: HostIdx) -> u64 {
+        let unpromised_mib = self.fleet.room(host).free.mem_mib;
+        self.promised_mib(vm).saturating_sub(unpromised_mib).max(self.shortage_with_mib(vm, host))
     }
 
     pub(crate) fn demand(&self, vm: VmIdx) -> Demand {
@@ -106,16 +144,16 @@ impl LoadTable {
 
     /// Moves the VM in the table.
     pub(crate) fn carry(&mut self, vm: VmIdx, location: Location) {
-        let demand = self.vms[vm.at()].demand;
+        let VmLoad { demand, memory, .. } = self.vms[vm.at()];
         if let Some(from) = self.fleet.vm(vm).at {
             let cell = &mut self.hosts[from.host.at()];
-            cell.demand = cell.demand.minus(demand);
-            cell.refresh(&self.fairness);
+            (cell.demand, cell.memory) = (cell.demand.minus(demand), cell.memory.minus(memory));
+            cell.refresh(&self.fairness, &self.memory_scale);
         }
         self.fleet.put(vm, location);
         let cell = &mut self.hosts[location.host.at()];
-        cell.demand = cell.demand.plus(demand);
-        cell.refresh(&self.fairness);
+        (cell.demand, cell.memory) = (cell.demand.plus(demand), cell.memory.plus(memory));
+        cell.refresh(&self.fairness, &self.memory_scale);
     }
 }
 
@@ -126,8 +164,18 @@ impl HostLoad {
         self.capacity_milli.saturating_sub(used)
     }
 
-    fn refresh(&mut self, fairness: &Fairness) {
-        self.pain = fairness.pain(&self.demand, self.capacity_milli);
+    pub(crate) const fn unused_mib(&self) -> u64 {
+        self.capacity_mib.saturating_sub(self.memory.used_mib)
+    }
+
+    /// Is most of its pain from memory?
+    pub(crate) fn needs_memory(&self) -> bool {
+        self.memory_pain.all_milli() > self.pain.all_milli() / 2
+    }
+
+    fn refresh(&mut self, fairness: &Fairness, memory_scale: &MemoryScale) {
+        self.memory_pain = memory_scale.pain(self.memory, self.capacity_mib);
+        self.pain = fairness.pain(&self.demand, self.capacity_milli).plus(self.memory_pain);
         self.spare_milli = spare_milli(&self.demand, self.capacity_milli);
     }
 }
@@ -137,16 +185,18 @@ fn spare_milli(demand: &Demand, capacity_milli: u64) -> i128 {
     i128::from(capacity_milli) - i128::from(demand.mean_milli) - i128::from(SPARE_DEVIATIONS) * spread
 }
 
-fn vm_load(load: Option<Load>, promised_milli: u64, now_ms: u64) -> (VmLoad, Option<Doubt>) {
+fn vm_load(load: Option<Load>, promised: Amounts, now_ms: u64) -> (VmLoad, Option<Doubt>) {
+    let promised_milli = promised.cpu_milli;
     match distrust::judge(load.as_ref(), promised_milli, now_ms) {
         Ok(load) => {
             let mean = load.cpu_mean_milli + load.cpu_unmet_milli;
             let demand = Demand::of(mean, load.cpu_peak_milli.max(mean), load.outlook);
-            (VmLoad { demand, load: Some(*load) }, None)
+            let memory = MemoryUse::of(promised.mem_mib, Some(load.mem_mib));
+            (VmLoad { demand, memory, load: Some(*load) }, None)
         }
         Err(doubt) => {
             let demand = Demand::of(promised_milli * UNKNOWN_PERCENT / 100, promised_milli, None);
-            (VmLoad { demand, load: None }, Some(doubt))
+            (VmLoad { demand, memory: MemoryUse::of(promised.mem_mib, None), load: None }, Some(doubt))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The balancer: migrates running VMs away from hosts with too little CPU, or says why it does not.
+//! The balancer: migrates running VMs away from hosts with too little CPU or memory, or says why it does not.
 //!
 //! Contains the measure of overload ([`pain`]), the cost of migrations ([`cost`]), the levels ([`level`]) and the search. It knows no
 //! clock, does not guess, and carries nothing out. A VM whose load is not trusted ([`distrust`](crate::distrust)) is counted, but not
@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! Snapshot (loads, places, rules) + History -> pain of each host -> worst host first: its busiest VM that helps, the best destination
+//!   (if none has room: VMs that make room first)
 //!   -> worth it? gain over the horizon against data, downtime and slow-down -> waves within the budgets -> BalancePlan
 //! ```
 //!
@@ -14,10 +15,15 @@
 //! calls [`settle`], so that migrations which did not help are not repeated.
 
 pub mod cost;
+mod exchange;
 pub mod level;
 pub(crate) mod load_table;
+mod memory;
 pub mod pain;
+mod reasons;
 pub(crate) mod search;
+#[cfg(test)]
+mod tests;
 
 use dunlin_model::numbers::{cpus, plural};
 use dunlin_model::{HostId, Name, VmId};

@@ -3,7 +3,7 @@
 //! Pain is an amount of CPU. For one host it is the demand that it is not expected to serve, plus a share of its use above a fair part of
 //! the total load. The pain of a cluster is the sum over its hosts. So a cluster has as much pain as its two halves together, a host counts
 //! however many others are idle, and a host that is twice as large may have twice the load. Nothing is divided by the number of hosts.
-//! Standard deviations are, and so hide a single overloaded host in a large cluster.
+//! Standard deviations are, and so hide a single overloaded host in a large cluster. Memory adds to it: see `memory.rs`.
 //!
 //! ```text
 //! demand of a VM      mean m, peak p: the variance is at most m (p - m), whatever its distribution (Bhatia and Davis, 2000)
@@ -186,6 +186,15 @@ pub struct HostPain {
 }
 
 impl HostPain {
+    /// The pain from two causes.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            unserved_milli: self.unserved_milli.saturating_add(other.unserved_milli),
+            unfair_milli: self.unfair_milli.saturating_add(other.unfair_milli),
+        }
+    }
+
     /// The sum of both.
     #[must_use]
     pub fn all_milli(&self) -> u64 {

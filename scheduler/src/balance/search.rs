@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::VmId;
-use dunlin_model::numbers::{cpus, plural};
 
 use super::cost::{Cost, cost};
 use super::level::{RADIUS_MIN, Thresholds, WINDOW_MS};
-use super::load_table::LoadTable;
+use super::load_table::{HostLoad, LoadTable, VmLoad};
+use super::reasons::Tally;
 use super::{Ask, BalancePlan, Left, PlannedMove, Wave, Why};
 use crate::budget::Link;
 use crate::filter;
@@ -25,6 +25,9 @@ const TARGETS_MAX: usize = 16;
 
 /// Most hosts whose filters are evaluated for one VM. Placement rules may exclude many of those with the most free CPU.
 const ASKED_MAX: usize = 256;
+
+/// Most hosts in one plan for which an exchange is sought, which takes some milliseconds each.
+const EXCHANGES_MAX: usize = 32;
 
 /// Most hosts for which a reason is reported.
 const LEFT_MAX: usize = 16;
@@ -46,14 +49,14 @@ pub fn balance(snapshot: &Snapshot, ask: &Ask<'_>) -> BalancePlan {
     let mut search = Search::new(snapshot, ask);
     let before = search.table.pain();
     let mut chosen: Vec<(Choice, String)> = Vec::new();
+    let mut exchanges = 0..EXCHANGES_MAX;
     while chosen.len() < search.moves_left {
         let Some(hot) = search.hottest() else { break };
-        match search.relieve(hot) {
-            Ok(choice) => {
-                let reason = search.reason(&choice);
-                search.carry(&choice);
-                chosen.push((choice, reason));
-            }
+        let moves = search.relieve(hot).map(|choice| vec![choice]).or_else(|left| {
+            exchanges.next().and_then(|_| search.exchange(hot, search.moves_left - chosen.len())).ok_or(left)
+        });
+        match moves {
+            Ok(moves) => chosen.extend(search.carry_all(&moves)),
             Err(left) => search.give_up(hot, left),
         }
     }
@@ -102,7 +105,7 @@ pub fn settle(snapshot: &Snapshot, ask: &Ask<'_>, history: &mut History) {
 
 pub(crate) struct Search {
     pub(crate) table: LoadTable,
-    thresholds: &'static Thresholds,
+    pub(super) thresholds: &'static Thresholds,
     link: Link,
     resting: BTreeMap<VmId, Rest>,
     /// Hosts that VMs have left recently.
@@ -159,24 +162,13 @@ impl Search {
     }
 
     /// The best migration away from a host, or why there is none.
-    fn relieve(&mut self, hot: HostIdx) -> Result<Choice, Left> {
+    fn relieve(&self, hot: HostIdx) -> Result<Choice, Left> {
         let mut tally = Tally::default();
-        let mut candidates: Vec<VmIdx> = Vec::new();
-        for vm in &self.table.fleet.room(hot).vms {
-            match self.rests(*vm, hot) {
-                None => candidates.push(*vm),
-                Some(why) => tally.count(why),
-            }
-        }
-        let busy = |vm: &VmIdx| {
-            let demand = self.table.vms[vm.at()].demand;
-            (demand.busy_milli(), demand.variance)
-        };
-        candidates.sort_by_key(|vm| (Reverse(busy(vm)), *vm));
-        candidates.truncate(CANDIDATES_MAX);
+        let resting = self.table.fleet.room(hot).vms.iter().filter_map(|vm| self.rests(*vm, hot));
+        resting.for_each(|why| tally.count(why));
         let coolest = self.coolest(hot);
         let mut best: Option<Choice> = None;
-        for vm in candidates {
+        for vm in self.candidates(hot) {
             let Some(found) = self.best_place(vm, hot, &coolest, &mut tally) else { continue };
             let net = |choice: &Choice| choice.gain_cpu_ms.saturating_sub(choice.cost.cpu_ms);
             if best.as_ref().is_none_or(|best| net(&found) > net(best)) {
@@ -184,6 +176,24 @@ impl Search {
             }
         }
         best.ok_or_else(|| self.explain(hot, &tally))
+    }
+
+    /// The VMs of a host that may be migrated now.
+    pub(super) fn movable(&self, host: HostIdx) -> impl Iterator<Item = VmIdx> {
+        self.table.fleet.room(host).vms.iter().copied().filter(move |vm| self.rests(*vm, host).is_none())
+    }
+
+    /// Those of them that use the most of what the host needs, in that order.
+    pub(super) fn candidates(&self, hot: HostIdx) -> Vec<VmIdx> {
+        let needs_memory = self.table.hosts[hot.at()].needs_memory();
+        let mut candidates: Vec<VmIdx> = self.movable(hot).collect();
+        candidates.sort_by_key(|vm| {
+            let VmLoad { demand, memory, .. } = self.table.vms[vm.at()];
+            let used = if needs_memory { memory.used_mib } else { demand.busy_milli() };
+            (Reverse((used, demand.variance)), *vm)
+        });
+        candidates.truncate(CANDIDATES_MAX);
+        candidates
     }
 
     pub(crate) fn moves_left(&self) -> usize {
@@ -194,8 +204,12 @@ impl Search {
         self.thresholds.horizon_s
     }
 
-    pub(crate) fn is_banned(&self, vm: VmIdx, host: HostIdx) -> bool {
-        self.banned.contains(&(vm, host))
+    /// May the VM be migrated there? Never to a host that would then be short of memory.
+    pub(crate) fn takes(&self, Step { vm, to }: Step) -> bool {
+        let fleet = &self.table.fleet;
+        !self.banned.contains(&(vm, to))
+            && self.table.shortage_with_mib(vm, to) == 0
+            && filter::refuse(fleet, &Request::to_move(fleet, vm), to).is_none()
     }
 
     /// The cost of migrating the VM. None if its load is not trusted, or if the migration would not end.
@@ -208,10 +222,16 @@ impl Search {
         u128::from(gain_cpu_ms) * 100 >= u128::from(cost_cpu_ms) * u128::from(self.thresholds.gain_percent)
     }
 
+    /// The same, if the gain of each migration is also large enough by itself.
+    pub(super) fn is_worth(&self, gain_milli: u64, gain_cpu_ms: u64, cost_cpu_ms: u64) -> bool {
+        gain_milli >= self.thresholds.least_milli.max(1) && self.pays(gain_cpu_ms, cost_cpu_ms)
+    }
+
     /// Why the VM is not considered. None if it is.
     pub(crate) fn rests(&self, vm: VmIdx, host: HostIdx) -> Option<Why> {
         let row = self.table.fleet.vm(vm);
-        if !row.movable || row.held.is_some() || row.at.is_none_or(|location| location.host != host) {
+        let is_elsewhere = row.at.is_none_or(|location| location.host != host);
+        if !row.movable || row.no_balancing || row.held.is_some() || is_elsewhere {
             return Some(Why::NothingMovable);
         }
         let moved_lately =
@@ -222,15 +242,19 @@ impl Search {
         self.table.vms[vm.at()].load.is_none().then_some(Why::Distrusted)
     }
 
-    /// Suitable hosts with free CPU, those with the most first. Whether they can serve the bursts of a VM is judged by the gain of the
-    /// migration, which takes both hosts into account.
-    fn coolest(&self, hot: HostIdx) -> Vec<HostIdx> {
+    /// Suitable hosts with some of what `hot` needs, those with the most first. Whether they can serve the bursts of a VM is judged by the
+    /// gain of the migration, which takes both hosts into account.
+    pub(super) fn coolest(&self, hot: HostIdx) -> Vec<HostIdx> {
+        let needs_memory = self.table.hosts[hot.at()].needs_memory();
+        let free = |cell: &HostLoad| {
+            if needs_memory { cell.unused_mib() } else { cell.free_milli(&self.table.fairness) }
+        };
         let mut hosts: Vec<(Reverse<u64>, HostIdx)> = self
             .table
             .open()
-            .map(|(host, cell)| (Reverse(cell.free_milli(&self.table.fairness)), host))
-            .filter(|(Reverse(free_milli), host)| {
-                *host != hot && !self.table.fleet.host(*host).cordoned && *free_milli > 0
+            .map(|(host, cell)| (Reverse(free(cell)), host))
+            .filter(|(Reverse(free), host)| {
+                *host != hot && !self.table.fleet.host(*host).cordoned && *free > 0
             })
             .collect();
         if hosts.len() > ASKED_MAX {
@@ -247,10 +271,7 @@ impl Search {
             tally.count(Why::NotWorthIt);
             return None;
         };
-        let request = Request::to_move(fleet, vm);
-        let fits = |host: &&HostIdx| {
-            !self.banned.contains(&(vm, **host)) && filter::refuse(fleet, &request, **host).is_none()
-        };
+        let fits = |to: &&HostIdx| self.takes(Step { vm, to: **to });
         let mut best: Option<Choice> = None;
         let mut fitting = 0;
         for to in coolest.iter().filter(fits).take(TARGETS_MAX) {
@@ -263,9 +284,9 @@ impl Search {
             let gain_cpu_ms = gain_milli.saturating_mul(self.thresholds.horizon_s);
             best = Some(Choice { vm, from: hot, location, gain_milli, gain_cpu_ms, cost });
         }
-        let Some(choice) = best.filter(|choice| {
-            choice.gain_milli >= self.thresholds.least_milli && self.pays(choice.gain_cpu_ms, cost.cpu_ms)
-        }) else {
+        let Some(choice) =
+            best.filter(|choice| self.is_worth(choice.gain_milli, choice.gain_cpu_ms, cost.cpu_ms))
+        else {
             tally.count(if fitting == 0 { Why::NoRoom } else { Why::NotWorthIt });
             tally.better(best);
             return None;
@@ -274,9 +295,23 @@ impl Search {
     }
 
     pub(crate) fn carry(&mut self, choice: &Choice) {
-        self.begun[choice.from.at()] = true;
+        self.begun[choice.from.at()] |= choice.gain_milli > 0;
         self.table.carry(choice.vm, choice.location);
         self.carried.insert(choice.vm);
+    }
+
+    /// Carries out migrations that make room for the last of them. Returns them with their reasons.
+    fn carry_all(&mut self, moves: &[Choice]) -> Vec<(Choice, String)> {
+        let Some((last, earlier)) = moves.split_last() else { return Vec::new() };
+        let hurt = self.hurt(last.from);
+        let mut chosen = Vec::new();
+        for choice in earlier {
+            chosen.push((*choice, self.reason_for_room(choice, last, &hurt)));
+            self.carry(choice);
+        }
+        chosen.push((*last, self.reason(last)));
+        self.carry(last);
+        chosen
     }
 
     /// Undoes a migration that was chosen.
@@ -288,120 +323,6 @@ impl Search {
     fn give_up(&mut self, host: HostIdx, left: Left) {
         self.done[host.at()] = true;
         self.left.push(left);
-    }
-
-    /// The reason for people: which host has a problem, what the migration gains, and what it costs.
-    fn reason(&self, choice: &Choice) -> String {
-        let (from, to) = (&self.table.hosts[choice.from.at()], &self.table.hosts[choice.location.host.at()]);
-        let fleet = &self.table.fleet;
-        let (from_name, to_name) = (&fleet.host(choice.from).name, &fleet.host(choice.location.host).name);
-        let name = &fleet.vm(choice.vm).name;
-        let load = self.table.vms[choice.vm.at()].demand;
-        let hurt = self.hurt(choice.from);
-        format!(
-            "{from_name} {hurt}; {name} takes {} of its {} CPUs of demand to {to_name}, which has {} of {} to spare: {} \
-             CPU-s gained in {} min, {} CPU-s spent",
-            cpus(load.busy_milli()),
-            cpus(from.demand.busy_milli()),
-            cpus(to.free_milli(&self.table.fairness)),
-            cpus(to.capacity_milli),
-            choice.gain_cpu_ms / 1_000,
-            self.thresholds.horizon_s / 60,
-            choice.cost.cpu_ms / 1_000,
-        )
-    }
-
-    fn hurt(&self, host: HostIdx) -> String {
-        let cell = &self.table.hosts[host.at()];
-        let unserved = cpus(cell.pain.unserved_milli);
-        if cell.pain.unserved_milli >= cell.pain.unfair_milli {
-            return format!("is expected to leave {unserved} CPUs of demand unserved");
-        }
-        let percent = super::pain::share_ppm(cell.demand.mean_milli, cell.capacity_milli) / 10_000;
-        let fleet = self.table.fairness.fleet_ppm / 10_000;
-        format!("is {percent} % busy while the cluster is {fleet} % busy")
-    }
-
-    fn explain(&self, host: HostIdx, tally: &Tally) -> Left {
-        let name = &self.table.fleet.host(host).name;
-        let count = |why| tally.counts.get(&why).copied().unwrap_or(0);
-        let order = [Why::NotWorthIt, Why::NoRoom, Why::Resting, Why::Distrusted, Why::NothingMovable];
-        let why = order.into_iter().find(|why| count(*why) > 0).unwrap_or(Why::NothingMovable);
-        let what: Vec<String> = order
-            .into_iter()
-            .filter(|why| count(*why) > 0)
-            .map(|why| {
-                let what = match why {
-                    Why::NotWorthIt => "would gain too little for a move",
-                    Why::NoRoom => "fit on no host with less overload",
-                    Why::Resting => "were moved recently, or moved without effect",
-                    Why::Distrusted => "have no reliable load measurement",
-                    _ => "may not be moved",
-                };
-                format!("{} {what}", count(why))
-            })
-            .collect();
-        let what = if what.is_empty() {
-            "it has no VMs".to_owned()
-        } else {
-            format!("of its VMs {}", what.join(", "))
-        };
-        let best = tally.best.map_or(String::new(), |choice| {
-            let vm = &self.table.fleet.vm(choice.vm).name;
-            let (gain, cost) = (choice.gain_cpu_ms / 1_000, choice.cost.cpu_ms / 1_000);
-            format!("; the best of them, {vm}, would gain {gain} CPU-s and cost {cost}")
-        });
-        Left {
-            host: Some(self.table.fleet.host(host).uid),
-            why,
-            text: format!("{name} {}, but {what}{best}", self.hurt(host)),
-        }
-    }
-
-    fn calm(&self) -> Left {
-        let doubted: u32 = self.table.open().map(|(_, cell)| cell.doubted).sum();
-        let busy = |cell: &super::load_table::HostLoad| {
-            super::pain::share_ppm(cell.demand.mean_milli, cell.capacity_milli)
-        };
-        let worst = self.table.open().max_by_key(|(_, cell)| (cell.pain.all_milli(), busy(cell)));
-        let Some((host, cell)) = worst else {
-            let text = "no host is up and has CPUs".to_owned();
-            return Left { host: None, why: Why::Calm, text };
-        };
-        let doubt = if doubted == 0 {
-            String::new()
-        } else {
-            format!(" ({} without a reliable load measurement)", plural(doubted, "VM"))
-        };
-        let least = cpus(cell.capacity_milli * self.thresholds.start_ppm / 1_000_000);
-        let text = format!(
-            "no host is overloaded enough: the worst, {}, has a load of {} on {} CPUs and an overload of {}, and moves begin at {least}{doubt}",
-            self.table.fleet.host(host).name,
-            cpus(cell.demand.mean_milli),
-            cpus(cell.capacity_milli),
-            cpus(cell.pain.all_milli()),
-        );
-        Left { host: None, why: Why::Calm, text }
-    }
-}
-
-/// Counts the reasons for which the VMs of a host stay there.
-#[derive(Debug, Default)]
-struct Tally {
-    counts: BTreeMap<Why, u32>,
-    best: Option<Choice>,
-}
-
-impl Tally {
-    fn count(&mut self, why: Why) {
-        *self.counts.entry(why).or_default() += 1;
-    }
-
-    fn better(&mut self, choice: Option<Choice>) {
-        let Some(choice) = choice else { return };
-        if self.best.is_none_or(|best| choice.gain_cpu_ms > best.gain_cpu_ms) {
-            self.best = Some(choice);
-        }
     }
 }
 

@@ -328,6 +328,11 @@ impl Snapshot {
         (row.movable, row.tied) = (false, why);
     }
 
+    /// Keeps the balancer from migrating a VM. A drain still does.
+    pub fn exempt_from_balancing(&mut self, vm: VmIdx) {
+        self.row_mut(vm).no_balancing = true;
+    }
+
     /// Sets the load of a VM.
     pub fn observe_vm(&mut self, vm: VmIdx, load: Option<Load>) {
         self.row_mut(vm).load = load;

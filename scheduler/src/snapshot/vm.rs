@@ -262,6 +262,8 @@ pub struct VmRow {
     pub counted_on: Option<HostIdx>,
     /// The destination of a migration, and how much was already copied there, MiB.
     pub sent: Option<(HostIdx, u64)>,
+    /// Whether the balancer has to leave it where it is.
+    pub no_balancing: bool,
     /// When it was last migrated, by the caller's clock, ms.
     pub moved_ms: Option<u64>,
     /// Why it cannot leave its host, whatever others offer. Empty if it can.
@@ -288,6 +290,7 @@ impl VmRow {
             taken_mib: 0,
             counted_on: None,
             sent: None,
+            no_balancing: false,
             moved_ms: None,
             tied: String::new(),
             pins: Vec::new(),

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use dunlin_client::Listed;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, MigrationTls, PlacementPolicy};
+use dunlin_model::hours::Hours;
 use dunlin_model::vm::VmSpec;
 use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
@@ -89,6 +90,10 @@ pub struct ClusterSetArgs {
     /// Balancing level, 1 to 5: the higher, the smaller the gain that is worth a move
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 5"))]
     balance_level: Option<u32>,
+    /// When the mode auto migrates VMs, as in 22:00-06:00 (UTC) or 'sat,sun 00:00-24:00 Europe/Berlin'; always for no limit. At other times
+    /// it only recommends
+    #[arg(long, value_name = "HOURS")]
+    balance_hours: Option<String>,
 }
 
 /// `cluster capacity`.
@@ -157,6 +162,7 @@ impl ClusterSetArgs {
         let mode: Option<BalanceMode> = word("--balance", self.balance.as_deref(), "off, recommend or auto")?;
         let tls: Option<MigrationTls> =
             word("--migration-tls", self.migration_tls.as_deref(), "required or off")?;
+        let hours = self.balance_hours.as_deref().map(balance_hours).transpose()?;
         let weights = self.weights.iter().map(|(name, text)| match text.as_str() {
             "none" => Ok((name.clone(), None)),
             text => {
@@ -188,8 +194,16 @@ impl ClusterSetArgs {
             set(&mut spec.ha.lease_s, self.ha_lease);
             set(&mut spec.balance.mode, mode);
             set(&mut spec.balance.level, self.balance_level);
+            set(&mut spec.balance.hours, hours.clone());
         })
     }
+}
+
+fn balance_hours(text: &str) -> Result<Option<Hours>, Invalid> {
+    if ["always", "none"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
+        return Ok(None);
+    }
+    text.parse().map(Some).map_err(|e: Invalid| Invalid { field: "--balance-hours".to_owned(), ..e })
 }
 
 impl ClusterSetArgs {
@@ -203,7 +217,8 @@ impl ClusterSetArgs {
             self.ha_lease,
             self.balance_level,
         ];
-        let words = [&self.placement, &self.balance, &self.migration_tls, &self.cpu_baseline];
+        let words =
+            [&self.placement, &self.balance, &self.balance_hours, &self.migration_tls, &self.cpu_baseline];
         let given = numbers.iter().any(Option::is_some)
             || words.into_iter().any(Option::is_some)
             || self.host_reserve_mib.is_some()

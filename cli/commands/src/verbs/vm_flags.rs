@@ -122,6 +122,9 @@ pub struct VmFlags {
     /// weight)
     #[arg(long = "rule", value_name = "WISH[,KEY=VALUE]")]
     rules: Vec<String>,
+    /// Never migrate the VM to balance the load; a drain still does
+    #[arg(long)]
+    no_balancing: bool,
     /// Allow hosts with this taint
     #[arg(long = "tolerate", value_name = "KEY=VALUE", value_parser = key_value)]
     tolerates: Vec<(String, String)>,
@@ -232,6 +235,7 @@ impl VmFlags {
                 spec.placement.rules.push(rule);
             }
         }
+        spec.placement.no_balancing |= self.no_balancing;
         spec.placement.tolerates.extend(once("--tolerate", &self.tolerates)?);
         spec.placement.prefers.extend(once("--prefer", &self.prefers)?);
         let resources = once("--resource", &self.resources)?;

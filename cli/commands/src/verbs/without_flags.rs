@@ -56,6 +56,9 @@ pub(super) struct WithoutFlags {
     /// Run on any host again that the placement rules allow
     #[arg(long, conflicts_with = "host")]
     no_host: bool,
+    /// Let the balancer migrate the VM again
+    #[arg(long, conflicts_with = "no_balancing")]
+    balancing: bool,
     /// Remove all placement rules, also those of --host and --resource; then the rules in this command are added
     #[arg(long)]
     no_placement: bool,
@@ -95,6 +98,7 @@ impl WithoutFlags {
         if self.no_host {
             spec.placement.host = None;
         }
+        spec.placement.no_balancing &= !self.balancing;
         if self.no_placement {
             spec.placement = Placement::default();
         }

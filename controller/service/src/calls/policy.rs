@@ -1,4 +1,4 @@
-//! Checks the names of scores and filters in the cluster's policy when a user writes them, since `apply` does not know the scheduler.
+//! Checks the names of scores, filters and time zones in the cluster's policy when a user writes them, since `apply` does not know them.
 
 use dunlin_model::Invalid;
 use dunlin_model::cluster::ClusterSpec;
@@ -9,6 +9,9 @@ use dunlin_state::near::distance;
 /// Refuses a score or filter that does not exist, and suggests the one that was probably meant. Filters that are stored already are
 /// accepted: an unknown one has no effect.
 pub(super) fn check(spec: &ClusterSpec, stored: Option<&ClusterSpec>) -> Result<(), Invalid> {
+    if let Some(hours) = &spec.balance.hours {
+        hours.refuse_unknown_zone().map_err(|e| Invalid { field: "spec.balance.hours".to_owned(), ..e })?;
+    }
     let terms: Vec<String> = TERMS.iter().copied().map(Term::name).map(str::to_owned).collect();
     let filters: Vec<String> = OPTIONAL.iter().map(|reason| format!("{reason:?}")).collect();
     spec.weights.keys().try_for_each(|name| known(&format!("spec.weights.{name}"), name, &terms))?;

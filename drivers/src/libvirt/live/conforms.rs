@@ -147,7 +147,7 @@ impl Fixture for LibvirtFixture {
             initrd: Some(files.join("initrd.img")),
             nics: Vec::new(),
             layout: None,
-            offers_tablet: false,
+            offers_extras: false,
             generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,

@@ -175,7 +175,7 @@ impl Fleet {
             initrd: Some(files.join("initrd.img")),
             nics: vec![LaunchNic::User],
             layout: None,
-            offers_tablet: false,
+            offers_extras: false,
             generation_id: None,
             mode: LaunchMode::Boot,
             paused: false,

@@ -128,6 +128,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             prefers,
             tolerates,
             resources: std::collections::BTreeMap::from([("device/gpu".to_owned(), 1)]),
+            no_balancing: true,
         },
     )
 }

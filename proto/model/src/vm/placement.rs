@@ -39,6 +39,9 @@ pub struct Placement {
     /// `licence/windows`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
+    /// The balancer never migrates the VM. A drain still does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_balancing: bool,
 }
 
 /// Most different resources of one host or VM.

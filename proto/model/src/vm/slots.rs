@@ -33,27 +33,9 @@ impl VmSpec {
         if self.disks.len() <= DEVICES_MAX && !self.disks.iter().any(|disk| disk.bus.is_scsi()) {
             return Ok(());
         }
-        let on = |bus| self.disks.iter().filter(|disk| disk.bus == bus).count();
-        let controllers = |bus: DiskBus| on(bus).div_ceil(bus.disks_per_controller());
-        let scsi: usize = DiskBus::SCSI.map(controllers).iter().sum();
-        let (needed, slots) = match self.machine {
-            MachineType::Q35 => {
-                let virtio_nics = self.nics.iter().filter(|nic| nic.model == NicModel::Virtio).count();
-                let portless = (on(DiskBus::Virtio) + virtio_nics).saturating_sub(Q35_PORTS_MAX as usize);
-                // The board has the first AHCI controller.
-                let ahci = (on(DiskBus::Sata) + self.cdroms.len()).saturating_sub(1)
-                    / DiskBus::Sata.disks_per_controller();
-                (scsi + ahci + portless + self.nics.len() - virtio_nics, Q35_SLOTS - RESERVED_SLOTS)
-            }
-            MachineType::Pc => (scsi + on(DiskBus::Virtio) + self.nics.len(), PC_SLOTS - RESERVED_SLOTS),
-            MachineType::Microvm => {
-                let problem = format!("{} disks are too many for a microvm", self.disks.len());
-                return Err(Invalid::new(
-                    "spec.disks",
-                    problem,
-                    format!("{DEVICES_MAX}, or machine q35 or pc"),
-                ));
-            }
+        let Some((needed, slots)) = self.slots() else {
+            let problem = format!("{} disks are too many for a microvm", self.disks.len());
+            return Err(Invalid::new("spec.disks", problem, format!("{DEVICES_MAX}, or machine q35 or pc")));
         };
         if needed <= slots {
             return Ok(());
@@ -62,6 +44,33 @@ impl VmSpec {
         let problem =
             format!("disks and NICs need {needed} PCI slots, and machine {machine} has {slots} for them");
         Err(Invalid::new("spec.disks", problem, "disks on the bus scsi, which all share one slot"))
+    }
+
+    /// Is a PCI slot left for a device that the VM can do without?
+    #[must_use]
+    pub fn has_spare_slot(&self) -> bool {
+        self.slots().is_some_and(|(needed, slots)| needed < slots)
+    }
+
+    /// The PCI slots that disks and NICs need, and those that the board has for them. None: it has no PCI.
+    fn slots(&self) -> Option<(usize, usize)> {
+        let on = |bus| self.disks.iter().filter(|disk| disk.bus == bus).count();
+        let controllers = |bus: DiskBus| on(bus).div_ceil(bus.disks_per_controller());
+        let scsi: usize = DiskBus::SCSI.map(controllers).iter().sum();
+        match self.machine {
+            MachineType::Q35 => {
+                let virtio_nics = self.nics.iter().filter(|nic| nic.model == NicModel::Virtio).count();
+                let portless = (on(DiskBus::Virtio) + virtio_nics).saturating_sub(Q35_PORTS_MAX as usize);
+                // The board has the first AHCI controller.
+                let ahci = (on(DiskBus::Sata) + self.cdroms.len()).saturating_sub(1)
+                    / DiskBus::Sata.disks_per_controller();
+                Some((scsi + ahci + portless + self.nics.len() - virtio_nics, Q35_SLOTS - RESERVED_SLOTS))
+            }
+            MachineType::Pc => {
+                Some((scsi + on(DiskBus::Virtio) + self.nics.len(), PC_SLOTS - RESERVED_SLOTS))
+            }
+            MachineType::Microvm => None,
+        }
     }
 }
 

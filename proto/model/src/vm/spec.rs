@@ -399,6 +399,7 @@ impl VmSpec {
             (self.generation_id || !self.os.is_other() || self.has_secure_boot())
                 .then_some(Level::MORE_DEVICES),
             (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
+            self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
         needs.into_iter().flatten().max().unwrap_or_default()

@@ -31,7 +31,7 @@ function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
     const others = {
       placement: values.text("placement"),
       host_reserve_mib: values.mib("host_reserve_mib"),
-      balance: { mode: values.text("mode") },
+      balance: { mode: values.text("mode"), hours: values.optional("hours") ?? null },
     };
     await patch("Cluster", "", { spec: { ...Object.fromEntries(numbers), ...others } });
     return "Changed the settings";
@@ -40,6 +40,13 @@ function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
     <FormDialog title="Placement and balancing" submit="Save" onSubmit={save}>
       <Select name="placement" label="Placement" options={Object.entries(PLACEMENTS)} defaultValue={spec.placement} />
       <Select name="mode" label="Balancer" options={Object.entries(MODES)} defaultValue={spec.balance?.mode} />
+      <Input
+        name="hours"
+        label="Hours for automatic moves"
+        placeholder="mon-fri 22:00-06:00 Europe/Berlin"
+        hint="At other times it only recommends. Empty: always."
+        defaultValue={spec.balance?.hours ?? ""}
+      />
       <Row>
         <Input
           name="cpu_overcommit_percent"
@@ -91,6 +98,7 @@ export function Policies({ cluster: { spec, status } }: { cluster: Schema["Clust
   const facts = {
     Placement: PLACEMENTS[spec.placement ?? "spread"],
     Balancer: MODES[spec.balance?.mode ?? "off"],
+    "Hours for automatic moves": spec.balance?.hours ?? undefined,
     Overcommit: `${spec.cpu_overcommit_percent}% of CPUs, ${spec.mem_overcommit_percent}% of memory`,
     "Host reserve": mib(spec.host_reserve_mib ?? 0),
     "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in all`,

@@ -50,6 +50,7 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
       description: values.raw("description").replaceAll("\r\n", "\n"),
       autostart: values.flag("autostart"),
       protected: values.flag("protected"),
+      placement: { no_balancing: values.flag("no_balancing") },
       start_order: order === undefined ? null : { order, delay_s: values.integer("delay_s") ?? 0 },
     };
     await patch("Vm", metadata.name, {
@@ -110,6 +111,12 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
         label="Protect from deletion"
         hint="Neither the VM nor its disks can be deleted."
         defaultChecked={spec.protected}
+      />
+      <Checkbox
+        name="no_balancing"
+        label="Exclude from balancing"
+        hint="A drain still migrates it."
+        defaultChecked={spec.placement?.no_balancing}
       />
       <Checkbox name="vnc" label="Display" defaultChecked={!!spec.vnc} />
       <Checkbox
