@@ -2,8 +2,7 @@
 //! rival: a balancer that lowers the standard deviation.
 //!
 //! The load in the trace changes every five minutes. A balancer that plans every minute sees a new load for four of them, one that plans
-//! every five minutes only before it changes again. In the first table pain plans every minute and the rival every five, which favours
-//! pain. In the second both have the same period.
+//! every five minutes only before it changes again. So both are compared with each of these periods.
 
 use std::thread;
 
@@ -33,6 +32,9 @@ const TIGHT: [(usize, u64, u64, u64, bool); 6] = [
     (150, 75, 5, 8, true),
     (250, 80, 6, 16, true),
 ];
+
+/// The first two of those clusters are also played with memory that is so full, percent.
+const MEM_PERCENTS: [u64; 3] = [65, 90, 98];
 
 /// vCPUs per CPU, percent. So high that the hosts run out of CPU time before they run out of vCPUs.
 const OVERCOMMIT_PERCENT: u32 = 600;
@@ -65,33 +67,36 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let trace = LoadTrace::read(("vms.csv", &texts[0]), ("cpu.csv", &texts[1]))?;
     let shapes = shapes(&texts[2])?;
     println!(
-        "| VMs, hosts, busy | rule | plans every | unmet CPU s | of which seen | unmet | moves | in circles | to none | to the rival every 5 min |"
+        "| VMs, hosts, CPU, memory | unavoidable | no balancing | rival: unmet | moves | circles | dunlin: unmet | moves | circles | ratio | every 5 min |"
     );
-    println!("| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |");
-    let mut alike = Vec::new();
+    println!("|{}", " --- |".repeat(11));
     for (count, percent, seed) in DAYS {
         let overcommit_percent = OVERCOMMIT_PERCENT;
-        let draw = Draw { trace: &trace, shapes: &shapes, overcommit_percent, count, percent, seed };
-        alike.push(compare(&draw, "", "")?);
+        let draw = Draw {
+            trace: &trace,
+            shapes: &shapes,
+            overcommit_percent,
+            count,
+            percent,
+            seed,
+            mem_percent: None,
+        };
+        compare(&draw, "", "")?;
     }
     let bursting = bursting(&trace);
-    for (count, percent, seed, cpus, bursts) in TIGHT {
+    let full = TIGHT[..2].iter().flat_map(|tight| MEM_PERCENTS.map(|percent| (*tight, Some(percent))));
+    for ((count, percent, seed, cpus, bursts), mem_percent) in
+        TIGHT.map(|tight| (tight, None)).into_iter().chain(full)
+    {
         let (trace, what) = if bursts { (&bursting, " bursting") } else { (&trace, "") };
         let shapes = [(cpus, cpus * TIGHT_MIB_PER_CPU)];
         let overcommit_percent = TIGHT_OVERCOMMIT_PERCENT;
-        let draw = Draw { trace, shapes: &shapes, overcommit_percent, count, percent, seed };
-        alike.push(compare(&draw, what, &format!(" of {cpus} CPUs"))?);
+        let draw = Draw { trace, shapes: &shapes, overcommit_percent, count, percent, seed, mem_percent };
+        compare(&draw, what, &format!(" of {cpus} CPUs"))?;
     }
     println!(
-        "\n\"Seen\" leaves out the first five minutes, before any rule has a sample: they are the same for all. \"Unavoidable\" is what the hosts have no CPUs for, wherever the VMs are. The rival is the deviation target with the least unmet demand."
+        "\nUnmet CPU s without the first five minutes, before any rule has a sample. Both plan every minute; the last column is the ratio if both plan every five. The rival has the deviation target with the least unmet demand."
     );
-    println!(
-        "Goals: unmet at most 0.1 of none and 0.5 of the rival (0.8 on hosts of 8 and 16 CPUs) with a third of its moves; no VM moves A-B-A within an hour."
-    );
-    println!("\nPain, level {LEVEL}, to the rival that plans as often:\n");
-    println!("| VMs, hosts, busy | every minute: unmet | moves | every 5 minutes: unmet | moves |");
-    println!("| --- | --- | --- | --- | --- |");
-    alike.iter().for_each(|line| println!("{line}"));
     Ok(())
 }
 
@@ -106,6 +111,8 @@ struct Draw<'t> {
     /// Mean demand of the VMs, percent of the hosts' capacity.
     percent: u64,
     seed: u64,
+    /// Memory of the VMs, percent of the hosts'. None: the hosts have that of their shapes.
+    mem_percent: Option<u64>,
 }
 
 /// The result of one simulated day.
@@ -115,54 +122,41 @@ struct Played {
     report: Report,
 }
 
-/// Simulates the day with every rule, and prints a line for each. Returns the line that compares pain with the rival of the same period.
-/// `vms` and `hosts` are added to the description.
-fn compare(draw: &Draw<'_>, vms: &str, hosts: &str) -> anyhow::Result<String> {
+/// Simulates the day with every rule, and prints a line. `vms` and `hosts` are added to the description.
+fn compare(draw: &Draw<'_>, vms: &str, hosts: &str) -> anyhow::Result<()> {
     let (fleet, series) = drawn(draw)?;
     let none = replay(&fleet, &series, Rule::None, &Budgets::default());
     let played = play_all(&fleet, &series)?;
-    let usual = rival(&played, Period::Slot)?;
     let busy = none.demand_cpu_s * 100 / (capacity_milli(&fleet) * SLOT_MS * DAY_SLOTS as u64 / 1_000_000);
-    let mut alike = format!("| {}{vms}, {}{hosts}, {busy} % |", series.len(), fleet.hosts().count());
-    let tell = |rule: &str, every: &str, report: &Report| {
-        let ((to_none, _), (unmet, moves)) = (parts(report, &none), parts(report, usual));
-        println!(
-            "{alike} {rule} | {every} | {} | {} | {:.3} % | {} | {} | {to_none:.3} | {unmet:.2}, {moves:.2} x moves |",
-            report.unmet_cpu_s,
-            seen(report),
-            report.unmet_ppm() as f64 / 1e4,
-            report.moves,
-            report.circles,
-        );
+    let used_mib: u64 = fleet.hosts().map(|(host, _)| fleet.room(host).used.mem_mib).sum();
+    let full = used_mib * 100 / fleet.hosts().map(|(_, row)| row.physical.mem_mib).sum::<u64>();
+    let sides = |period: Period| {
+        let ours = played.iter().find(|one| one.period == period && matches!(one.rule, Rule::Pain { .. }));
+        anyhow::Ok([rival(&played, period)?, &ours.context("pain was not played")?.report])
     };
-    tell("none", "", &none);
-    let least = none.unseen_cpu_s + unavoidable_cpu_s(&fleet, &series);
-    tell("unavoidable", "", &Report { unmet_cpu_s: least, ..none.clone() });
-    for Played { rule, period, report } in &played {
-        let rule = match rule {
-            Rule::None => "none".to_owned(),
-            Rule::Deviation { target_ppm } => format!("deviation to {} %", target_ppm / 10_000),
-            Rule::Pain { level } => format!("pain, level {}", u8::from(*level)),
-        };
-        tell(&rule, if *period == Period::Minute { "1 min" } else { "5 min" }, report);
-    }
-    let judged = Rule::Pain { level: Eagerness::try_from(LEVEL)? };
-    for period in [Period::Minute, Period::Slot] {
-        let ours = played.iter().find(|one| (one.rule, one.period) == (judged, period));
-        let (unmet, moves) = parts(&ours.context("pain was not played")?.report, rival(&played, period)?);
-        alike.push_str(&format!(" {unmet:.2} | {moves:.2} |"));
-    }
-    Ok(alike)
+    let ratio = |[rival, ours]: [&Report; 2]| seen(ours) as f64 / seen(rival).max(1) as f64;
+    let [rival, ours] =
+        sides(Period::Minute)?.map(|side| format!("{} | {} | {}", seen(side), side.moves, side.circles));
+    println!(
+        "| {}{vms}, {}{hosts}, {busy} %, {full} % | {} | {} | {rival} | {ours} | {:.2} | {:.2} |",
+        series.len(),
+        fleet.hosts().count(),
+        unavoidable_cpu_s(&fleet, &series),
+        seen(&none),
+        ratio(sides(Period::Minute)?),
+        ratio(sides(Period::Slot)?),
+    );
+    Ok(())
 }
 
 /// Simulates all rules in parallel. This is possible because no time is measured, and useful because the rival is slow in large clusters.
 fn play_all(fleet: &Snapshot, series: &Series) -> anyhow::Result<Vec<Played>> {
-    let pain = |level: u8| anyhow::Ok(Rule::Pain { level: Eagerness::try_from(level)? });
+    let pain = Rule::Pain { level: Eagerness::try_from(LEVEL)? };
     let mut ways = Vec::new();
     for period in [Period::Slot, Period::Minute] {
         ways.extend(TARGETS_PPM.map(|target_ppm| (Rule::Deviation { target_ppm }, period)));
+        ways.push((pain, period));
     }
-    ways.extend([(pain(LEVEL)?, Period::Slot), (pain(LEVEL)?, Period::Minute), (pain(4)?, Period::Minute)]);
     let played = thread::scope(|scope| {
         let play = |(rule, period)| {
             scope.spawn(move || {
@@ -186,12 +180,6 @@ fn rival(played: &[Played], period: Period) -> anyhow::Result<&Report> {
 /// Unmet demand without the first slot, CPU s.
 const fn seen(report: &Report) -> u64 {
     report.unmet_cpu_s - report.unseen_cpu_s
-}
-
-/// Unmet demand and migrations, relative to another day.
-fn parts(report: &Report, of: &Report) -> (f64, f64) {
-    let part = |value: u64, of: u64| value as f64 / of.max(1) as f64;
-    (part(seen(report), seen(of)), part(report.moves, of.moves))
 }
 
 fn capacity_milli(fleet: &Snapshot) -> u64 {
@@ -250,22 +238,25 @@ fn uid(number: usize) -> HostId {
 /// Draws VMs, and hosts until the mean demand is `percent` of their capacity. The VMs are placed by the real scheduler by their size,
 /// because nothing has been measured yet.
 fn drawn(draw: &Draw<'_>) -> anyhow::Result<(Snapshot, Series)> {
-    let Draw { trace, shapes, overcommit_percent, count, percent, seed } = *draw;
+    let Draw { trace, shapes, overcommit_percent, count, percent, seed, mem_percent } = *draw;
     let vms = trace.draw(count, seed);
     let day = |drawn: &dunlin_scheduler::replay::trace::Drawn| &trace.vms[drawn.vm].days[drawn.day];
     let demand: u64 = vms.iter().map(|vm| mean(day(vm))).sum();
     let mut fleet =
         Snapshot::empty(Policy { cpu_overcommit_percent: overcommit_percent, ..Policy::spread() });
     let mut dice = Dice::new(seed.wrapping_add(1));
-    let mut capacity = 0;
-    while capacity * percent / 100 < demand {
-        let (cpus, mem_mib) = shapes[dice.below(shapes.len())];
-        let physical = Amounts::new(cpus * 1_000, mem_mib);
+    let mut hosts: Vec<(u64, u64)> = Vec::new();
+    while hosts.iter().map(|(cpus, _)| cpus * 1_000).sum::<u64>() * percent / 100 < demand {
+        hosts.push(shapes[dice.below(shapes.len())]);
+    }
+    let needed_mib: u64 = vms.iter().map(|vm| trace.vms[vm.vm].mem_mib).sum();
+    let each_mib = mem_percent.map(|percent| needed_mib * 100 / percent / hosts.len() as u64);
+    for (cpus, mem_mib) in hosts {
+        let physical = Amounts::new(cpus * 1_000, each_mib.unwrap_or(mem_mib));
         let number = fleet.host_slots() + 1;
         let total = fleet.policy.promised(physical);
         let name = format!("host-{number}").parse()?;
         fleet.add_host(&HostEntry { physical, ..HostEntry::new(uid(number), name, total) });
-        capacity += physical.cpu_milli;
     }
     let mut series = Series::new();
     for (number, drawn) in vms.iter().enumerate() {

@@ -55,7 +55,7 @@ fn real_qemu_a_host_short_of_memory_is_relieved() -> anyhow::Result<()> {
         let plan = || fleet.line("balance plan").unwrap_or_default();
         all.into_iter().find(|one| one.status.outcome == Some(MigrationOutcome::Moved)).ok_or_else(plan)
     })?;
-    let reason = migration.spec.grounds.context("no grounds")?.reason;
+    let reason = &migration.spec.grounds.as_ref().context("no grounds")?.reason;
     ensure!(reason.starts_with("host-1 is short of memory") && reason.contains("grows takes"), "{reason}");
 
     let full_mib = resident_mib(&fleet, "grows")?;

@@ -52,7 +52,7 @@ pub(super) fn read(
             }
             NIC => read_nic(item, name, machine)?,
             CD | DVD => {
-                machine.add_cdrom(name, item.value("HostResource").and_then(|medium| disks.file(medium)))
+                machine.add_cdrom(name, item.value("HostResource").and_then(|medium| disks.file(medium)));
             }
             DISK | LOGICAL_DISK => {
                 let parent = item.value("Parent").and_then(|id| by_id.get(id)).copied();
