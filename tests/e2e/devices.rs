@@ -23,8 +23,8 @@ fn boot(fleet: &Fleet, disks: &[(&str, usize)], options: &str) -> anyhow::Result
     let disks = disks.iter().map(|(bus, count)| format!("--disk empty=1,bus={bus} ").repeat(*count));
     let more = format!("{}{options}", disks.collect::<String>());
     let cmdline = std::fs::read_to_string(guest_dir()?.join("cmdline"))?;
-    // The guest keeps its ticks off the disks, which the tests write.
-    let cmdline = format!("{} tick.disk=none", cmdline.trim());
+    // The guest keeps its ticks off the disks, which the tests write. The other options let it map the generation id.
+    let cmdline = format!("{} tick.disk=none iomem=relaxed nopat", cmdline.trim());
     let create = format!("vm create web --mem-mib 256 --kernel kernel --initrd initrd --start {more}");
     fleet.ok(&create.split_whitespace().chain(["--cmdline", &cmdline]).collect::<Vec<_>>())?;
     fleet.wait_output("web", "ready button=")
@@ -42,11 +42,12 @@ fn sees_disks(fleet: &Fleet, drivers: &[(&str, usize)]) -> anyhow::Result<()> {
 fn generation_id(fleet: &Fleet) -> anyhow::Result<String> {
     let address = "$(od -An -td8 /sys/firmware/qemu_fw_cfg/by_name/etc/vmgenid_addr/raw)";
     let read = format!(
-        "sh insmod /modules.d/qemu_fw_cfg.ko; a={address}; echo id-$((1+1)) $(dd if=/dev/mem bs=8 skip=$((a/8)) count=2 2>/dev/null | od -An -tx8)"
+        "sh insmod /modules.d/qemu_fw_cfg.ko; a={address}; echo id-$((1+1)) $(devmem $a 64) $(devmem $((a+8)) 64)"
     );
     let line = console::ask(fleet, "web", &read, "id-2 ", BOOT_LIMIT)?;
     let id: String = line.rsplit("id-2 ").take(1).collect();
-    let is_half = |word: &&str| u64::from_str_radix(word, 16).is_ok_and(|half| half != 0);
+    let is_half =
+        |word: &&str| u64::from_str_radix(word.trim_start_matches("0x"), 16).is_ok_and(|half| half != 0);
     ensure!(id.split_whitespace().filter(is_half).count() == 2, "{line}");
     Ok(id)
 }

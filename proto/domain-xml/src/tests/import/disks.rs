@@ -106,7 +106,8 @@ fn what_has_no_room_is_named() {
         format!("<disk type='file'><source file='/{number}'/>{target}</disk>")
     };
     let disks: String = (0..66).map(disk).collect();
-    let cards = "<interface type='network'><source network='lab'/></interface>".repeat(17);
+    let cards =
+        "<interface type='network'><source network='lab'/><model type='virtio'/></interface>".repeat(17);
     let document = dump("q35", "", "", &format!("{disks}{cards}"));
     let parsed = parse(document.as_bytes(), LENIENT).unwrap();
     assert_eq!((parsed.spec.disks.len(), parsed.spec.nics.len()), (64, 16));
