@@ -62,10 +62,8 @@ test("an .ovf with compressed chunks goes to one host, and continues after the t
   const fields = { "Storage pool": "", Host: "host-2", "New identity": true };
   const starts: number[] = [];
   await page.route("**/v1/volumes/*/content", async (route) => {
-    const start = route
-      .request()
-      .headers()
-      ["content-range"]?.match(/(\d+)-/)?.[1];
+    const headers = route.request().headers();
+    const start = headers["content-range"]?.match(/(\d+)-/)?.[1];
     if (!start || starts.push(Number(start) / MIB) !== 2) await route.continue();
   });
   await logIn(page, "admin");
@@ -113,7 +111,7 @@ test("a refused import leaves nothing", async ({ page }) => {
   dunlin("vm create taken --driver test");
   const before = [names("vm"), names("volume")];
   const disk = vmdk(DATA);
-  const { "disk.vmdk": _, ...withoutDisk } = filesOf("bad");
+  const withoutDisk = { "vm.ovf": descriptor("bad", "disk.vmdk", MIB) };
   const twoDisks = descriptor("bad", "disk.vmdk", MIB)
     .replace("</References>", '<File ovf:id="file2" ovf:href="two.gz"/>$&')
     .replace("</DiskSection>", `<Disk ovf:diskId="two" ovf:fileRef="file2" ovf:capacity="${MIB}"/>$&`)
