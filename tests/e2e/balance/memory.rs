@@ -41,14 +41,15 @@ fn real_qemu_a_host_short_of_memory_is_relieved() -> anyhow::Result<()> {
     let for_vms_mib = resident_mib(&fleet, "grows")? + resident_mib(&fleet, "stays")? + GROWTH_MIB * 3 / 4;
     let host = fleet.json(&["host", "show", "host-1"])?;
     let reserve_mib = host["status"]["capabilities"]["mem_mib"].as_u64().context("memory")? - for_vms_mib;
-    fleet.line(&format!(
-        "cluster set --placement pack --mem-overcommit-percent 400 --host-reserve-mib {reserve_mib} --balance auto --balance-level 1"
-    ))?;
     // Not zeros, which a migration would not make resident.
     let fill = format!(
         "sh yes | head -c 1048576 >/1; for i in $(seq {GROWTH_MIB}); do cat /1; done >/filler && echo filled-$((6*7))"
     );
     console(&fleet, "grows", &fill, "filled-42", ANSWER_LIMIT)?;
+    // Only now, because a migration ends the console.
+    fleet.line(&format!(
+        "cluster set --placement pack --mem-overcommit-percent 400 --host-reserve-mib {reserve_mib} --balance auto --balance-level 1"
+    ))?;
 
     let migration = eventually("a migration", LEVEL_LIMIT, || {
         let all = fleet.migrations().map_err(|e| e.to_string())?;
