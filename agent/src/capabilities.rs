@@ -48,6 +48,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         trouble: crate::trouble::sentence(&problems),
         problems: problems.into_keys().collect(),
         pools: host.pools.seen.borrow().clone(),
+        maintenance_program: crate::maintenance::program(host),
         set_aside: set_aside(&host.config.data_dir.join(SET_ASIDE)),
     }
 }

@@ -48,6 +48,8 @@ pub struct Config {
     pub level: Level,
     /// Networks that NICs of VMs on this host may name.
     pub networks: BTreeMap<Name, Network>,
+    /// The program that a rolling maintenance runs on this host.
+    pub maintenance_program: Option<PathBuf>,
     /// Whether it may change links and firewall for managed networks.
     pub manages_networks: bool,
 }

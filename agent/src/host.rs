@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_drivers::Hypervisor;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostProblem};
 use dunlin_model::load::{Counters, GuestTraffic};
-use dunlin_model::observed::{Sample, UnmanagedVm};
-use dunlin_model::{Level, MigrationId, Name, VmId};
+use dunlin_model::observed::{ActReport, Sample, UnmanagedVm};
+use dunlin_model::{Level, MigrationId, Name, TaskId, VmId};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio_util::sync::CancellationToken;
@@ -61,6 +61,9 @@ pub(crate) struct Host {
     pub(crate) unmanaged: watch::Sender<Vec<UnmanagedVm>>,
     /// Notified when a guest was adopted or released.
     pub(crate) unmanaged_changed: Notify,
+    /// The task for which the maintenance program is to run, and what became of that.
+    pub(crate) maintenance_order: watch::Sender<Option<TaskId>>,
+    pub(crate) maintenance_report: watch::Sender<Option<ActReport>>,
     pub(crate) journal: Journal,
     /// Why the last write to the journal failed. Empty: it succeeded.
     pub(crate) refused: watch::Sender<String>,
@@ -125,6 +128,8 @@ impl Host {
             measured: watch::Sender::default(),
             unmanaged: watch::Sender::default(),
             unmanaged_changed: Notify::new(),
+            maintenance_order: watch::Sender::default(),
+            maintenance_report: watch::Sender::default(),
             journal,
             refused: watch::Sender::default(),
             problems: watch::Sender::new(

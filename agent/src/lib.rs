@@ -25,6 +25,7 @@ mod journal;
 mod keys;
 pub mod lease;
 mod lease_relay;
+mod maintenance;
 mod metrics;
 mod metrics_server;
 mod network;
@@ -257,6 +258,7 @@ fn begin_tasks(host: &Arc<Host>) {
     host.spawn(sample::run(Arc::clone(host)));
     host.spawn(guests::run(Arc::clone(host)));
     host.spawn(storage_tasks::disk_use::run(Arc::clone(host)));
+    host.spawn(maintenance::run(Arc::clone(host)));
     host.spawn(unmanaged::run(Arc::clone(host)));
     host.spawn(storage_tasks::image_cache::run(Arc::clone(host)));
     host.spawn(storage_tasks::backup_collection::run(Arc::clone(host)));

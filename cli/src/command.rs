@@ -28,7 +28,7 @@ use dunlin_commands::verbs::ha::HaVerb;
 use dunlin_commands::verbs::host::HostVerb;
 use dunlin_commands::verbs::image::ImageVerb;
 use dunlin_commands::verbs::pool::PoolVerb;
-use dunlin_commands::verbs::record::{EventVerb, RecordVerb};
+use dunlin_commands::verbs::record::{EventVerb, RecordVerb, TaskVerb};
 use dunlin_commands::verbs::rights::{ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use dunlin_commands::verbs::simulate::SimulateArgs;
 use dunlin_commands::verbs::snapshot::SnapshotVerb;
@@ -168,9 +168,9 @@ pub(crate) enum Noun {
     /// Show and cancel live migrations, current and past
     #[command(subcommand)]
     Migration(RecordVerb),
-    /// Show and cancel tasks, current and past: long-running and one-time operations
+    /// Show, pause and cancel tasks, current and past: long-running and one-time operations
     #[command(subcommand)]
-    Task(RecordVerb),
+    Task(TaskVerb),
     /// Show events: what happened in the cluster
     #[command(subcommand)]
     Event(EventVerb),
@@ -240,7 +240,7 @@ impl Noun {
             Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),
             Self::Migration(verb) => boxed::record(session, Kind::Migration, verb),
-            Self::Task(verb) => boxed::record(session, Kind::Task, verb),
+            Self::Task(verb) => boxed::task(session, verb),
             Self::Balance(verb) => boxed::balance(session, verb),
             Self::Ha(verb) => boxed::ha(session, verb),
             Self::Get(args) => boxed::get(session, args),

@@ -17,10 +17,10 @@ use dunlin_state::{Command, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::{balancer, fencing, notifiers, power};
+use crate::{balancer, fencing, host_upkeep, notifiers, power};
 use dunlin_raft::ProposeError;
 use dunlin_raft::fleet::View;
-use dunlin_reconcile::{Memory, Observed};
+use dunlin_reconcile::{Memory, Observed, PLACED_PER_STEP_MAX};
 use dunlin_service::calls::{Node, agents, found, workflows};
 use dunlin_service::metrics;
 
@@ -58,6 +58,8 @@ pub(crate) async fn drive(node: Arc<Node>) {
             () = balancer::level(&node, term) => {}
             () = fencing::run(&node, term) => {}
             () = power::run(&node, term) => {}
+            () = host_upkeep::maintain(&node, term) => {}
+            () = host_upkeep::save_power(&node, term) => {}
             () = notifiers::run(&node, term) => {}
             () = workflows::run(&node, term) => {}
             () = agents::notify(&node) => {}
@@ -86,7 +88,10 @@ async fn lead_term(node: &Node, term: u64) {
         }
         let mut busy = Duration::ZERO;
         // Commands that guests wait for are proposed before hosts are chosen for new guests.
-        for turn in [Memory::tend, Memory::place] {
+        for (turn, places) in [(Memory::tend as Turn, false), (Memory::place, true)] {
+            if places && !proposals.has_room_for_placements() {
+                break;
+            }
             let (commands, took);
             (memory, commands, took) =
                 look(memory, turn, view.clone(), observed.clone(), node.time.now()).await;
@@ -194,6 +199,8 @@ struct Proposals {
     /// By the JSON of the command without the reasons for it: two commands that only differ in those are the same.
     known: BTreeMap<String, Standing>,
     in_flight: usize,
+    /// How many of those bind a VM.
+    binding: usize,
     /// To be proposed next: why waiting VMs were refused the chosen host again.
     explanations: Vec<Command>,
 }
@@ -212,6 +219,11 @@ enum Standing {
 }
 
 impl Proposals {
+    /// Not while VMs are being bound: they would be placed a second time, and their room given to others.
+    const fn has_room_for_placements(&self) -> bool {
+        self.binding == 0 && self.in_flight + PLACED_PER_STEP_MAX <= IN_FLIGHT_MAX
+    }
+
     /// Whether a command may be proposed now. If so, it counts as under way, under the key that is returned.
     fn admit(&mut self, command: &Command, now: Instant) -> Option<String> {
         let same = command.without_why();
@@ -224,6 +236,7 @@ impl Proposals {
         };
         self.known.insert(key.clone(), Standing::InFlight { backoff });
         self.in_flight += 1;
+        self.binding += usize::from(matches!(command, Command::BindVm { .. }));
         Some(key)
     }
 
@@ -235,6 +248,7 @@ impl Proposals {
         now: Instant,
     ) {
         self.in_flight -= 1;
+        self.binding -= usize::from(matches!(command, Command::BindVm { .. }));
         let standing = self.known.remove(&key);
         metrics::RECONCILE_PROPOSED.inc(&[match result {
             Ok(Ok(outcome)) if changed_something(outcome) => "done",

@@ -9,7 +9,7 @@ use dunlin_model::bmc::{BmcProblem, PowerAction};
 use dunlin_model::host::Host;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::{Generation, HostId, TaskId};
-use dunlin_service::bmc::{BmcError, Power, PowerSwitch};
+use dunlin_service::bmc::{BmcError, Power, PowerRequest, PowerSwitch};
 use dunlin_service::calls::Node;
 use dunlin_service::metrics;
 use dunlin_state::protection::has_credible_bmc;
@@ -28,6 +28,8 @@ const RECHECK_EVERY: Duration = Duration::from_secs(120);
 const UNDER_WAY_MAX: usize = 32;
 /// How long a BMC may take to switch the power.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an operating system may take to shut down before its power is cut.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause between two readings meanwhile.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
@@ -129,7 +131,8 @@ impl Job<'_> {
         let result = async {
             let switch = PowerSwitch::of(&host).await?;
             match (action, self.read(&switch).await?) {
-                (PowerAction::On, Power::Off | Power::Changing) => switch_to(&switch, Power::On).await,
+                (PowerAction::On, Power::Off | Power::Changing) => switch_to(&switch, PowerRequest::On).await,
+                (PowerAction::Shutdown, power) => self.shut_down(&switch, power).await,
                 (PowerAction::Off | PowerAction::Fence, power) if is_wanted_off(self.current()?.as_ref()) => {
                     self.cut(&switch, power).await
                 }
@@ -151,9 +154,19 @@ impl Job<'_> {
         result
     }
 
+    async fn shut_down(self, switch: &PowerSwitch, mut power: Power) -> Result<Power, BmcError> {
+        if power != Power::Off {
+            power = switch_to(switch, PowerRequest::Shutdown).await.unwrap_or_else(|error| {
+                tracing::warn!(host = %self.host, %error, "the host has not shut down, so its power is cut");
+                Power::On
+            });
+        }
+        self.cut(switch, power).await
+    }
+
     async fn cut(self, switch: &PowerSwitch, power: Power) -> Result<Power, BmcError> {
         if power != Power::Off {
-            switch_to(switch, Power::Off).await?;
+            switch_to(switch, PowerRequest::Off).await?;
         }
         // A session that begins after this is of a machine that was switched on again, and the proposal is then refused.
         let session = self.current()?.status.session;
@@ -198,9 +211,14 @@ impl Job<'_> {
 }
 
 /// Switches the power, and waits until the BMC reports that. Some do not answer meanwhile.
-async fn switch_to(switch: &PowerSwitch, wanted: Power) -> Result<Power, BmcError> {
-    switch.request(wanted == Power::On).await?;
-    let deadline = Instant::now() + SWITCH_TIMEOUT;
+async fn switch_to(switch: &PowerSwitch, request: PowerRequest) -> Result<Power, BmcError> {
+    let (wanted, timeout) = match request {
+        PowerRequest::On => (Power::On, SWITCH_TIMEOUT),
+        PowerRequest::Off => (Power::Off, SWITCH_TIMEOUT),
+        PowerRequest::Shutdown => (Power::Off, SHUTDOWN_TIMEOUT),
+    };
+    switch.request(request).await?;
+    let deadline = Instant::now() + timeout;
     loop {
         let read = switch.read().await;
         if read == Ok(wanted) {
@@ -210,7 +228,7 @@ async fn switch_to(switch: &PowerSwitch, wanted: Power) -> Result<Power, BmcErro
             let power = read?.as_str();
             return Err(BmcError::failed(format!(
                 "it has accepted the request, but the power is {power} after {} s",
-                SWITCH_TIMEOUT.as_secs()
+                timeout.as_secs()
             )));
         }
         sleep(POLL_EVERY).await;

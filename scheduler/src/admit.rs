@@ -127,6 +127,15 @@ pub fn admit(snapshot: &Snapshot, failures: u32) -> Admission {
     admission
 }
 
+/// Is it proven that any `failures` hosts can fail, with another one left that takes VMs?
+#[must_use]
+pub fn may_fail(snapshot: &Snapshot, failures: u32) -> bool {
+    let open = snapshot.hosts().filter(|(host, _)| is_open(snapshot, *host)).count();
+    failures == 0
+        || open > failures as usize
+            && (slots_suffice(snapshot, failures as usize) || admit(snapshot, failures).answer == Answer::Yes)
+}
+
 /// The hosts that may fail, and how many of them at once. Hosts without VMs are included, because their room is lost when they fail.
 pub(crate) fn at_stake(snapshot: &Snapshot, failures: u32) -> (Vec<HostIdx>, usize) {
     let counts = |host: &HostIdx| is_open(snapshot, *host) || !snapshot.room(*host).vms.is_empty();

@@ -13,6 +13,7 @@
 //!
 //! balance           lowers overload, in waves                 consolidate     empties hosts, to switch them off
 //! evacuate          empties hosts, with a proof               admit           can any k hosts fail?
+//! maintenance       which hosts can be out at once            reserve         are the hosts that are on enough?
 //! baseline          the best CPU model of all hosts
 //! distrust, history which loads to trust, what has helped     habit           the expected demand of a VM
 //! ganeti            reads its files, calculates its score, and lowers it
@@ -33,12 +34,14 @@ pub mod group;
 mod habit;
 pub mod history;
 pub mod input;
+pub mod maintenance;
 pub mod make_room;
 pub mod place;
 pub mod policy;
 pub mod reason;
 pub mod replay;
 pub mod request;
+pub mod reserve;
 pub mod score;
 pub mod simulate;
 pub mod snapshot;
@@ -53,7 +56,7 @@ pub use policy::{Policy, Term};
 pub use reason::Reason;
 pub use request::Request;
 pub use snapshot::{HostIdx, Location, Pin, Snapshot, VmIdx};
-pub use spare::{Standby, place_with_spare, why_not_spare};
+pub use spare::{Standby, keep_spare, place_with_spare, why_not_spare};
 
 #[cfg(test)]
 mod balance_tests;

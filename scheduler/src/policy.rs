@@ -72,6 +72,9 @@ pub struct Policy {
     pub host_reserve_cpu_milli: u64,
     /// Number of hosts that may fail at once. A VM is not started if the VMs of failed hosts would then have no room.
     pub failover_hosts: u32,
+    /// Hosts are emptied to be switched off, so an uneven load is no reason to migrate.
+    #[serde(skip)]
+    pub empties_hosts: bool,
 }
 
 impl Default for Policy {
@@ -99,6 +102,7 @@ impl Policy {
             host_reserve_mib: 0,
             host_reserve_cpu_milli: 0,
             failover_hosts: 0,
+            empties_hosts: false,
         }
     }
 
@@ -175,6 +179,7 @@ impl From<&ClusterSpec> for Policy {
             mem_overcommit_percent: spec.mem_overcommit_percent,
             host_reserve_mib: spec.host_reserve_mib,
             failover_hosts: spec.spare_hosts,
+            empties_hosts: spec.power_saving.idle_s.is_some() && spec.placement != PlacementPolicy::Spread,
             ..policy
         }
     }

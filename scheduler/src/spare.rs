@@ -24,7 +24,17 @@ pub const TRIES_MAX: usize = 8;
 /// Like [`place`], with the reserve that the request asks for. The snapshot is unchanged afterwards. Callers that place several VMs pass
 /// the same `standby` each time.
 pub fn place_with_spare(snapshot: &mut Snapshot, request: &Request, standby: &mut Standby) -> Decision {
-    let mut decision = place(snapshot, request);
+    let decision = place(snapshot, request);
+    keep_spare(snapshot, request, decision, standby)
+}
+
+/// The same for a decision that was made without that reserve.
+pub fn keep_spare(
+    snapshot: &mut Snapshot,
+    request: &Request,
+    mut decision: Decision,
+    standby: &mut Standby,
+) -> Decision {
     if !is_kept(snapshot, request) {
         return decision;
     }

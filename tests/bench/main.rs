@@ -49,7 +49,7 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 29] = [
+    let all: [(&str, Bench); 30] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
@@ -70,6 +70,7 @@ fn main() -> anyhow::Result<()> {
         ("full-clone", storage::full_clone::run),
         ("import", storage::import::run),
         ("hosts", hosts::run),
+        ("scale", hosts::scale::run),
         ("network-throughput", network::throughput::run),
         ("network-changes", network::changes::run),
         ("network-scale", hosts::networks::run),

@@ -2,7 +2,9 @@
 
 mod bmc;
 mod long;
+mod maintenance;
 mod nested;
+mod power_saving;
 mod redfish;
 mod site;
 

@@ -197,6 +197,32 @@ test("hosts and balancing", async ({ page }) => {
   await expect(page.getByText("host-3 has joined.")).toBeVisible();
 });
 
+test("maintenance", async ({ page }) => {
+  const program = `#!/bin/sh\nuntil [ -e ${CLUSTER}/patched ] || [ ! -d ${CLUSTER} ]; do sleep 0.1; done\n`;
+  for (const host of ["host-1", "host-2"]) {
+    writeFileSync(`${CLUSTER}/${host}/maintain`, program, { mode: 0o700 });
+    dunlin(`host uncordon ${host}`);
+    dunlin(`host set ${host} --rack r9`);
+  }
+  for (const { metadata } of json("vm list --field-selector status.phase=Running").items) {
+    if (metadata.name !== "web") dunlin(`vm power-off ${metadata.name} --wait`);
+  }
+  await expect.poll(() => json("host maintain --all --dry-run").obstacles, { timeout: 60_000 }).toEqual([]);
+  await visit(page, "/hosts");
+  await button(page, "Maintain").click();
+  await fill(page, { "Hosts with these labels": "rack=r9" });
+  await expect(page.getByRole("table", { name: "Waves" })).toContainText("host-2");
+  await expectAccessible(page);
+  await submit(page);
+  await expect(page.getByText("host-1 runs its program")).toBeVisible({ timeout: 60_000 });
+  await button(page, "Pause").click();
+  await expect(button(page, "Resume")).toBeVisible();
+  writeFileSync(`${CLUSTER}/patched`, "");
+  await expect(page.getByText("paused; 1 host maintained")).toBeVisible();
+  await button(page, "Resume").click();
+  await expect.poll(() => dunlin("task list -o wide"), { timeout: 60_000 }).toContain("2 hosts maintained");
+});
+
 test("pools, volumes and images", async ({ page }) => {
   mkdirSync(`${CLUSTER}/second`);
   await visit(page, "/storage");
@@ -260,8 +286,17 @@ test("networks", async ({ page }) => {
 
 test("access and settings", async ({ page }) => {
   await visit(page, "/settings");
-  await open(page, "Edit", { Balancer: "recommend", "Migrations at once per host": "3" });
-  expect(json("cluster show").spec).toMatchObject({ balance: { mode: "recommend" }, migrations_per_host: 3 });
+  await open(page, "Edit", {
+    Balancer: "recommend",
+    "Migrations at once per host": "3",
+    "Hours for automatic moves": "22:00-06:00",
+    "Switch empty hosts off after, minutes": "30",
+  });
+  expect(json("cluster show").spec).toMatchObject({
+    balance: { mode: "recommend", hours: "22:00-06:00 UTC" },
+    migrations_per_host: 3,
+    power_saving: { idle_s: 1800, ready_hosts: 1 },
+  });
   await visit(page, "/settings/notifications");
   const own = new URL("/healthz", page.url()).href;
   await open(page, "Add notifier", { Name: "hook", By: "Webhook", URL: own, Secret: PASSWORD });

@@ -1,10 +1,13 @@
 //! Serves an open session: sends reports as soon as something has changed, and takes in desired sets, which wakes the workers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::{Assignment, DesiredSet};
+use dunlin_model::observed::ActReport;
+use dunlin_model::task::Act;
 use dunlin_model::{ErrorCode, Fault, HostId};
 use dunlin_pki::KeyPair;
 use dunlin_proto::v1::from_agent::Message as Up;
@@ -90,6 +93,7 @@ impl Agent {
         match message {
             Down::Desired(set) => take_in(&self.host, self.identity.host, set),
             Down::Ping(ping) => {
+                self.agents.fetch_max(ping.agents, Ordering::Relaxed);
                 // If the queue is full, the messages in it show that this agent is alive.
                 let pong = Up::Pong(v1::Pong { nonce: ping.nonce, now_ms: self.host.now_ms() });
                 let _ = outgoing.try_send(v1::FromAgent { message: Some(pong) });
@@ -159,6 +163,8 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
     // The worker of the VM does not make backups: it can do other things meanwhile.
     let (of_backups, acts) = set.acts.into_iter().partition(|order| order.act.is_of_backups());
     set.acts = acts;
+    let program =
+        set.acts.extract_if(.., |order| order.act == Act::MaintenanceProgram).last().map(|order| order.task);
     if set.host == id && generation >= host.vms.generation() {
         host.pools.records.send_replace(Records::of(generation, &set.assignments, &volumes).into());
         // Before the set is taken in: a worker that is busy already may then find a new volume that it names.
@@ -175,6 +181,7 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
             metrics::DESIRED.inc();
             tracing::debug!(%generation, vms = vms.len(), "accepted a desired set");
             vm_backup::follow(host, of_backups);
+            host.maintenance_order.send_if_modified(|order| std::mem::replace(order, program) != program);
             vms.into_iter().for_each(|vm| host.wake(vm));
         }
         Err(refusal) => tracing::error!(%refusal, "a desired set was refused"),
@@ -205,7 +212,9 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     let (mut unmanaged, mut trouble) = (host.unmanaged.subscribe(), host.problems.subscribe());
     let (mut pools, mut backups) = (host.pools.seen.subscribe(), host.backups.watch());
     let mut networks = host.networks.managed.report();
+    let mut maintenance = host.maintenance_report.subscribe();
     // Sent once in every session.
+    maintenance.mark_changed();
     unmanaged.mark_changed();
     // These may have changed since this host said Hello.
     trouble.mark_changed();
@@ -237,10 +246,8 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
                 let vms = unmanaged.borrow_and_update().iter().cloned().map(Into::into).collect();
                 Some(Up::Unmanaged(v1::UnmanagedVms { vms }))
             }
-            Ok(()) = backups.changed() => {
-                let acts: Vec<_> = backups.borrow_and_update().values().map(|job| job.report.clone()).collect();
-                (!acts.is_empty()).then(|| Up::Report(report(Changes { acts, ..Changes::default() }, false)))
-            }
+            Ok(()) = backups.changed() => acts(backups.borrow_and_update().values().map(|job| &job.report)),
+            Ok(()) = maintenance.changed() => acts(maintenance.borrow_and_update().iter()),
             Ok(()) = probes.changed() => other_capabilities(agent, &mut known),
             Ok(()) = trouble.changed() => other_capabilities(agent, &mut known),
             Ok(()) = pools.changed() => other_capabilities(agent, &mut known),
@@ -248,6 +255,12 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
             _ = looks.tick() => other_capabilities(agent, &mut known),
         };
     }
+}
+
+/// A report of acts that belong to no VM.
+fn acts<'a>(reports: impl Iterator<Item = &'a ActReport>) -> Option<Up> {
+    let acts: Vec<_> = reports.cloned().collect();
+    (!acts.is_empty()).then(|| Up::Report(report(Changes { acts, ..Changes::default() }, false)))
 }
 
 fn samples(measured: &mut watch::Receiver<Measured>) -> Option<Up> {

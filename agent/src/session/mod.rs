@@ -13,6 +13,7 @@ mod networks;
 pub mod simulation;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
@@ -38,6 +39,10 @@ const BACKOFF_MIN_MS: u64 = 50;
 /// Longest wait before dialling again: an agent is back within a second of a new leader. 300 agents that all do this
 /// make 600 small connections a second, which three controllers do not notice.
 const BACKOFF_MAX_MS: u64 = 800;
+
+/// Longest wait after a session has ended. Within that, it is a millisecond for each agent of the cluster, about what a handshake and a
+/// first report cost the leader. It is well below the time after which a host counts as Down.
+const SPREAD_MAX_MS: u64 = 2_500;
 
 /// Wait after a controller has refused this host's identity: only a person can change that.
 const REFUSED_WAIT_MS: u64 = 5000;
@@ -87,6 +92,8 @@ pub(super) struct Agent {
     was_welcome: bool,
     /// The controller seems to be of the oldest release, which refuses hosts with capabilities that it does not know: they are left out.
     is_oldest_release: bool,
+    /// The most agents that the leader had during this session.
+    agents: AtomicU64,
 }
 
 /// What came of trying every controller.
@@ -109,12 +116,16 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
         instance: uuid::Uuid::new_v4().to_string(),
         was_welcome: false,
         is_oldest_release: false,
+        agents: AtomicU64::new(0),
     };
     let mut wait_ms = BACKOFF_MIN_MS;
     loop {
         match agent.try_all().await {
-            // Whatever ended it, the next one begins at once.
-            Round::Held => wait_ms = BACKOFF_MIN_MS,
+            // If the leader has died, the handshakes of all agents must not hold up the election and the first writes.
+            Round::Held => {
+                tokio::time::sleep(spread(agent.agents.swap(0, Ordering::Relaxed))).await;
+                wait_ms = BACKOFF_MIN_MS;
+            }
             Round::Refused(fault) => {
                 if agent.needs_a_person(fault)? {
                     wait_ms = REFUSED_WAIT_MS;
@@ -294,6 +305,12 @@ fn fault_of(goodbye: v1::Goodbye) -> Fault {
 fn jittered(wait_ms: u64) -> Duration {
     let random = getrandom::u64().unwrap_or(0);
     Duration::from_millis(wait_ms / 2 + random % (wait_ms / 2 + 1))
+}
+
+/// A random wait for one of so many agents. The first quarter of their time is left free.
+fn spread(agents: u64) -> Duration {
+    let (all_ms, random) = (agents.min(SPREAD_MAX_MS), getrandom::u64().unwrap_or(0));
+    Duration::from_millis(all_ms - random % (all_ms * 3 / 4 + 1))
 }
 
 #[cfg(test)]

@@ -98,6 +98,7 @@ fn config(id: HostId, data_dir: PathBuf) -> Config {
         libvirt: None,
         libvirt_peer: None,
         qemu_program: None,
+        maintenance_program: None,
         lxc: false,
         uml: false,
         test: None,

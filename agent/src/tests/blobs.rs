@@ -100,6 +100,7 @@ impl Fleet for Fake {
         set_power(v1::SetPowerRequest) -> v1::Object;
         start_task(v1::StartTaskRequest) -> v1::Object;
         cancel(v1::CancelRequest) -> v1::Object;
+        pause_task(v1::PauseTaskRequest) -> v1::Object;
         decide(v1::DecideRequest) -> v1::Object;
         create_token(v1::CreateTokenRequest) -> v1::CreateTokenResponse;
         list_unmanaged(v1::ListUnmanagedRequest) -> v1::ListUnmanagedResponse;

@@ -60,7 +60,9 @@ async fn following_the_leader() {
     host.start().await;
     let id = host.id(&first).await;
     second.until("a session with the leader", |state| state.to_agents.get(&id).cloned()).await;
-    second.say(id, dunlin_proto::v1::to_agent::Message::Ping(dunlin_proto::v1::Ping { nonce: 77 })).await;
+    second
+        .say(id, dunlin_proto::v1::to_agent::Message::Ping(dunlin_proto::v1::Ping { nonce: 77, agents: 1 }))
+        .await;
     second.until("a pong", |state| (state.hosts.get(&id)?.pongs == 77).then_some(())).await;
     second.tell(id, 1, &[assign(vm(1), 1, running())], &[]).await;
     second.sees("running", id, vm(1), runs_as(1)).await;

@@ -59,6 +59,7 @@ impl TestHost {
             libvirt: None,
             libvirt_peer: None,
             qemu_program: None,
+            maintenance_program: None,
             image_cache_mib: 1024,
             metrics_listen: None,
             level: dunlin_model::Level::NEWEST,

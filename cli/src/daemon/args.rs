@@ -126,6 +126,9 @@ pub(crate) struct AgentArgs {
     /// The program of QEMU for the qemu driver [default: qemu-system-x86_64 in PATH, or else /usr/libexec/qemu-kvm]
     #[arg(long, value_name = "PATH")]
     pub(crate) qemu_program: Option<std::path::PathBuf>,
+    /// Program that `dunlin host maintain` runs on this host once it is drained, to patch or reboot it
+    #[arg(long, value_name = "PATH", env = "DUNLIN_MAINTENANCE_PROGRAM")]
+    pub(crate) maintenance_program: Option<PathBuf>,
     /// URI of the libvirt daemon for the libvirt driver, as in qemu:///system; also enables that driver
     #[arg(long, value_name = "URI")]
     pub(crate) libvirt_uri: Option<String>,

@@ -292,6 +292,7 @@ fn agent(plan: &FleetRecord, dir: &Path, number: u8) -> Result<Daemon, Failure> 
     say("--data-dir", dir.join(format!("host-{number}/data")).display().to_string());
     say("--name", format!("host-{number}"));
     say("--address", plan.host_address(number));
+    say("--maintenance-program", dir.join(format!("host-{number}/maintain")).display().to_string());
     let drivers: Vec<_> = plan.drivers.iter().map(ToString::to_string).collect();
     say("--driver", drivers.join(","));
     for id in 1..=plan.controllers {

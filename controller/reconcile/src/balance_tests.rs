@@ -61,7 +61,7 @@ impl Fleet {
     }
 
     /// Places each guest on the host whose number `on` returns.
-    fn placed(mode: BalanceMode, on: fn(u64) -> u64) -> Self {
+    pub(super) fn placed(mode: BalanceMode, on: fn(u64) -> u64) -> Self {
         let observed = Observed::new(Timestamp(START_MS));
         let mut fleet = Self { state: State::new(), observed, index: 0, now: START_MS };
         let uid = ClusterId(Uuid::from_u128(9));
@@ -82,9 +82,16 @@ impl Fleet {
     }
 
     pub(super) fn ok(&mut self, command: &Command) {
-        self.index += 1;
-        let stamp = Stamp { index: self.index, time: Timestamp(self.now) };
-        apply(&mut self.state, &stamp, command).unwrap_or_else(|refused| panic!("{refused}: {command:?}"));
+        self.all_ok(std::slice::from_ref(command));
+    }
+
+    pub(super) fn all_ok(&mut self, commands: &[Command]) {
+        for command in commands {
+            self.index += 1;
+            let stamp = Stamp { index: self.index, time: Timestamp(self.now) };
+            apply(&mut self.state, &stamp, command)
+                .unwrap_or_else(|refused| panic!("{refused}: {command:?}"));
+        }
         invariant::check(&self.state).unwrap();
     }
 
@@ -92,7 +99,7 @@ impl Fleet {
         self.ok(&Command::Write { key: format!("k{}", self.index), write });
     }
 
-    fn host(&mut self, number: u64) {
+    pub(super) fn host(&mut self, number: u64) {
         let token = format!("t{number}");
         self.write(Write::CreateToken {
             sha256: token.clone(),
@@ -165,6 +172,27 @@ impl Fleet {
         commands.iter().for_each(|command| self.ok(command));
     }
 
+    pub(super) const fn view(&self) -> FleetView<'_> {
+        FleetView { state: &self.state, observed: &self.observed, now: Timestamp(self.now) }
+    }
+
+    pub(super) fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterSpec)) {
+        let mut cluster = self.state.cluster().unwrap().clone();
+        change(&mut cluster.spec);
+        self.write(Write::UpdateCluster {
+            revision: cluster.metadata.revision,
+            labels: Labels::new(),
+            spec: cluster.spec,
+        });
+    }
+
+    pub(super) fn change_capabilities(&mut self, number: u64, change: impl FnOnce(&mut HostCapabilities)) {
+        let mut capabilities =
+            HostCapabilities::clone(&self.state.host(host(number)).unwrap().status.capabilities);
+        change(&mut capabilities);
+        self.ok(&Command::SetCapabilities { host: host(number), session: 1, capabilities });
+    }
+
     fn mode(&mut self, mode: BalanceMode) {
         let revision = self.state.cluster().unwrap().metadata.revision;
         let spec =
@@ -199,7 +227,7 @@ impl Fleet {
     }
 
     /// Measures every guest on its host for `seconds`: each uses its CPU for `percent` of the time.
-    fn run_at(&mut self, seconds: u64, percent: u64) {
+    pub(super) fn run_at(&mut self, seconds: u64, percent: u64) {
         for _ in 0..seconds / 5 {
             self.now += 5_000;
             let at_ms = self.now - START_MS;
@@ -217,7 +245,7 @@ impl Fleet {
     }
 
     /// Runs the balancer once and commits all its commands. Returns their number.
-    fn settle(&mut self) -> usize {
+    pub(super) fn settle(&mut self) -> usize {
         let commands = self.look();
         let count = commands.len();
         commands.iter().for_each(|command| self.ok(command));

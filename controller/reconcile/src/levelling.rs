@@ -71,11 +71,27 @@ pub(crate) fn budgets(state: &State) -> Budgets {
     Budgets { fleet: spec.migrations_per_fleet, ..Budgets::from(&spec) }
 }
 
-/// What the balancer would do now.
+/// Number of hosts that must be able to fail while others are out of service: the spare hosts, and one for highly available VMs.
+pub(crate) fn failures(state: &State) -> u32 {
+    let spare_hosts = state.cluster().map_or(0, |cluster| cluster.spec.spare_hosts);
+    spare_hosts.max(state.active_vms().any(|vm| vm.spec.ha.is_some()).into())
+}
+
+/// What the balancer would do now. Where hosts are switched off and not to be filled evenly, it only relieves those that are short of
+/// something, and empties others if there is none.
 pub(crate) fn plan(state: &State, snapshot: &Snapshot, level: Eagerness) -> BalancePlan {
     let history = history(state, Timestamp(snapshot.now_ms));
     let ask = Ask { level, budgets: budgets(state), ..Ask::new(&history) };
-    balance(snapshot, &ask)
+    if !snapshot.policy.empties_hosts {
+        return balance(snapshot, &ask);
+    }
+    let relief = balance(snapshot, &ask);
+    if !relief.waves.is_empty() || relief.before.unserved_milli > 0 {
+        return relief;
+    }
+    let on_anyway = state.hosts().filter(|host| !state.supports_standby(host)).map(|host| host.metadata.uid);
+    let kept = with_stopped_vms(state).chain(on_anyway).collect();
+    consolidate(snapshot, &ask, &Frugality { awake: 0, kept, ..Frugality::default() })
 }
 
 /// Which hosts could be emptied now, and how. Hosts stay in use as room for failures, or because they have disks or saved
@@ -83,12 +99,16 @@ pub(crate) fn plan(state: &State, snapshot: &Snapshot, level: Eagerness) -> Bala
 pub(crate) fn consolidation(state: &State, snapshot: &Snapshot, level: Eagerness) -> BalancePlan {
     let history = history(state, Timestamp(snapshot.now_ms));
     let ask = Ask { level, budgets: budgets(state), ..Ask::new(&history) };
+    let kept = with_stopped_vms(state).collect();
+    consolidate(snapshot, &ask, &Frugality { awake: 0, kept, ..Frugality::default() })
+}
+
+fn with_stopped_vms(state: &State) -> impl Iterator<Item = HostId> {
     let left_behind = |vm: &Vm| {
         let saved = vm.status.saved.as_ref().map(|saved| saved.host);
         [vm.status.volumes_on, saved].map(|host| host.filter(|host| vm.status.host != Some(*host)))
     };
-    let kept = state.vms().flat_map(left_behind).flatten().collect();
-    consolidate(snapshot, &ask, &Frugality { awake: 0, kept, ..Frugality::default() })
+    state.vms().flat_map(left_behind).flatten()
 }
 
 /// The whole overload (pain), thousandths of a CPU.

@@ -33,6 +33,7 @@ mod host;
 mod image;
 pub(crate) mod levelling;
 mod load;
+pub mod maintenance;
 mod memory;
 #[cfg(test)]
 mod memory_tests;
@@ -42,6 +43,7 @@ pub mod network_feed;
 pub mod observed;
 mod placement;
 mod pool_drain;
+pub mod power_saving;
 mod progress;
 mod reboot;
 #[cfg(test)]
@@ -66,6 +68,7 @@ pub use desired::{desired_set, is_news};
 pub use load::{Loads, Measured};
 pub use memory::Memory;
 pub use observed::{HostView, News, Observed};
+pub use placement::PLACED_PER_STEP_MAX;
 pub use unknown_guests::{is_newer_than_backup, unknown_guests, unknown_user, unmanaged};
 
 use dunlin_model::Timestamp;

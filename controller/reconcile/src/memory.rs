@@ -10,7 +10,7 @@ use dunlin_model::{HostId, Object, Timestamp, VmId};
 use dunlin_state::{Command, HaChange, State};
 
 use super::observed::{HostView, Observed};
-use super::placement::Waiting;
+use super::placement::{Batch, Waiting};
 use super::{
     after_restore, backup_plan, backup_upkeep, ha, host, image, migration, placement, snapshot, task, vm,
 };
@@ -27,6 +27,7 @@ pub struct Memory {
     again: BTreeSet<VmId>,
     /// VMs that wait for a host.
     waiting: Waiting,
+    batch: Option<Batch>,
     /// VMs that are being deleted. Any host may still have something of them.
     leaving: BTreeSet<VmId>,
     tidied: Timestamp,
@@ -72,7 +73,7 @@ impl Memory {
     /// Binds VMs that wait for a host. Call it with the state that `tend` was last called with.
     pub fn place(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
         let mut commands = Vec::new();
-        placement::step(state, observed, now, &mut self.waiting, &mut commands);
+        placement::step(state, observed, now, (&mut self.waiting, &mut self.batch), &mut commands);
         commands
     }
 
@@ -83,7 +84,10 @@ impl Memory {
             Command::FirmwareCopied(copied) => drop(self.again.insert(copied.vm)),
             Command::Ha(HaChange::ConfirmGuest { guest, .. }) => drop(self.again.insert(guest.vm)),
             // VMs that found no room beside this one may have some now.
-            Command::BindVm { .. } => self.waiting.clear(),
+            Command::BindVm { .. } => {
+                self.batch = None;
+                self.waiting.clear();
+            }
             Command::ExplainPending { vm, .. } => self.waiting.retry(*vm),
             // Everything else is checked in every step.
             _ => {}

@@ -300,3 +300,34 @@ mod long {
         assert!(matches!(bound[..], [Command::BindVm { vm, .. }] if vm == small), "{bound:?}");
     }
 }
+
+/// A storm of starts takes several steps on one snapshot. They bind no VM twice, notice a lost host, and explain what finds no room.
+#[test]
+fn a_storm_of_starts_is_placed_in_steps() {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    (3..40).for_each(|number| fleet.host(number));
+    fleet.change_cluster(|spec| spec.cpu_overcommit_percent = 1_000);
+    let new = |number: u64| dunlin_state::NewVm {
+        uid: vm(number),
+        own_uid: false,
+        name: format!("v{number}").parse().unwrap(),
+        labels: Labels::new(),
+        spec: VmSpec { power: Power::Running, ..VmSpec::new(64) },
+    };
+    for first in [100, 500] {
+        fleet.write(Write::CreateVms { vms: (first..first + 400).map(new).collect() });
+    }
+    let mut memory = Memory::default();
+    let mut step = |fleet: &mut Fleet| {
+        let commands = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
+        fleet.all_ok(&commands);
+        commands.iter().filter(|command| matches!(command, Command::BindVm { .. })).count()
+    };
+    assert_eq!([step(&mut fleet), step(&mut fleet)], [256, 256]);
+    let before = fleet.state.host_vms(host(39)).count();
+    fleet.ok(&Command::CloseSession { host: host(39), session: 1, message: String::new() });
+    let _ = [step(&mut fleet), step(&mut fleet), step(&mut fleet)];
+    // Each host has room for 20 VMs.
+    assert_eq!(fleet.state.vms().filter(|vm| vm.status.host.is_some()).count(), 39 * 20 + before);
+    assert!(fleet.state.vms().all(|vm| vm.status.host.is_some() || vm.status.message.contains("39 hosts")));
+}

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use dunlin_model::host::Host;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase, MigrationStatus};
 use dunlin_model::observed::{ObservedVm, SendProgress, SendState};
 use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::{Level, Name, Timestamp, VmId};
 use dunlin_scheduler::Snapshot;
+use dunlin_scheduler::snapshot::{HostEntry, HostState};
 use dunlin_state::State;
 
 use super::Observed;
@@ -58,6 +60,13 @@ pub(crate) fn of(state: &State, observed: &Observed, now: Timestamp) -> Snapshot
         }
     }
     snapshot
+}
+
+/// Has a host count as up or as down, whatever it is now.
+pub(crate) fn set_up(snapshot: &mut Snapshot, host: &Host, is_up: bool) {
+    let Some(at) = snapshot.find_host(host.metadata.uid) else { return };
+    let state = if is_up { HostState::Up } else { HostState::Down };
+    snapshot.update_host(at, &HostEntry { state, ..HostEntry::from_model(host, &snapshot.policy) });
 }
 
 /// A VM as it is to be placed. The data of some images are only in a storage pool: until its disks are made, the VM needs

@@ -1,6 +1,7 @@
 //! Chooses the hosts on which VMs start, and the destinations of migrations. Each step uses one snapshot: room that was
 //! given to one VM is taken for the rest of the step.
 
+mod batch;
 mod destinations;
 mod start_order;
 mod waiting;
@@ -10,47 +11,43 @@ use dunlin_model::migration::{Migration, MigrationPhase};
 use dunlin_model::task::Act;
 use dunlin_model::vm::{LOST_WITH_HOST, Vm};
 use dunlin_scheduler::snapshot::HostState;
-use dunlin_scheduler::{HostIdx, Reason, Request, Snapshot, Standby, place_with_spare};
+use dunlin_scheduler::{HostIdx, Placer, Reason, Request, Snapshot, Standby, keep_spare, place};
 use dunlin_state::{Command, State};
 
 use super::ha::order;
 use super::observed::Sight;
 use super::unknown_guests::objection;
 use super::{Observed, mirror, record};
+pub(super) use batch::Batch;
 pub(crate) use destinations::asked_by;
 use start_order::Turns;
 pub(super) use waiting::Waiting;
 
 /// Number of VMs that get a host in one step, or are told that there is none: as many as fit into one log batch. The rest
 /// follow in the next step. A VM that asks for the same as one that was refused costs next to nothing, and does not count.
-const PLACED_PER_STEP_MAX: usize = 256;
+pub const PLACED_PER_STEP_MAX: usize = 256;
 /// How much work it may be in one step to keep room for failures of hosts, as [`Standby`] counts it: some tenths of a
 /// second on a thousand hosts. Guests that are being handed over wait for the next step meanwhile.
 const STANDBY_COST_MAX: usize = 2_000;
 /// How long a leader counts as new, ms. By then, hosts that are up have reported what runs there.
 const NEW_MS: u64 = 10_000;
+/// From this many hosts times VMs on, the VMs of one snapshot are placed by an index. It gives fewer details about hosts that do not fit.
+const INDEXED_FROM: usize = 10_000;
 
 /// Finds hosts for VMs that wait, except those that were tried in vain, and destinations for migrations.
 pub(super) fn step(
     state: &State,
     observed: &Observed,
     now: Timestamp,
-    waiting: &mut Waiting,
+    (waiting, batch): (&mut Waiting, &mut Option<Batch>),
     commands: &mut Vec<Command>,
 ) {
-    let open: Vec<&Vm> = waiting.open(state, now).filter(|vm| vm.status.migration.is_none()).collect();
-    let (mut pending, busy): (Vec<&Vm>, Vec<&Vm>) =
-        open.into_iter().partition(|vm| state.disk_task(vm).is_none());
-    explain_busy(state, now, &busy, waiting, commands);
-    let turns = Turns::new(state, observed, &pending, now);
-    pending.retain(|vm| {
-        let objection = turns.objection(vm, now).or_else(|| order::predecessor(state, observed, vm, now));
-        let Some((reason, message)) = objection else { return true };
-        commands.extend(waiting.explain(vm, reason, message, now));
-        false
-    });
-    pending.sort_by_key(|vm| (order::rank(vm), vm.status.since, vm.metadata.uid));
-    pace_restarts(state, now, &mut pending);
+    let before = commands.len();
+    *batch = batch.take().and_then(|batch| batch.step(state, observed, now, commands));
+    if batch.is_some() || commands.len() > before {
+        return;
+    }
+    let pending = in_order(state, observed, now, waiting, commands);
     let planned: Vec<&Migration> = state
         .active_migrations()
         .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
@@ -58,15 +55,13 @@ pub(super) fn step(
     if pending.is_empty() && planned.is_empty() {
         return;
     }
-    let mut places = Places::new(state, observed, now);
+    let mut places = Places::new(state, observed, now, pending.len());
     // A VM that has no place now may have one as soon as all hosts have reported. So it is not told that there is none, and is tried again.
     let early = !places.unheard.is_empty() && now.millis_since(observed.since()) < NEW_MS;
-    let before = commands.len();
-    for vm in pending {
-        let placed = places.refusals.len().max(commands.len() - before);
-        if placed >= PLACED_PER_STEP_MAX || places.standby.cost() >= STANDBY_COST_MAX {
-            break;
-        }
+    let (before, mut pending) = (commands.len(), pending.into_iter());
+    while !places.is_step_full(commands.len() - before)
+        && let Some(vm) = pending.next()
+    {
         let (reason, message) = match obstacle(state, observed, vm) {
             Some(obstacle) => obstacle,
             None => match places.bind(state, vm, commands) {
@@ -79,6 +74,33 @@ pub(super) fn step(
         waiting.refused(vm);
     }
     destinations::reserve_all(state, observed, planned, &places.unheard, &mut places.snapshot, commands);
+    if places.refusals.is_empty() {
+        *batch = Batch::new(places, pending, state, now);
+    }
+}
+
+/// The VMs that may get a host now, in the order in which they do. The others are told what they wait for.
+fn in_order<'a>(
+    state: &'a State,
+    observed: &Observed,
+    now: Timestamp,
+    waiting: &mut Waiting,
+    commands: &mut Vec<Command>,
+) -> Vec<&'a Vm> {
+    let open: Vec<&Vm> = waiting.open(state, now).filter(|vm| vm.status.migration.is_none()).collect();
+    let (mut pending, busy): (Vec<&Vm>, Vec<&Vm>) =
+        open.into_iter().partition(|vm| state.disk_task(vm).is_none());
+    explain_busy(state, now, &busy, waiting, commands);
+    let turns = Turns::new(state, observed, &pending, now);
+    pending.retain(|vm| {
+        let objection = turns.objection(vm, now).or_else(|| order::predecessor(state, observed, vm, now));
+        let Some((reason, message)) = objection else { return true };
+        commands.extend(waiting.explain(vm, reason, message, now));
+        false
+    });
+    pending.sort_by_cached_key(|vm| (order::rank(vm), vm.status.since, vm.metadata.uid));
+    pace_restarts(state, now, &mut pending);
+    pending
 }
 
 /// Leaves out the VMs from the first restart on that has to wait for others to start. Those behind it must not take its room.
@@ -129,16 +151,20 @@ fn maintenance(state: &State, vm: &Vm) -> Option<(String, String)> {
 type Refusal = (Request, String, String);
 
 /// The hosts, with the room that is left in this step.
+#[derive(Debug)]
 struct Places {
     snapshot: Snapshot,
+    placer: Option<Placer>,
     /// Hosts that are up but have not reported. One may be dead already, and a VM that is bound to it would wait for it.
     unheard: Vec<HostIdx>,
     standby: Standby,
+    /// The cost of `standby` before this step.
+    spent: usize,
     refusals: Vec<Refusal>,
 }
 
 impl Places {
-    fn new(state: &State, observed: &Observed, now: Timestamp) -> Self {
+    fn new(state: &State, observed: &Observed, now: Timestamp, vms: usize) -> Self {
         let snapshot = mirror::of(state, observed, now);
         let unheard: Vec<HostIdx> = snapshot
             .hosts()
@@ -146,7 +172,14 @@ impl Places {
             .filter(|(_, row)| !matches!(observed.sight(state, row.uid), Sight::Seen(_)))
             .map(|(host, _)| host)
             .collect();
-        Self { snapshot, unheard, standby: Standby::default(), refusals: Vec::new() }
+        let placer = (snapshot.host_count() * vms >= INDEXED_FROM).then(Placer::new);
+        Self { snapshot, placer, unheard, standby: Standby::default(), spent: 0, refusals: Vec::new() }
+    }
+
+    /// Is a step with so many commands over?
+    fn is_step_full(&self, commands: usize) -> bool {
+        self.refusals.len().max(commands) >= PLACED_PER_STEP_MAX
+            || self.standby.cost() - self.spent >= STANDBY_COST_MAX
     }
 
     /// Binds a VM to a host, or says why there is none for it.
@@ -158,7 +191,11 @@ impl Places {
         let at = match known {
             Some(at) => at,
             None => {
-                let decision = place_with_spare(&mut self.snapshot, &request, &mut self.standby);
+                let decision = match &mut self.placer {
+                    Some(placer) => placer.decide(&self.snapshot, &request),
+                    None => place(&self.snapshot, &request),
+                };
+                let decision = keep_spare(&mut self.snapshot, &request, decision, &mut self.standby);
                 if let Some((host, location)) = decision.host().zip(decision.location()) {
                     self.snapshot.accept(&request, location);
                     let (uid, generation) = (vm.metadata.uid, vm.metadata.generation);

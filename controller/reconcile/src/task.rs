@@ -15,9 +15,11 @@ pub(super) const HOST_DOWN_MAX_MS: u64 = 120_000;
 
 pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands: &mut Vec<Command>) {
     let mut drains = Vec::new();
-    // The leader itself speaks to BMCs, and carries out workflows.
-    let is_for_hosts =
-        |task: &&Task| !matches!(task.spec.act, Act::Power { .. }) && !task.spec.act.is_workflow();
+    // BMCs, maintenance and workflows have loops of their own.
+    let is_for_hosts = |task: &&Task| {
+        !matches!(task.spec.act, Act::Power { .. } | Act::Maintain(_) | Act::MaintenanceProgram)
+            && !task.spec.act.is_workflow()
+    };
     for task in state.active_tasks().filter(is_for_hosts) {
         if task.spec.act.is_of_backups() {
             commands.extend(backup::act(state, observed, task));

@@ -55,6 +55,15 @@ impl Power {
 #[derive(Debug)]
 pub struct PowerSwitch(Protocol);
 
+/// What a BMC is to do with the power.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PowerRequest {
+    On,
+    Off,
+    /// Press the power button, so that the operating system shuts down.
+    Shutdown,
+}
+
 #[derive(Debug)]
 enum Protocol {
     Ipmi(Ipmi),
@@ -88,11 +97,11 @@ impl PowerSwitch {
         }
     }
 
-    /// Asks for the power to be switched on, or cut. That the request was accepted is no result: only [`Self::read`] shows one.
-    pub async fn request(&self, on: bool) -> Result<(), BmcError> {
+    /// Asks for the power to be switched. That the request was accepted is no result: only [`Self::read`] shows one.
+    pub async fn request(&self, request: PowerRequest) -> Result<(), BmcError> {
         match &self.0 {
-            Protocol::Ipmi(ipmi) => ipmi.request(on).await,
-            Protocol::Redfish(redfish) => redfish.request(on).await,
+            Protocol::Ipmi(ipmi) => ipmi.request(request).await,
+            Protocol::Redfish(redfish) => redfish.request(request).await,
         }
     }
 }

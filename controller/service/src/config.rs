@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use dunlin_model::cluster::Controller;
+pub use dunlin_model::cluster::host_of;
 use dunlin_model::{ControllerId, Invalid, Level, Name, Secret};
 use dunlin_pki::{Clock, PublicFiles};
 
@@ -170,12 +171,6 @@ pub fn validate_endpoint(field: &str, endpoint: &str) -> Result<(), Invalid> {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) => Ok(()),
         _ => Err(Invalid::new(field, format!("{endpoint:?} is not an endpoint"), "https://host:port")),
     }
-}
-
-/// The host name or address in an endpoint, without brackets.
-pub fn host_of(endpoint: &str) -> Option<&str> {
-    let (host, _) = endpoint.strip_prefix("https://")?.rsplit_once(':')?;
-    Some(host.trim_start_matches('[').trim_end_matches(']'))
 }
 
 #[cfg(test)]

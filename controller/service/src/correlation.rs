@@ -91,7 +91,7 @@ fn about(write: &Write) -> Vec<Uuid> {
         Write::CreateTask { uid, spec, .. } => vec![uid.0, spec.uid],
         Write::CreateSnapshot { task, .. } => vec![task.0],
         Write::DeleteSnapshot { uid } => vec![uid.0],
-        Write::CancelTask { uid } => vec![uid.0],
+        Write::CancelTask { uid } | Write::PauseTask { uid, .. } => vec![uid.0],
         _ => Vec::new(),
     }
 }

@@ -95,5 +95,6 @@ fn lets_go(write: &Write) -> bool {
             | Write::DeleteSnapshot { .. }
             | Write::CancelMigration { .. }
             | Write::CancelTask { .. }
+            | Write::PauseTask { .. }
     )
 }

@@ -101,6 +101,8 @@ pub struct HostReport {
     /// How far its clock is ahead of the leader's at least, ms. None: not known.
     pub ahead_ms: Option<i64>,
     pub silent_ms: u64,
+    /// 0 if unknown.
+    pub mem_used_mib: u64,
 }
 
 /// All findings, the worst first. A check that finds nothing says so. `asker_ahead_ms`: how far the client's clock is ahead, if the client

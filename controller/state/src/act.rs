@@ -48,7 +48,11 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
             kept::discard(draft, uid, spec, disk)?
         }
         Act::CheckBackups { .. } | Act::Reclaim | Act::Recover { .. } => look_through(draft, uid, spec)?,
+        Act::MaintenanceProgram => {
+            return Err(Invalid::new("spec.act", "is only started by a maintenance", "maintain").into());
+        }
         Act::Snapshot { .. }
+        | Act::Maintain(_)
         | Act::DropSnapshot { .. }
         | Act::Backup { .. }
         | Act::MoveDisk { .. }

@@ -13,7 +13,8 @@ use crate::draft::Draft;
 use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
-    migration, notifier, plain, pool, recommendation, recovery, rights, sweep, token, vm, volume, workflow,
+    maintenance, migration, notifier, plain, pool, recommendation, recovery, rights, standby, sweep, token,
+    vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -70,6 +71,7 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     vm::ended::follow(draft, command)?;
     host_defined::list(draft, networks);
     ha::follow(draft, command)?;
+    standby::follow(draft, command)?;
     backup::follow(draft, command)
 }
 
@@ -86,9 +88,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::Trust(change) => change_trust(draft, change),
         Command::OpenSession { host, session, agent_version, capabilities } => {
-            host::open_session(draft, *host, *session, agent_version, capabilities)?;
-            note_pools(draft, *host);
-            Ok(())
+            host::open_session(draft, *host, *session, agent_version, capabilities)
+                .map(|()| note_pools(draft, *host))
         }
         Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
         Command::SetCapabilities { host, session, capabilities } => {
@@ -136,6 +137,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::Notified { notifier, through } => notifier::delivered(draft, *notifier, *through),
         Command::NotifyFailed { notifier, problem } => notifier::failed(draft, *notifier, problem),
         Command::Ha(change) => ha::change(draft, change),
+        Command::Maintain { task, step } => maintenance::step(draft, *task, step),
+        Command::Standby(change) => standby::change(draft, change),
         Command::Sweep => {
             sweep::sweep(draft);
             Ok(())
@@ -184,7 +187,8 @@ fn update_cluster(
 }
 
 fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> Result<(), Rejected> {
-    match spec.act {
+    match &spec.act {
+        Act::Maintain(request) => maintenance::create(draft, (uid, name), spec, request),
         Act::MoveDisk { .. } | Act::DrainPool { .. } => disk_move::create(draft, uid, name, spec),
         Act::Power { .. } | Act::ConfirmOff => ha::power::create(draft, uid, name, spec),
         _ => act::create(draft, uid, name, spec),
@@ -236,6 +240,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::CreateTask { uid, name, spec } => create_task(draft, *uid, name, spec),
         Write::StartWorkflow { uid, name, spec, actor } => workflow::start(draft, (*uid, name), spec, actor),
         Write::CancelTask { uid } => act::cancel(draft, *uid),
+        Write::PauseTask { uid, paused } => maintenance::pause(draft, *uid, *paused),
         Write::DecideRecommendation { uid, approve, migration, name } => {
             recommendation::decide(draft, *uid, *approve, *migration, name)
         }

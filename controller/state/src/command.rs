@@ -2,6 +2,7 @@
 
 mod claim;
 mod ha;
+mod maintenance;
 mod object;
 mod rights;
 mod trust;
@@ -33,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use claim::{Claim, Expected};
 pub use ha::HaChange;
+pub use maintenance::{MaintenanceStep, StandbyChange, WaveHost};
 pub use object::ObjectWrite;
 pub use rights::{RightsSpec, RightsWrite};
 pub use trust::{Ask, TrustChange};
@@ -152,6 +154,10 @@ pub enum Command {
     NotifyFailed { notifier: NotifierId, problem: String },
     /// A step of high availability.
     Ha(HaChange),
+    /// A step of the maintenance that this task carries out.
+    Maintain { task: TaskId, step: MaintenanceStep },
+    /// A step of power saving.
+    Standby(StandbyChange),
     /// Drops old ended migrations, tasks and recommendations, expired tokens and old idempotency keys, oldest first, down to their limits.
     Sweep,
 }
@@ -263,6 +269,11 @@ pub enum Write {
     },
     CancelTask {
         uid: TaskId,
+    },
+    /// Pauses a maintenance after its current wave, or resumes it.
+    PauseTask {
+        uid: TaskId,
+        paused: bool,
     },
     /// Approves a recommendation, which creates the migration with this uid and name, or dismisses it.
     DecideRecommendation {
@@ -379,6 +390,8 @@ impl Write {
             Self::CreateTask { spec, .. } => spec.act.level(),
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
+            Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,
             Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             Self::UpdateHost { resources, .. } if !resources.is_empty() => Level::RESOURCES,
@@ -528,6 +541,8 @@ impl Command {
             Self::WorkflowFailed { .. } => Level::WORKFLOWS,
             Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,
             Self::Ha(_) => Level::HIGH_AVAILABILITY,
+            Self::Maintain { .. } => Level::MAINTENANCE,
+            Self::Standby(_) => Level::POWER_SAVING,
             _ => Level::OLDEST,
         }
     }

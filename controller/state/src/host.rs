@@ -2,6 +2,7 @@
 
 mod join;
 mod losses;
+mod roles;
 
 pub(crate) use join::join;
 
@@ -67,8 +68,12 @@ pub(crate) fn close_session(
     }
     host.status.phase = HostPhase::Down;
     host.status.since = draft.now();
-    message.clone_into(&mut host.status.message);
-    draft.event(EventLevel::Warning, "HostDown", &host, message);
+    if host.status.standby.is_some() {
+        "it is off to save power".clone_into(&mut host.status.message);
+    } else {
+        message.clone_into(&mut host.status.message);
+        draft.event(EventLevel::Warning, "HostDown", &host, message);
+    }
     draft.put(host);
     update_waiting_vms(draft, id);
     Ok(())
@@ -214,6 +219,10 @@ fn keep_password(spec: &mut HostSpec, stored: &HostSpec) -> Result<(), Invalid> 
 pub(crate) fn set_cordon(draft: &mut Draft, id: HostId, cordoned: bool) -> Result<(), Rejected> {
     let mut host = draft.take::<Host>(id)?;
     if host.spec.cordoned != cordoned {
+        if !cordoned && draft.state.is_shutting_down(id) {
+            let message = format!("host {} is being shut down; wait until it is off", host.metadata.name);
+            return Err(Rejected::new(ErrorCode::WrongState, message));
+        }
         host.spec.cordoned = cordoned;
         host.metadata.generation = host.metadata.generation.next();
         let (reason, message) = if cordoned {
@@ -238,6 +247,11 @@ pub(crate) fn revoked(draft: &mut Draft, id: HostId) -> Result<(), Rejected> {
     draft.put(host);
     update_waiting_vms(draft, id);
     Ok(())
+}
+
+/// Has the host anything that exists nowhere else?
+pub(crate) fn has_own_data(state: &State, host: &Host) -> bool {
+    !losses::of(state, host).is_empty()
 }
 
 /// Refuses to remove a host that is moving a disk. The owner of that disk may have nothing else there, and would wait for ever.

@@ -10,6 +10,7 @@
 //! one more owner of an unchanged field is no change of the object.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dunlin_model::merge::{Fields, changed, readable};
 use dunlin_model::{ErrorCode, Kind, Object};
@@ -30,7 +31,7 @@ impl State {
     /// The owners of an object's fields.
     #[must_use]
     pub fn owners(&self, kind: Kind, uid: Uuid) -> Option<&Owners> {
-        self.owners.get(&(kind, uid))
+        self.owners.get(&(kind, uid)).map(Arc::as_ref)
     }
 }
 
@@ -41,17 +42,24 @@ pub(crate) fn settle(
     claim: &Claim,
     moved: &Fields,
 ) -> Result<(), Rejected> {
-    let mut owners = state.owners.get(&key).cloned().unwrap_or_default();
+    let mut owners = state.owners(key.0, key.1).cloned().unwrap_or_default();
     take(&mut owners, claim, moved)?;
     store(state, key, owners);
     Ok(())
 }
 
-fn store(state: &mut State, key: (Kind, Uuid), owners: Owners) {
+/// Objects that were applied together mostly have the same owners, so those of the object before are shared if they are equal.
+pub(crate) fn store(state: &mut State, key: (Kind, Uuid), owners: Owners) {
     if owners.is_empty() {
         state.owners.remove(&key);
     } else {
-        state.owners.insert(key, owners);
+        let before = state
+            .owners
+            .get_prev(&key)
+            .map(|(_, before)| before)
+            .filter(|before| ***before == owners)
+            .cloned();
+        state.owners.insert(key, before.unwrap_or_else(|| Arc::new(owners)));
     }
 }
 
@@ -86,7 +94,7 @@ pub(crate) fn release(state: &mut State, key: (Kind, Uuid), old: &Object, new: &
     if old.same_intent(new) {
         return;
     }
-    let Some(mut owners) = state.owners.get(&key).cloned() else { return };
+    let Some(mut owners) = state.owners(key.0, key.1).cloned() else { return };
     let moved = changed(&old.intent(), &new.intent());
     for own in owners.values_mut() {
         own.retain(|pointer| !moved.contains(pointer));

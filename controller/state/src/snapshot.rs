@@ -89,7 +89,10 @@ pub fn encode(state: &State, to: &mut impl Write) -> Result<(), SnapshotError> {
     state.objects.values().try_for_each(|object| put(&Line::Object(Arc::clone(object))))?;
     state.fences.iter().try_for_each(|(vm, fence)| put(&Line::Fence(*vm, *fence)))?;
     state.orders.iter().try_for_each(|(task, order)| put(&Line::Order(*task, *order)))?;
-    state.owners.iter().try_for_each(|((kind, uid), own)| put(&Line::Owners(*kind, *uid, own.clone())))?;
+    state
+        .owners
+        .iter()
+        .try_for_each(|((kind, uid), own)| put(&Line::Owners(*kind, *uid, Owners::clone(own))))?;
     state.tokens.iter().try_for_each(|(sha256, token)| put(&Line::Token(sha256.clone(), token.clone())))?;
     put(&Line::Counters(state.trust.counters))?;
     if *state.last_vm_id > 0 {
@@ -154,7 +157,7 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
         Line::Password(user, hash) => state.passwords.insert(user, hash),
         Line::Bearer(hash, token) => state.bearers.insert(hash, token),
         Line::Answer(key, answer) => state.answers.insert(&key, answer),
-        Line::Owners(kind, uid, own) => state.owners.insert((kind, uid), own),
+        Line::Owners(kind, uid, own) => crate::owners::store(state, (kind, uid), own),
         Line::LastVmId(id) => *state.last_vm_id = id,
         Line::End { .. } => {}
     }

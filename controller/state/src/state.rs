@@ -57,7 +57,7 @@ pub struct State {
     /// The last numeric id that a VM was given.
     pub(crate) last_vm_id: TrackedWhole<u32>,
     /// Fields of objects by the field manager that owns them.
-    pub(crate) owners: Tracked<(Kind, Uuid), Owners>,
+    pub(crate) owners: Tracked<(Kind, Uuid), Arc<Owners>>,
     /// Hashes of users' passwords, in PHC form.
     pub(crate) passwords: Tracked<UserId, Secret>,
     /// API tokens by the SHA-256 of their secret, hex.

@@ -1,9 +1,10 @@
 //! Tasks: the table of phases, how a task is created, and whether one has a VM to itself. `act` has what they do.
 
 use dunlin_model::event::EventLevel;
+use dunlin_model::host::Host;
 use dunlin_model::task::{Act, DrainProgress, Task, TaskPhase, TaskSpec, TaskStatus};
 use dunlin_model::vm::Vm;
-use dunlin_model::{Labels, Name, TaskId};
+use dunlin_model::{Kind, Labels, Name, TaskId};
 use thiserror::Error;
 
 use crate::draft::Draft;
@@ -43,6 +44,14 @@ pub(crate) fn begin(
     draft.event(EventLevel::Normal, "TaskQueued", &task, message);
     draft.put(task);
     Ok(())
+}
+
+/// Name and spec of a task that the leader starts for a host.
+pub(crate) fn of_host(host: &Host, uid: TaskId, act: Act) -> (Name, TaskSpec) {
+    let (host, id) = (host.metadata.name.clone(), host.metadata.uid);
+    let tail = format!("{}-{:08x}", act.as_str(), uid.0.as_fields().0);
+    let name = Name::with_tail(host.as_str(), &tail).expect("letters, digits and dashes can end a name");
+    (name, TaskSpec { act, kind: Kind::Host, uid: id.0, name: host })
 }
 
 /// What the task is doing that has this VM to itself, as the end of a sentence about the VM. None if no task has.

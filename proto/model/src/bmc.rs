@@ -180,6 +180,8 @@ pub enum PowerAction {
     Off,
     /// Cut it, whatever runs there. VMs on shared storage then start on other hosts.
     Fence,
+    /// Have the operating system shut down, and cut the power if that takes five minutes. Refused while the host is up and has VMs.
+    Shutdown,
 }
 
 #[cfg(test)]

@@ -72,6 +72,9 @@ pub struct HostCapabilities {
     /// Storage pools, as this host sees them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<Name, HostPool>,
+    /// Path of the program that a maintenance runs there. Empty: its agent has none that is executable.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub maintenance_program: String,
 }
 
 /// Most disks set aside that a host reports. If there are more, it reports the rest once some of these are removed.
@@ -115,6 +118,9 @@ impl HostCapabilities {
         if !self.managed_networks.is_empty() || !self.other_addresses.is_empty() {
             return Level::NETWORKS;
         }
+        if !self.maintenance_program.is_empty() {
+            return Level::MAINTENANCE;
+        }
         if self.machine_uuid.is_some() {
             return Level::HIGH_AVAILABILITY;
         }
@@ -146,6 +152,9 @@ impl HostCapabilities {
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
+        if level < Level::MAINTENANCE {
+            self.maintenance_program.clear();
+        }
         if level < Level::NETWORKS {
             self.managed_networks.clear();
             self.other_addresses.clear();

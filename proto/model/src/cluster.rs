@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ha::{HaSettings, LEASE_S};
 use crate::hours::Hours;
+use crate::power_saving::PowerSaving;
 use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, Timestamp, invalid::in_range};
 
 /// The cluster object. There is exactly one.
@@ -62,6 +63,9 @@ pub struct ClusterSpec {
     /// High availability.
     #[serde(default, skip_serializing_if = "HaSettings::is_default")]
     pub ha: HaSettings,
+    /// When empty hosts are switched off.
+    #[serde(default, skip_serializing_if = "PowerSaving::is_default")]
+    pub power_saving: PowerSaving,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -170,6 +174,7 @@ impl Default for ClusterSpec {
             spare_hosts: 0,
             balance: BalanceSpec::default(),
             ha: HaSettings::default(),
+            power_saving: PowerSaving::default(),
         }
     }
 }
@@ -188,6 +193,7 @@ impl ClusterSpec {
         in_range("spec.migrations_per_fleet", self.migrations_per_fleet.into(), 1..=4_096)?;
         in_range("spec.spare_hosts", self.spare_hosts.into(), 0..=64)?;
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
+        self.power_saving.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }
 }
@@ -228,4 +234,19 @@ pub struct Controller {
     pub id: ControllerId,
     /// Address for clients and agents: `https://host:port`.
     pub endpoint: String,
+}
+
+impl Controller {
+    /// The host name or address in its endpoint.
+    #[must_use]
+    pub fn machine(&self) -> Option<&str> {
+        host_of(&self.endpoint)
+    }
+}
+
+/// The host name or address in an endpoint, without brackets.
+#[must_use]
+pub fn host_of(endpoint: &str) -> Option<&str> {
+    let (host, _) = endpoint.strip_prefix("https://")?.rsplit_once(':')?;
+    Some(host.trim_start_matches('[').trim_end_matches(']'))
 }

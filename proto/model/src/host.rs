@@ -10,6 +10,7 @@ use crate::capabilities::{Accel, DriverName, DriverPower, HostCapabilities};
 use crate::ha::condition::Condition;
 use crate::ha::lease::HostLease;
 use crate::invalid::in_range;
+use crate::power_saving::Standby;
 use crate::vm::Scope;
 use crate::{HostId, Invalid, Name, Resource, Shared, Timestamp, VmId, VolumeId};
 
@@ -104,6 +105,9 @@ pub struct HostStatus {
     /// The result of the last check of its BMC. None: it has none, or that was not checked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bmc: Option<BmcStatus>,
+    /// Set while the host is off to save power.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Standby>,
     /// What holds for its lease and its power now. Determined when the host is read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,

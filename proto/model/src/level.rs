@@ -186,6 +186,10 @@ impl Level {
     pub const RENAMES: Self = Self(4);
     /// The balancer has hours, and VMs can opt out of it. New clusters begin with its recommendations.
     pub const BALANCE_LIMITS: Self = Self(4);
+    /// Hosts report a maintenance program, and are maintained in waves.
+    pub const MAINTENANCE: Self = Self(4);
+    /// Empty hosts can be switched off to save power.
+    pub const POWER_SAVING: Self = Self(4);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

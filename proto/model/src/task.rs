@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::bmc::PowerAction;
+use crate::maintenance::{Maintenance, MaintenanceProgress};
 use crate::recovery::Recovery;
 use crate::workflow::{Actor, ImageImport, NewClone, NewImage, NewTemplate, VolumeCopy};
 use crate::{BackupId, ErrorCode, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
@@ -25,7 +26,7 @@ pub type Task = Resource<TaskId, TaskSpec, TaskStatus>;
 pub struct TaskSpec {
     /// What to do.
     pub act: Act,
-    /// Kind of the object: Vm, Host, Pool or Volume.
+    /// Kind of the object: Vm, Host, Pool, Volume, Project or Cluster.
     pub kind: Kind,
     /// UID of the object.
     pub uid: Uuid,
@@ -141,6 +142,10 @@ pub enum Act {
     ImportImage(Shared<ImageImport>),
     /// Create a copy of the volume, with its data.
     CopyVolume(Shared<VolumeCopy>),
+    /// Drain hosts in waves, and have each run its maintenance program. The object is the cluster.
+    Maintain(Shared<Maintenance>),
+    /// Run the maintenance program of a drained host. Started by a maintenance.
+    MaintenanceProgram,
 }
 
 impl Act {
@@ -167,6 +172,9 @@ impl Act {
             Self::Power { action: PowerAction::On } => "power-on",
             Self::Power { action: PowerAction::Off } => "power-off",
             Self::Power { action: PowerAction::Fence } => "fence",
+            Self::Power { action: PowerAction::Shutdown } => "power-shutdown",
+            Self::Maintain(_) => "maintain",
+            Self::MaintenanceProgram => "maintenance-program",
             Self::ConfirmOff => "confirm-off",
             Self::Clone(_) => "clone",
             Self::CreateTemplate(_) => "create-template",
@@ -190,6 +198,7 @@ impl Act {
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
             Self::Power { .. } | Self::ConfirmOff => Level::HIGH_AVAILABILITY,
+            Self::Maintain(_) | Self::MaintenanceProgram => Level::MAINTENANCE,
             Self::Clone(_)
             | Self::CreateTemplate(_)
             | Self::CreateImage(_)
@@ -201,7 +210,8 @@ impl Act {
     /// Can the act be started on an object of this kind? If not, returns the kind that it is for.
     pub fn applies_to(&self, kind: Kind) -> Result<(), Kind> {
         let needed = match self {
-            Self::Drain | Self::Power { .. } | Self::ConfirmOff => Kind::Host,
+            Self::Drain | Self::Power { .. } | Self::ConfirmOff | Self::MaintenanceProgram => Kind::Host,
+            Self::Maintain(_) => Kind::Cluster,
             Self::CheckBackups { .. } | Self::Reclaim | Self::DrainPool { .. } | Self::Recover { .. } => {
                 Kind::Pool
             }
@@ -284,6 +294,9 @@ pub struct TaskStatus {
     /// Progress of a drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainProgress>,
+    /// Progress of a maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Shared<MaintenanceProgress>>,
     /// The last backup that was looked through.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked: Option<BackupId>,

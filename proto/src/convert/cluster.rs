@@ -25,6 +25,7 @@ records!([default] ClusterSpec {
     migration_tls,
     cpu_baseline,
     ha,
+    power_saving,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });

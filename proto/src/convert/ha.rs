@@ -84,7 +84,7 @@ mod bmc {
 
     choices!(BmcProblem { Failed, OtherMachine, WrongPower });
 
-    choices!(PowerAction { Status, On, Off, Fence });
+    choices!(PowerAction { Status, On, Off, Fence, Shutdown });
 }
 
 mod forecast {

@@ -20,6 +20,7 @@ records!([default] HostStatus {
     strangers,
     lease,
     bmc,
+    standby,
     conditions,
 });
 
@@ -69,6 +70,7 @@ mod capabilities {
         problems,
         set_aside,
         pools,
+        maintenance_program,
     });
 
     records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, luns, damage_met as damage_met_ms });

@@ -17,6 +17,7 @@ mod ha;
 mod host;
 mod identity;
 mod load;
+mod maintenance;
 mod migration;
 mod network;
 mod notifier;

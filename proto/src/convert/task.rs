@@ -31,6 +31,8 @@ oneofs!(Act in act {
     CreateImage "create_image" (new),
     ImportImage "import_image" (new),
     CopyVolume "copy_volume" (new),
+    Maintain "maintain" (request),
+    MaintenanceProgram "maintenance_program",
 });
 
 records!([default] TaskStatus {
@@ -41,6 +43,7 @@ records!([default] TaskStatus {
     started as started_ms,
     ended as ended_ms,
     drain,
+    maintenance,
     checked,
     disk_move,
     recovery,

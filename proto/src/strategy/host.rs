@@ -120,6 +120,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 disk_free_mib,
                 address,
                 networks,
+                maintenance_program: String::new(),
                 managed_networks: Default::default(),
                 other_addresses: Default::default(),
                 images,

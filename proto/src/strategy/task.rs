@@ -14,7 +14,14 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         any::<u64>().prop_map(|timeout_s| Act::Shutdown { timeout_s }),
         any::<u64>().prop_map(|timeout_s| Act::Reboot { timeout_s }),
-        select(vec![Act::Reset, Act::Save, Act::Drain, Act::Reclaim]),
+        select(vec![
+            Act::Reset,
+            Act::Save,
+            Act::Drain,
+            Act::Reclaim,
+            Act::MaintenanceProgram,
+            Act::Maintain(Default::default())
+        ]),
         name().prop_map(|snapshot| Act::Revert { snapshot }),
         name().prop_map(|disk| Act::DiscardDisk { disk }),
         name().prop_map(|backup| Act::Backup { backup }),
@@ -79,6 +86,7 @@ pub(crate) fn task() -> BoxedStrategy<Task> {
                 cancel,
                 cold: !cancel,
                 actor: None,
+                maintenance: None,
                 code: cancel.then_some(dunlin_model::ErrorCode::NoCapacity),
                 message,
                 drain,

@@ -75,7 +75,10 @@ impl LoadTable {
         let open = || hosts.iter().filter(|host| host.open);
         let demand = open().map(|host| host.demand.mean_milli).sum();
         let capacity = open().map(|host| host.capacity_milli).sum();
-        let fairness = Fairness::new(demand, capacity, thresholds);
+        let mut fairness = Fairness::new(demand, capacity, thresholds);
+        if fleet.policy.empties_hosts {
+            fairness.weight_ppm = 0;
+        }
         let memory =
             (open().map(|host| host.memory.used_mib).sum(), open().map(|host| host.capacity_mib).sum());
         let memory_scale =

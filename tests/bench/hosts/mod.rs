@@ -8,6 +8,7 @@
 pub(crate) mod networks;
 mod play;
 mod report;
+pub(crate) mod scale;
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -87,7 +88,7 @@ fn play_figures(child: &Child) -> anyhow::Result<(f64, u64)> {
     Ok(((cpu_us(&[process.pid])? - before) / STRETCH.as_secs_f64(), process.rss_kib()?))
 }
 
-/// One controller and a client for it.
+/// Controllers, and a client for the first.
 struct Bed {
     fleet: Fleet,
     hosts: usize,
@@ -97,7 +98,11 @@ struct Bed {
 
 impl Bed {
     fn new(hosts: usize) -> anyhow::Result<Self> {
-        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 0, drivers: "test" })?;
+        Self::with_controllers(1, hosts)
+    }
+
+    fn with_controllers(controllers: u8, hosts: usize) -> anyhow::Result<Self> {
+        let fleet = Fleet::start(FleetOptions { controllers, hosts: 0, drivers: "test" })?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let endpoint = fleet.endpoints()?.remove(0);
         let dialer = fleet.dialer()?;
@@ -127,7 +132,7 @@ impl Bed {
     /// Starts this program as `part` with this input. The process ends when its input ends.
     fn start(&self, part: &str, input: &str) -> anyhow::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(part).arg(self.folder()).args(self.fleet.endpoints()?).stdin(Stdio::piped());
+        command.arg(part).arg(self.folder()).arg(self.fleet.endpoints()?.join(",")).stdin(Stdio::piped());
         let mut child = command.spawn()?;
         child.stdin.as_mut().context("its input")?.write_all(input.as_bytes())?;
         Ok(child)

@@ -18,14 +18,14 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 const SIZE: SimulatedHost = SimulatedHost { cpus: 64, mem_mib: 64 << 10 };
 
 /// Starts a host for every token in the input, until the input ends.
-pub(crate) fn play(folder: &Path, endpoint: &str) -> anyhow::Result<()> {
+pub(crate) fn play(folder: &Path, endpoints: &str) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .max_blocking_threads(DISK_THREADS)
         .enable_all()
         .build()?;
     for (number, token) in std::io::stdin().lock().lines().enumerate() {
-        let config = config(folder, endpoint, number, Secret::new(token?))?;
+        let config = config(folder, endpoints, number, Secret::new(token?))?;
         // Restarted like a service, because an agent ends if the controller is too busy to let it join.
         runtime.spawn(async move {
             while dunlin_agent::run(config.clone(), std::future::pending()).await.is_err() {
@@ -37,10 +37,10 @@ pub(crate) fn play(folder: &Path, endpoint: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn config(folder: &Path, endpoint: &str, number: usize, token: Secret) -> anyhow::Result<Config> {
+fn config(folder: &Path, endpoints: &str, number: usize, token: Secret) -> anyhow::Result<Config> {
     Ok(Config {
         data_dir: folder.join(number.to_string()),
-        controllers: vec![endpoint.to_owned()],
+        controllers: endpoints.split(',').map(str::to_owned).collect(),
         token: Some(token),
         name: format!("played-{number}").parse().context("a name")?,
         labels: Labels::new(),
@@ -49,6 +49,7 @@ fn config(folder: &Path, endpoint: &str, number: usize, token: Secret) -> anyhow
         libvirt: None,
         libvirt_peer: None,
         qemu_program: None,
+        maintenance_program: None,
         lxc: false,
         uml: false,
         test: Some(SIZE),

@@ -31,6 +31,8 @@ impl SimulatedBmc {
         let (pids, guid, dir) = (pids.join(" "), MACHINE.replace('-', ""), folder.display());
         let switch = format!(
             "#!/bin/sh\ncase \"$*\" in\n*'get power') [ -e {dir}/off ] && echo power:0 || echo power:1 ;;\n\
+             *'set power 1') rm {dir}/off ;;\n\
+             *'set shutdown 1') : >{dir}/shutdown; kill {pids}; : >{dir}/off ;;\n\
              *'set power 0') mkdir {dir}/asked && (sleep {delay_s}; kill -9 {pids}; : >{dir}/off) >/dev/null 2>&1 & ;;\nesac\n"
         );
         let lan = format!(
@@ -68,6 +70,10 @@ impl SimulatedBmc {
             .ok(&[&["host", "set", host, "--bmc", &address, "--bmc-machine-uuid", machine], &login[..]]
                 .concat())
             .map(drop)
+    }
+
+    pub(super) fn was_shut_down(&self) -> bool {
+        self.folder.join("shutdown").exists()
     }
 
     pub(super) fn is_on(&self) -> bool {

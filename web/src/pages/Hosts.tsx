@@ -1,14 +1,16 @@
-import { Plus } from "lucide-react";
+import { Plus, Wrench } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../api/account";
 import { Button } from "../ui/Button";
 import { openDialog } from "../ui/Dialog";
 import { Page, Segments } from "../ui/Page";
 import { useParam } from "../url";
+import { MaintenanceNotice } from "./activity/Tasks";
 import { AddHost } from "./hosts/AddHost";
 import { Balance } from "./hosts/Balance";
 import { HeatMap } from "./hosts/HeatMap";
 import { HostList } from "./hosts/HostList";
+import { Maintain } from "./hosts/Maintain";
 
 const VIEWS = [
   ["table", "Table"],
@@ -18,7 +20,13 @@ const VIEWS = [
 
 export default function Hosts(): ReactNode {
   const [view, setView] = useParam("view", "table");
-  const add = useCan()("create", "Host") && (
+  const can = useCan();
+  const maintain = can("operate", "Host") && (
+    <Button icon={Wrench} onClick={() => openDialog(<Maintain />)}>
+      Maintain
+    </Button>
+  );
+  const add = can("create", "Host") && (
     <Button tone="accent" icon={Plus} onClick={() => openDialog(<AddHost />)}>
       Add host
     </Button>
@@ -29,10 +37,12 @@ export default function Hosts(): ReactNode {
       actions={
         <>
           <Segments label="View" options={VIEWS} value={view} onChange={setView} />
+          {maintain}
           {add}
         </>
       }
     >
+      <MaintenanceNotice />
       {view === "map" ? <HeatMap /> : view === "balance" ? <Balance /> : <HostList />}
     </Page>
   );

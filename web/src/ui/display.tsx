@@ -26,7 +26,7 @@ const [WARNING_PERCENT, BAD_PERCENT] = [80, 95];
 const LOOKS: [LucideIcon, string, string[]][] = [
   [CirclePlay, "good", ["Running"]],
   [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine"]],
-  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled"]],
+  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby"]],
   [CirclePause, "muted", ["Paused", "Saved", "Cordoned", "Maintenance"]],
   [CircleDashed, "warning", ["Pending", "Queued"]],
   [TriangleAlert, "warning", ["Warning", "Aborted", "Nearly full"]],

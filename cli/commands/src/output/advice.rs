@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation, Misfit, PlannedMove, PoolFit};
 use dunlin_model::decision::{Candidate, Decision};
+use dunlin_model::maintenance::{MaintenancePlan, MaintenanceWave};
+use dunlin_model::numbers::plural;
 use serde::Serialize;
 
 use super::table::{columns, cpus, pain};
@@ -132,6 +134,32 @@ pub fn drain(format: Format, plan: &DrainPlan) -> Result<(), Failure> {
         }
         text
     })
+}
+
+/// Prints the answer of `host maintain --dry-run`.
+pub fn maintenance(format: Format, plan: &MaintenancePlan) -> Result<(), Failure> {
+    answer(format, plan, |_| waves(plan))
+}
+
+/// The plan of a maintenance as text.
+pub fn waves(plan: &MaintenancePlan) -> String {
+    let row = |(number, wave): (u32, &MaintenanceWave)| {
+        let hosts: Vec<&str> = wave.hosts.iter().map(dunlin_model::Name::as_str).collect();
+        vec![
+            number.to_string(),
+            wave.vms.to_string(),
+            format!("{} s", wave.drain_ms.div_ceil(1_000)),
+            hosts.join(", "),
+        ]
+    };
+    let mut text = columns(&["WAVE", "VMS", "DRAIN", "HOSTS"], (1..).zip(&plan.waves).map(row));
+    if plan.later > 0 {
+        let _ = writeln!(text, "and {} in later waves", plural(plan.later, "host"));
+    }
+    for (what, lines) in [("warning", &plan.warnings), ("not possible", &plan.obstacles)] {
+        text.extend(lines.iter().map(|line| format!("{what}: {}\n", one_line(line))));
+    }
+    text
 }
 
 /// Prints the answer of `balance plan` and `balance apply`.

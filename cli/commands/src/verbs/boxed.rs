@@ -30,7 +30,7 @@ use super::network::{self, NetworkVerb};
 use super::notifier::{self, NotifierVerb};
 use super::pool::{self, PoolVerb};
 use super::portal::{self, PortalArgs};
-use super::record::{self, EventVerb, RecordVerb};
+use super::record::{self, EventVerb, RecordVerb, TaskVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use super::security_group::{self, SecurityGroupVerb};
 use super::snapshot::{self, SnapshotVerb};
@@ -81,6 +81,7 @@ boxed! { session:
     pool(verb: PoolVerb) => pool::run(session, verb);
     project(verb: ProjectVerb) => rights::project(session, verb);
     record(kind: Kind, verb: RecordVerb) => record::run(session, kind, verb);
+    task(verb: TaskVerb) => record::tasks(session, verb);
     role(verb: RoleVerb) => rights::role(session, verb);
     security_group(verb: SecurityGroupVerb) => security_group::run(session, verb);
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);

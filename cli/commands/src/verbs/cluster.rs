@@ -5,6 +5,7 @@ use dunlin_client::Listed;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, MigrationTls, PlacementPolicy};
 use dunlin_model::hours::Hours;
+use dunlin_model::power_saving::IDLE_S;
 use dunlin_model::vm::VmSpec;
 use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
@@ -94,6 +95,12 @@ pub struct ClusterSetArgs {
     /// it only recommends
     #[arg(long, value_name = "HOURS")]
     balance_hours: Option<String>,
+    /// Switch hosts with a BMC off after they have been empty for this long, as in 30m, and on again when they are needed; or never
+    #[arg(long, value_name = "TIME")]
+    power_off_after: Option<String>,
+    /// Number of empty hosts that stay on for new VMs while others are switched off, 0 to 1000
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 1000"))]
+    ready_hosts: Option<u32>,
 }
 
 /// `cluster capacity`.
@@ -163,6 +170,7 @@ impl ClusterSetArgs {
         let tls: Option<MigrationTls> =
             word("--migration-tls", self.migration_tls.as_deref(), "required or off")?;
         let hours = self.balance_hours.as_deref().map(balance_hours).transpose()?;
+        let idle_s = self.power_off_after.as_deref().map(idle_s).transpose()?;
         let weights = self.weights.iter().map(|(name, text)| match text.as_str() {
             "none" => Ok((name.clone(), None)),
             text => {
@@ -195,8 +203,20 @@ impl ClusterSetArgs {
             set(&mut spec.balance.mode, mode);
             set(&mut spec.balance.level, self.balance_level);
             set(&mut spec.balance.hours, hours.clone());
+            set(&mut spec.power_saving.idle_s, idle_s);
+            set(&mut spec.power_saving.ready_hosts, self.ready_hosts);
         })
     }
+}
+
+fn idle_s(text: &str) -> Result<Option<u64>, Invalid> {
+    if ["never", "none"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
+        return Ok(None);
+    }
+    let seconds = super::ha::seconds(text).filter(|seconds| IDLE_S.contains(seconds));
+    seconds.map(Some).ok_or_else(|| {
+        Invalid::new("--power-off-after", format!("{text:?} is not allowed"), "1s to 7d, or never")
+    })
 }
 
 fn balance_hours(text: &str) -> Result<Option<Hours>, Invalid> {
@@ -216,9 +236,16 @@ impl ClusterSetArgs {
             self.spare_hosts,
             self.ha_lease,
             self.balance_level,
+            self.ready_hosts,
         ];
-        let words =
-            [&self.placement, &self.balance, &self.balance_hours, &self.migration_tls, &self.cpu_baseline];
+        let words = [
+            &self.placement,
+            &self.balance,
+            &self.balance_hours,
+            &self.power_off_after,
+            &self.migration_tls,
+            &self.cpu_baseline,
+        ];
         let given = numbers.iter().any(Option::is_some)
             || words.into_iter().any(Option::is_some)
             || self.host_reserve_mib.is_some()

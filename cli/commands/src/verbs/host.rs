@@ -8,6 +8,7 @@ use dunlin_model::task::{Act, Task};
 use dunlin_model::{ErrorCode, Kind, Object, Role};
 use dunlin_proto::v1;
 
+use super::host_maintain::{self, MaintainArgs};
 use super::host_power::{self, PowerVerb};
 use super::host_set::HostSetArgs;
 use super::load::{self, StatsArgs};
@@ -52,6 +53,10 @@ pub enum HostVerb {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Patch or reboot hosts in waves: drain them, run their maintenance programs, and wait until they are healthy
+    ///
+    /// Shows the plan first, and stops at the first failure. `dunlin task pause`, `resume` and `cancel` control it.
+    Maintain(MaintainArgs),
     /// Revoke a host's certificates and disconnect it; it can rejoin only with a new token
     Revoke { name: String },
     /// Remove a host from the cluster
@@ -79,6 +84,7 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
         HostVerb::ConfirmOff { name } => host_power::run(session, &name, Act::ConfirmOff).await,
         HostVerb::Drain { names, dry_run: true, .. } => drain_plan(session, names).await,
         HostVerb::Drain { names, wait, .. } => drain(session, names, wait).await,
+        HostVerb::Maintain(args) => host_maintain::run(session, args).await,
         HostVerb::Revoke { name } => authority::revoke(session, Role::Host, name).await,
         HostVerb::Remove { name, force } => {
             let gone = delete(session, Kind::Host, &name, force).await?;
@@ -193,7 +199,13 @@ impl Columns for Host {
             (HostPhase::Down, true) => "Down,Cordoned".to_owned(),
         };
         let is_fenced = status.lease.powered_off.is_some() || !status.lease.fenced.is_empty();
-        let phase = if is_fenced { format!("{phase},Fenced") } else { phase };
+        let phase = match status.standby {
+            Some(standby) if standby.woken.is_some() => "Standby,Booting".to_owned(),
+            Some(_) if self.spec.cordoned => "Standby,Cordoned".to_owned(),
+            Some(_) => "Standby".to_owned(),
+            None if is_fenced => format!("{phase},Fenced"),
+            None => phase,
+        };
         let way = |d: &dunlin_model::capabilities::DriverCapabilities| {
             let usable = d.accels.iter().filter(|probe| probe.usable);
             let accels: Vec<_> = usable.map(|probe| probe.accel.to_string()).collect();

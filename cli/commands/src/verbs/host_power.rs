@@ -13,8 +13,8 @@ use crate::args::WaitArgs;
 use crate::failure::Failure;
 use crate::{output, text, wait};
 
-/// How long a command waits for its task, s: for a slow BMC to answer and to switch.
-const WAIT_S: u64 = 120;
+/// How long a command waits for its task, s: for a slow BMC to answer and to switch, after a shutdown that has timed out.
+const WAIT_S: u64 = 420;
 
 #[derive(Debug, Subcommand)]
 pub enum PowerVerb {
@@ -24,6 +24,8 @@ pub enum PowerVerb {
     On { name: String },
     /// Cut the power of a host that has no VMs, or is down
     Off { name: String },
+    /// Shut down a host that has no VMs, as by its power button; after five minutes the power is cut
+    Shutdown { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -79,6 +81,7 @@ pub(super) async fn power(session: &Session, verb: PowerVerb) -> Result<(), Fail
         PowerVerb::Status { name } => (name, PowerAction::Status),
         PowerVerb::On { name } => (name, PowerAction::On),
         PowerVerb::Off { name } => (name, PowerAction::Off),
+        PowerVerb::Shutdown { name } => (name, PowerAction::Shutdown),
     };
     run(session, &name, Act::Power { action }).await
 }

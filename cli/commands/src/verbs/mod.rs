@@ -28,6 +28,7 @@ pub mod guest;
 pub mod ha;
 mod ha_flags;
 pub mod host;
+pub mod host_maintain;
 pub mod host_power;
 pub mod host_set;
 pub mod image;

@@ -31,6 +31,16 @@ pub enum RecordVerb {
 }
 
 #[derive(Debug, Subcommand)]
+pub enum TaskVerb {
+    #[command(flatten)]
+    Record(RecordVerb),
+    /// Pause a maintenance after its current wave
+    Pause { name: String },
+    /// Resume a paused maintenance
+    Resume { name: String },
+}
+
+#[derive(Debug, Subcommand)]
 pub enum EventVerb {
     /// List events, oldest first
     #[command(visible_alias = "ls")]
@@ -62,6 +72,17 @@ pub async fn events(
     let Some(since) = since else { return listing::run(session, Kind::Event, &list).await };
     list.since = dunlin_model::Timestamp(super::audit::since(&since)?);
     listing::run_in_order(session, Kind::Event, &list, Some(dunlin_model::Object::created)).await
+}
+
+pub async fn tasks(session: &Session, verb: TaskVerb) -> Result<(), Failure> {
+    let (name, paused, what) = match verb {
+        TaskVerb::Record(verb) => return run(session, Kind::Task, verb).await,
+        TaskVerb::Pause { name } => (name, true, "pauses after its current wave"),
+        TaskVerb::Resume { name } => (name, false, "resumed"),
+    };
+    let request = v1::PauseTaskRequest { idempotency_key: idempotency_key(), name, paused, dry_run: false };
+    let task = session.fleet.object(async |mut client| client.pause_task(request.clone()).await).await?;
+    output::done(session.format, what, &task)
 }
 
 pub async fn run(session: &Session, kind: Kind, verb: RecordVerb) -> Result<(), Failure> {

@@ -80,7 +80,7 @@ impl VmEndChoice {
     ) -> Result<VmActArgs, Failure> {
         let found = self.vms.find(session, is_for).await?;
         if found.at_once && !found.names.is_empty() {
-            confirm(&plan(to, &found.names), self.yes)?;
+            confirm(&plan(to, &found.names), self.yes, "VMs")?;
         }
         Ok(found)
     }
@@ -102,7 +102,8 @@ fn plan(to: &str, names: &[String]) -> String {
     format!("{} {vms} to {to}: {}", names.len(), names.join(", "))
 }
 
-fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
+/// Shows the plan, and asks unless `yes` is set. `objects`: what it is about, in the plural.
+pub(super) fn confirm(plan: &str, yes: bool, objects: &str) -> Result<(), Failure> {
     if yes {
         output::remark(plan);
         return Ok(());
@@ -110,7 +111,7 @@ fn confirm(plan: &str, yes: bool) -> Result<(), Failure> {
     let (stdin, stderr) = (io::stdin(), io::stderr());
     if !stdin.is_terminal() || !stderr.is_terminal() {
         let problem = format!("is missing, and there is no terminal to ask at; {plan}");
-        return Err(Invalid::new("--yes", problem, "--yes, if these VMs are meant").into());
+        return Err(Invalid::new("--yes", problem, format!("--yes, if these {objects} are meant")).into());
     }
     let agreed = ask(plan, &mut stdin.lock(), &mut stderr.lock()).map_err(Failure::io("asking"))?;
     if agreed { Ok(()) } else { Err(Failure::Local("nothing was done".to_owned())) }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dunlin_model::advice::{BalancePlan, DrainPlan};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::{Fault, Invalid};
 use dunlin_proto::v1::advisor_server::{Advisor, AdvisorServer};
@@ -54,6 +55,16 @@ impl Advice {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
             let question = Question::PlanDrain(request.into_inner().hosts);
             let plan: DrainPlan = ask(&self.node, &call, &question).await?;
+            Ok(Response::new(plan.into()))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
+    fn plan_maintenance(&self, request: Request<v1::Maintenance>) -> Answered<'_, v1::MaintenancePlan> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            let question = Question::PlanMaintenance(request.into_inner().try_into().map_err(Fault::from)?);
+            let plan: MaintenancePlan = ask(&self.node, &call, &question).await?;
             Ok(Response::new(plan.into()))
         })
     }
@@ -125,6 +136,7 @@ impl Advisor for Advice {
     dunlin_proto::rpcs! {
         explain(v1::ExplainRequest) -> v1::Explanation;
         plan_drain(v1::PlanDrainRequest) -> v1::DrainPlan;
+        plan_maintenance(v1::Maintenance) -> v1::MaintenancePlan;
         plan_balance(v1::PlanBalanceRequest) -> v1::BalancePlan;
         apply_balance(v1::ApplyBalanceRequest) -> v1::ApplyBalanceResponse;
         count_capacity(v1::CapacityRequest) -> v1::Capacity;

@@ -94,6 +94,7 @@ writes! {
         Ask::StartTask { kind: read(asked.kind, "kind")?, name: asked.name, act: read(asked.act, "act")? }
     }
     CancelRequest(asked) { Ask::Cancel { kind: read(asked.kind, "kind")?, name: asked.name } }
+    PauseTaskRequest(asked) { Ask::PauseTask { name: asked.name, paused: asked.paused } }
     DecideRequest(asked) { Ask::Decide { recommendation: asked.name, approve: asked.approve } }
 }
 
@@ -168,6 +169,7 @@ pub(super) async fn send(
             sent!(start_task, StartTaskRequest { kind: kind.to_wire(), name, act: act.to_wire() })
         }
         Ask::Cancel { kind, name } => sent!(cancel, CancelRequest { kind: kind.to_wire(), name }),
+        Ask::PauseTask { name, paused } => sent!(pause_task, PauseTaskRequest { name, paused }),
         Ask::Decide { recommendation: name, approve } => sent!(decide, DecideRequest { name, approve }),
     };
     written(answer.or_fault()?.into_inner())

@@ -323,6 +323,11 @@ impl Api {
     }
 
     #[tracing::instrument(skip_all, fields(name = request.get_ref().name))]
+    fn pause_task(&self, request: Request<v1::PauseTaskRequest>) -> Answered<'_, v1::Object> {
+        Box::pin(async move { self.write(request).await })
+    }
+
+    #[tracing::instrument(skip_all, fields(name = request.get_ref().name))]
     fn decide(&self, request: Request<v1::DecideRequest>) -> Answered<'_, v1::Object> {
         Box::pin(async move { self.write(request).await })
     }
@@ -457,6 +462,7 @@ impl Fleet for Api {
         restore(v1::RestoreRequest) -> v1::Object;
         start_task(v1::StartTaskRequest) -> v1::Object;
         cancel(v1::CancelRequest) -> v1::Object;
+        pause_task(v1::PauseTaskRequest) -> v1::Object;
         decide(v1::DecideRequest) -> v1::Object;
         create_token(v1::CreateTokenRequest) -> v1::CreateTokenResponse;
         console(Streaming<v1::ConsoleChunk>) -> Self::ConsoleStream;

@@ -8,6 +8,7 @@ use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::load::{FrameId, Loads};
+use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
 use dunlin_pki::NotOurs;
@@ -73,9 +74,8 @@ impl Others for Peers {
             Question::CountCapacity(vm) => {
                 answer!(advisor.count_capacity(v1::CapacityRequest::of(vm)), Capacity::try_from)
             }
-            Question::PlanDrain(hosts) => {
-                answer!(advisor.plan_drain(v1::PlanDrainRequest { hosts }), DrainPlan::try_from)
-            }
+            Question::PlanDrain(hosts) => answer!(advisor.plan_drain(named(hosts)), DrainPlan::try_from),
+            Question::PlanMaintenance(of) => answer!(advisor.plan_maintenance(of.into()), maintenance_plan),
             Question::ForecastHa(vm) => {
                 answer!(advisor.forecast_ha(v1::ForecastHaRequest { vm }), HaForecast::try_from)
             }
@@ -314,6 +314,14 @@ fn unless_older(status: &Status, cannot: &str) -> Fault {
     }
     let message = "the leading controller has an older release, which cannot";
     Fault::new(ErrorCode::Unsupported, format!("{message} {cannot}: upgrade it first"))
+}
+
+const fn named(hosts: Vec<String>) -> v1::PlanDrainRequest {
+    v1::PlanDrainRequest { hosts }
+}
+
+fn maintenance_plan(wire: v1::MaintenancePlan) -> Result<MaintenancePlan, dunlin_model::Invalid> {
+    wire.try_into()
 }
 
 fn renew_request(public_key: &[u8]) -> v1::RenewRequest {

@@ -240,6 +240,7 @@ impl Of<Inspection> for v1::Inspection {
             ahead_ms: seen.ahead_ms,
             round_trip_ms: seen.round_trip_ms,
             silent_ms: seen.silent_ms,
+            mem_used_mib: seen.mem_used_mib,
         });
         Self {
             controller: seen.controller.0,
@@ -274,6 +275,7 @@ impl Of<v1::Inspection> for Inspection {
                 ahead_ms: seen.ahead_ms,
                 round_trip_ms: seen.round_trip_ms,
                 silent_ms: seen.silent_ms,
+                mem_used_mib: seen.mem_used_mib,
             })
         });
         let expires = seen.certificate_expires_ms;

@@ -133,7 +133,7 @@ pub(super) struct TaskBody {
 #[serde(deny_unknown_fields)]
 struct TaskWish {
     act: Act,
-    /// Kind of the object: Vm, Host, Pool or Volume; for an import, Project or Cluster.
+    /// Kind of the object: Vm, Host, Pool or Volume; for an import, Project or Cluster; for a maintenance, Cluster.
     kind: Kind,
     /// Its name. The cluster needs none.
     #[serde(default)]
@@ -151,6 +151,14 @@ pub(super) fn start_task(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
 pub(super) fn cancel(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let ask = Ask::Cancel { kind: incoming.kind(), name: incoming.name() };
+        let dry_run = incoming.flag(&DRY_RUN)?;
+        shown(writing(rest, &mut incoming, dry_run, ask)?.await?)
+    })
+}
+
+pub(super) fn pause_task<const PAUSED: bool>(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let ask = Ask::PauseTask { name: incoming.name(), paused: PAUSED };
         let dry_run = incoming.flag(&DRY_RUN)?;
         shown(writing(rest, &mut incoming, dry_run, ask)?.await?)
     })

@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::migration::Migration;
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::vm::{Vm, VmSpec, VmStatus};
@@ -92,6 +93,14 @@ pub(super) fn plan_drain(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let DrainBody { hosts } = incoming.body().await?;
         let plan: DrainPlan = answer(rest, incoming, Question::PlanDrain(hosts)).await?;
+        Ok(json(StatusCode::OK, &plan))
+    })
+}
+
+pub(super) fn plan_maintenance(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let question = Question::PlanMaintenance(incoming.body().await?);
+        let plan: MaintenancePlan = answer(rest, incoming, question).await?;
         Ok(json(StatusCode::OK, &plan))
     })
 }

@@ -114,6 +114,7 @@ pub(super) fn routes() -> Vec<Route> {
     let mut all: Vec<Route> = Kind::ALL.into_iter().flat_map(of_kind).collect();
     all.extend(vms::of_acts());
     all.extend(fleet::of_work());
+    all.extend(fleet::of_maintenance());
     all.extend(fleet::of_ha());
     all.push(fleet::check_network());
     all.extend(vms::of_adoption());

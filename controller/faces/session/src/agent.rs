@@ -21,7 +21,7 @@ use super::{consoles, guests, pool_images, snapshot_disks, volumes};
 #[async_trait]
 impl Agent for AgentConnection {
     fn ping(&self, nonce: u64) {
-        self.say(Message::Ping(v1::Ping { nonce }));
+        self.say(Message::Ping(v1::Ping { nonce, agents: 0 }));
     }
 
     async fn closed(&self) {

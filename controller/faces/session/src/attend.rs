@@ -198,7 +198,8 @@ impl Session<'_> {
         // If the queue is full, the ping is not sent, and the agent's silence ends the session later.
         let nonce = mint::nonce();
         self.pinged = Some((nonce, Instant::now()));
-        say(self.to_agent, to_agent::Message::Ping(v1::Ping { nonce }));
+        let agents = self.node.sessions.count() as u64;
+        say(self.to_agent, to_agent::Message::Ping(v1::Ping { nonce, agents }));
         self.due |= self.host.is_due();
         self.host.retry_capabilities().await;
         Ok(())

@@ -47,6 +47,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::CancelTask { uid } => {
             with("cancel", state.task(*uid).map_or("", |task| task.spec.act.as_str()))
         }
+        Write::PauseTask { paused, .. } => with(if *paused { "pause" } else { "resume" }, "maintain"),
         Write::CancelMigration { .. } => with("cancel", "migrate"),
         Write::DecideRecommendation { approve, .. } => act(if *approve { "approve" } else { "dismiss" }),
         Write::CreateSnapshot { spec, .. } => with("snapshot", vm_named(state, spec.vm)),
@@ -154,6 +155,10 @@ fn task(act: &Act) -> Description {
         // The query of a URL may have a secret.
         Act::ImportImage(import) => format!("from {}", import.url.split('?').next().unwrap_or_default()),
         Act::CopyVolume(copy) => format!("as volume {}", copy.name),
+        Act::Maintain(request) if request.hosts.is_empty() => {
+            format!("hosts matching {:?}", request.selector)
+        }
+        Act::Maintain(request) => listed(request.hosts.iter()),
         Act::Recover { vms, .. } => listed(vms.iter()),
         _ => String::new(),
     };

@@ -8,7 +8,7 @@ use dunlin_model::bmc::Bmc;
 use tokio::process::Command;
 use uuid::Uuid;
 
-use super::{BmcError, Power};
+use super::{BmcError, Power, PowerRequest};
 
 /// How long one call may take. The program sends each packet twice, a second apart, and a session takes several.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,8 +45,13 @@ impl Ipmi {
         }
     }
 
-    pub(super) async fn request(&self, on: bool) -> Result<(), BmcError> {
-        self.run(&["chassis", "power", if on { "on" } else { "off" }]).await.map(drop)
+    pub(super) async fn request(&self, request: PowerRequest) -> Result<(), BmcError> {
+        let word = match request {
+            PowerRequest::On => "on",
+            PowerRequest::Off => "off",
+            PowerRequest::Shutdown => "soft",
+        };
+        self.run(&["chassis", "power", word]).await.map(drop)
     }
 
     async fn run(&self, command: &[&str]) -> Result<String, BmcError> {

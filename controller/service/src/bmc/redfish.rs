@@ -8,7 +8,7 @@ use reqwest::{Certificate, Client, Method};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{BmcError, Power};
+use super::{BmcError, Power, PowerRequest};
 
 /// How long one request may take. Slow BMCs take several seconds for the first one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,12 +67,16 @@ impl Redfish {
         })
     }
 
-    pub(super) async fn request(&self, on: bool) -> Result<(), BmcError> {
+    pub(super) async fn request(&self, request: PowerRequest) -> Result<(), BmcError> {
         let system = self.send(Method::GET, &self.system, None).await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
         let target =
             action["target"].as_str().ok_or_else(|| BmcError::failed("its system has no action Reset"))?;
-        let wanted: &[&str] = if on { &["On", "ForceOn"] } else { &["ForceOff"] };
+        let wanted: &[&str] = match request {
+            PowerRequest::On => &["On", "ForceOn"],
+            PowerRequest::Off => &["ForceOff"],
+            PowerRequest::Shutdown => &["GracefulShutdown", "PushPowerButton"],
+        };
         let allowed = action["ResetType@Redfish.AllowableValues"].as_array();
         let kind =
             wanted.iter().find(|kind| allowed.is_none_or(|allowed| allowed.iter().any(|one| one == **kind)));

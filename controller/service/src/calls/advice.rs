@@ -8,6 +8,7 @@ use dunlin_model::cluster::LEVEL;
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::host::Host;
 use dunlin_model::invalid::in_range;
+use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::migration::Migration;
 use dunlin_model::rights::Verb;
 use dunlin_model::vm::{Disk, Vm, VmStatus};
@@ -159,6 +160,18 @@ pub(super) async fn count_here(node: &Node, caller: &Caller, flavour: &Flavour) 
 pub(super) async fn drain_here(node: &Node, caller: &Caller, hosts: &[String]) -> Result<DrainPlan, Fault> {
     may(node, caller, Verb::Read, Kind::Host, "plan_drain")?;
     on_own_thread(node, hosts.to_vec(), |fleet, hosts| plan_drain(fleet, &hosts)).await
+}
+
+pub(super) async fn maintenance_here(
+    node: &Node,
+    caller: &Caller,
+    request: &Maintenance,
+) -> Result<MaintenancePlan, Fault> {
+    may(node, caller, Verb::Read, Kind::Host, "plan_maintenance")?;
+    on_own_thread(node, request.clone(), |fleet, request| {
+        Ok(dunlin_reconcile::maintenance::plan(fleet, &request)?)
+    })
+    .await
 }
 
 /// The forecast for one VM, or for all that the caller may see.

@@ -56,6 +56,8 @@ pub struct HostInspection {
     pub ahead_ms: Option<i64>,
     pub round_trip_ms: u64,
     pub silent_ms: u64,
+    /// Memory in use on its machine, MiB; 0 if unknown.
+    pub mem_used_mib: u64,
 }
 
 /// The status of this controller, for callers who may read the cluster.
@@ -78,6 +80,7 @@ fn own(node: &Node) -> Inspection {
         ahead_ms: seen.ahead_ms,
         round_trip_ms: seen.round_trip_ms,
         silent_ms: seen.silent_ms,
+        mem_used_mib: node.meters.load(host.0).map_or(0, |load| load.mem_mib),
     });
     let leads = node.leading().is_some();
     let hangs = raft.disk_hangs.map_or(0, |hangs| u64::try_from(hangs.as_millis()).unwrap_or(u64::MAX));
@@ -134,6 +137,7 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         level: host.level,
         ahead_ms: host.ahead_ms.map(|ahead_ms| least_ahead(ahead_ms, host.round_trip_ms)),
         silent_ms: host.silent_ms,
+        mem_used_mib: host.mem_used_mib,
     });
     let ahead_ms = signed(seen.now.0).saturating_sub(signed(asked + took_ms / 2));
     Some(ControllerReport {

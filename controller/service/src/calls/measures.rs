@@ -73,7 +73,10 @@ fn render(node: &Node) -> String {
     measure_pools(&view);
     measure_ha(&view);
     let all = [
-        phases::<Host>(&view, "Host", |host| format!("{:?}", host.status.phase)),
+        phases::<Host>(&view, "Host", |host| match host.status.standby {
+            Some(standby) if !standby.is_overdue(node.time.now()) => "Standby".to_owned(),
+            _ => format!("{:?}", host.status.phase),
+        }),
         phases::<Vm>(&view, "Vm", |vm| vm.status.phase.to_string()),
         phases::<Migration>(&view, "Migration", |migration| migration.status.phase.to_string()),
         phases::<Task>(&view, "Task", |task| task.status.phase.to_string()),

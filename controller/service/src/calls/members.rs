@@ -80,7 +80,7 @@ pub(super) async fn list_here(node: &Node, caller: &Caller) -> Result<Controller
 }
 
 /// All controllers. Each is asked whether it answers.
-pub(super) async fn list(node: &Node) -> Vec<Seen> {
+pub async fn list(node: &Node) -> Vec<Seen> {
     let metrics = node.replica.metrics();
     let endpoints: BTreeMap<_, _> =
         node.controllers().into_iter().map(|known| (known.id, known.endpoint)).collect();

@@ -8,6 +8,7 @@ use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::load::{LoadQuery, Loads};
+use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::observed::Unmanaged;
 use futures_util::future::BoxFuture;
@@ -41,6 +42,7 @@ pub enum Question {
     CountCapacity(Flavour),
     /// Names of hosts.
     PlanDrain(Vec<String>),
+    PlanMaintenance(Maintenance),
     PlanBalance(Wish),
     /// Name or uid of a VM; empty: all.
     ForecastHa(String),
@@ -87,6 +89,7 @@ impl Question {
             Self::Explain(about) => answer!(advice::explain_here(node, caller, about)),
             Self::CountCapacity(flavour) => answer!(advice::count_here(node, caller, flavour)),
             Self::PlanDrain(hosts) => answer!(advice::drain_here(node, caller, hosts)),
+            Self::PlanMaintenance(request) => answer!(advice::maintenance_here(node, caller, request)),
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::CheckNetwork(network) => answer!(network_check::check_here(node, caller, network)),
@@ -145,6 +148,7 @@ answers! {
     Explanation(Explanation),
     Capacity(Capacity),
     DrainPlan(DrainPlan),
+    MaintenancePlan(MaintenancePlan),
     BalancePlan(BalancePlan),
     Balanced(Balanced),
     HaForecast(HaForecast),

@@ -97,6 +97,11 @@ pub enum Ask {
         kind: Kind,
         name: String,
     },
+    /// False resumes the task.
+    PauseTask {
+        name: String,
+        paused: bool,
+    },
     Decide {
         recommendation: String,
         approve: bool,
@@ -193,6 +198,9 @@ impl Ask {
             }
             Self::StartTask { kind, name, act } => start_task(*kind, name, act, (caller, state)),
             Self::Cancel { kind, name } => cancel(*kind, name, state),
+            Self::PauseTask { name, paused } => {
+                Ok(Write::PauseTask { uid: TaskId(find(state, Kind::Task, name)?.uid()), paused: *paused })
+            }
             Self::Decide { recommendation, approve } => decide(recommendation, *approve, state),
         }
     }

@@ -11,6 +11,8 @@ use super::{Finding, Grade, HostReport, Member, say};
 
 /// Free space below which a host may soon have none left for its guests, MiB: a guest writes that much within minutes.
 const HOST_SPACE_LOW_MIB: u64 = 1024;
+/// Above this use of its memory, percent, a host is about to swap or to kill a VM.
+const MEMORY_USED_MAX_PERCENT: u64 = 95;
 /// An agent that has said nothing for longer than this is reported, ms: it answers a ping every two seconds.
 const SILENT_MS: u64 = 6_000;
 
@@ -26,6 +28,14 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
     for host in state.hosts() {
         let uid = host.metadata.uid;
         let about = format!("host {}", host.metadata.name);
+        if let Some(standby) = host.status.standby {
+            if standby.is_overdue(now) {
+                let what = "was off to save power, and has not come back since it was switched on".to_owned();
+                let advice = "check its BMC with `dunlin host power status NAME`, and that its agent starts with the machine";
+                say(found, Grade::Error, "host", &about, what, advice);
+            }
+            continue;
+        }
         if host.status.phase != HostPhase::Up {
             let minutes = now.0.saturating_sub(host.status.since.0) / 60_000;
             let what =
@@ -42,7 +52,22 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
                 "its agent should have renewed it: check its log; with a new token it can join again";
             certificate(&about, *expires, now, advice, found);
         }
+        seen.get(&uid).into_iter().for_each(|seen| memory(&about, &host.status, seen, found));
         equipment(&about, &host.status, found);
+    }
+    failed_maintenance(state, found);
+}
+
+/// Reports the hosts that the last maintenance has left cordoned.
+fn failed_maintenance(state: &State, found: &mut Vec<Finding>) {
+    let all = state.tasks().filter_map(|task| Some((&task.metadata, task.status.maintenance.as_ref()?)));
+    let Some((task, progress)) = all.max_by_key(|(task, _)| task.created) else { return };
+    for host in
+        progress.failed.iter().filter(|name| state.host_named(name).is_some_and(|host| host.spec.cordoned))
+    {
+        let what = format!("is cordoned since its maintenance has failed (task {})", task.name);
+        let advice = "read maintenance/log in the data directory of its agent, repair it, and run `dunlin host uncordon NAME`";
+        say(found, Grade::Warning, "host", &format!("host {host}"), what, advice);
     }
 }
 
@@ -59,6 +84,19 @@ pub(super) fn session(about: &str, seen: Option<&HostReport>, found: &mut Vec<Fi
             "check the agent's log and the network",
         ),
         Some(_) => {}
+    }
+}
+
+/// Only with overcommit: without it the VMs cannot take more than the host has.
+pub(super) fn memory(about: &str, status: &HostStatus, seen: &HostReport, found: &mut Vec<Finding>) {
+    let (used_mib, total_mib) = (seen.mem_used_mib, status.capabilities.mem_mib);
+    if status.reserved.mem_mib > total_mib
+        && used_mib.saturating_mul(100) > total_mib.saturating_mul(MEMORY_USED_MAX_PERCENT)
+    {
+        let what = format!(
+            "is short of memory: {used_mib} of {total_mib} MiB are in use, and its VMs may take more"
+        );
+        say(found, Grade::Warning, "host", about, what, "move VMs away: `dunlin balance plan` says which");
     }
 }
 

@@ -114,12 +114,14 @@ fn each_trouble_of_a_host_is_found() {
         level: Level::NEWEST,
         ahead_ms: Some(3),
         silent_ms: 1_900,
+        mem_used_mib: 0,
     };
     let check = |change: &dyn Fn(&mut HostStatus, &mut HostReport), finds: Option<(&str, &str)>| {
         let (mut status, mut report, mut found) = (well.clone(), report.clone(), Vec::new());
         change(&mut status, &mut report);
         session("host h1", Some(&report), &mut found);
         equipment("host h1", &status, &mut found);
+        super::hosts::memory("host h1", &status, &report, &mut found);
         match finds {
             None => assert_eq!(found, []),
             Some((check, words)) => {
@@ -131,6 +133,12 @@ fn each_trouble_of_a_host_is_found() {
     };
     check(&|_, _| {}, None);
     check(&|_, report| report.silent_ms = 7_000, Some(("host", "7 s ago")));
+    let fill = |status: &mut HostStatus, report: &mut HostReport, promised_mib| {
+        (status.capabilities.mem_mib, status.reserved.mem_mib, report.mem_used_mib) =
+            (1_000, promised_mib, 970);
+    };
+    check(&|status, report| fill(status, report, 1_000), None);
+    check(&|status, report| fill(status, report, 1_500), Some(("host", "short of memory")));
     check(&|status, _| status.agent_version = "0".into(), Some(("version", "release 0")));
     check(&|status, _| status.capabilities.disk_free_mib = 900, Some(("space", "900 MiB")));
     let driver = |status: &mut HostStatus, away: &str, usable| {

@@ -84,7 +84,9 @@ pub(super) fn powered_off(draft: &mut Draft, mut host: Host, cause: OutageCause)
     let id = host.metadata.uid;
     if host.status.lease.powered_off.is_none() {
         host.status.lease.powered_off = Some(draft.now());
-        draft.event(EventLevel::Warning, "HostFenced", &host, format!("it {}", cause.text()));
+        if host.status.standby.is_none() {
+            draft.event(EventLevel::Warning, "HostFenced", &host, format!("it {}", cause.text()));
+        }
     }
     take_down(draft, host.clone(), "its power is off")?;
     let vms: Vec<VmId> = draft.state.host_vms(id).map(|vm| vm.metadata.uid).collect();

@@ -42,9 +42,14 @@ fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
         Some("has no BMC: set one with `dunlin host set --bmc`, or switch it off by hand and run `dunlin host confirm-off`".to_owned())
     } else if let Some(other) = state.active_tasks().find(is_other) {
         Some(format!("is busy with task {}", other.metadata.name))
-    } else if matches!(action, PowerAction::Off | PowerAction::Fence) && !has_credible_bmc(host) {
+    } else if matches!(action, PowerAction::Off | PowerAction::Fence | PowerAction::Shutdown)
+        && !has_credible_bmc(host)
+    {
         Some("has a BMC that has reported the power wrongly: check it with `dunlin host power status` while the host is on".to_owned())
-    } else if action == PowerAction::Off && is_up && host.status.reserved.vms > 0 {
+    } else if matches!(action, PowerAction::Off | PowerAction::Shutdown)
+        && is_up
+        && host.status.reserved.vms > 0
+    {
         Some("has VMs: drain it first, or cut its power all the same with `dunlin host fence`".to_owned())
     } else {
         None

@@ -59,9 +59,14 @@ impl State {
             );
             condition(ConditionKind::Fenced, None, message)
         });
+        let why_off = match host.status.standby {
+            None => "its power is off",
+            Some(standby) if standby.woken.is_none() => "it is off to save power",
+            Some(_) => "it was off to save power, and has been switched on",
+        };
         let off = lease
             .powered_off
-            .map(|since| condition(ConditionKind::PoweredOff, Some(since), "its power is off".to_owned()));
+            .map(|since| condition(ConditionKind::PoweredOff, Some(since), why_off.to_owned()));
         let unusable = host.status.bmc.as_ref().and_then(|status| {
             let what = match status.problem? {
                 BmcProblem::Failed => "its BMC fails",

@@ -272,7 +272,7 @@ impl State {
                 );
                 asked
             }
-            Write::CancelTask { uid } => self.asked_of_task_cancel(*uid),
+            Write::CancelTask { uid } | Write::PauseTask { uid, .. } => self.asked_of_task_cancel(*uid),
             Write::DecideRecommendation { uid, .. } => {
                 let vm = self.recommendation(*uid).map(|found| found.spec.vm);
                 Asked::by_way_of(self, Kind::Recommendation, uid.0, vm)
@@ -315,6 +315,7 @@ impl State {
             Act::DiscardDisk { .. } | Act::MoveDisk { .. } => {
                 Asked::about(Verb::Update, self, spec.kind, spec.uid)
             }
+            Act::Maintain(_) => Asked::new(Verb::Operate, Kind::Host, Scope::Fleet, &spec.name),
             Act::Recover { .. } => {
                 // VMs come back in their old projects, and with everything that they used of their hosts.
                 let create = |kind| Need { verb: Verb::Create, kind, scope: Scope::Fleet };
@@ -393,6 +394,9 @@ impl State {
             Some(task) if matches!(task.spec.act, Act::ImportImage(_)) => {
                 let asked = Asked::about(Verb::Create, self, Kind::Task, uid.0);
                 Asked { main: Need { kind: Kind::Image, ..asked.main }, ..asked }
+            }
+            Some(task) if matches!(task.spec.act, Act::Maintain(_)) => {
+                Asked { main: OPERATE_HOSTS, ..Asked::about(Verb::Operate, self, Kind::Task, uid.0) }
             }
             Some(task) if matches!(task.spec.kind, Kind::Host | Kind::Pool | Kind::Volume) => {
                 let kind = task.spec.kind;

@@ -27,8 +27,9 @@ const titleOf = ({ spec: { act } }: Task): string =>
 /** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
 function Cancel({ task }: { task: Task }): ReactNode {
   const [can, { kind, name }] = [useCan(), task.spec];
-  const isAllowed =
-    kind === "Vm" || kind === "Host"
+  const isAllowed = task.status.maintenance
+    ? can("operate", "Host")
+    : kind === "Vm" || kind === "Host"
       ? can("operate", kind, ANYWHERE)
       : can("update", kind === "Pool" ? kind : "Vm", ANYWHERE);
   const cancel = (): void =>
@@ -40,6 +41,27 @@ function Cancel({ task }: { task: Task }): ReactNode {
         Cancel
       </Button>
     )
+  );
+}
+
+function Pause({ task }: { task: Task }): ReactNode {
+  const [can, { maintenance, cancel }] = [useCan(), task.status];
+  if (!maintenance || cancel || !isActive(task) || !can("operate", "Host")) return null;
+  const [path, label, done] = maintenance.paused
+    ? (["/v1/tasks/{name}/resume", "Resume", "The maintenance goes on"] as const)
+    : (["/v1/tasks/{name}/pause", "Pause", "The maintenance pauses after this wave"] as const);
+  return <Button onClick={() => perform(result(api.POST(path, named(task.metadata.uid))), done)}>{label}</Button>;
+}
+
+/** The maintenance that is under way, or has just failed. */
+export function MaintenanceNotice(): ReactNode {
+  const query = useList(
+    "Task",
+    { field_selector: "spec.kind=Cluster", sort: "-created", limit: RECENT },
+    useCan()("read", "Task"),
+  );
+  return (
+    <Notices tasks={query.data?.items.filter(({ status }) => status.maintenance) ?? []} nowMs={query.dataUpdatedAt} />
   );
 }
 
@@ -55,10 +77,13 @@ export function TaskNotices({
     { field_selector: `spec.uid=${uid}`, sort: "-created", limit: RECENT },
     useCan()("read", "Task", ANYWHERE),
   );
-  const tasks = query.data?.items.filter(({ spec }) => spec.uid === uid) ?? [];
+  return <Notices tasks={query.data?.items.filter(({ spec }) => spec.uid === uid) ?? []} nowMs={query.dataUpdatedAt} />;
+}
+
+/** The tasks that are under way, and the newest one if it has just failed. */
+function Notices({ tasks, nowMs }: { tasks: Task[]; nowMs: number }): ReactNode {
   const [last] = tasks;
-  const hasFailed =
-    last?.status.phase === "Failed" && query.dataUpdatedAt - Date.parse(last.status.ended ?? "") < FAILURE_SHOWN_MS;
+  const hasFailed = last?.status.phase === "Failed" && nowMs - Date.parse(last.status.ended ?? "") < FAILURE_SHOWN_MS;
   return (
     <>
       {hasFailed && (
@@ -71,6 +96,7 @@ export function TaskNotices({
           <Status state={titleOf(task)} />
           <Usage value={task.status.progress_percent} max={100} isProgress />
           <span className="muted grow">{task.status.message}</span>
+          <Pause task={task} />
           <Cancel task={task} />
         </div>
       ))}

@@ -60,7 +60,9 @@ const Cell = memo(function Cell({ name, state, share, vms, isNamed, isFirst }: C
       ? "down"
       : `shade-${Math.min(SHADES - 1, Math.floor((share * SHADES) / 100))} ${state === "Cordoned" ? "cordoned" : ""}`;
   const figures =
-    state === "Down" ? "down" : `${share}%, ${count(vms, "VM")}${state === "Cordoned" ? ", cordoned" : ""}`;
+    state === "Down" || state === "Standby"
+      ? state.toLowerCase()
+      : `${share}%, ${count(vms, "VM")}${state === "Cordoned" ? ", cordoned" : ""}`;
   return (
     <a href={`/hosts/${name}`} className={`cell ${look}`} aria-label={`${name} ${figures}`} tabIndex={isFirst ? 0 : -1}>
       {isNamed && (

@@ -1,6 +1,6 @@
 // The menu of a host.
 
-import { Ban, CircleCheck, LogOut, Pencil, PowerOff } from "lucide-react";
+import { Ban, CircleCheck, LogOut, Pencil, Power, PowerOff, Wrench } from "lucide-react";
 import type { ReactNode } from "react";
 import type { Can } from "../../api/account";
 import { labelsPatch, patch, startTask } from "../../api/objects";
@@ -13,6 +13,7 @@ import type { Action, Actions } from "../../ui/Menu";
 import { perform } from "../../ui/Toasts";
 import type { Values } from "../../ui/values";
 import { Drain } from "./Drain";
+import { Maintain } from "./Maintain";
 
 function Edit({ host: { metadata, spec } }: { host: Host }): ReactNode {
   const save = async (values: Values): Promise<string> => {
@@ -63,16 +64,25 @@ function confirmOffAction({ metadata: { name } }: Host): Action {
 }
 
 export function actionsOf(host: Host, can: Can): Actions {
-  const { vms } = host.status.reserved;
+  const [
+    { name },
+    {
+      reserved: { vms },
+      standby,
+    },
+  ] = [host.metadata, host.status];
+  const switchOn = (): void => perform(startTask("Host", name, { power: { action: "on" } }), `Switching ${name} on`);
   const removal = deletion(
     host,
     "The host leaves the cluster, and its certificate is revoked. It needs a new token to join again.",
   );
   return [
     can("operate", "Host") && drainAction(host),
+    can("operate", "Host") && { label: "Maintain", icon: Wrench, run: () => openDialog(<Maintain host={name} />) },
+    can("operate", "Host") && Boolean(standby) && { label: "Switch on", icon: Power, run: switchOn },
     can("update", "Host") && cordonAction(host),
     can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<Edit host={host} />) },
-    can("delete", "Host") && host.status.phase === "Down" && confirmOffAction(host),
+    can("delete", "Host") && host.status.phase === "Down" && !standby && confirmOffAction(host),
     can("delete", "Host") && { ...removal, obstacle: vms > 0 ? `has ${count(vms, "VM")}` : undefined },
   ];
 }

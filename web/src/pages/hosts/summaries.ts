@@ -4,7 +4,7 @@ import { useAll } from "../../api/objects";
 import type { Host } from "../../api/types";
 
 const FIELDS =
-  "metadata.name,spec.zone,spec.rack,spec.cordoned,status.phase,status.reserved,status.capabilities.cpus,status.capabilities.mem_mib";
+  "metadata.name,spec.zone,spec.rack,spec.cordoned,status.phase,status.standby,status.reserved,status.capabilities.cpus,status.capabilities.mem_mib";
 
 /** A host with only those fields. `spec` is left out if it has none of them. */
 export type HostSummary = Pick<Host, "metadata" | "status"> & Partial<Pick<Host, "spec">>;
@@ -15,4 +15,4 @@ export function useHostSummaries(): UseQueryResult<HostSummary[]> {
 }
 
 export const stateOfHost = ({ spec, status }: HostSummary): string =>
-  status.phase === "Up" && spec?.cordoned ? "Cordoned" : status.phase;
+  status.standby ? "Standby" : status.phase === "Up" && spec?.cordoned ? "Cordoned" : status.phase;

@@ -5,7 +5,7 @@ import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { patch } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { exactMib, mib } from "../../format";
+import { duration, exactMib, mib } from "../../format";
 import { Button } from "../../ui/Button";
 import { openDialog } from "../../ui/Dialog";
 import { Facts } from "../../ui/display";
@@ -28,10 +28,15 @@ function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
       "migrations_per_host",
       "migrations_per_fleet",
     ].map((name) => [name, values.integer(name)] as const);
+    const idleMinutes = values.integer("idle_s");
     const others = {
       placement: values.text("placement"),
       host_reserve_mib: values.mib("host_reserve_mib"),
       balance: { mode: values.text("mode"), hours: values.optional("hours") ?? null },
+      power_saving: {
+        idle_s: idleMinutes === undefined ? null : idleMinutes * 60,
+        ready_hosts: values.integer("ready_hosts"),
+      },
     };
     await patch("Cluster", "", { spec: { ...Object.fromEntries(numbers), ...others } });
     return "Changed the settings";
@@ -47,6 +52,21 @@ function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
         hint="At other times it only recommends. Empty: always."
         defaultValue={spec.balance?.hours ?? ""}
       />
+      <Row>
+        <Input
+          name="idle_s"
+          label="Switch empty hosts off after, minutes"
+          inputMode="numeric"
+          hint="Needs a BMC. Empty: never."
+          defaultValue={spec.power_saving?.idle_s ? Math.ceil(spec.power_saving.idle_s / 60) : ""}
+        />
+        <Input
+          name="ready_hosts"
+          label="Empty hosts that stay on"
+          inputMode="numeric"
+          defaultValue={spec.power_saving?.ready_hosts ?? 1}
+        />
+      </Row>
       <Row>
         <Input
           name="cpu_overcommit_percent"
@@ -99,6 +119,7 @@ export function Policies({ cluster: { spec, status } }: { cluster: Schema["Clust
     Placement: PLACEMENTS[spec.placement ?? "spread"],
     Balancer: MODES[spec.balance?.mode ?? "off"],
     "Hours for automatic moves": spec.balance?.hours ?? undefined,
+    "Empty hosts go off after": spec.power_saving?.idle_s ? duration(spec.power_saving.idle_s) : undefined,
     Overcommit: `${spec.cpu_overcommit_percent}% of CPUs, ${spec.mem_overcommit_percent}% of memory`,
     "Host reserve": mib(spec.host_reserve_mib ?? 0),
     "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in all`,

@@ -4,6 +4,7 @@ use axum::http::Method;
 use dunlin_model::Kind;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
 
 use super::{Answers, Route, Takes, WATCH, WRITE, act, created, place, schema};
@@ -17,6 +18,35 @@ use crate::param::{
 use crate::questions::{BalanceBody, Balanced, CapacityBody, DrainBody};
 use crate::volume_content::{Uploaded, UploadedImage};
 use crate::{acts, batches, blobs, events, ova, questions, snapshot_disks, volume_content};
+
+pub(super) fn of_maintenance() -> Vec<Route> {
+    vec![
+        act(
+            (Method::POST, "/v1/plans/maintenance"),
+            None,
+            ("plan_maintenance", "Plan in which waves hosts would be maintained; changes nothing"),
+            &[],
+            (Takes::Json(schema::<Maintenance>), Answers::Json(schema::<MaintenancePlan>)),
+            questions::plan_maintenance,
+        ),
+        act(
+            (Method::POST, "/v1/tasks/{name}/pause"),
+            Some(Kind::Task),
+            ("pause_task", "Pause a maintenance after its current wave"),
+            WRITE,
+            (Takes::Nothing, Answers::Object(Kind::Task)),
+            acts::pause_task::<true>,
+        ),
+        act(
+            (Method::POST, "/v1/tasks/{name}/resume"),
+            Some(Kind::Task),
+            ("resume_task", "Resume a paused maintenance"),
+            WRITE,
+            (Takes::Nothing, Answers::Object(Kind::Task)),
+            acts::pause_task::<false>,
+        ),
+    ]
+}
 
 pub(super) fn of_work() -> Vec<Route> {
     let post = Method::POST;

@@ -58,6 +58,7 @@ fn verb(ask: &Ask) -> &'static str {
         | Ask::SetPower { .. }
         | Ask::StartTask { .. }
         | Ask::Cancel { .. }
+        | Ask::PauseTask { .. }
         | Ask::Decide { .. } => "operate",
     }
 }
@@ -108,6 +109,7 @@ fn named<'a>(ask: &Ask, state: &'a State, grants: &Grants) -> Vec<Named<'a>> {
         | Ask::Delete(Deletion { kind, name, .. })
         | Ask::StartTask { kind, name, .. }
         | Ask::Cancel { kind, name } => vec![by(*kind, name)],
+        Ask::PauseTask { name, .. } => vec![by(Kind::Task, name)],
         Ask::Decide { recommendation, .. } => vec![by(Kind::Recommendation, recommendation)],
     };
     named.into_iter().flatten().collect()

@@ -20,6 +20,7 @@ impl Ask {
             | Self::Patch(Patched { kind, .. })
             | Self::Apply(Applied { kind, .. })
             | Self::Delete(Deletion { kind, .. }) => since(*kind),
+            Self::PauseTask { .. } => Level::MAINTENANCE,
             Self::Migrate(asked) => asked.limits.level(),
             Self::SetPower { .. } | Self::Adopt(_) | Self::Release { .. } | Self::Decide { .. } => {
                 Level::OLDEST

@@ -209,6 +209,7 @@ fn of_acts(call: &str) -> Option<Requests> {
                 request!(Missing(kind), |target| CancelRequest { kind: kind.to_wire(), name: target })
             })
             .into(),
+        "Fleet/PauseTask" => vec![request!(Missing(Kind::Task), |target| PauseTaskRequest { name: target })],
         "Fleet/Decide" => vec![request!(Missing(Kind::Recommendation), |target| DecideRequest {
             name: target,
             approve: true
@@ -276,6 +277,9 @@ fn of_cluster(call: &str) -> Requests {
         "Fleet/Adopt" => vec![request!(Refused, |_target| AdoptRequest { name: "guest", project: "shop" })],
         "Fleet/CreateToken" => vec![request!(Refused, |_target| CreateTokenRequest { ttl_s: 60_u64 })],
         "Advisor/PlanImport" => of_import(),
+        "Advisor/PlanMaintenance" => {
+            vec![request!(Refused, |_target| Maintenance { hosts: ["h1".to_owned()] })]
+        }
         "Advisor/PlanDrain" => {
             vec![request!(Refused, |_target| PlanDrainRequest { hosts: ["h1".to_owned()] })]
         }

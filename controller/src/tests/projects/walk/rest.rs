@@ -237,7 +237,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
             json!({"items": [{"kind": "Vm", "metadata": {"name": TARGET, "labels": {"taken": "yes"}}}]}),
         )],
         "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
-        "cancel_task" => bare(Missing(Kind::Task)),
+        "cancel_task" | "pause_task" | "resume_task" => bare(Missing(Kind::Task)),
         "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
         "check_network" => bare(Missing(Kind::Network)),
         "decide" => vec![(Missing(Kind::Recommendation), json!({"approve": true}))],
@@ -264,7 +264,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
             let body = |project| json!({"file": "till.ovf", "descriptor": STANDARD.encode(DESCRIPTOR), "options": {"project": project}});
             vec![(MissingName(Kind::Project), body(TARGET)), (Clean, body("shop"))]
         }
-        "plan_drain" => vec![(Refused, json!({"hosts": ["h1"]}))],
+        "plan_drain" | "plan_maintenance" => vec![(Refused, json!({"hosts": ["h1"]}))],
         "apply_balance" => vec![(Refused, json!({}))],
         other => of_cluster(other),
     }

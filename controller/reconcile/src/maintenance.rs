@@ -1,0 +1,238 @@
+//! The next steps of a rolling maintenance. Nothing is remembered here: its task has all that was done, so a new leader continues.
+//!
+//! After a failure or a cancellation no program is started any more. Those that run are waited for, and drains are taken back.
+
+mod waves;
+
+use std::collections::BTreeSet;
+
+use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::maintenance::{HostMaintenance, Maintenance, MaintenanceProgress, MaintenanceStage};
+use dunlin_model::numbers::plural;
+use dunlin_model::task::{Act, Task, TaskPhase};
+use dunlin_model::{ControllerId, Name, TaskId};
+use dunlin_state::Command;
+use dunlin_state::command::{MaintenanceStep, WaveHost};
+
+pub use waves::plan;
+
+use crate::advise::FleetView;
+use crate::drain::uid_of;
+use crate::observed::HostView;
+use crate::progress::progress;
+
+/// Most hosts that the message of the task describes.
+const DESCRIBED_MAX: usize = 3;
+
+/// What a host of the current wave needs.
+enum Next {
+    Wait(String),
+    Propose(Command),
+    RunProgram,
+    /// With its failure, unless that is empty.
+    Finish(String),
+}
+
+/// All commands to propose now, in their order. `silent`: the controllers that do not answer.
+#[must_use]
+pub fn step(fleet: &FleetView<'_>, silent: &[ControllerId]) -> Vec<Command> {
+    let Some(task) = fleet.state.maintenance() else { return Vec::new() };
+    let (Act::Maintain(request), Some(progress)) = (&task.spec.act, &task.status.maintenance) else {
+        return Vec::new();
+    };
+    let run = Run { fleet, task, request, progress, silent };
+    if progress.current.is_empty() { run.between_waves().into_iter().collect() } else { run.within_wave() }
+}
+
+struct Run<'a> {
+    fleet: &'a FleetView<'a>,
+    task: &'a Task,
+    request: &'a Maintenance,
+    progress: &'a MaintenanceProgress,
+    silent: &'a [ControllerId],
+}
+
+impl Run<'_> {
+    fn between_waves(&self) -> Option<Command> {
+        let (state, progress) = (self.fleet.state, self.progress);
+        let waiting: Vec<&Host> = progress.waiting.iter().filter_map(|name| state.host_named(name)).collect();
+        let done = format!("{} maintained", plural(progress.done, "host"));
+        if !progress.failure.is_empty() {
+            return self.report(TaskPhase::Failed, format!("{}; {done}", progress.failure));
+        } else if self.task.status.cancel {
+            return self.report(TaskPhase::Cancelled, format!("cancelled; {done}"));
+        } else if waiting.is_empty() {
+            return self.report(TaskPhase::Succeeded, format!("{done} in {}", plural(progress.wave, "wave")));
+        } else if progress.paused {
+            return self.report(TaskPhase::Running, format!("paused; {done}"));
+        } else if let Some(awaited) = self.awaited(&waiting) {
+            return self.report(TaskPhase::Running, format!("waiting for {awaited}; {done}"));
+        }
+        match waves::next(self.fleet, self.request, waiting) {
+            Ok(hosts) => Some(self.begin_wave(&hosts)),
+            Err(obstacle) => self.report(TaskPhase::Failed, format!("{obstacle}; {done}")),
+        }
+    }
+
+    /// What has to be back before a wave is planned.
+    fn awaited(&self, waiting: &[&Host]) -> Option<String> {
+        let FleetView { state, now, .. } = *self.fleet;
+        if let Some(id) =
+            self.silent.first().filter(|_| waiting.iter().any(|host| state.runs_controller(host)))
+        {
+            return Some(format!("controller {id}, which does not answer"));
+        }
+        let is_coming = |host: &&Host| match host.status.standby {
+            Some(standby) => !standby.is_overdue(now) && (!host.spec.cordoned || waiting.contains(host)),
+            None => host.status.phase == HostPhase::Up && self.view(host).is_none(),
+        };
+        state.hosts().find(is_coming).map(|host| format!("host {} to connect", host.metadata.name))
+    }
+
+    fn begin_wave(&self, hosts: &[&Host]) -> Command {
+        let entering = |host: &&Host| WaveHost {
+            host: host.metadata.name.clone(),
+            drain: self.child("drain", &host.metadata.name),
+            features: self.view(host).map(|view| features(host, view)).unwrap_or_default(),
+        };
+        self.command(MaintenanceStep::BeginWave {
+            wave: self.progress.wave + 1,
+            hosts: hosts.iter().map(entering).collect(),
+        })
+    }
+
+    fn within_wave(&self) -> Vec<Command> {
+        let (mut commands, mut programs, mut waits) = (Vec::new(), Vec::new(), Vec::new());
+        for current in &self.progress.current {
+            let host = current.host.clone();
+            match self.next(current) {
+                Next::Wait(what) => waits.push(format!("{host} {what}")),
+                Next::Propose(command) => commands.push(command),
+                Next::Finish(failure) => {
+                    commands.push(self.command(MaintenanceStep::Finish { host, failure }))
+                }
+                Next::RunProgram => {
+                    let task = self.child("program", &host);
+                    programs.push(self.command(MaintenanceStep::RunProgram { host, task }));
+                }
+            }
+        }
+        // Only when no failure is about to be stored.
+        if commands.is_empty() {
+            commands = programs;
+        }
+        if commands.is_empty() {
+            let more = waits.len().saturating_sub(DESCRIBED_MAX);
+            waits.truncate(DESCRIBED_MAX);
+            waits.extend((more > 0).then(|| format!("and {more} more")));
+            let last = if self.progress.paused { ", then a pause" } else { "" };
+            commands.extend(self.report(
+                TaskPhase::Running,
+                format!("wave {}{last}: {}", self.progress.wave, waits.join("; ")),
+            ));
+        }
+        commands
+    }
+
+    fn next(&self, current: &HostMaintenance) -> Next {
+        let state = self.fleet.state;
+        let Some(host) = state.host_named(&current.host) else {
+            return Next::Finish("it was removed".to_owned());
+        };
+        let Some(child) = state.task(current.task) else {
+            return Next::Finish("its task is gone".to_owned());
+        };
+        let stops = self.task.status.cancel || !self.progress.failure.is_empty();
+        match (current.stage, child.status.phase) {
+            (MaintenanceStage::Draining, _) if stops => Next::Finish(String::new()),
+            (MaintenanceStage::Draining, TaskPhase::Failed | TaskPhase::Cancelled) => {
+                Next::Finish(format!("its drain has ended: {}", child.status.message))
+            }
+            (MaintenanceStage::Draining, _) if !host.spec.cordoned => {
+                Next::Finish("it was uncordoned".to_owned())
+            }
+            (MaintenanceStage::Draining, TaskPhase::Succeeded) if state.is_empty(host) => Next::RunProgram,
+            (MaintenanceStage::Draining, TaskPhase::Succeeded) => Next::Finish("it has VMs again".to_owned()),
+            (MaintenanceStage::Draining, _) => {
+                Next::Wait(format!("is being drained ({})", child.status.message))
+            }
+            (MaintenanceStage::Program, TaskPhase::Failed | TaskPhase::Cancelled) => {
+                Next::Finish(child.status.message.clone())
+            }
+            (MaintenanceStage::Program, _) => self.follow_program(current, host, child),
+        }
+    }
+
+    fn follow_program(&self, current: &HostMaintenance, host: &Host, child: &Task) -> Next {
+        let view = self.view(host);
+        let awaited = if child.status.phase == TaskPhase::Succeeded {
+            let Some(defect) = defect(current, host, view) else { return Next::Finish(String::new()) };
+            defect
+        } else if child.status.cancel {
+            return Next::Finish("the wait for its program was cancelled".to_owned());
+        } else if let Some(report) = view.and_then(|view| view.acts.get(&current.task)) {
+            if let Some(command) = progress(child, report.phase, report.progress_percent, &report.message) {
+                return Next::Propose(command);
+            }
+            report.message.clone()
+        } else if view.is_some() {
+            "is starting its program".to_owned()
+        } else {
+            "is not connected".to_owned()
+        };
+        let timeout_s = self.request.timeout_s;
+        if self.fleet.now.millis_since(child.metadata.created) > timeout_s * 1_000 {
+            return Next::Finish(format!("after {timeout_s} s it still {awaited}"));
+        }
+        Next::Wait(awaited)
+    }
+
+    fn view(&self, host: &Host) -> Option<&HostView> {
+        self.fleet.observed.sight(self.fleet.state, host.metadata.uid).view()
+    }
+
+    /// The uid of a task for one host, without randomness.
+    fn child(&self, what: &str, host: &Name) -> TaskId {
+        TaskId(uid_of(&[self.task.metadata.uid.0.as_bytes(), what.as_bytes(), host.as_str().as_bytes()]))
+    }
+
+    fn command(&self, step: MaintenanceStep) -> Command {
+        Command::Maintain { task: self.task.metadata.uid, step }
+    }
+
+    fn report(&self, phase: TaskPhase, message: String) -> Option<Command> {
+        let MaintenanceProgress { done, waiting, current, failed, .. } = self.progress;
+        let all = *done as usize + waiting.len() + current.len() + failed.len();
+        let percent = if phase == TaskPhase::Succeeded { 100 } else { *done as usize * 100 / all.max(1) };
+        progress(self.task, phase, u32::try_from(percent).unwrap_or(100), message)
+    }
+}
+
+/// What works on a host.
+fn features(host: &Host, view: &HostView) -> BTreeSet<String> {
+    let capabilities = &host.status.capabilities;
+    let drivers = capabilities.drivers.iter().filter(|driver| driver.away.is_empty()).flat_map(|driver| {
+        let usable = driver.accels.iter().filter(|probe| probe.usable);
+        usable.map(|probe| format!("driver {} with {}", driver.name, probe.accel))
+    });
+    let pools = capabilities.pools.iter().filter(|(_, pool)| pool.is_ready());
+    let has_daemon = view.lease.as_ref().is_some_and(|lease| lease.daemon.is_some());
+    drivers
+        .chain(pools.map(|(name, _)| format!("storage pool {name}")))
+        .chain(capabilities.usable_networks().map(|name| format!("network {name}")))
+        .chain(has_daemon.then(|| "its lease daemon".to_owned()))
+        .collect()
+}
+
+/// Why a host is not healthy, as the end of a sentence about it.
+fn defect(current: &HostMaintenance, host: &Host, view: Option<&HostView>) -> Option<String> {
+    let Some(view) = view else { return Some("is not connected".to_owned()) };
+    let trouble = &host.status.capabilities.trouble;
+    if !trouble.is_empty() {
+        return Some(format!("has a problem: {trouble}"));
+    }
+    current.features.difference(&features(host, view)).next().map(|feature| format!("lacks {feature}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! A maintenance in a cluster of hosts with 4 GiB, whose agents are played by the test.
+
+use dunlin_model::cluster::{BalanceMode, Controller};
+use dunlin_model::maintenance::MaintenancePlan;
+use dunlin_model::observed::{ActReport, Report};
+use dunlin_model::task::TaskSpec;
+use dunlin_model::vm::VmSpec;
+use dunlin_model::{Kind, Timestamp};
+use dunlin_state::Write;
+use uuid::Uuid;
+
+use super::*;
+use crate::balance_tests::{Fleet, host};
+
+const TASK: TaskId = TaskId(Uuid::from_u128(77));
+
+/// Three small VMs run on the first host.
+fn cluster(hosts: u64) -> Fleet {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    (3..hosts).for_each(|number| fleet.host(number));
+    for number in 0..hosts {
+        fleet
+            .change_capabilities(number, |it| "/etc/dunlin/maintain".clone_into(&mut it.maintenance_program));
+    }
+    fleet
+}
+
+fn planned(fleet: &Fleet) -> MaintenancePlan {
+    plan(&fleet.view(), &Maintenance::default()).unwrap()
+}
+
+fn widths(fleet: &Fleet) -> Vec<usize> {
+    planned(fleet).waves.iter().map(|wave| wave.hosts.len()).collect()
+}
+
+fn start(fleet: &mut Fleet) {
+    let cluster = &fleet.state.cluster().unwrap().metadata;
+    let act = Act::Maintain(Maintenance::default().into());
+    let spec = TaskSpec { act, kind: Kind::Cluster, uid: cluster.uid.0, name: cluster.name.clone() };
+    fleet.write(Write::CreateTask { uid: TASK, name: "maintain".parse().unwrap(), spec });
+}
+
+/// Runs the maintenance and its drains until they have nothing more to propose. Returns the message of the task.
+fn settle(fleet: &mut Fleet, silent: &[ControllerId]) -> String {
+    loop {
+        let mut commands = step(&fleet.view(), silent);
+        commands.iter().for_each(|command| fleet.ok(command));
+        let of_maintenance = commands.len();
+        crate::task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut commands);
+        commands[of_maintenance..].iter().for_each(|command| fleet.ok(command));
+        fleet.carry_through();
+        if commands.is_empty() {
+            return fleet.state.task(TASK).unwrap().status.message.clone();
+        }
+    }
+}
+
+fn end_program(fleet: &mut Fleet, number: u64, phase: TaskPhase) {
+    let acts =
+        crate::desired_set(&fleet.state, &fleet.observed, host(number), Timestamp(fleet.now)).unwrap().acts;
+    assert_eq!(acts.len(), 1, "h{number} is told to run its program");
+    let message = format!("{phase}");
+    let report =
+        ActReport { task: acts[0].task, phase, progress_percent: 0, message, size: None, backup: None };
+    fleet.observed.take_in(host(number), 1, Report { acts: vec![report], ..Report::default() });
+}
+
+fn cordoned(fleet: &Fleet) -> Vec<String> {
+    fleet.state.hosts().filter(|host| host.spec.cordoned).map(|host| host.metadata.name.to_string()).collect()
+}
+
+#[test]
+fn waves_leave_a_majority_room_and_the_other_controllers() {
+    let mut fleet = cluster(7);
+    assert_eq!(widths(&fleet), [3, 3, 1]);
+    let controller = |id| Controller { id: ControllerId(id), endpoint: format!("https://192.0.2.{id}:7400") };
+    fleet.ok(&Command::SetControllers { controllers: [1, 2, 3].map(controller).into() });
+    assert_eq!(widths(&fleet), [3, 3, 1]);
+    assert_eq!(planned(&fleet).waves[0].hosts, ["h0", "h1", "h4"].map(|name| name.parse::<Name>().unwrap()));
+
+    let mut fleet = cluster(7);
+    (1..6).for_each(|number| fleet.begin(10 + number, number, VmSpec::new(3_000)));
+    assert_eq!(widths(&fleet)[..2], [2, 2], "two hosts have room for a large VM");
+    fleet.change_cluster(|spec| spec.spare_hosts = 1);
+    assert_eq!((widths(&fleet)[1], planned(&fleet).warnings.len()), (1, 0));
+    fleet.change_cluster(|spec| spec.spare_hosts = 2);
+    assert!(!planned(&fleet).warnings.is_empty());
+    fleet.change_capabilities(6, |it| it.maintenance_program.clear());
+    assert!(planned(&fleet).obstacles[0].starts_with("host h6 has no maintenance program"));
+}
+
+#[test]
+fn a_failure_lets_running_programs_end_and_starts_no_other() {
+    let mut fleet = cluster(5);
+    start(&mut fleet);
+    settle(&mut fleet, &[]);
+    assert_eq!(
+        (cordoned(&fleet), fleet.state.host_vms(host(0)).count()),
+        (vec!["h0".into(), "h1".into()], 0)
+    );
+    end_program(&mut fleet, 0, TaskPhase::Failed);
+    assert_eq!(settle(&mut fleet, &[]), "wave 1: h1 is starting its program");
+    end_program(&mut fleet, 1, TaskPhase::Succeeded);
+    assert_eq!(settle(&mut fleet, &[]), "host h0: Failed; 1 host maintained");
+    assert_eq!(cordoned(&fleet), ["h0"]);
+}
+
+#[test]
+fn a_host_has_to_become_healthy_in_time() {
+    let mut fleet = cluster(3);
+    start(&mut fleet);
+    settle(&mut fleet, &[]);
+    end_program(&mut fleet, 0, TaskPhase::Succeeded);
+    fleet.change_capabilities(0, |it| it.drivers[0].accels[0].usable = false);
+    assert_eq!(settle(&mut fleet, &[]), "wave 1: h0 lacks driver qemu with tcg");
+    fleet.now += 3_601_000;
+    assert!(settle(&mut fleet, &[]).starts_with("host h0: after 3600 s it still lacks driver"));
+    assert_eq!(cordoned(&fleet), ["h0"]);
+}
+
+#[test]
+fn a_pause_and_a_silent_controller_hold_the_next_wave_back() {
+    let mut fleet = cluster(3);
+    let controllers =
+        vec![Controller { id: ControllerId(1), endpoint: "https://H1.example.org:7400".to_owned() }];
+    fleet.ok(&Command::SetControllers { controllers });
+    start(&mut fleet);
+    settle(&mut fleet, &[]);
+    fleet.write(Write::PauseTask { uid: TASK, paused: true });
+    end_program(&mut fleet, 0, TaskPhase::Succeeded);
+    assert_eq!(settle(&mut fleet, &[]), "paused; 1 host maintained");
+    fleet.write(Write::PauseTask { uid: TASK, paused: false });
+    assert!(settle(&mut fleet, &[ControllerId(2)]).starts_with("waiting for controller 2"));
+    step(&fleet.view(), &[]).iter().for_each(|command| fleet.ok(command));
+    assert_eq!(cordoned(&fleet), ["h1"]);
+    fleet.write(Write::CancelTask { uid: TASK });
+    assert_eq!(settle(&mut fleet, &[]), "cancelled; 1 host maintained");
+    assert_eq!((cordoned(&fleet).len(), fleet.state.active_tasks().count()), (0, 0));
+}

@@ -1,0 +1,78 @@
+//! Runs what takes hosts out of service and brings them back: rolling maintenance and power saving.
+//!
+//! Both plan for the whole cluster, so they run beside the leader's loop, which guests wait for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_reconcile::advise::FleetView;
+use dunlin_reconcile::maintenance;
+use dunlin_reconcile::power_saving::PowerPlanner;
+use dunlin_service::calls::{Node, members};
+use dunlin_state::Command;
+use tokio::task::JoinError;
+
+/// Pause between two steps of a maintenance.
+const MAINTENANCE_PERIOD: Duration = Duration::from_millis(500);
+/// Pause between two steps of power saving: short beside the minutes that a host takes to boot.
+const POWER_PERIOD: Duration = Duration::from_secs(3);
+
+/// Continues the maintenance that is under way, as long as this controller leads in `term`: the caller drops it when that ends.
+pub(crate) async fn maintain(node: &Node, term: u64) {
+    loop {
+        tokio::time::sleep(MAINTENANCE_PERIOD).await;
+        let progress = node.replica.read().maintenance().and_then(|task| task.status.maintenance.clone());
+        let Some(progress) = progress else { continue };
+        let controllers = if progress.current.is_empty() { members::list(node).await } else { Vec::new() };
+        let silent: Vec<_> = controllers.iter().filter(|seen| !seen.answers).map(|seen| seen.id).collect();
+        // Read again: a wave must not be planned without that list.
+        let is_same = move |fleet: &FleetView<'_>| {
+            fleet.state.maintenance().is_some_and(|task| task.status.maintenance.as_ref() == Some(&progress))
+        };
+        let step = move |fleet: &FleetView<'_>| {
+            if is_same(fleet) { maintenance::step(fleet, &silent) } else { Vec::new() }
+        };
+        match on_own_thread(node, step).await {
+            Ok(commands) => propose(node, term, commands).await,
+            Err(error) => tracing::error!(%error, "a step of the maintenance failed; it is tried again"),
+        }
+    }
+}
+
+/// Switches hosts off and on, as long as this controller leads in `term`.
+pub(crate) async fn save_power(node: &Node, term: u64) {
+    let mut kept = PowerPlanner::default();
+    loop {
+        tokio::time::sleep(POWER_PERIOD).await;
+        let mut planner = std::mem::take(&mut kept);
+        match on_own_thread(node, move |fleet| (planner.step(fleet), planner)).await {
+            Ok((commands, planner)) => {
+                kept = planner;
+                propose(node, term, commands).await;
+            }
+            Err(error) => tracing::error!(%error, "a step of power saving failed; it is tried again"),
+        }
+    }
+}
+
+async fn on_own_thread<T: Send + 'static>(
+    node: &Node,
+    step: impl FnOnce(&FleetView<'_>) -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let (view, observed, now) = (node.replica.read(), node.reports.snapshot(), node.time.now());
+    tokio::task::spawn_blocking(move || {
+        step(&FleetView { state: &view, observed: Arc::as_ref(&observed), now })
+    })
+    .await
+}
+
+/// A refused command was planned for an older state. The next step sees why.
+async fn propose(node: &Node, term: u64, commands: Vec<Command>) {
+    for command in commands {
+        match node.replica.propose_in_term(term, &command).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(rejected)) => tracing::debug!(%rejected, "a step for a host was refused"),
+            Err(error) => tracing::debug!(%error, "a step for a host has no outcome"),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Rolling maintenance: its task, and the steps of its hosts. Each drain and each run of a program is a task of its own.
+
+use dunlin_model::event::EventLevel;
+use dunlin_model::host::Host;
+use dunlin_model::maintenance::{
+    HostMaintenance, Maintenance, MaintenanceProgress, MaintenanceStage, objection,
+};
+use dunlin_model::selector::LabelSelector;
+use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
+use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Name, TaskId, VmId};
+
+use crate::command::{MaintenanceStep, WaveHost};
+use crate::draft::Draft;
+use crate::state::OrderFor;
+use crate::{Rejected, State, act, host, task};
+
+impl State {
+    /// The maintenance that is under way. There is at most one.
+    #[must_use]
+    pub fn maintenance(&self) -> Option<&Task> {
+        self.active_tasks().find(|task| matches!(task.spec.act, Act::Maintain(_)))
+    }
+
+    /// The hosts that a request means. Refuses an invalid one, unknown names, and an empty result.
+    pub fn hosts_to_maintain(&self, request: &Maintenance) -> Result<Vec<&Host>, Invalid> {
+        request.validate()?;
+        let selector = LabelSelector::parse(&request.selector)?;
+        if let Some(unknown) = request.hosts.iter().find(|name| self.host_named(name).is_none()) {
+            return Err(Invalid::new("hosts", format!("there is no host {unknown}"), "names of hosts"));
+        }
+        let is_meant = |host: &&Host| {
+            let places = [("rack", &host.spec.rack), ("zone", &host.spec.zone)].into_iter();
+            let mut labels = host.metadata.labels.clone();
+            labels.extend(
+                places.filter_map(|(key, place)| Some((key.to_owned(), place.as_ref()?.to_string()))),
+            );
+            selector.matches(&labels)
+                && (request.hosts.is_empty() || request.hosts.contains(&host.metadata.name))
+        };
+        let hosts: Vec<&Host> = self.hosts().filter(is_meant).collect();
+        if hosts.is_empty() {
+            return Err(Invalid::new("selector", "matches no host", "labels, racks or zones of hosts"));
+        }
+        Ok(hosts)
+    }
+}
+
+fn wrong_state(message: String) -> Rejected {
+    Rejected::new(ErrorCode::WrongState, message)
+}
+
+pub(crate) fn create(
+    draft: &mut Draft,
+    (uid, name): (TaskId, &Name),
+    spec: &TaskSpec,
+    request: &Maintenance,
+) -> Result<(), Rejected> {
+    act::refuse_kind(spec, Kind::Cluster)?;
+    let hosts = draft.state.hosts_to_maintain(request)?;
+    if let Some(other) = draft.state.maintenance() {
+        return Err(wrong_state(format!(
+            "hosts are being maintained already (task {})",
+            other.metadata.name
+        )));
+    }
+    if let Some((host, why)) = hosts.iter().find_map(|host| Some((host, objection(host)?))) {
+        return Err(wrong_state(format!("host {} {why}", host.metadata.name)));
+    }
+    let waiting = hosts.iter().map(|host| host.metadata.name.clone()).collect();
+    task::begin(draft, uid, name, spec.clone(), None)?;
+    let task = draft.take::<Task>(uid)?;
+    store(draft, task, MaintenanceProgress { waiting, ..MaintenanceProgress::default() });
+    Ok(())
+}
+
+pub(crate) fn pause(draft: &mut Draft, uid: TaskId, paused: bool) -> Result<(), Rejected> {
+    let (task, progress) = take(draft, uid)?;
+    store(draft, task, MaintenanceProgress { paused, ..progress });
+    Ok(())
+}
+
+pub(crate) fn step(draft: &mut Draft, uid: TaskId, step: &MaintenanceStep) -> Result<(), Rejected> {
+    let (task, mut progress) = take(draft, uid)?;
+    let goes_on = !task.status.cancel && progress.failure.is_empty();
+    let position = |host: &Name| progress.current.iter().position(|one| one.host == *host);
+    let outdated =
+        || wrong_state(format!("task {} has changed since this step was planned", task.metadata.name));
+    match step {
+        MaintenanceStep::BeginWave { wave, hosts } => {
+            let is_next = *wave == progress.wave + 1 && progress.current.is_empty();
+            if !(goes_on && is_next && !progress.paused) {
+                return Err(outdated());
+            }
+            progress.wave = *wave;
+            for host in hosts {
+                progress.waiting.take(&host.host).ok_or_else(outdated)?;
+                progress.current.push(drain(draft, host)?);
+            }
+        }
+        MaintenanceStep::RunProgram { host, task } => {
+            let is_draining = |at: &usize| progress.current[*at].stage == MaintenanceStage::Draining;
+            let at = position(host).filter(is_draining).filter(|_| goes_on).ok_or_else(outdated)?;
+            run_program(draft, host, *task)?;
+            (progress.current[at].stage, progress.current[at].task) = (MaintenanceStage::Program, *task);
+        }
+        MaintenanceStep::Finish { host, failure } => {
+            let at = position(host).ok_or_else(outdated)?;
+            let finished = progress.current.remove(at);
+            finish(draft, &mut progress, &finished, failure)?;
+        }
+    }
+    store(draft, task, progress);
+    Ok(())
+}
+
+fn take(draft: &mut Draft, uid: TaskId) -> Result<(Task, MaintenanceProgress), Rejected> {
+    let mut task = draft.take::<Task>(uid)?;
+    let name = &task.metadata.name;
+    match task.status.maintenance.take() {
+        None => Err(wrong_state(format!("task {name} is no maintenance, so it cannot be paused"))),
+        Some(_) if task.status.phase.is_terminal() => {
+            Err(wrong_state(format!("task {name} has already ended")))
+        }
+        Some(progress) => Ok((task, progress.into_inner())),
+    }
+}
+
+fn store(draft: &mut Draft, mut task: Task, progress: MaintenanceProgress) {
+    let uid = task.metadata.uid;
+    task.status.maintenance = Some(progress.into());
+    draft.put(task);
+    draft.answer(Kind::Task, uid.0);
+}
+
+fn named(state: &State, name: &Name) -> Result<Host, Rejected> {
+    state.host_named(name).cloned().ok_or_else(|| wrong_state(format!("host {name} was removed")))
+}
+
+fn drain(draft: &mut Draft, entering: &WaveHost) -> Result<HostMaintenance, Rejected> {
+    let host = named(draft.state, &entering.host)?;
+    let (name, spec) = task::of_host(&host, entering.drain, Act::Drain);
+    act::create(draft, entering.drain, &name, &spec)?;
+    Ok(HostMaintenance {
+        host: entering.host.clone(),
+        stage: MaintenanceStage::Draining,
+        task: entering.drain,
+        was_cordoned: host.spec.cordoned,
+        features: entering.features.clone(),
+    })
+}
+
+fn run_program(draft: &mut Draft, host: &Name, uid: TaskId) -> Result<(), Rejected> {
+    let host = named(draft.state, host)?;
+    if !host.spec.cordoned || !draft.state.is_empty(&host) {
+        return Err(wrong_state(format!("host {} is not drained", host.metadata.name)));
+    }
+    let (id, (name, spec)) = (host.metadata.uid, task::of_host(&host, uid, Act::MaintenanceProgram));
+    // This task has no VM, so the host's uid takes its place.
+    draft
+        .state
+        .orders
+        .insert(uid, OrderFor { vm: VmId(id.0), host: id, incarnation: Incarnation::default() });
+    task::begin(draft, uid, &name, spec, None)
+}
+
+fn finish(
+    draft: &mut Draft,
+    progress: &mut MaintenanceProgress,
+    finished: &HostMaintenance,
+    failure: &str,
+) -> Result<(), Rejected> {
+    let has_run = finished.stage == MaintenanceStage::Program;
+    if draft.state.task(finished.task).is_some_and(|task| !task.status.phase.is_terminal()) {
+        match finished.stage {
+            MaintenanceStage::Draining => act::cancel(draft, finished.task)?,
+            MaintenanceStage::Program => {
+                act::progress(draft, finished.task, TaskPhase::Failed, 0, failure, None)?
+            }
+        }
+    }
+    if progress.failure.is_empty() && !failure.is_empty() {
+        progress.failure = format!("host {}: {failure}", finished.host);
+    }
+    let Some(host) = draft.state.host_named(&finished.host).cloned() else { return Ok(()) };
+    if has_run && !failure.is_empty() {
+        progress.failed.insert(finished.host.clone());
+        draft.event(EventLevel::Warning, "MaintenanceFailed", &host, format!("{failure}; it stays cordoned"));
+        return Ok(());
+    }
+    if has_run {
+        progress.done += 1;
+        draft.event(EventLevel::Normal, "HostMaintained", &host, "its program has run, and it is healthy");
+    }
+    if finished.was_cordoned { Ok(()) } else { host::set_cordon(draft, host.metadata.uid, false) }
+}
