@@ -27,7 +27,7 @@ const DESCRIBED_MAX: usize = 3;
 /// What a host of the current wave needs.
 enum Next {
     Wait(String),
-    Propose(Command),
+    Propose(Box<Command>),
     RunProgram,
     /// With its failure, unless that is empty.
     Finish(String),
@@ -107,9 +107,9 @@ impl Run<'_> {
             let host = current.host.clone();
             match self.next(current) {
                 Next::Wait(what) => waits.push(format!("{host} {what}")),
-                Next::Propose(command) => commands.push(command),
+                Next::Propose(command) => commands.push(*command),
                 Next::Finish(failure) => {
-                    commands.push(self.command(MaintenanceStep::Finish { host, failure }))
+                    commands.push(self.command(MaintenanceStep::Finish { host, failure }));
                 }
                 Next::RunProgram => {
                     let task = self.child("program", &host);
@@ -172,7 +172,7 @@ impl Run<'_> {
             return Next::Finish("the wait for its program was cancelled".to_owned());
         } else if let Some(report) = view.and_then(|view| view.acts.get(&current.task)) {
             if let Some(command) = progress(child, report.phase, report.progress_percent, &report.message) {
-                return Next::Propose(command);
+                return Next::Propose(command.into());
             }
             report.message.clone()
         } else if view.is_some() {

@@ -174,7 +174,7 @@ fn finish(
         match finished.stage {
             MaintenanceStage::Draining => act::cancel(draft, finished.task)?,
             MaintenanceStage::Program => {
-                act::progress(draft, finished.task, TaskPhase::Failed, 0, failure, None)?
+                act::progress(draft, finished.task, TaskPhase::Failed, 0, failure, None)?;
             }
         }
     }

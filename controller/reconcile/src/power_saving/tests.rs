@@ -130,7 +130,7 @@ fn the_balancer_consolidates() {
     let mut fleet = Fleet::placed(BalanceMode::Auto, |number| number);
     give_bmcs(&mut fleet);
     fleet.change_cluster(|spec| {
-        (spec.placement, spec.power_saving.idle_s) = (PlacementPolicy::PowerSaving, Some(60))
+        (spec.placement, spec.power_saving.idle_s) = (PlacementPolicy::PowerSaving, Some(60));
     });
     for _ in 0..40 {
         fleet.run_at(300, 30);
