@@ -116,10 +116,14 @@ impl Bed {
 
     /// One token for each host, one per line.
     fn tokens(&self) -> anyhow::Result<String> {
+        self.tokens_of(0..self.hosts)
+    }
+
+    fn tokens_of(&self, numbers: std::ops::Range<usize>) -> anyhow::Result<String> {
         let mut api = self.api.clone();
         self.runtime.block_on(async {
             let mut lines = String::new();
-            for number in 0..self.hosts {
+            for number in numbers {
                 let idempotency_key = format!("token-{number}");
                 let ask = v1::CreateTokenRequest { idempotency_key, ttl_s: 3_600, ..Default::default() };
                 lines += &api.create_token(ask).await?.into_inner().token;

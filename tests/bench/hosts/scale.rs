@@ -3,9 +3,10 @@
 //! It fails if a VM is restarted or moved, or if an acknowledged write is lost.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use dunlin_client::{ConnectOptions, idempotency_key};
 use dunlin_model::{Kind, Object};
 use dunlin_proto::v1;
@@ -16,6 +17,8 @@ use crate::writes::{cpu_us, new_vm};
 
 /// Numbers of hosts. `DUNLIN_HOSTS` names another one.
 const SIZES: [usize; 3] = [250, 1_000, 2_500];
+/// Hosts that join at a time: a cluster keeps at most 1,024 unused tokens.
+const JOINS_MAX: usize = 1_000;
 /// Writes before the leader's death, and after it.
 const WRITES: usize = 50;
 /// Pause between two readings of metrics, which cost time for each VM.
@@ -35,8 +38,12 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let first = bed.fleet.leader()?;
     let leader = bed.fleet.controller(first)?;
     let alone_kib = leader.rss_kib()?;
-    let mut agents = bed.start("play-hosts", &bed.tokens()?)?;
-    await_metric(&bed, first, "dunlin_sessions", hosts)?;
+    let mut agents = bed.start("play-hosts", "")?;
+    for joined in (0..hosts).step_by(JOINS_MAX) {
+        let all = hosts.min(joined + JOINS_MAX);
+        agents.stdin.as_mut().context("its input")?.write_all(bed.tokens_of(joined..all)?.as_bytes())?;
+        await_metric(&bed, first, "dunlin_sessions", all)?;
+    }
     std::thread::sleep(CALM);
     let (idle_kib, idle_us, began) = (leader.rss_kib()?, cpu_us(&[leader.pid])?, apply(&bed, vms)?);
     let applied_s = began.elapsed().as_secs_f64();
