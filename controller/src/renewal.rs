@@ -80,10 +80,12 @@ fn is_refused_by_libvirt(node: &Node) -> bool {
 
 /// Renews the certificate. Returns how long to wait before the next renewal, even if one is due again.
 async fn renew(node: &Node) -> Duration {
+    let began = node.config.clock.now();
     match Box::pin(renew_own(node)).await {
         Ok(()) => {
             tracing::info!("renewed the certificate of this controller");
-            if node.keys.is_due() { APART_AFTER } else { Duration::ZERO }
+            // A certificate that is due only because the clock was set meanwhile says nothing about the leader's clock.
+            if node.keys.is_due_at(began) && node.keys.is_due() { APART_AFTER } else { Duration::ZERO }
         }
         Err(fault) => {
             tracing::debug!(%fault, "the certificate of this controller is not renewed yet");

@@ -229,6 +229,11 @@ impl Keys {
 
     /// Whether this controller should get a new certificate.
     pub fn is_due(&self) -> bool {
+        self.is_due_at(self.keyring.clock().now())
+    }
+
+    /// The same, by a clock that shows `now`.
+    pub fn is_due_at(&self, now: Timestamp) -> bool {
         let ring = self.keyring.ring();
         let signer = self.believed.borrow().signer().map(|signer| signer.certificate.clone());
         let (Some(shown), Some(signer)) = (ring.shown, signer) else { return false };
@@ -237,7 +242,7 @@ impl Keys {
                 !matches!(verify(&[certificate], &signer, Usage::Client, shown.issued), Err(Refusal::Foreign))
             },
         );
-        !by_signer || shown.is_due(self.keyring.clock().now())
+        !by_signer || shown.is_due(now)
     }
 
     /// Stores a new certificate, and uses it from now on.
