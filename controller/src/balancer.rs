@@ -6,18 +6,24 @@ use std::time::Duration;
 
 use dunlin_reconcile::balance;
 use dunlin_service::calls::Node;
+use dunlin_service::clock::thread_cpu_time;
 use dunlin_service::metrics;
 
 /// Least time between two runs: loads are averages over minutes, so a run before that would see the same.
 const PERIOD: Duration = Duration::from_secs(10);
+/// The pause after a run is at least so many times as long as the run, which then takes 1 % of a CPU: it reads every VM of the cluster.
+const PAUSE_PER_RUN: u32 = 100;
+/// Longest pause, however large the cluster is: a host that is short of memory must not wait longer.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Balances the load as long as this controller leads in `term`: the caller drops it when that ends. It also ends when the controller
 /// stops.
 pub(crate) async fn level(node: &Node, term: u64) {
     let mut measured = node.reports.watch_measured();
     let mut views = node.replica.watch();
+    let mut pause = PERIOD;
     loop {
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(pause).await;
         tokio::select! {
             changed = measured.changed() => if changed.is_err() { return },
             changed = views.changed() => if changed.is_err() { return },
@@ -27,10 +33,14 @@ pub(crate) async fn level(node: &Node, term: u64) {
         let now = node.time.now();
         let look = tokio::task::spawn_blocking(move || {
             let _timed = metrics::BALANCE.time();
-            balance(&view, &observed, now)
+            let began = thread_cpu_time();
+            (balance(&view, &observed, now), thread_cpu_time().saturating_sub(began))
         });
         let commands = match look.await {
-            Ok(commands) => commands,
+            Ok((commands, took)) => {
+                pause = (took * PAUSE_PER_RUN).clamp(PERIOD, PAUSE_MAX);
+                commands
+            }
             Err(error) => {
                 tracing::error!(%error, "the balancer failed; it will try again");
                 continue;

@@ -37,7 +37,7 @@ use crate::{capabilities, metrics};
 const BACKOFF_MIN_MS: u64 = 50;
 
 /// Longest wait before dialling again: an agent is back within a second of a new leader. 300 agents that all do this
-/// make 600 small connections a second, which three controllers do not notice.
+/// make 600 small connections a second, which three controllers do not notice. In a larger cluster it is as long as the spread.
 const BACKOFF_MAX_MS: u64 = 800;
 
 /// Longest wait after a session has ended. Within that, it is a millisecond for each agent of the cluster, about what a handshake and a
@@ -118,13 +118,14 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
         is_oldest_release: false,
         agents: AtomicU64::new(0),
     };
-    let mut wait_ms = BACKOFF_MIN_MS;
+    let (mut wait_ms, mut wait_max_ms) = (BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     loop {
         match agent.try_all().await {
             // If the leader has died, the handshakes of all agents must not hold up the election and the first writes.
             Round::Held => {
-                tokio::time::sleep(spread(agent.agents.swap(0, Ordering::Relaxed))).await;
-                wait_ms = BACKOFF_MIN_MS;
+                let agents = agent.agents.swap(0, Ordering::Relaxed);
+                tokio::time::sleep(spread(agents)).await;
+                (wait_ms, wait_max_ms) = (BACKOFF_MIN_MS, agents.clamp(BACKOFF_MAX_MS, SPREAD_MAX_MS));
             }
             Round::Refused(fault) => {
                 if agent.needs_a_person(fault)? {
@@ -134,7 +135,7 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
             Round::Failed => {}
         }
         tokio::time::sleep(jittered(wait_ms)).await;
-        wait_ms = (wait_ms * 2).min(BACKOFF_MAX_MS);
+        wait_ms = (wait_ms * 2).min(wait_max_ms);
     }
 }
 

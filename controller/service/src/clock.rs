@@ -48,6 +48,11 @@ pub fn steady_ms() -> u64 {
     u64::try_from(since_boot.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The CPU time that the calling thread has used. Only differences mean something.
+pub fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
 /// The cluster's time, as this controller knows it.
 #[derive(Debug)]
 pub struct ClusterTime {

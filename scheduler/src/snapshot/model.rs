@@ -221,8 +221,10 @@ fn seen_features(spec: &VmSpec, host: &HostCapabilities) -> Vec<Vec<Fact>> {
     let is_hosts = matches!(model, "host" | "max") || model.is_empty() && spec.arch == Arch::X86_64;
     let driver = host.driver(spec.driver);
     let really = driver.is_some_and(|driver| driver.can_run(Accel::Kvm)) && spec.accel.allows(Accel::Kvm);
-    let features = host.cpu_features.iter().filter(|_| is_hosts && really);
-    features.map(|name| vec![Fact::new(FactKind::CpuFeature, name)]).collect()
+    if !(is_hosts && really) {
+        return Vec::new();
+    }
+    host.cpu_features.iter().map(|name| vec![Fact::new(FactKind::CpuFeature, name)]).collect()
 }
 
 impl VmEntry {

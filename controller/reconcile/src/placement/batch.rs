@@ -14,6 +14,9 @@ use crate::observed::Observed;
 
 /// A snapshot is used for so long at most, ms: loads and free disk space change without a write.
 const AGE_MAX_MS: u64 = 10_000;
+/// In a large cluster it is used for so long for each host, ms. A storm takes longer there and each snapshot costs more, so with a fixed
+/// age their cost would be quadratic.
+const AGE_PER_HOST_MS: u64 = 40;
 
 /// VMs that wait for their step, and the room that those before them have left.
 #[derive(Debug)]
@@ -46,7 +49,8 @@ impl Batch {
         now: Timestamp,
         commands: &mut Vec<Command>,
     ) -> Option<Self> {
-        if now.millis_since(self.begun) > AGE_MAX_MS || !self.still_holds(state) {
+        let age_max_ms = AGE_MAX_MS.max(AGE_PER_HOST_MS * self.places.snapshot.host_count() as u64);
+        if now.millis_since(self.begun) > age_max_ms || !self.still_holds(state) {
             return None;
         }
         self.state = state.clone();
