@@ -74,8 +74,8 @@ lint: ## formatting, clippy, dependencies
 
 bench: portal guest ## the numbers of docs/PERFORMANCE.md
 	@tests/install bench
-	cargo build --locked --profile dist
-	cargo bench --locked --profile dist --package dunlin-tests
+	cargo build --locked --profile dist --package dunlin --package dunlin-tests --bin dunlin --bench bench
+	cargo bench --locked --profile dist --package dunlin --package dunlin-tests --bench bench
 	tests/portal target/dist/dunlin bench
 
 chaos: install ## kill, stop and cut off controllers and agents under load for MINUTES=15, with the random faults of SEED=1, then look what is lost; as root

@@ -25,7 +25,7 @@ const CONNECTIONS: u64 = 1_000;
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?;
-    let hosts = Libvirtd::pair()?;
+    let hosts = Libvirtd::pair_with_tls()?;
     let socket = fleet.dir().join(format!("controller-{}/data/libvirt-sock", fleet.leader()?));
     let uri = format!("qemu+unix:///system?socket={}", socket.display());
     let idle_kib = idle_kib(&fleet, &socket)?;
@@ -103,8 +103,6 @@ fn actions(fleet: &Fleet, hosts: &[Libvirtd; 2], uri: &str) -> anyhow::Result<()
         (Verb::Stop, "destroy web"),
     ];
     fleet.import_guest()?;
-    // Without encryption, like libvirtd.
-    fleet.line("cluster set --migration-tls off")?;
     let (ours, mut theirs) = (Ours::new(fleet, "web", 128)?, Theirs::new(hosts, fleet, "web", 128, "")?);
     let disks = [ours.disk(), theirs.disk()].map(PathBuf::from);
     let mut times = ACTIONS.map(|_| [Vec::new(), Vec::new()]);

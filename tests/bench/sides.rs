@@ -1,7 +1,7 @@
 //! The same guest managed by `dunlin` and by virsh with libvirtd, for benchmarks that compare the two.
 //!
 //! Each side has its own hosts, and virsh always has two that are connected. Both guests have the same QEMU, kernel and memory, and write
-//! ticks to a disk that all hosts of their side can access.
+//! ticks to a disk that all hosts of their side can access. Both sides encrypt migrations.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -163,7 +163,7 @@ impl Side for Theirs<'_> {
             Verb::Restore => &["restore", &saved],
             Verb::Migrate => {
                 let how = ["migrate", "--live", "--p2p", "--unsafe", "--persistent", "--undefinesource"];
-                &[&how[..], &[name, &uri, &address]].concat()
+                &[&how[..], &["--tls", name, &uri, &address]].concat()
             }
             Verb::Stop => &["destroy", name],
         };

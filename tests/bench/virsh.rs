@@ -26,9 +26,7 @@ const VERBS: [Verb; 7] =
 pub(crate) fn run() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest()?;
-    // Without encryption, like virsh.
-    fleet.ok(&["cluster", "set", "--migration-tls", "off"])?;
-    let hosts = Libvirtd::pair()?;
+    let hosts = Libvirtd::pair_with_tls()?;
     let version = hosts[0].virsh(&["version"])?;
     println!("{}", version.lines().filter(|line| line.starts_with("Running")).collect::<String>());
     println!("\n| {ROUNDS} times each, in turns | dunlin ms | worst | virsh ms | worst | ratio |");

@@ -43,6 +43,31 @@ impl Libvirtd {
         Ok(pair)
     }
 
+    /// The same with certificates for `virsh migrate --tls`: one for both hosts, as server and as client. See `migrate_tls_x509_cert_dir`
+    /// in libvirt's qemu.conf.
+    pub fn pair_with_tls() -> anyhow::Result<[Self; 2]> {
+        let pair = Self::pair()?;
+        let [here, there] = [0, 1].map(|host: usize| pair[host].dir.path().join("etc/tls"));
+        let requests = [
+            "-subj /CN=ca -keyout ca-key.pem -out ca-cert.pem",
+            "-subj /CN=host -keyout server-key.pem -out server-cert.pem -CA ca-cert.pem -CAkey ca-key.pem \
+             -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:10.98.0.1,IP:10.98.0.2",
+        ];
+        for request in requests {
+            let arguments = format!("req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256 {request}");
+            let output = Command::new("openssl").current_dir(&here).args(arguments.split(' ')).output()?;
+            ensure!(output.status.success(), "openssl: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        for part in ["cert", "key"] {
+            std::fs::copy(here.join(format!("server-{part}.pem")), here.join(format!("client-{part}.pem")))?;
+        }
+        for file in std::fs::read_dir(&here)? {
+            let file = file?;
+            std::fs::copy(file.path(), there.join(file.file_name()))?;
+        }
+        Ok(pair)
+    }
+
     /// One host, without a network.
     pub fn start(name: &str) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("lv").tempdir()?;

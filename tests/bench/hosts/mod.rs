@@ -12,7 +12,7 @@ pub(crate) mod scale;
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use dunlin_model::Object;
 use dunlin_proto::v1;
 use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, client, eventually};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 use v1::fleet_client::FleetClient;
@@ -94,6 +95,8 @@ struct Bed {
     hosts: usize,
     runtime: Runtime,
     api: FleetClient<Channel>,
+    /// The data of the hosts. In memory, because real hosts do not share a disk with each other and with the controllers.
+    folder: TempDir,
 }
 
 impl Bed {
@@ -107,11 +110,8 @@ impl Bed {
         let endpoint = fleet.endpoints()?.remove(0);
         let dialer = fleet.dialer()?;
         let api = runtime.block_on(async { client::lazy(Some(&dialer), &endpoint) })?;
-        Ok(Self { fleet, hosts, runtime, api: FleetClient::new(api).max_decoding_message_size(64 << 20) })
-    }
-
-    fn folder(&self) -> PathBuf {
-        self.fleet.scratch().join("hosts")
+        let api = FleetClient::new(api).max_decoding_message_size(64 << 20);
+        Ok(Self { fleet, hosts, runtime, api, folder: tempfile::tempdir_in("/dev/shm")? })
     }
 
     /// One token for each host, one per line.
@@ -136,7 +136,11 @@ impl Bed {
     /// Starts this program as `part` with this input. The process ends when its input ends.
     fn start(&self, part: &str, input: &str) -> anyhow::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(part).arg(self.folder()).arg(self.fleet.endpoints()?.join(",")).stdin(Stdio::piped());
+        command
+            .arg(part)
+            .arg(self.folder.path())
+            .arg(self.fleet.endpoints()?.join(","))
+            .stdin(Stdio::piped());
         let mut child = command.spawn()?;
         child.stdin.as_mut().context("its input")?.write_all(input.as_bytes())?;
         Ok(child)

@@ -20,7 +20,6 @@ const SIZE: SimulatedHost = SimulatedHost { cpus: 64, mem_mib: 64 << 10 };
 /// Starts a host for every token in the input, until the input ends.
 pub(crate) fn play(folder: &Path, endpoints: &str) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
         .max_blocking_threads(DISK_THREADS)
         .enable_all()
         .build()?;

@@ -21,10 +21,8 @@ const FILL: &str = "sh mkdir -p /mnt && mount -t tmpfs -o size=100% fill /mnt &&
 pub(crate) fn run() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest()?;
-    // Without encryption, like virsh.
-    fleet.ok(&["cluster", "set", "--migration-tls", "off"])?;
     let folder = pool::share(&fleet, "share", 2)?;
-    let hosts = Libvirtd::pair()?;
+    let hosts = Libvirtd::pair_with_tls()?;
     fleet.ok(&["volume", "create", "data", "--pool", "share", "--size", SIZES[0]])?;
     let mut ours = Ours::in_pool(&fleet, "ours", MEM_MIB, ("share", &folder), "volume=data")?;
     let devices = data_disk(&fleet.scratch().join("theirs.qcow2"), SIZES[0])?;
