@@ -95,8 +95,13 @@ impl Controllers {
 
     /// Connects to `endpoint`.
     pub(crate) async fn dial(&self, endpoint: &str) -> Result<Channel, Fault> {
+        self.dial_busy(endpoint, Duration::ZERO).await
+    }
+
+    /// The same if the handshake may have to wait so long for those of other agents.
+    pub(crate) async fn dial_busy(&self, endpoint: &str, queueing: Duration) -> Result<Channel, Fault> {
         let endpoint = secure(endpoint)?
-            .connect_timeout(Duration::from_millis(CONNECT_TIMEOUT_MS))
+            .connect_timeout(Duration::from_millis(CONNECT_TIMEOUT_MS) + queueing)
             .http2_keep_alive_interval(Duration::from_millis(KEEPALIVE_INTERVAL_MS))
             .keep_alive_timeout(Duration::from_millis(KEEPALIVE_TIMEOUT_MS))
             .keep_alive_while_idle(true);

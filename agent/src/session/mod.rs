@@ -94,6 +94,8 @@ pub(super) struct Agent {
     is_oldest_release: bool,
     /// The most agents that the leader had during this session.
     agents: AtomicU64,
+    /// How much longer a controller may take for a handshake, and twice that for Hello, because other agents are ahead in its queue.
+    queueing: Duration,
 }
 
 /// What came of trying every controller.
@@ -117,6 +119,7 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
         was_welcome: false,
         is_oldest_release: false,
         agents: AtomicU64::new(0),
+        queueing: Duration::ZERO,
     };
     let (mut wait_ms, mut wait_max_ms) = (BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     loop {
@@ -126,6 +129,8 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
                 let agents = agent.agents.swap(0, Ordering::Relaxed);
                 tokio::time::sleep(spread(agents)).await;
                 (wait_ms, wait_max_ms) = (BACKOFF_MIN_MS, agents.clamp(BACKOFF_MAX_MS, SPREAD_MAX_MS));
+                // An attempt that is given up has cost the leader as much as one that succeeds.
+                agent.queueing = Duration::from_millis(agents.min(SPREAD_MAX_MS));
             }
             Round::Refused(fault) => {
                 if agent.needs_a_person(fault)? {
@@ -226,7 +231,7 @@ impl Agent {
 
     /// Connects, says Hello, and waits for Welcome.
     async fn open(&self, endpoint: String) -> Result<Opened, End> {
-        let channel = self.host.controllers.dial(&endpoint).await.map_err(End::Broken)?;
+        let channel = self.host.controllers.dial_busy(&endpoint, self.queueing).await.map_err(End::Broken)?;
         let mut gate = v1::agent_gate_client::AgentGateClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let (outgoing, waiting) = mpsc::channel(OUTGOING_MAX);
@@ -252,7 +257,8 @@ impl Agent {
         };
         let late =
             |_| End::Broken(Fault::new(ErrorCode::Deadline, format!("{endpoint} did not answer Hello")));
-        let (incoming, welcome) = timeout(WELCOME_TIMEOUT, answered).await.map_err(late)??;
+        let (incoming, welcome) =
+            timeout(WELCOME_TIMEOUT + 2 * self.queueing, answered).await.map_err(late)??;
         Ok(Opened { outgoing, incoming, welcome, endpoint, channel, capabilities })
     }
 

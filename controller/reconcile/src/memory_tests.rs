@@ -2,7 +2,7 @@
 
 use dunlin_model::cluster::{BalanceMode, ClusterSpec};
 use dunlin_model::desired::{Assignment, Role};
-use dunlin_model::observed::{EndCause, ObservedVm, Process, SavedFile};
+use dunlin_model::observed::{EndCause, ObservedVm, Process, Report, SavedFile};
 use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
 use dunlin_model::vm::{Disk, DiskSource, Halt, HaltCause, Power, SavedState, VmSpec};
 use dunlin_model::{Generation, Incarnation, Labels, Metadata, Name, PoolId, Revision, Timestamp, VmId};
@@ -301,7 +301,8 @@ mod long {
     }
 }
 
-/// A storm of starts takes several steps on one snapshot. They bind no VM twice, notice a lost host, and explain what finds no room.
+/// A storm of starts takes several steps on one snapshot. They bind no VM twice, wait for the hosts' reports, notice a lost host, and
+/// explain what finds no room.
 #[test]
 fn a_storm_of_starts_is_placed_in_steps() {
     let mut fleet = Fleet::new(BalanceMode::Off);
@@ -323,7 +324,12 @@ fn a_storm_of_starts_is_placed_in_steps() {
         fleet.all_ok(&commands);
         commands.iter().filter(|command| matches!(command, Command::BindVm { .. })).count()
     };
-    assert_eq!([step(&mut fleet), step(&mut fleet)], [256, 256]);
+    assert_eq!([step(&mut fleet), step(&mut fleet), step(&mut fleet)], [256, 256, 0]);
+    for number in (100..900).filter(|number| fleet.state.vm(vm(*number)).unwrap().status.host.is_some()) {
+        let status = &fleet.state.vm(vm(number)).unwrap().status;
+        let report = Report { vms: vec![runs(number, status.incarnation.0)], ..Report::default() };
+        fleet.observed.take_in(status.host.unwrap(), 1, report);
+    }
     let before = fleet.state.host_vms(host(39)).count();
     fleet.ok(&Command::CloseSession { host: host(39), session: 1, message: String::new() });
     let _ = [step(&mut fleet), step(&mut fleet), step(&mut fleet)];

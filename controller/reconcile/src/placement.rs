@@ -75,7 +75,7 @@ pub(super) fn step(
     }
     destinations::reserve_all(state, observed, planned, &places.unheard, &mut places.snapshot, commands);
     if places.refusals.is_empty() {
-        *batch = Batch::new(places, pending, state, now);
+        *batch = Batch::new(places, &commands[before..], pending, state, now);
     }
 }
 
@@ -147,6 +147,16 @@ fn maintenance(state: &State, vm: &Vm) -> Option<(String, String)> {
     Some(("PoolMaintenance".to_owned(), format!("storage pool {name} is in maintenance")))
 }
 
+/// The hosts that are up in the snapshot, and that cannot be seen now.
+fn unheard(snapshot: &Snapshot, state: &State, observed: &Observed) -> Vec<HostIdx> {
+    snapshot
+        .hosts()
+        .filter(|(_, row)| row.state == HostState::Up)
+        .filter(|(_, row)| !matches!(observed.sight(state, row.uid), Sight::Seen(_)))
+        .map(|(host, _)| host)
+        .collect()
+}
+
 /// A request that was refused in this step, with reason and message. The same request gets the same answer.
 type Refusal = (Request, String, String);
 
@@ -166,12 +176,7 @@ struct Places {
 impl Places {
     fn new(state: &State, observed: &Observed, now: Timestamp, vms: usize) -> Self {
         let snapshot = mirror::of(state, observed, now);
-        let unheard: Vec<HostIdx> = snapshot
-            .hosts()
-            .filter(|(_, row)| row.state == HostState::Up)
-            .filter(|(_, row)| !matches!(observed.sight(state, row.uid), Sight::Seen(_)))
-            .map(|(host, _)| host)
-            .collect();
+        let unheard = unheard(&snapshot, state, observed);
         let placer = (snapshot.host_count() * vms >= INDEXED_FROM).then(Placer::new);
         Self { snapshot, placer, unheard, standby: Standby::default(), spent: 0, refusals: Vec::new() }
     }

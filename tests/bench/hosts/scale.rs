@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -23,12 +24,17 @@ const JOINS_MAX: usize = 1_000;
 const WRITES: usize = 50;
 /// Pause between two readings of metrics, which cost time for each VM.
 const POLL_PAUSE: Duration = Duration::from_millis(500);
+/// In a large cluster the pause is so many times as long as a reading.
+const PAUSE_PER_POLL: u32 = 8;
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let heads =
         ["hosts", "VMs", "`apply` s", "all run, s", "leader's CPU, us a VM", "leader's KiB a host", "a VM"];
-    println!("| {} | first write after `kill -9`, s | all agents back, s |", heads.join(" | "));
-    println!("{}|", "| --- ".repeat(heads.len() + 2));
+    println!(
+        "| {} | sessions lost | first write after `kill -9`, s | all agents back, s |",
+        heads.join(" | ")
+    );
+    println!("{}|", "| --- ".repeat(heads.len() + 3));
     let only = std::env::var("DUNLIN_HOSTS").ok().and_then(|text| text.parse().ok());
     only.map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(measure)
 }
@@ -54,10 +60,17 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let per =
         |more_kib: u64, less_kib: u64, count: usize| more_kib.saturating_sub(less_kib) as f64 / count as f64;
     let (host_kib, vm_kib) = (per(idle_kib, alone_kib, hosts), per(leader.rss_kib()?, idle_kib, vms));
-    ensure!(bed.fleet.leader()? == first, "the leader has changed under the load");
-    let (write_s, back_s) = kill_leader(&bed, first)?;
+    let lost = counted(&socket(&bed, first), "dunlin_session_ended_total")?;
+    let last = bed.fleet.leader()?;
+    if last != first {
+        println!(
+            "The leader has changed under the load: CPU and memory in the next row are those of the first one."
+        );
+    }
+    await_metric(&bed, last, "dunlin_sessions", hosts)?;
+    let (write_s, back_s) = kill_leader(&bed, last)?;
     println!(
-        "| {hosts} | {vms} | {applied_s:.1} | {running_s:.1} | {vm_us:.0} | {host_kib:.0} | {vm_kib:.1} | {write_s:.2} | {back_s:.1} |"
+        "| {hosts} | {vms} | {applied_s:.1} | {running_s:.1} | {vm_us:.0} | {host_kib:.0} | {vm_kib:.1} | {lost} | {write_s:.2} | {back_s:.1} |"
     );
     agents.kill()?;
     Ok(agents.wait().map(drop)?)
@@ -118,15 +131,19 @@ fn kill_leader(bed: &Bed, leader: u64) -> anyhow::Result<(f64, f64)> {
     Ok((write_s, back_s))
 }
 
+fn socket(bed: &Bed, controller: u64) -> PathBuf {
+    bed.fleet.dir().join(format!("controller-{controller}/data/admin.sock"))
+}
+
 fn await_metric(bed: &Bed, controller: u64, name: &str, expected: usize) -> anyhow::Result<()> {
-    let (socket, began) =
-        (bed.fleet.dir().join(format!("controller-{controller}/data/admin.sock")), Instant::now());
+    let (socket, began) = (socket(bed, controller), Instant::now());
     loop {
+        let polled = Instant::now();
         let found = counted(&socket, name)? as usize;
         if found == expected {
             return Ok(());
         }
         ensure!(began.elapsed() < LIMIT, "{name} is {found}, not {expected}");
-        std::thread::sleep(POLL_PAUSE);
+        std::thread::sleep(POLL_PAUSE.max(polled.elapsed() * PAUSE_PER_POLL));
     }
 }
