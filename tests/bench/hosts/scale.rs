@@ -60,7 +60,7 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let per =
         |more_kib: u64, less_kib: u64, count: usize| more_kib.saturating_sub(less_kib) as f64 / count as f64;
     let (host_kib, vm_kib) = (per(idle_kib, alone_kib, hosts), per(leader.rss_kib()?, idle_kib, vms));
-    let lost = counted(&socket(&bed, first), "dunlin_session_ended_total")?;
+    let lost = counted(&socket(&bed, first), "dunlin_session_ended_total")? as u64;
     let last = bed.fleet.leader()?;
     if last != first {
         println!(
