@@ -30,6 +30,8 @@ use dunlin_service::mint;
 pub(crate) struct FakeAgent {
     /// The highest feature level it reads.
     pub(crate) level: Level,
+    /// What it reports about its host in its Hello.
+    pub(crate) capabilities: HostCapabilities,
     pub(crate) cluster_uid: String,
     pub(crate) host: HostId,
     /// Its certificate, and whom it trusts.
@@ -64,7 +66,7 @@ fn gate(keyring: &Arc<Keyring>, endpoint: &str) -> AgentGateClient<Channel> {
     AgentGateClient::new(channel(keyring, endpoint))
 }
 
-pub(crate) fn capabilities() -> HostCapabilities {
+fn capabilities() -> HostCapabilities {
     let accel = AccelProbe { accel: Accel::Simulated, usable: true, evidence: "nothing runs".into() };
     let driver = DriverCapabilities {
         name: DriverName::Test,
@@ -125,6 +127,7 @@ impl FakeAgent {
             keyring: given(&key, answer),
             instance: mint::secret(),
             level: Level::NEWEST,
+            capabilities: capabilities(),
             seen: Arc::default(),
         }
     }
@@ -137,7 +140,7 @@ impl FakeAgent {
             host_uid: self.host.to_string(),
             instance: self.instance.clone(),
             agent_version: "fake".into(),
-            capabilities: Some(capabilities().to_wire()),
+            capabilities: Some(self.capabilities.clone().to_wire()),
             level: self.level.0,
             network_digest: 0,
         };

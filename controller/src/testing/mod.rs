@@ -5,7 +5,7 @@ mod cluster;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use agent::{FakeAgent, capabilities, given, join};
+pub(crate) use agent::{FakeAgent, given, join};
 pub(crate) use cluster::{Cluster, code, key, keyring, ok, shown, vm};
 
 /// How long a test waits for a condition: far longer than anything takes, even on a busy machine.

@@ -11,7 +11,7 @@ use dunlin_state::rights::BUILT_IN_ROLES;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::testing::{Cluster, FakeAgent, capabilities, eventually, keyring};
+use crate::testing::{Cluster, FakeAgent, eventually, keyring};
 use dunlin_service::mint;
 
 /// The data of the image in project `hush`.
@@ -158,19 +158,17 @@ impl Site {
         let pool = PoolId(self.cluster.stored(1, Kind::Pool, "share").unwrap().uid());
         let mut first = None;
         for host in ["h1", "h2"] {
-            let agent = FakeAgent::join(&self.cluster.endpoint(1), &self.cluster.token(1).await, host).await;
-            let uid = agent.host;
-            tokio::spawn(agent.live());
-            let session = || {
-                self.cluster.controller(1).node.replica.read().host(uid).map_or(0, |host| host.status.session)
-            };
-            eventually("the host is up", || session() > 0).await;
-            let mut capabilities = capabilities();
+            let mut agent =
+                FakeAgent::join(&self.cluster.endpoint(1), &self.cluster.token(1).await, host).await;
+            let (uid, capabilities) = (agent.host, &mut agent.capabilities);
             capabilities.drivers[0].name = DriverName::Qemu;
             capabilities.drivers[0].powers.insert(DriverPower::Snapshot);
             let seen = json!({"uid": pool, "prepared_by": first.get_or_insert(uid), "total_mib": 1024, "free_mib": 1024});
             capabilities.pools.insert(name("share"), serde_json::from_value::<HostPool>(seen).unwrap());
-            self.propose(&Command::SetCapabilities { host: uid, session: session(), capabilities }).await;
+            tokio::spawn(agent.live());
+            let node = &self.cluster.controller(1).node;
+            let is_up = || node.replica.read().host(uid).is_some_and(|host| host.status.session > 0);
+            eventually("the host is up", is_up).await;
         }
     }
 
