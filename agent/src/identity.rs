@@ -288,6 +288,7 @@ async fn join(config: &Config, token: &Secret, own: OnDisk) -> Result<OnDisk, Id
         labels: config.labels.clone(),
         host_uid: own.host.to_string(),
         public_key: key.public().as_bytes().to_vec(),
+        ..v1::JoinRequest::default()
     };
     // The token has the fingerprint of the cluster's authority, and is sent only to a controller that this authority has certified.
     let ring = Ring { shown: None, trust: Trust::Pinned(token.fingerprint), beside: Vec::new() };

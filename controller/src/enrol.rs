@@ -60,6 +60,7 @@ async fn join(config: &Config, token: &Secret, folder: &Path) -> Result<(), Keys
         name: config.id.to_string(),
         labels: Labels::new(),
         key: key.public(),
+        controller: None,
     };
     for endpoint in named {
         match join_at(keyring.dialer(), endpoint, joining.clone()).await {

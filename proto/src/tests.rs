@@ -236,7 +236,8 @@ const SMALL_OBJECTS: &[&str] = &[
     r#"{"kind": "Cluster", "metadata": METADATA,
         "spec": {"placement": "pack", "cpu_overcommit_percent": 150, "host_reserve_mib": 0, "migrations_per_host": 3,
             "migrations_per_fleet": 9, "spare_hosts": 1, "balance": {"mode": "auto", "level": 5, "hours": "sat 22:00-06:00 UTC"},
-            "weights": {"load": 7}, "without": ["apart-from"], "mem_overcommit_percent": 120},
+            "weights": {"load": 7}, "without": ["apart-from"], "mem_overcommit_percent": 120,
+            "isolation": {"host_grants": true, "closed_ports": true, "open_to_guests": ["10.0.0.9/32", "fd00::/64"]}},
         "status": {"controllers": [{"id": 1, "endpoint": "https://c1:7000"}], "leader": 1}}"#,
     r#"{"kind": "Image", "metadata": METADATA, "spec": {"format": "qcow2", "sha256":
         "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff", "size_bytes": 9, "source": "x", "pool": "share",
@@ -249,11 +250,13 @@ const SMALL_OBJECTS: &[&str] = &[
         {"verbs": ["any"], "any_kind": true}]}, "status": {"built_in": true}}"#,
     r#"{"kind": "Binding", "metadata": METADATA, "spec": {"role": "viewer", "users": ["ada"], "groups": ["g"],
         "project": "web"}, "status": {}}"#,
-    r#"{"kind": "Project", "metadata": METADATA, "spec": {"description": "d", "quota": {"vms": 1, "vcpus": 2, "mem_mib": 3,
+    r#"{"kind": "Project", "metadata": METADATA, "spec": {"description": "d", "grants": {"displays": true},
+        "quota": {"vms": 1, "vcpus": 2, "mem_mib": 3,
         "storage_mib": 4, "pools_mib": {"share": 5}}}, "status": {"used": {"vms": 5, "vcpus": 6, "mem_mib": 7, "storage_mib": 8,
         "pools_mib": {"share": 9}}}}"#,
     r#"{"kind": "ApiToken", "metadata": METADATA, "spec": {"user": "ada", "roles": ["viewer"], "project": "web",
-        "expires": "2026-11-23T10:00:00.123Z", "session": true}, "status": {"last_used": "2026-11-23T10:00:00.123Z"}}"#,
+        "expires": "2026-11-23T10:00:00.123Z", "session": true, "parent": "00000000-0000-0000-0000-000000000009"},
+        "status": {"last_used": "2026-11-23T10:00:00.123Z"}}"#,
 ];
 
 /// These objects, and reports of hosts, are read back unchanged.

@@ -2,6 +2,7 @@
 
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, ClusterStatus, Controller};
 use dunlin_model::event::EventLevel;
+use dunlin_model::isolation::Isolation;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
 use crate::draft::{Draft, refuse_stale};
@@ -28,6 +29,9 @@ pub(crate) fn found(
     let mut spec = ClusterSpec::default();
     if level >= Level::BALANCE_LIMITS {
         spec.balance.mode = BalanceMode::Recommend;
+    }
+    if level >= Level::ISOLATION {
+        spec.isolation = Isolation::all();
     }
     draft.put(Cluster { metadata, spec, status });
     rights::seed(draft)?;

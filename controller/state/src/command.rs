@@ -391,6 +391,7 @@ impl Write {
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
             Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,
             Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,
             Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,

@@ -169,6 +169,7 @@ impl Offers {
             cpu_models: BTreeSet::new(),
             powers: self.powers.clone(),
             away: String::new(),
+            unconfined: String::new(),
         }
     }
 }

@@ -153,6 +153,7 @@ impl Hypervisor for SimDriver {
             cpu_models: BTreeSet::new(),
             powers: self.host.config.powers.clone(),
             away: String::new(),
+            unconfined: String::new(),
         }
     }
 

@@ -115,6 +115,9 @@ impl HostCapabilities {
         let newer = |driver: &DriverCapabilities| {
             !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
         };
+        if self.drivers.iter().any(|driver| !driver.unconfined.is_empty()) {
+            return Level::CONFINEMENT;
+        }
         if !self.managed_networks.is_empty() || !self.other_addresses.is_empty() {
             return Level::NETWORKS;
         }
@@ -152,6 +155,9 @@ impl HostCapabilities {
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
+        if level < Level::CONFINEMENT {
+            self.drivers.iter_mut().for_each(|driver| driver.unconfined.clear());
+        }
         if level < Level::MAINTENANCE {
             self.maintenance_program.clear();
         }
@@ -319,6 +325,9 @@ pub struct DriverCapabilities {
     /// reached.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub away: String,
+    /// Why the guests of this driver are not fully confined on this host; empty if they are.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unconfined: String,
 }
 
 impl DriverCapabilities {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ha::{HaSettings, LEASE_S};
 use crate::hours::Hours;
+use crate::isolation::Isolation;
 use crate::power_saving::PowerSaving;
 use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, Timestamp, invalid::in_range};
 
@@ -66,6 +67,9 @@ pub struct ClusterSpec {
     /// When empty hosts are switched off.
     #[serde(default, skip_serializing_if = "PowerSaving::is_default")]
     pub power_saving: PowerSaving,
+    /// Restrictions for guests, members and API tokens. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "Isolation::is_default")]
+    pub isolation: Isolation,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -175,6 +179,7 @@ impl Default for ClusterSpec {
             balance: BalanceSpec::default(),
             ha: HaSettings::default(),
             power_saving: PowerSaving::default(),
+            isolation: Isolation::default(),
         }
     }
 }
@@ -194,6 +199,7 @@ impl ClusterSpec {
         in_range("spec.spare_hosts", self.spare_hosts.into(), 0..=64)?;
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         self.power_saving.validate()?;
+        self.isolation.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }
 }

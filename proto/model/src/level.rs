@@ -14,6 +14,7 @@
 //!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, high
 //!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, what
 //!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
+//! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, and reports about confinement.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -35,7 +36,7 @@ impl Level {
     /// The level of a cluster whose level was never raised.
     pub const OLDEST: Self = Self(1);
     /// The highest level that this release reads.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// Hosts have resources besides CPUs and memory, which VMs can request.
     pub const RESOURCES: Self = Self(2);
@@ -190,6 +191,13 @@ impl Level {
     pub const MAINTENANCE: Self = Self(4);
     /// Empty hosts can be switched off to save power.
     pub const POWER_SAVING: Self = Self(4);
+
+    /// The cluster has settings for isolation, which new clusters begin with. Projects have grants, and API tokens a parent.
+    pub const ISOLATION: Self = Self(5);
+    /// Hosts report why the guests of a driver are not fully confined.
+    pub const CONFINEMENT: Self = Self(5);
+    /// The certificate of an admin can belong to the machine of a controller, and is revoked when that controller is removed.
+    pub const MACHINE_ADMINS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -37,6 +37,7 @@ pub mod identity;
 pub mod image;
 pub mod invalid;
 pub mod iscsi;
+pub mod isolation;
 pub mod level;
 pub mod listing;
 pub mod load;

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
+use crate::isolation::HostGrants;
 use crate::{Invalid, Level, Name, ProjectId, Resource};
 
 /// One project.
@@ -36,6 +37,9 @@ pub struct ProjectSpec {
     /// Limits for all its VMs together.
     #[serde(default)]
     pub quota: Quota,
+    /// What its members may use of hosts. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "HostGrants::is_default")]
+    pub grants: HostGrants,
 }
 
 /// Limits for all VMs of a project together, running or not. Without a value there is no limit.
@@ -125,6 +129,9 @@ impl ProjectSpec {
     /// The lowest feature level at which every controller and agent can read this spec.
     #[must_use]
     pub fn level(&self) -> Level {
+        if !self.grants.is_default() {
+            return Level::ISOLATION;
+        }
         if self.quota.pools_mib.is_empty() { Level::OLDEST } else { Level::POOL_QUOTAS }
     }
 }

@@ -228,6 +228,9 @@ pub struct ApiTokenSpec {
     /// The token was created by a login, and ends with the logout.
     #[serde(default)]
     pub session: bool,
+    /// The API token with which this one was created, in a cluster that has `isolation.token_limits`. It ends with that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<ApiTokenId>,
 }
 
 /// State of a token.

@@ -26,6 +26,7 @@ records!([default] ClusterSpec {
     cpu_baseline,
     ha,
     power_saving,
+    isolation,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });
@@ -35,6 +36,16 @@ choices!([default] BalanceMode { Off, Recommend, Auto });
 records!([default] ClusterStatus { controllers, leader, level, restored_at });
 
 records!(Controller { id, endpoint });
+
+mod isolation {
+    use dunlin_model::isolation as model;
+
+    use super::{Invalid, Wire, missing, read, v1};
+
+    records!([default] Isolation { host_grants, token_limits, closed_ports, open_to_guests });
+
+    records!([default] HostGrants { drivers, displays });
+}
 
 mod image {
     use dunlin_model::image as model;

@@ -79,7 +79,7 @@ mod capabilities {
 
     choices!([default] DriverName { Qemu, Test, Libvirt, Lxc, Uml });
 
-    records!(DriverCapabilities { name, version, accels, machines, cpu_models, powers, away });
+    records!(DriverCapabilities { name, version, accels, machines, cpu_models, powers, away, unconfined });
 
     choices!(Accel { Kvm, Tcg, Simulated, Container, Uml, Hypervisor });
 

@@ -25,7 +25,7 @@ records!(BindingSpec { role, users, groups, project });
 
 records!([default] BindingStatus {});
 
-records!(ApiTokenSpec { user, roles, project, expires as expires_ms, session });
+records!(ApiTokenSpec { user, roles, project, expires as expires_ms, session, parent });
 
 records!([default] ApiTokenStatus { last_used as last_used_ms });
 
@@ -34,7 +34,7 @@ mod project {
 
     use super::{Invalid, Wire, missing, read, v1};
 
-    records!([default] ProjectSpec { description, quota });
+    records!([default] ProjectSpec { description, quota, grants });
 
     records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib });
 

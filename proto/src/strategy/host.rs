@@ -57,9 +57,9 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
         DriverPower::Screenshot,
     ];
     let texts = || btree_set("[a-z0-9]{1,6}", 0..4);
-    let name = select(drivers());
-    (name, words(), vec(probe, 0..3), texts(), texts(), btree_set(select(powers), 0..8), words()).prop_map(
-        |(name, version, accels, machines, cpu_models, powers, away)| DriverCapabilities {
+    let (name, reasons) = (select(drivers()), (words(), words()));
+    (name, words(), vec(probe, 0..3), texts(), texts(), btree_set(select(powers), 0..8), reasons).prop_map(
+        |(name, version, accels, machines, cpu_models, powers, (away, unconfined))| DriverCapabilities {
             name,
             version,
             accels,
@@ -67,6 +67,7 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
             cpu_models,
             powers,
             away,
+            unconfined,
         },
     )
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::{Accel, DriverCapabilities, DriverName, DriverPower, HostCapabilities};
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::{Arch, Boot, DiskSource, MachineType, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Arch, DiskSource, MachineType, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec};
 use dunlin_model::{HostId, Labels, Name};
 
 use super::Snapshot;
@@ -149,10 +149,8 @@ fn network_storage(spec: &VmSpec) -> BTreeSet<&'static str> {
 fn accels(spec: &VmSpec) -> Vec<Fact> {
     let accels = [Accel::Kvm, Accel::Tcg, Accel::Simulated, Accel::Container, Accel::Uml, Accel::Hypervisor];
     let accels = accels.into_iter().filter(|accel| match (spec.driver, accel) {
-        // Some libvirt daemons run machines, others containers. An adopted container may have a root that a spec cannot describe.
-        (DriverName::Libvirt, Accel::Container) => {
-            spec.suits(DriverName::Lxc).is_ok() || spec.disks.is_empty() && spec.boot == Boot::Disk
-        }
+        // Some libvirt daemons run machines, others containers.
+        (DriverName::Libvirt, Accel::Container) => spec.suits_libvirt_container(),
         (DriverName::Libvirt, _) => spec.accel.allows(*accel),
         (_, Accel::Tcg) if spec.needs_kvm() => false,
         _ => accel.is_only_way() || spec.accel.allows(*accel),

@@ -113,20 +113,21 @@ fn peer<T>(request: &Request<T>) -> Result<Peer, Fault> {
 
 /// Reads a request to join, and refuses an invalid one before the leader is asked.
 fn joining(asked: &v1::JoinRequest) -> Result<Joining, Fault> {
-    let v1::JoinRequest { token, role, name, labels, host_uid, public_key } = asked.clone();
+    let v1::JoinRequest { token, role, name, labels, host_uid, public_key, controller } = asked.clone();
     let role = Role::from_wire(role).map_err(|e| e.under("role"))?;
-    Ok(Joining::read(token, (role, name, &host_uid), labels, &public_key)?)
+    Ok(Joining::read(token, (role, name, &host_uid), labels, &public_key)?.on_machine_of(controller)?)
 }
 
 /// A request to join, as the message that passes it on.
 pub(super) fn request(joining: Joining) -> v1::JoinRequest {
-    let Joining { token, identity, name, labels, key } = joining;
+    let Joining { token, identity, name, labels, key, controller } = joining;
     let host_uid = match &identity {
         Identity::Host(uid) => uid.to_string(),
         Identity::Controller(_) | Identity::Admin(_) => String::new(),
     };
     let (role, public_key) = (identity.role().to_wire(), key.as_bytes().to_vec());
-    v1::JoinRequest { token, role, name, labels, host_uid, public_key }
+    let controller = controller.map_or(0, |id| id.0);
+    v1::JoinRequest { token, role, name, labels, host_uid, public_key, controller }
 }
 
 /// Asks the controller at `endpoint` for a certificate, before this one belongs to a cluster. `dialer` knows whom to trust.

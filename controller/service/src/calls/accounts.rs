@@ -257,6 +257,7 @@ async fn begin_session(node: &Node, entry: Entry, user: &User, key: String) -> R
         project: None,
         expires: Timestamp(node.time.now().0 + SESSION_TTL_S * 1_000),
         session: true,
+        parent: None,
     };
     // For the user, who compares it with his own clock.
     let expires = Timestamp(clock::now().0 + SESSION_TTL_S * 1_000);
@@ -309,6 +310,7 @@ pub(super) async fn create_token(
         project: asked.project.clone(),
         expires: Timestamp(node.time.now().0 + asked.ttl_s * 1_000),
         session: false,
+        parent: None,
     };
     let write = token_write(asked.name.clone(), spec, &asked.token);
     // Made from the token, so that a repeated request has the same key. It differs from the hash under which the token is stored.

@@ -38,6 +38,8 @@ pub struct Joining {
     /// Labels of a host.
     pub labels: Labels,
     pub key: PublicKey,
+    /// For an admin: the controller on whose machine the certificate is kept.
+    pub controller: Option<ControllerId>,
 }
 
 impl Joining {
@@ -70,7 +72,15 @@ impl Joining {
             }
             Role::Admin => Identity::Admin(valid_name()?),
         };
-        Ok(Self { token, identity, name, labels, key: PublicKey::parse(public_key)? })
+        Ok(Self { token, identity, name, labels, key: PublicKey::parse(public_key)?, controller: None })
+    }
+
+    /// The same request, for a certificate that is kept on the machine of the controller with this number. 0: of none.
+    pub fn on_machine_of(self, controller: u64) -> Result<Self, Invalid> {
+        if controller > 0 && self.identity.role() != Role::Admin {
+            return Err(Invalid::new("controller", "is only for admins", "0"));
+        }
+        Ok(Self { controller: (controller > 0).then_some(ControllerId(controller)), ..self })
     }
 }
 
@@ -192,7 +202,7 @@ pub(super) async fn join(node: &Node, caller: &Caller, asked: &Joining) -> Resul
 }
 
 async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credentials, Fault> {
-    let Joining { token, identity, name, labels, key } = asked;
+    let Joining { token, identity, name, labels, key, .. } = asked;
     let token_sha256 = mint::sha256_hex(token);
     let entry = Entry::of(caller, "join").about("", &identity.to_string(), None);
     if !is_expected(node, &token_sha256, identity, key).await? {

@@ -30,6 +30,9 @@ impl RightsWrite {
             | Self::Update { spec: RightsSpec::Role(role), .. } => role.level(),
             Self::Create { spec: RightsSpec::Project(project), .. }
             | Self::Update { spec: RightsSpec::Project(project), .. } => project.level(),
+            Self::Create { spec: RightsSpec::ApiToken(token), .. } if token.parent.is_some() => {
+                Level::ISOLATION
+            }
             _ => Level::OLDEST,
         }
     }

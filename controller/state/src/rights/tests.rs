@@ -43,12 +43,13 @@ fn bind(called: &str, role: &str, who: &str, project: Option<&str>) -> Write {
 }
 
 fn project(called: &str, quota: Quota) -> Write {
-    create(called, RightsSpec::Project(ProjectSpec { description: String::new(), quota }), None)
+    create(called, RightsSpec::Project(ProjectSpec { quota, ..ProjectSpec::default() }), None)
 }
 
 fn token(called: &str, user: &str, roles: &[&str], project: Option<&str>) -> Write {
     let (user, roles, project) = (name(user), names(roles), project.map(name));
-    let spec = ApiTokenSpec { user, roles, project, expires: Timestamp(100_000), session: false };
+    let spec =
+        ApiTokenSpec { user, roles, project, expires: Timestamp(100_000), session: false, parent: None };
     create(called, RightsSpec::ApiToken(spec), Some(&format!("sha256 of {called}")))
 }
 

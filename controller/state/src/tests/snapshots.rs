@@ -159,7 +159,7 @@ fn below_their_level_there_are_none() {
 fn going_back_together_stays_within_the_quota() {
     let mut fleet = Fleet::new(2);
     let quota = serde_json::json!({ "vcpus": 3 });
-    let spec = ProjectSpec { description: String::new(), quota: serde_json::from_value(quota).unwrap() };
+    let spec = ProjectSpec { quota: serde_json::from_value(quota).unwrap(), ..ProjectSpec::default() };
     let (uid, name) = (Uuid::from_u128(99), "small".parse().unwrap());
     let (labels, spec) = (Labels::new(), RightsSpec::Project(spec));
     fleet.write_ok(Write::Rights(RightsWrite::Create { uid, name, labels, spec, secret: None }));

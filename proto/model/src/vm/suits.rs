@@ -29,6 +29,12 @@ impl VmSpec {
         }
     }
 
+    /// Can a libvirt daemon that runs containers run it? An adopted container may have a root that a spec cannot describe.
+    #[must_use]
+    pub fn suits_libvirt_container(&self) -> bool {
+        self.suits(DriverName::Lxc).is_ok() || self.disks.is_empty() && self.boot == Boot::Disk
+    }
+
     fn has_no_cloud_init(&self, driver: &str) -> Result<(), Invalid> {
         if self.cloud_init.is_none() {
             return Ok(());
