@@ -30,6 +30,7 @@ const LAYERS: &[Layer] = &[
         name: "dunlin-model",
         below: &[],
         outside: Outside::Only(&[
+            "base64",
             "schemars",
             "serde",
             "serde_json",

@@ -5,10 +5,11 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use dunlin_model::vm::CloudInit;
+use dunlin_model::vm::cloud_init::SSH_KEYS_BYTES_MAX;
+use dunlin_model::vm::{CloudInit, SshKey};
 use dunlin_model::{Invalid, Secret};
 use serde::Deserialize;
 use serde_json::Value;
@@ -60,6 +61,24 @@ pub fn read(flag: &str, file: &Path, bytes_max: usize) -> Result<String, Invalid
     }
     let text = clean(bytes, &format!("{flag}: {name}"))?;
     if text.len() > bytes_max { Err(is_long()) } else { Ok(text) }
+}
+
+/// Reads the public SSH keys in these files. A key that occurs twice is taken once.
+pub fn read_ssh_keys(flag: &str, files: &[PathBuf]) -> Result<Vec<SshKey>, Invalid> {
+    let mut keys = Vec::new();
+    for file in files {
+        let name = file.to_string_lossy();
+        // A key in place of a file's name must not be repeated as a file that does not exist.
+        if name.contains('\n') || name.contains(" AAAA") {
+            return Err(Invalid::new(flag, "is the text of a key", "the name of a file with public keys"));
+        }
+        for key in SshKey::read_all(&format!("{flag}: {name}"), &read(flag, file, SSH_KEYS_BYTES_MAX)?)? {
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+    }
+    Ok(keys)
 }
 
 fn unpack(file: &Path, take: &dyn Fn(&mut dyn Read) -> io::Result<Vec<u8>>) -> io::Result<Vec<u8>> {
@@ -208,8 +227,11 @@ mod tests {
     use super::*;
 
     fn told(user_data: &str, network_config: &str) -> Result<String, String> {
-        let mut told =
-            CloudInit { user_data: Some(Secret::new(user_data)), network_config: network_config.to_owned() };
+        let mut told = CloudInit {
+            user_data: Some(Secret::new(user_data)),
+            network_config: network_config.to_owned(),
+            ..CloudInit::default()
+        };
         settle(&mut told).map_err(|e| e.to_string())?;
         Ok(told.user_data.as_ref().map(Secret::expose).unwrap_or_default().to_owned())
     }

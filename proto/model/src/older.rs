@@ -103,6 +103,10 @@ impl VmSpec {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
         self.placement.no_balancing &= level >= Level::BALANCE_LIMITS;
+        self.next = self.next.map(|next| Box::new(next.at(level)));
+        if let Some(cloud_init) = self.cloud_init.as_mut().filter(|_| level < Level::GUEST_LOGINS) {
+            (cloud_init.user, cloud_init.ssh_keys) = Default::default();
+        }
         if level < Level::SAFEGUARDS {
             (self.protected, self.start_order) = (false, None);
         }
@@ -254,7 +258,7 @@ mod tests {
     use crate::event::{About, EventLevel, EventSpec};
     use crate::rights::Verb;
     use crate::task::{Act, TaskSpec};
-    use crate::vm::{FileRef, Uefi};
+    use crate::vm::{CloudInit, FileRef, Uefi};
     use crate::{
         EventId, Generation, Kind, Labels, Metadata, Name, Resource, Revision, RoleId, Secret, TaskId,
         Timestamp, VmId,
@@ -360,6 +364,20 @@ mod tests {
         let restored = VmSpec { disks: vec![disk("vda", DiskSource::Backup(from))], ..VmSpec::new(64) };
         assert_eq!(restored.clone().at(Level::BACKUPS).level(), Level::BACKUPS);
         check(restored, json!({"disks": []}), Level::BACKUPS, None);
+    }
+
+    /// A client of release 0.4 does not see the user and keys of a guest, and so cannot remove them by mistake.
+    #[test]
+    fn logins_of_guests_are_left_out() {
+        let seeded = |user: &str| VmSpec {
+            cloud_init: Some(CloudInit { user: user.to_owned(), ..CloudInit::default() }),
+            ..VmSpec::new(64)
+        };
+        let waiting = |user: &str| VmSpec { next: Some(Box::new(seeded(user))), ..VmSpec::new(64) };
+        assert_eq!([seeded("admin").level(), waiting("admin").level()], [Level::GUEST_LOGINS; 2]);
+        assert_eq!([seeded("admin").at(Level(4)), waiting("admin").at(Level(4))], [seeded(""), waiting("")]);
+        let vm = Object::Vm(stored(VmId(Uuid::nil()), seeded("admin").into()));
+        assert_eq!(vm.unseen(&json!({"spec": {"cloud_init": {}}}), Level(4)).as_deref(), Some("cloud_init"));
     }
 
     /// Events about newer kinds and newer tasks are left out, and so are newer kinds in the rules of roles.

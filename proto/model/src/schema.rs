@@ -13,7 +13,7 @@ use crate::id::*;
 use crate::meta::NAME_MAX;
 use crate::network::{AddressRange, PublishedPort, Ranges, Subnet};
 use crate::time_of_day::TimeOfDay;
-use crate::vm::{CpuList, Mac, NetworkDisk};
+use crate::vm::{CpuList, Mac, NetworkDisk, SshKey};
 use crate::{Kind, Metadata, Name, Resource, Secret, Timestamp};
 
 macro_rules! texts {
@@ -47,6 +47,7 @@ texts! {
     AddressRange { "description": "IPv4 addresses, such as 10.90.0.100-10.90.0.199." }
     Ranges { "description": "Numbers and ranges, such as 22,80-89." }
     PublishedPort { "description": "A port of the host and one of the guest, such as 8080:80 or 5353:53/udp." }
+    SshKey { "description": "A public SSH key: a line of authorized_keys, or an export in the format of RFC 4716." }
     CpuList {
         "description": "Numbers and ranges of CPUs. Empty: all of them.",
         "pattern": "^([0-9]+(-[0-9]+)?(, ?[0-9]+(-[0-9]+)?)*)?$",

@@ -10,7 +10,7 @@ use dunlin_model::invalid::in_range;
 use dunlin_model::network::{AddressRange, PublishedPort, Ranges, Subnet};
 use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::Weekday;
-use dunlin_model::vm::{CpuList, Mac, NetworkDisk};
+use dunlin_model::vm::{CpuList, Mac, NetworkDisk, SshKey};
 use dunlin_model::{ErrorCode, Invalid, Labels, Level, Name, Secret, Shared, Timestamp};
 use uuid::Uuid;
 
@@ -87,7 +87,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(ErrorCode Name Mac CpuList NetworkDisk Hours TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort);
+texts!(ErrorCode Name Mac CpuList NetworkDisk Hours TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort SshKey);
 
 macro_rules! uids {
     ($(

@@ -55,7 +55,7 @@ records!(VmSpec {
     project or default_project(),
 });
 
-records!(CloudInit { user_data, network_config });
+records!(CloudInit { user_data, network_config, user, ssh_keys });
 
 records!(GuestAgent { exec });
 

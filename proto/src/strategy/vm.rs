@@ -41,8 +41,14 @@ fn rule() -> impl Strategy<Value = Rule> {
 }
 
 fn cloud_init() -> impl Strategy<Value = CloudInit> {
-    (of("#[ -~]{1,40}".prop_map(Secret::new)), "[ -~]{0,40}")
-        .prop_map(|(user_data, network_config)| CloudInit { user_data, network_config })
+    let key = "[ -~]{0,10}".prop_map(|comment| {
+        format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGEhbrnwhnd37TkeSZ5NoE1P/5QNzaEaMJhb+Rox0vBg {comment}")
+            .parse()
+            .unwrap()
+    });
+    (of("#[ -~]{1,40}".prop_map(Secret::new)), "[ -~]{0,40}", "[a-z]{0,8}", vec(key, 0..3)).prop_map(
+        |(user_data, network_config, user, ssh_keys)| CloudInit { user_data, network_config, user, ssh_keys },
+    )
 }
 
 /// A spec, and values for settings that [`machine_spec`] leaves out.

@@ -30,7 +30,7 @@ const FILE_MODE: usize = 0o100_400;
 
 /// The content of the disk for a VM.
 pub(crate) fn image(vm: VmId, name: &Name, cloud_init: &CloudInit) -> Vec<u8> {
-    let meta = format!("instance-id: {vm}\nlocal-hostname: {}\n", yaml_text(name));
+    let (meta, vendor) = (meta_data(vm, name, cloud_init), vendor_data(cloud_init));
     // Without user data the guest would not take the disk for a seed.
     let user = cloud_init.user_data.as_ref().map_or("#cloud-config\n", Secret::expose);
     let mut files = vec![("META_DATA", "meta-data", meta.as_str())];
@@ -38,7 +38,36 @@ pub(crate) fn image(vm: VmId, name: &Name, cloud_init: &CloudInit) -> Vec<u8> {
         files.push(("NETWORK_CONFIG", "network-config", &cloud_init.network_config));
     }
     files.push(("USER_DATA", "user-data", user));
+    files.extend(vendor.as_deref().map(|vendor| ("VENDOR_DATA", "vendor-data", vendor)));
     file_system(&files)
+}
+
+/// cloud-init adds `public-keys` to the keys in the user data, whatever format those have.
+fn meta_data(vm: VmId, name: &Name, cloud_init: &CloudInit) -> String {
+    let mut meta = format!("instance-id: {vm}\nlocal-hostname: {}\n", yaml_text(name));
+    if !cloud_init.ssh_keys.is_empty() {
+        meta.push_str("public-keys:\n");
+        meta.extend(cloud_init.ssh_keys.iter().map(|key| format!("  - {}\n", yaml_quoted(key.as_str()))));
+    }
+    meta
+}
+
+/// Vendor data override the image's settings, and user data override them. `user` renames the image's default user, who keeps its groups,
+/// shell and sudo rule.
+fn vendor_data(cloud_init: &CloudInit) -> Option<String> {
+    let root_login = if cloud_init.is_for_root() { "disable_root: false\n" } else { "" };
+    let user = Some(&cloud_init.user).filter(|user| !user.is_empty())?;
+    Some(format!("#cloud-config\nuser:\n  name: {}\n{root_login}", yaml_quoted(user)))
+}
+
+/// Any text as a YAML string in ASCII: cloud-init's parser refuses a whole file for some other characters.
+fn yaml_quoted(text: &str) -> String {
+    let escape = |character: char| match character {
+        '"' | '\\' => format!("\\{character}"),
+        ' '..='~' => character.to_string(),
+        _ => format!("\\U{:08x}", u32::from(character)),
+    };
+    format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }
 
 /// A name as YAML takes it for a string. Without quotes 1234 is a number, 2026-01-02 a date and `on` a boolean, and cloud-init fails if the
@@ -143,7 +172,7 @@ fn byte(number: usize) -> u8 {
     u8::try_from(number).expect("entries are short")
 }
 
-/// A number as 32 bits. The content is bounded by `USER_DATA_MAX` and `NETWORK_CONFIG_MAX`.
+/// A number as 32 bits. The content is bounded by `USER_DATA_MAX`, `NETWORK_CONFIG_MAX` and `SSH_KEYS_BYTES_MAX`.
 fn word(number: usize) -> u32 {
     u32::try_from(number).expect("a seed has some hundred KiB at most")
 }
@@ -168,13 +197,35 @@ fn both_short(number: usize) -> [u8; 4] {
 mod tests {
     use super::*;
 
+    const VM: &str = "00000000-0000-4000-8000-000000000001";
+    const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGEhbrnwhnd37TkeSZ5NoE1P/5QNzaEaMJhb+Rox0vBg";
+
+    /// A guest may migrate between releases while it reads the disk, so a VM without user and keys gets the same files as ever.
+    #[test]
+    fn user_and_keys_are_only_added_where_they_are_set() {
+        let seed = |cloud_init: &CloudInit| image(VM.parse().unwrap(), &"web".parse().unwrap(), cloud_init);
+        let meta = format!("instance-id: {VM}\nlocal-hostname: web\n");
+        let user_data = ("USER_DATA", "user-data", "#cloud-config\n");
+        assert!(seed(&CloudInit::default()) == file_system(&[("META_DATA", "meta-data", &meta), user_data]));
+
+        let ssh_keys = vec![format!("{KEY} \"a\": b\\ # \u{e9}").parse().unwrap()];
+        let login = CloudInit { user: "no".to_owned(), ssh_keys, ..CloudInit::default() };
+        let meta = format!("{meta}public-keys:\n  - \"{KEY} {}\"\n", r#"\"a\": b\\ # \U000000e9"#);
+        let vendor = ("VENDOR_DATA", "vendor-data", "#cloud-config\nuser:\n  name: \"no\"\n");
+        assert!(seed(&login) == file_system(&[("META_DATA", "meta-data", &meta), user_data, vendor]));
+
+        let root = CloudInit { user: "root".to_owned(), ..login };
+        assert!(vendor_data(&root).unwrap().ends_with("\ndisable_root: false\n"));
+    }
+
     /// Other programs can read the disk: util-linux finds the label, and every field is where ECMA-119 has it.
     #[test]
     fn it_is_what_cloud_init_looks_for() {
-        let vm: VmId = "00000000-0000-4000-8000-000000000001".parse().unwrap();
+        let vm: VmId = VM.parse().unwrap();
         let cloud_init = CloudInit {
             user_data: Some(Secret::new("#!/bin/sh\necho hi\n")),
             network_config: "version: 2\n".to_owned(),
+            ..CloudInit::default()
         };
         let disk = image(vm, &"web".parse().unwrap(), &cloud_init);
         assert_eq!(disk, image(vm, &"web".parse().unwrap(), &cloud_init));

@@ -57,6 +57,12 @@ pub struct NewVmFlags {
     nics: Vec<String>,
     #[command(flatten)]
     ports: PortFlags,
+    /// File with public SSH keys for the guest's default user, such as ~/.ssh/id_ed25519.pub; can be repeated
+    #[arg(long = "ssh-key", value_name = "FILE")]
+    ssh_keys: Vec<PathBuf>,
+    /// Name that cloud-init gives the guest's default user; `vm ssh` logs in as this user [default: that of the image]
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
     /// File with cloud-init user data: a cloud-config or a script
     #[arg(long, value_name = "FILE")]
     user_data: Option<PathBuf>,
@@ -113,7 +119,20 @@ impl NewVmFlags {
             spec.nics.push(nic_of(model, text)?);
         }
         self.ports.apply(&mut spec.nics)?;
+        self.apply_login(spec)?;
         self.apply_files(spec)
+    }
+
+    /// The keys replace those of a template or file, whose owners would otherwise get into this VM too.
+    fn apply_login(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+        if let Some(user) = &self.user {
+            spec.cloud_init.get_or_insert_default().user.clone_from(user);
+        }
+        if !self.ssh_keys.is_empty() {
+            spec.cloud_init.get_or_insert_default().ssh_keys =
+                cloud_init::read_ssh_keys("--ssh-key", &self.ssh_keys)?;
+        }
+        Ok(())
     }
 
     /// Adds the files that the guest reads when it starts.

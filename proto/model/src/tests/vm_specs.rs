@@ -57,6 +57,10 @@ fn bad_vm_specs_are_refused_by_field() {
         ("spec.cloud_init.user_data", seeded("echo hi", "")),
         ("spec.cloud_init.user_data (bytes)", seeded("", "")),
         ("spec.cloud_init.network_config (bytes)", seeded("#cloud-config", &"a".repeat(16 << 10 | 1))),
+        ("spec.cloud_init.user", with_login("-oProxyCommand", "", "")),
+        ("spec.cloud_init.user", with_login("a: b", "", "")),
+        ("spec.cloud_init.ssh_keys (bytes)", with_login("", "", &"a".repeat(32 << 10))),
+        ("spec.cloud_init.ssh_keys[0]", with_login("root", "restrict", "")),
         ("spec.cloud_init", VmSpec { driver: DriverName::Libvirt, ..seeded("#!/bin/sh", "") }),
         (
             "spec.disks[0].name",
@@ -168,7 +172,20 @@ fn bad_limits_are_refused_by_field() {
 
 fn seeded(user_data: &str, network_config: &str) -> VmSpec {
     let (user_data, network_config) = (Some(Secret::new(user_data)), network_config.to_owned());
-    VmSpec { cloud_init: Some(CloudInit { user_data, network_config }), ..VmSpec::new(64) }
+    VmSpec {
+        cloud_init: Some(CloudInit { user_data, network_config, ..CloudInit::default() }),
+        ..VmSpec::new(64)
+    }
+}
+
+/// A VM with one key, which has this text around it.
+fn with_login(user: &str, options: &str, comment: &str) -> VmSpec {
+    let key = format!(
+        "{options} ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGEhbrnwhnd37TkeSZ5NoE1P/5QNzaEaMJhb+Rox0vBg {comment}"
+    );
+    let cloud_init =
+        CloudInit { user: user.to_owned(), ssh_keys: vec![key.parse().unwrap()], ..CloudInit::default() };
+    VmSpec { cloud_init: Some(cloud_init), ..VmSpec::new(64) }
 }
 
 fn drive(name: &str) -> Cdrom {

@@ -3,13 +3,18 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::SshKey;
 use crate::invalid::in_range;
-use crate::{Invalid, Name, Secret};
+use crate::{Invalid, Level, Name, Secret};
 
 /// Most user data, bytes: at least as much as clouds accept, and small enough for the replicated log.
 pub const USER_DATA_MAX: usize = 64 << 10;
 /// Most network configuration, bytes.
 pub const NETWORK_CONFIG_MAX: usize = 16 << 10;
+/// Most SSH keys together, bytes: over 40 of RSA with 4,096 bits, or 300 of Ed25519.
+pub const SSH_KEYS_BYTES_MAX: usize = 32 << 10;
+/// Longest name of a user that `useradd` accepts, bytes.
+const USER_BYTES_MAX: usize = 32;
 /// Name of the disk with this data. No other disk of the VM can have this name.
 pub const SEED_DISK: &str = "cidata";
 
@@ -28,10 +33,31 @@ pub struct CloudInit {
     /// Network configuration, version 1 or 2, at most 16 KiB. Empty: the guest's own default.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network_config: String,
+    /// Name of the default user, in place of the image's own, such as `debian`. `user:` in the user data overrides it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// Public keys with which the default user logs in, besides those in the user data; at most 32 KiB together.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "super::ssh_key::deserialize_list"
+    )]
+    pub ssh_keys: Vec<SshKey>,
 }
 
 impl CloudInit {
+    /// Is the default user root, whose login cloud-init usually disables?
+    #[must_use]
+    pub fn is_for_root(&self) -> bool {
+        self.user == "root"
+    }
+
+    pub(super) fn level(&self) -> Level {
+        if self.user.is_empty() && self.ssh_keys.is_empty() { Level::CLOUD_INIT } else { Level::GUEST_LOGINS }
+    }
+
     pub(super) fn validate(&self) -> Result<(), Invalid> {
+        self.validate_login()?;
         in_range("network_config (bytes)", self.network_config.len() as u64, 0..=NETWORK_CONFIG_MAX as u64)?;
         let Some(data) = self.user_data.as_ref().map(Secret::expose) else { return Ok(()) };
         if data == Secret::REDACTED {
@@ -43,6 +69,30 @@ impl CloudInit {
         }
         let problem = "is not in a format that cloud-init knows";
         Err(Invalid::new("user_data", problem, "#cloud-config, a script with #!, or a MIME document"))
+    }
+
+    fn validate_login(&self) -> Result<(), Invalid> {
+        let is_allowed = |(at, character): (usize, char)| match character {
+            'a'..='z' | 'A'..='Z' | '_' => true,
+            '0'..='9' | '-' | '.' => at > 0,
+            _ => false,
+        };
+        if self.user.len() > USER_BYTES_MAX || !self.user.char_indices().all(is_allowed) {
+            let allowed =
+                format!("up to {USER_BYTES_MAX} letters, digits, _, - and ., with a letter or _ first");
+            return Err(Invalid::new("user", format!("{:?} is not the name of a user", self.user), allowed));
+        }
+        let bytes: usize = self.ssh_keys.iter().map(|key| key.as_str().len()).sum();
+        in_range("ssh_keys (bytes)", bytes as u64, 0..=SSH_KEYS_BYTES_MAX as u64)?;
+        match self.ssh_keys.iter().position(SshKey::has_options) {
+            // A key that was meant to be restricted would allow everything.
+            Some(index) if self.is_for_root() => Err(Invalid::new(
+                format!("ssh_keys[{index}]"),
+                "has options, which cloud-init removes from the keys of root",
+                "a key without options, or another user",
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Can the VM have a disk of that name besides the one with this data?

@@ -367,7 +367,8 @@ impl VmSpec {
     pub fn level(&self) -> Level {
         let needs = [
             (!self.placement.resources.is_empty()).then_some(Level::RESOURCES),
-            self.cloud_init.as_ref().map(|_| Level::CLOUD_INIT),
+            self.cloud_init.as_ref().map(CloudInit::level),
+            self.next.as_ref().map(|next| next.level()),
             self.guest_agent.map(|_| Level::GUEST_AGENT),
             self.disks.iter().any(|disk| disk.size_mib.is_some()).then_some(Level::MACHINE),
             self.disks.iter().any(|disk| !disk.limits.is_none()).then_some(Level::MACHINE),
