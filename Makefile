@@ -57,7 +57,7 @@ test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS serve
 	tests/nested/nfs
 	tests/nested/xen
 
-test-package: install guest ## packages, image, chart and alert rules: built, judged, installed by the manual; as root, two minutes
+test-package: install guest portal ## packages, image, chart and alert rules: built, judged, installed by the manual; as root, two minutes
 	@tests/install test-package
 	DUNLIN_PORTAL=embed $(BUILD)
 	tests/package/run target/debug/dunlin
@@ -102,12 +102,12 @@ sim: install ## the fleet simulated, everything breaking that can: SEEDS=10000 r
 	DUNLIN_SIM_SEEDS=$(or $(SEEDS),10000) DUNLIN_SIM_SEED=$(or $(FROM),1) \
 		cargo test --locked --release --package dunlin-tests --test sim -- whatever_breaks ha::long::leases ha::fleet --nocapture
 
-package: ## Debian packages in target/package; BINARY=path packs a program that is built already
+package: portal ## Debian packages in target/package; BINARY=path packs a program that is built already
 	@tests/install package
 	$(if $(BINARY),,DUNLIN_PORTAL=embed cargo build --locked --profile dist)
 	charts/debian/build $(or $(BINARY),target/dist/dunlin) target/package
 
-image: ## a container image in target/image, without a container engine; BINARY=path as above
+image: portal ## a container image in target/image, without a container engine; BINARY=path as above
 	@tests/install package
 	$(if $(BINARY),,DUNLIN_PORTAL=embed cargo build --locked --profile dist)
 	charts/image/build $(or $(BINARY),target/dist/dunlin) target/image

@@ -1,9 +1,11 @@
 // Bundles src into dist: the page, its assets with hashed names, and the licenses of the libraries in them.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, relative } from "node:path";
 import { build, type Metafile } from "esbuild";
 
 const ENTRIES = ["src/main.tsx", "src/favicon.svg"];
+const NOTICE_FILE = /\/((un)?licen[cs]e|copying|notice|authors)[^/]*$/i;
 
 const urlOf = (output: string): string => output.replace(/^dist/, "");
 
@@ -22,24 +24,47 @@ function page({ outputs }: Metafile): string {
   return readFileSync("src/index.html", "utf8").replace("<!-- assets -->", tags.join("\n    "));
 }
 
+/** The files with notices in a package's folder, in its `docs`, and on the way to each of its bundled files. */
+function noticeFiles(folder: string, inputs: string[]): string[] {
+  const above = (path: string): string[] => (path === folder ? [] : [dirname(path), ...above(dirname(path))]);
+  const folders = [...new Set([...inputs.flatMap(above), `${folder}/docs`])].filter(existsSync);
+  const files = folders.flatMap((at) => readdirSync(at).map((file) => `${at}/${file}`));
+  return files.filter((file) => NOTICE_FILE.test(file) && !/\.([cm]?js|map|ts)$/.test(file)).sort();
+}
+
+/** Minifying removes these comments, and some have terms that are in no other file. */
+function copyrightComments(inputs: string[]): string[] {
+  const sources = inputs.filter((input) => /\.([cm]?js|css)$/.test(input)).map((input) => readFileSync(input, "utf8"));
+  const comments = sources.flatMap((source) => source.match(/^\/\*[^]*?\*\/|(^\/\/.*\n)+/gm) ?? []);
+  return [...new Set(comments.filter((comment) => /copyright|\(c\) \d{4}/i.test(comment)))];
+}
+
+function notice(folder: string, inputs: string[]): string {
+  const manifest = JSON.parse(readFileSync(`${folder}/package.json`, "utf8")) as Record<string, string>;
+  const [{ name, version, license }, files] = [manifest, noticeFiles(folder, inputs)];
+  const comments = copyrightComments(inputs);
+  if (files.length === 0 && license !== "Unlicense") throw new Error(`the package ${name} has no license file`);
+  return [
+    `${name} ${version} (${license}), https://www.npmjs.com/package/${name}/v/${version}`,
+    ...files.map((file) => `--- ${relative(folder, file)}\n\n${readFileSync(file, "utf8")}`),
+    ...(files.length === 0 ? ["Its authors have dedicated it to the public domain: https://unlicense.org"] : []),
+    ...(comments.length > 0 ? ["--- Notices in its source files", ...comments] : []),
+  ].join("\n\n");
+}
+
 function licenses({ inputs }: Metafile): string {
-  const folders = new Set(
-    Object.keys(inputs).flatMap((input) => input.match(/^.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0] ?? []),
+  const paths = Object.keys(inputs).sort();
+  const folderOf = (input: string): string | undefined => input.match(/^.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0];
+  const folders = [...new Set(paths.flatMap((path) => folderOf(path) ?? []))];
+  const notices = folders.map((folder) =>
+    notice(
+      folder,
+      paths.filter((path) => folderOf(path) === folder),
+    ),
   );
-  const notices = [...folders].sort().map((folder) => {
-    const { name, version, license } = JSON.parse(readFileSync(`${folder}/package.json`, "utf8")) as Record<
-      string,
-      string
-    >;
-    const files = [folder, `${folder}/docs`].filter(existsSync).flatMap((at) =>
-      readdirSync(at)
-        .filter((file) => /^(un)?licen[cs]e/i.test(file))
-        .map((file) => `${at}/${file}`),
-    );
-    const heading = `${name} ${version} (${license}), https://www.npmjs.com/package/${name}`;
-    return [heading, ...files.map((file) => readFileSync(file, "utf8"))].join("\n\n");
-  });
-  return ["The portal of Dunlin contains these libraries, unchanged.", ...notices].join(`\n\n${"=".repeat(80)}\n`);
+  const introduction =
+    "The portal of Dunlin contains these libraries, unchanged. The source code of each is at its address.";
+  return [introduction, ...notices].join(`\n\n${"=".repeat(80)}\n`);
 }
 
 rmSync("dist", { recursive: true, force: true });
