@@ -15,7 +15,7 @@ import { Values } from "../ui/values";
 import { useParam } from "../url";
 import { PoolSelect, ProjectSelect } from "./choices";
 import { draftOf, type Draft, type Source } from "./create/draft";
-import { NetworkSelect } from "./create/network";
+import { NetworkSelect, useNetworks } from "./create/network";
 import { Preview } from "./create/Preview";
 import { isIso } from "./images/kinds";
 
@@ -32,7 +32,7 @@ export default function Create(): ReactNode {
   const source = SOURCES.find(([id]) => id === from)?.[0] ?? "image";
   const [images, templates] = [useAll("Image").data, useAll("Template").data];
   const [draft, setDraft] = useState<Draft | string>("");
-  const driver = useDefaultDriver();
+  const [driver, networkCount] = [useDefaultDriver(), useNetworks().length];
   const frame = useRef<HTMLDivElement>(null);
   const names = namesFor(source, images, templates);
   const name = names.includes(chosen) ? chosen : (names[0] ?? "");
@@ -44,7 +44,7 @@ export default function Create(): ReactNode {
     }
   };
   // eslint-disable-next-line react-hooks/exhaustive-deps -- these change the form without an event of it
-  useEffect(() => update(frame.current?.querySelector("form")), [source, name, templates, driver]);
+  useEffect(() => update(frame.current?.querySelector("form")), [source, name, templates, driver, networkCount]);
   const submit = async (values: Values): Promise<string> => {
     const { metadata } = await create("Vm", draftOf(source, values, templates ?? []).request);
     navigate(`/vms/${metadata.name}`);

@@ -8,6 +8,7 @@ import type { Values } from "../../ui/values";
 /** Not a name, so that no network can have it. */
 export const PRIVATE = "";
 export const NO_NETWORK = "(none)";
+const DEFAULT_NETWORK = "default";
 
 export function nicsOf(values: Values): Schema["Nic"][] {
   const network = values.text("network");
@@ -33,14 +34,15 @@ export function useNetworks(): Schema["Network"][] {
 
 /** Whoever sees no networks, as in a cluster below feature level 4, types the name. */
 export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode {
-  const [networks, [name, setName]] = [useNetworks(), useState(PRIVATE)];
+  const [networks, [picked, setPicked]] = [useNetworks(), useState<string>()];
   if (networks.length === 0)
     return (
       <Input
         name="network"
         label="Network"
         placeholder="Private, with NAT"
-        hint="Or the name of a network, which your admin knows."
+        hint="Your admin knows the names of other networks."
+        defaultValue={DEFAULT_NETWORK}
       />
     );
   const options: Option[] = [
@@ -51,10 +53,18 @@ export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode
     ]),
     ...(mayBeNone ? [[NO_NETWORK, "None"] as const] : []),
   ];
+  const hasDefault = networks.some(({ metadata }) => metadata.name === DEFAULT_NETWORK);
+  const name = picked ?? (hasDefault ? DEFAULT_NETWORK : PRIVATE);
   const chosen = networks.find(({ metadata }) => metadata.name === name)?.spec;
   return (
     <>
-      <Select name="network" label="Network" options={options} onChange={({ target }) => setName(target.value)} />
+      <Select
+        name="network"
+        label="Network"
+        options={options}
+        value={name}
+        onChange={({ target }) => setPicked(target.value)}
+      />
       {chosen && !chosen.host_defined && <PortFields network={chosen} />}
     </>
   );
