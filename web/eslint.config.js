@@ -17,6 +17,11 @@ export default typescript.config(
         "error",
         "JSXAttribute[name.name='dangerouslySetInnerHTML']",
         "MemberExpression[property.name=/^(innerHTML|outerHTML|insertAdjacentHTML)$/]",
+        {
+          selector:
+            "CallExpression[callee.property.name='PATCH'], CallExpression[callee.property.name='PUT'][arguments.0.value=/(name.|cluster)$/]:not([arguments.0.value=/upload/])",
+          message: "Change objects with EditDialog or src/api/edit.ts, which keep the changes of others.",
+        },
       ],
     },
   },

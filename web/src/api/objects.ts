@@ -1,4 +1,4 @@
-// Reads and writes that are the same for every kind of object.
+// Reads and writes that are the same for every kind of object. Changes of an object are in edit.ts.
 
 import { keepPreviousData, useQuery, type UseQueryResult } from "@tanstack/react-query";
 import { api, result } from "./client";
@@ -8,7 +8,8 @@ type Request<K extends Kind> = `${K}Request` extends keyof Schema ? Schema[`${K}
 
 /** The routes of all kinds have the same parameters, so those of VMs stand for them in the generated types. */
 const collection = (kind: Kind) => `/v1/${kind.replace(/\B[A-Z]/, "-$&").toLowerCase()}s` as "/v1/vms";
-const member = (kind: Kind) => (kind === "Cluster" ? "/v1/cluster" : `${collection(kind)}/{name}`) as "/v1/vms/{name}";
+export const member = (kind: Kind) =>
+  (kind === "Cluster" ? "/v1/cluster" : `${collection(kind)}/{name}`) as "/v1/vms/{name}";
 
 /** The kinds whose changes show in objects of this kind. */
 const sourcesOf = (kind: Kind): Kind[] => (kind === "Network" ? [kind, "Host"] : [kind]);
@@ -29,16 +30,6 @@ export async function create<K extends Kind>(kind: K, object: Request<K>, dry_ru
   return (await result(api.POST(collection(kind), { body, params: { query: { dry_run } } }))) as Schema[K];
 }
 
-export async function replace(kind: Kind, name: string, object: unknown): Promise<void> {
-  await result(api.PUT(member(kind), { ...named(name), body: object as Schema["VmRequest"] }));
-}
-
-/** A merge patch (RFC 7396): null removes a field, and a list replaces the whole list. */
-export async function patch(kind: Kind, name: string, body: Schema["MergePatch"]): Promise<void> {
-  const headers = { "Content-Type": "application/merge-patch+json" };
-  await result(api.PATCH(member(kind), { ...named(name), body, headers }));
-}
-
 export async function remove(
   kind: Kind,
   name: string,
@@ -49,14 +40,6 @@ export async function remove(
 
 export function startTask(kind: Kind, name: string, act: Schema["Act"]): Promise<Schema["Task"] | undefined> {
   return result(api.POST("/v1/tasks", { body: { spec: { kind, name, act } } }));
-}
-
-/** The patch that turns the labels `before` into `after`. */
-export function labelsPatch(
-  before: Record<string, string> = {},
-  after: Record<string, string>,
-): Record<string, string | null> {
-  return { ...Object.fromEntries(Object.keys(before).map((key) => [key, null])), ...after };
 }
 
 export function useObject<K extends Kind>(kind: K, name: string, enabled = true): UseQueryResult<Schema[K]> {

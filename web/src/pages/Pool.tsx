@@ -3,7 +3,7 @@ import { useCan } from "../api/account";
 import { useObject } from "../api/objects";
 import type { Pool } from "../api/types";
 import { count, mib, number } from "../format";
-import { Facts, Meter, ObjectLink, Status } from "../ui/display";
+import { Facts, Meter, ObjectLink, Status, Time } from "../ui/display";
 import { LoadGraphs } from "../ui/LoadGraphs";
 import { Menu } from "../ui/Menu";
 import { Page, Panel, Tabs } from "../ui/Page";
@@ -13,6 +13,8 @@ import { useRoute } from "../url";
 import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
 import { actionsOf, locationOf, stateOfPool } from "./storage/Pools";
+import { timesText } from "./storage/schedule";
+import { Schedules, takesBackups } from "./storage/Schedules";
 
 /** The other hosts with a problem are only counted. */
 const PROBLEMS_MAX = 5;
@@ -53,10 +55,13 @@ export default function PoolPage(): ReactNode {
 function Summary({ pool }: { pool: Pool }): ReactNode {
   const { room = {} } = pool.status;
   const [total_mib, used_mib, promised_mib] = [room.total_mib ?? 0, room.used_mib ?? 0, room.promised_mib ?? 0];
-  const [hosts, { backups, description }] = [Object.entries(pool.status.hosts ?? {}), pool.spec];
+  const [hosts, { description, verify }] = [Object.entries(pool.status.hosts ?? {}), pool.spec];
   const troubled = hosts.filter(([, { problem }]) => problem);
-  const schedule =
-    backups?.vms && `${backups.at ? `at ${backups.at}` : `every ${backups.every_h} h`}, VMs with ${backups.vms}`;
+  const verification = verify && (
+    <>
+      {timesText(verify)}; next <Time at={pool.status.next_verification} />
+    </>
+  );
   return (
     <>
       {troubled.slice(0, PROBLEMS_MAX).map(([host, { problem }]) => (
@@ -83,9 +88,10 @@ function Summary({ pool }: { pool: Pool }): ReactNode {
           isProgress
         />
       </div>
+      {takesBackups(pool) && <Schedules pool={pool} />}
       <LoadGraphs of="pools" name={pool.metadata.name} />
       <Panel title="Details">
-        <Facts facts={{ Location: locationOf(pool), Description: description, "Scheduled backups": schedule }} />
+        <Facts facts={{ Location: locationOf(pool), Description: description, "Backups are verified": verification }} />
       </Panel>
     </>
   );

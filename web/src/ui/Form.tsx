@@ -1,8 +1,18 @@
 // Forms. The browser holds what is typed, so it survives errors, a new login and a lost controller.
 
-import { createContext, use, useId, useState, type ComponentProps, type ReactNode, type SubmitEvent } from "react";
+import {
+  createContext,
+  use,
+  useId,
+  useRef,
+  useState,
+  type ComponentProps,
+  type ReactNode,
+  type SubmitEvent,
+} from "react";
 import { ApiError, messageOf } from "../api/client";
 import { refreshAll } from "../api/live";
+import { Conflict } from "../api/merge";
 import { capitalized } from "../format";
 import { Button } from "./Button";
 import { closeDialog, Dialog, type DialogProps } from "./Dialog";
@@ -22,7 +32,8 @@ const FailureContext = createContext<Failure | undefined>(undefined);
 export function locate(form: HTMLFormElement, error: unknown): Failure {
   if (error instanceof InputError) return { field: error.field, message: capitalized(error.message) };
   const problem = error instanceof ApiError ? error.problem : undefined;
-  const path = problem?.field ?? (problem?.code === "already_exists" ? "name" : "");
+  const path =
+    error instanceof Conflict ? error.path : (problem?.field ?? (problem?.code === "already_exists" ? "name" : ""));
   const fits = (control: HTMLElement): boolean =>
     !!control.dataset.paths?.split(" ").some((own) => `.${path}.`.replaceAll("[", ".[").includes(`.${own}.`));
   const field = [...form.querySelectorAll<HTMLElement>("[data-paths]")].find(fits)?.getAttribute("name") ?? undefined;
@@ -31,8 +42,8 @@ export function locate(form: HTMLFormElement, error: unknown): Failure {
 
 export interface FormProps {
   submit: string;
-  /** Returns a message about the result. */
-  onSubmit: (values: Values) => Promise<string | undefined>;
+  /** Gets the values now and when the form appeared. Returns a message about the result. */
+  onSubmit: (values: Values, initial: Values) => Promise<string | undefined>;
   onCancel?: () => void;
   onInput?: (form: HTMLFormElement) => void;
   isDangerous?: boolean;
@@ -42,6 +53,10 @@ export interface FormProps {
 export function Form({ submit, onSubmit, onCancel, onInput, isDangerous, children }: FormProps): ReactNode {
   const [failure, setFailure] = useState<Failure>();
   const [isBusy, setBusy] = useState(false);
+  const initial = useRef<Values>(undefined);
+  const remember = (form: HTMLFormElement | null): void => {
+    if (form) initial.current ??= new Values(form);
+  };
   const send = async (event: SubmitEvent<HTMLFormElement>): Promise<void> => {
     event.preventDefault();
     const form = event.currentTarget;
@@ -49,7 +64,8 @@ export function Form({ submit, onSubmit, onCancel, onInput, isDangerous, childre
     setBusy(true);
     setFailure(undefined);
     try {
-      const message = await onSubmit(new Values(form));
+      const values = new Values(form);
+      const message = await onSubmit(values, initial.current ?? values);
       if (message) notify(message);
       refreshAll();
     } catch (error) {
@@ -60,7 +76,12 @@ export function Form({ submit, onSubmit, onCancel, onInput, isDangerous, childre
     setBusy(false);
   };
   return (
-    <form className="form" onSubmit={(event) => void send(event)} onChange={(event) => onInput?.(event.currentTarget)}>
+    <form
+      ref={remember}
+      className="form"
+      onSubmit={(event) => void send(event)}
+      onChange={(event) => onInput?.(event.currentTarget)}
+    >
       <div className="form-body">
         <FailureContext value={failure}>{children}</FailureContext>
       </div>
@@ -88,7 +109,7 @@ export function FormDialog({ title, shape, onSubmit, ...form }: DialogProps & Fo
       <Form
         {...form}
         onCancel={closeDialog}
-        onSubmit={(values) => onSubmit(values).then((message) => (closeDialog(), message))}
+        onSubmit={(values, initial) => onSubmit(values, initial).then((message) => (closeDialog(), message))}
       />
     </Dialog>
   );

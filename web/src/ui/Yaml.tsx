@@ -4,7 +4,8 @@ import { Pencil } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { parse, stringify } from "yaml";
 import { hasCode, messageOf } from "../api/client";
-import { get, replace } from "../api/objects";
+import { saveEdit, type Fields } from "../api/edit";
+import { isRecord } from "../api/merge";
 import type { AnyObject } from "../api/types";
 import { Button, CopyButton } from "./Button";
 import { Form, TextArea } from "./Form";
@@ -14,19 +15,23 @@ import { InputError } from "./values";
 const editable = ({ kind, metadata: { name, labels }, spec }: AnyObject): string =>
   stringify({ kind, metadata: { name, labels }, spec });
 
-/** A change of the status meanwhile is no conflict; one of the spec or the labels is. */
-async function save(original: AnyObject, text: string): Promise<void> {
-  let edited: { metadata?: object } | null;
+/** Kind and name say which object this is, so they are checked and not saved. */
+function fieldsOf({ kind, metadata: { name } }: AnyObject, text: string): Fields<AnyObject> {
+  let edited: unknown;
   try {
-    edited = parse(text, { merge: true }) as typeof edited;
+    edited = parse(text, { merge: true });
   } catch (error) {
     throw new InputError("yaml", messageOf(error).split("\n")[0] ?? "");
   }
-  const current = await get(original.kind, original.metadata.uid);
-  if (editable(current) !== editable(original))
-    throw new Error("somebody has changed this since you began; copy your text, cancel, and edit again");
-  const object = { ...edited, metadata: { ...edited?.metadata, revision: current.metadata.revision } };
-  await replace(original.kind, original.metadata.name, object).catch((error: unknown) => {
+  if (!isRecord(edited) || !isRecord(edited.metadata) || !isRecord(edited.spec))
+    throw new InputError("yaml", "the document needs metadata and a spec");
+  if ((edited.kind ?? kind) !== kind || (edited.metadata.name ?? name) !== name)
+    throw new InputError("yaml", "the kind and the name cannot be changed here");
+  return { ...edited, kind, metadata: { ...edited.metadata, name } } as Fields<AnyObject>;
+}
+
+async function save(original: AnyObject, text: string): Promise<void> {
+  await saveEdit(original, fieldsOf(original, editable(original)), fieldsOf(original, text)).catch((error: unknown) => {
     throw hasCode(error, "invalid_argument") ? new InputError("yaml", messageOf(error)) : error;
   });
 }

@@ -1,6 +1,7 @@
 // Parses what was typed into a form, or refuses it by field.
 
 import { parseMib } from "../format";
+import { parseLabels, parseNames } from "./quoting";
 
 export class InputError extends Error {
   constructor(
@@ -66,15 +67,19 @@ export class Values {
   }
 
   labels(name: string): Record<string, string> {
-    const pairs = this.raw(name)
-      .replace(/\s*=\s*/g, "=")
-      .split(/[\s,;]+/)
-      .filter(Boolean)
-      .map((pair) => {
-        const at = pair.indexOf("=");
-        if (at < 1) throw new InputError(name, `write “${pair}” as key=value`);
-        return [pair.slice(0, at), pair.slice(at + 1)] as const;
-      });
-    return Object.fromEntries(pairs);
+    return this.parsed(name, parseLabels);
+  }
+
+  /** Unlike the items of a `list`, these may contain spaces, and commas in quotes. */
+  names(name: string): string[] {
+    return this.parsed(name, parseNames);
+  }
+
+  private parsed<T>(name: string, parse: (text: string) => T): T {
+    try {
+      return parse(this.raw(name));
+    } catch (error) {
+      throw error instanceof SyntaxError ? new InputError(name, error.message) : error;
+    }
   }
 }

@@ -1,13 +1,14 @@
 import { Folder, Pencil } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
-import { create, patch } from "../../api/objects";
+import { create } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { exactMib } from "../../format";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { None, Usage } from "../../ui/display";
+import { EditDialog } from "../../ui/EditDialog";
 import { FormDialog, Input, Row } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
@@ -18,31 +19,22 @@ import { QUOTAS } from "../overview/Capacity";
 
 type Project = Schema["Project"];
 
-function ProjectForm({ project }: { project?: Project }): ReactNode {
-  const { vms, vcpus, mem_mib, storage_mib } = project?.spec.quota ?? {};
+const specOf = (values: Values): Project["spec"] => ({
+  description: values.text("description"),
+  quota: {
+    vms: values.integer("vms"),
+    vcpus: values.integer("vcpus"),
+    mem_mib: values.mib("mem_mib"),
+    storage_mib: values.mib("storage_mib"),
+  },
+});
+
+function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
+  const { vms, vcpus, mem_mib, storage_mib } = spec.quota ?? {};
   const size = (value?: number | null): string => (typeof value === "number" ? exactMib(value) : "");
-  const save = async (values: Values): Promise<string> => {
-    const quota = {
-      vms: values.integer("vms") ?? null,
-      vcpus: values.integer("vcpus") ?? null,
-      mem_mib: values.mib("mem_mib") ?? null,
-      storage_mib: values.mib("storage_mib") ?? null,
-    };
-    const [name, spec] = [
-      project?.metadata.name ?? values.text("name"),
-      { description: values.text("description"), quota },
-    ];
-    await (project ? patch("Project", name, { spec }) : create("Project", { metadata: { name }, spec }));
-    return `Saved project ${name}`;
-  };
   return (
-    <FormDialog
-      title={project ? `Edit ${project.metadata.name}` : "Create a project"}
-      submit={project ? "Save" : "Create project"}
-      onSubmit={save}
-    >
-      {!project && <Input name="name" label="Name" required />}
-      <Input name="description" label="Description" defaultValue={project?.spec.description} />
+    <>
+      <Input name="description" label="Description" defaultValue={spec.description} />
       <h3>Quota</h3>
       <Row>
         <Input name="vms" label="VMs" placeholder="No limit" inputMode="numeric" defaultValue={vms ?? ""} />
@@ -52,7 +44,28 @@ function ProjectForm({ project }: { project?: Project }): ReactNode {
         <Input name="mem_mib" label="Memory" placeholder="No limit" defaultValue={size(mem_mib)} />
         <Input name="storage_mib" label="Storage" placeholder="No limit" defaultValue={size(storage_mib)} />
       </Row>
+    </>
+  );
+}
+
+function NewProject(): ReactNode {
+  const save = async (values: Values): Promise<string> => {
+    await create("Project", { metadata: { name: values.text("name") }, spec: specOf(values) });
+    return `Created project ${values.text("name")}`;
+  };
+  return (
+    <FormDialog title="Create a project" submit="Create project" onSubmit={save}>
+      <Input name="name" label="Name" required />
+      <ProjectFields />
     </FormDialog>
+  );
+}
+
+function EditProject({ project }: { project: Project }): ReactNode {
+  return (
+    <EditDialog title={`Edit ${project.metadata.name}`} object={project} read={(values) => ({ spec: specOf(values) })}>
+      <ProjectFields spec={project.spec} />
+    </EditDialog>
   );
 }
 
@@ -70,12 +83,12 @@ const USAGE = QUOTAS.map(({ field, label, format }): Column<Project> => ({
 
 export function Projects(): ReactNode {
   const can = useCan();
-  const tools = can("create", "Project") && <AddButton dialog={<ProjectForm />}>Create project</AddButton>;
+  const tools = can("create", "Project") && <AddButton dialog={<NewProject />}>Create project</AddButton>;
   const actionsOf = (project: Project): Actions => [
     can("update", "Project") && {
       label: "Edit",
       icon: Pencil,
-      run: () => openDialog(<ProjectForm project={project} />),
+      run: () => openDialog(<EditProject project={project} />),
     },
     can("delete", "Project") &&
       project.metadata.name !== "default" && {

@@ -3,19 +3,20 @@
 import { Link2, Pencil, ShieldCheck } from "lucide-react";
 import type { ReactNode } from "react";
 import { ANYWHERE, useCan, useProjects } from "../../api/account";
-import { create, patch } from "../../api/objects";
+import { create } from "../../api/objects";
 import type { Kind, Schema, Verb } from "../../api/types";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { Tags } from "../../ui/display";
+import { EditDialog } from "../../ui/EditDialog";
 import { FormDialog, Input, Select, type Option } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
 import { useNames } from "../choices";
-import { groupsOf } from "./Users";
+import { verbsOn, withVerbs } from "./permissions";
 
 type Role = Schema["Role"];
 
@@ -40,50 +41,60 @@ const VERBS: [Kind, Verb[]][] = [
 
 const hasBox = (kind: Kind, verb: Verb): boolean => VERBS.some(([own, verbs]) => own === kind && verbs.includes(verb));
 
-/** Saving the form would drop what it has no box for. */
+/** The form would hide what it has no box for. */
 const fitsForm = ({ spec: { rules = [] } }: Role): boolean =>
   rules.every(
     ({ any_kind, kinds = [], verbs }) => !any_kind && kinds.every((kind) => verbs.every((verb) => hasBox(kind, verb))),
   );
 
-function RoleForm({ role }: { role?: Role }): ReactNode {
-  const allows = (kind: Kind, verb: Verb): boolean =>
-    !!role?.spec.rules?.some(({ kinds, verbs }) => kinds?.includes(kind) && verbs.includes(verb));
+const specOf = (values: Values, { rules = [] }: Role["spec"] = {}): Role["spec"] => ({
+  rules: VERBS.reduce((changed, [kind]) => withVerbs(changed, kind, values.all(kind) as Verb[]), rules),
+});
+
+function RoleFields({ spec: { rules = [] } = {} }: { spec?: Role["spec"] }): ReactNode {
+  return VERBS.map(([kind, verbs]) => (
+    <fieldset key={kind} className="verbs">
+      <legend>{kind}</legend>
+      <div>
+        {verbs.map((verb) => (
+          <label key={verb}>
+            <input type="checkbox" name={kind} value={verb} defaultChecked={verbsOn(rules, kind).includes(verb)} />
+            {verb}
+          </label>
+        ))}
+      </div>
+    </fieldset>
+  ));
+}
+
+function NewRole(): ReactNode {
   const save = async (values: Values): Promise<string> => {
-    const rules = VERBS.map(([kind]) => ({ kinds: [kind], verbs: values.all(kind) as Verb[] })).filter(
-      ({ verbs }) => verbs.length > 0,
-    );
-    const name = role?.metadata.name ?? values.text("name");
-    await (role ? patch("Role", name, { spec: { rules } }) : create("Role", { metadata: { name }, spec: { rules } }));
-    return `Saved role ${name}`;
+    await create("Role", { metadata: { name: values.text("name") }, spec: specOf(values) });
+    return `Created role ${values.text("name")}`;
   };
   return (
-    <FormDialog
-      title={role ? `Edit ${role.metadata.name}` : "Create a role"}
-      submit={role ? "Save" : "Create role"}
-      onSubmit={save}
-    >
-      {!role && <Input name="name" label="Name" required />}
-      {VERBS.map(([kind, verbs]) => (
-        <fieldset key={kind} className="verbs">
-          <legend>{kind}</legend>
-          <div>
-            {verbs.map((verb) => (
-              <label key={verb}>
-                <input type="checkbox" name={kind} value={verb} defaultChecked={allows(kind, verb)} />
-                {verb}
-              </label>
-            ))}
-          </div>
-        </fieldset>
-      ))}
+    <FormDialog title="Create a role" submit="Create role" onSubmit={save}>
+      <Input name="name" label="Name" required />
+      <RoleFields />
     </FormDialog>
+  );
+}
+
+function EditRole({ role }: { role: Role }): ReactNode {
+  return (
+    <EditDialog
+      title={`Edit ${role.metadata.name}`}
+      object={role}
+      read={(values) => ({ spec: specOf(values, role.spec) })}
+    >
+      <RoleFields spec={role.spec} />
+    </EditDialog>
   );
 }
 
 export function Roles(): ReactNode {
   const can = useCan();
-  const tools = can("create", "Role") && <AddButton dialog={<RoleForm />}>Create role</AddButton>;
+  const tools = can("create", "Role") && <AddButton dialog={<NewRole />}>Create role</AddButton>;
   const actionsOf = (role: Role): Actions =>
     role.status.built_in
       ? []
@@ -92,7 +103,7 @@ export function Roles(): ReactNode {
             label: "Edit",
             icon: Pencil,
             obstacle: fitsForm(role) ? undefined : "needs the command line",
-            run: () => openDialog(<RoleForm role={role} />),
+            run: () => openDialog(<EditRole role={role} />),
           },
           can("delete", "Role") && deletion(role, "Its rules are lost. A role that a binding names is not deleted."),
         ];
@@ -127,7 +138,7 @@ function NewBinding(): ReactNode {
     const spec = {
       role: values.text("role"),
       users: values.list("users"),
-      groups: groupsOf(values),
+      groups: values.names("groups"),
       project: values.optional("project"),
     };
     await create("Binding", { metadata: { name: values.text("name") }, spec });

@@ -3,35 +3,35 @@
 import { Ban, CircleCheck, LogOut, Pencil, Power, PowerOff, Wrench } from "lucide-react";
 import type { ReactNode } from "react";
 import type { Can } from "../../api/account";
-import { labelsPatch, patch, startTask } from "../../api/objects";
+import { saveEdit, type Fields } from "../../api/edit";
+import { startTask } from "../../api/objects";
 import type { Host } from "../../api/types";
-import { count, labelsText } from "../../format";
+import { count } from "../../format";
 import { confirm, deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
-import { FormDialog, Input, Row } from "../../ui/Form";
+import { EditDialog } from "../../ui/EditDialog";
+import { Input, Row } from "../../ui/Form";
 import type { Action, Actions } from "../../ui/Menu";
+import { labelsText } from "../../ui/quoting";
 import { perform } from "../../ui/Toasts";
 import type { Values } from "../../ui/values";
 import { Drain } from "./Drain";
 import { Maintain } from "./Maintain";
 
-function Edit({ host: { metadata, spec } }: { host: Host }): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    const place = { zone: values.optional("zone") ?? null, rack: values.optional("rack") ?? null };
-    await patch("Host", metadata.name, {
-      metadata: { labels: labelsPatch(metadata.labels, values.labels("labels")) },
-      spec: place,
-    });
-    return `Changed ${metadata.name}`;
-  };
+function EditHost({ host }: { host: Host }): ReactNode {
+  const { metadata, spec } = host;
+  const read = (values: Values): Fields<Host> => ({
+    metadata: { labels: values.labels("labels") },
+    spec: { zone: values.optional("zone"), rack: values.optional("rack") },
+  });
   return (
-    <FormDialog title={`Edit ${metadata.name}`} submit="Save" onSubmit={save}>
+    <EditDialog title={`Edit ${metadata.name}`} object={host} read={read}>
       <Row>
         <Input name="zone" label="Zone" defaultValue={spec.zone ?? ""} />
         <Input name="rack" label="Rack" defaultValue={spec.rack ?? ""} />
       </Row>
       <Input name="labels" label="Labels" placeholder="disk=ssd" defaultValue={labelsText(metadata.labels)} />
-    </FormDialog>
+    </EditDialog>
   );
 }
 
@@ -41,10 +41,11 @@ export const drainAction = ({ metadata: { name } }: Host): Action => ({
   run: () => openDialog(<Drain host={name} />),
 });
 
-function cordonAction({ metadata: { name }, spec: { cordoned } }: Host): Action {
+function cordonAction(host: Host): Action {
+  const [{ name }, { cordoned }] = [host.metadata, host.spec];
   const run = (): void =>
     perform(
-      patch("Host", name, { spec: { cordoned: !cordoned } }),
+      saveEdit(host, { spec: { cordoned } }, { spec: { cordoned: !cordoned } }),
       cordoned ? `${name} takes VMs again` : `${name} takes no new VMs`,
     );
   return cordoned ? { label: "Uncordon", icon: CircleCheck, run } : { label: "Cordon", icon: Ban, run };
@@ -81,7 +82,7 @@ export function actionsOf(host: Host, can: Can): Actions {
     can("operate", "Host") && { label: "Maintain", icon: Wrench, run: () => openDialog(<Maintain host={name} />) },
     can("operate", "Host") && Boolean(standby) && { label: "Switch on", icon: Power, run: switchOn },
     can("update", "Host") && cordonAction(host),
-    can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<Edit host={host} />) },
+    can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<EditHost host={host} />) },
     can("delete", "Host") && host.status.phase === "Down" && !standby && confirmOffAction(host),
     can("delete", "Host") && { ...removal, obstacle: vms > 0 ? `has ${count(vms, "VM")}` : undefined },
   ];

@@ -1,7 +1,8 @@
 import { Minus, Plus, Shield } from "lucide-react";
 import type { ReactNode } from "react";
 import { ANYWHERE, currentProject, useCan, type Can } from "../../api/account";
-import { create, get, patch } from "../../api/objects";
+import { append, saveEdit } from "../../api/edit";
+import { create } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { useStore } from "../../store";
 import { AddButton } from "../../ui/AddButton";
@@ -27,15 +28,6 @@ const textOf = ({ direction, protocol, ports, group, subnet }: Rule): string =>
 
 const rulesOf = ({ spec }: Group): string[] => [...new Set(spec.rules?.map(textOf))];
 
-async function changeRules(group: Group, change: (rules: Rule[]) => Rule[]): Promise<string> {
-  const { metadata, spec } = await get("SecurityGroup", group.metadata.uid);
-  await patch("SecurityGroup", metadata.name, {
-    metadata: { revision: metadata.revision },
-    spec: { rules: change(spec.rules ?? []) },
-  });
-  return `Changed ${metadata.name}`;
-}
-
 function NewGroup(): ReactNode {
   const save = async (values: Values): Promise<string> => {
     await create("SecurityGroup", {
@@ -53,7 +45,7 @@ function NewGroup(): ReactNode {
 }
 
 function AddRule({ group }: { group: Group }): ReactNode {
-  const save = (values: Values): Promise<string> => {
+  const save = async (values: Values): Promise<string> => {
     const peer = values.optional("peer");
     const rule: Rule = {
       direction: values.text("direction") as Rule["direction"],
@@ -61,7 +53,8 @@ function AddRule({ group }: { group: Group }): ReactNode {
       ports: values.optional("ports"),
       [/[/:]|^[\d.]+$/.test(peer ?? "") ? "subnet" : "group"]: peer,
     };
-    return changeRules(group, (rules) => [...rules, rule]);
+    await append(group, "rules", () => [rule]);
+    return `Changed ${group.metadata.name}`;
   };
   return (
     <FormDialog shape="box" title={`Add a rule to ${group.metadata.name}`} submit="Allow" onSubmit={save}>
@@ -87,8 +80,11 @@ function AddRule({ group }: { group: Group }): ReactNode {
 }
 
 function RemoveRule({ group }: { group: Group }): ReactNode {
-  const save = (values: Values): Promise<string> =>
-    changeRules(group, (rules) => rules.filter((rule) => textOf(rule) !== values.text("rule")));
+  const save = async (values: Values): Promise<string> => {
+    const rules = group.spec.rules?.filter((rule) => textOf(rule) === values.text("rule"));
+    await saveEdit(group, { spec: { rules } }, { spec: { rules: [] } });
+    return `Changed ${group.metadata.name}`;
+  };
   return (
     <FormDialog shape="box" title={`Remove a rule of ${group.metadata.name}`} submit="Remove" onSubmit={save}>
       <Select name="rule" label="Rule" options={rulesOf(group)} hint="Connections that are open stay so." />

@@ -3,13 +3,14 @@
 import { Pencil } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
-import { patch } from "../../api/objects";
+import type { Fields } from "../../api/edit";
 import type { Schema } from "../../api/types";
 import { duration, exactMib, mib } from "../../format";
 import { Button } from "../../ui/Button";
 import { openDialog } from "../../ui/Dialog";
 import { Facts } from "../../ui/display";
-import { FormDialog, Input, Row, Select } from "../../ui/Form";
+import { EditDialog } from "../../ui/EditDialog";
+import { Input, Row, Select } from "../../ui/Form";
 import { Panel } from "../../ui/Page";
 import type { Values } from "../../ui/values";
 
@@ -20,29 +21,36 @@ const PLACEMENTS = {
 };
 const MODES = { off: "Off", recommend: "Recommends moves", auto: "Moves VMs by itself" };
 
-function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    const numbers = [
-      "cpu_overcommit_percent",
-      "mem_overcommit_percent",
-      "migrations_per_host",
-      "migrations_per_fleet",
-    ].map((name) => [name, values.integer(name)] as const);
-    const idleMinutes = values.integer("idle_s");
-    const others = {
-      placement: values.text("placement"),
-      host_reserve_mib: values.mib("host_reserve_mib"),
-      balance: { mode: values.text("mode"), hours: values.optional("hours") ?? null },
+type Cluster = Schema["Cluster"];
+
+function policiesOf(values: Values): Fields<Cluster> {
+  const idleMinutes = values.integer("idle_s");
+  return {
+    spec: {
+      placement: values.text("placement") as Schema["PlacementPolicy"],
+      balance: { mode: values.text("mode") as Schema["BalanceMode"], hours: values.optional("hours") },
       power_saving: {
-        idle_s: idleMinutes === undefined ? null : idleMinutes * 60,
+        idle_s: idleMinutes === undefined ? undefined : idleMinutes * 60,
         ready_hosts: values.integer("ready_hosts"),
       },
-    };
-    await patch("Cluster", "", { spec: { ...Object.fromEntries(numbers), ...others } });
-    return "Changed the settings";
+      cpu_overcommit_percent: values.integer("cpu_overcommit_percent"),
+      mem_overcommit_percent: values.integer("mem_overcommit_percent"),
+      host_reserve_mib: values.mib("host_reserve_mib"),
+      migrations_per_host: values.integer("migrations_per_host"),
+      migrations_per_fleet: values.integer("migrations_per_fleet"),
+    },
   };
+}
+
+function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
+  const { spec } = cluster;
   return (
-    <FormDialog title="Placement and balancing" submit="Save" onSubmit={save}>
+    <EditDialog
+      title="Placement and balancing"
+      object={cluster}
+      read={policiesOf}
+      onSaved={() => "Changed the settings"}
+    >
       <Select name="placement" label="Placement" options={Object.entries(PLACEMENTS)} defaultValue={spec.placement} />
       <Select name="mode" label="Balancer" options={Object.entries(MODES)} defaultValue={spec.balance?.mode} />
       <Input
@@ -105,13 +113,14 @@ function Edit({ spec }: { spec: Schema["ClusterSpec"] }): ReactNode {
           required
         />
       </Row>
-    </FormDialog>
+    </EditDialog>
   );
 }
 
-export function Policies({ cluster: { spec, status } }: { cluster: Schema["Cluster"] }): ReactNode {
+export function Policies({ cluster }: { cluster: Cluster }): ReactNode {
+  const { spec, status } = cluster;
   const edit = useCan()("update", "Cluster") && (
-    <Button icon={Pencil} onClick={() => openDialog(<Edit spec={spec} />)}>
+    <Button icon={Pencil} onClick={() => openDialog(<EditPolicies cluster={cluster} />)}>
       Edit
     </Button>
   );

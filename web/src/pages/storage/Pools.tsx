@@ -1,18 +1,19 @@
-import { CalendarClock, Database, Plus } from "lucide-react";
+import { Database, Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { useCan, type Can } from "../../api/account";
-import { create, patch } from "../../api/objects";
+import { create } from "../../api/objects";
 import type { Pool, Schema } from "../../api/types";
 import { mib } from "../../format";
 import { Button } from "../../ui/Button";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { None, ObjectLink, Status, Usage } from "../../ui/display";
-import { Checkbox, FormDialog, Input, Row, Select } from "../../ui/Form";
+import { FormDialog, Input, Row, Select } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
+import { scheduleAction, takesBackups } from "./Schedules";
 
 export function locationOf({ spec: { local, nfs, iscsi, path } }: Pool): string {
   if (local) return "On each host";
@@ -72,65 +73,11 @@ function AddPool(): ReactNode {
   );
 }
 
-function Schedule({
-  pool: {
-    metadata: { name },
-    spec: { backups },
-  },
-}: {
-  pool: Pool;
-}): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    const keep = { daily: values.integer("daily") ?? null, weekly: values.integer("weekly") ?? null };
-    const plan = {
-      vms: values.text("vms"),
-      at: values.text("at"),
-      every_h: null,
-      time_zone: values.text("time_zone"),
-      keep,
-    };
-    await patch("Pool", name, { spec: { backups: values.flag("on") ? plan : null } });
-    return `Changed pool ${name}`;
-  };
-  return (
-    <FormDialog title={`Scheduled backups to ${name}`} submit="Save" onSubmit={save}>
-      <Checkbox name="on" label="Back up every day" defaultChecked />
-      <Input name="vms" label="VMs with these labels" placeholder="backup=daily" defaultValue={backups?.vms} />
-      <Row>
-        <Input name="at" label="At" type="time" defaultValue={backups?.at ?? "02:00"} required />
-        <Input
-          name="time_zone"
-          label="Time zone"
-          defaultValue={backups?.time_zone ?? new Intl.DateTimeFormat().resolvedOptions().timeZone}
-        />
-      </Row>
-      <Row>
-        <Input
-          name="daily"
-          label="Daily backups to keep"
-          inputMode="numeric"
-          defaultValue={backups ? backups.keep?.daily : 7}
-        />
-        <Input
-          name="weekly"
-          label="Weekly backups to keep"
-          hint="Others are deleted."
-          inputMode="numeric"
-          defaultValue={backups ? backups.keep?.weekly : 4}
-        />
-      </Row>
-    </FormDialog>
-  );
-}
-
 export function actionsOf(pool: Pool, can: Can): Actions {
-  const { local, iscsi } = pool.spec;
   return [
-    can("update", "Pool") &&
-      !local &&
-      !iscsi && { label: "Schedule backups", icon: CalendarClock, run: () => openDialog(<Schedule pool={pool} />) },
+    can("update", "Pool") && takesBackups(pool) && scheduleAction(pool),
     can("delete", "Pool") &&
-      !local &&
+      !pool.spec.local &&
       deletion(
         pool,
         "The cluster stops using this storage. A pool that still has disks, images or backups is not deleted.",

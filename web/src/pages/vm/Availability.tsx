@@ -4,33 +4,26 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { api, result } from "../../api/client";
-import { named, patch } from "../../api/objects";
+import type { Fields } from "../../api/edit";
+import { named } from "../../api/objects";
 import type { Vm } from "../../api/types";
 import { Button } from "../../ui/Button";
 import { openDialog } from "../../ui/Dialog";
 import { Status } from "../../ui/display";
-import { Checkbox, FormDialog, Input } from "../../ui/Form";
+import { EditDialog } from "../../ui/EditDialog";
+import { Checkbox, Input } from "../../ui/Form";
 import { Panel } from "../../ui/Page";
 import type { Values } from "../../ui/values";
 import { projectOf } from "../vms/facts";
 import { Sentences } from "./Placement";
 
-function Settings({
-  vm: {
-    metadata: { name },
-    spec,
-  },
-}: {
-  vm: Vm;
-}): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    await patch("Vm", name, {
-      spec: { ha: values.flag("ha") ? { priority: values.integer("priority"), after: values.list("after") } : null },
-    });
-    return `Changed ${name}`;
-  };
+function EditAvailability({ vm }: { vm: Vm }): ReactNode {
+  const { metadata, spec } = vm;
+  const read = (values: Values): Fields<Vm> => ({
+    spec: { ha: values.flag("ha") ? { priority: values.integer("priority"), after: values.list("after") } : undefined },
+  });
   return (
-    <FormDialog title={`High availability of ${name}`} submit="Save" onSubmit={save}>
+    <EditDialog title={`High availability of ${metadata.name}`} object={vm} read={read}>
       <Checkbox
         name="ha"
         paths="none"
@@ -51,7 +44,7 @@ function Settings({
         hint="VMs that have to run first."
         defaultValue={spec.ha?.after?.join(", ")}
       />
-    </FormDialog>
+    </EditDialog>
   );
 }
 
@@ -70,7 +63,7 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
       ? ["Fine", `If its host fails, it runs again within ${forecast.bound_s} s.`]
       : ["Warning", "On, but not protected now."];
   const change = useCan()("update", "Vm", projectOf(vm)) && (
-    <Button aria-label="Change high availability" onClick={() => openDialog(<Settings vm={vm} />)}>
+    <Button aria-label="Change high availability" onClick={() => openDialog(<EditAvailability vm={vm} />)}>
       Change
     </Button>
   );

@@ -3,6 +3,7 @@
 import { Disc3, Eject, HardDrive, Maximize2, MoveRight, Network, Pencil, Plus, Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
+import { saveEdit } from "../../api/edit";
 import { startTask, useAll } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
 import { bytes, mib } from "../../format";
@@ -17,7 +18,7 @@ import { Table, type Column } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
 import { useNetworks } from "../create/network";
 import { isOwned, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
-import { AddDisk, AddNic, changeSpec, EditMachine, EditNic, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
+import { AddDisk, AddNic, changeMedium, EditMachine, EditNic, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
 
 interface Props {
   vm: Vm;
@@ -72,12 +73,12 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
 
 function Disks({ vm, mayEdit }: Props): ReactNode {
   const disks = vm.spec.disks ?? [];
-  const detach = ({ name }: Schema["Disk"]): void =>
+  const detach = (disk: Schema["Disk"]): void =>
     confirm({
-      title: `Detach disk ${name}?`,
+      title: `Detach disk ${disk.name}?`,
       submit: "Detach",
       consequence: "The guest loses the disk. Its data are kept until you discard them.",
-      run: () => changeSpec(vm, (spec) => ({ disks: spec.disks?.filter((disk) => disk.name !== name) })),
+      run: () => saveEdit(vm, { spec: { disks: [disk] } }, { spec: { disks: [] } }),
     });
   const actionsOf = (disk: Schema["Disk"]): Actions => [
     isOwned(disk) && { label: "Grow", icon: Maximize2, run: () => openDialog(<GrowDisk vm={vm} disk={disk} />) },
@@ -152,12 +153,12 @@ const networkOf = ({ network = "user" }: Schema["Nic"]): string =>
 
 function Nics({ vm, mayEdit }: Props): ReactNode {
   const nics = vm.spec.nics ?? [];
-  const remove = ({ mac }: Schema["Nic"]): void =>
+  const remove = (nic: Schema["Nic"]): void =>
     confirm({
-      title: `Remove the card ${mac}?`,
+      title: `Remove the card ${nic.mac}?`,
       submit: "Remove",
       consequence: "The guest loses its connections through this card.",
-      run: () => changeSpec(vm, (spec) => ({ nics: spec.nics?.filter((nic) => nic.mac !== mac) })),
+      run: () => saveEdit(vm, { spec: { nics: [nic] } }, { spec: { nics: [] } }),
     });
   const networks = useNetworks();
   const actionsOf = (nic: Schema["Nic"]): Actions => {
@@ -193,14 +194,10 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
 
 function Drives({ vm, mayEdit }: Props): ReactNode {
   const drives = vm.spec.cdroms ?? [];
-  const eject = (name: string): void =>
-    perform(
-      changeSpec(vm, (spec) => ({ cdroms: spec.cdroms?.map((drive) => (drive.name === name ? { name } : drive)) })),
-      "Ejected",
-    );
-  const actionsOf = ({ name, medium }: Schema["Cdrom"]): Actions => [
-    { label: "Insert image", icon: Disc3, run: () => openDialog(<InsertMedium vm={vm} drive={name} />) },
-    { label: "Eject", icon: Eject, obstacle: medium ? undefined : "is empty", run: () => eject(name) },
+  const eject = (drive: Schema["Cdrom"]): void => perform(changeMedium(vm, drive), "Ejected");
+  const actionsOf = (drive: Schema["Cdrom"]): Actions => [
+    { label: "Insert image", icon: Disc3, run: () => openDialog(<InsertMedium vm={vm} drive={drive} />) },
+    { label: "Eject", icon: Eject, obstacle: drive.medium ? undefined : "is empty", run: () => eject(drive) },
   ];
   return (
     <Panel title="CD-ROM drives" actions={mayEdit && add("Add drive", <InsertMedium vm={vm} />)} isFlush>

@@ -1,49 +1,32 @@
 import type { ReactNode } from "react";
-import { hasCode } from "../../api/client";
-import { get, labelsPatch, patch, startTask } from "../../api/objects";
-import type { Schema, Vm, VmSpec } from "../../api/types";
-import { exactMib, labelsText } from "../../format";
+import { append, saveEdit, type Fields } from "../../api/edit";
+import { startTask } from "../../api/objects";
+import type { Schema, Vm } from "../../api/types";
+import { exactMib } from "../../format";
+import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input, Row, Select, TextArea, type Option } from "../../ui/Form";
+import { labelsText } from "../../ui/quoting";
 import { InputError, type Values } from "../../ui/values";
 import { PoolSelect, useNames } from "../choices";
 import { NetworkSelect, nicsOf, PortFields, portOf } from "../create/network";
 import { sizeMibOf } from "../vms/facts";
 
-/** A change of the status between reading and writing is rare, so a second try is nearly always the last. */
-const TRIES_MAX = 3;
-
-/** A patch replaces whole lists, so it is made from the VM as it is now, and sent with that revision. */
-export async function changeSpec(
-  vm: Vm,
-  change: (spec: VmSpec) => Partial<VmSpec>,
-  tries = TRIES_MAX,
-): Promise<string> {
-  const {
-    metadata: { name, revision },
-    spec,
-  } = await get("Vm", vm.metadata.uid);
-  try {
-    await patch("Vm", name, { metadata: { revision }, spec: change(spec) });
-    return `Changed ${name}`;
-  } catch (error) {
-    if (tries > 1 && hasCode(error, "stale_revision")) return changeSpec(vm, change, tries - 1);
-    throw error;
-  }
-}
+const changed = (vm: Vm) => (): string => `Changed ${vm.metadata.name}`;
 
 /** The first of `prefix` with one of `tails` that nothing has. */
 function freeName(prefix: string, tails: string, taken: string[]): string {
   return [...tails].map((tail) => prefix + tail).find((name) => !taken.includes(name)) ?? prefix;
 }
 
-export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    const device = (name: string): object | null => (values.flag(name) ? {} : null);
-    const order = values.integer("order");
-    const changed = {
+function machineOf(values: Values): Fields<Vm> {
+  const device = (name: string): object | undefined => (values.flag(name) ? {} : undefined);
+  const order = values.integer("order");
+  return {
+    metadata: { labels: values.labels("labels") },
+    spec: {
       cpus: values.integer("cpus"),
       mem_mib: values.mib("mem_mib"),
-      boot: values.optional("boot"),
+      boot: values.optional("boot") as Schema["Boot"] | undefined,
       vnc: device("vnc"),
       guest_agent: device("guest_agent"),
       title: values.raw("title"),
@@ -51,16 +34,15 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
       autostart: values.flag("autostart"),
       protected: values.flag("protected"),
       placement: { no_balancing: values.flag("no_balancing") },
-      start_order: order === undefined ? null : { order, delay_s: values.integer("delay_s") ?? 0 },
-    };
-    await patch("Vm", metadata.name, {
-      metadata: { labels: labelsPatch(metadata.labels, values.labels("labels")) },
-      spec: changed,
-    });
-    return `Changed ${metadata.name}`;
+      start_order: order === undefined ? undefined : { order, delay_s: values.integer("delay_s") ?? 0 },
+    },
   };
+}
+
+export function EditMachine({ vm }: { vm: Vm }): ReactNode {
+  const { metadata, spec } = vm;
   return (
-    <FormDialog title={`Edit ${metadata.name}`} submit="Save" onSubmit={save}>
+    <EditDialog title={`Edit ${metadata.name}`} object={vm} read={machineOf}>
       <Row>
         <Input name="cpus" label="vCPUs" inputMode="numeric" defaultValue={spec.cpus} required />
         <Input name="mem_mib" label="Memory" defaultValue={exactMib(spec.mem_mib)} required />
@@ -125,7 +107,7 @@ export function EditMachine({ vm: { metadata, spec } }: { vm: Vm }): ReactNode {
         hint="Reports addresses, and shuts the guest down cleanly."
         defaultChecked={!!spec.guest_agent}
       />
-    </FormDialog>
+    </EditDialog>
   );
 }
 
@@ -137,11 +119,11 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
     const made = volume
       ? { source: { volume } }
       : ({ source: { empty_mib: empty_mib ?? 0 }, format: "qcow2", pool: values.optional("pool") } as const);
-    const kept = Object.keys({ ...vm.status.kept_disks, ...vm.status.kept_in_pools });
-    return changeSpec(vm, ({ disks = [] }) => {
+    return append(vm, "disks", ({ spec: { disks = [] }, status }) => {
+      const kept = Object.keys({ ...status.kept_disks, ...status.kept_in_pools });
       const name = freeName("vd", "abcdefghijklmnopqrstuvwxyz", [...kept, ...disks.map((disk) => disk.name)]);
-      return { disks: [...disks, { name, bus: values.text("bus") as Schema["DiskBus"], ...made }] };
-    });
+      return [{ name, bus: values.text("bus") as Schema["DiskBus"], ...made }];
+    }).then(changed(vm));
   };
   return (
     <FormDialog title={`Add a disk to ${vm.metadata.name}`} submit="Add disk" onSubmit={save}>
@@ -155,15 +137,13 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
 
 export function GrowDisk({ vm, disk }: { vm: Vm; disk: Schema["Disk"] }): ReactNode {
   const size = sizeMibOf(vm, disk);
-  const save = (values: Values): Promise<string> => {
-    const size_mib = values.mib("size_mib") ?? 0;
+  const read = (values: Values): Fields<Vm> => {
+    const size_mib = values.mib("size_mib");
     const grown = "empty_mib" in disk.source ? { source: { empty_mib: size_mib } } : { size_mib };
-    return changeSpec(vm, ({ disks }) => ({
-      disks: disks?.map((one) => (one.name === disk.name ? { ...one, ...grown } : one)),
-    }));
+    return { spec: { disks: [{ name: disk.name, ...grown }] } };
   };
   return (
-    <FormDialog shape="box" title={`Grow disk ${disk.name}`} submit="Grow" onSubmit={save}>
+    <EditDialog shape="box" title={`Grow disk ${disk.name}`} submit="Grow" object={vm} read={read}>
       <Input
         name="size_mib"
         paths="size_mib empty_mib"
@@ -172,7 +152,7 @@ export function GrowDisk({ vm, disk }: { vm: Vm; disk: Schema["Disk"] }): ReactN
         defaultValue={size && exactMib(size)}
         required
       />
-    </FormDialog>
+    </EditDialog>
   );
 }
 
@@ -194,7 +174,7 @@ export function AddNic({ vm }: { vm: Vm }): ReactNode {
       ...nic,
       model: values.text("model") as Schema["NicModel"],
     }));
-    return changeSpec(vm, ({ nics = [] }) => ({ nics: [...nics, ...added] }));
+    return append(vm, "nics", () => added).then(changed(vm));
   };
   return (
     <FormDialog shape="box" title="Add a network card" submit="Add card" onSubmit={save}>
@@ -213,37 +193,32 @@ export function EditNic({
   nic: Schema["Nic"];
   network: Schema["NetworkSpec"];
 }): ReactNode {
-  const save = (values: Values): Promise<string> =>
-    changeSpec(vm, ({ nics = [] }) => ({
-      nics: nics.map((one) => (one.mac === nic.mac ? { ...one, ...portOf(values) } : one)),
-    }));
+  const read = (values: Values): Fields<Vm> => ({ spec: { nics: [{ mac: nic.mac, ...portOf(values) }] } });
   return (
-    <FormDialog shape="box" title={`Edit the card ${nic.mac}`} submit="Save" onSubmit={save}>
+    <EditDialog shape="box" title={`Edit the card ${nic.mac}`} object={vm} read={read}>
       <PortFields network={network} nic={nic} />
-    </FormDialog>
+    </EditDialog>
   );
 }
 
+/** Without a medium, this ejects the one in the drive. */
+export const changeMedium = (vm: Vm, drive: Schema["Cdrom"], medium?: Schema["FileRef"]): Promise<void> =>
+  saveEdit(vm, { spec: { cdroms: [drive] } }, { spec: { cdroms: [{ ...drive, medium }] } });
+
 /** Without `drive`, into a new one. */
-export function InsertMedium({ vm, drive }: { vm: Vm; drive?: string }): ReactNode {
-  const save = (values: Values): Promise<string> =>
-    changeSpec(vm, ({ cdroms = [] }) => {
-      const loaded = {
-        name:
-          drive ??
-          freeName(
-            "cd",
-            "0123456789",
-            cdroms.map(({ name }) => name),
-          ),
-        medium: { image: values.text("medium") },
-      };
-      return { cdroms: drive ? cdroms.map((one) => (one.name === drive ? loaded : one)) : [...cdroms, loaded] };
-    });
+export function InsertMedium({ vm, drive }: { vm: Vm; drive?: Schema["Cdrom"] }): ReactNode {
+  const save = (values: Values): Promise<string> => {
+    const medium = { image: values.text("medium") };
+    const added = ({ spec: { cdroms = [] } }: Vm): Schema["Cdrom"][] => {
+      const taken = cdroms.map(({ name }) => name);
+      return [{ name: freeName("cd", "0123456789", taken), medium }];
+    };
+    return (drive ? changeMedium(vm, drive, medium) : append(vm, "cdroms", added)).then(changed(vm));
+  };
   return (
     <FormDialog
       shape="box"
-      title={drive ? `Insert into ${drive}` : "Add a CD-ROM drive"}
+      title={drive ? `Insert into ${drive.name}` : "Add a CD-ROM drive"}
       submit="Insert"
       onSubmit={save}
     >

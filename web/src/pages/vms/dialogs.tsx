@@ -3,9 +3,10 @@
 import type { ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { useCan } from "../../api/account";
-import { create, patch, startTask } from "../../api/objects";
+import { create, startTask } from "../../api/objects";
 import type { Vm } from "../../api/types";
 import { datedName } from "../../format";
+import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input, Select, type Option } from "../../ui/Form";
 import type { Values } from "../../ui/values";
 import { PoolSelect, ProjectSelect } from "../choices";
@@ -89,22 +90,25 @@ export function BackupDialog({
   );
 }
 
-export function RenameDialog({
-  vm: {
-    metadata: { name, uid },
-  },
-}: Props): ReactNode {
-  const rename = async (values: Values): Promise<string> => {
-    const [to, isOnItsPage] = [values.text("name"), `${location.pathname}/`.startsWith(`/vms/${name}/`)];
-    await patch("Vm", uid, { metadata: { name: to } });
-    if (isOnItsPage) navigate(`/vms/${to}`, { replace: true });
+export function RenameDialog({ vm }: Props): ReactNode {
+  const { name } = vm.metadata;
+  const follow = (values: Values): string => {
+    const to = values.text("name");
+    if (`${location.pathname}/`.startsWith(`/vms/${name}/`)) navigate(`/vms/${to}`, { replace: true });
     return `Renamed ${name} to ${to}`;
   };
   return (
-    <FormDialog shape="box" title={`Rename ${name}`} submit="Rename" onSubmit={rename}>
+    <EditDialog
+      shape="box"
+      title={`Rename ${name}`}
+      submit="Rename"
+      object={vm}
+      read={(values) => ({ metadata: { name: values.text("name") } })}
+      onSaved={follow}
+    >
       <p>Its UUID, disks, addresses, snapshots and backups stay. Its name in DNS changes.</p>
       <Input name="name" label="Name" defaultValue={name} required />
-    </FormDialog>
+    </EditDialog>
   );
 }
 

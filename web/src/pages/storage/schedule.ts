@@ -1,0 +1,31 @@
+// The backup schedules of a pool, and their descriptions.
+
+import type { Pool, Schema } from "../../api/types";
+
+export type Plan = Schema["BackupPlan"];
+
+/** The name of the schedule in `spec.backups`. The others are in `spec.schedules`. */
+export const DEFAULT_SCHEDULE = "default";
+
+export const PERIODS = ["latest", "daily", "weekly", "monthly", "yearly"] as const;
+
+export function schedulesOf({ spec: { backups, schedules = {} } }: Pool): [string, Plan][] {
+  return Object.entries({ ...(backups && { [DEFAULT_SCHEDULE]: backups }), ...schedules });
+}
+
+/** The part of a pool that has this schedule, or that lacks it. */
+export const placed = (
+  name: string,
+  plan?: Plan,
+): { spec: { backups?: Plan; schedules?: Record<string, Plan | undefined> } } => ({
+  spec: name === DEFAULT_SCHEDULE ? { backups: plan } : { schedules: { [name]: plan } },
+});
+
+export function timesText({ every_h = 24, at = "00:00", days = [], time_zone }: Schema["Timetable"]): string {
+  const [time, weekdays] = [`${at} ${time_zone || "UTC"}`, days.join(", ")];
+  if (every_h === 24) return `${weekdays || "daily"} at ${time}`;
+  return `every ${every_h} h from ${time}${weekdays && `, on ${weekdays}`}`;
+}
+
+export const keepText = ({ keep = {} }: Plan): string =>
+  PERIODS.flatMap((period) => (keep[period] ? `${keep[period]} ${period}` : [])).join(", ") || "all";
