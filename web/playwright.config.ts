@@ -1,4 +1,4 @@
-// The tests need a running cluster: tests/e2e/portal.rs and tests/portal start one, and run a file of them.
+// The tests outside tests/unit need a running cluster: tests/e2e/portal.rs and tests/portal start one, and run a file of them.
 
 import { defineConfig } from "@playwright/test";
 

@@ -1,4 +1,4 @@
-//! Runs the browser tests in web/tests, each against a cluster of its own.
+//! Runs the tests in web/tests, each browser test against a cluster of its own.
 
 use std::process::Command;
 
@@ -8,12 +8,16 @@ use dunlin_tests::{Fleet, FleetOptions, pool};
 
 const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web");
 
+fn playwright(spec: &str) -> Command {
+    let mut command = Command::new(format!("{WEB}/node_modules/.bin/playwright"));
+    command.args(["test", spec]).current_dir(WEB);
+    command
+}
+
 fn run(spec: &str, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers })?;
     pool::share(&fleet, "nas", 2)?;
-    let status = Command::new(format!("{WEB}/node_modules/.bin/playwright"))
-        .args(["test", spec])
-        .current_dir(WEB)
+    let status = playwright(spec)
         .env("DUNLIN", binary()?)
         .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
         .env("CLUSTER", fleet.dir())
@@ -21,6 +25,18 @@ fn run(spec: &str, controllers: u8, drivers: &'static str) -> anyhow::Result<()>
         .status()?;
     ensure!(status.success(), "{spec}: {status}");
     Ok(())
+}
+
+#[test]
+fn unit_tests_pass() -> anyhow::Result<()> {
+    let status = playwright("tests/unit/").status()?;
+    ensure!(status.success(), "unit tests: {status}");
+    Ok(())
+}
+
+#[test]
+fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
+    run("edits.spec.ts", 1, "test")
 }
 
 #[test]

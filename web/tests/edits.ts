@@ -1,0 +1,194 @@
+// Objects with values that a form's field cannot show exactly, and a change for each form.
+
+import type { Page } from "@playwright/test";
+
+export interface Change {
+  /** Its path in the REST API. */
+  object: string;
+  path: string;
+  /** A button, or a menu and its item. */
+  opener: [string, string?];
+  /** The patch that arrives while the form is open. */
+  colleague: object;
+  input: Record<string, string | boolean> | ((page: Page) => Promise<void>);
+  /** The patch that then does what the user wants. */
+  result: object;
+}
+
+export const LABELS = { owner: "Jane Doe", dn: "cn=web,ou=shop", "a b": ' "x"; ', empty: "" };
+
+const MAC = "52:54:00:00:00:01";
+const NIC = { mac: MAC, network: { network: "blue" }, groups: ["front"], limits: { in_mib_s: 3 } };
+const DISK = { name: "vda", source: { empty_mib: 1025 }, pool: "nas" };
+const disk = (name: string, empty_mib: number) => ({ ...DISK, name, source: { empty_mib } });
+const GROUPS = ["cn=ops,ou=people", "Domain Users"];
+const RULE = { kinds: ["Vm", "Image"], verbs: ["read", "delete"] };
+const HOST_RULE = { kinds: ["Host"], verbs: ["read"] };
+const tcp = (...ports: string[]) => ({ spec: { rules: ports.map((ports) => ({ protocol: "tcp", ports })) } });
+const object = (kind: string, name: string, spec: object, labels = {}) => ({ kind, metadata: { name, labels }, spec });
+
+export const OBJECTS = [
+  object("Cluster", "", { power_saving: { idle_s: 90 }, host_reserve_mib: 257, balance: { level: 5 } }),
+  object("Host", "host-1", { zone: "east" }, LABELS),
+  object("Project", "shop", { description: " two\nlines ", quota: { vms: 0, mem_mib: 1537, pools_mib: { nas: 7 } } }),
+  object("User", "jane", { display_name: " Doe, Jane ", groups: GROUPS }),
+  object("Role", "tidy", { rules: [RULE] }),
+  object("Network", "blue", { subnet: "10.90.0.0/24" }),
+  object("SecurityGroup", "front", tcp("22").spec),
+  object("SecurityGroup", "back", {}),
+  object("Pool", "nas", {
+    trust_locks: true,
+    backups: { every_h: 4, keep: { latest: 3, monthly: 2 }, bandwidth_mib_s: 5 },
+    schedules: { weekly: { days: ["sat"], vms: "tier=prod", time_zone: "Europe/Berlin" } },
+  }),
+  // It is never started, so no host needs its driver.
+  object("Vm", "db", { mem_mib: 17, disks: [DISK], ha: { priority: 0, lease_pool: "nas" } }),
+  object(
+    "Vm",
+    "web",
+    {
+      driver: "test",
+      mem_mib: 1537,
+      title: " padded ",
+      description: "\nfirst\r\nsecond ",
+      vnc: { password: "secret" },
+      guest_agent: { exec: true },
+      start_order: { order: 0 },
+      disks: [DISK],
+      nics: [NIC],
+    },
+    LABELS,
+  ),
+];
+
+const HARDWARE = { object: "vms/web", path: "/vms/web/hardware" };
+const POOL = { object: "pools/nas", path: "/pools/nas" };
+const FIREWALL = { object: "security-groups/front", path: "/networking/groups" };
+
+/** Forms that add or remove an item. They run first, in this order. */
+export const LIST_CHANGES: Record<string, Change> = {
+  AddDisk: {
+    ...HARDWARE,
+    opener: ["Add disk"],
+    colleague: { spec: { disks: [DISK, disk("vdb", 8)] } },
+    input: { Size: "8M", "Storage pool": "nas" },
+    result: { spec: { disks: [DISK, disk("vdb", 8), disk("vdc", 8)] } },
+  },
+  RemoveRule: {
+    ...FIREWALL,
+    opener: ["Actions for front", "Remove rule"],
+    colleague: tcp("80", "22"),
+    input: {},
+    result: tcp("80"),
+  },
+  AddSchedule: {
+    ...POOL,
+    opener: ["Add schedule"],
+    colleague: { spec: { schedules: { hourly: { every_h: 1 } } } },
+    input: { Name: "nightly", "Weekly backups to keep": "" },
+    result: { spec: { schedules: { nightly: { at: "02:00", time_zone: "Asia/Tokyo", keep: { daily: 7 } } } } },
+  },
+};
+
+/** By the name of the form's component. */
+export const EDITS = {
+  EditMachine: {
+    ...HARDWARE,
+    opener: ["Edit"],
+    colleague: { metadata: { labels: { tier: "front" } }, spec: { mem_mib: 4097, protected: true } },
+    input: async (page) => {
+      const labels = page.getByLabel("Labels");
+      await labels.fill(`${await labels.inputValue()}, team=Web shop`);
+      await page.getByLabel("vCPUs").fill("2");
+    },
+    result: { metadata: { labels: { team: "Web shop" } }, spec: { cpus: 2 } },
+  },
+  EditNic: {
+    ...HARDWARE,
+    opener: [`Actions for ${MAC}`, "Edit"],
+    colleague: { spec: { nics: [{ ...NIC, groups: ["front", "back"] }] } },
+    input: { "Published ports": "8080:80" },
+    result: { spec: { nics: [{ ...NIC, groups: ["front", "back"], publish: ["8080:80"] }] } },
+  },
+  GrowDisk: {
+    ...HARDWARE,
+    opener: ["Actions for vda", "Grow"],
+    colleague: { spec: { disks: [disk("vdb", 9), { ...DISK, limits: { iops: 5 } }, disk("vdc", 8)] } },
+    input: { "New size": "2G" },
+    result: { spec: { disks: [disk("vdb", 9), { ...disk("vda", 2048), limits: { iops: 5 } }, disk("vdc", 8)] } },
+  },
+  Yaml: {
+    object: "vms/web",
+    path: "/vms/web/yaml",
+    opener: ["Edit"],
+    colleague: { spec: { protected: false, autostart: true } },
+    input: async (page) => {
+      const editor = page.getByLabel("Labels and spec");
+      await editor.fill((await editor.inputValue()).replace("cpus: 2", "cpus: 3"));
+    },
+    result: { spec: { cpus: 3 } },
+  },
+  EditAvailability: {
+    object: "vms/db",
+    path: "/vms/db",
+    opener: ["Change high availability"],
+    colleague: { spec: { ha: { priority: 90 } } },
+    input: { "Start after": "web" },
+    result: { spec: { ha: { after: ["web"] } } },
+  },
+  RenameDialog: {
+    object: "vms/db",
+    path: "/vms/db",
+    opener: ["More actions", "Rename"],
+    colleague: { spec: { mem_mib: 19 } },
+    input: { Name: "store" },
+    result: { metadata: { name: "store" } },
+  },
+  EditHost: {
+    object: "hosts/host-1",
+    path: "/hosts",
+    opener: ["Actions for host-1", "Edit"],
+    colleague: { metadata: { labels: { owner: null, disk: "ssd" } }, spec: { zone: "west" } },
+    input: { Rack: "r1" },
+    result: { spec: { rack: "r1" } },
+  },
+  EditSchedule: {
+    ...POOL,
+    opener: ["Actions for default", "Edit"],
+    colleague: { spec: { backups: { keep: { latest: 5 } }, schedules: { weekly: null } } },
+    input: { "Daily backups to keep": "9" },
+    result: { spec: { backups: { keep: { daily: 9 } } } },
+  },
+  EditPolicies: {
+    object: "cluster",
+    path: "/settings",
+    opener: ["Edit"],
+    colleague: { spec: { placement: "pack", power_saving: { ready_hosts: 2 } } },
+    input: { Balancer: "auto" },
+    result: { spec: { balance: { mode: "auto" } } },
+  },
+  EditUser: {
+    object: "users/jane",
+    path: "/access",
+    opener: ["Actions for jane", "Edit"],
+    colleague: { spec: { disabled: true, groups: [...GROUPS, "audit"] } },
+    input: { Groups: '"cn=ops,ou=people"' },
+    result: { spec: { groups: [GROUPS[0], "audit"] } },
+  },
+  EditRole: {
+    object: "roles/tidy",
+    path: "/access/roles",
+    opener: ["Actions for tidy", "Edit"],
+    colleague: { spec: { rules: [RULE, HOST_RULE] } },
+    input: (page) => page.getByRole("group", { name: "Vm" }).getByLabel("console").check(),
+    result: { spec: { rules: [RULE, HOST_RULE, { kinds: ["Vm"], verbs: ["console"] }] } },
+  },
+  EditProject: {
+    object: "projects/shop",
+    path: "/access/projects",
+    opener: ["Actions for shop", "Edit"],
+    colleague: { spec: { quota: { vcpus: 8 } } },
+    input: { VMs: "" },
+    result: { spec: { quota: { vms: null } } },
+  },
+} satisfies Record<string, Change>;
