@@ -167,6 +167,14 @@ export const EDITS = {
     input: { Balancer: "auto" },
     result: { spec: { balance: { mode: "auto" } } },
   },
+  EditIsolation: {
+    object: "cluster",
+    path: "/settings",
+    opener: ["Edit isolation"],
+    colleague: { spec: { isolation: { token_limits: false, open_to_guests: ["10.0.8.0/24"] } } },
+    input: { "Require grants for hosts": false, "Open to guests": "10.0.0.5" },
+    result: { spec: { isolation: { host_grants: false, open_to_guests: ["10.0.8.0/24", "10.0.0.5"] } } },
+  },
   EditUser: {
     object: "users/jane",
     path: "/access",
@@ -187,8 +195,8 @@ export const EDITS = {
     object: "projects/shop",
     path: "/access/projects",
     opener: ["Actions for shop", "Edit"],
-    colleague: { spec: { quota: { vcpus: 8 } } },
-    input: { VMs: "" },
-    result: { spec: { quota: { vms: null } } },
+    colleague: { spec: { quota: { vcpus: 8 }, grants: { displays: true } } },
+    input: { VMs: "", "Drivers that do not isolate": true },
+    result: { spec: { quota: { vms: null }, grants: { drivers: true } } },
   },
 } satisfies Record<string, Change>;

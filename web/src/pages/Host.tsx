@@ -49,6 +49,14 @@ export default function HostPage(): ReactNode {
                   </Notice>
                 ),
             )}
+            {shown.status.capabilities.drivers.map(
+              ({ name, unconfined }) =>
+                unconfined && (
+                  <Notice key={name} tone="warning">
+                    <Prose text={`Guests of the driver ${name} are not fully confined: ${unconfined}`} />
+                  </Notice>
+                ),
+            )}
             <TaskNotices about={shown} />
             <Tabs
               base={`/hosts/${name}`}

@@ -10,6 +10,7 @@ import { Table } from "../ui/Table";
 import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Findings, useDiagnosis } from "./overview/Attention";
+import { Isolation } from "./settings/Isolation";
 import { Notifiers } from "./settings/Notifiers";
 import { Policies } from "./settings/Policies";
 
@@ -32,6 +33,7 @@ export default function Settings(): ReactNode {
                 content: (
                   <div className="columns top">
                     <Policies cluster={cluster} />
+                    <Isolation cluster={cluster} />
                     <Controllers />
                   </div>
                 ),

@@ -9,7 +9,7 @@ import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { None, Usage } from "../../ui/display";
 import { EditDialog } from "../../ui/EditDialog";
-import { FormDialog, Input, Row } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, Row } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
@@ -27,6 +27,7 @@ const specOf = (values: Values): Project["spec"] => ({
     mem_mib: values.mib("mem_mib"),
     storage_mib: values.mib("storage_mib"),
   },
+  grants: { drivers: values.flag("drivers"), displays: values.flag("displays") },
 });
 
 function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
@@ -44,6 +45,18 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
         <Input name="mem_mib" label="Memory" placeholder="No limit" defaultValue={size(mem_mib)} />
         <Input name="storage_mib" label="Storage" placeholder="No limit" defaultValue={size(storage_mib)} />
       </Row>
+      <h3>Grants</h3>
+      <Checkbox
+        name="drivers"
+        label="Drivers that do not isolate"
+        hint="The root of such a guest may be root on its host."
+        defaultChecked={spec.grants?.drivers}
+      />
+      <Checkbox
+        name="displays"
+        label="Displays on a host's address or a chosen port"
+        defaultChecked={spec.grants?.displays}
+      />
     </>
   );
 }
