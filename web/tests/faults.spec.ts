@@ -42,9 +42,11 @@ test("errors stand beside their fields", async ({ page }) => {
     ["Memory", "1", /out of range/],
     ["vCPUs", "0", /out of range/],
     ["SSH keys", "-----BEGIN OPENSSH PRIVATE KEY-----", /private key/],
+    ["SSH keys", "ssh-ed25519 AAAAC3Nz", /cut off/],
+    ["User", "no one", /name of a user/],
   ];
   for (const [label, value, message] of refusals) {
-    await fill(page, { Name: "fine", Memory: "64", vCPUs: "1", [label]: value });
+    await fill(page, { Name: "fine", Memory: "64", vCPUs: "1", "SSH keys": "", [label]: value });
     await send(page);
     await expect(page.getByLabel(label, { exact: true })).toHaveAccessibleDescription(message);
     await expect(page.getByLabel(label, { exact: true })).toBeFocused();

@@ -23,7 +23,8 @@ import {
 import { addUser, CLUSTER, DUNLIN, dunlin, GUEST, json, PASSWORD } from "./cluster";
 import { apply, vm } from "./demo";
 
-const KEY = `ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGb it's "mine" $(true)`;
+const KEY = `ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGEhbrnwhnd37TkeSZ5NoE1P/5QNzaEaMJhb+Rox0vBg it's "mine" $(true)`;
+const EXPORTED_KEY = `---- BEGIN SSH2 PUBLIC KEY ----\nComment: "desk"\n${KEY.split(" ")[1]}\n---- END SSH2 PUBLIC KEY ----`;
 
 const specOf = (name: string) => json(`vm show ${name}`).spec;
 
@@ -114,7 +115,9 @@ for (const [from, fields] of Object.entries({
   image: {
     "Disk size": "1G",
     "Storage pool": "nas",
-    "SSH keys": KEY,
+    User: "ops",
+    "SSH keys": `# mine\n${KEY}\n\n${EXPORTED_KEY}`,
+    "Cloud-init user data": "#cloud-config\npackages: [git]\n",
     "UEFI firmware": true,
     "High availability": true,
   },

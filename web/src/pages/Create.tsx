@@ -154,13 +154,22 @@ function Fields({
         </>
       )}
       {source !== "iso" && (
-        <TextArea
-          name="keys"
-          label="SSH keys"
-          rows={2}
-          placeholder="ssh-ed25519 AAAA…"
-          hint="For images with cloud-init."
-        />
+        <>
+          <Input
+            name="user"
+            paths="cloud_init.user"
+            label="User"
+            hint="For images with cloud-init. Empty: the user of the image or template."
+          />
+          <TextArea
+            name="keys"
+            paths="ssh_keys"
+            label="SSH keys"
+            rows={2}
+            placeholder="ssh-ed25519 AAAA…"
+            hint="Public keys with which this user logs in."
+          />
+        </>
       )}
       <details>
         <summary>More options</summary>

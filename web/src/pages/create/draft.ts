@@ -45,25 +45,30 @@ function storage(source: Source, values: Values, templates: Schema["Template"][]
   ];
 }
 
-function cloudInit(values: Values): Part | false {
-  const keys = values
-    .raw("keys")
-    .split("\n")
-    .map((line) => line.trim())
-    .filter(Boolean);
-  if (keys.length === 0) return !!values.text("user_data") && userData(values.raw("user_data"));
-  if (values.text("user_data")) throw new InputError("keys", "put the keys into the user data, or leave that empty");
-  if (values.raw("keys").includes("PRIVATE KEY"))
+/** A key as PuTTY exports it, or else a line that is not a comment. The cluster checks each. */
+const SSH_KEY = /---- BEGIN SSH2 PUBLIC KEY ----[^]*?---- END SSH2 PUBLIC KEY ----|(?<=^\s*)[^\s#].*/gm;
+
+function sshKeys(text: string): string[] {
+  // It must not be sent, nor shown in the command.
+  if (/PRIVATE KEY ?--|PuTTY-User-Key-File-/.test(text))
     throw new InputError("keys", "this is a private key; paste the public one, from the file that ends in .pub");
-  if (!keys.every((key) => /(^|\s)(ssh|ecdsa|sk)-\S+\s+AAAA/.test(key)))
-    throw new InputError("keys", "paste one public key on each line, such as ssh-ed25519 AAAA…");
-  return userData(`#cloud-config\nssh_authorized_keys: ${JSON.stringify(keys)}\n`);
+  return [...new Set(text.match(SSH_KEY)?.map((key) => key.trim()))];
 }
 
-const userData = (user_data: string): Part => [
-  { cloud_init: { user_data } },
-  `--user-data <(printf %s ${shellWord(user_data)})`,
-];
+const fileFlag = (name: string, content: string): string => `--${name} <(printf %s ${shellWord(content)})`;
+
+/** Like the flags, the fields of the form replace only their own part of a template's settings. */
+function cloudInit(values: Values, inherited: VmSpec["cloud_init"]): Part | false {
+  const [user, ssh_keys] = [values.text("user"), sshKeys(values.raw("keys"))];
+  const user_data = values.text("user_data") && values.raw("user_data");
+  const settings = { ...(user && { user }), ...(ssh_keys.length > 0 && { ssh_keys }), ...(user_data && { user_data }) };
+  const flags = [
+    user && flag("user", user),
+    ssh_keys.length > 0 ? fileFlag("ssh-key", ssh_keys.join("\n")) : "",
+    user_data && fileFlag("user-data", user_data),
+  ].filter(Boolean);
+  return flags.length > 0 && [{ cloud_init: { ...inherited, ...settings } }, ...flags];
+}
 
 function portKeys(values: Values): string[] {
   const { allow_spoofing, ip, groups, publish, vlan, trunk } = portOf(values);
@@ -107,12 +112,13 @@ function devices(values: Values): (Part | false)[] {
 export function draftOf(source: Source, values: Values, templates: Schema["Template"][]): Draft {
   const [name, project, labels] = [values.text("name") || "new-vm", values.text("project"), values.labels("labels")];
   const [cpus, mem_mib] = [values.integer("cpus") ?? 1, values.mib("mem_mib") ?? 512];
+  const base = storage(source, values, templates);
   const all: (Part | false)[] = [
-    storage(source, values, templates),
+    base,
     [{ cpus, mem_mib }, flag("cpus", cpus), flag("mem-mib", mem_mib)],
     project !== "default" && [{ project }, flag("project", project)],
     ...(source === "template" ? [] : devices(values)),
-    cloudInit(values),
+    cloudInit(values, base[0].cloud_init),
     values.flag("ha") && [{ ha: {} }, "--ha"],
     values.flag("protected") && [{ protected: true }, "--protect"],
     [{}, ...Object.entries(labels).map((pair) => flag("label", pair.join("=")))],
