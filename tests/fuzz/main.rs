@@ -50,6 +50,7 @@ pub(crate) const TARGETS: &[Target] = &[
     readers::FIELDS,
     readers::POLICY,
     readers::VM_SPEC,
+    readers::SSH_KEYS,
     outside::DOMAIN_XML,
     outside::DISK_FILE,
     outside::MOUNTS,

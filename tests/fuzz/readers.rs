@@ -5,7 +5,7 @@ use dunlin_model::listing::{Search, Sort, parse_phases};
 use dunlin_model::object::Kind;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::timetable::Weekday;
-use dunlin_model::vm::VmSpec;
+use dunlin_model::vm::{SshKey, VmSpec};
 use dunlin_scheduler::ganeti::loads::{Loads, Measured, read_loads};
 use dunlin_scheduler::ganeti::score::Score;
 use dunlin_scheduler::ganeti::text::TextFleet;
@@ -238,4 +238,31 @@ pub(crate) const VM_SPEC: Target = Target {
     ],
     words: &["{", "}", "\"cpus\":", "null", "[", "]", ",", "\"\\u0000\""],
     run: |bytes| serde_json::from_slice::<VmSpec>(bytes).is_ok(),
+};
+
+/// Files with public SSH keys. Each accepted key is one line, which reads as the same key again.
+pub(crate) const SSH_KEYS: Target = Target {
+    name: "ssh-keys",
+    seeds: &[include_bytes!("seeds/ssh-keys.txt")],
+    words: &[
+        "ssh-rsa ",
+        "from=\"a b\",",
+        "\"",
+        "\\",
+        "\\\n",
+        "#",
+        ": ",
+        "\r\n",
+        "\u{2028}",
+        "\u{a0}",
+        "AAAA",
+    ],
+    run: |bytes| {
+        let Ok(keys) = SshKey::read_all("keys", &String::from_utf8_lossy(bytes)) else { return false };
+        for key in keys {
+            assert!(!key.as_str().contains(|c: char| c.is_control() || (c.is_whitespace() && c != ' ')));
+            assert_eq!(key.as_str().parse(), Ok(key.clone()));
+        }
+        true
+    },
 };
