@@ -1,7 +1,7 @@
 //! Commands for the serial console of a VM and its log.
 
 use std::collections::VecDeque;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault};
@@ -35,7 +35,9 @@ pub async fn interactive(session: &Session, vm: String) -> Result<(), Failure> {
     let (send, mut stream) = open(session, vm, ConsoleMode::Interactive, &Places::default()).await?;
     let terminal = RawTerminal::enter()?;
     if terminal.is_some() {
-        output::remark("connected; leave with Ctrl-]\r");
+        output::remark("connected; leave with Ctrl-]");
+        // A raw terminal does not return to the first column at a line feed.
+        let _ = std::io::stderr().write_all(b"\r");
     }
     let typed = async {
         let mut stdin = tokio::io::stdin();

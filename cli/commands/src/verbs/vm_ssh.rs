@@ -1,21 +1,31 @@
 //! `vm ip` and `vm ssh`: the addresses of a guest, and a way to it for a machine that has no route to them.
 
-use std::net::{IpAddr, Ipv4Addr};
+mod boot;
+mod key_probe;
+mod route;
+
+use std::net::IpAddr;
+use std::time::Duration;
 
 use clap::Args;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Fault};
-use dunlin_proto::v1::ConsoleMode;
 use serde_json::json;
-use tokio::net::TcpListener;
 use tokio::process::Command;
 
+use self::boot::BootWait;
+use super::Session;
 use super::vm::fetch;
-use super::vm_display::carry;
-use super::{Session, console};
-use crate::args::Format;
+use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output;
+
+/// Default of `--wait-s`. Without KVM the first boot of a cloud image takes ten minutes on a busy host.
+const BOOT_WAIT_S: u64 = 900;
+/// The options of ssh(1) that take a value.
+const OPTIONS_WITH_VALUE: &str = "BbcDEeFIiJLlmOoPpQRSWw";
+/// What was being done if ssh cannot be run.
+const STARTING_SSH: &str = "starting ssh (package openssh-client)";
 
 #[derive(Debug, Args)]
 pub struct IpArgs {
@@ -31,12 +41,21 @@ pub struct IpArgs {
 
 #[derive(Debug, Args)]
 pub struct SshArgs {
-    /// The VM, and the user in it
+    /// The VM, and the user in it [default: the --user of `vm create`]
     #[arg(value_name = "[USER@]VM")]
     target: String,
     /// Start no ssh, but connect stdin and stdout to the guest's port 22, for ProxyCommand
     #[arg(long, conflicts_with = "arguments")]
     stdio: bool,
+    /// Wait at most this many seconds for a guest that boots; 0 tries once
+    #[arg(
+        long,
+        default_value_t = BOOT_WAIT_S,
+        value_name = "SECONDS",
+        allow_negative_numbers = true,
+        value_parser = whole::<u64>("0 and up")
+    )]
+    wait_s: u64,
     /// Options for ssh, and a command
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -64,58 +83,61 @@ fn no_address(vm: &Vm) -> Failure {
 pub(super) async fn ssh(session: &Session, args: &SshArgs) -> Result<(), Failure> {
     let (user, name) =
         args.target.rsplit_once('@').map_or((None, args.target.as_str()), |(user, name)| (Some(user), name));
-    let vm = fetch(session, name).await?;
-    let tunnel = console::open_stream(session, name, ConsoleMode::Ssh).await;
+    let mut wait = BootWait::new(session, name, Duration::from_secs(args.wait_s));
     if args.stdio {
-        return carry(tunnel?, (tokio::io::stdin(), tokio::io::stdout())).await;
+        return wait.tunnel().await?.carry((tokio::io::stdin(), tokio::io::stdout())).await;
     }
-    let tunnel = match tunnel {
-        // A guest on a LAN is reached like any other machine.
-        Err(Failure::Fleet(fault)) if fault.code == ErrorCode::Unsupported => {
-            let address = *vm.status.addresses().first().ok_or_else(|| no_address(&vm))?;
-            return run_ssh(&vm, user, &[format!("HostName={address}")], &args.arguments).await;
-        }
-        tunnel => tunnel?,
+    let (vm, route) = wait.login(user, &args.arguments).await?;
+    let user = user.or_else(|| default_user(&vm).filter(|_| !names_user(&args.arguments)));
+    let run = async |options: Vec<String>| {
+        let mut ssh = Command::new("ssh");
+        ssh.arg(format!("-oHostKeyAlias={}", host_key_alias(&vm))).args(options);
+        ssh.args(user.into_iter().flat_map(|user| ["-l", user])).arg(vm.metadata.name.as_str());
+        ssh.args(&args.arguments).kill_on_drop(true).status().await.map_err(Failure::io(STARTING_SSH))
     };
-    let listener =
-        TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Failure::io("opening a local port"))?;
-    let port = listener.local_addr().map_err(Failure::io("opening a local port"))?.port();
-    let relay = async move {
-        let (mut stream, _) = listener.accept().await.map_err(Failure::io("waiting for ssh"))?;
-        stream.set_nodelay(true).map_err(Failure::io("setting up the connection"))?;
-        carry(tunnel, stream.split()).await
-    };
-    // ssh ends by itself when the tunnel does, and restores the terminal.
-    let relay = async {
-        relay.await.unwrap_or_else(|failure| output::failed(session.format, &failure));
-        std::future::pending().await
-    };
-    let options = ["HostName=127.0.0.1", &format!("Port={port}"), "ProxyCommand=none", "ControlPath=none"]
-        .map(str::to_owned);
-    tokio::select! {
-        ended = run_ssh(&vm, user, &options, &args.arguments) => ended,
-        never = relay => never,
+    let status = route.serve(session.format, wait.time_left(), run).await?;
+    match status.code().and_then(|code| u8::try_from(code).ok()) {
+        Some(0) => Ok(()),
+        code => Err(Failure::Ended(code.unwrap_or(u8::MAX))),
     }
 }
 
 /// The host key is known by the uid of the VM, because names and addresses are used again.
-async fn run_ssh(
-    vm: &Vm,
-    user: Option<&str>,
-    options: &[String],
-    arguments: &[String],
-) -> Result<(), Failure> {
-    let mut ssh = Command::new("ssh");
-    ssh.arg(format!("-oHostKeyAlias=dunlin-{}", vm.metadata.uid))
-        .args(options.iter().map(|option| format!("-o{option}")));
-    ssh.args(user.into_iter().flat_map(|user| ["-l", user])).arg(vm.metadata.name.as_str()).args(arguments);
-    let status = ssh
-        .kill_on_drop(true)
-        .status()
-        .await
-        .map_err(Failure::io("starting ssh (package openssh-client)"))?;
-    match status.code().and_then(|code| u8::try_from(code).ok()) {
-        Some(0) => Ok(()),
-        code => Err(Failure::Ended(code.unwrap_or(u8::MAX))),
+fn host_key_alias(vm: &Vm) -> String {
+    format!("dunlin-{}", vm.metadata.uid)
+}
+
+fn default_user(vm: &Vm) -> Option<&str> {
+    Some(vm.spec.cloud_init.as_ref()?.user.as_str()).filter(|user| !user.is_empty())
+}
+
+/// Do the options before the command name a user? ssh takes the first user that it is given, so a default must then be left out.
+fn names_user(arguments: &[String]) -> bool {
+    let mut arguments = arguments.iter();
+    while let Some(letters) = arguments.next().and_then(|argument| argument.strip_prefix('-')) {
+        let Some(at) = letters.find(|letter| OPTIONS_WITH_VALUE.contains(letter)) else { continue };
+        let (option, value) = letters[at..].split_at(1);
+        let value = if value.is_empty() { arguments.next().map_or("", String::as_str) } else { value };
+        let keyword = value.split(['=', ' ']).next().unwrap_or_default();
+        if option == "l" || (option == "o" && keyword.eq_ignore_ascii_case("user")) {
+            return true;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_found_in_the_options_but_not_in_the_command() {
+        let names = |line: &str| names_user(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        for line in ["-l root", "-i key -vlroot id", "-t -o user=root", "-oUser=root"] {
+            assert!(names(line), "{line}");
+        }
+        for line in ["ls -l", "-i -l ls -l", "-oUserKnownHostsFile=hosts", "-Flocal", "-i"] {
+            assert!(!names(line), "{line}");
+        }
     }
 }
