@@ -76,6 +76,10 @@ mod long {
     fn real_qemu_desktop_programs_show_a_display_and_a_client_in_go_works() -> anyhow::Result<()> {
         run(&cluster(3)?, &["desktop"], &[])
     }
+}
+
+mod external {
+    use super::*;
 
     #[test]
     fn public_domains_are_defined_or_refused_by_field() -> anyhow::Result<()> {

@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout)] // What a test or bench says is meant for its reader.
 
+mod background;
 pub mod client;
 pub mod condition;
 pub mod console;
@@ -18,8 +19,10 @@ pub mod pool;
 pub mod process;
 mod program;
 pub mod ring;
+pub mod sealed;
 pub mod vzdump;
 
+pub use background::Background;
 pub use condition::eventually;
 pub use console::console;
 pub use fleet::{Fleet, FleetOptions, Output};

@@ -203,7 +203,7 @@ fn an_interrupted_import_continues() -> anyhow::Result<()> {
     Ok(())
 }
 
-mod long {
+mod external {
     use super::*;
 
     /// The public files in `../shared/cases/imports` give the values of its table.
@@ -211,7 +211,8 @@ mod long {
     fn public_files_give_their_vms() -> anyhow::Result<()> {
         let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
         let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/cases/imports");
-        let table = fs::read_to_string(folder.join("expected.tsv"))?;
+        let table = fs::read_to_string(folder.join("expected.tsv"))
+            .map_err(|e| anyhow::anyhow!("the public files in ../shared/cases/imports are missing: {e}"))?;
         let rows: Vec<_> =
             table.lines().filter(|row| row.contains('/')).filter_map(|row| row.split_once('\t')).collect();
         ensure!(rows.len() > 30);

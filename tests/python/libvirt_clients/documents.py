@@ -7,7 +7,7 @@ import pytest
 from harness import ROOT, attempt, run
 
 FILES = sorted((ROOT / "../shared/cases/domains").glob("*.xml"))
-assert FILES, "the public domains are missing"
+assert FILES, "the public domains in ../shared/cases/domains are missing"
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.name)
