@@ -31,7 +31,7 @@ fn today(rest_then: Option<&Lines>) -> anyhow::Result<[(&'static str, Lines); 3]
 }
 
 /// Every command, option, route, field, value and protobuf number of every release still exists and means the same, and no request needs
-/// more fields than before. With `DUNLIN_RELEASE=0.4` the current lines are written for that release.
+/// more fields than before. With `DUNLIN_RELEASE=0.5` the current lines are written for that release.
 #[test]
 fn nothing_released_is_gone() -> anyhow::Result<()> {
     if let Some(name) = std::env::var_os("DUNLIN_RELEASE") {

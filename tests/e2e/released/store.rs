@@ -5,13 +5,17 @@
 //! | --- | --- |
 //! | 0.2 | VMs of two drivers, one of them saved, snapshots, users, rights and quotas |
 //! | 0.3 | also two storage pools, whose folders `share` and `backups` are included, a volume, backups, a schedule, a template and a linked VM |
+//! | 0.4 | also networks, a security group, a notifier, a highly available VM, a spec for a next start, and a history of load |
 
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::os::fd::AsFd as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use dunlin_tests::{Fleet, FleetOptions};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::released;
 use crate::clone::names;
@@ -43,12 +47,62 @@ fn what_release_0_3_stored_opens_whole() -> anyhow::Result<()> {
     })
 }
 
-/// A new cluster takes over the storage pools of release 0.3. VMs, volume and template come back, the backups are intact, and a VM from one
-/// of them has the data of the original.
+#[test]
+fn what_release_0_4_stored_opens_whole() -> anyhow::Result<()> {
+    // Its notifier has an event to deliver, to a port that may be anybody's on this machine.
+    in_own_network(|| {
+        opens_whole("0.4", 30, |site| {
+            let wired = site.json(&["vm", "show", "on-blue"])?;
+            ensure!(wired["status"]["ports"][0]["ip"] == "10.90.0.50", "its address is lost: {wired}");
+            ensure!(
+                site.json(&["vm", "show", "saved-2"])?["status"]["phase"] == "Saved",
+                "saved memory is lost"
+            );
+            let isolation = || anyhow::Ok(site.json(&["cluster", "show"])?["spec"]["isolation"].clone());
+            ensure!(isolation()?.is_null(), "the upgrade has brought restrictions");
+            let findings = site.run(&["doctor"])?.stdout;
+            ensure!(findings.contains("run `dunlin cluster set --isolation on`"), "{findings}");
+            site.ok(&["cluster", "set", "--isolation", "on"])?;
+            ensure!(isolation()? == json!({"host_grants": true, "token_limits": true, "closed_ports": true}));
+            Ok(())
+        })
+    })
+}
+
+/// Runs a test, with all that it starts, in a network namespace that has only the loopback.
+fn in_own_network(test: fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "sh", "-ec", "ip link set lo up; echo up; exec cat"]);
+    let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let line = BufReader::new(holder.stdout.take().context("no pipe")?).lines().next();
+    ensure!(line.is_some(), "no network namespace: this test needs root");
+    let namespace = File::open(format!("/proc/{}/ns/net", holder.id()))?;
+    // Closes its standard input, which ends it. The open file keeps the namespace.
+    holder.wait()?;
+    let inside = std::thread::spawn(move || {
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
+        test()
+    });
+    inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 #[test]
 fn the_pools_of_release_0_3_are_read() -> anyhow::Result<()> {
+    pools_are_read("0.3", &["golden", "linked", "web"])
+}
+
+mod long {
+    #[test]
+    fn the_pools_of_release_0_4_are_read() -> anyhow::Result<()> {
+        super::pools_are_read("0.4", &["golden", "linked", "saved-2", "web"])
+    }
+}
+
+/// A new cluster takes over the storage pools of a release. VMs, volume and template come back, the backups are intact, and a VM from one
+/// of them has the data of the original.
+fn pools_are_read(release: &str, vms: &[&str]) -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    unpack("0.3", fleet.scratch())?;
+    unpack(release, fleet.scratch())?;
     for name in ["share", "backups"] {
         fleet.ok(&[
             "pool",
@@ -62,7 +116,7 @@ fn the_pools_of_release_0_3_are_read() -> anyhow::Result<()> {
     }
     fleet.ok(&["project", "create", "team"])?;
     fleet.ok(&["pool", "recover", "share", "--wait"])?;
-    assert_eq!(names(&fleet, "vm")?, ["golden", "linked", "web"]);
+    assert_eq!(names(&fleet, "vm")?, vms);
     assert_eq!(
         (names(&fleet, "volume")?, names(&fleet, "template")?),
         (vec!["data".into()], vec!["base".into()])
