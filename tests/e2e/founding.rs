@@ -108,6 +108,29 @@ fn three_machines_become_a_cluster_that_outlives_the_first() -> anyhow::Result<(
     all.check("on 3 vm list", 0, &["Running", "m4"]).map(drop)
 }
 
+#[test]
+fn a_removed_machine_is_no_admin() -> anyhow::Result<()> {
+    let all = Machines::new()?;
+    all.check("host 1 init; host 2 join $(on 1 token create --for both)", 0, &[])?;
+    all.check("on 1 host remove m2; on 2 whoami", 0, &["admin/m2"])?;
+    all.check("on 1 controller remove 2", 0, &["admin/m2, the admin of its machine", "dunlin ca rotate"])?;
+    all.lose("2")?;
+    all.check("on 2 user create late --no-password", 7, &[])?;
+
+    // It joins anew with the context that it had, and then removes the only other admin, and itself.
+    all.check(
+        "rm -r 2/var 2/etc; host 2 join $(on 1 token create --for both); on 2 whoami",
+        0,
+        &["admin/m2"],
+    )?;
+    all.check("on 2 ca revoke admin/m1; on 2 controller remove 3", 0, &["dunlin admin enroll"])?;
+    all.lose("2")?;
+    all.check("on 1 admin enroll --data-dir 1/var/lib/dunlin --name rescue --as rescue", 0, &[])?;
+    eventually("the machine is no admin", LIMIT, || {
+        all.check("on 2 whoami", 7, &[]).map(drop).map_err(|e| e.to_string())
+    })
+}
+
 /// In a cluster of the controllers 1 and 2, with the host 4, and the used tokens `host.txt` and `both.txt`.
 fn refusals(all: &Machines) -> anyhow::Result<()> {
     all.check("host 5 join <host.txt", 7, &["used before"])?;

@@ -44,6 +44,7 @@ mod local_pool;
 mod lost_host;
 mod lun;
 mod manual;
+mod members;
 mod migration;
 mod network;
 mod network_disk;

@@ -220,7 +220,7 @@ async fn admin(local: &Fleet, dir: &Path, place: Place<'_>) -> Result<Arc<Keyrin
         return Ok(keyring);
     }
     let name = "admin".parse().expect("a word is a name");
-    enrol::enroll(local, name, place).await?;
+    enrol::enroll(local, name, None, place).await?;
     files.open()?.ok_or_else(|| Failure::Local("the identity that was just written is missing".into()))
 }
 

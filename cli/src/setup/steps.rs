@@ -14,7 +14,7 @@ use dunlin_commands::output;
 use dunlin_commands::verbs::enrol::machine::{self, Admission};
 use dunlin_commands::verbs::enrol::{self, Place};
 use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Name, Secret};
-use dunlin_pki::{Clock, JoinToken, KeyPair, read_roots, read_shown, write_private};
+use dunlin_pki::{Clock, JoinToken, KeyPair, Shown, read_roots, read_shown, write_private};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::service::Service;
@@ -106,16 +106,19 @@ pub(super) async fn create_context(
     place: Place<'_>,
 ) -> Result<(), Failure> {
     let is_ours = is_context_of(service, place)?;
+    // A certificate that is older than that of the controller may have been revoked with an earlier controller on this machine.
+    let joined = read_shown(&service.identity.shown)?.map(|controller| controller.issued).unwrap_or_default();
     let is_valid = |path: &Path| {
-        Ok::<_, Failure>(read_shown(path)?.is_some_and(|own| own.expires > Clock::system().now()))
+        let is_current = |own: Shown| own.expires > Clock::system().now() && own.issued >= joined;
+        Ok::<_, Failure>(read_shown(path)?.is_some_and(is_current))
     };
     let exists = Contexts::read(place.contexts)?.contexts.contains_key(place.name);
     if is_ours && exists && is_valid(&IdentityFiles::of(place.contexts, place.name).shown)? {
         return Ok(());
     }
-    enrol::enroll(fleet, name.clone(), Place { force: is_ours, ..place }).await?;
-    // The controller of this machine comes first: no other is as likely to answer.
     let own = service.parse::<DaemonArgs>(&service.options()?).and_then(|args| daemon::own_member(&args))?;
+    enrol::enroll(fleet, name.clone(), Some(own.id), Place { force: is_ours, ..place }).await?;
+    // The controller of this machine comes first: no other is as likely to answer.
     let mut known = Contexts::read(place.contexts)?;
     let mut endpoints = known.endpoints(Some(place.name))?;
     endpoints.sort_by_key(|endpoint| endpoint.strip_prefix("https://") != Some(&own.api));

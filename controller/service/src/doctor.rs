@@ -6,6 +6,7 @@ mod clocks;
 mod controllers;
 mod ha;
 mod hosts;
+mod isolation;
 mod networks;
 mod notifiers;
 mod pools;
@@ -20,7 +21,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 15] = [
+const CHECKS: [(&str, &str); 16] = [
     ("quorum", "every controller answers, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the disks of the log are fast enough"),
@@ -36,6 +37,7 @@ const CHECKS: [(&str, &str); 15] = [
     ("pool", "storage pools are where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
     ("notifier", "no notifier fails to deliver its events"),
+    ("isolation", "members need grants, API tokens are limited, and storage and BMCs are closed to guests"),
 ];
 
 /// How bad a finding is.
@@ -125,6 +127,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     pools::pools(state, &mut found);
     notifiers::notifiers(state, &mut found);
+    isolation::isolation(state, &mut found);
     for (check, fine) in CHECKS {
         if !found.iter().any(|finding: &Finding| finding.check == check) {
             found.push(Finding {

@@ -8,6 +8,7 @@ mod browsers;
 mod clocks;
 mod clones;
 mod failover;
+mod isolation;
 mod libvirt;
 mod lists;
 mod notifiers;

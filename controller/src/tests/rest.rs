@@ -96,7 +96,7 @@ impl Http {
         self.send(Method::POST, path, &[], Some(body)).await
     }
 
-    async fn put(&self, path: &str, headers: &[(&str, &str)], body: Value) -> Reply {
+    pub(super) async fn put(&self, path: &str, headers: &[(&str, &str)], body: Value) -> Reply {
         self.send(Method::PUT, path, headers, Some(body)).await
     }
 

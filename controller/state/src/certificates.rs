@@ -11,12 +11,12 @@ use std::sync::Arc;
 use dunlin_model::cluster::Cluster;
 use dunlin_model::event::EventLevel;
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{ErrorCode, HostId, Identity, Level, Role};
+use dunlin_model::{ControllerId, ErrorCode, HostId, Identity, Level, Role};
 
 use crate::command::{Ask, TrustChange};
 use crate::draft::Draft;
 use crate::trust::{Counters, FOUNDING_SERIALS, Holder, Trust};
-use crate::{Rejected, token};
+use crate::{Rejected, machine_admins, token};
 
 /// Number of certificates remembered of one holder: most renew one at a time, and an admin has a few machines.
 const ISSUED_KEPT: usize = 8;
@@ -26,7 +26,9 @@ pub(crate) fn change(draft: &mut Draft, change: &TrustChange) -> Result<(), Reje
     draft.take::<Cluster>(cluster)?;
     match change {
         TrustChange::Install { authority, issued } => install(draft, authority, issued),
-        TrustChange::Join { token_sha256, identity, ask } => join(draft, token_sha256, identity, ask),
+        TrustChange::Join { token_sha256, identity, ask, machine } => {
+            join(draft, token_sha256, (identity, *machine), ask)
+        }
         TrustChange::Renew { identity, serial, ask } => renew(draft, identity, *serial, ask),
         TrustChange::Revoke { identity } => revoke(draft, identity),
         TrustChange::Rotate { authority } => rotate(draft, authority),
@@ -54,13 +56,18 @@ fn install(draft: &mut Draft, authority: &Authority, issued: &[(Identity, Issued
     trust.authorities = Arc::new(vec![authority.clone()]);
     trust.counters = Counters { serial: FOUNDING_SERIALS, epoch: 1 };
     for (identity, issued) in issued {
-        let holder = Holder { issued: vec![issued.clone()], floor: 0 };
+        let holder = Holder { issued: vec![issued.clone()], ..Holder::default() };
         trust.holders.insert(identity.clone(), holder);
     }
     Ok(())
 }
 
-fn join(draft: &mut Draft, token_sha256: &str, identity: &Identity, ask: &Ask) -> Result<(), Rejected> {
+fn join(
+    draft: &mut Draft,
+    token_sha256: &str,
+    (identity, machine): (&Identity, Option<ControllerId>),
+    ask: &Ask,
+) -> Result<(), Rejected> {
     let trust: &Trust = &draft.state.trust;
     if trust.issued(identity, &ask.key_sha256).is_some() {
         return Ok(());
@@ -79,6 +86,9 @@ fn join(draft: &mut Draft, token_sha256: &str, identity: &Identity, ask: &Ask) -
         return Err(Rejected::new(ErrorCode::AlreadyExists, message));
     }
     issue(draft, identity, ask)?;
+    if let Some(controller) = machine {
+        machine_admins::record(draft, identity, controller);
+    }
     draft.state.tokens.remove(&token_sha256.to_owned());
     tell(draft, EventLevel::Normal, "IdentityJoined", format!("{identity} has joined"))
 }
@@ -140,6 +150,7 @@ fn refuse_all(draft: &mut Draft, identity: &Identity) {
     let floor = trust.counters.serial + 1;
     let holder = trust.holders.entry(identity.clone()).or_default();
     holder.floor = floor;
+    holder.machines.clear();
     if level >= Level::REVOKED_KEPT {
         // A revoked holder is remembered for long. Its newest certificate is enough to know the authority of all.
         let surplus = holder.issued.len().saturating_sub(1);

@@ -6,7 +6,7 @@ use dunlin_model::isolation::Isolation;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, rights};
+use crate::{Rejected, machine_admins, rights};
 
 /// Creates the cluster object, once. Repeated with the same uid, it changes nothing.
 pub(crate) fn found(
@@ -90,6 +90,9 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
         // Storing them gives them their ids.
         let running: Vec<_> = draft.state.active_vms().cloned().collect();
         running.into_iter().for_each(|vm| draft.put(vm));
+    }
+    if from < Level::MACHINE_ADMINS && to >= Level::MACHINE_ADMINS {
+        machine_admins::record_earlier(draft);
     }
     if from < Level::LOCAL_POOL && to >= Level::LOCAL_POOL {
         rights::seed(draft)?;

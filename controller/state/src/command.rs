@@ -544,6 +544,7 @@ impl Command {
             Self::Ha(_) => Level::HIGH_AVAILABILITY,
             Self::Maintain { .. } => Level::MAINTENANCE,
             Self::Standby(_) => Level::POWER_SAVING,
+            Self::Trust(TrustChange::Join { machine: Some(_), .. }) => Level::MACHINE_ADMINS,
             _ => Level::OLDEST,
         }
     }

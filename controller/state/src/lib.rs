@@ -27,6 +27,7 @@ mod host;
 mod image;
 pub mod invariant;
 pub mod keys;
+mod machine_admins;
 mod maintenance;
 pub mod migration;
 pub mod near;

@@ -8,10 +8,11 @@
 //! can sign. Whoever can read the data directory of a controller can issue any certificate, so only its owner can read it.
 //! No command and no API shows the key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{Identity, Level, Timestamp};
+use dunlin_model::{ControllerId, Identity, Level, Timestamp};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,9 @@ pub struct Holder {
     pub issued: Vec<Issued>,
     /// Serials below this are refused.
     pub floor: u64,
+    /// Of an admin: the controllers on whose machines it has certificates. Empty after a revocation.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub machines: BTreeSet<ControllerId>,
 }
 
 impl Trust {

@@ -11,6 +11,7 @@ use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
+use super::isolation_flags::IsolationFlags;
 use super::new_vm_flags::NewVmFlags;
 use super::vm_flags::{set, word};
 use super::{Session, controller, listing, vm_create};
@@ -101,6 +102,8 @@ pub struct ClusterSetArgs {
     /// Number of empty hosts that stay on for new VMs while others are switched off, 0 to 1000
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 1000"))]
     ready_hosts: Option<u32>,
+    #[command(flatten)]
+    restrictions: IsolationFlags,
 }
 
 /// `cluster capacity`.
@@ -180,7 +183,9 @@ impl ClusterSetArgs {
             }
         });
         let weights = weights.collect::<Result<Vec<_>, _>>()?;
+        let restrict = self.restrictions.change()?;
         Ok(move |spec: &mut ClusterSpec| {
+            restrict(&mut spec.isolation);
             set(&mut spec.placement, placement);
             for (name, weight) in &weights {
                 match weight {
@@ -250,6 +255,7 @@ impl ClusterSetArgs {
             || words.into_iter().any(Option::is_some)
             || self.host_reserve_mib.is_some()
             || self.without.is_some()
+            || self.restrictions != IsolationFlags::default()
             || !self.weights.is_empty();
         if given {
             return Ok(());

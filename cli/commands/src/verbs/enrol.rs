@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use dunlin_client::{Contexts, Fleet, IdentityFiles, check_name, endpoint, renew};
-use dunlin_model::{Fault, Invalid, Kind, Name, Object, Role};
+use dunlin_model::{ControllerId, Fault, Invalid, Kind, Name, Object, Role};
 use dunlin_pki::{JoinToken, KeyPair, Keyring};
 use dunlin_proto::{Wire as _, v1};
 
@@ -87,16 +87,22 @@ pub async fn admin(verb: AdminVerb, contexts: &Path) -> Result<(), Failure> {
     let AdminVerb::Enroll(args) = verb;
     let fleet = connect(&[socket(&args.data_dir)], None)?;
     let place = Place { contexts, name: &args.context, force: args.force };
-    enroll(&fleet, args.name.clone(), place).await?;
+    enroll(&fleet, args.name.clone(), None, place).await?;
     output::remark(&format!("context {} created for admin {}", args.context, args.name));
     Ok(())
 }
 
 /// Creates a token over a connection that already has the rights of an admin, and exchanges it for a certificate of the context.
-pub async fn enroll(fleet: &Fleet, name: Name, place: Place<'_>) -> Result<(), Failure> {
+/// The certificate is revoked when the controller `machine` is removed.
+pub async fn enroll(
+    fleet: &Fleet,
+    name: Name,
+    machine: Option<ControllerId>,
+    place: Place<'_>,
+) -> Result<(), Failure> {
     check_name(place.name)?;
     let (made, _) = token::create(fleet, Role::Admin, TOKEN_TTL_S).await?;
-    trade(fleet, &made.parse()?, name, place, None).await
+    trade(fleet, &made.parse()?, (name, machine), place, None).await
 }
 
 /// Exchanges a token that the user was given for a certificate.
@@ -111,13 +117,13 @@ pub async fn join(args: JoinArgs, contexts: &Path) -> Result<(), Failure> {
     Contexts::read(contexts)?.vacant(&args.context, &endpoints, args.force)?;
     let fleet = connect(&endpoints, Some(&machine::pinned(&token)?))?;
     let place = Place { contexts, name: &args.context, force: args.force };
-    trade(&fleet, &token, args.name, place, Some(endpoints)).await
+    trade(&fleet, &token, (args.name, None), place, Some(endpoints)).await
 }
 
 async fn trade(
     fleet: &Fleet,
     token: &JoinToken,
-    name: Name,
+    (name, machine): (Name, Option<ControllerId>),
     place: Place<'_>,
     endpoints: Option<Vec<String>>,
 ) -> Result<(), Failure> {
@@ -127,6 +133,7 @@ async fn trade(
         role: Role::Admin.to_wire(),
         name: name.to_string(),
         public_key: key.public().as_bytes().to_vec(),
+        controller: machine.map_or(0, |id| id.0),
         ..v1::JoinRequest::default()
     };
     let given = fleet.identities(async |mut client| client.join(request.clone()).await).await?;

@@ -33,6 +33,7 @@ pub mod host_power;
 pub mod host_set;
 pub mod image;
 mod image_upload;
+mod isolation_flags;
 pub mod libvirt;
 mod lifecycle_flags;
 pub mod listing;

@@ -10,7 +10,7 @@ use dunlin_model::{Invalid, Kind, Labels, Metadata, Name, Object, Resource};
 use dunlin_proto::v1;
 use uuid::Uuid;
 
-use super::{Session, access, host, listing, size};
+use super::{Session, access, host, isolation_flags, listing, size};
 use crate::args::{Format, ListArgs, key_value, once, whole};
 use crate::failure::Failure;
 use crate::output;
@@ -103,7 +103,7 @@ pub enum ProjectVerb {
         #[command(flatten)]
         quota: QuotaArgs,
     },
-    /// Change the quota or description of a project
+    /// Change the quota, grants or description of a project
     Set {
         name: String,
         #[command(flatten)]
@@ -136,6 +136,10 @@ pub struct QuotaArgs {
     /// Maximum size of those of them that are in a storage pool, as in share=500G; share=none for no limit
     #[arg(long = "quota-pool", value_name = "POOL=SIZE", value_parser = key_value)]
     quota_pools: Vec<(String, String)>,
+    /// What its members may use of hosts, instead of what they could before: drivers (that do not isolate: lxc, uml), displays (on a
+    /// host's address or a chosen port), or none
+    #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
+    grants: Option<Vec<String>>,
     /// Description of the project
     #[arg(long)]
     description: Option<String>,
@@ -278,7 +282,9 @@ impl QuotaArgs {
         let mem_mib = bound("--mem-mib", self.mem_mib.as_ref())?;
         let storage_mib = bound("--storage-mib", self.storage_mib.as_ref())?;
         let pools_mib = bounds_of_pools(&self.quota_pools)?;
+        let grants = self.grants.as_deref().map(isolation_flags::grants).transpose()?;
         Ok(move |spec: &mut ProjectSpec| {
+            super::vm_flags::set(&mut spec.grants, grants);
             let Quota { vms: a, vcpus: b, mem_mib: c, storage_mib: d, pools_mib: pools } = &mut spec.quota;
             for (field, given) in [(a, vms), (b, vcpus), (c, mem_mib), (d, storage_mib)] {
                 super::vm_flags::set(field, given);

@@ -23,6 +23,10 @@ pub(super) trait Writes {
     fn options(&mut self) -> WriteOptions;
     /// What it asks for, or what is wrong with the request.
     fn ask(self) -> Result<Ask, Fault>;
+    /// Whether it replaces an object, and lacks the field that is kept then.
+    fn omits_kept_field(&self) -> bool {
+        false
+    }
 }
 
 macro_rules! writes {
@@ -40,6 +44,24 @@ macro_rules! writes {
     )* };
 }
 
+impl Writes for v1::UpdateRequest {
+    fn options(&mut self) -> WriteOptions {
+        WriteOptions { key: std::mem::take(&mut self.idempotency_key), dry_run: self.dry_run }
+    }
+
+    fn ask(self) -> Result<Ask, Fault> {
+        Ok(Ask::Update(chosen(self.object)?.try_into()?))
+    }
+
+    fn omits_kept_field(&self) -> bool {
+        match self.object.as_ref().and_then(|object| object.choice.as_ref()) {
+            Some(Choice::Cluster(new)) => new.spec.as_ref().is_none_or(|spec| spec.isolation.is_none()),
+            Some(Choice::Project(new)) => new.spec.as_ref().is_none_or(|spec| spec.grants.is_none()),
+            _ => false,
+        }
+    }
+}
+
 writes! {
     CreateRequest(asked) {
         match chosen(asked.object)? {
@@ -48,7 +70,6 @@ writes! {
         }
     }
     CloneVmRequest(asked) { Ask::CloneVm { vm: asked.vm, clone: read(asked.clone, "clone")? } }
-    UpdateRequest(asked) { Ask::Update(chosen(asked.object)?.try_into()?) }
     PatchRequest(asked) {
         Ask::Patch(Patched {
             kind: read(asked.kind, "kind")?,

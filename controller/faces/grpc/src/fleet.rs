@@ -74,11 +74,14 @@ impl Api {
         let call = admit(&self.node, &request, CALL_DEADLINE)?;
         let level = older::reads(&call, &request);
         let mut asked = request.into_inner();
-        let options = asked.options();
-        let ask = asked.ask().and_then(|ask| {
+        let (options, omits) = (asked.options(), asked.omits_kept_field());
+        let mut ask = asked.ask().and_then(|ask| {
             older::refuse_unseen(&self.node, &call, level, &ask)?;
             Ok(ask)
         });
+        if omits && let Ok(writes::Ask::Update(object)) = &mut ask {
+            Box::pin(writes::keep_omitted(&self.node, &call, object)).await?;
+        }
         // Boxed, because it contains a whole object, which each layer around it would copy.
         let written = Box::pin(writes::write(&self.node, call, options, ask));
         Ok(Response::new(shown(written.await?, level)))

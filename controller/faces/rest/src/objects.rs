@@ -123,7 +123,11 @@ pub(super) fn replace(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let name = name_in_cluster(rest, &mut incoming).await?;
         let mut body = incoming.json().await?;
         named(&mut body, &name)?;
-        let object = document::object(incoming.kind(), &body)?;
+        let mut object = document::object(incoming.kind(), &body)?;
+        if writes::kept_if_omitted(incoming.kind()).is_some_and(|field| body["spec"].get(field).is_none()) {
+            let call = incoming.call(&rest.node, CALL_DEADLINE)?;
+            Box::pin(writes::keep_omitted(&rest.node, &call, &mut object)).await?;
+        }
         if revisions == [Revision(0)] && object.revision() == Revision(0) {
             let missing = Invalid::new(
                 "If-Match",

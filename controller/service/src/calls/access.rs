@@ -2,7 +2,7 @@
 
 use dunlin_model::rights::Verb;
 use dunlin_model::{ErrorCode, Fault, Kind};
-use dunlin_state::rights::{Asked, Grants, Scope};
+use dunlin_state::rights::{Asked, Grants, Scope, Subject};
 use dunlin_state::{Rejected, State, Write};
 
 use super::node::Node;
@@ -71,7 +71,9 @@ pub(super) fn allow(
     let project = asked.project().map(ToString::to_string);
     let kind = asked.object.map_or(asked.main.kind, dunlin_model::Object::kind);
     let entry = entry.about(&kind.to_string(), &asked.name, project);
-    let allowed: Result<(), Rejected> = asked.allow(granted, state);
+    let limits = |subject: &Subject| state.refuse_lasting_access(*subject, write);
+    let allowed: Result<(), Rejected> =
+        asked.allow(granted, state).and_then(|()| caller.subject.iter().try_for_each(limits));
     match allowed {
         Ok(()) => Ok(entry),
         Err(rejected) => Err(refuse(node, entry, fault::rejected(rejected))),

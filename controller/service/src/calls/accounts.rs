@@ -10,7 +10,7 @@ use dunlin_model::rights::{ApiToken, ApiTokenSpec, Right, User, UserSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object, Secret, Timestamp, UserId};
 use dunlin_state::command::{RightsSpec, RightsWrite};
 use dunlin_state::rights::{Scope, Subject};
-use dunlin_state::{Command, Write};
+use dunlin_state::{Command, State, Write};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -312,10 +312,14 @@ pub(super) async fn create_token(
         session: false,
         parent: None,
     };
-    let write = token_write(asked.name.clone(), spec, &asked.token);
+    let write = |state: &State| {
+        let shown = state.limited_token(caller.subject.clone()?);
+        let parent = shown.filter(|token| token.spec.user == spec.user).map(|token| token.metadata.uid);
+        Ok(token_write(asked.name.clone(), ApiTokenSpec { parent, ..spec }, &asked.token))
+    };
     // Made from the token, so that a repeated request has the same key. It differs from the hash under which the token is stored.
     let key = mint::sha256_hex(&format!("create {}", asked.token));
-    let outcome = commit::commit(node, caller, key, false, |_| Ok(write)).await?;
+    let outcome = commit::commit(node, caller, key, false, write).await?;
     let object = match outcome.object.as_deref() {
         Some(Object::ApiToken(made)) => Some(made.clone()),
         _ => None,

@@ -3,7 +3,7 @@
 use dunlin_model::meta::validate_labels;
 use dunlin_model::rights::Verb;
 use dunlin_model::{
-    ControllerId, ErrorCode, Fault, HostId, Identity, Invalid, Kind, Labels, Name, Role, Timestamp,
+    ControllerId, ErrorCode, Fault, HostId, Identity, Invalid, Kind, Labels, Level, Name, Role, Timestamp,
 };
 use dunlin_pki::{KeyPair, PublicKey, Shown, fingerprint, pem_certificates};
 use dunlin_state::rights::Scope;
@@ -202,7 +202,7 @@ pub(super) async fn join(node: &Node, caller: &Caller, asked: &Joining) -> Resul
 }
 
 async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credentials, Fault> {
-    let Joining { token, identity, name, labels, key, .. } = asked;
+    let Joining { token, identity, name, labels, key, controller } = asked;
     let token_sha256 = mint::sha256_hex(token);
     let entry = Entry::of(caller, "join").about("", &identity.to_string(), None);
     if !is_expected(node, &token_sha256, identity, key).await? {
@@ -210,6 +210,8 @@ async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credenti
         return Err(access::refuse(node, entry, fault));
     }
     let name: Option<Name> = name.parse().ok();
+    // Below that level the machine is found by its name, when the level is raised.
+    let machine = controller.filter(|_| node.replica.read().level() >= Level::MACHINE_ADMINS);
     let certified = certify(node, identity, key, |ask| match (identity, &name) {
         (Identity::Host(uid), Some(name)) => Command::JoinHost {
             token_sha256: token_sha256.clone(),
@@ -222,6 +224,7 @@ async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credenti
             token_sha256: token_sha256.clone(),
             identity: identity.clone(),
             ask,
+            machine,
         }),
     });
     let certified = certified.await;

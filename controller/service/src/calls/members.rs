@@ -16,7 +16,6 @@ use dunlin_model::rights::Verb;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Kind, Level};
 use dunlin_raft::Member;
 use dunlin_state::rights::Scope;
-use dunlin_state::{Command, TrustChange};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -137,9 +136,6 @@ pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) 
     if known.is_some_and(|known| known.votes) && !leaves && !node.replica.metrics().changing {
         report(format!("controller {id} is a voter already"));
         founding::found(node, term).await;
-        if let Some(lost) = replaces.filter(|lost| seen.iter().all(|one| one.id != *lost)) {
-            revoke(node, term, lost).await;
-        }
         return Ok(());
     }
     refuse_older(node, id, &member).await?;
@@ -157,9 +153,6 @@ pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) 
     node.replica.change_membership(&voters).await.map_err(|e| not_changed(&e))?;
     drop(turn);
     founding::found(node, term).await;
-    if let Some(lost) = replaces {
-        revoke(node, term, lost).await;
-    }
     report(voting(&voters));
     Ok(())
 }
@@ -337,19 +330,8 @@ pub async fn remove(
             voters.len()
         ));
     }
-    revoke(node, term, id).await;
     report(format!("stop controller {id} for good, and delete its data directory"));
     Ok(())
-}
-
-/// Revokes the certificate of a controller that was removed. If this fails, the certificate still expires.
-async fn revoke(node: &Node, term: u64, id: ControllerId) {
-    let change = TrustChange::Revoke { identity: Identity::Controller(id) };
-    match node.replica.propose_in_term(term, &Command::Trust(change)).await {
-        Ok(Ok(_)) => {}
-        Ok(Err(refused)) => tracing::debug!(controller = %id, %refused, "had no certificate to revoke"),
-        Err(error) => tracing::warn!(controller = %id, %error, "its certificate could not be revoked"),
-    }
 }
 
 /// Transfers the leadership to `to`, or to the controller that lacks the least of the log.

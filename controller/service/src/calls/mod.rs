@@ -50,6 +50,7 @@ mod pool_images;
 mod question;
 pub mod readiness;
 pub mod reads;
+mod removed_machine;
 pub mod restore;
 mod signing;
 pub mod snapshot_disks;

@@ -13,6 +13,7 @@ use super::call::Call;
 use super::leader::{self, Consistency};
 use super::members::{self, Addition, Progress};
 use super::node::Node;
+use super::removed_machine;
 use super::upgrade::{self, Raise};
 use crate::audit::Entry;
 use crate::backup;
@@ -53,6 +54,18 @@ impl Operation {
         caller.peer.as_ref().is_some_and(|peer| peer.identity == Identity::Controller(*id))
     }
 
+    /// The controller that it takes out of the cluster.
+    fn removes(&self, node: &Node) -> Option<ControllerId> {
+        let raft = node.replica.metrics();
+        let is_learner = |id: &ControllerId| raft.members.contains_key(id) && !raft.voters.contains(id);
+        match self {
+            // Learners are not replaced.
+            Self::Add(addition) => addition.replaces.filter(|lost| !is_learner(lost)),
+            Self::Remove { id, .. } => Some(*id),
+            Self::Upgrade(_) | Self::TransferLeadership(_) => None,
+        }
+    }
+
     async fn carry_out(self, node: &Node, term: u64, report: Progress<'_>) -> Result<(), Fault> {
         match self {
             Self::Upgrade(raise) => upgrade::raise(node, term, raise, report).await,
@@ -75,18 +88,40 @@ pub async fn begin(node: &Arc<Node>, call: &Call, operation: Operation) -> Resul
     note(node, &call.caller, operation.name()).await;
     // An operation has a few dozen steps at most.
     let (sender, mut steps) = mpsc::unbounded_channel();
-    let node = Arc::clone(node);
-    tokio::spawn(async move {
-        // The client may have gone.
-        let report = |text: String| {
-            tracing::info!(text, "operation");
-            let _ = sender.send(Ok(text));
-        };
-        if let Err(fault) = operation.carry_out(&node, term, &report).await {
-            let _ = sender.send(Err(fault));
-        }
-    });
+    tokio::spawn(run(Arc::clone(node), term, Arc::clone(&call.caller), operation, sender));
     Ok(Box::pin(stream::poll_fn(move |context| steps.poll_recv(context))))
+}
+
+/// Carries out an operation and sends its steps to the client, which may have gone.
+async fn run(
+    node: Arc<Node>,
+    term: u64,
+    caller: Arc<Caller>,
+    operation: Operation,
+    sender: mpsc::UnboundedSender<Result<String, Fault>>,
+) {
+    let report = |text: String| {
+        tracing::info!(text, "operation");
+        let _ = sender.send(Ok(text));
+    };
+    let removes = operation.removes(&node);
+    if let Err(fault) = operation.carry_out(&node, term, &report).await {
+        let _ = sender.send(Err(fault));
+        return;
+    }
+    let Some(id) = removes else { return };
+    let trust = node.replica.read().trust().clone();
+    removed_machine::consequences(&trust, id, node.time.now()).into_iter().for_each(report);
+    let identities = removed_machine::identities(&trust, id);
+    // A caller on that machine gets the end of the response before the revocation cuts its connection.
+    let sender = (!removed_machine::cuts_off(&identities, &caller)).then_some(sender);
+    for identity in identities {
+        if let Some((advice, sender)) =
+            removed_machine::revoke(&node, term, identity).await.zip(sender.as_ref())
+        {
+            let _ = sender.send(Ok(advice));
+        }
+    }
 }
 
 async fn note(node: &Node, caller: &Caller, what: &str) {

@@ -8,11 +8,13 @@ mod doomed;
 mod hidden;
 mod merging;
 mod needs;
+mod omitted;
 mod templates;
 mod whole;
 
 pub use merging::{Applied, Patched};
 use merging::{apply, patch};
+pub use omitted::{keep_omitted, kept_if_omitted};
 pub(super) use whole::{address_nics, new_vm};
 use whole::{anew, update};
 

@@ -1,7 +1,7 @@
 //! Changes of certificates and certificate authorities.
 
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{Identity, Timestamp};
+use dunlin_model::{ControllerId, Identity, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// A request for a certificate.
@@ -22,7 +22,14 @@ pub enum TrustChange {
     /// The first authority, and the certificates it has issued to the founding controllers.
     Install { authority: Box<Authority>, issued: Vec<(Identity, Issued)> },
     /// A controller or an admin joins with a token and gets a certificate. Repeated with the same key, it changes nothing.
-    Join { token_sha256: String, identity: Identity, ask: Ask },
+    Join {
+        token_sha256: String,
+        identity: Identity,
+        ask: Ask,
+        /// For an admin: the controller on whose machine the certificate is kept.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        machine: Option<ControllerId>,
+    },
     /// The holder of a certificate gets a new one. Repeated with the same key, it changes nothing.
     Renew { identity: Identity, serial: u64, ask: Ask },
     /// Every certificate of this holder is refused from now on.

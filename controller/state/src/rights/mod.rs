@@ -5,6 +5,7 @@
 //! forbidden. This happens for each request, so that a revoked right is gone at once.
 
 mod allowed;
+mod host_grants;
 mod needs;
 mod nics;
 mod people;
@@ -13,6 +14,7 @@ mod seed;
 mod sight;
 #[cfg(test)]
 mod tests;
+mod token_limits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_model::isolation::HostGrants;
 use dunlin_model::pool::PoolSpec;
+use dunlin_model::project::ProjectSpec;
 use dunlin_model::rights::{BindingSpec, RoleRule, User, Verb};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, VmSpec};
@@ -209,7 +211,7 @@ fn reaches(state: &State, spec: &VmSpec, stored: Option<&VmSpec>, own_uid: bool)
 
 fn privileges(state: &State, spec: &VmSpec) -> impl Iterator<Item = String> {
     let named = spec.named_on_hosts().into_iter().map(|name| format!("to use {name} on the host of the VM"));
-    named.chain(super::nics::privileges(state, spec))
+    named.chain(super::nics::privileges(state, spec)).chain(state.ungranted(spec))
 }
 
 /// A share that the hosts would newly mount. Its content appears at a path that the writer chooses, and on a host some
@@ -219,6 +221,17 @@ fn mounts(spec: &PoolSpec, stored: Option<&PoolSpec>) -> Option<String> {
     let has_it = |stored: &PoolSpec| stored.kind() == share && stored.path == spec.path;
     let is_new = share.facts().is_mounted && !stored.is_some_and(has_it);
     is_new.then(|| format!("to mount {share} on the hosts"))
+}
+
+/// A grant that a project would newly get. Whoever gives it must have what it allows.
+fn grants_hosts(spec: &RightsSpec, stored: Option<&Object>) -> Option<String> {
+    let RightsSpec::Project(ProjectSpec { grants, .. }) = spec else { return None };
+    let had = match stored {
+        Some(Object::Project(stored)) => stored.spec.grants,
+        _ => HostGrants::default(),
+    };
+    let is_more = grants.drivers && !had.drivers || grants.displays && !had.displays;
+    is_more.then(|| "to give a project a grant".to_owned())
 }
 
 fn who(grants: &Grants) -> String {
@@ -314,6 +327,10 @@ impl State {
             // Which disks a VM has, and where, belongs to its configuration, so this is a change.
             Act::DiscardDisk { .. } | Act::MoveDisk { .. } => {
                 Asked::about(Verb::Update, self, spec.kind, spec.uid)
+            }
+            Act::Revert { snapshot } => {
+                let reaches = self.ungranted_by_revert(VmId(spec.uid), snapshot);
+                Asked { reaches, ..Asked::about(Verb::Operate, self, spec.kind, spec.uid) }
             }
             Act::Maintain(_) => Asked::new(Verb::Operate, Kind::Host, Scope::Fleet, &spec.name),
             Act::Recover { .. } => {
@@ -460,7 +477,7 @@ impl State {
                     RightsSpec::ApiToken(spec) => self.user_named(&spec.user).map(|user| user.metadata.uid),
                     _ => None,
                 };
-                Asked { gives: self.given(spec), own, ..asked }
+                Asked { gives: self.given(spec), own, reaches: grants_hosts(spec, None), ..asked }
             }
             RightsWrite::Update { uid, spec, .. } => self.asked_of_rights_update(*uid, spec),
             RightsWrite::Delete { kind: Kind::Binding, uid } => {
@@ -494,7 +511,8 @@ impl State {
             }
             _ => Vec::new(),
         };
-        Asked { gives: self.given_by_update(uid, spec), more, ..asked }
+        let reaches = grants_hosts(spec, asked.object);
+        Asked { gives: self.given_by_update(uid, spec), more, reaches, ..asked }
     }
 
     /// Rights that others get by this spec.

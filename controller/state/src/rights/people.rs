@@ -165,6 +165,9 @@ fn create_token(
     if let Some(project) = &spec.project {
         draft.state.find::<dunlin_model::project::Project>(project)?;
     }
+    if spec.parent.is_some_and(|parent| draft.state.api_token(parent).is_none()) {
+        return Err(Rejected::new(ErrorCode::Unauthenticated, "the token was revoked"));
+    }
     let life_ms = spec.expires.millis_since(draft.now());
     dunlin_model::invalid::in_range("spec.expires (ms from now)", life_ms, 1..=TOKEN_LIFE_MAX_MS)?;
     make_room(draft, spec)?;
@@ -206,7 +209,12 @@ pub(super) fn revoke(draft: &mut Draft, uid: ApiTokenId) -> Result<(), Rejected>
     Ok(())
 }
 
+/// Removes a token, and those that were created with it. They have the same user, so a chain has [`TOKENS_PER_USER_MAX`] at most.
 fn remove_token(draft: &mut Draft, uid: ApiTokenId) {
+    let children = draft.state.api_tokens().filter(|token| token.spec.parent == Some(uid));
+    for child in children.map(|token| token.metadata.uid).collect::<Vec<_>>() {
+        remove_token(draft, child);
+    }
     let hash = draft.state.bearers.iter().find(|(_, token)| **token == uid).map(|(hash, _)| hash.clone());
     if let Some(hash) = hash {
         draft.state.bearers.remove(&hash);

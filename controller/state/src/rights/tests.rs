@@ -1,5 +1,7 @@
 //! Tests of rights, over random rules and with single cases.
 
+mod isolation;
+
 use std::collections::BTreeSet;
 
 use dunlin_model::project::{ProjectSpec, Quota, Used};

@@ -73,7 +73,7 @@ fn a_token_makes_one_holder_of_its_role() {
     fleet.ok(&fleet.role_token("t", Role::Admin));
     let with = |token: &str, identity: Identity, key: &str| {
         let ask = asked(key, "a", DAY);
-        change(TrustChange::Join { token_sha256: token.to_owned(), identity, ask })
+        change(TrustChange::Join { token_sha256: token.to_owned(), identity, ask, machine: None })
     };
     let joins = |identity: Identity, key: &str| with("t", identity, key);
     let two = Identity::Controller(ControllerId(2));
@@ -149,7 +149,8 @@ fn a_revoked_host_comes_back_only_with_a_token() {
     let mut fleet = Fleet::trusting();
     fleet.ok(&fleet.role_token("c", Role::Controller));
     let ask = asked("k", "a", DAY);
-    let joins = change(TrustChange::Join { token_sha256: "c".to_owned(), identity: one(), ask });
+    let joins =
+        change(TrustChange::Join { token_sha256: "c".to_owned(), identity: one(), ask, machine: None });
     fleet.says(&joins, ErrorCode::AlreadyExists, "revoke it first");
     fleet.ok(&change(TrustChange::Revoke { identity: one() }));
     fleet.ok(&joins);
@@ -202,7 +203,7 @@ fn a_clock_that_was_ahead_lets_nobody_back_in() {
         fleet.ok(&change(TrustChange::Install { authority: authority("a"), issued: Vec::new() }));
         fleet.ok(&fleet.role_token("t", Role::Admin));
         let (token_sha256, ask) = ("t".to_owned(), asked("ka", "a", 30 * DAY));
-        fleet.ok(&change(TrustChange::Join { token_sha256, identity: ada(), ask }));
+        fleet.ok(&change(TrustChange::Join { token_sha256, identity: ada(), ask, machine: None }));
         let serial = fleet.state.trust().issued(&ada(), "ka").unwrap().serial;
         fleet.ok(&change(TrustChange::Revoke { identity: ada() }));
         fleet.now += 40 * DAY;
@@ -214,4 +215,55 @@ fn a_clock_that_was_ahead_lets_nobody_back_in() {
         fleet.ok(&Command::Sweep);
         assert_eq!(fleet.state.trust().holders().count(), 0, "{level}");
     }
+}
+
+/// An admin belongs to the machine that it has joined on, through renewals and until it is revoked.
+#[test]
+fn an_admin_is_known_by_its_machine() {
+    let mut fleet = Fleet::trusting();
+    let machines =
+        |fleet: &Fleet| fleet.state.trust().machine_admins().map(|(_, id)| id.0).collect::<Vec<_>>();
+    let joins = |id| {
+        let (ask, machine) = (asked("ka", "a", DAY), Some(ControllerId(id)));
+        change(TrustChange::Join { token_sha256: "t".to_owned(), identity: ada(), ask, machine })
+    };
+    fleet.ok(&fleet.role_token("t", Role::Admin));
+    fleet.ok(&joins(2));
+    // A repeated join needs no token, so it must not change anything.
+    fleet.ok(&joins(3));
+    let serial = fleet.state.trust().newest(&ada()).unwrap().serial;
+    fleet.ok(&change(TrustChange::Renew { identity: ada(), serial, ask: asked("kb", "a", 2 * DAY) }));
+    assert_eq!(machines(&fleet), [2]);
+    fleet.ok(&change(TrustChange::Revoke { identity: ada() }));
+    assert_eq!(machines(&fleet), [0; 0]);
+}
+
+/// When the feature level is raised, an admin that has the name of the host at a controller's address belongs to that machine.
+#[test]
+fn admins_of_an_earlier_release_are_found_by_name() {
+    let mut fleet = Fleet::at(dunlin_model::Level(4), 2);
+    fleet.ok(&change(TrustChange::Install { authority: authority("a"), issued: Vec::new() }));
+    for number in 0..2 {
+        let mut capabilities = super::capabilities();
+        capabilities.address = format!("10.0.0.{number}");
+        fleet.ok(&Command::SetCapabilities { host: host_id(number), session: 1, capabilities });
+    }
+    for name in ["h0", "h1", "ada"] {
+        let (token_sha256, identity) = (name.to_owned(), Identity::Admin(name.parse().unwrap()));
+        fleet.ok(&fleet.role_token(name, Role::Admin));
+        fleet.ok(&change(TrustChange::Join {
+            token_sha256,
+            identity,
+            ask: asked(name, "a", DAY),
+            machine: None,
+        }));
+    }
+    let (id, endpoint) = (ControllerId(7), "https://10.0.0.1:7400".to_owned());
+    fleet.ok(&Command::SetControllers {
+        controllers: vec![dunlin_model::cluster::Controller { id, endpoint }],
+    });
+    fleet.ok(&Command::RaiseLevel { to: dunlin_model::Level::MACHINE_ADMINS });
+    let found: Vec<_> =
+        fleet.state.trust().machine_admins().map(|(admin, id)| (admin.to_string(), id)).collect();
+    assert_eq!(found, [("admin/h1".to_owned(), id)]);
 }

@@ -4,7 +4,7 @@ use dunlin_model::host::Host;
 use dunlin_model::image::{Image, ImageFormat};
 use dunlin_model::project::{default_project, is_default};
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::{Boot, FileRef, Mac, MachineType, Nic, NicNetwork, Placement, VmSpec};
+use dunlin_model::vm::{Boot, FileRef, Mac, MachineType, Nic, NicNetwork, Placement, VmSpec, Vnc};
 use dunlin_model::{Kind, Name};
 use dunlin_state::claims::Claim;
 use dunlin_state::rights::Scope;
@@ -21,6 +21,7 @@ impl<'a> Plan<'a> {
             self.fit_media(spec);
             self.fit_boot(spec);
             self.fit_networks(spec);
+            self.fit_display(spec);
             self.fit_placement(&mut spec.placement);
         }
         self.fit_macs(spec);
@@ -91,6 +92,16 @@ impl<'a> Plan<'a> {
         if spec.machine == MachineType::Microvm {
             spec.machine = MachineType::Q35;
             self.note("its machine is q35, because microvm cannot boot from disks".to_owned());
+        }
+    }
+
+    fn fit_display(&mut self, spec: &mut VmSpec) {
+        let had = self.now.map(|vm| self.state.ungranted_display(&vm.spec)).unwrap_or_default();
+        let is_allowed = self.grants.may(Verb::Operate, Kind::Host, Scope::Fleet)
+            || self.state.ungranted_display(spec).is_subset(&had);
+        if let Some(vnc) = spec.vnc.as_mut().filter(|_| !is_allowed) {
+            *vnc = Vnc { password: vnc.password.take(), ..Vnc::default() };
+            self.note("its display has no address or port of its own, because that takes a grant".to_owned());
         }
     }
 

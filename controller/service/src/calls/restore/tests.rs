@@ -532,3 +532,17 @@ fn a_restored_disk_has_a_name_of_its_own() {
     check("data-disk", "data-disk-0a1b2c3d");
     check(&"x".repeat(63), &format!("{}-0a1b2c3d", "x".repeat(54)));
 }
+
+/// A display that the caller may not have comes back on the loopback, unless the VM still has it.
+#[test]
+fn a_display_without_a_grant_is_closed() {
+    let vnc = json!({"listen": "0.0.0.0", "port": {"fixed": 5999}});
+    let mut site = Site::new().with_backup(&json!({"vnc": vnc}));
+    let member = site.operator_of("shop");
+    assert_eq!(json!(site.restore_by(&member, &asked()).unwrap().spec.vnc), vnc);
+    site.delete(Kind::Vm, "till");
+    let vm = site.restore_by(&member, &asked()).unwrap();
+    assert_eq!(vm.spec.vnc, Some(Default::default()));
+    assert_notes(&vm, &["takes a grant"]);
+    assert_eq!(json!(site.restore(&asked()).unwrap().spec.vnc), vnc);
+}

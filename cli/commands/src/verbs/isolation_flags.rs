@@ -1,0 +1,115 @@
+//! The options for the isolation of guests and members: those of `cluster set`, and the grants of projects.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, ValueEnum};
+use dunlin_model::Invalid;
+use dunlin_model::isolation::{HostGrants, Isolation};
+use dunlin_model::network::Subnet;
+
+use super::vm_flags::set;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub(super) struct IsolationFlags {
+    /// Switch --host-grants, --token-limits and --closed-ports together. They are on in new clusters
+    #[arg(long, ignore_case = true)]
+    isolation: Option<Switch>,
+    /// Members need a grant (`project set --grant`) for drivers that do not isolate, and for displays on a host's address or a chosen port
+    #[arg(long, ignore_case = true)]
+    host_grants: Option<Switch>,
+    /// API tokens cannot create credentials that outlive them, nor change the password of their user
+    #[arg(long, ignore_case = true)]
+    token_limits: Option<Switch>,
+    /// Guests cannot reach the storage ports of the servers of storage pools, nor BMCs
+    #[arg(long, ignore_case = true)]
+    closed_ports: Option<Switch>,
+    /// Addresses and subnets that guests may reach despite --closed-ports, instead of those given before; or none
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
+    open_to_guests: Option<Vec<String>>,
+}
+
+impl IsolationFlags {
+    /// Reads all flags, and returns the change that they make.
+    pub(super) fn change(&self) -> Result<impl Fn(&mut Isolation) + use<>, Invalid> {
+        let [host_grants, token_limits, closed_ports] =
+            [self.host_grants, self.token_limits, self.closed_ports]
+                .map(|own| own.or(self.isolation).map(|switch| switch == Switch::On));
+        let open = self.open_to_guests.as_deref().map(subnets).transpose()?;
+        Ok(move |isolation: &mut Isolation| {
+            set(&mut isolation.host_grants, host_grants);
+            set(&mut isolation.token_limits, token_limits);
+            set(&mut isolation.closed_ports, closed_ports);
+            set(&mut isolation.open_to_guests, open.clone());
+        })
+    }
+}
+
+fn subnets(texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
+    let subnet = |text: &str| text.parse().map_err(|e| Invalid { field: "--open-to-guests".to_owned(), ..e });
+    listed(texts).map(subnet).collect()
+}
+
+/// Reads the values of `--grant`.
+pub(super) fn grants(texts: &[String]) -> Result<HostGrants, Invalid> {
+    let mut grants = HostGrants::default();
+    for text in listed(texts) {
+        match text.to_ascii_lowercase().as_str() {
+            "drivers" => grants.drivers = true,
+            "displays" => grants.displays = true,
+            _ => {
+                let allowed = "drivers, displays, both with a comma between them, or none";
+                return Err(Invalid::new("--grant", format!("{text:?} is not a grant"), allowed));
+            }
+        }
+    }
+    Ok(grants)
+}
+
+/// The items of a list, which `none` leaves empty.
+fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
+    texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty() && !text.eq_ignore_ascii_case("none"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        flags: IsolationFlags,
+    }
+
+    fn changed(mut isolation: Isolation, flags: &[&str]) -> Result<Isolation, Invalid> {
+        Line::parse_from([&["set"], flags].concat()).flags.change()?(&mut isolation);
+        Ok(isolation)
+    }
+
+    #[test]
+    fn a_single_switch_wins_over_the_common_one() {
+        assert_eq!(changed(Isolation::default(), &["--isolation", "ON"]), Ok(Isolation::all()));
+        let some = changed(Isolation::default(), &["--token-limits", "off", "--isolation", "on"]);
+        assert_eq!(some, Ok(Isolation { token_limits: false, ..Isolation::all() }));
+    }
+
+    #[test]
+    fn lists_are_replaced() {
+        let open = changed(Isolation::all(), &["--open-to-guests", "10.0.0.9, fd00::/64,"]).unwrap();
+        let subnets = ["10.0.0.9/32", "fd00::/64"].map(|text| text.parse().unwrap());
+        assert_eq!(open, Isolation { open_to_guests: subnets.into(), ..Isolation::all() });
+        assert_eq!(changed(open.clone(), &["--isolation", "on"]).as_ref(), Ok(&open));
+        assert_eq!(changed(open, &["--open-to-guests", "None"]), Ok(Isolation::all()));
+        let refused = changed(Isolation::all(), &["--open-to-guests", "nas"]).unwrap_err();
+        assert_eq!(refused.field, "--open-to-guests");
+        assert_eq!(grants(&[" Displays".into()]), Ok(HostGrants { drivers: false, displays: true }));
+        assert_eq!(grants(&["lxc".into()]).unwrap_err().field, "--grant");
+    }
+}
