@@ -5,7 +5,7 @@ use dunlin_commands::args::Format;
 use dunlin_model::Kind;
 
 use crate::daemon::{AgentArgs, DaemonArgs, LeaseDaemonArgs};
-use crate::local::{DownArgs, UpArgs};
+use crate::local::{DownArgs, NatDaemonArgs, UpArgs};
 use crate::offline::{self, RestoreArgs};
 use crate::setup::{InitArgs, JoinArgs};
 use dunlin_commands::verbs::Session;
@@ -78,6 +78,9 @@ pub(crate) enum Noun {
     Agent(AgentArgs),
     /// Run the lease daemon of this host, which freezes highly available VMs when the host is cut off (daemon)
     LeaseDaemon(LeaseDaemonArgs),
+    /// Keep the way out of a cluster on this machine open; `up` starts it (daemon)
+    #[command(hide = true)]
+    NatDaemon(NatDaemonArgs),
     /// Start a whole cluster on this machine: controllers and agents
     Up(UpArgs),
     /// Stop the cluster that `up` started, with its guests, and remove what `up` created
@@ -255,6 +258,7 @@ impl Noun {
             Self::Controller(_)
             | Self::Agent(_)
             | Self::LeaseDaemon(_)
+            | Self::NatDaemon(_)
             | Self::Init(_)
             | Self::Join(_)
             | Self::Up(_)

@@ -137,7 +137,7 @@ pub(crate) fn node_name() -> Result<Name, Invalid> {
 
 /// Starts logging to standard error, filtered by `RUST_LOG`. A daemon that `up` started gets its own session, so that closing the terminal
 /// or pressing Ctrl-C does not stop it. Spans are sent to a collector if there is one, whatever is logged.
-fn begin(
+pub(crate) fn begin(
     json: bool,
     own_session: bool,
     asked: Option<&str>,

@@ -54,7 +54,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Noun::Init(args) => wait_for(setup::init(&args, &contexts, cli.output)),
         Noun::Join(args) => wait_for(setup::join(&args, join_token(), &contexts, cli.output)),
         Noun::Up(args) => wait_for(local::up(args, &contexts)),
-        Noun::Down(args) => local::down(&args, &contexts),
+        Noun::Down(args) => wait_for(local::down(&args, &contexts)),
+        Noun::NatDaemon(args) => wait_for(async {
+            daemon::begin(false, true, logs().as_deref(), None)?;
+            local::keep_open(&args.data_dir).await
+        }),
         _ => {
             let endpoint = std::env::var("DUNLIN_ENDPOINT").ok();
             let token = std::env::var("DUNLIN_API_TOKEN").ok().filter(|token| !token.is_empty());

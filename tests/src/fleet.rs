@@ -78,7 +78,7 @@ impl Fleet {
         let dir = self.dir().display().to_string();
         let words =
             ["up", "--dir", &dir, "--controllers", &controllers, "--hosts", &hosts, "--driver", drivers];
-        self.run(&[&words[..], &["--subnet", &self.subnet, "--port", &port]].concat())?.ok()?;
+        self.run(&[&words[..], &["--subnet", &self.subnet, "--port", &port, "--isolated"]].concat())?.ok()?;
         Ok(())
     }
 

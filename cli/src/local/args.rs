@@ -29,6 +29,9 @@ pub(crate) struct UpArgs {
     /// First three octets of the /24 network between the namespaces [default: a free one, 10.77.0 first]
     #[arg(long)]
     pub(crate) subnet: Option<String>,
+    /// Give hosts and guests no way out, and leave the forwarding and the firewall of this machine alone
+    #[arg(long)]
+    pub(crate) isolated: bool,
     /// Name of the context to create [default: local]
     #[arg(long = "as", value_name = "CONTEXT")]
     pub(crate) save_as: Option<String>,
@@ -50,4 +53,11 @@ pub(crate) struct DownArgs {
     /// Directory given to `up`
     #[arg(long, default_value = "dunlin-fleet")]
     pub(crate) dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NatDaemonArgs {
+    /// Its folder in the directory of the cluster
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
 }

@@ -7,6 +7,7 @@ mod network;
 mod process;
 mod record;
 mod subnet;
+mod way_out;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,10 +21,11 @@ use dunlin_pki::{Clock, Keyring, Trust, read_roots, read_shown};
 use dunlin_proto::v1;
 use tokio::time::Instant;
 
-pub(crate) use self::args::{DownArgs, Namespaces, UpArgs};
+pub(crate) use self::args::{DownArgs, Namespaces, NatDaemonArgs, UpArgs};
 pub(crate) use self::network::{create_default_network, default_network};
 pub(crate) use self::process::Daemon;
 use self::record::FleetRecord;
+pub(crate) use self::way_out::keep_open;
 use dunlin_commands::connect::connect;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
@@ -36,7 +38,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Lifetime of the token for an agent that is being started, s.
 const TOKEN_TTL_S: u64 = 600;
 /// Prefixes of the daemons' folders in the folder of the cluster.
-const FOLDERS: [&str; 2] = ["controller-", "host-"];
+const FOLDERS: [&str; 3] = ["controller-", "host-", NAT_DAEMON];
+/// The command and the folder of the daemon that keeps the way out open.
+const NAT_DAEMON: &str = "nat-daemon";
 
 /// Starts all daemons that do not run, waits until all hosts are up, and makes the cluster the current context.
 pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
@@ -54,6 +58,9 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     }
     identities(&plan, &dir)?;
     let mut daemons = start_controllers(&plan, &dir)?;
+    if plan.has_way_out {
+        daemons.extend(way_out::open(&plan, &dir).await?);
+    }
     // The local sockets need no certificate.
     let sockets: Vec<_> = (1..=plan.controllers).map(|id| enrol::socket(&data(&dir, id))).collect();
     let local = connect(&sockets, None)?;
@@ -67,7 +74,7 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     daemons.extend(start_agents(&plan, &dir, &fleet).await?);
     until_hosts_are_up(&fleet, usize::from(plan.hosts), &daemons).await?;
     if is_new && plan.namespaces && plan.hosts > 0 {
-        // The namespaces have no other route than that between them.
+        // The namespaces have no other subnet than that between them.
         let subnet = if plan.subnet.starts_with("10.78.") { "10.79.0.0/16" } else { "10.78.0.0/16" };
         create_default_network(&fleet, subnet.parse()?).await?;
     }
@@ -131,7 +138,7 @@ async fn start_agents(plan: &FleetRecord, dir: &Path, fleet: &Fleet) -> Result<V
 }
 
 /// Stops all processes of the cluster, including guests, and removes its namespaces and files. Other files in the folder are kept.
-pub(crate) fn down(args: &DownArgs, contexts: &Path) -> Result<(), Failure> {
+pub(crate) async fn down(args: &DownArgs, contexts: &Path) -> Result<(), Failure> {
     let dir = absolute(&args.dir)?;
     let Some(plan) = FleetRecord::read(&dir)? else {
         output::remark(&format!("there is no cluster in {}", dir.display()));
@@ -141,6 +148,10 @@ pub(crate) fn down(args: &DownArgs, contexts: &Path) -> Result<(), Failure> {
     let stopped = process::stop_all(&dir)?;
     if plan.namespaces {
         namespace::remove(&plan)?;
+    }
+    // After the bridge is gone: of two clusters that end together, the later one then sees that nobody needs forwarding.
+    if plan.has_way_out {
+        way_out::close(&plan).await?;
     }
     let is_empty = remove(&dir)?;
     let mut known = Contexts::read(contexts)?;
@@ -236,6 +247,11 @@ fn remark_difference(known: &FleetRecord, args: &UpArgs, dir: &Path) {
             known.context
         ));
     }
+    if args.isolated && known.has_way_out {
+        output::remark(
+            "this cluster was created without --isolated, and keeps its way out until `dunlin down`",
+        );
+    }
 }
 
 fn plan(args: &UpArgs, dir: &Path) -> Result<FleetRecord, Failure> {
@@ -255,6 +271,8 @@ fn plan(args: &UpArgs, dir: &Path) -> Result<FleetRecord, Failure> {
     }
     let context = args.save_as.clone().unwrap_or_else(record::context);
     check_name(&context)?;
+    let drivers: Vec<_> = args.drivers.iter().map(|driver| crate::daemon::driver_name(*driver)).collect();
+    let has_real_guests = args.hosts > 0 && drivers.iter().any(|driver| *driver != DriverName::Test);
     Ok(FleetRecord {
         context,
         version: record::VERSION,
@@ -262,9 +280,10 @@ fn plan(args: &UpArgs, dir: &Path) -> Result<FleetRecord, Failure> {
         hosts: args.hosts,
         port: args.port,
         namespaces,
+        has_way_out: namespaces && has_real_guests && !args.isolated,
         subnet,
         tag: record::tag(dir),
-        drivers: args.drivers.iter().map(|driver| crate::daemon::driver_name(*driver)).collect(),
+        drivers,
     })
 }
 

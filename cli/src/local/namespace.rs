@@ -65,7 +65,7 @@ fn exists(words: &[&str]) -> bool {
     Command::new("ip").args(words).output().is_ok_and(|output| output.status.success())
 }
 
-fn ip(words: &[&str]) -> Result<(), Failure> {
+pub(super) fn ip(words: &[&str]) -> Result<(), Failure> {
     said(words).map(drop)
 }
 

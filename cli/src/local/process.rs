@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
 
-use super::FOLDERS;
+use super::{FOLDERS, NAT_DAEMON};
 use dunlin_commands::failure::Failure;
 
 /// Time from SIGTERM to SIGKILL. A controller writes its log in less than a second.
@@ -188,7 +188,9 @@ impl Process {
 
     fn is_daemon(&self) -> bool {
         let is_verb = |word: Option<&String>| {
-            word.is_some_and(|word| ["controller", "agent", "lease-daemon"].contains(&word.as_str()))
+            word.is_some_and(|word| {
+                ["controller", "agent", "lease-daemon", NAT_DAEMON].contains(&word.as_str())
+            })
         };
         // `sh -c ... dunlin agent --own-session ...` soon becomes the agent.
         let enters = self.words.windows(2).any(|pair| is_verb(pair.first()) && pair[1] == "--own-session");

@@ -26,6 +26,9 @@ pub(super) struct FleetRecord {
     /// Distinguishes the network interfaces of this cluster from those of others.
     pub(super) tag: String,
     pub(super) drivers: Vec<DriverName>,
+    /// Whether this machine routes for the hosts. Clusters of releases up to 0.4 have no way out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_way_out: bool,
     /// Name of the context for this cluster.
     #[serde(default = "context", skip_serializing_if = "is_usual")]
     pub(super) context: String,
@@ -97,6 +100,11 @@ impl FleetRecord {
     /// Address of this machine on the bridge.
     pub(super) fn controller_host(&self) -> String {
         if self.namespaces { format!("{}.254", self.subnet) } else { "127.0.0.1".to_owned() }
+    }
+
+    /// The first half of the IPv6 addresses on the bridge: a unique local prefix that is made of the IPv4 network.
+    pub(super) fn prefix6(&self) -> String {
+        format!("fd64:{}", self.subnet.replace('.', ":"))
     }
 
     /// Name of a host's network namespace.

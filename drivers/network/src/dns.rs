@@ -28,17 +28,10 @@ pub enum Resolution {
 /// Resolves a query from a guest on this network. None if it is no query.
 #[must_use]
 pub fn resolve(table: &NetworkTable, network: &Name, request: &[u8]) -> Option<Resolution> {
-    let mut decoder = BinDecoder::new(request);
-    let header = Header::read(&mut decoder)
-        .ok()
-        .filter(|header| header.metadata.message_type == MessageType::Query)?;
+    let mut response = empty_response(request)?;
     let has_nat = table.networks.get(network)?.spec.has_nat();
-    let mut response = Message::response(header.metadata.id, header.metadata.op_code);
-    response.metadata = Metadata::response_from_request(&header.metadata);
-    response.metadata.recursion_available = true;
-    response.queries.extend(Query::read(&mut decoder).ok().filter(|_| header.counts.queries == 1));
     let code = match response.queries.first().map(|query| (query, lookup(table, network, &query.name))) {
-        _ if header.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
+        _ if response.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
         None => ResponseCode::FormErr,
         // A resolver may allow its host to copy zones.
         Some((query, _)) if matches!(query.query_type, rr::RecordType::AXFR | rr::RecordType::IXFR) => {
@@ -63,6 +56,25 @@ pub fn resolve(table: &NetworkTable, network: &Name, request: &[u8]) -> Option<R
     } else {
         Resolution::Respond(bytes)
     })
+}
+
+/// The response for when no resolver answers. None if the request is no query.
+fn server_failure(request: &[u8]) -> Option<Vec<u8>> {
+    let mut response = empty_response(request)?;
+    response.metadata.response_code = ResponseCode::ServFail;
+    response.to_vec().ok()
+}
+
+fn empty_response(request: &[u8]) -> Option<Message> {
+    let mut decoder = BinDecoder::new(request);
+    let header = Header::read(&mut decoder)
+        .ok()
+        .filter(|header| header.metadata.message_type == MessageType::Query)?;
+    let mut response = Message::response(header.metadata.id, header.metadata.op_code);
+    response.metadata = Metadata::response_from_request(&header.metadata);
+    response.metadata.recursion_available = true;
+    response.queries.extend(Query::read(&mut decoder).ok().filter(|_| header.counts.queries == 1));
+    Some(response)
 }
 
 /// The records of a name. None if other servers are responsible for it.

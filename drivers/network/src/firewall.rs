@@ -12,17 +12,14 @@ mod sources;
 
 use std::path::Path;
 
-pub(crate) use self::gateway::VXLAN_SOURCE_PORT_MIN;
-use self::ruleset::Ruleset;
+pub(crate) use self::gateway::{VXLAN_SOURCE_PORT_MIN, masquerade};
 pub(crate) use self::ruleset::TABLE;
+use self::ruleset::{INET, Ruleset};
 use crate::Error;
-use crate::netlink::{Attributes, Netfilter};
+use crate::forwarding::{BRIDGES_SET, GUARD_HOOK, Guard};
+use crate::netlink::Netfilter;
 use crate::plan::Plan;
 use crate::tool::NFT;
-
-/// `NFT_MSG_GETGEN` and `NFTA_GEN_ID` of linux/netfilter/nf_tables.h.
-const GET_GENERATION: u16 = 10 << 8 | 16;
-const GENERATION_ID: u16 = 1;
 
 /// How a bridge learns whether a packet belongs to an open connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,19 +60,23 @@ impl Firewall {
     /// Has anybody else changed any table since the last load?
     pub(crate) fn may_have_drifted(&self) -> bool {
         self.loaded.as_ref().is_some_and(|(ruleset, generation)| {
-            !ruleset.is_empty() && self.generation().ok() != Some(*generation)
+            !ruleset.is_empty() && self.netfilter.generation().ok() != Some(*generation)
         })
     }
 
     /// Loads the chains and sets that have changed, or all of them if it is not certain what the kernel has.
-    pub(crate) async fn converge(&mut self, plan: &Plan) -> Result<(), Error> {
+    pub(crate) async fn converge(&mut self, plan: &Plan, guard: Option<&Guard>) -> Result<(), Error> {
         let mut ruleset = Ruleset::default();
         if !plan.topology.segments.is_empty() {
             sources::add(&mut ruleset, plan);
             groups::add(&mut ruleset, plan, self.tracking);
             gateway::add(&mut ruleset, plan);
         }
-        let mut generation = self.generation()?;
+        if let Some(rules) = guard.map(Guard::rules).filter(|rules| !rules.is_empty()) {
+            ruleset.dynamic_set(INET, BRIDGES_SET);
+            ruleset.hook(INET, "only_guests", GUARD_HOOK, rules);
+        }
+        let mut generation = self.netfilter.generation()?;
         let loaded = self
             .loaded
             .take()
@@ -87,14 +88,5 @@ impl Firewall {
         }
         self.loaded = Some((ruleset, generation));
         Ok(())
-    }
-
-    fn generation(&self) -> Result<u32, Error> {
-        let mut generation = 0;
-        let read = |response: Attributes<'_>| {
-            generation = response.array(GENERATION_ID).map_or(0, u32::from_be_bytes);
-        };
-        self.netfilter.request((GET_GENERATION, 0, 0), &[], read).map_err(Error::system("query nftables"))?;
-        Ok(generation)
     }
 }

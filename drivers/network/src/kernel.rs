@@ -29,6 +29,7 @@ pub(crate) struct Link {
     pub(crate) ifindex: i32,
     pub(crate) ifname: String,
     pub(crate) mtu: u32,
+    pub(crate) group: String,
     pub(crate) master: Option<String>,
     /// The link below a VLAN interface.
     pub(crate) link: Option<String>,

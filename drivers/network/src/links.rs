@@ -1,6 +1,5 @@
 //! Brings bridges, tunnels and ports to what is planned. What is right already is not touched, so no traffic is interrupted.
 
-mod forwarding;
 mod port;
 mod script;
 mod segment;
@@ -14,7 +13,7 @@ use self::script::Script;
 use crate::firewall::Tracking;
 use crate::kernel::Kernel;
 use crate::plan::Topology;
-use crate::{Error, names, readiness};
+use crate::{Error, forwarding, names, readiness};
 
 /// A first round makes the links of a network, and a second sets what depends on the result.
 const ROUNDS_MAX: usize = 2;
@@ -73,9 +72,7 @@ impl Links {
                 };
                 let needs_netfilter = tracking == Tracking::Mark && with_groups.contains(vni);
                 let result = segment::script(&self.kernel, segment, own, needs_netfilter).run().await;
-                match result.and_then(|changed| {
-                    forwarding::enable(&self.kernel, &segment.network.spec).map(|()| changed)
-                }) {
+                match result.and_then(|changed| route_for(&segment.network).map(|()| changed)) {
                     Ok(changed) => has_changed |= changed,
                     Err(error) => state.problem = error.to_string(),
                 }
@@ -103,4 +100,11 @@ impl Links {
         let result = async { script?.run().await.map_err(|error| error.to_string()) };
         self.failures.extend(result.await.err().map(|failure| (interface.to_owned(), failure)));
     }
+}
+
+fn route_for(network: &NetworkOrder) -> Result<(), Error> {
+    if !network.spec.has_nat() {
+        return Ok(());
+    }
+    forwarding::enable(&names::bridge(network), network.spec.subnet6.is_some())
 }

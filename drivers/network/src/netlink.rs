@@ -11,6 +11,8 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, send, socket_with,
 };
 
+use crate::Error;
+
 /// Flags and types of linux/netlink.h.
 const REQUEST_WITH_ACK: u16 = 0x5;
 pub(crate) const DUMP: u16 = 0x300;
@@ -20,6 +22,9 @@ const DONE: u16 = 3;
 const NESTED: u16 = 0x8000;
 /// `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR`.
 const LINKS_AND_ADDRESSES: u32 = 0x111;
+/// `NFT_MSG_GETGEN` and `NFTA_GEN_ID` of linux/netfilter/nf_tables.h.
+const GET_GENERATION: u16 = 10 << 8 | 16;
+const GENERATION_ID: u16 = 1;
 /// `nlmsghdr` and `nfgenmsg`.
 const HEADER_BYTES: usize = 20;
 /// The kernel sends a dump in pieces of at most this size.
@@ -63,6 +68,16 @@ impl Netfilter {
         )?;
         set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
         Ok(Self(socket))
+    }
+
+    /// The kernel's count of transactions in nftables.
+    pub(crate) fn generation(&self) -> Result<u32, Error> {
+        let mut generation = 0;
+        let read = |response: Attributes<'_>| {
+            generation = response.array(GENERATION_ID).map_or(0, u32::from_be_bytes);
+        };
+        self.request((GET_GENERATION, 0, 0), &[], read).map_err(Error::system("query nftables"))?;
+        Ok(generation)
     }
 
     /// Sends a request, and passes each response to `read`.

@@ -77,6 +77,11 @@ impl Topology {
         self.segments.values().map(|segment| &segment.network).filter(|network| network.spec.is_overlay())
     }
 
+    /// Does this host route for a network?
+    pub(crate) fn has_nat(&self) -> bool {
+        self.overlays().any(|network| network.spec.has_nat())
+    }
+
     /// The nonces of all checks.
     pub(crate) fn probes(&self) -> impl Iterator<Item = u64> {
         self.segments.values().flat_map(|segment| segment.probes.iter().copied())

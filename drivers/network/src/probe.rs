@@ -1,6 +1,6 @@
 //! One host's part in the check of a network. Probes enter the bridge as a guest's frames do, so they meet the same obstacles.
 
-mod foreign_chains;
+pub(crate) mod foreign_chains;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};

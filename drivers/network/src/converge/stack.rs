@@ -4,12 +4,13 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use super::Shared;
-use crate::Error;
 use crate::firewall::Firewall;
+use crate::forwarding::{self, Guard, Routing};
 use crate::links::Links;
 use crate::netlink::LinkEvents;
 use crate::plan::{Plan, Topology};
 use crate::servers::Servers;
+use crate::{Error, names};
 
 pub(super) struct Stack {
     firewall: Firewall,
@@ -18,6 +19,8 @@ pub(super) struct Stack {
     links: Links,
     /// What the links were brought to. None: they may differ from it.
     linked: Option<Topology>,
+    /// None: no network here has NAT.
+    guard: Option<Guard>,
     /// An abstract socket exists once in each network namespace, and ends with its process.
     _lock: UnixDatagram,
 }
@@ -38,12 +41,14 @@ impl Stack {
             servers: Servers::default(),
             links: Links::default(),
             linked: None,
+            guard: None,
             _lock: lock,
         })
     }
 
     pub(super) fn may_have_drifted(&mut self) -> bool {
-        let has_events = self.events.take();
+        let is_switched = self.guard.as_ref().is_some_and(|guard| guard.routing != Routing::read());
+        let has_events = self.events.take() || is_switched;
         self.linked.take_if(|_| has_events).is_some() || self.firewall.may_have_drifted()
     }
 
@@ -55,9 +60,16 @@ impl Stack {
         is_thorough: bool,
     ) -> Result<&Links, Error> {
         let (config, topology) = (&shared.config, &plan.topology);
-        self.firewall.converge(plan).await?;
         if self.events.take() || is_thorough || self.linked.as_ref() != Some(topology) {
             self.linked = None;
+            self.guard = topology.has_nat().then(Guard::read);
+            if self.guard.is_none() {
+                // While the old guard is still in force.
+                forwarding::release(names::is_ours).await?;
+            }
+        }
+        self.firewall.converge(plan, self.guard.as_ref()).await?;
+        if self.linked.is_none() {
             self.links = Links::converge(topology, config.address, self.firewall.tracking).await?;
             self.servers.converge(topology, &mut self.links, &shared.desired, &config.resolv_conf);
             self.linked = Some(topology.clone());

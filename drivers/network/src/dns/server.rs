@@ -1,9 +1,11 @@
-//! Serves DNS on a gateway address, by UDP and TCP, and forwards what is not about the network.
+//! Serves DNS on a gateway address, by UDP and TCP, and forwards what is not about the network. Also relays it between
+//! network namespaces.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Resolution, resolve};
+use super::{Resolution, resolve, server_failure};
 use crate::desired::Desired;
 
 const PORT: u16 = 53;
@@ -39,11 +41,20 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    network: Name,
-    desired: watch::Receiver<Desired>,
-    resolv_conf: PathBuf,
+    role: Role,
     udp: UdpSocket,
     tcp: TcpListener,
+}
+
+#[derive(Debug)]
+enum Role {
+    Gateway {
+        network: Name,
+        desired: watch::Receiver<Desired>,
+        resolv_conf: PathBuf,
+    },
+    /// Passes every query on to this resolver.
+    Relay(IpAddr),
 }
 
 impl Server {
@@ -54,24 +65,22 @@ impl Server {
         desired: watch::Receiver<Desired>,
         resolv_conf: PathBuf,
     ) -> io::Result<Self> {
-        let address = SocketAddr::new(address, PORT);
-        let bound = |kind: Type| {
-            let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
-            socket.set_reuse_address(true)?;
-            // An IPv6 address cannot be bound otherwise until the bridge has a carrier.
-            socket.set_freebind_v4(true)?;
-            socket.bind_device(Some(bridge.as_bytes()))?;
-            socket.bind(&address.into()).map(|()| socket)
+        Self::new(Role::Gateway { network, desired, resolv_conf }, listen(Some(bridge), address)?)
+    }
+
+    /// Listens in another network namespace, on the address that a resolver has in this one.
+    pub(crate) fn relay(namespace: &Path, resolver: IpAddr) -> io::Result<Self> {
+        let namespace = std::fs::File::open(namespace)?;
+        let inside = || {
+            rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
+            listen(None, resolver)
         };
-        let (udp, tcp) = (bound(Type::DGRAM)?, bound(Type::STREAM)?);
-        tcp.listen(BACKLOG_MAX)?;
-        Ok(Self {
-            network,
-            desired,
-            resolv_conf,
-            udp: UdpSocket::from_std(udp.into())?,
-            tcp: TcpListener::from_std(tcp.into())?,
-        })
+        let sockets = std::thread::scope(|scope| scope.spawn(inside).join());
+        Self::new(Role::Relay(resolver), sockets.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
+    }
+
+    fn new(role: Role, [udp, tcp]: [Socket; 2]) -> io::Result<Self> {
+        Ok(Self { role, udp: UdpSocket::from_std(udp.into())?, tcp: TcpListener::from_std(tcp.into())? })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -92,7 +101,10 @@ impl Server {
     }
 
     fn resolve(&self, request: &[u8]) -> Option<Resolution> {
-        resolve(&self.desired.borrow().table, &self.network, request)
+        match &self.role {
+            Role::Gateway { network, desired, .. } => resolve(&desired.borrow().table, network, request),
+            Role::Relay(_) => Some(Resolution::Forward { failure: server_failure(request)? }),
+        }
     }
 
     async fn serve_datagram(self: &Arc<Self>, pending: &mut Pending, request: &[u8], client: SocketAddr) {
@@ -122,12 +134,11 @@ impl Server {
         }
     }
 
-    /// The file is read each time, because a laptop changes it with every network.
     async fn forward(&self, transport: Transport, request: &[u8]) -> Option<Vec<u8>> {
-        let text = tokio::fs::read_to_string(&self.resolv_conf).await.ok()?;
-        let resolver =
-            |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();
-        let resolvers: Vec<_> = text.lines().filter_map(resolver).take(UPSTREAMS_MAX).collect();
+        let resolvers = match &self.role {
+            Role::Gateway { resolv_conf, .. } => resolvers(resolv_conf).await,
+            Role::Relay(resolver) => vec![*resolver],
+        };
         for resolver in resolvers {
             if let Ok(Ok(response)) = timeout(UPSTREAM_TIMEOUT, exchange(transport, resolver, request)).await
             {
@@ -136,6 +147,29 @@ impl Server {
         }
         None
     }
+}
+
+/// The file is read each time, because a laptop changes it with every network.
+pub(crate) async fn resolvers(resolv_conf: &Path) -> Vec<IpAddr> {
+    let text = tokio::fs::read_to_string(resolv_conf).await.unwrap_or_default();
+    let resolver = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+    text.lines().filter_map(resolver).take(UPSTREAMS_MAX).collect()
+}
+
+/// The sockets for UDP and TCP.
+fn listen(interface: Option<&str>, address: IpAddr) -> io::Result<[Socket; 2]> {
+    let address = SocketAddr::new(address, PORT);
+    let bound = |kind: Type| {
+        let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
+        socket.set_reuse_address(true)?;
+        // An IPv6 address cannot be bound otherwise until the bridge has a carrier.
+        socket.set_freebind_v4(true)?;
+        socket.bind_device(interface.map(str::as_bytes))?;
+        socket.bind(&address.into()).map(|()| socket)
+    };
+    let (udp, tcp) = (bound(Type::DGRAM)?, bound(Type::STREAM)?);
+    tcp.listen(BACKLOG_MAX)?;
+    Ok([udp, tcp])
 }
 
 /// The tasks of one server, counted for each guest.

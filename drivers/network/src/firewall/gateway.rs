@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, VXLAN_PORT};
+use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, Subnet, VXLAN_PORT};
 
 use super::ruleset::{BRIDGE, INET, Ruleset, VERSIONS, dispatch, list, version};
 use super::sources::TRACE;
@@ -137,18 +137,24 @@ fn add_outside(ruleset: &mut Ruleset, plan: &Plan) {
     ruleset.chain(INET, "outside", rules);
 }
 
+/// The rules that give what leaves a subnet the address of this machine, except through `bridges`. Servers such as those of NFS take a
+/// source port below 1024 as proof of root on that machine, so no guest gets one.
+pub(crate) fn masquerade(subnet: Subnet, bridges: &str) -> [String; 2] {
+    let ip = version(subnet.address());
+    let leaves = format!("{ip} saddr {subnet} {ip} daddr != {subnet} oifname != {bridges}");
+    [
+        format!("{leaves} meta l4proto {{ tcp, udp, udplite, sctp, dccp }} masquerade to :1024-65535"),
+        format!("{leaves} masquerade"),
+    ]
+}
+
 fn add_nat(ruleset: &mut Ruleset, topology: &Topology, bridges: &str) {
     let subnets = topology
         .overlays()
         .filter(|network| network.spec.has_nat())
         .flat_map(|network| network.spec.subnets());
-    let masquerade = subnets.map(|subnet| {
-        format!(
-            "{ip} saddr {subnet} {ip} daddr != {subnet} oifname != {bridges} masquerade",
-            ip = version(subnet.address())
-        )
-    });
-    ruleset.hook(INET, "source_nat", "nat hook postrouting priority 100", masquerade.collect());
+    let rules = subnets.flat_map(|subnet| masquerade(subnet, bridges));
+    ruleset.hook(INET, "source_nat", "nat hook postrouting priority 100", rules.collect());
     let mut published = Vec::new();
     for port in topology.attachments.values().map(|attachment| &attachment.port) {
         for (address, ports) in

@@ -58,6 +58,11 @@ impl Ruleset {
         }
     }
 
+    /// Adds a set of this name and type, which rules fill.
+    pub(super) fn dynamic_set(&mut self, family: &str, (name, kind): (&str, &'static str)) {
+        self.sets.insert(format!("{family} {TABLE} {name}"), Set { kind, elements: BTreeSet::new() });
+    }
+
     /// The transaction that replaces `loaded`, or whatever the tables contain.
     pub(super) fn script(&self, loaded: Option<&Self>) -> String {
         let (mut lines, empty) = (Vec::new(), Self::default());

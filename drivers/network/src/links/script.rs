@@ -1,9 +1,7 @@
 //! Steps that change links, collected so that few programs are started.
 
-use std::io;
-
-use crate::Error;
 use crate::tool::{BRIDGE, IP};
+use crate::{Error, sysctl};
 
 #[derive(Debug, Default)]
 pub(super) struct Script(Vec<Step>);
@@ -46,17 +44,9 @@ impl Script {
             match step {
                 Step::Ip(batch) => drop(IP.run(&["-batch", "-"], batch).await?),
                 Step::Bridge(batch) => drop(BRIDGE.run(&["-batch", "-"], batch).await?),
-                Step::Sysctl(key, value) => write_sysctl(key, value)?,
+                Step::Sysctl(key, value) => sysctl::write(key, value)?,
             }
         }
         Ok(!self.0.is_empty())
-    }
-}
-
-/// Sets a value below `net`. A kernel without IPv6 has no such keys, and needs none.
-pub(super) fn write_sysctl(key: &str, value: &str) -> Result<(), Error> {
-    match std::fs::write(format!("/proc/sys/net/{key}"), value) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        written => written.map_err(Error::system(format!("set the sysctl net/{key}"))),
     }
 }

@@ -10,8 +10,8 @@ use dunlin_model::network::{ETHERNET_MTU, GATEWAY_MAC, NetworkOrder, VXLAN_PORT,
 use super::script::Script;
 use crate::firewall::VXLAN_SOURCE_PORT_MIN;
 use crate::kernel::{FLOOD_MAC, Kernel, Link};
-use crate::names;
 use crate::plan::{Segment, Topology};
+use crate::{forwarding, names};
 
 /// Removes the links that no network needs, and tunnels from an address that the host no longer has.
 pub(super) fn leftovers(kernel: &Kernel, topology: &Topology, own: IpAddr) -> Script {
@@ -121,6 +121,10 @@ impl Steps<'_> {
                 self.script.sysctl(format!("ipv6/conf/{bridge}/{key}"), value);
             }
             self.script.ip(format!("link set dev {bridge} address {GATEWAY_MAC} up"));
+        }
+        let group = if spec.has_nat() { forwarding::GROUP } else { "default" };
+        if self.kernel.links.get(&bridge).is_none_or(|link| link.group != group) {
+            self.script.ip(format!("link set dev {bridge} group {group}"));
         }
         let v4 =
             spec.router().zip(spec.subnet).map(|(router, subnet)| (IpAddr::V4(router), subnet.prefix_len()));

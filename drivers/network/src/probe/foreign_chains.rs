@@ -44,15 +44,13 @@ impl Trace {
 /// A sentence for each chain that has dropped probes, and for each that may drop what no probe tries: the gateway's traffic.
 pub(super) async fn describe(dropping: BTreeSet<String>, spec: &NetworkSpec) -> Result<Vec<String>, Error> {
     let mut sentences: Vec<_> = dropping.iter().map(|chain| format!("chain {chain} drops probes")).collect();
-    let listing: Value = NFT.json(&["list", "chains"]).await?;
-    for chain in listing["nftables"].as_array().into_iter().flatten().map(|item| &item["chain"]) {
-        let name = ["family", "table", "name"].map(|key| chain[key].as_str().unwrap_or_default()).join(" ");
-        let service =
-            match chain["hook"].as_str().filter(|_| chain["policy"] == "drop" && !dropping.contains(&name)) {
-                Some("forward") if spec.has_nat() => "NAT",
-                Some("input") if spec.is_overlay() => "DNS",
-                _ => continue,
-            };
+    for (name, hook) in dropping_by_default().await?.into_iter().filter(|(name, _)| !dropping.contains(name))
+    {
+        let service = match hook.as_str() {
+            "forward" if spec.has_nat() => "NAT",
+            "input" if spec.is_overlay() => "DNS",
+            _ => continue,
+        };
         sentences.push(format!("chain {name} drops by default, and may block {service}"));
     }
     if std::fs::read_to_string("/proc/thread-self/net/ip_tables_names")
@@ -61,4 +59,15 @@ pub(super) async fn describe(dropping: BTreeSet<String>, spec: &NetworkSpec) -> 
         sentences.push("iptables-legacy has a filter table, which cannot be traced".to_owned());
     }
     Ok(sentences)
+}
+
+/// The chains whose policy is to drop, as `FAMILY TABLE CHAIN`, each with its hook.
+pub(crate) async fn dropping_by_default() -> Result<Vec<(String, String)>, Error> {
+    let listing: Value = NFT.json(&["list", "chains"]).await?;
+    let chains = listing["nftables"].as_array().into_iter().flatten().map(|item| &item["chain"]);
+    let described = chains.filter(|chain| chain["policy"] == "drop").map(|chain| {
+        let text = |key: &str| chain[key].as_str().unwrap_or_default();
+        (["family", "table", "name"].map(text).join(" "), text("hook").to_owned())
+    });
+    Ok(described.collect())
 }
