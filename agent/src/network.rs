@@ -104,6 +104,7 @@ impl HostNetworks {
             mode,
             reserved: reserved.map(|(name, _)| name.clone()).collect(),
             resolv_conf: "/etc/resolv.conf".into(),
+            mount_table: "/proc/self/mounts".into(),
         })?;
         Ok(Self { defined: config.networks.clone(), managed })
     }

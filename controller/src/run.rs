@@ -222,6 +222,7 @@ fn start_loops(node: &Arc<Node>) -> JoinSet<()> {
     loops.spawn(keep_uploads(Arc::clone(node)));
     loops.spawn(keep_image_sizes(Arc::clone(node)));
     loops.spawn(calls::load_history::keep(Arc::clone(node)));
+    loops.spawn(calls::bmc_names::keep(Arc::clone(node)));
     loops.spawn(renewal::keep(Arc::clone(node)));
     loops.spawn(renew_store(Arc::clone(node)));
     loops

@@ -82,15 +82,20 @@ pub(crate) const DISK_FILE: Target = Target {
     },
 };
 
-/// The kernel's table of mounts. All accepted paths are absolute.
+/// The kernel's table of mounts. All accepted paths are absolute, and all accepted NFS servers are addresses.
 pub(crate) const MOUNTS: Target = Target {
     name: "mounts",
-    seeds: &[b"90 28 0:57 / /srv/a\\040b rw,nosuid shared:45 - nfs4 nas:/export/vms rw,vers=4.2\n"],
-    words: &[" - ", "\\134", "\\777", "\\", " ", "\n", "/"],
+    seeds: &[
+        b"90 28 0:57 / /srv/a\\040b rw,nosuid shared:45 - nfs4 nas:/export/vms rw,vers=4.2\n",
+        b"nas:/export/vms /srv/vms nfs4 rw,vers=4.2,port=3049,addr=fe80::5%eth0 0 0\n",
+    ],
+    words: &[" - ", "\\134", "\\777", "\\", " ", "\n", "/", ",addr=", ",port=", " nfs "],
     run: |bytes| {
         let found = mounts::read(bytes);
         assert!(found.iter().all(|mount| mount.path.is_absolute()), "{found:?}");
-        !found.is_empty()
+        let servers = dunlin_network::mounted_servers(&String::from_utf8_lossy(bytes));
+        assert!(servers.iter().all(|server| server.address().is_some() && server.port > 0), "{servers:?}");
+        !found.is_empty() || !servers.is_empty()
     },
 };
 

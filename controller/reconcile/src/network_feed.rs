@@ -1,11 +1,18 @@
 //! Derives the [`NetworkTable`] from the state, once for all hosts, and keeps its last changes for their sessions.
 
-use std::collections::{BTreeSet, VecDeque};
+mod closed;
+
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
+use dunlin_model::network::{
+    ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts,
+};
 use dunlin_model::{HostId, Kind, Object, Revision};
 use dunlin_state::State;
+
+use self::closed::ClosedServers;
 
 /// Most changes that are kept. A host that has missed more is sent the whole table, which is hardly larger then.
 const RECENT_MAX: usize = 8_192;
@@ -20,6 +27,27 @@ pub struct NetworkFeed {
     changes: u64,
     /// The last changes, each with the digest before it.
     recent: VecDeque<(u64, NetworkChange)>,
+    parts: Parts,
+    closed: ClosedServers,
+    /// What this controller has looked up, also while the table does not need it.
+    bmc_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+}
+
+/// The parts of the table that a cluster needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Parts {
+    networks: bool,
+    /// Needs feature level 5, at which no agent is connected that could not read it.
+    closed_servers: bool,
+}
+
+impl Parts {
+    fn of(state: &State) -> Self {
+        Self {
+            networks: state.networks().any(|network| !network.spec.host_defined),
+            closed_servers: state.cluster().is_some_and(|cluster| cluster.spec.isolation.closed_ports),
+        }
+    }
 }
 
 impl NetworkFeed {
@@ -29,23 +57,24 @@ impl NetworkFeed {
             return;
         }
         let (digest, changes) = (self.digest, self.changes);
+        let parts = Parts::of(state);
         match state.changes_after(self.revision) {
-            _ if state.networks().all(|network| network.spec.host_defined) => *self = Self::default(),
-            Ok(changes) if !self.table.networks.is_empty() => {
-                self.follow(state, changes.map(|change| &*change.object));
-            }
-            _ => {
-                *self = Self::default();
-                let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host];
-                self.follow(
-                    state,
-                    kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object),
-                );
-                self.recent.clear();
-            }
+            Ok(changes) if parts == self.parts => self.follow(state, changes.map(|change| &*change.object)),
+            _ => self.rebuild(state, parts),
         }
         self.revision = state.revision();
         self.changes = changes + u64::from(self.digest != digest);
+    }
+
+    /// Takes in what the name of a BMC resolves to. Empty: no BMC has that name any more.
+    pub fn set_bmc_addresses(&mut self, name: String, value: BTreeSet<IpAddr>) {
+        let digest = self.digest;
+        self.bmc_addresses.remove(&name);
+        self.bmc_addresses.extend((!value.is_empty()).then(|| (name.clone(), value.clone())));
+        if self.parts.closed_servers {
+            self.set(NetworkChange::BmcAddresses { name, value });
+        }
+        self.changes += u64::from(self.digest != digest);
     }
 
     /// How often the table has changed. Unlike the digest, this also tells of a change that was undone.
@@ -68,10 +97,27 @@ impl NetworkFeed {
         Some(NetworkUpdate { complete: first.is_none(), changes, digest: self.digest })
     }
 
+    fn rebuild(&mut self, state: &State, parts: Parts) {
+        let bmc_addresses = std::mem::take(self).bmc_addresses;
+        self.parts = parts;
+        let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host, Kind::Pool];
+        self.follow(state, kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object));
+        for (name, value) in bmc_addresses {
+            self.set_bmc_addresses(name, value);
+        }
+        self.recent.clear();
+    }
+
     /// Sets the entries that depend on these objects to what the state says now.
     fn follow<'a>(&mut self, state: &State, objects: impl Iterator<Item = &'a Object>) {
         let mut hosts = BTreeSet::new();
         for object in objects {
+            if self.parts.closed_servers {
+                self.follow_closed(state, object);
+            }
+            if !self.parts.networks {
+                continue;
+            }
             match object {
                 // A host that a VM leaves has changed too, by what is reserved on it.
                 Object::Host(host) => hosts.extend([host.metadata.uid]),
@@ -87,6 +133,16 @@ impl NetworkFeed {
         }
         for uid in hosts {
             self.set(NetworkChange::Host { uid, value: peer(state, uid) });
+        }
+    }
+
+    fn follow_closed(&mut self, state: &State, object: &Object) {
+        let now = state.object(object.kind(), object.uid()).map(|now| &**now);
+        if let Some(Object::Cluster(cluster)) = now {
+            self.set(NetworkChange::OpenToGuests { value: cluster.spec.isolation.open_to_guests.clone() });
+        }
+        for change in self.closed.set(object.uid(), now.map(ClosedServer::of).unwrap_or_default()) {
+            self.set(change);
         }
     }
 

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod clocks;
+mod closed_ports;
 mod controllers;
 mod ha;
 mod hosts;
@@ -125,6 +126,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     ha::high_availability(state, now, &mut found);
     addresses::addresses(state, &mut found);
     networks::networks(state, &mut found);
+    closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
     notifiers::notifiers(state, &mut found);
     isolation::isolation(state, &mut found);

@@ -3,6 +3,7 @@
 mod controllers;
 mod published;
 mod stack;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,13 +11,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dunlin_model::Name;
-use dunlin_model::network::HostNetwork;
+use dunlin_model::network::{ClosedService, HostNetwork};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::controllers::resolve_controllers;
 use self::stack::Stack;
+pub(crate) use self::storage::{resolve_storage, watch_mounts};
 use crate::Error;
+use crate::closed::Closed;
 use crate::desired::{self, Desired, Report};
 use crate::links::Links;
 use crate::plan::{Plan, Topology};
@@ -43,6 +46,8 @@ pub struct Config {
     pub reserved: BTreeSet<Name>,
     /// The file that names the resolvers to which DNS queries are forwarded.
     pub resolv_conf: PathBuf,
+    /// The file that lists what is mounted, in the format of fstab(5).
+    pub mount_table: PathBuf,
 }
 
 /// Whether a host sets networks up.
@@ -78,16 +83,8 @@ pub(crate) struct Shared {
 
 pub(crate) async fn run(shared: &Shared) {
     let mut changes = shared.desired.subscribe();
-    // A host without managed networks is left alone, and needs none of the programs.
-    drop(
-        changes
-            .wait_for(|desired| {
-                !desired.table.networks.is_empty()
-                    || !desired.attachments.is_empty()
-                    || desired.generation > 0
-            })
-            .await,
-    );
+    // Until then the host is left alone, and needs none of the programs.
+    drop(changes.wait_for(|desired| has_work(desired, shared.config.mode)).await);
     let mut converger =
         Converger { shared, stack: None, stored: None, store_at: None, review_at: Instant::now() };
     loop {
@@ -106,6 +103,14 @@ pub(crate) async fn run(shared: &Shared) {
             }
         }
     }
+}
+
+fn has_work(desired: &Desired, mode: Mode) -> bool {
+    let mut servers = desired.table.closed.iter().chain(&desired.mounted);
+    !desired.table.networks.is_empty()
+        || !desired.attachments.is_empty()
+        || desired.generation > 0
+        || (mode != Mode::Simulated && servers.any(|server| server.service != ClosedService::MountedNfs))
 }
 
 struct Converger<'a> {
@@ -140,7 +145,8 @@ impl Converger<'_> {
         let warnings = published::withhold_busy(&mut plan.topology);
         let is_awaited = generation > outcome.borrow().generation;
         let links = self.apply(&plan, is_review || is_awaited).await;
-        let new = report_of(config, &plan.topology, &links, warnings);
+        let mut new = report_of(config, &plan.topology, &links, warnings);
+        new.closed_ports_problem = closed_ports_problem(&plan.closed, links.as_ref().err());
         let failures =
             links.as_ref().ok().copied().flatten().map(|links| links.failures.clone()).unwrap_or_default();
         let error = links.and(stored).err().map(|error| error.to_string());
@@ -221,4 +227,12 @@ fn report_of(
         report.networks.insert(name.clone(), state);
     }
     report
+}
+
+fn closed_ports_problem(closed: &Closed, error: Option<&Error>) -> String {
+    match (error.filter(|_| !closed.is_empty()), closed.unknown.first()) {
+        (Some(error), _) => error.to_string(),
+        (None, Some(name)) => format!("the name {name} cannot be resolved there"),
+        (None, None) => String::new(),
+    }
 }

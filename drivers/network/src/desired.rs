@@ -5,7 +5,9 @@ use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::Path;
 
-use dunlin_model::network::{HostNetwork, NetworkOrder, NetworkTable, NetworkUpdate, Port};
+use dunlin_model::network::{
+    ClosedServer, ClosedService, HostNetwork, NetworkChange, NetworkOrder, NetworkTable, NetworkUpdate, Port,
+};
 use dunlin_model::{Name, VmId};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,9 @@ pub struct Report {
     pub networks: BTreeMap<Name, HostNetwork>,
     /// The addresses of this host besides the configured one.
     pub other_addresses: BTreeSet<IpAddr>,
+    /// Why storage ports or BMCs are not closed to guests. Empty: they are, or none has to be.
+    #[serde(default)]
+    pub closed_ports_problem: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -43,6 +48,15 @@ pub(crate) struct Desired {
     pub(crate) table: NetworkTable,
     /// The addresses of those controllers that are known by a name.
     pub(crate) resolved: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The addresses of storage servers that are known by a name. Empty: no lookup has succeeded.
+    #[serde(default)]
+    pub(crate) storage_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The last addresses that the table had for each BMC. A controller that has just started has none yet.
+    #[serde(default)]
+    pub(crate) bmc_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The NFS servers that this host has mounted, if the table closes those.
+    #[serde(default)]
+    pub(crate) mounted: BTreeSet<ClosedServer>,
     /// By the name of the tap or veth interface.
     pub(crate) attachments: BTreeMap<String, Attachment>,
     /// The networks that are being checked, by the nonce of the check.
@@ -54,7 +68,14 @@ impl Desired {
     /// A guest that the cluster has forgotten, as after a restore, keeps its port. It loses only what another VM has got since.
     pub(crate) fn update(&mut self, update: NetworkUpdate) {
         self.digest = update.digest;
+        let is_of_bmcs = |change: &NetworkChange| {
+            matches!(change, NetworkChange::Closed { .. } | NetworkChange::BmcAddresses { .. })
+        };
+        let has_bmcs = update.complete || update.changes.iter().any(is_of_bmcs);
         self.table.update(update);
+        if has_bmcs {
+            self.update_bmc_addresses();
+        }
         for attachment in self.attachments.values_mut() {
             let had = &mut attachment.port;
             if let Some(current) =
@@ -69,6 +90,16 @@ impl Desired {
                 had.ip6.take_if(|ip| other.ip6 == Some(*ip));
             }
         }
+    }
+
+    fn update_bmc_addresses(&mut self) {
+        let known = |bmc: &ClosedServer| {
+            let addresses =
+                self.table.bmc_addresses.get(&bmc.host).or_else(|| self.bmc_addresses.get(&bmc.host));
+            Some((bmc.host.clone(), addresses?.clone()))
+        };
+        let bmcs = self.table.closed.iter().filter(|server| server.service == ClosedService::Bmc);
+        self.bmc_addresses = bmcs.filter_map(known).collect();
     }
 }
 

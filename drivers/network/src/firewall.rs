@@ -5,6 +5,7 @@
 //!                                                           +--> gateway: isolation, NAT, published ports
 //! ```
 
+mod closed;
 mod gateway;
 mod groups;
 mod ruleset;
@@ -72,6 +73,7 @@ impl Firewall {
             groups::add(&mut ruleset, plan, self.tracking);
             gateway::add(&mut ruleset, plan);
         }
+        closed::add(&mut ruleset, plan);
         if let Some(rules) = guard.map(Guard::rules).filter(|rules| !rules.is_empty()) {
             ruleset.dynamic_set(INET, BRIDGES_SET);
             ruleset.hook(INET, "only_guests", GUARD_HOOK, rules);

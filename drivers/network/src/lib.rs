@@ -8,6 +8,7 @@
 //! The kernel forwards and filters, so traffic does not depend on this process. Start with [`Networks`].
 
 mod advert;
+mod closed;
 mod conntrack;
 mod converge;
 mod desired;
@@ -30,6 +31,7 @@ mod servers;
 mod sysctl;
 mod tool;
 
+pub use closed::mounted_servers;
 pub use converge::{Config, Mode};
 pub use desired::{Attachment, Report};
 pub use error::Error;

@@ -40,7 +40,20 @@ impl Networks {
 
     /// Keeps the host as desired, for ever. Dropping it ends DHCP and DNS, and leaves everything else in place.
     pub async fn run(&self) {
-        tokio::join!(Box::pin(converge::run(&self.0)), converge::resolve_controllers(&self.0.desired));
+        let Shared { config, desired, .. } = &self.0;
+        let storage = async {
+            if config.mode != Mode::Simulated {
+                tokio::join!(
+                    converge::resolve_storage(desired),
+                    converge::watch_mounts(desired, &config.mount_table)
+                );
+            }
+        };
+        tokio::join!(
+            Box::pin(converge::run(&self.0)),
+            converge::resolve_controllers(desired),
+            Box::pin(storage)
+        );
     }
 
     /// Takes in a message of the leader.

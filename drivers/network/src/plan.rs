@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use dunlin_model::Name;
 use dunlin_model::network::{NetworkOrder, NetworkTable, SecurityRule};
 
+use crate::closed::Closed;
 use crate::desired::{Attachment, Desired};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +18,7 @@ pub(crate) struct Plan {
     pub(crate) members: BTreeMap<Name, BTreeSet<IpAddr>>,
     /// All addresses of hosts and controllers.
     pub(crate) protected: BTreeSet<IpAddr>,
+    pub(crate) closed: Closed,
 }
 
 /// What the links depend on.
@@ -54,7 +56,8 @@ impl Plan {
             |name: &Name| table.groups.get(name).map(|group| group.rules.clone()).unwrap_or_default();
         let rules: BTreeMap<_, _> = groups.into_iter().map(|name| (name.clone(), rules_of(name))).collect();
         let hosts = table.hosts.values().flat_map(|host| host.other_addresses.iter().chain([&host.address]));
-        let protected = hosts.chain(&controllers).copied().collect();
+        let protected: BTreeSet<_> = hosts.chain(&controllers).copied().collect();
+        let closed = Closed::of(desired, |address| address == own || protected.contains(&address));
         let is_peer = |address: &IpAddr| {
             *address != own && address.is_ipv4() == own.is_ipv4() && !address.is_loopback()
         };
@@ -67,7 +70,7 @@ impl Plan {
             peers,
             controllers,
         };
-        Self { topology, members: members(table, &rules), rules, protected }
+        Self { topology, members: members(table, &rules), rules, protected, closed }
     }
 }
 

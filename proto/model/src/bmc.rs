@@ -14,7 +14,7 @@ const TEXT_MAX: u64 = 255;
 /// Longest certificate of an authority, bytes of PEM: enough for a chain.
 const CA_MAX: u64 = 16 << 10;
 /// The port of IPMI over LAN.
-const IPMI_PORT: u16 = 623;
+pub const IPMI_PORT: u16 = 623;
 
 /// How controllers reach the BMC of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -86,6 +86,18 @@ impl Bmc {
             }
             "https" | "http" => Ok(BmcAddress::Redfish { origin, system }),
             _ => Err(wrong("has an unknown scheme")),
+        }
+    }
+
+    /// The host and the port in the address.
+    pub(crate) fn server(&self) -> Option<(&str, u16)> {
+        match self.address().ok()? {
+            BmcAddress::Ipmi { host, port } => Some((host, port)),
+            BmcAddress::Redfish { origin, .. } => {
+                let (scheme, server) = origin.split_once("://")?;
+                let usual = if scheme.eq_ignore_ascii_case("http") { 80 } else { 443 };
+                host_and_port(server).map(|(host, port)| (host, port.unwrap_or(usual)))
+            }
         }
     }
 

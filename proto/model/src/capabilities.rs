@@ -53,6 +53,9 @@ pub struct HostCapabilities {
     /// Its addresses besides `address`, which guests on overlays must not reach. Empty without managed networks.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub other_addresses: BTreeSet<IpAddr>,
+    /// Why the host cannot close to its guests all that `isolation.closed_ports` closes. Empty: it can, or there is nothing to close.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub closed_ports_problem: String,
     /// SHA-256 of images that are complete on this host, at most 64.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub images: BTreeSet<String>,
@@ -118,6 +121,9 @@ impl HostCapabilities {
         if self.drivers.iter().any(|driver| !driver.unconfined.is_empty()) {
             return Level::CONFINEMENT;
         }
+        if !self.closed_ports_problem.is_empty() {
+            return Level::ISOLATION;
+        }
         if !self.managed_networks.is_empty() || !self.other_addresses.is_empty() {
             return Level::NETWORKS;
         }
@@ -160,6 +166,9 @@ impl HostCapabilities {
         }
         if level < Level::MAINTENANCE {
             self.maintenance_program.clear();
+        }
+        if level < Level::ISOLATION {
+            self.closed_ports_problem.clear();
         }
         if level < Level::NETWORKS {
             self.managed_networks.clear();

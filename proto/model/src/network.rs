@@ -20,6 +20,7 @@ macro_rules! serde_as_text {
 }
 
 mod check;
+mod closed;
 mod port;
 mod ranges;
 mod security_group;
@@ -37,6 +38,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::check::{HostCheck, NetworkCheck, ProbeRequest, ProbeResponse};
+pub use self::closed::{ClosedServer, ClosedService};
 pub use self::port::{Flow, OPEN_HOST_PORTS, Port, PublishedPort, Transport};
 pub use self::ranges::Ranges;
 pub use self::security_group::{

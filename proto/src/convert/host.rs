@@ -64,6 +64,7 @@ mod capabilities {
         networks,
         managed_networks,
         other_addresses,
+        closed_ports_problem,
         images,
         drivers,
         trouble,

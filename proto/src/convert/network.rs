@@ -65,7 +65,14 @@ oneofs!(NetworkChange in network_change {
     Vm "vm" { uid, value } as VmEntry,
     Host "host" { uid, value } as HostEntry,
     Controllers "controllers" { value } as ControllersEntry,
+    Closed "closed" { server, value } as ClosedEntry,
+    BmcAddresses "bmc_addresses" { name, value } as BmcAddressesEntry,
+    OpenToGuests "open_to_guests" { value } as OpenToGuestsEntry,
 });
+
+records!(ClosedServer { service, host, port });
+
+choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Bmc });
 
 records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
 

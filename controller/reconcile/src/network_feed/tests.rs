@@ -2,7 +2,7 @@
 
 use dunlin_model::cluster::BalanceMode;
 use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
-use dunlin_model::network::NetworkTable;
+use dunlin_model::network::{NetworkChange, NetworkTable};
 use dunlin_model::{Kind, MigrationId, document};
 use dunlin_state::command::{ObjectWrite, Write};
 use serde_json::{Value, json};
@@ -64,4 +64,49 @@ fn changes_add_up_to_the_table_of_a_new_leader() {
         earlier.push((feed.digest, of_new_leader.table));
     }
     assert_eq!([0, 1, 2].map(|number| feed.table.hosts[&host(number)].networks.len()), [0, 1, 1]);
+}
+
+fn set_closed_ports(fleet: &mut Fleet, closed_ports: bool) {
+    let cluster = fleet.state.cluster().unwrap();
+    let (mut spec, revision) = (cluster.spec.clone(), cluster.metadata.revision);
+    spec.isolation.closed_ports = closed_ports;
+    spec.isolation.open_to_guests.insert("10.0.8.0/24".parse().unwrap());
+    fleet.write(Write::UpdateCluster { revision, labels: Default::default(), spec });
+}
+
+fn create_with_disk(fleet: &mut Fleet, number: u64) {
+    let disk = json!({"name": "root", "source": {"url": format!("nbd://nas/{number}")}});
+    let spec = serde_json::from_value(json!({"mem_mib": 64, "disks": [disk]})).unwrap();
+    fleet.begin(number, 0, spec);
+}
+
+#[test]
+fn hosts_hear_of_a_server_once_and_only_while_ports_are_closed() {
+    let (mut fleet, mut feed) = (Fleet::new(BalanceMode::Off), NetworkFeed::default());
+    feed.set_bmc_addresses("bmc".to_owned(), ["10.0.9.1".parse().unwrap()].into());
+    set_closed_ports(&mut fleet, false);
+    create_with_disk(&mut fleet, 4);
+    feed.advance(&fleet.state);
+    assert_eq!(feed.update_from(0), None);
+
+    set_closed_ports(&mut fleet, true);
+    feed.advance(&fleet.state);
+    let NetworkTable { closed, bmc_addresses, open_to_guests, hosts, .. } = &feed.table;
+    assert_eq!([closed.len(), bmc_addresses.len(), open_to_guests.len(), hosts.len()], [1, 1, 1, 0]);
+    let digest = feed.digest;
+    create_with_disk(&mut fleet, 5);
+    feed.advance(&fleet.state);
+    assert_eq!(feed.update_from(digest), None);
+
+    for (number, remaining) in [(4, 1), (5, 0)] {
+        let changes = feed.closed.set(vm(number).0, [].into());
+        changes.into_iter().for_each(|change| feed.set(change));
+        assert_eq!(feed.table.closed.len(), remaining);
+    }
+}
+
+#[test]
+fn a_table_without_closed_servers_has_nothing_that_older_agents_cannot_read() {
+    let changes = NetworkTable::default().into_changes();
+    assert_eq!(changes, [NetworkChange::Controllers { value: Vec::new() }]);
 }

@@ -16,6 +16,7 @@ pub mod advice;
 pub mod agents;
 pub mod audit_log;
 pub mod blobs;
+pub mod bmc_names;
 mod call;
 pub mod callers;
 pub mod certificates;

@@ -81,7 +81,7 @@ fn on_hosts(state: &State, network: &Network, found: &mut Vec<Finding>) {
     }
 }
 
-fn some(names: &[&Name]) -> String {
+pub(super) fn some(names: &[&Name]) -> String {
     let first = names.iter().take(NAMED_MAX).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
     if names.len() > NAMED_MAX { format!("{first} and {} more", names.len() - NAMED_MAX) } else { first }
 }

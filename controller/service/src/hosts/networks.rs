@@ -1,5 +1,7 @@
 //! The table of networks that all sessions send from.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dunlin_model::network::NetworkUpdate;
@@ -17,8 +19,16 @@ pub struct NetworkUpdates {
 impl NetworkUpdates {
     /// Signals the sessions if the table has changed with this state. Returns whether it has.
     pub fn publish(&self, state: &State) -> bool {
-        let changes = self.at(state).changes();
-        self.published.send_if_modified(|published| std::mem::replace(published, changes) != changes)
+        self.signal(&self.at(state))
+    }
+
+    /// Takes in what the names of BMCs resolve to, and signals the sessions if that is news.
+    pub fn set_bmc_addresses(&self, found: impl IntoIterator<Item = (String, BTreeSet<IpAddr>)>) {
+        let mut feed = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
+        for (name, addresses) in found {
+            feed.set_bmc_addresses(name, addresses);
+        }
+        self.signal(&feed);
     }
 
     /// The signal.
@@ -29,6 +39,11 @@ impl NetworkUpdates {
     /// What brings a host with this digest to this state, or to a newer one.
     pub fn update_from(&self, state: &State, digest: u64) -> Option<NetworkUpdate> {
         self.at(state).update_from(digest)
+    }
+
+    fn signal(&self, feed: &NetworkFeed) -> bool {
+        let changes = feed.changes();
+        self.published.send_if_modified(|published| std::mem::replace(published, changes) != changes)
     }
 
     fn at(&self, state: &State) -> MutexGuard<'_, NetworkFeed> {

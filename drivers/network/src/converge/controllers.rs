@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use crate::desired::Desired;
 
-/// How soon the new address of a controller is closed to guests.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
+/// How soon the new address of a controller or a storage server is closed to guests.
+pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) async fn resolve_controllers(desired: &watch::Sender<Desired>) {
     let mut changes = desired.subscribe();

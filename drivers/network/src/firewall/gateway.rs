@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, Subnet, VXLAN_PORT};
 
+use super::closed;
 use super::ruleset::{BRIDGE, INET, Ruleset, VERSIONS, dispatch, list, version};
 use super::sources::TRACE;
 use crate::names;
@@ -134,6 +135,9 @@ fn add_outside(ruleset: &mut Ruleset, plan: &Plan) {
                 .map(|set| format!("{ip} daddr {set} drop")),
         );
     }
+    rules.extend(
+        (plan.topology.has_nat() && !plan.closed.is_empty()).then(|| format!("goto {}", closed::CHAIN)),
+    );
     ruleset.chain(INET, "outside", rules);
 }
 

@@ -1,7 +1,7 @@
 //! Chains and sets as values, and the script for `nft` that turns one ruleset into another. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::net::IpAddr;
 
 /// The name of both tables.
@@ -28,7 +28,20 @@ struct Chain {
 #[derive(Debug, PartialEq, Eq)]
 struct Set {
     kind: &'static str,
-    elements: BTreeSet<IpAddr>,
+    elements: BTreeSet<Element>,
+}
+
+/// An address, with a port in sets that have them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Element(IpAddr, Option<u16>);
+
+impl Display for Element {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self(address, Some(port)) => write!(f, "{address} . {port}"),
+            Self(address, None) => address.fmt(f),
+        }
+    }
 }
 
 impl Ruleset {
@@ -52,8 +65,30 @@ impl Ruleset {
 
     /// Adds the sets `ip_NAME` and `ip6_NAME`.
     pub(super) fn addresses(&mut self, family: &str, name: &str, addresses: &BTreeSet<IpAddr>) {
-        for (ip, kind) in VERSIONS.into_iter().zip(["ipv4_addr", "ipv6_addr"]) {
-            let elements = addresses.iter().copied().filter(|address| version(*address) == ip).collect();
+        let elements = addresses.iter().map(|address| Element(*address, None));
+        self.sets_of_versions(family, name, ["ipv4_addr", "ipv6_addr"], &elements);
+    }
+
+    /// The same for addresses with ports.
+    pub(super) fn ports(&mut self, family: &str, name: &str, ports: &BTreeSet<(IpAddr, u16)>) {
+        let elements = ports.iter().map(|(address, port)| Element(*address, Some(*port)));
+        self.sets_of_versions(
+            family,
+            name,
+            ["ipv4_addr . inet_service", "ipv6_addr . inet_service"],
+            &elements,
+        );
+    }
+
+    fn sets_of_versions(
+        &mut self,
+        family: &str,
+        name: &str,
+        kinds: [&'static str; 2],
+        elements: &(impl Iterator<Item = Element> + Clone),
+    ) {
+        for (ip, kind) in VERSIONS.into_iter().zip(kinds) {
+            let elements = elements.clone().filter(|Element(address, _)| version(*address) == ip).collect();
             self.sets.insert(format!("{family} {TABLE} {ip}_{name}"), Set { kind, elements });
         }
     }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{NetworkSpec, Port, SecurityGroupSpec};
+use super::{ClosedServer, NetworkSpec, Port, SecurityGroupSpec, Subnet};
 use crate::{HostId, Name, VmId};
 
-/// All managed networks, and who is on them. Empty in a cluster without any.
+/// All managed networks, who is on them, and the servers that are closed to guests. Empty in a cluster without either.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkTable {
     /// The networks.
@@ -21,6 +21,15 @@ pub struct NetworkTable {
     pub hosts: BTreeMap<HostId, NetworkPeer>,
     /// The controllers as `HOST:PORT`, which guests must not reach.
     pub controllers: Vec<String>,
+    /// The servers that guests must not reach. This and the next two fields stay empty below [`crate::Level::ISOLATION`].
+    #[serde(default)]
+    pub closed: BTreeSet<ClosedServer>,
+    /// The addresses of BMCs that are known by a name. Controllers look them up, so that not every host has to look up every name.
+    #[serde(default)]
+    pub bmc_addresses: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// The exceptions from `closed`.
+    #[serde(default)]
+    pub open_to_guests: BTreeSet<Subnet>,
 }
 
 /// A managed network.
@@ -65,6 +74,12 @@ pub enum NetworkChange {
     Host { uid: HostId, value: Option<NetworkPeer> },
     /// All controllers.
     Controllers { value: Vec<String> },
+    /// Whether a server is closed.
+    Closed { server: ClosedServer, value: bool },
+    /// The addresses of a BMC. Empty removes the entry.
+    BmcAddresses { name: String, value: BTreeSet<IpAddr> },
+    /// All exceptions.
+    OpenToGuests { value: BTreeSet<Subnet> },
 }
 
 /// One message of the leader.
@@ -81,13 +96,22 @@ pub struct NetworkUpdate {
 impl NetworkTable {
     /// Makes a change, and returns the one that would undo it.
     pub fn apply(&mut self, change: NetworkChange) -> NetworkChange {
-        use NetworkChange::{Controllers, Group, Host, Network, Vm};
+        use NetworkChange::{BmcAddresses, Closed, Controllers, Group, Host, Network, OpenToGuests, Vm};
         match change {
             Network { name, value } => Network { value: set(&mut self.networks, &name, value), name },
             Group { name, value } => Group { value: set(&mut self.groups, &name, value), name },
             Vm { uid, value } => Vm { value: set(&mut self.vms, &uid, value), uid },
             Host { uid, value } => Host { value: set(&mut self.hosts, &uid, value), uid },
             Controllers { value } => Controllers { value: std::mem::replace(&mut self.controllers, value) },
+            Closed { server, value: true } => Closed { value: !self.closed.insert(server.clone()), server },
+            Closed { server, value: false } => Closed { value: self.closed.remove(&server), server },
+            BmcAddresses { name, value } => {
+                let had = set(&mut self.bmc_addresses, &name, (!value.is_empty()).then_some(value));
+                BmcAddresses { name, value: had.unwrap_or_default() }
+            }
+            OpenToGuests { value } => {
+                OpenToGuests { value: std::mem::replace(&mut self.open_to_guests, value) }
+            }
         }
     }
 
@@ -102,12 +126,17 @@ impl NetworkTable {
     /// The changes that make this table of an empty one.
     #[must_use]
     pub fn into_changes(self) -> Vec<NetworkChange> {
-        use NetworkChange::{Controllers, Group, Host, Network, Vm};
+        use NetworkChange::{BmcAddresses, Closed, Controllers, Group, Host, Network, OpenToGuests, Vm};
         let mut changes = vec![Controllers { value: self.controllers }];
         changes.extend(self.networks.into_iter().map(|(name, value)| Network { name, value: Some(value) }));
         changes.extend(self.groups.into_iter().map(|(name, value)| Group { name, value: Some(value) }));
         changes.extend(self.vms.into_iter().map(|(uid, value)| Vm { uid, value: Some(value) }));
         changes.extend(self.hosts.into_iter().map(|(uid, value)| Host { uid, value: Some(value) }));
+        changes.extend(self.closed.into_iter().map(|server| Closed { server, value: true }));
+        changes.extend(self.bmc_addresses.into_iter().map(|(name, value)| BmcAddresses { name, value }));
+        // Agents of release 0.4 cannot read even an empty one.
+        changes
+            .extend((!self.open_to_guests.is_empty()).then_some(OpenToGuests { value: self.open_to_guests }));
         changes
     }
 
