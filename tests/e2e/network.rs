@@ -1,6 +1,7 @@
 //! Tests managed networks with real guests. drivers/network tests the rules one by one.
 
 mod long;
+mod way_out;
 
 use std::time::Duration;
 

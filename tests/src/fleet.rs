@@ -13,6 +13,7 @@ use dunlin_model::vm::{Vm, VmPhase};
 use serde_json::Value;
 
 use crate::process::{self, Process};
+use crate::sealed::Sealed;
 use crate::{Ring, eventually, program};
 
 /// Limit for a new guest to write ticks. An emulated boot takes three seconds, and longer if other guests run.
@@ -42,6 +43,7 @@ pub struct Fleet {
     options: FleetOptions,
     subnet: String,
     port: u16,
+    is_isolated: bool,
 }
 
 /// Output and exit status of a command.
@@ -61,12 +63,21 @@ static FLEETS: AtomicU32 = AtomicU32::new(0);
 impl Fleet {
     /// Starts a cluster, and waits until every host is up.
     pub fn start(options: FleetOptions) -> anyhow::Result<Self> {
+        Self::start_as(options, true)
+    }
+
+    /// The same without `--isolated`. That changes forwarding and firewall, so it needs a machine of its own.
+    pub fn start_with_way_out(options: FleetOptions, _machine: &Sealed) -> anyhow::Result<Self> {
+        Self::start_as(options, false)
+    }
+
+    fn start_as(options: FleetOptions, is_isolated: bool) -> anyhow::Result<Self> {
         let root = tempfile::Builder::new().prefix("dl").tempdir()?;
         let number = std::process::id().wrapping_mul(7).wrapping_add(FLEETS.fetch_add(1, Ordering::Relaxed));
         let subnet = format!("10.{}.{}", 100 + number / 250 % 100, number % 250);
         // Below the ports that the kernel gives to connections, so that the port of a killed controller stays free.
         let port = 20_000 + u16::try_from(number % 790)? * 16;
-        let fleet = Self { root, options, subnet, port };
+        let fleet = Self { root, options, subnet, port, is_isolated };
         fleet.up()?;
         Ok(fleet)
     }
@@ -78,7 +89,8 @@ impl Fleet {
         let dir = self.dir().display().to_string();
         let words =
             ["up", "--dir", &dir, "--controllers", &controllers, "--hosts", &hosts, "--driver", drivers];
-        self.run(&[&words[..], &["--subnet", &self.subnet, "--port", &port, "--isolated"]].concat())?.ok()?;
+        let isolated: &[&str] = if self.is_isolated { &["--isolated"] } else { &[] };
+        self.run(&[&words[..], &["--subnet", &self.subnet, "--port", &port], isolated].concat())?.ok()?;
         Ok(())
     }
 

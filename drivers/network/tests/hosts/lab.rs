@@ -23,7 +23,7 @@ pub(crate) struct Lab {
 
 pub(crate) struct Host {
     pub(crate) namespace: Namespace,
-    config: Config,
+    pub(crate) config: Config,
     pub(crate) agent: Option<(Runtime, Arc<Networks>)>,
 }
 
@@ -93,6 +93,7 @@ impl Lab {
                 mode: Mode::Kernel,
                 reserved: [].into(),
                 resolv_conf: resolv_conf.clone(),
+                mount_table: files.path().join(format!("mounts-{n}")),
             };
             let mut host = Host { namespace, config, agent: None };
             host.start();

@@ -2,6 +2,8 @@
 
 #![cfg(test)]
 
+mod closed;
+mod forwarding;
 mod lab;
 mod lan;
 mod namespace;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Limit for what has to happen, also on an emulated machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 /// How long a packet that must not arrive is waited for. Between namespaces it arrives within the call that sends it.
-const SILENCE: Duration = Duration::from_millis(300);
+pub(crate) const SILENCE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Namespace(Child);
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::lab::{Lab, lease, vm};
 use crate::namespace::{LIMIT, Namespace, arrives, eventually, received};
 
-fn with_blue() -> Lab {
+pub(crate) fn with_blue() -> Lab {
     let mut lab = Lab::new();
     lab.network("blue", json!({"subnet": "10.90.0.0/24", "subnet6": "fd00:90::/64", "mtu": 1450}));
     lab
@@ -21,7 +21,7 @@ fn port(number: u8, mut settings: Value) -> Value {
     settings
 }
 
-fn on_blue(lab: &mut Lab, number: u8, host: usize, settings: Value) -> Namespace {
+pub(crate) fn on_blue(lab: &mut Lab, number: u8, host: usize, settings: Value) -> Namespace {
     lab.guest(number, host, port(number, settings))
 }
 
