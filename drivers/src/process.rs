@@ -78,7 +78,10 @@ impl Process {
     /// Starts `command` in a session of its own, without a terminal, with its output in `log`. The descriptors in
     /// `inherit` stay open in it.
     pub(super) fn spawn(mut command: Command, log: File, inherit: Vec<RawFd>) -> io::Result<Self> {
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).current_dir("/");
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        if command.get_current_dir().is_none() {
+            command.current_dir("/");
+        }
         let prepare = move || {
             rustix::process::setsid()?;
             for fd in &inherit {

@@ -89,6 +89,7 @@ impl Fixture for Xen {
             cache: Default::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         };
         Launch {
             vm,

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use dunlin_model::vm::VmPhase;
 use dunlin_tests::fleet::BOOT_LIMIT;
+use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions};
 
 use crate::median_and_worst;
@@ -21,7 +22,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     fleet.import_guest()?;
     let vm = fleet.create_ticking("timed", "image=disk,format=raw", &[])?;
     let guest = fleet.guests(&vm).pop().context("no guest process")?;
-    let words = by_hand(&guest.words);
+    let words = by_hand(&with_paths(&guest)?);
     let (mut ours, mut raw) = (Vec::new(), Vec::new());
     for _ in 0..PAIRS {
         fleet.ok(&["vm", "destroy", "timed", "--wait"])?;
@@ -35,7 +36,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let (raw, raw_worst) = median_and_worst(raw);
     let (ours, ours_worst) = median_and_worst(ours);
     println!("| | median ms | worst ms |\n| --- | --- | --- |");
-    println!("| the same QEMU by hand, exec to QMP `running` | {raw:.1} | {raw_worst:.1} |");
+    println!("| the same QEMU by hand and unconfined, exec to QMP `running` | {raw:.1} | {raw_worst:.1} |");
     println!("| `dunlin vm start --wait`, 3 controllers with fsync | {ours:.1} | {ours_worst:.1} |");
     println!("| of which the CLI process alone (`dunlin vm show`) | {cli:.1} | |");
     println!("| difference to by hand | {:+.1} (goal: at most +20) | |", ours - raw);
@@ -53,7 +54,21 @@ fn cli_alone(fleet: &Fleet) -> anyhow::Result<f64> {
     Ok(median_and_worst(times).0)
 }
 
-/// Our command line with its own sockets and files, because passed file descriptors do not exist here.
+/// The command line of a guest, with the paths of its files in place of their descriptors.
+fn with_paths(guest: &Process) -> anyhow::Result<Vec<String>> {
+    let set = |word: &String| {
+        let (number, path) = word.split_once(",set=")?.1.split_once(",opaque=")?;
+        Some((format!("\"/dev/fdset/{number}\""), format!("\"{path}\"")))
+    };
+    let sets: Vec<_> = guest.words.iter().filter_map(set).collect();
+    let resolve = |word: &String| match word.strip_prefix("/proc/self/") {
+        Some(link) => Ok(std::fs::read_link(format!("/proc/{}/{link}", guest.pid))?.display().to_string()),
+        None => Ok(sets.iter().fold(word.clone(), |word, (set, path)| word.replace(set, path))),
+    };
+    guest.words.iter().map(resolve).collect()
+}
+
+/// Our command line without its sockets, because passed file descriptors do not exist here.
 fn by_hand(words: &[String]) -> Vec<String> {
     let mut kept = Vec::new();
     let mut words = words.iter();

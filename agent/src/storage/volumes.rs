@@ -25,7 +25,7 @@ mod seed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -174,9 +174,11 @@ impl Volumes {
         if let (Boot::Kernel { kernel, initrd, .. }, true) =
             (&need.spec.boot, need.spec.driver != DriverName::Test)
         {
-            ready.kernel = Some(unless_given_up(need, file(need, "kernel", kernel, images, tell)).await?);
+            ready.kernel =
+                Some(unless_given_up(need, boot_file(need, "kernel", kernel, images, tell)).await?);
             if let Some(initrd) = initrd {
-                ready.initrd = Some(unless_given_up(need, file(need, "initrd", initrd, images, tell)).await?);
+                ready.initrd =
+                    Some(unless_given_up(need, boot_file(need, "initrd", initrd, images, tell)).await?);
             }
         }
         Ok(ready)
@@ -408,6 +410,24 @@ async fn file(
             Ok(PathBuf::from(path))
         }
     }
+}
+
+/// The file of a kernel or a RAM disk. An image becomes readable, within the agent's private folder: a confined guest would otherwise
+/// need a copy of it in memory.
+async fn boot_file(
+    need: Need<'_>,
+    what: &str,
+    source: &FileRef,
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<PathBuf, VolumeError> {
+    let path = file(need, what, source, images, tell).await?;
+    if matches!(source, FileRef::Image(_))
+        && let Err(error) = tokio::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).await
+    {
+        tracing::debug!(%error, path = %path.display(), "could not make an image readable for its guest");
+    }
+    Ok(path)
 }
 
 /// The file of a medium in a drive. Nobody writes to it, so the image itself is used.

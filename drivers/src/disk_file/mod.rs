@@ -8,6 +8,7 @@
 //! ```
 
 mod qcow2;
+pub mod references;
 mod snapshot;
 mod vmdk;
 

@@ -9,7 +9,7 @@ use super::{Flaw, read_at};
 
 /// Incompatible features, as bits of the header.
 const DAMAGED: u64 = 1 << 1;
-const DATA_FILE: u64 = 1 << 2;
+pub(super) const DATA_FILE: u64 = 1 << 2;
 const EXTENDED_L2: u64 = 1 << 4;
 /// Bits of a table entry: the offset of its cluster, and whether that is compressed.
 const PLACE: u64 = 0x00ff_ffff_ffff_fe00;
@@ -91,14 +91,14 @@ fn is_there(entry: u64, bits: u32, length: u64) -> bool {
 }
 
 /// The incompatible features. Version 2 of the format has none.
-fn features(head: &[u8]) -> u64 {
+pub(super) fn features(head: &[u8]) -> u64 {
     if four(head, 4) == Some(2) { 0 } else { eight(head, 72).unwrap_or_default() }
 }
 
-fn four(bytes: &[u8], at: usize) -> Option<u32> {
+pub(super) fn four(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_be_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-fn eight(bytes: &[u8], at: usize) -> Option<u64> {
+pub(super) fn eight(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
 }

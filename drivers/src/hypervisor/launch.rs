@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use dunlin_model::migration::MigrationLimits;
 use dunlin_model::vm::{
-    Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, NetworkDisk, Nic, NicModel, VmSpec,
+    Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, NetworkDisk, Nic, NicModel,
+    VmSpec,
 };
 use dunlin_model::{Incarnation, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,8 @@ pub struct LaunchDisk {
     pub sector_bytes: Option<u32>,
     /// Whether other guests may write to it at the same time.
     pub shareable: bool,
+    /// Whether its spec names it by a path. Only then may it refer to files outside of its folder.
+    pub is_external: bool,
 }
 
 impl LaunchDisk {
@@ -87,6 +90,7 @@ impl LaunchDisk {
             cache: disk.cache,
             sector_bytes: disk.sector_bytes,
             shareable: disk.shareable,
+            is_external: matches!(disk.source, DiskSource::Path(_)),
         }
     }
 

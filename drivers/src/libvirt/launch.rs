@@ -282,6 +282,7 @@ mod tests {
             cache: DiskCache::default(),
             sector_bytes: None,
             shareable,
+            is_external: false,
         };
         let disks = vec![
             disk("vda", [false, false, false]),

@@ -275,6 +275,7 @@ mod tests {
             cache: disk.cache,
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         };
         let disks = spec.disks.iter().map(disk).collect();
         let drive = |drive: &Cdrom| LaunchCdrom { name: drive.name.clone(), medium: None };

@@ -38,6 +38,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         cache: Default::default(),
         sector_bytes: None,
         shareable: false,
+        is_external: false,
     };
     spec.disks = vec![dunlin_model::vm::Disk {
         format: root.format,

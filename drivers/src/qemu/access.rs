@@ -1,4 +1,4 @@
-//! Finds out how the files of disks can be opened on this host.
+//! Opens the files of disks, or finds out how they can be opened on this host.
 //!
 //! An access to a file on a network share waits as long as its server is gone, and cannot be interrupted. So this
 //! is done on threads of its own, with a deadline.
@@ -7,41 +7,70 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags, open};
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use rustix::fs::{Mode, OFlags};
 use tokio::time::timeout;
 
-use super::command::Access;
+use super::command::{Access, FileKind};
+use super::disk_chain;
 use super::fault::Fault;
+use super::fd_sets::FdSets;
+use super::owner::Owner;
 use crate::hypervisor::LaunchDisk;
 use crate::on_own_thread;
 
 /// How long a file may take to answer. A healthy server needs milliseconds, and a busy one a second.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How this disk can be opened. Whether its file system allows direct I/O is found out by trying it.
+/// Whether a shared disk can bypass the host's cache, which another host's writes would make stale. Found out by trying it.
+fn is_direct(disk: &LaunchDisk) -> bool {
+    let direct = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    disk.shared && rustix::fs::open(&disk.path, direct, Mode::empty()).is_ok()
+}
+
+/// How a program opens this disk by its path.
 fn look(disk: &LaunchDisk) -> Access {
     if disk.network.is_some() {
         return Access::default();
     }
-    let direct = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-    let is_direct = disk.shared && open(&disk.path, direct, Mode::empty()).is_ok();
     let is_device = disk.path.metadata().is_ok_and(|meta| meta.file_type().is_block_device());
-    Access { is_direct, is_device }
+    let kind = if is_device { FileKind::Device } else { FileKind::Regular };
+    Access { kind, is_direct: is_direct(disk), ..Access::named(disk.path.display().to_string()) }
 }
 
-/// How this disk can be opened. If its file does not answer, the thread that waits for it is left behind.
-pub(super) async fn of(disk: &LaunchDisk) -> Result<Access, Fault> {
+/// The same with a deadline. If its file does not answer, the thread that waits for it is left behind.
+pub(super) async fn by_path(disk: &LaunchDisk) -> Result<Access, Fault> {
     let file = disk.clone();
-    within(ANSWER_DEADLINE, &disk.path, move || look(&file)).await
+    in_time(&disk.path, move || look(&file)).await
 }
 
-/// The same for several disks.
-pub(super) async fn of_all(disks: &[LaunchDisk]) -> Result<Vec<Access>, Fault> {
-    let mut all = Vec::new();
-    for disk in disks {
-        all.push(of(disk).await?);
+/// Opens the files of a disk for the process of a guest, and adds them to `sets`. After an error these are closed.
+pub(super) async fn open(disk: &LaunchDisk, read_only: bool, sets: &mut FdSets) -> Result<Access, Fault> {
+    if disk.network.is_some() {
+        return Ok(Access::default());
     }
-    Ok(all)
+    let (file, mut taken) = (disk.clone(), std::mem::take(sets));
+    let work =
+        move || Ok::<_, Fault>((disk_chain::open(&file, read_only, is_direct(&file), &mut taken)?, taken));
+    let (access, taken) = in_time(&disk.path, work).await??;
+    *sets = taken;
+    Ok(access)
+}
+
+/// The image of a CD or a floppy disk as a disk, so that it is opened like others.
+pub(super) fn medium(path: &Path) -> LaunchDisk {
+    let disk = Disk::new("medium".parse().expect("it is a name"), DiskSource::Path(String::new()));
+    LaunchDisk::of(&Disk { format: DiskFormat::Raw, read_only: true, ..disk }, path.to_owned())
+}
+
+impl Owner {
+    /// Opens the files of a disk, and passes them to the running process.
+    pub(super) async fn pass_disk(&self, disk: &LaunchDisk, read_only: bool) -> Result<Access, Fault> {
+        let mut sets = self.new_fd_sets().await?;
+        let access = open(disk, read_only, &mut sets).await?;
+        self.pass(sets).await?;
+        Ok(access)
+    }
 }
 
 /// Whether this file exists, with the same deadline.
@@ -72,7 +101,7 @@ async fn within<T: Send + 'static>(
 mod tests {
     use std::fs::File;
 
-    use dunlin_model::vm::{DiskBus, DiskCache, DiskFormat};
+    use dunlin_model::vm::{DiskBus, DiskCache};
     use rustix::fs::{CWD, mkfifoat};
 
     use super::*;
@@ -92,6 +121,7 @@ mod tests {
             cache: DiskCache::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         };
         let (silent, plain) = (disk("silent"), disk("plain"));
         mkfifoat(CWD, &silent.path, Mode::RUSR | Mode::WUSR).expect("a pipe");
@@ -102,6 +132,6 @@ mod tests {
         // Ends the thread that was left behind.
         File::options().write(true).open(&silent.path).expect("it is being opened");
         File::create(&plain.path).expect("a file");
-        assert!(!of(&plain).await.expect("it answers").is_device);
+        assert_eq!(by_path(&plain).await.expect("it answers").kind, FileKind::Regular);
     }
 }

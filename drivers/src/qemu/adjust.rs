@@ -71,7 +71,7 @@ impl Owner {
     /// to unlock the drive, which it may do later.
     pub(super) async fn change_medium(&mut self, drive: &LaunchCdrom) -> Result<(), Fault> {
         let id = command::drive_id(&drive.name);
-        let all = self.qmp.run("query-block", json!({})).await?;
+        let all = self.block_devices().await?;
         let has = all.as_array().into_iter().flatten().find(|one| one["qdev"] == id.as_str());
         let has = has.ok_or_else(|| Fault::Refused(format!("the VM has no CD drive {}", drive.name)))?;
         let file = has["inserted"]["file"].as_str().map(PathBuf::from);
@@ -81,10 +81,10 @@ impl Owner {
         let changed = match &drive.medium {
             None => self.qmp.run("eject", json!({ "id": id })).await,
             Some(path) => {
-                // QEMU would stop the guest while it waits for a share that does not answer.
-                access::is_there(path).await?;
+                let access = self.pass_disk(&access::medium(path), true).await?;
+                let filename = format!("{}:{}", access.driver(), access.filename);
                 let medium = json!({
-                    "id": id, "filename": path.display().to_string(), "format": "raw", "read-only-mode": "read-only",
+                    "id": id, "filename": filename, "format": "raw", "read-only-mode": "read-only",
                 });
                 self.qmp.run("blockdev-change-medium", medium).await
             }

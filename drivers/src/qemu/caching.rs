@@ -11,9 +11,13 @@ use crate::hypervisor::LaunchDisk;
 
 /// `cache` of both block nodes of a disk. With `is_direct` they bypass the host's cache in any case.
 pub(super) fn of_nodes(disk: &LaunchDisk, is_direct: bool) -> Value {
-    let bypasses = disk.shareable || matches!(disk.cache, DiskCache::None | DiskCache::Directsync);
     let ignores_flushes = disk.cache == DiskCache::Unsafe && !disk.shared && !disk.shareable;
-    json!({ "direct": is_direct || bypasses, "no-flush": ignores_flushes })
+    json!({ "direct": bypasses(disk, is_direct), "no-flush": ignores_flushes })
+}
+
+/// Whether the files of a disk bypass the host's cache. With `is_direct` they do in any case.
+pub(super) const fn bypasses(disk: &LaunchDisk, is_direct: bool) -> bool {
+    is_direct || disk.shareable || matches!(disk.cache, DiskCache::None | DiskCache::Directsync)
 }
 
 /// `write-cache` of the device: whether the guest sees a cache that it has to flush. `None`: QEMU's default, which is `on`.
@@ -46,6 +50,7 @@ mod tests {
                 cache,
                 sector_bytes: None,
                 shareable,
+                is_external: false,
             };
             let [direct, no_flush] = nodes;
             let expect = json!({ "direct": direct, "no-flush": no_flush });

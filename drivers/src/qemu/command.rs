@@ -4,7 +4,7 @@
 //! of files, the ports and the accelerator may differ. The words are never passed to a shell.
 
 use std::os::fd::RawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use dunlin_model::capabilities::Accel;
 use dunlin_model::vm::{Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
@@ -12,14 +12,14 @@ use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
 
 use super::pci::{self, PciPorts};
-use super::{caching, cpu, disk_device, floppy, network_disk};
+use super::{boot_file, caching, cpu, disk_device, display_port, floppy, network_disk};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
 /// MiB, Linux was measured to boot as fast, and a guest takes at least 20 MiB less memory.
 const TCG_CACHE_MIB: u32 = 32;
 /// How many automatic VNC ports are tried above 5900: as many as there may be guests on a crowded host.
-const VNC_PORTS: u16 = 9999;
+pub(super) const VNC_PORTS: u16 = 9999;
 /// The port of VNC display 0.
 pub(super) const VNC_PORT_BASE: u16 = 5900;
 /// Number of SATA ports of an AHCI controller. The board q35 has one controller built in.
@@ -47,32 +47,90 @@ pub(super) struct HostResources<'a> {
     pub(super) console_fd: RawFd,
     /// The same for the channel of the guest agent, if the VM has one.
     pub(super) agent_fd: Option<RawFd>,
-    /// The file of the UEFI firmware and that of its variables, if the VM has UEFI.
-    pub(super) flash: Option<(&'a Path, &'a Path)>,
+    /// The values of `-add-fd`: the files that the process inherits and opens by the names of their sets.
+    pub(super) fd_sets: &'a [String],
+    /// The name of the UEFI firmware and that of its variables, if the VM has UEFI.
+    pub(super) flash: Option<(&'a str, &'a str)>,
     /// The connection to the TPM, if the VM has one.
     pub(super) tpm_fd: Option<RawFd>,
-    /// Files that the firmware hands to the guest: the name in the guest, and the path on this host.
-    pub(super) firmware_files: &'a [(String, PathBuf)],
+    pub(super) kernel_fd: Option<RawFd>,
+    pub(super) initrd_fd: Option<RawFd>,
+    /// Files that the firmware hands to the guest, by their names in the guest.
+    pub(super) firmware_files: &'a [(String, RawFd)],
+    /// The tap interfaces, in the order of the NICs. `None`: that NIC has QEMU's NAT.
+    pub(super) tap_fds: &'a [Option<RawFd>],
     /// See [`super::record::Record::token`].
     pub(super) token: &'a str,
-    pub(super) serial_log: &'a Path,
+    /// The name of the log of the serial console.
+    pub(super) serial_log: &'a str,
     /// How the disks are opened, in their order.
     pub(super) access: &'a [Access],
     /// How the image of the floppy disk is opened.
-    pub(super) floppy: Access,
+    pub(super) floppy: &'a Access,
     /// Pipes with the passwords of disks on the network, in the order of these disks.
     pub(super) passwords: &'a [RawFd],
     /// The ports of the devices.
     pub(super) ports: &'a PciPorts,
 }
 
-/// How the file of a disk is opened on this host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// How a file of a disk is opened on this host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
-    /// The page cache is bypassed, because another host reads the file after a migration. Only set if the file system supports it.
+    /// The name by which QEMU opens it: that of a set of descriptors, or its path.
+    pub(super) filename: String,
+    pub(super) kind: FileKind,
+    /// The page cache is bypassed in any case.
     pub(super) is_direct: bool,
-    /// It is a block device, for which QEMU has a driver of its own.
-    pub(super) is_device: bool,
+    /// The external data file of a qcow2.
+    pub(super) data_file: Option<Box<Access>>,
+    /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
+    pub(super) backing: Option<Box<(String, Access)>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum FileKind {
+    #[default]
+    Regular,
+    /// A block device, for which QEMU has a driver of its own.
+    Device,
+    /// A file in memory, which may not support direct I/O.
+    Memory,
+}
+
+impl Access {
+    pub(super) fn named(filename: String) -> Self {
+        Self { filename, ..Self::default() }
+    }
+
+    /// QEMU's driver for the file.
+    pub(super) fn driver(&self) -> &'static str {
+        if self.kind == FileKind::Device { "host_device" } else { "file" }
+    }
+
+    /// The options of the file's block node.
+    fn file_options(&self, read_only: bool, cache: &Value) -> Value {
+        let mut options = json!({
+            "driver": self.driver(), "filename": self.filename, "locking": "on", "discard": "unmap",
+            "read-only": read_only, "cache": cache,
+        });
+        if self.kind == FileKind::Memory {
+            options["cache"]["direct"] = json!(false);
+        }
+        options
+    }
+
+    /// Adds the other files to the options of a format's block node. Their nodes have no names, and end with that one.
+    fn with_references(&self, mut format: Value, read_only: bool, cache: &Value) -> Value {
+        if let Some(data_file) = &self.data_file {
+            format["data-file"] = data_file.file_options(read_only, cache);
+        }
+        if let Some((driver, below)) = self.backing.as_deref() {
+            let file = below.file_options(true, cache);
+            let options = json!({ "driver": driver, "file": file, "read-only": true, "cache": cache });
+            format["backing"] = below.with_references(options, true, cache);
+        }
+        format
+    }
 }
 
 /// The word by which the process of this incarnation is found: no other process has it in its command line.
@@ -99,9 +157,12 @@ pub(super) fn io_thread(threads: u32, port: u32) -> Option<String> {
 pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String> {
     let mut words = Words(Vec::new());
     board(&mut words, launch, host);
-    boot(&mut words, launch);
-    for (name, file) in host.firmware_files {
-        words.pair("-fw_cfg", format!("name={name},file={}", escaped(file)));
+    for set in host.fd_sets {
+        words.pair("-add-fd", set);
+    }
+    boot(&mut words, launch, host);
+    for (name, fd) in host.firmware_files {
+        words.pair("-fw_cfg", format!("name={name},file={}", boot_file::path_of(*fd)));
     }
     channels(&mut words, launch, host);
     for thread in 0..launch.spec.io_threads {
@@ -110,15 +171,15 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
     for secret in network_disk::secrets(&launch.disks, host.passwords) {
         words.pair("-object", secret);
     }
-    for (index, disk) in launch.disks.iter().enumerate() {
-        drive(&mut words, launch, index, disk, host.access.get(index).copied().unwrap_or_default());
+    for (index, (disk, access)) in launch.disks.iter().zip(host.access).enumerate() {
+        drive(&mut words, launch, index, disk, access);
     }
     attach(&mut words, launch, host.ports);
     for (option, value) in floppy::options(launch, host.floppy) {
         words.pair(option, value);
     }
     for (index, nic) in launch.nics.iter().enumerate() {
-        network(&mut words, launch, index, nic, host.ports);
+        network(&mut words, launch, index, nic, host);
     }
     if let Some(vnc) = &launch.spec.vnc {
         display(&mut words, launch.spec.machine, vnc);
@@ -166,7 +227,7 @@ impl Words {
 }
 
 /// A path as a value in a comma-separated option, where QEMU reads two commas as one.
-fn escaped(path: &Path) -> String {
+pub(super) fn escaped(path: &Path) -> String {
     path.display().to_string().replace(',', ",,")
 }
 
@@ -227,12 +288,12 @@ fn vcpus(spec: &VmSpec) -> String {
 }
 
 /// The options for UEFI: one flash chip with the firmware, and one with its variables.
-fn flash(words: &mut Words, board: &str, code: &Path, vars: &Path) {
+fn flash(words: &mut Words, board: &str, code: &str, vars: &str) {
     words.pair("-machine", format!("{board},pflash0=firmware,pflash1=vars"));
     for (node, file, read_only) in [("firmware", code, true), ("vars", vars, false)] {
         let below = file_node(node);
         let bytes = json!({
-            "driver": "file", "node-name": below, "filename": file.display().to_string(), "read-only": read_only,
+            "driver": "file", "node-name": below, "filename": file, "read-only": read_only,
         });
         let whole = json!({ "driver": "raw", "node-name": node, "file": below, "read-only": read_only });
         [bytes, whole].iter().for_each(|part| words.pair("-blockdev", part.to_string()));
@@ -254,12 +315,12 @@ fn accel(accel: Accel) -> String {
     }
 }
 
-fn boot(words: &mut Words, launch: &Launch) {
-    if let Some(kernel) = &launch.kernel {
-        words.pair("-kernel", kernel.display().to_string());
+fn boot(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
+    if let Some(fd) = host.kernel_fd {
+        words.pair("-kernel", boot_file::path_of(fd));
     }
-    if let Some(initrd) = &launch.initrd {
-        words.pair("-initrd", initrd.display().to_string());
+    if let Some(fd) = host.initrd_fd {
+        words.pair("-initrd", boot_file::path_of(fd));
     }
     if let Boot::Kernel { cmdline, .. } = &launch.spec.boot
         && !cmdline.is_empty()
@@ -269,10 +330,9 @@ fn boot(words: &mut Words, launch: &Launch) {
 }
 
 fn channels(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
-    let HostResources { token, qmp_fd, console_fd, .. } = host;
+    let HostResources { token, qmp_fd, console_fd, serial_log: log, .. } = host;
     words.pair("-chardev", format!("socket,id={token},fd={qmp_fd},server=on,wait=off"));
     words.pair("-mon", format!("chardev={token},mode=control"));
-    let log = escaped(host.serial_log);
     words.pair(
         "-chardev",
         format!("socket,id=serial0,fd={console_fd},server=on,wait=off,logfile={log},logappend=on"),
@@ -288,16 +348,19 @@ fn is_filled_read_only(launch: &Launch, disk: &LaunchDisk) -> bool {
     disk.read_only && !disk.shared && matches!(launch.mode, LaunchMode::Incoming { .. })
 }
 
+/// Whether the files of a disk are opened for reading only.
+pub(super) fn is_read_only(launch: &Launch, disk: &LaunchDisk) -> bool {
+    disk.read_only && !is_filled_read_only(launch, disk)
+}
+
 /// The block nodes of a disk: its file and its format. If a migration has to write to a read-only disk, a read-only
 /// view for the guest is added.
-fn drive(words: &mut Words, launch: &Launch, index: usize, disk: &LaunchDisk, access: Access) {
+fn drive(words: &mut Words, launch: &Launch, index: usize, disk: &LaunchDisk, access: &Access) {
     let node = node(index);
-    let filled = is_filled_read_only(launch, disk);
-    let read_only = disk.read_only && !filled;
-    for part in nodes(disk, &node, read_only, access) {
+    for part in nodes(disk, &node, is_read_only(launch, disk), access) {
         words.pair("-blockdev", part.to_string());
     }
-    if filled {
+    if is_filled_read_only(launch, disk) {
         let view = json!({
             "driver": "raw", "node-name": view(&node), "file": node, "read-only": true,
         });
@@ -311,28 +374,24 @@ pub(super) fn file_node(node: &str) -> String {
 }
 
 /// The two block nodes of a disk: its file and its format.
-pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: Access) -> [Value; 2] {
+pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: &Access) -> [Value; 2] {
     let cache = caching::of_nodes(disk, access.is_direct);
-    let driver = if access.is_device { "host_device" } else { "file" };
-    let file = match &disk.network {
-        None => json!({
-            "driver": driver, "node-name": file_node(node), "filename": disk.path.display().to_string(), "locking": "on",
-            "discard": "unmap", "read-only": read_only, "cache": cache,
-        }),
+    let mut file = match &disk.network {
+        None => access.file_options(read_only, &cache),
         Some(network) => {
             let mut below = network_disk::options(network, node);
-            below["node-name"] = json!(file_node(node));
             below["discard"] = json!("unmap");
             below["read-only"] = json!(read_only);
             below["cache"] = cache.clone();
             below
         }
     };
+    file["node-name"] = json!(file_node(node));
     let format = json!({
         "driver": disk.format.as_str(), "node-name": node, "file": file_node(node), "discard": "unmap",
         "read-only": read_only, "cache": cache,
     });
-    [file, format]
+    [file, access.with_references(format, read_only, &cache)]
 }
 
 /// The options of a device that give its port. Empty if it is not in one.
@@ -435,12 +494,10 @@ pub(super) fn netdev(index: usize) -> String {
     format!("net{index}")
 }
 
-fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, ports: &PciPorts) {
-    let backend = match nic {
-        LaunchNic::User => format!("user,id=net{index}"),
-        LaunchNic::Tap { interface: name, .. } | LaunchNic::Veth { interface: name, .. } => {
-            format!("tap,id=net{index},ifname={name},script=no,downscript=no")
-        }
+fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, host: &HostResources<'_>) {
+    let backend = match host.tap_fds.get(index).copied().flatten() {
+        None => format!("user,id=net{index}"),
+        Some(fd) => format!("tap,id=net{index},fd={fd}"),
     };
     words.pair("-netdev", backend);
     let asked = launch.spec.nics.get(index).cloned().unwrap_or_default();
@@ -450,7 +507,7 @@ fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, po
         MachineType::Microvm => "virtio-net-device".to_owned(),
         _ => format!("{},romfile=", asked.model.device()),
     };
-    let port = port_options(launch.spec.machine, ports, &DeviceName::Nic(index));
+    let port = port_options(launch.spec.machine, host.ports, &DeviceName::Nic(index));
     let mtu = nic.announced_mtu(asked.model).map(|mtu| format!(",host_mtu={mtu}")).unwrap_or_default();
     words.pair("-device", format!("{device}{port},netdev=net{index},mac={mac}{mtu}"));
 }
@@ -464,17 +521,17 @@ pub(super) fn mac_of(vm: VmId, index: usize) -> Mac {
 }
 
 fn display(words: &mut Words, machine: MachineType, vnc: &Vnc) {
-    let host = match vnc.listen.as_str() {
-        "" => "127.0.0.1".to_owned(),
-        v6 if v6.contains(':') => format!("[{v6}]"),
-        v4 => v4.to_owned(),
-    };
     let port = match vnc.port {
         VncPort::Auto => format!("0,to={VNC_PORTS}"),
         VncPort::Fixed(port) => port.saturating_sub(VNC_PORT_BASE).to_string(),
     };
+    let address = match vnc.listen.as_str() {
+        _ if display_port::loopback(vnc).is_some() => "none".to_owned(),
+        v6 if v6.contains(':') => format!("[{v6}]:{port}"),
+        v4 => format!("{v4}:{port}"),
+    };
     let password = if vnc.password.is_some() { ",password=on" } else { "" };
-    words.pair("-vnc", format!("{host}:{port}{password}"));
+    words.pair("-vnc", format!("{address}{password}"));
     if machine != MachineType::Microvm {
         words.pair("-device", "VGA");
     }

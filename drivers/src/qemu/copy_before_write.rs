@@ -12,9 +12,7 @@
 //! before a disk or its VM moves, and when the host runs out of space.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -41,7 +39,7 @@ pub(super) const ROOM_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// also be waiting for its turn, or for storage that does not answer.
 const SPARED_PERCENT: u64 = FREE_MIN_PERCENT / 2;
 /// Name of the file for the copy until QEMU has opened it.
-pub(super) const COPY_FILE: &str = "aside";
+const COPY_FILE: &str = "aside";
 /// The verb that reads a disk in a snapshot.
 const READ: &str = "read_snapshot_disk";
 
@@ -101,12 +99,6 @@ const fn is_short(free_blocks: u64, blocks: u64) -> bool {
     free_blocks < blocks / 100 * SPARED_PERCENT
 }
 
-/// Creates an empty file of this length, which only its owner can read.
-fn make(path: &Path, bytes: u64) -> io::Result<()> {
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.set_len(bytes)
-}
-
 impl Owner {
     /// Begins the copies for a snapshot. Those for an earlier one are deleted: the caller makes sure that nobody reads them.
     pub(super) async fn begin_copy_before_write(&mut self, parts: &SnapshotParts) -> Result<(), Fault> {
@@ -114,7 +106,7 @@ impl Owner {
             return Ok(());
         }
         self.drop_copy_before_write().await?;
-        let blocks = self.qmp.run("query-block", json!({})).await?;
+        let blocks = self.block_devices().await?;
         let (mut attached, mut nodes) = (Vec::new(), BTreeMap::new());
         for (disk, path) in &parts.copy_before_write {
             let found = AttachedDisk::find(&blocks, self.node_of(disk).ok().as_deref(), path);
@@ -131,17 +123,18 @@ impl Owner {
     }
 
     async fn add_filter(&self, AttachedDisk { device, node, bytes }: &AttachedDisk) -> Result<(), Fault> {
-        let path = self.dir.file(COPY_FILE);
-        let failed = |source| Fault::File { verb: "cannot create", path: path.clone(), source };
-        make(&path, *bytes).map_err(failed)?;
+        let folder = self.shared_folder();
+        let failed =
+            |source| Fault::File { verb: "cannot create", path: folder.path.join(COPY_FILE), source };
+        folder.create(COPY_FILE).and_then(|file| file.set_len(*bytes)).map_err(failed)?;
         let cow = json!({
             "driver": "copy-before-write", "node-name": filter_node(node), "file": node,
-            "target": { "driver": "file", "filename": path.display().to_string(), "locking": "off" },
+            "target": { "driver": "file", "filename": folder.for_qemu(COPY_FILE), "locking": "off" },
             "on-cbw-error": "break-snapshot", "cbw-timeout": COPY_TIMEOUT_S,
         });
         let added = self.qmp.run("blockdev-add", cow).await;
         // QEMU has it open, so it stays usable without a name.
-        std::fs::remove_file(&path).map_err(failed)?;
+        folder.remove(COPY_FILE).map_err(failed)?;
         added?;
         self.put_on(device, &filter_node(node)).await?;
         let access = json!({
@@ -244,8 +237,8 @@ impl Qemu {
 
 /// Opens a disk that no process has open, with its current content.
 pub(super) async fn read_offline(vm: VmId, disk: &LaunchDisk, folder: PathBuf) -> DriverResult<NbdDisk> {
-    let access = access::of(disk).await.map_err(|fault| fault.of(READ))?;
-    let [mut file, mut image] = command::nodes(disk, &command::node(0), true, access);
+    let access = access::by_path(disk).await.map_err(|fault| fault.of(READ))?;
+    let [mut file, mut image] = command::nodes(disk, &command::node(0), true, &access);
     network_disk::log_in_as(&mut file, vm);
     image["file"] = file;
     let disks = std::slice::from_ref(disk);

@@ -27,7 +27,7 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner, RETRY_EVERY};
 use super::qmp::Event;
 use super::record::{Moving, Stage};
-use super::{COMMAND_DEADLINE, access, command, pci};
+use super::{COMMAND_DEADLINE, command, pci};
 use crate::clock::now_ms;
 use crate::hypervisor::{DeviceName, DiskMove, DiskMoveState, LaunchDisk};
 
@@ -162,17 +162,17 @@ impl Owner {
 
     /// The block node of the disk with this file.
     async fn node_at(&self, file: &Path, like: &LaunchDisk) -> Result<String, Fault> {
-        let nodes = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
+        let nodes = self.block_nodes().await?;
         let (path, format) = (file.display().to_string(), like.format.as_str());
         let is_it = |node: &&Value| node["drv"] == format && node["image"]["filename"] == path.as_str();
-        let found = nodes.as_array().into_iter().flatten().find(is_it);
+        let found = nodes.iter().find(is_it);
         let name = found.and_then(|node| node["node-name"].as_str()).map(str::to_owned);
         name.ok_or_else(|| Fault::Refused(format!("the VM does not use {path} for disk {}", like.name)))
     }
 
     async fn begin_copy(&mut self, moving: &Moving, to: &LaunchDisk, max_mib_s: u64) -> Result<(), Fault> {
-        let access = access::of(to).await?;
-        for part in command::nodes(to, &moving.to, false, access) {
+        let access = self.pass_disk(to, false).await?;
+        for part in command::nodes(to, &moving.to, false, &access) {
             self.qmp.run("blockdev-add", part).await?;
         }
         // The guest does not notice if the new file cannot be written. It is not slowed down by the speed limit either, since its

@@ -13,6 +13,7 @@ use dunlin_model::{Incarnation, VmId};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::timeout;
 
+use super::confinement::cgroup;
 use super::owner::{Answer, Ask, State, Verb};
 use super::process::{Stat, waited_ms};
 use super::{ABANDON_AFTER, DEATH_DEADLINE, KILL_PATIENCE, SAVE_DEADLINE, START_DEADLINE, VERB_DEADLINE};
@@ -169,6 +170,7 @@ impl Hypervisor for Qemu {
         }
         save::clear(&handle.dir).map_err(|fault| fault.of("forget"))?;
         handle.dir.remove().map_err(|e| fail("forget", DriverErrorKind::Transient, chain(&e)))?;
+        cgroup::remove_empty();
         let mut guests = self.guests();
         if guests.get(&vm).is_some_and(|now| now.state.same_channel(&handle.state)) {
             guests.remove(&vm);

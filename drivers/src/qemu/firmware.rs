@@ -10,22 +10,22 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::fd::{AsFd as _, AsRawFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, fchown, lchown};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use dunlin_model::Secret;
 use dunlin_model::vm::ignition::IGNITION_FILES;
 use dunlin_model::vm::{MachineType, VmSpec};
+use rustix::process::geteuid;
 use serde::Deserialize;
 
+use super::boot_file::{self, BootFile};
+use super::confinement::{Confinement, Grant};
 use super::fault::Fault;
-use super::firmware_state;
 use super::process::Process;
-use super::record::{FW_CFG, IGNITION};
-use crate::files::{Files as _, ThisMachine, rename_durably};
+use super::{firmware_state, program};
+use crate::files::{ThisMachine, rename_durably};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::RunDir;
 
@@ -106,46 +106,28 @@ fn described(text: &[u8], machine: MachineType, secure_boot: bool) -> Option<Fir
     (is_uefi && has_features && is_there && targets.iter().any(fits)).then_some(firmware)
 }
 
-/// What a process gets of the firmware and the TPM.
-#[derive(Debug, Default)]
-pub(super) struct Parts {
-    /// The file of the firmware, and that of its variables.
-    pub(super) flash: Option<(PathBuf, PathBuf)>,
-    /// QEMU's end of the connection to the TPM.
-    pub(super) tpm: Option<OwnedFd>,
-    /// Files that the firmware hands to the guest: the name in the guest, and the path on this host.
-    pub(super) files: Vec<(String, PathBuf)>,
-}
-
-/// Prepares the firmware, the TPM and the files that the spec asks for. Starts the TPM.
-pub(super) fn parts(dir: &RunDir, launch: &Launch) -> Result<Parts, Fault> {
-    let mut parts = Parts::default();
-    if let Some(uefi) = &launch.spec.uefi {
-        let kind = if uefi.secure_boot { "UEFI firmware for secure boot" } else { "UEFI firmware" };
-        let none = || Fault::Refused(format!("this host has no {kind}: install Debian's ovmf"));
-        let firmware = find(launch.spec.machine, uefi.secure_boot).ok_or_else(none)?;
-        let vars = vars_file(dir, &uefi.vars);
-        let failed = |source| Fault::File { verb: "cannot make", path: vars.clone(), source };
-        make_vars(&firmware.template, &vars).map_err(failed)?;
-        if !is_as_long(&firmware.template, &vars).map_err(failed)? {
-            let why = "was written by other UEFI firmware than this host has, which cannot read it";
-            let cure = "name another file in spec.uefi.vars, or none";
-            return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
-        }
-        // Memory that arrives brings its own variables.
-        if uefi.secure_boot && launch.mode == LaunchMode::Boot && !has_keys(&vars).map_err(failed)? {
-            let why = "has no keys for secure boot, so the firmware would start anything";
-            let cure = "delete it on the host or name another file in spec.uefi.vars; the boot entries in it are lost";
-            return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
-        }
-        parts.flash = Some((firmware.code, vars));
+/// Prepares the UEFI firmware of a VM. Returns its file and that of its variables; `None` if the VM has none.
+pub(super) fn flash(dir: &RunDir, launch: &Launch) -> Result<Option<(PathBuf, PathBuf)>, Fault> {
+    let Some(uefi) = &launch.spec.uefi else { return Ok(None) };
+    let kind = if uefi.secure_boot { "UEFI firmware for secure boot" } else { "UEFI firmware" };
+    let none = || Fault::Refused(format!("this host has no {kind}: install Debian's ovmf"));
+    let firmware = find(launch.spec.machine, uefi.secure_boot).ok_or_else(none)?;
+    let vars = vars_file(dir, &uefi.vars);
+    let failed = |source| Fault::File { verb: "cannot make", path: vars.clone(), source };
+    make_vars(&firmware.template, &vars).map_err(failed)?;
+    if !is_as_long(&firmware.template, &vars).map_err(failed)? {
+        let why = "was written by other UEFI firmware than this host has, which cannot read it";
+        let cure = "name another file in spec.uefi.vars, or none";
+        return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
     }
-    if launch.spec.tpm {
-        let failed = |source| Fault::File { verb: "cannot start", path: "swtpm".into(), source };
-        parts.tpm = Some(start_tpm(dir).map_err(failed)?);
+    // Memory that arrives brings its own variables.
+    if uefi.secure_boot && launch.mode == LaunchMode::Boot && !has_keys(&vars).map_err(failed)? {
+        let why = "has no keys for secure boot, so the firmware would start anything";
+        let cure =
+            "delete it on the host or name another file in spec.uefi.vars; the boot entries in it are lost";
+        return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
     }
-    parts.files = files(dir, &launch.spec)?;
-    Ok(parts)
+    Ok(Some((firmware.code, vars)))
 }
 
 /// The file with the UEFI variables of a VM: the one that its spec names, or that of this host.
@@ -153,25 +135,11 @@ pub(super) fn vars_file(dir: &RunDir, named: &str) -> PathBuf {
     if named.is_empty() { dir.vars() } else { PathBuf::from(named) }
 }
 
-/// Writes the files that the firmware hands to the guest: the configuration for Ignition, and others.
-fn files(dir: &RunDir, spec: &VmSpec) -> Result<Vec<(String, PathBuf)>, Fault> {
-    let write = |name: &str, content: &Secret| {
-        let path = dir.file(name);
-        // The file may contain passwords. `write` makes it readable for its owner only.
-        match ThisMachine.write(&path, content.expose().as_bytes()) {
-            Ok(()) => Ok(path),
-            Err(source) => Err(Fault::File { verb: "cannot write", path, source }),
-        }
-    };
-    let mut files = Vec::new();
-    if let Some(config) = &spec.ignition {
-        let path = write(IGNITION, config)?;
-        files.extend(IGNITION_FILES.map(|name| (name.to_owned(), path.clone())));
-    }
-    for ((name, content), file) in spec.fw_cfg.iter().zip(FW_CFG) {
-        files.push((name.clone(), write(file, content)?));
-    }
-    Ok(files)
+/// The files that the firmware hands to the guest, by their names there: the configuration for Ignition, and others.
+pub(super) fn files(spec: &VmSpec) -> io::Result<Vec<(String, BootFile)>> {
+    let ignition = spec.ignition.iter().flat_map(|config| IGNITION_FILES.map(|name| (name, config)));
+    let all = ignition.chain(spec.fw_cfg.iter().map(|(name, content)| (name.as_str(), content)));
+    all.map(|(name, content)| Ok((name.to_owned(), BootFile::with(content.expose().as_bytes())?))).collect()
 }
 
 /// Creates the UEFI variables of a VM if there are none. A crash leaves no incomplete file.
@@ -200,21 +168,43 @@ fn has_keys(vars: &Path) -> io::Result<bool> {
     Ok(fs::read(vars)?.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY))
 }
 
-/// Starts the TPM of a VM. It ends by itself when the other end of the connection is closed.
-fn start_tpm(dir: &RunDir) -> io::Result<OwnedFd> {
-    let state = dir.tpm();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&state)?;
+/// A TPM that runs. It ends by itself when the connection is closed.
+#[derive(Debug)]
+pub(super) struct Tpm {
+    /// QEMU's end of the connection.
+    pub(super) connection: OwnedFd,
+    pub(super) pid: u32,
+}
+
+/// Starts the TPM of a VM.
+pub(super) fn start_tpm(dir: &RunDir, confinement: &Confinement) -> io::Result<Tpm> {
+    let state = own_tpm_folder(dir, confinement.uid())?;
     let (ours, its) = UnixStream::pair()?;
-    let mut swtpm = Command::new("swtpm");
+    let mut swtpm =
+        confinement.command(&program::locate(Path::new("swtpm")), &[Grant::Manage(state.as_fd())])?;
     swtpm.args(["socket", "--tpm2", "--terminate", "--tpmstate"]);
-    let mut place = std::ffi::OsString::from("dir=");
-    place.push(&state);
-    swtpm.arg(place).arg("--ctrl").arg(format!("type=unixio,clientfd={}", its.as_raw_fd()));
+    // By its descriptor: the process may not enter the folders above it.
+    swtpm.arg(format!("dir={}", boot_file::path_of(state.as_raw_fd())));
+    swtpm.arg("--ctrl").arg(format!("type=unixio,clientfd={}", its.as_raw_fd()));
     let log = File::create(dir.file("swtpm.log"))?;
-    let process = Process::spawn(swtpm, log, vec![its.as_raw_fd()])?;
+    let process = Process::spawn(swtpm, log, vec![its.as_raw_fd(), state.as_raw_fd()])?;
+    let pid = process.id.pid;
     // The process stays a zombie until it is reaped.
     tokio::spawn(async move { process.gone().await });
-    Ok(ours.into())
+    Ok(Tpm { connection: ours.into(), pid })
+}
+
+/// Opens the folder with the data of the TPM, and gives it to `uid`, or else to the agent's user.
+fn own_tpm_folder(dir: &RunDir, uid: Option<u32>) -> io::Result<File> {
+    let (folder, uid) = (dir.tpm(), uid.unwrap_or_else(|| geteuid().as_raw()));
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    for entry in fs::read_dir(&folder)? {
+        // An earlier process may have left a link.
+        lchown(entry?.path(), Some(uid), None)?;
+    }
+    let folder = File::open(folder)?;
+    fchown(&folder, Some(uid), None)?;
+    Ok(folder)
 }
 
 /// Deletes the UEFI variables of a VM and the data of its TPM.
@@ -231,24 +221,18 @@ pub(super) fn erase(dir: &RunDir) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_model::Secret;
+
     use super::*;
 
-    /// The guest's Ignition finds its configuration under both of its names, and all other files are there too. On the
-    /// host only their owner can read them.
+    /// The guest's Ignition finds its configuration under both of its names, and all other files are there too.
     #[test]
-    fn files_are_written_for_the_guest_alone() {
-        let dir = tempfile::tempdir().expect("dir");
-        let run = RunDir::new(dir.path(), "6ecd1b2e-0000-4000-8000-000000000001".parse().expect("uid"));
-        run.prepare(&[]).expect("prepare");
+    fn files_have_their_names_in_the_guest() {
         let fw_cfg = [("opt/b", "two"), ("opt/a", "one")];
         let fw_cfg = fw_cfg.map(|(name, content)| (name.to_owned(), Secret::new(content))).into();
         let spec = VmSpec { ignition: Some(Secret::new("{}")), fw_cfg, ..VmSpec::new(64) };
-        let written = files(&run, &spec).expect("written").into_iter().map(|(name, path)| {
-            let mode =
-                std::os::unix::fs::PermissionsExt::mode(&fs::metadata(&path).expect("there").permissions());
-            assert_eq!(mode & 0o077, 0, "{}", path.display());
-            (name, fs::read_to_string(path).expect("read"))
-        });
+        let read = |file: &BootFile| fs::read_to_string(boot_file::path_of(file.descriptor())).expect("read");
+        let written = files(&spec).expect("written").into_iter().map(|(name, file)| (name, read(&file)));
         let expected =
             [(IGNITION_FILES[0], "{}"), (IGNITION_FILES[1], "{}"), ("opt/a", "one"), ("opt/b", "two")];
         let expected = expected.map(|(name, content)| (name.to_owned(), content.to_owned()));

@@ -7,8 +7,8 @@
 //! disk, so only root can read the document.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -29,6 +29,8 @@ use crate::run_dir::RunDir;
 const VERSION: u32 = 1;
 /// The file in which swtpm keeps everything of a TPM 2.0 that is off, in the folder of the TPM.
 const TPM_FILE: &str = "tpm2-00.permall";
+/// How much of that file is read, bytes. The memory of a TPM has less than 200 KiB.
+const TPM_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Document {
@@ -100,9 +102,20 @@ pub(super) async fn own(dir: RunDir) -> Result<Option<Vec<u8>>, Fault> {
     Ok(now)
 }
 
+/// Reads one of the two files. That of the TPM is in a folder of swtpm's, which must not make the agent read another one by a link.
+fn read_file(file: &Path) -> io::Result<Vec<u8>> {
+    if !file.ends_with(TPM_FILE) {
+        return fs::read(file);
+    }
+    let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(file)?;
+    let mut content = Vec::new();
+    file.take(TPM_BYTES_MAX).read_to_end(&mut content)?;
+    Ok(content)
+}
+
 /// Reads the firmware state of a VM. `None` if it has neither UEFI variables nor a TPM.
 fn read(dir: &RunDir, vars: &str) -> io::Result<Option<Vec<u8>>> {
-    let encoded = |file: &Path| match fs::read(file) {
+    let encoded = |file: &Path| match read_file(file) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         content => content.map(|content| Some(STANDARD.encode(content))),
     };
@@ -132,7 +145,7 @@ fn write(dir: &RunDir, vars: Option<&str>, state: &[u8]) -> io::Result<()> {
 
 /// Replaces a file and keeps the old one beside it, since disks that the VM had may be encrypted with the old TPM.
 fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
-    match fs::read(file) {
+    match read_file(file) {
         Ok(now) if now == content => return Ok(()),
         Ok(now) => {
             refuse_open(file)?;
@@ -160,6 +173,8 @@ fn settle(file: &Path, content: &[u8]) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
     let fresh = part(file);
+    // It may be a link that swtpm has left. Any other problem shows in the next step.
+    let _ = fs::remove_file(&fresh);
     ThisMachine.write(&fresh, content)?;
     rename_durably(&ThisMachine, &fresh, file)
 }
@@ -170,6 +185,23 @@ mod tests {
 
     use super::super::firmware::erase;
     use super::*;
+
+    /// Links that swtpm has left in its folder make the agent neither read nor write another file.
+    #[test]
+    fn links_of_a_tpm_are_not_followed() {
+        let dir = tempfile::tempdir().expect("dir");
+        let (key, file) = (dir.path().join("key"), dir.path().join(TPM_FILE));
+        fs::write(&key, "secret").expect("write");
+        std::os::unix::fs::symlink(&key, part(&file)).expect("a link");
+        replace(&file, b"state").expect("replace");
+        assert_eq!(
+            [read_file(&file), fs::read(&key)].map(Result::ok),
+            [Some("state".into()), Some("secret".into())]
+        );
+        fs::remove_file(&file).expect("remove");
+        std::os::unix::fs::symlink(&key, &file).expect("a link");
+        assert!(read_file(&file).is_err() && replace(&file, b"state").is_err());
+    }
 
     /// A VM that gets the state of another has the same variables and TPM, wherever its spec keeps the variables.
     /// Reverted to a snapshot, it has them where its spec kept them then. The old state is kept until the VM is deleted.

@@ -1,22 +1,61 @@
 //! Starts the process of a guest: creates its sockets, builds its command line, and forks.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd as _, AsRawFd, RawFd};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::PathBuf;
-use std::process::Command;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_model::capabilities::Accel;
 
+use super::boot_file::BootFile;
 use super::command::{self, Access, HostResources};
+use super::confinement::{Confinement, Grant};
+use super::disk_chain::{cannot, open_file};
 use super::fault::Fault;
+use super::fd_sets::FdSets;
 use super::process::{KillOnDrop, Process};
 use super::record::Record;
 use super::save::failed;
-use super::{affinity, firmware, network_disk};
+use super::shared_folder::SharedFolder;
+use super::{access, affinity, firmware, floppy, network_disk, tap};
 use crate::hypervisor::Launch;
 use crate::run_dir::RunDir;
+
+/// The files of a guest that may be on a network share.
+#[derive(Debug)]
+pub(super) struct GuestFiles {
+    pub(super) sets: FdSets,
+    /// How the disks are opened, in their order.
+    disks: Vec<Access>,
+    floppy: Access,
+    kernel: Option<BootFile>,
+    initrd: Option<BootFile>,
+}
+
+impl GuestFiles {
+    /// Opens them, each within a deadline.
+    pub(super) async fn open(launch: &Launch) -> Result<Self, Fault> {
+        let (mut sets, mut disks) = (FdSets::default(), Vec::new());
+        for disk in &launch.disks {
+            disks.push(access::open(disk, command::is_read_only(launch, disk), &mut sets).await?);
+        }
+        let floppy = floppy::open(launch, &mut sets).await?;
+        if let Some(uefi) = launch.spec.uefi.as_ref().filter(|uefi| !uefi.vars.is_empty()) {
+            access::is_there(Path::new(&uefi.vars)).await?;
+        }
+        let (kernel, initrd) =
+            (boot_file(launch.kernel.as_deref()).await?, boot_file(launch.initrd.as_deref()).await?);
+        Ok(Self { sets, disks, floppy, kernel, initrd })
+    }
+}
+
+async fn boot_file(path: Option<&Path>) -> Result<Option<BootFile>, Fault> {
+    let Some(path) = path else { return Ok(None) };
+    let file = path.to_owned();
+    access::in_time(path, move || BootFile::open(&file)).await?.map(Some).map_err(cannot("read", path))
+}
 
 /// Everything that a process needs. It is complete before the fork, which cannot be cancelled.
 #[derive(Debug)]
@@ -24,16 +63,25 @@ pub(super) struct NewProcess {
     pub(super) dir: RunDir,
     /// The guest's folder, kept open so that the paths of its sockets work.
     pub(super) anchor: Arc<File>,
+    /// The name of QEMU's program, as it is configured.
     pub(super) binary: PathBuf,
+    /// Its file.
+    pub(super) program: PathBuf,
+    pub(super) confinement: Confinement,
     pub(super) launch: Launch,
     pub(super) record: Record,
     pub(super) accel: Accel,
     /// Name of the board with its version.
     pub(super) board: String,
-    /// How the disks are opened, in their order.
-    pub(super) access: Vec<Access>,
-    /// How the image of the floppy disk is opened.
-    pub(super) floppy: Access,
+    pub(super) files: GuestFiles,
+}
+
+/// A process that was just started.
+#[derive(Debug)]
+pub(super) struct Forked {
+    pub(super) process: KillOnDrop,
+    pub(super) monitor: UnixStream,
+    pub(super) tpm_pid: Option<u32>,
 }
 
 /// The sockets on which QEMU listens.
@@ -45,39 +93,59 @@ struct Sockets {
 }
 
 impl NewProcess {
-    /// Stores the record, then starts the process. Returns the process and the connection to its monitor.
-    pub(super) fn fork(&self) -> Result<(KillOnDrop, UnixStream), Fault> {
+    /// Stores the record, then starts the process.
+    pub(super) fn fork(mut self) -> Result<Forked, Fault> {
         let busy = || Fault::Busy("an earlier process of this VM still exists".to_owned());
         let lock = self.dir.lock()?.ok_or_else(busy)?;
         self.dir.store(&self.record, false)?;
-        let (sockets, stream) = self.listen()?;
-        // Created here, because QEMU would block while the file system writes other data to disk.
-        let serial_log = self.dir.serial_log();
-        let opened = File::options().create(true).append(true).open(&serial_log);
-        opened.map_err(failed("cannot create", &self.dir.file("serial.log")))?;
-        let log = self.dir.file("qemu.log");
-        let log = File::create(&log).map_err(failed("cannot create", &log))?;
-        let parts = firmware::parts(&self.dir, &self.launch)?;
-        let passwords = network_disk::pipes(&self.launch.disks);
-        let passwords = passwords.map_err(failed("cannot start", &self.binary))?;
-        let password_fds: Vec<_> = passwords.iter().map(AsRawFd::as_raw_fd).collect();
+        let (sockets, monitor) = self.listen()?;
+        let (serial_log, flash) = (self.open_serial_log()?, self.open_flash()?);
+        let taps = self.launch.nics.iter().map(tap::open).collect::<Result<Vec<_>, _>>()?;
+        let passwords =
+            network_disk::pipes(&self.launch.disks).map_err(failed("cannot start", &self.binary))?;
+        let firmware_files =
+            firmware::files(&self.launch.spec).map_err(failed("cannot start", &self.binary))?;
+        let tpm = self.launch.spec.tpm.then(|| firmware::start_tpm(&self.dir, &self.confinement));
+        let tpm = tpm.transpose().map_err(failed("cannot start", Path::new("swtpm")))?;
         let host = HostResources {
             accel: self.accel,
             board: &self.board,
-            flash: parts.flash.as_ref().map(|(code, vars)| (code.as_path(), vars.as_path())),
-            tpm_fd: parts.tpm.as_ref().map(AsRawFd::as_raw_fd),
-            firmware_files: &parts.files,
-            floppy: self.floppy,
+            fd_sets: &self.files.sets.options(),
+            flash: flash.as_ref().map(|(code, vars)| (code.as_str(), vars.as_str())),
+            tpm_fd: tpm.as_ref().map(|tpm| tpm.connection.as_raw_fd()),
+            kernel_fd: self.files.kernel.as_ref().map(BootFile::descriptor),
+            initrd_fd: self.files.initrd.as_ref().map(BootFile::descriptor),
+            firmware_files: &firmware_files
+                .iter()
+                .map(|(name, file)| (name.clone(), file.descriptor()))
+                .collect::<Vec<_>>(),
+            tap_fds: &taps.iter().map(|tap| tap.as_ref().map(AsRawFd::as_raw_fd)).collect::<Vec<_>>(),
+            floppy: &self.files.floppy,
             qmp_fd: sockets.monitor.as_raw_fd(),
             console_fd: sockets.console.as_raw_fd(),
             agent_fd: sockets.agent.as_ref().map(AsRawFd::as_raw_fd),
             token: &self.record.token,
             serial_log: &serial_log,
-            access: &self.access,
-            passwords: &password_fds,
+            access: &self.files.disks,
+            passwords: &passwords.iter().map(AsRawFd::as_raw_fd).collect::<Vec<_>>(),
             ports: &self.record.pci,
         };
-        Ok((KillOnDrop::new(self.spawn(&host, &lock, log)?), stream))
+        let process = KillOnDrop::new(self.spawn(&host, &lock)?);
+        Ok(Forked { process, monitor, tpm_pid: tpm.map(|tpm| tpm.pid) })
+    }
+
+    /// Returns the name by which QEMU opens the log of the serial console.
+    fn open_serial_log(&mut self) -> Result<String, Fault> {
+        let path = self.dir.serial_log();
+        let log = File::options().create(true).append(true).open(&path);
+        Ok(self.files.sets.add(&path, log.map_err(failed("cannot create", &path))?))
+    }
+
+    /// Returns the names by which QEMU opens the UEFI firmware and its variables, if the VM has them.
+    fn open_flash(&mut self) -> Result<Option<(String, String)>, Fault> {
+        let Some((code, vars)) = firmware::flash(&self.dir, &self.launch)? else { return Ok(None) };
+        let sets = &mut self.files.sets;
+        Ok(Some((sets.add(&code, open_file(&code, true)?), sets.add(&vars, open_file(&vars, false)?))))
     }
 
     /// Creates the sockets, and connects to the monitor before QEMU runs. The connection waits in the queue of the
@@ -97,13 +165,20 @@ impl NewProcess {
     }
 
     /// Starts the process, which holds `lock` until it ends.
-    fn spawn(&self, host: &HostResources<'_>, lock: &File, log: File) -> Result<Process, Fault> {
+    fn spawn(&self, host: &HostResources<'_>, lock: &File) -> Result<Process, Fault> {
+        let (log, shared) = (self.dir.file("qemu.log"), SharedFolder::of(&self.dir, &self.record));
+        let log = File::create(&log).map_err(failed("cannot create", &log))?;
+        let folder = shared.make().and_then(|()| File::open(&shared.path));
+        let folder = folder.map_err(failed("cannot create", &shared.path))?;
+        let boot_files = self.files.kernel.iter().chain(&self.files.initrd).filter_map(BootFile::grant);
+        let grants: Vec<_> = boot_files.chain([Grant::Use(folder.as_fd())]).collect();
+        let qemu = self.confinement.command(&self.program, &grants);
+        let mut qemu = qemu.map_err(failed("cannot confine", &self.binary))?;
+        qemu.arg0(&self.binary).args(command::arguments(&self.launch, host)).current_dir(&shared.path);
         let cpus = &self.launch.spec.cpu_affinity;
-        let mut qemu = Command::new(&self.binary);
-        qemu.args(command::arguments(&self.launch, host));
         affinity::bind(&mut qemu, cpus);
-        let mut inherit = vec![host.qmp_fd, host.console_fd, lock.as_raw_fd()];
-        inherit.extend(host.agent_fd.into_iter().chain(host.tpm_fd).chain(host.passwords.iter().copied()));
+        let inherit =
+            descriptors(host).chain(self.files.sets.descriptors()).chain([lock.as_raw_fd()]).collect();
         Process::spawn(qemu, log, inherit).map_err(|source| {
             if affinity::is_refusal(&source, cpus) {
                 return Fault::Refused(format!("VMs may use none of the CPUs {cpus} of this host"));
@@ -111,4 +186,23 @@ impl NewProcess {
             Fault::File { verb: "cannot start", path: self.binary.clone(), source }
         })
     }
+}
+
+/// The descriptors that the command line names, outside of sets.
+fn descriptors(host: &HostResources<'_>) -> impl Iterator<Item = RawFd> {
+    let single = [
+        Some(host.qmp_fd),
+        Some(host.console_fd),
+        host.agent_fd,
+        host.tpm_fd,
+        host.kernel_fd,
+        host.initrd_fd,
+    ];
+    let files = host.firmware_files.iter().map(|(_, fd)| *fd);
+    single
+        .into_iter()
+        .chain(host.tap_fds.iter().copied())
+        .flatten()
+        .chain(files)
+        .chain(host.passwords.iter().copied())
 }

@@ -35,7 +35,7 @@ impl Owner {
         self.running = status == "running";
         let halt = match status.as_str() {
             "io-error" => {
-                let blocks = self.qmp.run("query-block", json!({})).await?;
+                let blocks = self.block_devices().await?;
                 Some(disk_error(&blocks, self.locks.are_lost(), |node| self.record.disk_on(node)))
             }
             other => halt_of(other),
@@ -71,7 +71,7 @@ impl Owner {
 
     /// After a trial, notes whether a disk has failed again although its NFS server answers.
     async fn watch_locks(&mut self) -> Result<(), Fault> {
-        let blocks = self.qmp.run("query-block", json!({})).await?;
+        let blocks = self.block_devices().await?;
         let file = failed_disk(&blocks, "failed").and_then(file_of).filter(|_| !self.running);
         let answers = match file {
             Some(file) => lost_locks::is_readable_on_nfs(Path::new(file)).await,

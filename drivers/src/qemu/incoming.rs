@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 use super::fault::Fault;
 use super::outgoing::SETTLE_DEADLINE;
 use super::owner::{Owner, RETRY_EVERY};
-use super::qmp::Qmp;
-use super::tls;
+use super::qmp::{Qmp, QmpError};
+use super::shared_folder::SharedFolder;
+use super::{confinement, tls};
 use crate::hypervisor::Terms;
-use crate::run_dir::RunDir;
 
 /// Connections for each exported disk: one for the mirror, and one with which the source tests whether the destination can be reached.
 const CONNECTIONS_PER_DISK: usize = 2;
@@ -38,17 +38,28 @@ pub(super) async fn set_capabilities(qmp: &Qmp, moves: Option<&MigrationLimits>)
     Ok(())
 }
 
+/// Sets the capabilities of a destination. QEMU refuses post-copy if it may not handle page faults.
+async fn prepare_to_receive(qmp: &Qmp, limits: &MigrationLimits) -> Result<(), Fault> {
+    match set_capabilities(qmp, Some(limits)).await {
+        Err(Fault::Qmp(QmpError::Refused { .. })) if limits.when_stuck == WhenStuck::PostCopy => {
+            confinement::allow_userfaultfd();
+            set_capabilities(qmp, Some(limits)).await
+        }
+        result => result,
+    }
+}
+
 /// Listens for disks and memory on ports that the kernel chooses. With TLS, only the source can connect.
 pub(super) async fn listen(
     qmp: &Qmp,
-    dir: &RunDir,
+    folder: &SharedFolder,
     address: &str,
     disks: &[(String, Name)],
     terms: &Terms,
 ) -> Result<Endpoint, Fault> {
     let (able, sealed) = tokio::join!(
-        set_capabilities(qmp, Some(&terms.limits)),
-        tls::set(qmp, dir, tls::End::Destination, terms.tls.as_ref()),
+        prepare_to_receive(qmp, &terms.limits),
+        tls::set(qmp, folder, tls::End::Destination, terms.tls.as_ref()),
     );
     able.and(sealed)?;
     let is_sealed = terms.tls.is_some();

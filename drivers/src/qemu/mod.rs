@@ -18,18 +18,24 @@ mod activate;
 mod adjust;
 mod affinity;
 mod agent;
+mod boot_file;
 mod caching;
+mod ceph_key;
 mod change_log;
 mod command;
+mod confinement;
 mod copy_before_write;
 mod cpu;
 mod dirty;
+mod disk_chain;
 mod disk_copy;
 mod disk_device;
 mod disk_move;
 mod disk_server;
+mod display_port;
 mod driver;
 mod fault;
+mod fd_sets;
 mod firmware;
 mod firmware_state;
 mod floppy;
@@ -60,10 +66,12 @@ mod save;
 mod screen;
 mod scsi;
 mod serving;
+mod shared_folder;
 mod snapshot;
 mod snapshot_copy;
 mod snapshot_files;
 mod start;
+mod tap;
 mod tls;
 mod verb;
 mod view;
@@ -147,6 +155,7 @@ struct Site {
     notices: broadcast::Sender<Notice>,
     kvm: OnceCell<AccelProbe>,
     hardware: OnceCell<probe::Hardware>,
+    confinement: OnceCell<confinement::Support>,
     /// Held while the host is searched for unmanaged guests.
     looking: Arc<tokio::sync::Mutex<()>>,
 }
@@ -185,8 +194,8 @@ impl Qemu {
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
         let (notices, _) = broadcast::channel(NOTICES_MAX);
-        let (kvm, hardware, looking) = (OnceCell::new(), OnceCell::new(), Arc::default());
-        let site = Arc::new(Site { config, notices, kvm, hardware, looking });
+        let (kvm, hardware, confinement, looking) = Default::default();
+        let site = Arc::new(Site { config, notices, kvm, hardware, confinement, looking });
         Self { site, guests: Mutex::default(), adopted: OnceCell::new() }
     }
 

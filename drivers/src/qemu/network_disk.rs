@@ -8,10 +8,11 @@ use std::os::fd::{OwnedFd, RawFd};
 
 use dunlin_model::vm::{DiskAuth, NetworkDisk, Server};
 use dunlin_model::{Secret, VmId};
+use rustix::fs::{Mode, fchmod};
 use serde_json::{Value, json};
 
-use super::command;
 use super::qmp::{Qmp, QmpError};
+use super::{boot_file, command};
 use crate::hypervisor::{LaunchDisk, NetworkSource};
 
 /// How long a guest waits for an NBD server that is gone before it is halted, s. A server that is restarted is back
@@ -94,6 +95,8 @@ pub(super) fn pipes(disks: &[LaunchDisk]) -> io::Result<Vec<OwnedFd>> {
     let filled = |(_, password): (&NetworkSource, &str)| -> io::Result<OwnedFd> {
         let (from, mut to) = io::pipe()?;
         to.write_all(password.as_bytes())?;
+        // The process opens it again, under its own uid.
+        fchmod(&from, Mode::ROTH | Mode::RUSR)?;
         Ok(from.into())
     };
     disks.iter().filter_map(password).map(filled).collect()
@@ -104,7 +107,7 @@ pub(super) fn secrets(disks: &[LaunchDisk], pipes: &[RawFd]) -> Vec<String> {
     let with_password = disks.iter().enumerate().filter_map(|(index, disk)| Some((index, password(disk)?.0)));
     let object = |((index, network), pipe): ((usize, &NetworkSource), &RawFd)| {
         let (id, format) = (secret_id(&command::node(index)), encoding(network));
-        format!("secret,id={id},format={format},file=/proc/self/fd/{pipe}")
+        format!("secret,id={id},format={format},file={}", boot_file::path_of(*pipe))
     };
     with_password.zip(pipes).map(object).collect()
 }

@@ -55,8 +55,7 @@ impl OpenDisk {
 
 impl Owner {
     async fn open_disks(&self) -> Result<Vec<OpenDisk>, Fault> {
-        let nodes = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
-        Ok(nodes.as_array().into_iter().flatten().filter_map(OpenDisk::read).collect())
+        Ok(self.block_nodes().await?.iter().filter_map(OpenDisk::read).collect())
     }
 
     async fn open_disk(&self, path: &Path) -> Result<Option<OpenDisk>, Fault> {

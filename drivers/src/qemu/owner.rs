@@ -12,6 +12,7 @@ use std::time::Duration;
 use dunlin_model::causes::chain;
 use dunlin_model::observed::EndCause;
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -25,10 +26,11 @@ use super::process::Process;
 use super::qmp::{Event, Qmp};
 use super::record::Record;
 use super::save::Save;
+use super::shared_folder::SharedFolder;
 use super::snapshot::SnapshotTask;
 pub(super) use super::verb::{Answer, Ask, Reply, Verb};
 use super::view::ending;
-use super::{COMMAND_DEADLINE, Site, copy_before_write};
+use super::{COMMAND_DEADLINE, Site, copy_before_write, display_port};
 pub(super) use crate::guest_state::State;
 use crate::hypervisor::{Halted, Notice};
 use crate::run_dir::{RecordError, RunDir};
@@ -47,6 +49,8 @@ pub(super) const RECONNECT_EVERY: Duration = Duration::from_secs(1);
 /// The owner of one guest with a process.
 #[derive(Debug)]
 pub(super) struct Owner {
+    /// The port of the display. Dropped first, so that it is free when the next driver reaches the monitor.
+    pub(super) display_port: Option<TcpListener>,
     pub(super) site: Arc<Site>,
     pub(super) dir: RunDir,
     pub(super) monitor: PathBuf,
@@ -68,6 +72,8 @@ pub(super) struct Owner {
     /// A guest that was halted by a disk has just been resumed, and may stop again at once. Its state is not published until that is known.
     pub(super) on_trial: bool,
     pub(super) locks: LockWatch,
+    /// Files were to be closed while vCPUs were stopped.
+    pub(super) closes_files_on_resume: bool,
     pub(super) sending: Option<Sending>,
     pub(super) save: Option<Save>,
     /// The guest was released from management: the task ends without touching it.
@@ -128,8 +134,17 @@ impl Owner {
                     self.note(advanced);
                     self.publish();
                 }
+                // Last, because a guest can connect as often as it likes.
+                viewer = display_port::accept(self.display_port.as_ref()) => {
+                    let admitted = self.admit_viewer(viewer).await;
+                    self.note(admitted);
+                }
             }
         }
+    }
+
+    pub(super) fn shared_folder(&self) -> SharedFolder {
+        SharedFolder::of(&self.dir, &self.record)
     }
 
     /// Logs a failure that no caller waits for. The next look finds the same problem again.
@@ -166,7 +181,7 @@ impl Owner {
     }
 
     async fn take(&mut self, Ask { verb, reply }: Ask) {
-        let name = verb.name();
+        let (name, changes_files) = (verb.name(), verb.changes_files());
         tracing::debug!(vm = %self.record.vm, verb = name, "asked");
         if let Err(fault) = self.prepare_for(&verb).await {
             // The caller may have given up.
@@ -206,6 +221,7 @@ impl Owner {
             Verb::SwitchDisk => self.switch_disk().await,
             Verb::EndDiskMove => self.end_disk_move().await,
         };
+        let result = if changes_files { self.settle_files(result).await } else { result };
         self.publish();
         // The caller may have given up.
         let _ = reply.send(result.map_err(|fault| fault.of(name)));
@@ -268,6 +284,9 @@ impl Owner {
                 self.resumed_at_ms = Some(event.at_ms);
                 self.resumed_by_itself().await?;
                 self.status().await?;
+                if self.closes_files_on_resume {
+                    self.close_unused_files().await?;
+                }
             }
             "BLOCK_IO_ERROR" => self.locks.note_error(&event.data),
             "WATCHDOG" => {
@@ -373,6 +392,7 @@ impl Owner {
 
     /// The process has ended: stores and publishes the cause.
     async fn finish(mut self, end: &str) {
+        self.display_port = None;
         let cause = self.record.ending.unwrap_or(EndCause::Died);
         let message = ending(&self.record, end, &self.dir);
         self.record.ended = Some((cause, message));

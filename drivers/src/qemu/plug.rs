@@ -14,7 +14,7 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::pci::{self, PciDevice};
 use super::qmp::QmpError;
-use super::{access, change_log, command, copy_before_write, disk_device, disk_server, network_disk};
+use super::{ceph_key, change_log, command, copy_before_write, disk_device, disk_server, network_disk, tap};
 use crate::hypervisor::{Device, DeviceName, LaunchDisk, LaunchNic};
 
 /// How long a guest may take to release a device. Linux needs less than 0.1 s, or a second if it is busy and emulated.
@@ -52,7 +52,7 @@ impl Owner {
         let plugged = match device {
             Device::Disk(disk) => {
                 change_log::drop_unsafe(std::slice::from_ref(disk)).await;
-                self.plug_disk(disk, port, &node).await
+                self.plug_disk(disk.clone(), port, &node).await
             }
             Device::Nic { index, card, end } => self.plug_nic(*index, card, end, port).await,
         };
@@ -149,7 +149,9 @@ impl Owner {
         self.record.pci.free().ok_or_else(full)
     }
 
-    async fn plug_disk(&mut self, disk: &LaunchDisk, port: u32, node: &str) -> Result<(), Fault> {
+    async fn plug_disk(&mut self, mut disk: LaunchDisk, port: u32, node: &str) -> Result<(), Fault> {
+        ceph_key::add(&mut disk).await?;
+        let disk = &disk;
         let there = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
         let has = |name: &Value| there.as_array().into_iter().flatten().any(|one| one["node-name"] == *name);
         if disk.network.is_some() && !has(&json!(command::file_node(node))) {
@@ -163,8 +165,8 @@ impl Owner {
             let _ = self.qmp.run("object-del", json!({ "id": network_disk::secret_id(node) })).await;
             self.qmp.run("object-add", secret).await?;
         }
-        let access = access::of(disk).await?;
-        for mut part in command::nodes(disk, node, disk.read_only, access) {
+        let access = self.pass_disk(disk, disk.read_only).await?;
+        for mut part in command::nodes(disk, node, disk.read_only, &access) {
             if part["driver"] == "nbd" {
                 // The server may have become silent since the probe.
                 part["open-timeout"] = json!(disk_server::ANSWER_DEADLINE.as_secs());
@@ -202,10 +204,11 @@ impl Owner {
         let netdev = command::netdev(index);
         // An agent that was killed may have left it.
         let _ = self.qmp.run("netdev_del", json!({ "id": netdev })).await;
-        let backend = match end {
-            LaunchNic::User => json!({ "type": "user", "id": netdev }),
-            LaunchNic::Tap { interface: name, .. } | LaunchNic::Veth { interface: name, .. } => {
-                json!({ "type": "tap", "id": netdev, "ifname": name, "script": "no", "downscript": "no" })
+        let backend = match tap::open(end)? {
+            None => json!({ "type": "user", "id": netdev }),
+            Some(tap) => {
+                self.qmp.give(&netdev, tap).await?;
+                json!({ "type": "tap", "id": netdev, "fd": netdev })
             }
         };
         self.qmp.run("netdev_add", backend).await?;

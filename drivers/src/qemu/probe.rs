@@ -5,6 +5,7 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use dunlin_model::VmId;
 use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower};
 use dunlin_model::vm::{CpuLevel, MachineType};
 use serde_json::{Value, json};
@@ -12,7 +13,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
+use super::confinement::{self, Confinement, Support};
 use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
 use super::{Site, firmware, kvm, network_disk, tls};
@@ -65,7 +68,11 @@ const COMMANDS: &[(DriverPower, &[&str])] = &[
 
 /// Probes everything. What does not work is reported, never returned as an error.
 pub(super) async fn probe(site: &Site) -> DriverCapabilities {
-    let (offers, kvm, tcg) = tokio::join!(offers(site), kvm(site), boots(site, Accel::Tcg));
+    let (offers, kvm, support) = tokio::join!(offers(site), kvm(site), confinement::support(site));
+    let tcg = match support.boot.clone().filter(|boot| boot.accel == Accel::Tcg) {
+        Some(boot) => boot,
+        None => boots(site, Accel::Tcg).await,
+    };
     let mut found =
         DriverCapabilities { name: DriverName::Qemu, accels: vec![kvm, tcg], ..Default::default() };
     match offers {
@@ -76,6 +83,7 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
             found.powers = offers.powers;
+            found.unconfined = support.gaps.join("; ");
             // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
             for (program, power) in [("qemu-img", DriverPower::Snapshot), ("swtpm", DriverPower::Tpm)] {
                 if !runs(program).await {
@@ -162,8 +170,8 @@ async fn offers(site: &Site) -> Result<Offers, String> {
 }
 
 /// The command for a QEMU that ends with its probe, and with the agent. It never ends by itself.
-fn short_lived(site: &Site) -> Command {
-    let mut qemu = Command::new(&site.config.binary);
+fn short_lived(qemu: impl Into<Command>) -> Command {
+    let mut qemu = qemu.into();
     qemu.args(["-nodefaults", "-no-user-config", "-display", "none"]).kill_on_drop(true);
     crate::process::end_with_this_process(qemu.as_std_mut());
     qemu
@@ -173,7 +181,7 @@ fn short_lived(site: &Site) -> Command {
 pub(super) fn start_without_machine(site: &Site, on_kvm: bool) -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     // Its monitor is on its standard input, which is a socket that only we can use.
-    let mut qemu = short_lived(site);
+    let mut qemu = short_lived(Command::new(&site.config.binary));
     qemu.args([
         "-S",
         "-machine",
@@ -281,10 +289,32 @@ fn powers(commands: &Value, has_else: &[(DriverPower, bool)]) -> BTreeSet<Driver
     complete.filter(|power| !has_else.contains(&(*power, false))).collect()
 }
 
-/// Waits for the first output of the firmware, which proves that a vCPU runs.
+/// Why the firmware has printed nothing.
+#[derive(Debug)]
+pub(super) enum BootFailure {
+    Failed(String),
+    TimedOut(String),
+}
+
 async fn boots(site: &Site, accel: Accel) -> AccelProbe {
+    let failed = |(BootFailure::Failed(evidence) | BootFailure::TimedOut(evidence))| AccelProbe {
+        accel,
+        usable: false,
+        evidence,
+    };
+    boot(short_lived(Command::new(&site.config.binary)), accel).await.unwrap_or_else(failed)
+}
+
+/// Whether a vCPU also runs in a QEMU that is confined like this.
+pub(super) async fn boots_confined(accel: Accel, support: &Support) -> Result<AccelProbe, BootFailure> {
+    let failed = |error: io::Error| BootFailure::Failed(error.to_string());
+    let confinement = Confinement::new(support, VmId(Uuid::new_v4())).map_err(failed)?;
+    boot(short_lived(confinement.command(&support.program, &[]).map_err(failed)?), accel).await
+}
+
+/// Waits for the first output of the firmware, which proves that a vCPU runs.
+async fn boot(mut qemu: Command, accel: Accel) -> Result<AccelProbe, BootFailure> {
     let name = if accel == Accel::Kvm { "kvm" } else { "tcg" };
-    let mut qemu = short_lived(site);
     // The default board of VMs: RHEL deprecates the other one.
     qemu.args(["-machine", "q35", "-m", "16", "-accel", name]);
     // SeaBIOS writes its log to this port if the machine has one.
@@ -296,12 +326,16 @@ async fn boots(site: &Site, accel: Accel) -> AccelProbe {
     ]);
     qemu.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let told = timeout(PROBE_DEADLINE, first_words(qemu)).await;
-    let (usable, evidence) = match told {
-        Ok(Ok(words)) => (true, format!("QEMU's firmware ran under {name} and printed {words:?}")),
-        Ok(Err(why)) => (false, format!("QEMU does not run under {name}: {why}")),
-        Err(_) => (false, format!("QEMU's firmware printed nothing under {name} within {PROBE_DEADLINE:?}")),
-    };
-    AccelProbe { accel, usable, evidence }
+    match told {
+        Ok(Ok(words)) => {
+            let evidence = format!("QEMU's firmware ran under {name} and printed {words:?}");
+            Ok(AccelProbe { accel, usable: true, evidence })
+        }
+        Ok(Err(why)) => Err(BootFailure::Failed(format!("QEMU does not run under {name}: {why}"))),
+        Err(_) => Err(BootFailure::TimedOut(format!(
+            "QEMU's firmware printed nothing under {name} within {PROBE_DEADLINE:?}"
+        ))),
+    }
 }
 
 async fn first_words(mut qemu: Command) -> Result<String, String> {

@@ -91,9 +91,14 @@ impl Qmp {
         self.run_within("getfd", arguments, Some(fd), super::COMMAND_DEADLINE).await.map(drop)
     }
 
+    /// Adds a file descriptor to one of QEMU's sets.
+    pub(super) async fn add_fd(&self, arguments: Value, fd: OwnedFd) -> Result<Value, QmpError> {
+        self.run_within("add-fd", arguments, Some(fd), super::COMMAND_DEADLINE).await
+    }
+
     /// Passes a file descriptor to QEMU. It can open it by the returned path until [`Self::take_back`].
     pub(super) async fn lend(&self, fd: OwnedFd) -> Result<(u64, String), QmpError> {
-        let answer = self.run_within("add-fd", json!({}), Some(fd), super::COMMAND_DEADLINE).await?;
+        let answer = self.add_fd(json!({}), fd).await?;
         let set = answer["fdset-id"].as_u64();
         let set = set.ok_or_else(|| QmpError::Malformed(format!("no set of descriptors in {answer}")))?;
         Ok((set, format!("/dev/fdset/{set}")))

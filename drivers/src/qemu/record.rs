@@ -1,33 +1,25 @@
 //! The record of a guest, which the driver keeps in the file `guest.json` of the guest's folder, and its format.
 //!
 //! Other files in that folder: `qmp.sock` is the monitor, `console.sock` the serial port, `agent.sock` the channel
-//! of the guest agent, `qemu.log` the messages of QEMU, `ignition.json` the configuration for Ignition, and
-//! `fw_cfg.0` and so on are other files from the firmware.
+//! of the guest agent, `qemu.log` the messages of QEMU, and `shared` the [working directory](super::shared_folder) of the process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use dunlin_model::migration::{Endpoint, MigrationLimits};
 use dunlin_model::observed::EndCause;
-use dunlin_model::vm::MachineType;
-use dunlin_model::vm::fw_cfg::FW_CFG_FILES_MAX;
+use dunlin_model::vm::{MachineType, VncPort};
 use dunlin_model::{Incarnation, Name, VmId};
 use serde::{Deserialize, Serialize};
 
-use super::copy_before_write::{self, COPY_FILE, CopyBeforeWrite};
+use super::copy_before_write::{self, CopyBeforeWrite};
 use super::foreign::Adopted;
 use super::pci::{PciDevice, PciPorts};
 use super::process::ProcessId;
 use crate::hypervisor::SnapshotParts;
 
 /// Files in a guest's folder that are made anew for each process.
-pub(super) const STALE: &[&str] =
-    &["qmp.sock", "console.sock", "agent.sock", "qemu.log", "swtpm.log", "screen", COPY_FILE, IGNITION];
-/// File with the configuration for the guest's Ignition.
-pub(super) const IGNITION: &str = "ignition.json";
-/// Other files that the firmware hands to the guest, also made anew: as many as a spec may have.
-pub(super) const FW_CFG: [&str; FW_CFG_FILES_MAX] =
-    ["fw_cfg.0", "fw_cfg.1", "fw_cfg.2", "fw_cfg.3", "fw_cfg.4", "fw_cfg.5", "fw_cfg.6", "fw_cfg.7"];
+pub(super) const STALE: &[&str] = &["qmp.sock", "console.sock", "agent.sock", "qemu.log", "swtpm.log"];
 /// Version of guest.json. A guest whose record has a higher version is left alone.
 pub(super) const RECORD_VERSION: u32 = 1;
 
@@ -48,7 +40,13 @@ pub(super) struct Record {
     /// The start was completed. A process that died before has never run a guest.
     pub(super) started: bool,
     pub(super) ever_ran: bool,
+    /// The uid of the process. `None`: that of the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) uid: Option<u32>,
     pub(super) vnc: Option<String>,
+    /// The port in the spec, if the driver listens at `vnc` and QEMU does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) display_port: Option<VncPort>,
     pub(super) endpoint: Option<Endpoint>,
     /// The board of the machine.
     #[serde(default)]
@@ -183,7 +181,9 @@ impl Record {
             incoming: false,
             started: false,
             ever_ran: false,
+            uid: None,
             vnc: None,
+            display_port: None,
             endpoint: None,
             machine: MachineType::default(),
             agent: false,

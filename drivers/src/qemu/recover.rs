@@ -11,10 +11,12 @@ use dunlin_model::observed::EndCause;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::confinement::cgroup;
 use super::owner::{self, State};
 use super::process::Process;
 use super::qmp::Qmp;
 use super::record::{RECORD_VERSION, Record};
+use super::shared_folder::SharedFolder;
 use super::start::{PendingOwner, pending_in};
 use super::view::{self, ending};
 use super::{DEATH_DEADLINE, Handle, Site, tls};
@@ -27,6 +29,7 @@ const FIND_EVERY: Duration = Duration::from_millis(5);
 
 /// Takes over all guests that have a folder.
 pub(super) async fn adopt_all(site: &Arc<Site>) -> Result<Vec<(VmId, Handle)>, RecordError> {
+    cgroup::remove_empty();
     let folders = RunDir::all(&site.config.dir)?;
     let adopted = join_all(folders.into_iter().map(|dir| adopt(site, dir))).await;
     let known = adopted.into_iter().filter_map(|adopted| match adopted {
@@ -40,12 +43,12 @@ pub(super) async fn adopt_all(site: &Arc<Site>) -> Result<Vec<(VmId, Handle)>, R
 }
 
 async fn adopt(site: &Arc<Site>, dir: RunDir) -> Result<Option<(VmId, Handle)>, RecordError> {
-    let Some(mut record) = dir.load(RECORD_VERSION)? else {
+    let Some(mut record) = dir.load::<Record>(RECORD_VERSION)? else {
         // Without a record, no process was forked.
         dir.remove()?;
         return Ok(None);
     };
-    tls::clear(&dir);
+    tls::clear(&SharedFolder::of(&dir, &record));
     let process = find(&dir, &record).await?;
     if !record.started {
         if let Some(process) = process {
@@ -131,6 +134,8 @@ async fn take_over(pending: PendingOwner, record: Record, process: Arc<Process>)
     };
     let mut owner = pending.taken_by(record, process, wire);
     owner.stand_anew();
+    let reopened = owner.reopen_display_port().await;
+    owner.note(reopened);
     if let Err(e) = owner.look().await {
         tracing::warn!(vm = %owner.record.vm, error = %chain(&e), "could not read the state of a running guest");
     }

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
@@ -11,6 +12,7 @@ use tokio::net::UnixStream;
 use super::fault::Fault;
 use super::owner::Owner;
 use super::qmp::QmpError;
+use super::save::failed;
 use crate::hypervisor::PICTURE_BYTES_MAX;
 use crate::picture;
 
@@ -37,21 +39,31 @@ impl Owner {
         self.require_display()?;
         let failed = |error: io::Error| Fault::Refused(format!("cannot create a socket: {error}"));
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        self.qmp.give(VIEWER, theirs.into_std().map_err(failed)?.into()).await?;
-        self.qmp.run("add_client", json!({ "protocol": "vnc", "fdname": VIEWER })).await?;
+        self.add_viewer(theirs.into_std().map_err(failed)?.into()).await?;
         Ok(ours)
+    }
+
+    /// Hands QEMU the socket of a VNC client.
+    pub(super) async fn add_viewer(&self, socket: OwnedFd) -> Result<(), Fault> {
+        self.qmp.give(VIEWER, socket).await?;
+        self.qmp.run("add_client", json!({ "protocol": "vnc", "fdname": VIEWER })).await?;
+        Ok(())
     }
 
     /// A screenshot as a PNG image, also if this QEMU cannot write one.
     pub(super) async fn screenshot(&self) -> Result<Vec<u8>, Fault> {
         self.require_display()?;
-        let file = self.dir.file(FILE);
-        let ask = json!({ "filename": file.display().to_string(), "format": "png" });
-        let is_png = match self.qmp.run("screendump", ask).await {
+        let folder = self.shared_folder();
+        let (file, filename) = (folder.path.join(FILE), folder.for_qemu(FILE));
+        folder.create(FILE).map_err(failed("cannot create", &file))?;
+        let is_png = match self.qmp.run("screendump", json!({ "filename": filename, "format": "png" })).await
+        {
             Ok(_) => true,
             // This QEMU was built without libpng, or is older than 7.1.
             Err(QmpError::Refused { desc, .. }) if desc.contains("PNG") || desc.contains("'format'") => {
-                self.qmp.run("screendump", json!({ "filename": file.display().to_string() })).await?;
+                // It may have removed the file.
+                folder.create(FILE).map_err(failed("cannot create", &file))?;
+                self.qmp.run("screendump", json!({ "filename": filename })).await?;
                 false
             }
             Err(e) => return Err(e.into()),

@@ -86,8 +86,7 @@ impl Owner {
 
     /// Those disks of the snapshot that this process has open.
     async fn images(&self, parts: &SnapshotParts) -> Result<BTreeMap<Name, Image>, Fault> {
-        let nodes = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
-        let nodes = nodes.as_array().map(Vec::as_slice).unwrap_or_default();
+        let nodes = self.block_nodes().await?;
         let find = |path: &Path| {
             let path = path.display().to_string();
             nodes.iter().find(|node| node["drv"] == "qcow2" && node["image"]["filename"] == path.as_str())

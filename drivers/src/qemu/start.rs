@@ -4,30 +4,32 @@
 //! that its vCPUs may have run; then `cont` lets them run. So if a record does not say `started`, its process has never run a guest.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dunlin_model::capabilities::Accel;
 use dunlin_model::causes::chain;
-use dunlin_model::vm::{AccelChoice, MachineType};
+use dunlin_model::vm::{AccelChoice, MachineType, Vnc};
 use dunlin_model::{Incarnation, VmId};
 use serde_json::json;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use super::confinement::{self, Confinement, cgroup};
 use super::dirty::DirtyRate;
 use super::fault::Fault;
-use super::fork::NewProcess;
+use super::fd_sets::SetPaths;
+use super::fork::{Forked, GuestFiles, NewProcess};
 use super::lost_locks::LockWatch;
 use super::owner::{Ask, Owner, State};
 use super::pci::PciPorts;
 use super::process::Process;
 use super::qmp::{Event, Qmp, QmpError};
-use super::record::{FW_CFG, Record, STALE};
+use super::record::{Record, STALE};
 use super::save::failed;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
-use super::{access, change_log, command, floppy, incoming, probe, save};
+use super::{ceph_key, change_log, command, display_port, incoming, probe, save};
 use crate::error::DriverErrorKind::{Busy, Refused};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::{RecordError, RunDir};
@@ -58,7 +60,7 @@ pub(super) fn pending(
     incarnation: Incarnation,
 ) -> Result<(Handle, PendingOwner), RecordError> {
     let dir = RunDir::new(&site.config.dir, vm);
-    dir.prepare(&[STALE, FW_CFG.as_slice()].concat())?;
+    dir.prepare(STALE)?;
     pending_in(site, dir, incarnation)
 }
 
@@ -101,6 +103,7 @@ impl PendingOwner {
         let Self { site, dir, asks, state, anchor, dirty, .. } = self;
         let (qmp, events) = wire;
         Owner {
+            display_port: None,
             site,
             dir,
             monitor,
@@ -117,6 +120,7 @@ impl PendingOwner {
             halted: None,
             on_trial: false,
             locks: LockWatch::default(),
+            closes_files_on_resume: false,
             sending: None,
             save: None,
             released: false,
@@ -133,7 +137,8 @@ impl PendingOwner {
 pub(super) async fn bring_up(pending: PendingOwner, launch: Launch) {
     let begun = std::time::Instant::now();
     let (dir, state, slot) = (pending.dir.clone(), pending.state.clone(), Arc::clone(&pending.process));
-    match timeout(START_DEADLINE, come_up(pending, &launch)).await {
+    let mut paths = SetPaths::default();
+    match timeout(START_DEADLINE, come_up(pending, &launch, &mut paths)).await {
         Ok(Ok(owner)) => {
             let took_ms = begun.elapsed().as_millis();
             tracing::info!(vm = %launch.vm, incarnation = %launch.incarnation, took_ms, "guest is up");
@@ -149,7 +154,8 @@ pub(super) async fn bring_up(pending: PendingOwner, launch: Launch) {
                 Ok(Err(fault)) => fault,
                 _ => Fault::Refused("the guest did not start in time".to_owned()),
             };
-            let error = clean_up(&dir, slot.get(), fault).await;
+            let mut error = clean_up(&dir, slot.get(), fault).await;
+            error.message = paths.put_into(&error.message);
             state.send_replace(State::Failed(error));
         }
     }
@@ -180,7 +186,8 @@ async fn clean_up(dir: &RunDir, process: Option<&Arc<Process>>, fault: Fault) ->
     error
 }
 
-async fn come_up(pending: PendingOwner, launch: &Launch) -> Result<Owner, Fault> {
+/// Sets `paths` to those of the files that the process gets.
+async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -> Result<Owner, Fault> {
     let accel = choose_accel(&pending.site, launch.spec.accel).await?;
     let mut record = new_record(launch)?;
     let board = choose_board(&pending.site, &record, &launch.mode).await;
@@ -188,42 +195,64 @@ async fn come_up(pending: PendingOwner, launch: &Launch) -> Result<Owner, Fault>
         record.pci.isa_panic = probe::hardware(&pending.site).await.lacks_pci_panic;
     }
     change_log::drop_unsafe(&launch.disks).await;
-    // Checked before the fork, which cannot be cancelled and would hang on a network share that does not answer.
-    let access = access::of_all(&launch.disks).await?;
-    let floppy = floppy::access_here(launch).await?;
-    if let Some(uefi) = launch.spec.uefi.as_ref().filter(|uefi| !uefi.vars.is_empty()) {
-        access::is_there(Path::new(&uefi.vars)).await?;
+    let support = confinement::support(&pending.site).await;
+    let (binary, mut launch) = (pending.site.config.binary.clone(), launch.clone());
+    let confinement = Confinement::new(support, launch.vm).map_err(failed("cannot confine", &binary))?;
+    record.uid = confinement.uid();
+    if accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
+        // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
+        launch.spec.io_threads = 0;
     }
-    let binary = pending.site.config.binary.clone();
-    let mut new = NewProcess {
+    for disk in &mut launch.disks {
+        ceph_key::add(disk).await?;
+    }
+    // Opened before the fork, which cannot be cancelled and would hang on a network share that does not answer.
+    let files = GuestFiles::open(&launch).await?;
+    *paths = files.sets.paths();
+    let new = NewProcess {
         dir: pending.dir.clone(),
         anchor: Arc::clone(&pending.anchor),
         binary: binary.clone(),
+        program: support.program.clone(),
+        confinement,
         launch: launch.clone(),
         record: record.clone(),
         accel,
         board,
-        access,
-        floppy,
+        files,
     };
-    if accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
-        // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
-        new.launch.spec.io_threads = 0;
-    }
     // On its own thread, since the share may have stopped answering meanwhile.
-    let forked = on_own_thread(move || Ok(new.fork())).await;
-    let (process, stream) = forked.map_err(failed("cannot start", &binary))??;
+    let forked = on_own_thread(move || Ok(new.fork())).await.map_err(failed("cannot start", &binary))??;
+    let cgroup = support.cgroup.clone();
+    let mut owner = connect(pending, record, forked, cgroup).await?;
+    owner.set_up(&launch).await?;
+    Ok(owner)
+}
+
+/// Records a process that was forked, moves it into a cgroup below `cgroup`, and waits for its monitor.
+async fn connect(
+    pending: PendingOwner,
+    mut record: Record,
+    Forked { process, monitor, tpm_pid }: Forked,
+    cgroup: Option<PathBuf>,
+) -> Result<Owner, Fault> {
     let process = Arc::new(process.owned());
     let _ = pending.process.set(Arc::clone(&process));
     record.process = Some(process.id.clone());
     // Not durable: this is for a crash of the agent. A crash of the host also ends the process.
     pending.dir.store(&record, false)?;
-    stream.set_nonblocking(true).map_err(|e| QmpError::Closed(e.to_string()))?;
-    let stream = tokio::net::UnixStream::from_std(stream).map_err(|e| QmpError::Closed(e.to_string()))?;
-    let wire = Qmp::over(stream, Instant::now() + GREETING_DEADLINE).await?;
-    let mut owner = pending.taken_by(record, process, wire);
-    owner.set_up(launch).await?;
-    Ok(owner)
+    monitor.set_nonblocking(true).map_err(|e| QmpError::Closed(e.to_string()))?;
+    let monitor = tokio::net::UnixStream::from_std(monitor).map_err(|e| QmpError::Closed(e.to_string()))?;
+    let name = format!("{}.{}", record.vm, record.incarnation);
+    let pids: Vec<u32> = [process.id.pid].into_iter().chain(tpm_pid).collect();
+    // The kernel takes milliseconds for that, in which QEMU starts up.
+    let enter = on_own_thread(move || cgroup.map_or(Ok(()), |parent| cgroup::enter(&parent, &name, &pids)));
+    let (entered, wire) = tokio::join!(enter, Qmp::over(monitor, Instant::now() + GREETING_DEADLINE));
+    let wire = wire?;
+    if let Err(error) = entered {
+        tracing::warn!(vm = %record.vm, %error, "the guest stays in the agent's cgroup");
+    }
+    Ok(pending.taken_by(record, process, wire))
 }
 
 /// The record of a process that is about to be started.
@@ -268,15 +297,7 @@ impl Owner {
     /// Brings a QEMU that answers into the state that the launch asks for.
     async fn set_up(&mut self, launch: &Launch) -> Result<(), Fault> {
         if let Some(vnc) = &launch.spec.vnc {
-            if let Some(password) = &vnc.password {
-                let secret = json!({ "protocol": "vnc", "password": password.expose() });
-                self.qmp.run("set_password", secret).await?;
-            }
-            let answer = self.qmp.run("query-vnc", json!({})).await?;
-            let text = |key: &str| answer[key].as_str().unwrap_or_default().to_owned();
-            let (host, port) = (text("host"), text("service"));
-            let host = if host.contains(':') { format!("[{host}]") } else { host };
-            self.record.vnc = Some(format!("{host}:{port}"));
+            self.set_up_display(vnc).await?;
         }
         for (index, disk) in launch.spec.disks.iter().enumerate().filter(|(_, disk)| !disk.limits.is_none()) {
             self.limit(&command::node(index), disk.limits).await?;
@@ -294,7 +315,8 @@ impl Owner {
             }
             LaunchMode::Incoming { listen, terms } => {
                 let disks = self.record.local_disks.clone();
-                let endpoint = incoming::listen(&self.qmp, &self.dir, listen, &disks, terms).await?;
+                let endpoint =
+                    incoming::listen(&self.qmp, &self.shared_folder(), listen, &disks, terms).await?;
                 self.record.endpoint = Some(endpoint);
             }
         }
@@ -306,6 +328,24 @@ impl Owner {
         } else {
             self.try_to_activate_disks().await;
         }
+        Ok(())
+    }
+
+    /// Sets the password of the display, and records where it listens.
+    async fn set_up_display(&mut self, vnc: &Vnc) -> Result<(), Fault> {
+        if let Some(password) = &vnc.password {
+            let secret = json!({ "protocol": "vnc", "password": password.expose() });
+            self.qmp.run("set_password", secret).await?;
+        }
+        if let Some(address) = display_port::loopback(vnc) {
+            self.record.display_port = Some(vnc.port);
+            return self.open_display_port(address, vnc.port).await;
+        }
+        let answer = self.qmp.run("query-vnc", json!({})).await?;
+        let text = |key: &str| answer[key].as_str().unwrap_or_default().to_owned();
+        let (host, port) = (text("host"), text("service"));
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        self.record.vnc = Some(format!("{host}:{port}"));
         Ok(())
     }
 

@@ -1,23 +1,19 @@
 //! Encrypts the memory and the disks of a migration with TLS.
 //!
 //! QEMU reads certificates from a folder when the object for them is created, and never again. So a new object is
-//! created for each migration, and the folder is deleted as soon as it was read. The destination accepts only the
+//! created for each migration, and the files are deleted as soon as they were read. The destination accepts only the
 //! name in the source's certificate, and the source only that of the destination's.
 
-use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
 
 use serde_json::json;
 
 use super::fault::Fault;
 use super::qmp::Qmp;
+use super::save::failed;
+use super::shared_folder::SharedFolder;
 use crate::hypervisor::Credentials;
-use crate::run_dir::RunDir;
 
-/// Name of the folder, in that of the guest.
-const FOLDER: &str = "tls";
 /// Id of the object with the key and the certificates.
 pub(super) const OBJECT: &str = "migration-tls";
 /// Id of the object with the name of the other end, which alone may connect.
@@ -44,12 +40,18 @@ impl End {
             Self::Destination => "server",
         }
     }
+
+    /// The names of the files with the authorities, the certificate, the key and the parameters.
+    fn files(self) -> [String; 4] {
+        let end = self.word();
+        ["ca-cert.pem".into(), format!("{end}-cert.pem"), format!("{end}-key.pem"), "dh-params.pem".into()]
+    }
 }
 
 /// Has QEMU use these credentials for the next migration, or no TLS.
 pub(super) async fn set(
     qmp: &Qmp,
-    dir: &RunDir,
+    folder: &SharedFolder,
     end: End,
     credentials: Option<&Credentials>,
 ) -> Result<(), Fault> {
@@ -59,8 +61,8 @@ pub(super) async fn set(
         tokio::join!(qmp.run("migrate-set-parameters", json!({ "tls-creds": "" })), object, peer);
     unset?;
     let Some(credentials) = credentials else { return Ok(()) };
-    let made = make(qmp, dir, end, credentials).await;
-    clear(dir);
+    let made = make(qmp, folder, end, credentials).await;
+    clear(folder);
     made?;
     let parameters = match end {
         End::Source => json!({ "tls-creds": OBJECT, "tls-hostname": credentials.peer }),
@@ -70,14 +72,10 @@ pub(super) async fn set(
     Ok(())
 }
 
-async fn make(qmp: &Qmp, dir: &RunDir, end: End, credentials: &Credentials) -> Result<(), Fault> {
-    let folder = dir.file(FOLDER);
-    write(&folder, end, credentials).map_err(|source| {
-        let path = folder.clone();
-        Fault::File { verb: "cannot write", path, source }
-    })?;
+async fn make(qmp: &Qmp, folder: &SharedFolder, end: End, credentials: &Credentials) -> Result<(), Fault> {
+    write(folder, end, credentials).map_err(failed("cannot write to", &folder.path))?;
     let object = json!({
-        "qom-type": "tls-creds-x509", "id": OBJECT, "dir": folder, "endpoint": end.word(), "verify-peer": true,
+        "qom-type": "tls-creds-x509", "id": OBJECT, "dir": folder.for_qemu(""), "endpoint": end.word(), "verify-peer": true,
     });
     qmp.run("object-add", object).await?;
     if end == End::Destination {
@@ -88,33 +86,18 @@ async fn make(qmp: &Qmp, dir: &RunDir, end: End, credentials: &Credentials) -> R
     Ok(())
 }
 
-fn write(folder: &Path, end: End, credentials: &Credentials) -> io::Result<()> {
-    match std::fs::remove_dir_all(folder) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    DirBuilder::new().mode(0o700).create(folder)?;
-    let files = [
-        ("ca-cert.pem".to_owned(), credentials.authorities.as_str()),
-        (format!("{}-cert.pem", end.word()), credentials.certificate.as_str()),
-        (format!("{}-key.pem", end.word()), credentials.key.expose()),
-        ("dh-params.pem".to_owned(), DH_PARAMS),
-    ];
-    for (name, text) in files {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(folder.join(name))?;
-        file.write_all(text.as_bytes())?;
-    }
-    Ok(())
+fn write(folder: &SharedFolder, end: End, credentials: &Credentials) -> io::Result<()> {
+    let texts =
+        [credentials.authorities.as_str(), &credentials.certificate, credentials.key.expose(), DH_PARAMS];
+    end.files().iter().zip(texts).try_for_each(|(name, text)| folder.create(name)?.write_all(text.as_bytes()))
 }
 
-/// Deletes the folder with the key. Also done after an agent may have died before it could.
-pub(super) fn clear(dir: &RunDir) {
-    let folder = dir.file(FOLDER);
-    match std::fs::remove_dir_all(&folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(folder = %folder.display(), %error, "could not delete the key of a migration");
+/// Deletes the files. Also done after an agent may have died before it could.
+pub(super) fn clear(folder: &SharedFolder) {
+    for name in [End::Source, End::Destination].into_iter().flat_map(End::files) {
+        if let Err(error) = folder.remove(&name) {
+            tracing::warn!(folder = %folder.path.display(), %error, "could not delete the key of a migration");
         }
-        _ => {}
     }
 }
 

@@ -75,6 +75,14 @@ impl Verb {
         )
     }
 
+    /// Whether the verb passes files to QEMU, or removes block nodes that had some.
+    pub(super) const fn changes_files(&self) -> bool {
+        matches!(
+            self,
+            Self::Plug(_) | Self::Unplug(_) | Self::Adjust(_) | Self::MoveDisk(..) | Self::EndDiskMove
+        )
+    }
+
     /// Whether QEMU reads or writes disks for the verb, or hands them over.
     pub(super) const fn needs_disks(&self) -> bool {
         self.needs_our_build()

@@ -86,6 +86,7 @@ impl Fixture for SimFixture {
             cache: Default::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         }];
         launch
     }

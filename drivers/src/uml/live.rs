@@ -45,6 +45,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
             cache: Default::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         }],
         cdroms: Vec::new(),
         floppy: None,

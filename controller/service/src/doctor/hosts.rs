@@ -130,6 +130,13 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
             let advice =
                 "install what is missing there, or leave the driver out of --driver; then restart the agent";
             warn("driver", what, advice);
+        } else if !driver.unconfined.is_empty() {
+            let what = format!(
+                "the guests of its driver {} are not fully confined: {}",
+                driver.name, driver.unconfined
+            );
+            let advice = "a guest that breaks out of its hypervisor gets further there: see \"Confinement\" in docs/drivers.md, then restart the agent";
+            warn("driver", what, advice);
         }
     }
 }

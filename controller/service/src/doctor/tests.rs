@@ -147,6 +147,8 @@ fn each_trouble_of_a_host_is_found() {
     };
     check(&|status, _| driver(status, "it hangs", true), Some(("driver", "is away: it hangs")));
     check(&|status, _| driver(status, "", false), Some(("driver", "cannot run VMs: no /dev/kvm")));
+    let unconfined = |status: &mut HostStatus| status.capabilities.drivers[0].unconfined = "not root".into();
+    check(&|status, _| unconfined(status), Some(("driver", "not fully confined: not root")));
     let mut found = Vec::new();
     let full =
         HostCapabilities { trouble: "its disk is full".into(), ..well.capabilities.clone().into_inner() };

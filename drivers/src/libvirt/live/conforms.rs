@@ -134,6 +134,7 @@ impl Fixture for LibvirtFixture {
             cache: Default::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         };
         Launch {
             vm,

@@ -41,6 +41,7 @@ const SWITCHES: &[&str] = &[
 const PROCESS_OPTIONS: &[&str] = &[
     "D",
     "S",
+    "add-fd",
     "alt-grab",
     "ctrl-grab",
     "d",

@@ -9,6 +9,7 @@
 //! this is released, its folder with the monitor's socket is kept, and it is found like other unmanaged processes.
 
 mod command_line;
+mod descriptors;
 mod devices;
 mod options;
 
@@ -33,14 +34,11 @@ use super::process::{Process, ProcessId};
 use super::qmp::Qmp;
 use super::record::Record;
 use super::recover::ADOPT_DEADLINE;
-use super::start;
-use super::{Handle, Site};
+use super::{Handle, Site, program, start};
 use crate::hypervisor::Foreign;
 use crate::on_own_thread;
 use crate::run_dir::RunDir;
 
-/// Prefixes of the names of QEMU programs.
-const PROGRAMS: &[&str] = &["qemu-system-", "qemu-kvm", "kvm"];
 /// Name of the folder for the folders of guests that this driver has started and then released.
 const RELEASED: &str = "released";
 
@@ -107,14 +105,15 @@ fn look(pid: u32, released: &Path) -> Option<Found> {
     let bytes = fs::read(proc.join("cmdline")).ok()?;
     let words: Vec<_> =
         bytes.strip_suffix(&[0])?.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-    let program = Path::new(words.first()?.as_ref()).file_name()?.to_str()?.to_owned();
-    if !PROGRAMS.iter().any(|name| program.starts_with(name)) || !shares_network(&proc) {
+    let program = program::qemu_name(words.first()?)?.to_owned();
+    if !shares_network(&proc) {
         return None;
     }
     let (root, cwd) = (proc.join("root"), fs::read_link(proc.join("cwd")).ok()?);
     let inside = |path: &Path| path.strip_prefix("/").map(|path| root.join(path)).ok();
     let format = |path: &Path| inside(path).map_or("raw", |path| guess_format(&path)).to_owned();
     let words: Vec<String> = words.into_iter().map(std::borrow::Cow::into_owned).collect();
+    let words = descriptors::resolve(&words, &proc);
     let mut line = command_line::read(&words, &ProcessContext { cwd: &cwd, format: &format });
     let vm = match line.uid {
         Some(vm) => vm,

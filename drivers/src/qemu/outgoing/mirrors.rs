@@ -31,11 +31,12 @@ impl Owner {
         let downtime_ms = passes::first_downtime_ms(&self.qmp, limits.downtime_ms).await?;
         let parameters = json!({ "max-bandwidth": speed, "downtime-limit": downtime_ms });
         // All at once, since none depends on another. All are completed even if one fails, because a key is on disk for a moment.
+        let folder = self.shared_folder();
         let (able, set, throttled, sealed) = tokio::join!(
             set_capabilities(&self.qmp, Some(limits)),
             self.qmp.run("migrate-set-parameters", parameters),
             passes::set_throttle(&self.qmp, limits.when_stuck),
-            tls::set(&self.qmp, &self.dir, tls::End::Source, credentials.as_ref()),
+            tls::set(&self.qmp, &folder, tls::End::Source, credentials.as_ref()),
         );
         able?;
         set?;
