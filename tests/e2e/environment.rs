@@ -195,8 +195,7 @@ mod long {
         let display = ["--vnc", "5950"];
         fleet.create_ticking("first", "image=disk,format=raw", &display)?;
         fleet.ok(&[&["vm", "create", "second", "--start"], &usual[..], &display[..]].concat())?;
-        // QEMU counts displays from port 5900.
-        failed("second", &["-vnc 127.0.0.1:50", "Address already in use"])?;
+        failed("second", &["127.0.0.1:5950", "Address already in use"])?;
         fleet.ok(&["vm", "destroy", "first", "--wait"])?;
         fleet.ok(&["vm", "start", "second", "--wait"])?;
 

@@ -14,6 +14,7 @@ mod balance;
 mod bounds;
 mod certificates;
 mod clone;
+mod confinement;
 mod debian;
 mod declare;
 mod devices;

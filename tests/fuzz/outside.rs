@@ -7,6 +7,7 @@ use dunlin_agent::pool_record::{self, PoolRecord};
 use dunlin_agent::{iscsi, mounts};
 use dunlin_commands::text::yaml;
 use dunlin_domain_xml as domain_xml;
+use dunlin_drivers::disk_file::references::references;
 use dunlin_drivers::disk_file::{self, Kind};
 use dunlin_drivers::guest_agent::wire as guest;
 use dunlin_drivers::libvirt::wire::events::{EVENTS, Event};
@@ -72,12 +73,26 @@ pub(crate) const DOMAIN_XML: Target = Target {
 pub(crate) const DISK_FILE: Target = Target {
     name: "disk-file",
     seeds: &[include_bytes!("seeds/disk.qcow2")],
-    words: &["KDMV", "conectix", "QED\0", "\0\0\0\0", "\u{7f}\u{7f}\u{7f}\u{7f}", "\0\0\u{2}\0"],
+    words: &[
+        "KDMV",
+        "conectix",
+        "QED\0",
+        "\0\0\0\0",
+        "\u{7f}\u{7f}\u{7f}\u{7f}",
+        "\0\0\u{2}\0",
+        "\nRW 1 FLAT \"a\"",
+        "DATA",
+    ],
     run: |bytes| {
         let mut file = tempfile::tempfile().expect("a temporary file");
         file.write_all(bytes).expect("it takes some bytes");
         let kind = Kind::of(&file).expect("it can be read");
         let flaw = disk_file::flaw(&file, kind).expect("it can be read");
+        for format in ["qcow2", "vmdk"] {
+            let found = references(&file, format).expect("it can be read");
+            let renamed = found.descriptor.map(|text| text.with_extents(|_| Ok::<_, ()>(String::new())));
+            assert!(renamed.is_none_or(|text| text.is_ok_and(|text| text.len() <= bytes.len())));
+        }
         kind != Kind::Disk(ImageFormat::Raw) && flaw.is_none()
     },
 };

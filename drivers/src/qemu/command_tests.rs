@@ -7,7 +7,7 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{Incarnation, Secret};
 
-use super::{Access, HostResources, arguments, local_disks, nodes};
+use super::{Access, FileKind, HostResources, arguments, local_disks, nodes};
 use crate::hypervisor::{Launch, LaunchDisk, LaunchMode, LaunchNic, NetworkSource, Terms};
 
 fn launch() -> Launch {
@@ -35,25 +35,34 @@ fn disk(name: &str, path: &str, format: DiskFormat, bus: DiskBus) -> LaunchDisk 
     LaunchDisk::of(&Disk { format, bus, ..disk }, path.into())
 }
 
+/// The command line, with the paths of disks in place of the names of their sets.
 fn line(launch: &Launch, accel: Accel, direct: &[bool]) -> String {
     let ports = super::PciPorts::of(launch).expect("no layout");
-    let access = direct.iter().map(|is_direct| Access { is_direct: *is_direct, is_device: false });
+    let named = |path: &Path| Access::named(path.display().to_string());
+    let is_direct = direct.iter().copied().chain(std::iter::repeat(false));
+    let access =
+        launch.disks.iter().zip(is_direct).map(|(disk, is_direct)| Access { is_direct, ..named(&disk.path) });
     let access: Vec<Access> = access.collect();
-    let told = launch.spec.ignition.iter().map(|_| ("opt/com.coreos/config", "/run/a,b/ignition.json"));
-    let told = told.chain(launch.spec.fw_cfg.keys().map(|name| (name.as_str(), "/run/a,b/fw_cfg.0")));
-    let firmware_files: Vec<_> = told.map(|(name, file)| (name.to_owned(), PathBuf::from(file))).collect();
+    let told = launch.spec.ignition.iter().map(|_| "opt/com.coreos/config".to_owned());
+    let firmware_files: Vec<_> = told.chain(launch.spec.fw_cfg.keys().cloned()).zip(30..).collect();
+    let tap_fds: Vec<_> =
+        launch.nics.iter().map(|nic| matches!(nic, LaunchNic::Tap { .. }).then_some(27)).collect();
     let host = HostResources {
         accel,
         board: super::versioned_board(launch.spec.machine),
         qmp_fd: 20,
         console_fd: 21,
         agent_fd: launch.spec.guest_agent.map(|_| 22),
-        flash: launch.spec.uefi.as_ref().map(|_| (Path::new("/code.fd"), Path::new("/vars.fd"))),
+        fd_sets: &["fd=19,set=0,opaque=/run/serial.log".to_owned()],
+        flash: launch.spec.uefi.as_ref().map(|_| ("/code.fd", "/vars.fd")),
         tpm_fd: launch.spec.tpm.then_some(23),
+        kernel_fd: launch.kernel.as_ref().map(|_| 25),
+        initrd_fd: launch.initrd.as_ref().map(|_| 26),
         firmware_files: &firmware_files,
-        floppy: Access::default(),
+        tap_fds: &tap_fds,
+        floppy: &launch.floppy.as_deref().map(named).unwrap_or_default(),
         token: &super::token(launch),
-        serial_log: Path::new("/run/a,b/serial.log"),
+        serial_log: "/dev/fdset/0",
         access: &access,
         passwords: &[24],
         ports: &ports,
@@ -100,7 +109,7 @@ fn a_usual_guest() {
 fn a_receiving_guest() {
     let mut launch = launch();
     launch.spec.machine = MachineType::Pc;
-    launch.spec.vnc = Some(Vnc { listen: "::1".into(), port: VncPort::Fixed(5907), password: None });
+    launch.spec.vnc = Some(Vnc { listen: "2001:db8::1".into(), port: VncPort::Fixed(5907), password: None });
     launch.disks = vec![
         disk("hda", "/d/hda.raw", DiskFormat::Raw, DiskBus::Ide),
         LaunchDisk { read_only: true, ..disk("iso", "/d/cd.iso", DiskFormat::Raw, DiskBus::Ide) },
@@ -145,7 +154,7 @@ fn a_floppy_disk() {
         assert_eq!(got.matches("-device isa-fdc").count(), controllers, "{got}");
         for part in [
             "-global isa-fdc.bootindexA=2\n",
-            r#"{"driver":"file","node-name":"floppy-file","filename":"/d/answers.img","locking":"on","discard":"unmap","read-only":true,"#,
+            r#"{"driver":"file","filename":"/d/answers.img","locking":"on","discard":"unmap","read-only":true,"#,
             r#"{"driver":"raw","node-name":"floppy","file":"floppy-file","discard":"unmap","read-only":true,"#,
             "\n-device floppy,drive=floppy",
         ] {
@@ -171,7 +180,7 @@ fn a_disk_on_the_network() {
     for part in [
         "-object secret,id=disk1-password,format=raw,file=/proc/self/fd/24\n-blockdev",
         r#"{"driver":"iscsi","transport":"tcp","portal":"10.0.0.5:3260","target":"iqn.2026-01.org.example:tank","lun":1,"#,
-        r#""node-name":"disk1-file","discard":"unmap","read-only":false,"cache":{"direct":false,"no-flush":false}}"#,
+        r#""discard":"unmap","read-only":false,"cache":{"direct":false,"no-flush":false},"node-name":"disk1-file"}"#,
         r#"{"driver":"raw","node-name":"disk1","file":"disk1-file","#,
         "drive=disk0,bootindex=1\n",
         "drive=disk1,bootindex=2,werror=stop,rerror=stop",
@@ -185,8 +194,8 @@ fn a_disk_on_the_network() {
 #[test]
 fn block_devices_are_no_files() {
     let disk = disk("vda", "/dev/vg1/mail", DiskFormat::Raw, DiskBus::Virtio);
-    for (is_device, driver) in [(true, "host_device"), (false, "file")] {
-        let [file, format] = nodes(&disk, "disk0", false, Access { is_direct: false, is_device });
+    for (kind, driver) in [(FileKind::Device, "host_device"), (FileKind::Regular, "file")] {
+        let [file, format] = nodes(&disk, "disk0", false, &Access { kind, ..Access::default() });
         assert_eq!(file["driver"], driver);
         assert_eq!(format["driver"], "raw");
     }

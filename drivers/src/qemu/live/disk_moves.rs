@@ -27,6 +27,7 @@ fn disk(path: &Path) -> LaunchDisk {
         cache: Default::default(),
         sector_bytes: None,
         shareable: false,
+        is_external: false,
     }
 }
 

@@ -9,8 +9,10 @@ mod adoption;
 mod agent;
 mod boards;
 mod change_logs;
+mod confinement;
 mod conforms;
 mod copy_before_write;
+mod disk_chains;
 mod disk_moves;
 mod disk_servers;
 mod during_backup;
@@ -162,6 +164,7 @@ impl Fleet {
             cache: Default::default(),
             sector_bytes: None,
             shareable: false,
+            is_external: false,
         };
         Launch {
             vm: self.vm,

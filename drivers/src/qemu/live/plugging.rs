@@ -22,6 +22,7 @@ fn disk(path: &Path, bus: DiskBus) -> LaunchDisk {
         cache: DiskCache::Writethrough,
         sector_bytes: None,
         shareable: false,
+        is_external: false,
     }
 }
 
@@ -38,7 +39,7 @@ fn vdb() -> DeviceName {
 }
 
 /// Removes a device. Repeats that as long as the guest is busy, since one that still boots may miss the request.
-async fn unplug(fleet: &Fleet, qemu: &Qemu, name: DeviceName) {
+pub(super) async fn unplug(fleet: &Fleet, qemu: &Qemu, name: DeviceName) {
     let until = Instant::now() + PATIENCE;
     while let Err(error) = qemu.unplug(fleet.vm, name.clone()).await {
         assert!(error.kind == Busy && Instant::now() < until, "{name:?}: {error}");

@@ -49,7 +49,10 @@ mod long {
         let source = terms(credentials(&[&before, &after], OURS, End::Source));
         a.migrate_out(fleet.vm, endpoint, source).await.expect("begin");
         for host in ["a", "b"] {
-            assert!(!fleet.run_dir(host).file("tls").exists(), "a key stays on the disk of {host}");
+            assert!(
+                std::fs::read_dir(fleet.run_dir(host).file("shared")).expect("list").next().is_none(),
+                "a key stays on the disk of {host}"
+            );
         }
         fleet.until_at_switchover(&a).await;
         a.migrate_switch(fleet.vm).await.expect("switch");
