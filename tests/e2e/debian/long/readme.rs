@@ -26,7 +26,7 @@ fn commands(image_url: &str) -> anyhow::Result<String> {
 #[test]
 fn the_first_vm_is_logged_in_to_downloads_and_migrates() -> anyhow::Result<()> {
     sealed::run(|machine| {
-        let fleet = Fleet::start(FleetOptions::default())?;
+        let fleet = Fleet::start_with_way_out(FleetOptions::default(), machine)?;
         machine.ssh_key("id_ed25519", "laptop")?;
         let greeting = fleet.scratch().join("greeting");
         fs::write(&greeting, "hello from the web\n")?;
