@@ -138,5 +138,5 @@ fn dns_response(query: &[u8]) -> Option<Vec<u8>> {
         0,
     ];
     let answer = [&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4][..], &WEB_ADDRESS.octets()].concat();
-    Some([&header, question, if has_answer { &answer } else { &[] }].concat())
+    Some([&header[..], question, if has_answer { &answer } else { &[] }].concat())
 }

@@ -122,7 +122,9 @@ async fn a_process_of_somebody_else_is_taken_over() {
     second.release(fleet.vm).await.expect("handed back");
     close(second).await;
     let third = fleet.driver("a");
-    assert!(third.list().await.expect("list").is_empty() && seen(&third, &fleet).await.is_some());
+    assert!(third.list().await.expect("list").is_empty());
+    let spec = seen(&third, &fleet).await.expect("listed").spec.expect("a spec");
+    assert_eq!(spec.disks[0].own_path(), disk.to_str(), "its command line has only a descriptor");
     assert_eq!(adopt(&third, &fleet, 11).await.expect("adopted").pid, ours.pid);
     fleet.end(&third).await;
 }
