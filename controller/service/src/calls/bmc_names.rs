@@ -23,6 +23,10 @@ const ROUND_LOOKUPS_MAX: usize = 256;
 
 /// Keeps the addresses current, as long as the controller runs.
 pub async fn keep(node: Arc<Node>) {
+    node.closing.run_until_cancelled(follow(&node)).await;
+}
+
+async fn follow(node: &Node) {
     // When each name was looked up last. None: never.
     let (mut names, mut revision) = (BTreeMap::<String, Option<Instant>>::new(), None);
     loop {
