@@ -34,6 +34,8 @@ const INACTIVE: u32 = 0;
 const RUNNING: u32 = 2;
 /// How long hosts may take to prepare a new pool, or to mount it.
 const PREPARE_WAIT: Duration = Duration::from_secs(30);
+/// How long hosts may take to remove the files of deleted volumes.
+const REMOVAL_WAIT: Duration = Duration::from_secs(15);
 
 pub(super) fn add(table: &mut Table) {
     table.read(|view, call: &ConnectListAllPools| {
@@ -68,10 +70,10 @@ pub(super) fn add(table: &mut Table) {
     table.call(|session, call: PoolBuild| until_ready(session, call.pool));
     table.call(|session, call: PoolCreate| until_ready(session, call.pool));
     table.call(|session, PoolDestroy { pool }| async move {
-        check_unused(&session, Kind::Pool, uid(&session, &pool)?).await
+        check_unused(&session, Kind::Pool, after_removals(&session, &pool).await?).await
     });
     table.call(|session, PoolUndefine { pool }| async move {
-        session.delete(Kind::Pool, uid(&session, &pool)?).await
+        session.delete(Kind::Pool, after_removals(&session, &pool).await?).await
     });
 }
 
@@ -121,6 +123,17 @@ async fn define(session: Session, call: PoolDefineXml) -> Result<wire::Pool> {
         name: name.to_string(),
         uuid: session.write(Ask::Create(pool.into())).await?.uid().into_bytes(),
     })
+}
+
+/// The uid of a pool, once hosts have removed the files of its deleted volumes. In libvirt these are gone when their deletion returns.
+async fn after_removals(session: &Session, pool: &wire::Pool) -> Result<Uuid> {
+    let uid = uid(session, pool)?;
+    let removed = session.until(REMOVAL_WAIT, |inventory| {
+        inventory.get::<Pool>(uid).is_none_or(|pool| pool.status.discard.is_empty()).then_some(())
+    });
+    // The deletion says what is left, or succeeds because no host has the pool.
+    drop(removed.await);
+    Ok(uid)
 }
 
 /// Waits until a host has the pool.
