@@ -52,23 +52,3 @@ impl Isolation {
         in_range("spec.isolation.open_to_guests", self.open_to_guests.len() as u64, 0..=OPEN_TO_GUESTS_MAX)
     }
 }
-
-/// What the members of a project may use of hosts, in a cluster that has `isolation.host_grants`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct HostGrants {
-    /// Drivers that do not isolate a guest from its host.
-    #[serde(default)]
-    pub drivers: bool,
-    /// Displays on an address of the host, or on a chosen port.
-    #[serde(default)]
-    pub displays: bool,
-}
-
-impl HostGrants {
-    /// Is nothing granted? Then the field is left out of JSON, because older releases do not know it.
-    #[must_use]
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}

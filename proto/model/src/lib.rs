@@ -16,6 +16,7 @@ pub mod bandwidth;
 pub mod bmc;
 pub mod capabilities;
 pub mod causes;
+mod closed_servers;
 pub mod cluster;
 pub mod code;
 pub mod console;

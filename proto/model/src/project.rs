@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
-use crate::isolation::HostGrants;
 use crate::{Invalid, Level, Name, ProjectId, Resource};
 
 /// One project.
@@ -133,6 +132,26 @@ impl ProjectSpec {
             return Level::ISOLATION;
         }
         if self.quota.pools_mib.is_empty() { Level::OLDEST } else { Level::POOL_QUOTAS }
+    }
+}
+
+/// What the members of a project may use of hosts, in a cluster that has `isolation.host_grants`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HostGrants {
+    /// Drivers that do not isolate a guest from its host.
+    #[serde(default)]
+    pub drivers: bool,
+    /// Displays on an address of the host, or on a chosen port.
+    #[serde(default)]
+    pub displays: bool,
+}
+
+impl HostGrants {
+    /// Is nothing granted? Then the field is left out of JSON, because older releases do not know it.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
     }
 }
 

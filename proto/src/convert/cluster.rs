@@ -43,8 +43,6 @@ mod isolation {
     use super::{Invalid, Wire, missing, read, v1};
 
     records!([default] Isolation { host_grants, token_limits, closed_ports, open_to_guests });
-
-    records!([default] HostGrants { drivers, displays });
 }
 
 mod image {

@@ -36,6 +36,8 @@ mod project {
 
     records!([default] ProjectSpec { description, quota, grants });
 
+    records!([default] HostGrants { drivers, displays });
+
     records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib });
 
     records!([default] ProjectStatus { used });

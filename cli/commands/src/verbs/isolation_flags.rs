@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 use dunlin_model::Invalid;
-use dunlin_model::isolation::{HostGrants, Isolation};
+use dunlin_model::isolation::Isolation;
 use dunlin_model::network::Subnet;
+use dunlin_model::project::HostGrants;
 
 use super::vm_flags::set;
 

@@ -4,7 +4,7 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::isolation::HostGrants;
+use dunlin_model::project::HostGrants;
 use dunlin_model::vm::{VmSpec, VncPort};
 use dunlin_model::{Name, VmId};
 
@@ -57,7 +57,7 @@ fn unisolated_driver(spec: &VmSpec) -> Option<String> {
         }
         // Also if no daemon runs containers today: one may join before the VM starts.
         DriverName::Libvirt if spec.suits_libvirt_container() => {
-            Some("for a VM with accel any that libvirt could run as a container".to_owned())
+            Some("for a VM that libvirt could run as a container".to_owned())
         }
         DriverName::Libvirt | DriverName::Qemu | DriverName::Test => None,
     }

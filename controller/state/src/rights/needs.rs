@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::isolation::HostGrants;
 use dunlin_model::pool::PoolSpec;
-use dunlin_model::project::ProjectSpec;
+use dunlin_model::project::{HostGrants, ProjectSpec};
 use dunlin_model::rights::{BindingSpec, RoleRule, User, Verb};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, VmSpec};
