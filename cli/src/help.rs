@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let help = output("--help").unwrap();
-        for noun in Cli::command().get_subcommands().map(Command::get_name) {
+        for noun in Cli::command().get_subcommands().filter(|noun| !noun.is_hide_set()).map(Command::get_name)
+        {
             assert_eq!(help.matches(&format!("\n  {noun} ")).count(), 1, "{noun}: {help}");
         }
     }

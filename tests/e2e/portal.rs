@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use dunlin_tests::fleet::{binary, guest_dir};
-use dunlin_tests::{Fleet, FleetOptions, pool};
+use dunlin_tests::{Fleet, FleetOptions, pool, sealed};
 
 const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web");
 
@@ -36,7 +36,8 @@ fn unit_tests_pass() -> anyhow::Result<()> {
 
 #[test]
 fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
-    run("edits.spec.ts", 1, "test")
+    // Chromium aborts its requests when the machine gets an interface, as it does with the cluster of each other test.
+    sealed::run(|_| run("edits.spec.ts", 1, "test"))
 }
 
 #[test]

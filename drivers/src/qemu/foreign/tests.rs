@@ -161,11 +161,18 @@ fn ours_are_read_back() {
             line.trim().lines().flat_map(|pair| pair.splitn(2, ' ').map(str::to_owned).collect::<Vec<_>>()),
         )
         .collect();
+    let process = tempfile::tempdir().unwrap();
+    ["fd", "fdinfo"].iter().for_each(|folder| std::fs::create_dir(process.path().join(folder)).unwrap());
+    std::os::unix::fs::symlink("/boot/vmlinuz", process.path().join("fd/25")).unwrap();
+    std::fs::write(process.path().join("fdinfo/27"), "pos:\t0\niff:\ttap7\n").unwrap();
+    let words = crate::qemu::foreign::descriptors::resolve(&words, process.path());
+    assert!(words.iter().any(|word| word == "/boot/vmlinuz"));
     let told = read(&words, &ProcessContext { cwd: Path::new("/"), format: &|_| "raw".to_owned() });
     let spec = told.spec.expect("a spec");
     assert_eq!((spec.cpus, spec.mem_mib, spec.disks.len(), spec.nics.len()), (2, 256, 1, 2));
     assert_eq!(spec.disks[0].own_path(), Some("/d/a,\"b.qcow2"));
     assert!(matches!(spec.boot, Boot::Kernel { cmdline, .. } if cmdline == "console=ttyS0 a,b"));
     assert_eq!(told.uid.map(|vm| vm.to_string()).as_deref(), Some("6ecd1b2e-0000-4000-8000-00000000a1b2"));
-    assert_eq!(told.left_out, ["-vnc 127.0.0.1:0,to=9999,password=on"]);
+    assert!(matches!(&spec.nics[1].network, NicNetwork::Tap(tap) if tap == "tap7"));
+    assert_eq!(told.left_out, ["-vnc none,password=on"]);
 }

@@ -165,6 +165,17 @@ fn extras() -> impl Strategy<Value = Extras> {
     (clock, any::<bool>(), threads, 0_u32..3, cpus, config, files, of(file()))
 }
 
+fn cloud_init() -> impl Strategy<Value = CloudInit> {
+    (of("[ -~]{1,20}".prop_map(Secret::new)), "[ -~]{0,20}", "[a-z]{0,8}").prop_map(
+        |(user_data, network_config, user)| CloudInit {
+            user_data,
+            network_config,
+            user,
+            ssh_keys: Vec::new(),
+        },
+    )
+}
+
 pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
     let power = prop_oneof![Just(Power::Stopped), Just(Power::Running), Just(Power::Paused)];
     let driver = prop_oneof![Just(DriverName::Qemu), Just(DriverName::Test), Just(DriverName::Libvirt)];
@@ -176,16 +187,8 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
     let board = (power, driver, accel, arch, machine, 1_u32..=288, 16_u64..=4 << 20, cpu_model);
     let rest = (boot(), vec(disk(), 0..4), vec(nic(), 0..4), of(vnc()), restart, placement(), of(sim()));
     let project = "[a-z][a-z0-9-]{0,8}".prop_map(|text| text.parse().unwrap());
-    let told = (of("[ -~]{1,20}".prop_map(Secret::new)), "[ -~]{0,20}", "[a-z]{0,8}").prop_map(
-        |(user_data, network_config, user)| CloudInit {
-            user_data,
-            network_config,
-            user,
-            ssh_keys: Vec::new(),
-        },
-    );
     let uefi = of(prop_oneof![Just(String::new()), Just("/shared/a b.fd".to_owned())]);
-    let more = (of(told), of(any::<bool>()), uefi, any::<bool>(), extras());
+    let more = (of(cloud_init()), of(any::<bool>()), uefi, any::<bool>(), extras());
     (board, rest, project, vec(cdrom(), 0..3), more).prop_map(
         |(
             (power, driver, accel, arch, machine, cpus, mem_mib, cpu_model),

@@ -387,6 +387,10 @@ fn a_deleted_vm_is_the_same_machine_again() {
     assert!(copy.metadata.uid != uid && port(&copy) == VncPort::Auto, "{copy:?}");
 
     site.delete(Kind::Vm, "till");
+    let mut cluster = site.0.cluster().unwrap().clone();
+    cluster.spec.isolation.host_grants = false;
+    let (revision, labels) = (cluster.metadata.revision, cluster.metadata.labels);
+    site.write(Write::UpdateCluster { revision, labels, spec: cluster.spec });
     let again = site.restore_by(&operator, &asked()).unwrap();
     assert_eq!((again.metadata.uid, port(&again)), (uid, VncPort::Fixed(5901)));
     assert_eq!(again.spec.disks[0].name, name("sys"));

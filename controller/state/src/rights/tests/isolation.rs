@@ -1,6 +1,7 @@
 //! Tests of the grants of projects, and of the limits of API tokens.
 
-use dunlin_model::isolation::{HostGrants, Isolation};
+use dunlin_model::isolation::Isolation;
+use dunlin_model::project::HostGrants;
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::{ApiTokenId, Level, Role, SnapshotId, TaskId};
 use serde_json::{Value, json};
@@ -90,7 +91,7 @@ fn what_libvirts_clients_ask_for_needs_no_grant() {
         json!({"vnc": {}}),
         json!({"vnc": {"listen": "127.0.0.1"}}),
         json!({"vnc": {"listen": "::1"}}),
-        json!({"driver": "libvirt", "accel": "kvm"}),
+        json!({"driver": "libvirt", "accel": "kvm", "disks": [{"name": "vda", "source": {"empty_mib": 8}}]}),
     ] {
         allowed(&fleet, "t-ada", &creation(spec(&settings))).unwrap();
     }
