@@ -28,7 +28,7 @@ impl Object {
             return None;
         }
         match &mut self {
-            Self::Host(host) if host.status.capabilities.level() > level => {
+            Self::Host(host) => {
                 let capabilities = host.status.capabilities.clone().into_inner();
                 host.status.capabilities = capabilities.at(level).into();
             }
