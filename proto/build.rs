@@ -11,8 +11,13 @@ const SECRET: [&str; 6] = [
 ];
 
 /// Fields that are rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
-const RARE: [&str; 4] =
-    ["VmStatus.outage", "VolumeUploadOrder.record", "OpenTunnel.pool_image", "OpenTunnel.image_upload"];
+const RARE: [&str; 5] = [
+    "VmSpec.cloud_init",
+    "VmStatus.outage",
+    "VolumeUploadOrder.record",
+    "OpenTunnel.pool_image",
+    "OpenTunnel.image_upload",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=dunlin/v1");

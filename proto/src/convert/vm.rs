@@ -57,6 +57,16 @@ records!(VmSpec {
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
 
+impl Wire<Box<v1::CloudInit>> for model::CloudInit {
+    fn to_wire(self) -> Box<v1::CloudInit> {
+        Box::new(self.to_wire())
+    }
+
+    fn from_wire(wire: Box<v1::CloudInit>) -> Result<Self, Invalid> {
+        Self::from_wire(*wire)
+    }
+}
+
 records!(GuestAgent { exec });
 
 records!(Uefi { vars, secure_boot });

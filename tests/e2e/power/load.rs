@@ -158,7 +158,8 @@ fn is_refusal(status: &Status) -> bool {
 /// A stopped VM with this amount of cloud-init data.
 fn vm(name: &str, bytes: usize) -> v1::Object {
     let text = format!("#cloud-config\n# {}\n", "x".repeat(bytes));
-    let cloud_init = (bytes > 0).then(|| v1::CloudInit { user_data: Some(text), ..Default::default() });
+    let cloud_init =
+        (bytes > 0).then(|| Box::new(v1::CloudInit { user_data: Some(text), ..Default::default() }));
     let spec = v1::VmSpec { mem_mib: 64, cloud_init, ..Default::default() };
     let metadata = v1::Metadata { name: name.to_owned(), ..Default::default() };
     v1::Object {
