@@ -20,7 +20,9 @@ pub(crate) async fn resolve_storage(desired: &watch::Sender<Desired>) {
     loop {
         let names = storage_names(&desired.borrow());
         desired.send_if_modified(|desired| {
-            desired.storage_addresses.extract_if(.., |name, _| !names.contains(name)).count() > 0
+            let before = desired.storage_addresses.len();
+            desired.storage_addresses.retain(|name, _| names.contains(name));
+            desired.storage_addresses.len() < before
         });
         // New names first: they are open until they are looked up.
         let mut ordered: Vec<_> = names.iter().collect();
