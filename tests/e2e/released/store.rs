@@ -94,7 +94,7 @@ fn the_pools_of_release_0_3_are_read() -> anyhow::Result<()> {
 mod long {
     #[test]
     fn the_pools_of_release_0_4_are_read() -> anyhow::Result<()> {
-        super::pools_are_read("0.4", &["golden", "linked", "saved-2", "web"])
+        super::pools_are_read("0.4", &["golden", "ha-1", "linked", "web"])
     }
 }
 

@@ -34,9 +34,10 @@ fn the_first_vm_is_logged_in_to_downloads_and_migrates() -> anyhow::Result<()> {
 
         // What `make demo` leaves in a clone.
         let target = fleet.scratch().join("target");
+        symlink(".", &target)?;
         fs::create_dir_all(target.join("debug"))?;
         symlink(binary()?, target.join("debug/dunlin"))?;
-        symlink(fleet.scratch().join("contexts.yaml"), target.join("demo-contexts.yaml"))?;
+        symlink("contexts.yaml", target.join("demo-contexts.yaml"))?;
 
         let script = commands(&machine.publish(&image()?)?)?;
         let mut shell =
