@@ -7,6 +7,7 @@
 //! ```
 //! Owns the format of certificates, of join tokens and of the files with both. Does not know the cluster's state: who calls [`verify`] has
 //! to look up what was revoked. One kind of key (ECDSA P-256, which browsers support too), one version of TLS (1.3), one provider (ring).
+//! Only [`OutsideTrust`] is about servers that do not belong to the cluster.
 
 mod authority;
 mod clock;
@@ -15,6 +16,7 @@ mod files;
 mod keyring;
 mod keys;
 mod nonce;
+mod outside;
 mod public;
 mod sha256;
 mod stream;
@@ -34,6 +36,7 @@ pub use files::{
 pub use keyring::{Keyring, Ring};
 pub use keys::{KeyPair, PublicKey, Shown};
 pub use nonce::{HASHED_NONCE, login_nonce};
+pub use outside::OutsideTrust;
 pub use public::{PublicCertificate, PublicFiles};
 pub use rustls::pki_types::CertificateDer;
 pub use sha256::Sha256;
