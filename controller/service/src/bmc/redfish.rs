@@ -4,14 +4,19 @@ use std::time::Duration;
 
 use dunlin_model::bmc::{Bmc, is_same_machine};
 use dunlin_model::causes::chain;
-use reqwest::{Certificate, Client, Method};
+use dunlin_pki::OutsideTrust;
+use reqwest::{Client, Response, StatusCode, Url};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{BmcError, Power, PowerRequest};
 
-/// How long one request may take. Slow BMCs take several seconds for the first one.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may take, with its handshake. A BMC that has lost its power with its host is given up after this.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long one request may take. A busy BMC needs tens of seconds; OpenStack's client allows as much.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Most redirects of one request. BMCs need one, to the same path with or without a slash at its end.
+const REDIRECTS_MAX: usize = 3;
 /// Largest response that is read, bytes. A system has some ten thousand.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Most systems of one BMC that are searched. A chassis has 16 blades; of more, the address has to name one.
@@ -38,7 +43,7 @@ impl Redfish {
             Self { http: client(bmc)?, bmc: bmc.clone(), origin: origin.to_owned(), system: String::new() };
         let mut reported = None;
         for path in redfish.systems(system).await? {
-            let found = redfish.send(Method::GET, &path, None).await?;
+            let found = redfish.send(&path, None).await?;
             reported = found["UUID"].as_str().and_then(|text| text.parse().ok());
             redfish.system = path;
             if expected.zip(reported).is_some_and(|(expected, reported)| is_same_machine(expected, reported))
@@ -53,14 +58,14 @@ impl Redfish {
         if !["", "/redfish", "/redfish/v1"].contains(&named) {
             return Ok(vec![named.to_owned()]);
         }
-        let all = self.send(Method::GET, "/redfish/v1/Systems", None).await?;
+        let all = self.send("/redfish/v1/Systems", None).await?;
         let members =
             all["Members"].as_array().into_iter().flatten().filter_map(|member| member["@odata.id"].as_str());
         Ok(members.take(SYSTEMS_MAX).map(str::to_owned).collect())
     }
 
     pub(super) async fn read(&self) -> Result<Power, BmcError> {
-        Ok(match self.send(Method::GET, &self.system, None).await?["PowerState"].as_str() {
+        Ok(match self.send(&self.system, None).await?["PowerState"].as_str() {
             Some("On") => Power::On,
             Some("Off") => Power::Off,
             _ => Power::Changing,
@@ -68,7 +73,7 @@ impl Redfish {
     }
 
     pub(super) async fn request(&self, request: PowerRequest) -> Result<(), BmcError> {
-        let system = self.send(Method::GET, &self.system, None).await?;
+        let system = self.send(&self.system, None).await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
         let target =
             action["target"].as_str().ok_or_else(|| BmcError::failed("its system has no action Reset"))?;
@@ -82,29 +87,17 @@ impl Redfish {
             wanted.iter().find(|kind| allowed.is_none_or(|allowed| allowed.iter().any(|one| one == **kind)));
         let kind = kind
             .ok_or_else(|| BmcError::failed(format!("its system does not allow the reset {}", wanted[0])))?;
-        self.send(Method::POST, target, Some(json!({ "ResetType": kind }))).await.map(drop)
+        self.send(target, Some(&json!({ "ResetType": kind }))).await.map(drop)
     }
 
-    /// The response as JSON. Null if it has none.
-    async fn send(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, BmcError> {
-        // Paths come from the BMC, and the password must not follow one to another server.
-        if !path.starts_with('/') {
-            return Err(BmcError::failed(format!("it names {path:?}, which is no path")));
-        }
-        let mut request = self.http.request(method, format!("{}{path}", self.origin));
-        request = request
-            .basic_auth(&self.bmc.user, Some(self.bmc.password.expose()))
-            .header("accept", "application/json");
-        if let Some(body) = &body {
-            request = request.json(body);
-        }
-        let failed = |error: reqwest::Error| BmcError::failed(chain(&error));
-        let mut response = request.send().await.map_err(failed)?;
+    /// Sends a POST if there is a body, or else a GET. Returns the response as JSON, or null if it has none.
+    async fn send(&self, path: &str, body: Option<&Value>) -> Result<Value, BmcError> {
+        let mut response = self.follow(path, body).await?;
         if !response.status().is_success() {
             return Err(BmcError::failed(format!("{path}: HTTP {}", response.status())));
         }
         let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error))? {
             bytes.extend(chunk);
             if bytes.len() > RESPONSE_BYTES_MAX {
                 return Err(BmcError::failed(format!("{path}: the response is larger than 1 MiB")));
@@ -112,19 +105,55 @@ impl Redfish {
         }
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
+
+    /// Follows redirects. The library would turn a POST into a GET at 301 and 302, and the reset would seem accepted.
+    async fn follow(&self, path: &str, mut body: Option<&Value>) -> Result<Response, BmcError> {
+        let mut url = Url::parse(&self.origin).map_err(|error| BmcError::failed(error.to_string()))?;
+        let mut target = path.to_owned();
+        for _ in 0..=REDIRECTS_MAX {
+            // Paths and redirects come from the BMC, and the password must not follow one to another server.
+            let next = url.join(&target).ok().filter(|next| next.origin() == url.origin());
+            url = next.ok_or_else(|| {
+                BmcError::failed(format!("it refers to {target:?}, outside of {}", self.origin))
+            })?;
+            let request = match body {
+                Some(body) => self.http.post(url.clone()).json(body),
+                None => self.http.get(url.clone()),
+            };
+            let request = request
+                .basic_auth(&self.bmc.user, Some(self.bmc.password.expose()))
+                .header("accept", "application/json");
+            let response = request.send().await.map_err(|error| failed(&error))?;
+            match response.headers().get("location").and_then(|location| location.to_str().ok()) {
+                Some(location) if response.status().is_redirection() => location.clone_into(&mut target),
+                _ => return Ok(response),
+            }
+            // That status says that the action is done, and names its result.
+            body = body.filter(|_| response.status() != StatusCode::SEE_OTHER);
+        }
+        Err(BmcError::failed(format!("{path}: more than {REDIRECTS_MAX} redirects")))
+    }
 }
 
 fn client(bmc: &Bmc) -> Result<Client, BmcError> {
-    let mut builder =
-        Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy().timeout(REQUEST_TIMEOUT);
-    if bmc.insecure {
-        builder = builder.tls_danger_accept_invalid_certs(true);
-    } else if !bmc.ca.is_empty() {
-        let authorities =
-            Certificate::from_pem_bundle(bmc.ca.as_bytes()).ok().filter(|found| !found.is_empty());
-        builder = builder.tls_certs_only(
-            authorities.ok_or_else(|| BmcError::failed("spec.bmc.ca has no certificate in PEM"))?,
-        );
+    let builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+    let builder = builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
+    let builder = if bmc.insecure {
+        builder.tls_danger_accept_invalid_certs(true)
+    } else {
+        let tls = OutsideTrust::new(&bmc.ca).and_then(OutsideTrust::client_config);
+        builder.tls_backend_preconfigured(tls.map_err(|error| BmcError::failed(error.to_string()))?)
+    };
+    builder.build().map_err(|error| failed(&error))
+}
+
+fn failed(error: &reqwest::Error) -> BmcError {
+    let text = chain(error);
+    // The error of the TLS library is wrapped so that only its text is left.
+    if text.contains("invalid peer certificate") {
+        return BmcError::failed(format!(
+            "{text}; give its certificate, or the authority of that, as --bmc-ca"
+        ));
     }
-    builder.build().map_err(|error| BmcError::failed(chain(&error)))
+    BmcError::failed(text)
 }
