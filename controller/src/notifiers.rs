@@ -12,7 +12,7 @@ use dunlin_model::invalid::shortened;
 use dunlin_model::notifier::Notifier;
 use dunlin_model::{Generation, Kind, NotifierId};
 use dunlin_service::calls::Node;
-use dunlin_service::notify::Batch;
+use dunlin_service::notify::{self, Batch};
 use dunlin_state::Command;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -56,7 +56,8 @@ async fn follow(node: Arc<Node>, term: u64, uid: NotifierId) {
         else {
             return;
         };
-        let events: Vec<Event> = view.undelivered(&notifier, from).take(EVENTS_BATCH).cloned().collect();
+        let mut events: Vec<Event> = view.undelivered(&notifier, from).take(EVENTS_BATCH).cloned().collect();
+        events.truncate(notify::fitting(&notifier, &events));
         let newest = view.objects_of(Kind::Event).next_back().map(|event| event.uid());
         drop(view);
         let pause = if events.is_empty() {

@@ -1,12 +1,13 @@
 //! Delivers a batch of events to a webhook or a mail server, once. Knows nothing of which events are due, or of retries.
 
+mod chat;
 mod mail;
 mod webhook;
 
 use std::time::Duration;
 
 use dunlin_model::Name;
-use dunlin_model::event::Event;
+use dunlin_model::event::{Event, EventLevel};
 use dunlin_model::notifier::Notifier;
 
 /// How long one delivery may take. Standard Webhooks recommends 15 to 30 s.
@@ -19,6 +20,12 @@ pub enum NotifyError {
     Timeout,
     #[error("the webhook has responded with status {0}")]
     Status(u16),
+    #[error(
+        "the webhook has responded with status 400; a chat service needs its format, as by --webhook-format"
+    )]
+    EventsRefused,
+    #[error("the certificate of the mail server is not trusted; give it, or its authority, as --smtp-ca")]
+    Untrusted,
     #[error("the mail server has responded with code {0}")]
     Code(String),
     #[error("{0}")]
@@ -34,7 +41,33 @@ pub struct Batch<'a> {
     pub events: &'a [Event],
 }
 
+/// How many of the first events fit into one delivery of that notifier.
+#[must_use]
+pub fn fitting(notifier: &Notifier, events: &[Event]) -> usize {
+    let is_chat = notifier.spec.webhook.as_ref().is_some_and(|webhook| !webhook.format.is_default());
+    if is_chat { chat::fitting(events) } else { events.len() }
+}
+
+fn title(event: &Event) -> String {
+    format!("{}: {} {}", event.spec.reason, event.spec.about.kind, event.spec.about.name)
+}
+
 impl Batch<'_> {
+    fn first_warning(&self) -> Option<&Event> {
+        self.events.iter().find(|event| event.spec.level == EventLevel::Warning)
+    }
+
+    /// Names the first warning, if there is one.
+    fn subject(&self) -> String {
+        let main = self.first_warning().or(self.events.first());
+        let more = if self.events.len() > 1 {
+            format!(", and {} more", self.events.len() - 1)
+        } else {
+            String::new()
+        };
+        format!("[{}] {}{more}", self.cluster, main.map(title).unwrap_or_default())
+    }
+
     /// The same for every attempt with these events, so that receivers can drop duplicates.
     fn id(&self) -> String {
         let [first, last] = [self.events.first(), self.events.last()]
@@ -48,7 +81,7 @@ impl Batch<'_> {
                 webhook::post(to, self).await?;
             }
             if let Some(to) = &self.notifier.spec.mail {
-                mail::send(to, self).await?;
+                Box::pin(mail::send(to, self)).await?;
             }
             Ok(())
         };

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
+use dunlin_model::Kind;
+use dunlin_proto::{Wire as _, v1};
 use reqwest::Method;
 use ring::hmac;
 use serde_json::{Value, json};
@@ -10,7 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 use super::rest::Http;
-use crate::testing::{Cluster, soon};
+use crate::testing::{Cluster, key, soon};
 
 const SECRET: &str = "the planted secret of a webhook";
 
@@ -99,5 +101,37 @@ async fn events_are_mailed() {
     assert!(
         session.contains("RCPT TO:<ops@example.org>") && session.contains("NotifierConfigured"),
         "{session}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_by_a_program_for_release_0_4_keeps_format_and_headers() {
+    let cluster = Cluster::start(1).await;
+    let (http, path) = (Http::new(&cluster, 1), "/v1/notifiers/chat");
+    let chat = |address: &str| json!({"webhook": {"url": format!("http://{address}"), "format": "slack", "headers": {"X-Key": SECRET}}});
+    // It never responds, so that the status, and with it the revision, stays as it is.
+    let _listener = create(&http, "chat", chat).await;
+    let before = http.get(path).await.body["spec"].clone();
+
+    let request =
+        v1::GetRequest { kind: Kind::Notifier.to_wire(), name: "chat".into(), ..Default::default() };
+    let mut object = cluster.client(1).get(request).await.unwrap().into_inner();
+    let Some(v1::object::Choice::Notifier(read)) = &mut object.choice else { panic!("{object:?}") };
+    let webhook = read.spec.as_mut().unwrap().webhook.as_mut().unwrap();
+    (webhook.format, webhook.headers) = Default::default();
+    let request = v1::UpdateRequest { idempotency_key: key(), object: Some(object), dry_run: false };
+    cluster.client(1).update(request).await.unwrap();
+    let mut read = http.get(path).await.body;
+    assert_eq!(read["spec"], before, "by gRPC");
+
+    read["spec"]["webhook"] = json!({"url": "********", "secret": "********"});
+    let mut read = http.put(path, &[], read).await.body;
+    assert_eq!(read["spec"], before, "by REST: {read}");
+
+    read["spec"]["webhook"]["headers"] = json!({});
+    let emptied = http.put(path, &[], read).await.body;
+    assert_eq!(
+        emptied["spec"]["webhook"],
+        json!({"url": "********", "secret": "********", "format": "slack"})
     );
 }

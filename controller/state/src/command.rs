@@ -389,7 +389,7 @@ impl Write {
             }
             Self::CreateTask { spec, .. } => spec.act.level(),
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
-            Self::UpdateHost { bmc: Some(_), .. } => Level::HIGH_AVAILABILITY,
+            Self::UpdateHost { bmc: Some(bmc), .. } => bmc.level(),
             Self::PauseTask { .. } => Level::MAINTENANCE,
             Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,
             Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,

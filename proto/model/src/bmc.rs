@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::invalid::in_range;
-use crate::{Invalid, Secret, Timestamp};
+use crate::{Invalid, Level, Secret, Timestamp};
 
 /// Longest address, user name or password, bytes. IPMI itself allows 16 and 20 for the last two.
 const TEXT_MAX: u64 = 255;
@@ -26,7 +26,7 @@ pub struct Bmc {
     pub user: String,
     /// The password. It is never shown.
     pub password: Secret,
-    /// Redfish: the authority that has issued the BMC's certificate, PEM. Empty: those that the controller's machine trusts.
+    /// Redfish: the BMC's own certificate, or the authority that has issued it, PEM. Empty: those that the controller's machine trusts.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca: String,
     /// Redfish: accept any certificate, and `http://`. Only for a network that others cannot access.
@@ -35,9 +35,31 @@ pub struct Bmc {
     /// IPMI: the cipher suite, 1 to 17. None: the best one that the BMC offers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cipher_suite: Option<u32>,
+    /// IPMI: the privilege level that the user logs in with.
+    #[serde(default, skip_serializing_if = "IpmiPrivilege::is_default")]
+    pub privilege: IpmiPrivilege,
     /// The UUID that the BMC has to report for its machine. None: the one that the agent reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_uuid: Option<Uuid>,
+}
+
+/// The privilege levels of IPMI that can switch the power. A BMC refuses a login with a higher one than its user has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum IpmiPrivilege {
+    /// May do everything.
+    #[default]
+    Administrator,
+    /// May switch the power, but not configure the BMC.
+    Operator,
+}
+
+impl IpmiPrivilege {
+    /// Is it the default? Then the field is left out of JSON.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The parts of an address.
@@ -87,6 +109,12 @@ impl Bmc {
             "https" | "http" => Ok(BmcAddress::Redfish { origin, system }),
             _ => Err(wrong("has an unknown scheme")),
         }
+    }
+
+    /// The lowest feature level that has all of its settings.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        if self.privilege.is_default() { Level::HIGH_AVAILABILITY } else { Level::BMC_PRIVILEGE }
     }
 
     /// The host and the port in the address.
@@ -211,6 +239,7 @@ mod tests {
             ca: String::new(),
             insecure: false,
             cipher_suite: None,
+            privilege: IpmiPrivilege::default(),
             machine_uuid: None,
         }
     }

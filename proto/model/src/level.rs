@@ -14,8 +14,8 @@
 //!   storage pools, several backup schedules, damage of backups, cold reboots, more kinds of problems that hosts report, high
 //!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, what
 //!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
-//! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement, and
-//!   the user and SSH keys of guests.
+//! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement,
+//!   the user and SSH keys of guests, formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -201,6 +201,10 @@ impl Level {
     pub const MACHINE_ADMINS: Self = Self(5);
     /// The cloud-init settings of VMs name a user and SSH keys.
     pub const GUEST_LOGINS: Self = Self(5);
+    /// Webhooks have a format and headers, and mail servers a certificate of their own.
+    pub const RECEIVERS: Self = Self(5);
+    /// The user of a BMC can be an operator.
+    pub const BMC_PRIVILEGE: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -199,7 +199,7 @@ impl<'de> Deserialize<'de> for Timestamp {
 
 /// A secret text. `Debug` hides it, and it is redacted before an object leaves the API. It is serialised only in the log and for the host
 /// that needs it.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
@@ -211,6 +211,12 @@ impl Secret {
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
+    }
+
+    /// Has it no text?
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The text. Call this only where the secret is used.

@@ -1,19 +1,24 @@
 //! Notifiers: they send events to a webhook or by mail, each at least once and in order.
 
+mod webhook;
+
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::webhook::{Webhook, WebhookFormat};
 use crate::event::{EventLevel, EventSpec};
 use crate::invalid::in_range;
-use crate::{Invalid, Name, NotifierId, Resource, Secret, Timestamp};
+use crate::{Invalid, Level, Name, NotifierId, Resource, Secret, Timestamp};
 
 /// Longest URL or secret, bytes. URLs of webhooks often contain a long signature.
 const TEXT_BYTES_MAX: u64 = 2_048;
 /// Most recipients of a mail, and most reasons: a larger audience has a mailing list.
 const LIST_MAX: u64 = 64;
+/// Longest certificate of a mail server or its authority, bytes of PEM: enough for a chain.
+const CA_BYTES_MAX: u64 = 16 << 10;
 /// Longest mail address, bytes (RFC 5321, 4.5.3.1).
 const ADDRESS_BYTES_MAX: usize = 254;
 
@@ -24,7 +29,7 @@ pub type Notifier = Resource<NotifierId, NotifierSpec, NotifierStatus>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NotifierSpec {
-    /// Post the events as JSON.
+    /// Post the events to a URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Webhook>,
     /// Mail the events.
@@ -51,21 +56,12 @@ pub fn default_reasons() -> BTreeSet<String> {
     ["VmRecovered".to_owned()].into()
 }
 
-/// An HTTP endpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Webhook {
-    /// `https://...` or `http://...`. A secret, because many such URLs contain one.
-    pub url: Secret,
-    /// The key with which requests are signed, by the specification Standard Webhooks.
-    pub secret: Secret,
-}
-
 /// A mail server, and the addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mail {
-    /// `smtps://HOST[:PORT]` for TLS, or `smtp://HOST[:PORT]`, which uses STARTTLS. Only with a `user` does it insist on that.
+    /// `smtps://HOST[:PORT]` for TLS, or `smtp://HOST[:PORT]`, which uses STARTTLS. Only with a `user` or a `ca` does it insist on
+    /// that, and on a trusted certificate.
     pub server: String,
     /// The user to log in as.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -77,6 +73,9 @@ pub struct Mail {
     pub from: String,
     /// The addresses of the recipients.
     pub to: Vec<String>,
+    /// The server's own certificate, or the authority that has issued it, PEM. Empty: those that the controller's machine trusts.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub ca: String,
 }
 
 /// How far a notifier has come.
@@ -122,6 +121,16 @@ impl NotifierSpec {
         }
     }
 
+    /// The lowest feature level that has all of its settings.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match (&self.webhook, &self.mail) {
+            (_, Some(mail)) if !mail.ca.is_empty() => Level::RECEIVERS,
+            (Some(webhook), _) => webhook.level(),
+            _ => Level::NOTIFIERS,
+        }
+    }
+
     fn secrets_mut(&mut self) -> [(&'static str, Option<&mut Secret>); 3] {
         let (url, secret) =
             self.webhook.as_mut().map(|webhook| (&mut webhook.url, &mut webhook.secret)).unzip();
@@ -129,18 +138,22 @@ impl NotifierSpec {
         [("spec.webhook.url", url), ("spec.webhook.secret", secret), ("spec.mail.password", password)]
     }
 
-    /// Hides its secrets.
+    /// Hides its secrets, also an empty one: release 0.4 knows no webhook without a secret.
     pub fn redact(&mut self) {
         self.secrets_mut()
             .into_iter()
             .filter_map(|(_, secret)| secret)
             .for_each(|secret| *secret = Secret::new(Secret::REDACTED));
+        for value in self.webhook.iter_mut().flat_map(|webhook| webhook.headers.values_mut()) {
+            *value = Secret::new(Secret::REDACTED);
+        }
     }
 
     /// Puts the stored secrets in place of hidden ones that a client has written back.
     pub fn keep_secrets(&mut self, stored: Option<&Self>) -> Result<(), Invalid> {
+        let stored_webhook = stored.and_then(|stored| stored.webhook.as_ref());
         let mut stored = stored.cloned();
-        let server = |spec: &Self| spec.mail.as_ref().map(|mail| mail.server.clone());
+        let server = |spec: &Self| spec.mail.as_ref().map(|mail| (mail.server.clone(), mail.ca.clone()));
         if let Some(stored) = stored.as_mut().filter(|stored| server(stored) != server(self)) {
             // Otherwise whoever may change the notifier could have the password sent to a server of their own.
             if stored.mail.take().and_then(|mail| mail.password).is_some_and(|password| {
@@ -162,19 +175,7 @@ impl NotifierSpec {
                 })?;
             }
         }
-        Ok(())
-    }
-}
-
-impl Webhook {
-    fn validate(&self) -> Result<(), Invalid> {
-        let url = self.url.expose();
-        in_range("url (bytes)", url.len() as u64, 1..=TEXT_BYTES_MAX)?;
-        in_range("secret (bytes)", self.secret.expose().len() as u64, 1..=TEXT_BYTES_MAX)?;
-        if url == Secret::REDACTED || is_url(url, &["http://", "https://"]) {
-            return Ok(());
-        }
-        Err(Invalid::new("url", "is not a URL", "https://... or http://..."))
+        self.webhook.as_mut().map_or(Ok(()), |webhook| webhook.keep_headers(stored_webhook))
     }
 }
 
@@ -184,6 +185,10 @@ impl Mail {
         in_range("user (bytes)", self.user.len() as u64, 0..=TEXT_BYTES_MAX)?;
         let password_bytes = self.password.as_ref().map_or(0, |password| password.expose().len() as u64);
         in_range("password (bytes)", password_bytes, u64::from(!self.user.is_empty())..=TEXT_BYTES_MAX)?;
+        in_range("ca (bytes)", self.ca.len() as u64, 0..=CA_BYTES_MAX)?;
+        if !self.ca.is_empty() && !self.ca.contains("-----BEGIN CERTIFICATE-----") {
+            return Err(Invalid::new("ca", "has no certificate", "a certificate in PEM"));
+        }
         in_range("to", self.to.len() as u64, 1..=LIST_MAX)?;
         let mut addresses = [("from", &self.from)].into_iter().chain(self.to.iter().map(|to| ("to", to)));
         match addresses.find(|(_, address)| !is_address(address)) {
@@ -198,6 +203,12 @@ impl Mail {
     #[must_use]
     pub fn has_implicit_tls(&self) -> bool {
         self.server.starts_with("smtps://")
+    }
+
+    /// Whether mail is sent only over TLS, and to a server whose certificate is trusted.
+    #[must_use]
+    pub fn requires_tls(&self) -> bool {
+        self.has_implicit_tls() || !self.user.is_empty() || !self.ca.is_empty()
     }
 
     /// The host, and the port: by default 465 for `smtps`, 587 with a user, and else 25.

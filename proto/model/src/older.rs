@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::bmc::{Bmc, IpmiPrivilege};
+use crate::notifier::NotifierSpec;
 use crate::rights::{RoleRule, RoleSpec};
 use crate::vm::built::OLDER_LAYOUT_MAX;
 use crate::vm::spec::{DEVICES_MAX, IDE_MAX};
@@ -31,7 +33,11 @@ impl Object {
             Self::Host(host) => {
                 let capabilities = host.status.capabilities.clone().into_inner();
                 host.status.capabilities = capabilities.at(level).into();
+                if let Some(bmc) = host.spec.bmc.as_mut().filter(|_| level < Level::BMC_PRIVILEGE) {
+                    *bmc = Bmc { privilege: IpmiPrivilege::default(), ..bmc.clone().into_inner() }.into();
+                }
             }
+            Self::Notifier(notifier) if level < Level::RECEIVERS => notifier.spec.clear_newer_settings(),
             Self::Vm(vm) => {
                 lower(&mut vm.spec, level);
                 vm.status.halted.iter_mut().for_each(|halted| halted.cause = halted.cause.at(level));
@@ -237,6 +243,16 @@ impl Nic {
     }
 }
 
+impl NotifierSpec {
+    /// Leaves out the settings of [`Level::RECEIVERS`].
+    fn clear_newer_settings(&mut self) {
+        self.mail.iter_mut().for_each(|mail| mail.ca.clear());
+        if let Some(webhook) = &mut self.webhook {
+            (webhook.format, webhook.headers) = Default::default();
+        }
+    }
+}
+
 impl RoleSpec {
     /// A rule that is left without kinds or verbs is removed, because roles cannot have such a rule.
     fn lower(&mut self, level: Level) {
@@ -378,6 +394,30 @@ mod tests {
         assert_eq!([seeded("admin").at(Level(4)), waiting("admin").at(Level(4))], [seeded(""), waiting("")]);
         let vm = Object::Vm(stored(VmId(Uuid::nil()), seeded("admin").into()));
         assert_eq!(vm.unseen(&json!({"spec": {"cloud_init": {}}}), Level(4)).as_deref(), Some("cloud_init"));
+    }
+
+    /// A client of release 0.4 can read newer notifiers and BMCs, and cannot replace them.
+    #[test]
+    fn settings_of_receivers_and_bmcs_are_left_out() {
+        let check = |object: Object, field: &str| {
+            assert_eq!((object.level(), object.clone().at(Level(4)).unwrap().level()), (Level(5), Level(4)));
+            assert_eq!(object.unseen(&json!({"spec": {field: {}}}), Level(4)).as_deref(), Some(field));
+        };
+        let pem = "-----BEGIN CERTIFICATE-----";
+        for (field, value) in [
+            ("webhook", json!({"url": "https://h", "format": "slack"})),
+            ("webhook", json!({"url": "https://h", "secret": "s", "headers": {"X-Key": "k"}})),
+            ("mail", json!({"server": "smtp://h", "from": "a@b", "to": ["c@d"], "ca": pem})),
+        ] {
+            let mut spec: NotifierSpec = serde_json::from_value(json!({field: value})).unwrap();
+            check(Object::Notifier(stored(crate::NotifierId(Uuid::nil()), spec.clone())), field);
+            spec.redact();
+            spec.clear_newer_settings();
+            spec.validate().unwrap();
+        }
+        let bmc = json!({"address": "ipmi://b", "user": "u", "password": "p", "privilege": "operator"});
+        let spec = serde_json::from_value(json!({"bmc": bmc})).unwrap();
+        check(Object::Host(stored(crate::HostId(Uuid::nil()), spec)), "bmc");
     }
 
     /// Events about newer kinds and newer tasks are left out, and so are newer kinds in the rules of roles.

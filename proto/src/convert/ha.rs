@@ -78,7 +78,9 @@ mod bmc {
 
     use super::{Invalid, Wire, missing, read, refuse, v1};
 
-    records!(Bmc { address, user, password, ca, insecure, cipher_suite, machine_uuid });
+    records!(Bmc { address, user, password, ca, insecure, cipher_suite, privilege, machine_uuid });
+
+    choices!([default] IpmiPrivilege { Administrator, Operator });
 
     records!(BmcStatus { problem, detail, since as since_ms });
 

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use dunlin_client::idempotency_key;
-use dunlin_model::bmc::{Bmc, PowerAction};
+use dunlin_model::bmc::{Bmc, IpmiPrivilege, PowerAction};
 use dunlin_model::task::Act;
 use dunlin_model::{Invalid, Kind, Object, Secret, Shared};
 
@@ -39,7 +39,7 @@ pub(super) struct BmcFlags {
     /// File with the password of that user
     #[arg(long, value_name = "FILE", requires = "bmc")]
     bmc_password_file: Option<PathBuf>,
-    /// Redfish: file with the authority that has issued the BMC's certificate, PEM [default: those that the controllers' machines trust]
+    /// Redfish: file with the BMC's own certificate, or the authority that has issued it, PEM [default: the authorities that the controllers' machines trust]
     #[arg(long, value_name = "FILE", requires = "bmc")]
     bmc_ca: Option<PathBuf>,
     /// Redfish: accept any certificate, and http://; only for a network that others cannot access
@@ -48,12 +48,21 @@ pub(super) struct BmcFlags {
     /// IPMI: cipher suite, such as 3 or 17 [default: the best one that the BMC offers]
     #[arg(long, value_name = "NUMBER", requires = "bmc")]
     bmc_cipher_suite: Option<u32>,
+    /// IPMI: privilege level of the user [default: administrator]
+    #[arg(long, value_name = "LEVEL", requires = "bmc", ignore_case = true)]
+    bmc_privilege: Option<Privilege>,
     /// UUID that the BMC has to report for its machine [default: the one in the host's firmware]
     #[arg(long, value_name = "UUID", requires = "bmc")]
     bmc_machine_uuid: Option<uuid::Uuid>,
     /// Remove the BMC
     #[arg(long, conflicts_with = "bmc")]
     pub(super) no_bmc: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Privilege {
+    Administrator,
+    Operator,
 }
 
 impl BmcFlags {
@@ -70,6 +79,10 @@ impl BmcFlags {
             ca: self.bmc_ca.as_deref().map(read).transpose()?.unwrap_or_default(),
             insecure: self.bmc_insecure,
             cipher_suite: self.bmc_cipher_suite,
+            privilege: match self.bmc_privilege {
+                Some(Privilege::Administrator) | None => IpmiPrivilege::Administrator,
+                Some(Privilege::Operator) => IpmiPrivilege::Operator,
+            },
             machine_uuid: self.bmc_machine_uuid,
         };
         Ok(Some(bmc.into()))

@@ -1,11 +1,14 @@
 //! Commands for notifiers.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use dunlin_model::event::EventLevel;
-use dunlin_model::notifier::{Mail, Notifier, NotifierSpec, NotifierStatus, Webhook, default_reasons};
-use dunlin_model::{Kind, Name, NotifierId, Secret};
+use dunlin_model::notifier::{
+    Mail, Notifier, NotifierSpec, NotifierStatus, Webhook, WebhookFormat, default_reasons,
+};
+use dunlin_model::{Invalid, Kind, Name, NotifierId, Secret};
 
 use super::{Session, host, host_power, listing, rights};
 use crate::args::ListArgs;
@@ -28,17 +31,33 @@ pub enum NotifierVerb {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("destination").required(true).args(["webhook", "smtp"]))]
+#[command(group = ArgGroup::new("receiver").multiple(true).args(["secret_file", "webhook_format"]))]
 pub struct NotifierCreateArgs {
     name: Name,
-    /// Post events to this URL as JSON
-    #[arg(long, value_name = "URL", requires = "secret_file")]
+    /// Post events to this URL
+    #[arg(long, value_name = "URL", requires = "receiver")]
     webhook: Option<String>,
+    /// What the receiver expects [default: events]
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        requires = "webhook",
+        ignore_case = true,
+        requires_if("events", "secret_file")
+    )]
+    webhook_format: Option<Receiver>,
+    /// Add a header to each request, such as "Authorization: Bearer $(cat token)"; its value is stored as a secret
+    #[arg(long = "header", value_name = "NAME: VALUE", requires = "webhook")]
+    headers: Vec<String>,
     /// File with the secret by which requests are signed, as from `echo whsec_$(openssl rand -base64 32)`
     #[arg(long, value_name = "FILE", requires = "webhook")]
     secret_file: Option<PathBuf>,
     /// Mail events through this server: smtp://HOST[:PORT], or smtps://HOST[:PORT] for TLS from the start
     #[arg(long, value_name = "URL", requires_all = ["from", "to"])]
     smtp: Option<String>,
+    /// File with the mail server's own certificate, or the authority that has issued it, PEM; TLS is then required
+    #[arg(long, value_name = "FILE", requires = "smtp")]
+    smtp_ca: Option<PathBuf>,
     /// Address of the sender
     #[arg(long, value_name = "ADDRESS", requires = "smtp")]
     from: Option<String>,
@@ -62,6 +81,19 @@ pub struct NotifierCreateArgs {
     project: Option<Name>,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Receiver {
+    /// The events as JSON, for programs; needs --secret-file
+    Events,
+    /// An incoming webhook of Slack or Mattermost
+    #[value(alias = "mattermost")]
+    Slack,
+    /// A workflow of Microsoft Teams
+    Teams,
+    /// A topic of ntfy
+    Ntfy,
+}
+
 pub async fn run(session: &Session, verb: NotifierVerb) -> Result<(), Failure> {
     match verb {
         NotifierVerb::Create(args) => {
@@ -80,9 +112,37 @@ fn secret(file: Option<&Path>) -> Result<Option<Secret>, Failure> {
     Ok(file.map(host_power::read).transpose()?.map(|text| Secret::new(text.trim_end_matches(['\r', '\n']))))
 }
 
+/// The refusal does not repeat a line, since that may have a token.
+fn headers(lines: &[String]) -> Result<BTreeMap<String, Secret>, Invalid> {
+    let refused = |problem| Invalid::new("--header", problem, "NAME: VALUE, once for each name");
+    let mut headers = BTreeMap::<String, Secret>::new();
+    for line in lines {
+        let (name, value) = line.split_once(':').ok_or_else(|| refused("has no colon"))?;
+        if headers.keys().any(|known| known.eq_ignore_ascii_case(name.trim())) {
+            return Err(refused("has the same name twice"));
+        }
+        headers.insert(name.trim().to_owned(), Secret::new(value.trim()));
+    }
+    Ok(headers)
+}
+
 impl NotifierCreateArgs {
+    fn webhook(&self, url: &str) -> Result<Webhook, Failure> {
+        Ok(Webhook {
+            url: Secret::new(url.trim()),
+            secret: secret(self.secret_file.as_deref())?.unwrap_or_default(),
+            format: match self.webhook_format {
+                Some(Receiver::Events) | None => WebhookFormat::Events,
+                Some(Receiver::Slack) => WebhookFormat::Slack,
+                Some(Receiver::Teams) => WebhookFormat::Teams,
+                Some(Receiver::Ntfy) => WebhookFormat::Ntfy,
+            },
+            headers: headers(&self.headers)?,
+        })
+    }
+
     fn spec(&self) -> Result<NotifierSpec, Failure> {
-        let webhook = self.webhook.as_ref().zip(secret(self.secret_file.as_deref())?);
+        let ca = self.smtp_ca.as_deref().map(host_power::read).transpose()?.unwrap_or_default();
         let password = secret(self.password_file.as_deref())?;
         let mail = self.smtp.as_ref().map(|server| Mail {
             server: server.trim().to_owned(),
@@ -90,9 +150,10 @@ impl NotifierCreateArgs {
             password,
             from: self.from.as_deref().unwrap_or_default().trim().to_owned(),
             to: self.to.iter().map(|address| address.trim().to_owned()).collect(),
+            ca,
         });
         Ok(NotifierSpec {
-            webhook: webhook.map(|(url, secret)| Webhook { url: Secret::new(url.trim()), secret }),
+            webhook: self.webhook.as_deref().map(|url| self.webhook(url)).transpose()?,
             mail,
             level: if self.all_events { EventLevel::Normal } else { EventLevel::Warning },
             reasons: default_reasons()
@@ -117,9 +178,14 @@ impl Columns for Notifier {
                 ["warnings"].into_iter().chain(spec.reasons.iter().map(String::as_str)).collect()
             }
         };
+        let to = match (&spec.mail, &spec.webhook) {
+            (Some(mail), _) => mail.to.join(","),
+            (_, Some(webhook)) if !webhook.format.is_default() => webhook.format.as_str().to_owned(),
+            _ => "webhook".to_owned(),
+        };
         let narrow = vec![
             self.metadata.name.to_string(),
-            spec.mail.as_ref().map_or_else(|| "webhook".to_owned(), |mail| mail.to.join(",")),
+            to,
             events.join(","),
             status.delivered.map_or_else(|| "never".to_owned(), |at| format!("{} ago", age(at, around))),
             status.problem.clone(),

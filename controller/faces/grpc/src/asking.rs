@@ -16,16 +16,16 @@ use dunlin_service::calls::Call;
 use dunlin_service::calls::adoption::Adopt;
 use dunlin_service::calls::each::Settled;
 use dunlin_service::calls::restore::Restore;
-use dunlin_service::calls::writes::{Applied, Ask, Deletion, Move, Patched, WriteOptions, Written};
+use dunlin_service::calls::writes::{Applied, Ask, Deletion, Kept, Move, Patched, WriteOptions, Written};
 
 /// A message that asks for a write.
 pub(super) trait Writes {
     fn options(&mut self) -> WriteOptions;
     /// What it asks for, or what is wrong with the request.
     fn ask(self) -> Result<Ask, Fault>;
-    /// Whether it replaces an object, and lacks the field that is kept then.
-    fn omits_kept_field(&self) -> bool {
-        false
+    /// If it replaces an object: the settings that it lacks, and that are kept then.
+    fn omitted(&self) -> Vec<Kept> {
+        Vec::new()
     }
 }
 
@@ -53,12 +53,30 @@ impl Writes for v1::UpdateRequest {
         Ok(Ask::Update(chosen(self.object)?.try_into()?))
     }
 
-    fn omits_kept_field(&self) -> bool {
-        match self.object.as_ref().and_then(|object| object.choice.as_ref()) {
-            Some(Choice::Cluster(new)) => new.spec.as_ref().is_none_or(|spec| spec.isolation.is_none()),
-            Some(Choice::Project(new)) => new.spec.as_ref().is_none_or(|spec| spec.grants.is_none()),
-            _ => false,
-        }
+    fn omitted(&self) -> Vec<Kept> {
+        let kept: &[Kept] = match self.object.as_ref().and_then(|object| object.choice.as_ref()) {
+            Some(Choice::Cluster(new)) if new.spec.as_ref().is_none_or(|spec| spec.isolation.is_none()) => {
+                &[Kept::Isolation]
+            }
+            Some(Choice::Project(new)) if new.spec.as_ref().is_none_or(|spec| spec.grants.is_none()) => {
+                &[Kept::Grants]
+            }
+            Some(Choice::Host(new)) => match new.spec.as_ref().and_then(|spec| spec.bmc.as_ref()) {
+                Some(bmc) if bmc.privilege == 0 => &[Kept::BmcPrivilege],
+                _ => &[],
+            },
+            Some(Choice::Notifier(new)) => match new.spec.as_ref().map(|spec| (&spec.webhook, &spec.mail)) {
+                // An empty map cannot be told from a missing one, so the format shows whether the client knows headers.
+                Some((Some(webhook), _)) if webhook.format == 0 && webhook.headers.is_empty() => {
+                    &[Kept::WebhookFormat, Kept::WebhookHeaders]
+                }
+                Some((Some(webhook), _)) if webhook.format == 0 => &[Kept::WebhookFormat],
+                Some((_, Some(mail))) if mail.ca.is_none() => &[Kept::MailCa],
+                _ => &[],
+            },
+            _ => &[],
+        };
+        kept.to_vec()
     }
 }
 

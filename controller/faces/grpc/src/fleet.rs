@@ -74,13 +74,15 @@ impl Api {
         let call = admit(&self.node, &request, CALL_DEADLINE)?;
         let level = older::reads(&call, &request);
         let mut asked = request.into_inner();
-        let (options, omits) = (asked.options(), asked.omits_kept_field());
+        let (options, omitted) = (asked.options(), asked.omitted());
         let mut ask = asked.ask().and_then(|ask| {
             older::refuse_unseen(&self.node, &call, level, &ask)?;
             Ok(ask)
         });
-        if omits && let Ok(writes::Ask::Update(object)) = &mut ask {
-            Box::pin(writes::keep_omitted(&self.node, &call, object)).await?;
+        if !omitted.is_empty()
+            && let Ok(writes::Ask::Update(object)) = &mut ask
+        {
+            Box::pin(writes::keep_omitted(&self.node, &call, object, &omitted)).await?;
         }
         // Boxed, because it contains a whole object, which each layer around it would copy.
         let written = Box::pin(writes::write(&self.node, call, options, ask));

@@ -124,9 +124,10 @@ pub(super) fn replace(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let mut body = incoming.json().await?;
         named(&mut body, &name)?;
         let mut object = document::object(incoming.kind(), &body)?;
-        if writes::kept_if_omitted(incoming.kind()).is_some_and(|field| body["spec"].get(field).is_none()) {
+        let omitted = writes::Kept::omitted(incoming.kind(), &body["spec"]);
+        if !omitted.is_empty() {
             let call = incoming.call(&rest.node, CALL_DEADLINE)?;
-            Box::pin(writes::keep_omitted(&rest.node, &call, &mut object)).await?;
+            Box::pin(writes::keep_omitted(&rest.node, &call, &mut object, &omitted)).await?;
         }
         if revisions == [Revision(0)] && object.revision() == Revision(0) {
             let missing = Invalid::new(

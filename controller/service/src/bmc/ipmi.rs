@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::Secret;
-use dunlin_model::bmc::Bmc;
+use dunlin_model::bmc::{Bmc, IpmiPrivilege};
 use tokio::process::Command;
 use uuid::Uuid;
 
@@ -12,6 +12,25 @@ use super::{BmcError, Power, PowerRequest};
 
 /// How long one call may take. The program sends each packet twice, a second apart, and a session takes several.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The last line of the program after any login that has failed.
+const NO_SESSION: &str = "Unable to establish IPMI v2";
+/// How lines begin that the program also writes when all goes well.
+const ROUTINE_LINES: [&str; 4] = [
+    "Loading IANA",
+    "IANA PEN registry",
+    "Using best available cipher",
+    "Unable to Get Channel Cipher Suites",
+];
+/// Parts of the program's messages, in lower case, and what they mean to users.
+const HINTS: [(&str, &str); 7] = [
+    ("hmac is invalid", "the password is wrong"),
+    ("unauthorized name", "the user is unknown"),
+    ("get auth capabilities error", "the BMC does not respond; is IPMI over LAN enabled?"),
+    ("cipher suite", "try another --bmc-cipher-suite, such as 3 or 17"),
+    (" algorithm", "try another --bmc-cipher-suite, such as 3 or 17"),
+    ("level to administrator", "an operator's account needs --bmc-privilege operator"),
+    (" role", "an operator's account needs --bmc-privilege operator"),
+];
 
 #[derive(Debug)]
 pub(super) struct Ipmi {
@@ -22,12 +41,15 @@ pub(super) struct Ipmi {
 impl Ipmi {
     pub(super) fn new(bmc: &Bmc, host: &str, port: u16) -> Self {
         let port = port.to_string();
-        // With -E the password is read from the environment, where other users cannot see it.
+        // With -E the password is read from the environment, where other users cannot see it. Only with -v is it said why a login fails.
         let mut options =
-            ["-I", "lanplus", "-N", "1", "-R", "2", "-E", "-H", host, "-p", &port, "-U", &bmc.user]
+            ["-I", "lanplus", "-N", "1", "-R", "2", "-E", "-v", "-H", host, "-p", &port, "-U", &bmc.user]
                 .map(str::to_owned)
                 .to_vec();
         options.extend(bmc.cipher_suite.into_iter().flat_map(|suite| ["-C".to_owned(), suite.to_string()]));
+        if bmc.privilege == IpmiPrivilege::Operator {
+            options.extend(["-L", "OPERATOR"].map(str::to_owned));
+        }
         Self { options, password: bmc.password.clone() }
     }
 
@@ -68,11 +90,24 @@ impl Ipmi {
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        Err(BmcError::failed(format!(
-            "ipmitool: {}",
-            stderr.lines().last().unwrap_or("failed without a message")
-        )))
+        Err(BmcError::failed(format!("ipmitool: {}", reason(&String::from_utf8_lossy(&output.stderr)))))
+    }
+}
+
+/// Why the program has failed. That is its last line, except after a failed login: then it is in those before.
+fn reason(stderr: &str) -> String {
+    let is_news =
+        |line: &&str| !line.is_empty() && !ROUTINE_LINES.iter().any(|routine| line.starts_with(routine));
+    let lines: Vec<&str> = stderr.lines().map(|line| line.trim_matches([' ', '>'])).filter(is_news).collect();
+    let reason = match lines.as_slice() {
+        [] => "failed without a message".to_owned(),
+        [before @ .., last] if last.contains(NO_SESSION) && !before.is_empty() => before.join("; "),
+        [.., last] => (*last).to_owned(),
+    };
+    let lower_case = reason.to_ascii_lowercase();
+    match HINTS.iter().find(|(part, _)| lower_case.contains(part)) {
+        Some((_, hint)) => format!("{reason} ({hint})"),
+        None => reason,
     }
 }
 
@@ -85,6 +120,41 @@ fn guid(output: &str) -> Option<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// OpenIPMI's simulator lets an operator log in with any level, so no test with it shows this.
+    #[test]
+    fn an_operator_does_not_ask_for_the_level_of_an_administrator() {
+        for (privilege, expected) in [("administrator", false), ("operator", true)] {
+            let bmc = serde_json::json!({"address": "ipmi://b", "user": "u", "password": "p", "privilege": privilege});
+            let ipmi = Ipmi::new(&serde_json::from_value(bmc).unwrap(), "b", 623);
+            assert_eq!(ipmi.options.join(" ").contains("-L OPERATOR"), expected);
+        }
+    }
+
+    #[test]
+    fn a_failure_is_reported_with_its_cause() {
+        let no_session = "Error: Unable to establish IPMI v2 / RMCP+ session";
+        for (stderr, expected) in [
+            (
+                format!("Loading IANA PEN Registry...\n> RAKP 2 HMAC is invalid\n{no_session}\n"),
+                "RAKP 2 HMAC is invalid (the password is wrong)",
+            ),
+            (
+                format!(
+                    "Error in open session response message : no matching cipher suite\n\n{no_session}\n"
+                ),
+                "Error in open session response message : no matching cipher suite \
+                 (try another --bmc-cipher-suite, such as 3 or 17)",
+            ),
+            (format!("{no_session}\n"), no_session),
+            (
+                "Discovered IPMB address 0x0\nUnable to get Chassis Power Status\n".to_owned(),
+                "Unable to get Chassis Power Status",
+            ),
+        ] {
+            assert_eq!(reason(&stderr), expected);
+        }
+    }
 
     #[test]
     fn a_guid_has_sixteen_bytes() {

@@ -14,7 +14,7 @@ mod whole;
 
 pub use merging::{Applied, Patched};
 use merging::{apply, patch};
-pub use omitted::{keep_omitted, kept_if_omitted};
+pub use omitted::{Kept, keep_omitted};
 pub(super) use whole::{address_nics, new_vm};
 use whole::{anew, update};
 

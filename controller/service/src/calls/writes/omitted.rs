@@ -1,36 +1,92 @@
 //! Keeps the settings that a client of an older release leaves out when it writes a whole object back. Only a face can tell that
 //! they are missing: in the model that is the same as their defaults.
 
+use dunlin_model::bmc::Bmc;
 use dunlin_model::{Fault, Kind, Object};
+use serde_json::Value;
 
 use super::find;
 use crate::calls::call::Call;
 use crate::calls::leader::{self, Consistency};
 use crate::calls::node::Node;
 
-/// The field of the spec that an update of this kind keeps if it lacks it.
-#[must_use]
-pub const fn kept_if_omitted(kind: Kind) -> Option<&'static str> {
-    match kind {
-        Kind::Cluster => Some("isolation"),
-        Kind::Project => Some("grants"),
-        _ => None,
+/// A setting that an update keeps if it lacks it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    Isolation,
+    Grants,
+    BmcPrivilege,
+    WebhookFormat,
+    WebhookHeaders,
+    MailCa,
+}
+
+impl Kept {
+    /// Those that a spec of this kind lacks, in JSON.
+    #[must_use]
+    pub fn omitted(kind: Kind, spec: &Value) -> Vec<Self> {
+        let settings = [
+            (Self::Isolation, Kind::Cluster, "", "isolation"),
+            (Self::Grants, Kind::Project, "", "grants"),
+            (Self::BmcPrivilege, Kind::Host, "/bmc", "privilege"),
+            (Self::WebhookFormat, Kind::Notifier, "/webhook", "format"),
+            (Self::WebhookHeaders, Kind::Notifier, "/webhook", "headers"),
+            (Self::MailCa, Kind::Notifier, "/mail", "ca"),
+        ];
+        let lacks =
+            |parent, field: &str| spec.pointer(parent).is_some_and(|parent| parent.get(field).is_none());
+        let omitted =
+            settings.into_iter().filter(|&(_, of, parent, field)| of == kind && lacks(parent, field));
+        omitted.map(|(kept, ..)| kept).collect()
+    }
+
+    fn restore(self, new: &mut Object, stored: &Object) {
+        match (self, new, stored) {
+            (Self::Isolation, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.isolation.clone_from(&stored.spec.isolation);
+            }
+            (Self::Grants, Object::Project(new), Object::Project(stored)) => {
+                new.spec.grants = stored.spec.grants
+            }
+            (Self::BmcPrivilege, Object::Host(new), Object::Host(stored)) => {
+                if let (Some(new), Some(stored)) = (&mut new.spec.bmc, &stored.spec.bmc) {
+                    *new = Bmc { privilege: stored.privilege, ..new.clone().into_inner() }.into();
+                }
+            }
+            (Self::MailCa, Object::Notifier(new), Object::Notifier(stored)) => {
+                if let (Some(new), Some(stored)) = (&mut new.spec.mail, &stored.spec.mail) {
+                    new.ca.clone_from(&stored.ca);
+                }
+            }
+            (Self::WebhookFormat, Object::Notifier(new), Object::Notifier(stored)) => {
+                if let (Some(new), Some(stored)) = (&mut new.spec.webhook, &stored.spec.webhook) {
+                    new.format = stored.format;
+                }
+            }
+            (Self::WebhookHeaders, Object::Notifier(new), Object::Notifier(stored)) => {
+                if let (Some(new), Some(stored)) = (&mut new.spec.webhook, &stored.spec.webhook) {
+                    new.headers.clone_from(&stored.headers);
+                }
+            }
+            _ => {}
+        }
     }
 }
 
-/// Gives that field its stored value. If the value changes before the update is committed, the update is refused as stale.
-pub async fn keep_omitted(node: &Node, call: &Call, object: &mut Object) -> Result<(), Fault> {
+/// Gives these settings their stored values. If one changes before the update is committed, the update is refused as stale.
+pub async fn keep_omitted(
+    node: &Node,
+    call: &Call,
+    object: &mut Object,
+    omitted: &[Kept],
+) -> Result<(), Fault> {
     let view = leader::view(node, call, Consistency::Linearizable).await?;
     let stored = match object.uid() {
         uid if uid.is_nil() => find(&view, object.kind(), object.name().as_str()).ok(),
         uid => view.object(object.kind(), uid),
     };
-    match (object, stored.map(|stored| &**stored)) {
-        (Object::Cluster(new), Some(Object::Cluster(stored))) => {
-            new.spec.isolation.clone_from(&stored.spec.isolation);
-        }
-        (Object::Project(new), Some(Object::Project(stored))) => new.spec.grants = stored.spec.grants,
-        _ => {}
+    if let Some(stored) = stored {
+        omitted.iter().for_each(|kept| kept.restore(object, stored));
     }
     Ok(())
 }
