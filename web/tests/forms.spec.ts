@@ -304,6 +304,11 @@ test("access and settings", async ({ page }) => {
   const own = new URL("/healthz", page.url()).href;
   await open(page, "Add notifier", { Name: "hook", By: "Webhook", URL: own, Secret: PASSWORD });
   await act(page, "Actions for hook", "Delete");
+  await open(page, "Add notifier", { Name: "phone", By: "Webhook", URL: own, Format: "ntfy", Headers: "X-Key: k\n" });
+  expect(json("notifier show phone").spec).toMatchObject({
+    webhook: { format: "ntfy", headers: { "x-key": "********" } },
+  });
+  await act(page, "Actions for phone", "Delete");
   await visit(page, "/access/projects");
   await open(page, "Create project", { Name: "lab", VMs: "1" });
   await act(page, "Actions for lab", "Edit", { VMs: "", Memory: "2G" });

@@ -6,10 +6,19 @@ import type { Schema } from "../../api/types";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { None, Status, Time } from "../../ui/display";
-import { FormDialog, Input, Row, Select } from "../../ui/Form";
+import { FormDialog, Input, Row, Select, TextArea } from "../../ui/Form";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
-import type { Values } from "../../ui/values";
+import { InputError, type Values } from "../../ui/values";
+
+type Format = Schema["WebhookFormat"];
+
+const RECEIVERS: Record<Format, string> = {
+  events: "a webhook",
+  slack: "Slack or Mattermost",
+  teams: "Microsoft Teams",
+  ntfy: "ntfy",
+};
 
 const MailFields = (): ReactNode => (
   <>
@@ -22,22 +31,56 @@ const MailFields = (): ReactNode => (
       <Input name="from" label="From" required />
       <Input name="to" label="To" required />
     </Row>
-  </>
-);
-
-const WebhookFields = (): ReactNode => (
-  <>
-    <Input name="url" label="URL" type="url" required />
-    <Input
-      name="secret"
-      label="Secret"
-      type="password"
-      autoComplete="new-password"
-      hint="Requests are signed with it."
-      required
+    <TextArea
+      name="ca"
+      label="Certificate"
+      hint="The server's own certificate or its authority, in PEM, if the controllers do not trust it."
     />
   </>
 );
+
+function WebhookFields(): ReactNode {
+  const [isSigned, setSigned] = useState(true);
+  return (
+    <>
+      <Input name="url" label="URL" type="url" required />
+      <Select
+        name="format"
+        label="Format"
+        options={Object.entries({ ...RECEIVERS, events: "Events as JSON" })}
+        onChange={({ target }) => setSigned(target.value === "events")}
+      />
+      {isSigned && (
+        <Input
+          name="secret"
+          label="Secret"
+          type="password"
+          autoComplete="new-password"
+          hint="Requests are signed with it."
+          required
+        />
+      )}
+      <TextArea name="headers" label="Headers" hint="One on each line, such as Authorization: Bearer TOKEN." />
+    </>
+  );
+}
+
+function webhookOf(values: Values): Schema["Webhook"] {
+  const headers = new Map<string, string>();
+  for (const line of values.raw("headers").split(/[\r\n]+/)) {
+    if (!line.trim()) continue;
+    const colon = line.indexOf(":");
+    const name = line.slice(0, colon).trim().toLowerCase();
+    if (colon < 0 || headers.has(name)) throw new InputError("headers", "enter NAME: VALUE, once for each name");
+    headers.set(name, line.slice(colon + 1).trim());
+  }
+  return {
+    url: values.text("url"),
+    secret: values.raw("secret") || undefined,
+    format: values.text("format") as Format,
+    headers: Object.fromEntries(headers),
+  };
+}
 
 function NewNotifier(): ReactNode {
   const [isMail, setMail] = useState(true);
@@ -48,8 +91,9 @@ function NewNotifier(): ReactNode {
       password: values.raw("password") || undefined,
       from: values.text("from"),
       to: values.list("to"),
+      ca: values.optional("ca"),
     };
-    const channel = isMail ? { mail } : { webhook: { url: values.text("url"), secret: values.raw("secret") } };
+    const channel = isMail ? { mail } : { webhook: webhookOf(values) };
     await create("Notifier", {
       metadata: { name: values.text("name") },
       spec: { ...channel, level: values.text("level") as Schema["EventLevel"] },
@@ -90,7 +134,7 @@ export function Notifiers(): ReactNode {
       tools={tools}
       empty={
         <Empty icon={Bell} title="Nobody is notified" action={tools}>
-          A notifier sends events, such as a failed backup, by mail or to a webhook.
+          A notifier sends events, such as a failed backup, by mail, to a chat or to a webhook.
         </Empty>
       }
       columns={[
@@ -99,7 +143,7 @@ export function Notifiers(): ReactNode {
         {
           title: "Sends",
           cell: ({ spec }) =>
-            `${spec.level === "normal" ? "all events" : "warnings"} to ${spec.mail?.to.join(", ") ?? "a webhook"}`,
+            `${spec.level === "normal" ? "all events" : "warnings"} to ${spec.mail?.to.join(", ") ?? RECEIVERS[spec.webhook?.format ?? "events"]}`,
         },
         { title: "Last sent", cell: ({ status }) => <Time at={status.delivered} /> },
         { title: "Problem", look: "text", cell: ({ status }) => status.problem || <None /> },
