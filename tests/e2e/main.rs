@@ -51,6 +51,7 @@ mod network;
 mod network_disk;
 mod observe;
 mod operations;
+mod outside;
 mod pool;
 mod pool_faults;
 mod pool_room;
