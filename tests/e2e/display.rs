@@ -43,6 +43,15 @@ mod long {
             .next()
             .context("no address")??;
         let address = url.trim_start_matches("vnc://");
+        let as_guest = || {
+            rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(
+                *dunlin_model::isolation::GUEST_UIDS.end(),
+            ))?;
+            std::net::TcpStream::connect(address)?.read(&mut [0])
+        };
+        let greeting_bytes =
+            std::thread::scope(|scope| scope.spawn(as_guest).join()).expect("the thread ends")?;
+        ensure!(greeting_bytes == 0, "a guest reaches the display");
 
         let daemons =
             [fleet.controller(1)?, fleet.controller(2)?, fleet.controller(3)?, fleet.agent("host-1")?];

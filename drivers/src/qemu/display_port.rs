@@ -85,13 +85,17 @@ impl Owner {
     pub(super) async fn admit_viewer(&self, viewer: TcpStream) -> Result<(), Fault> {
         let failed =
             |error: io::Error| Fault::Refused(format!("a viewer of the display was refused: {error}"));
-        let (client, server) = (viewer.peer_addr().map_err(failed)?, viewer.local_addr().map_err(failed)?);
-        let checked = tokio::task::spawn_blocking(move || client::is_trusted(client, server)).await;
-        if !checked.unwrap_or_else(|e| Err(io::Error::other(e))).map_err(failed)? {
+        if may_be_guest(&viewer).await.map_err(failed)? {
             // Not a warning: a guest could fill the log.
-            tracing::debug!(vm = %self.record.vm, %client, "refused a guest's connection to the display");
+            tracing::debug!(vm = %self.record.vm, "refused a guest's connection to the display");
             return Ok(());
         }
         self.add_viewer(viewer.into_std().map_err(failed)?.into()).await
     }
+}
+
+/// May a guest with QEMU's NAT have made this connection to a loopback address? Whatever serves a display there has to refuse it.
+pub async fn may_be_guest(connection: &TcpStream) -> io::Result<bool> {
+    let (client, server) = (connection.peer_addr()?, connection.local_addr()?);
+    Ok(!tokio::task::spawn_blocking(move || client::is_trusted(client, server)).await??)
 }

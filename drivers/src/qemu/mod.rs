@@ -92,6 +92,7 @@ use tokio::time::timeout;
 
 pub use self::change_log::drop_broken_logs;
 pub use self::disk_copy::DiskFile;
+pub use self::display_port::may_be_guest;
 pub use self::new_disk::make_qcow2;
 use self::owner::{Answer, Ask, State, Verb};
 use self::process::Process;

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use clap::Args;
+use dunlin_drivers::qemu::may_be_guest;
 use dunlin_proto::v1::ConsoleMode;
 use dunlin_proto::{OrFault as _, v1};
 use futures_util::StreamExt as _;
@@ -27,7 +28,7 @@ const INPUT_BYTES: usize = 64 << 10;
 pub struct DisplayArgs {
     /// Name of the VM
     name: String,
-    /// Address and port to listen on; whoever can connect there can use the display
+    /// Address and port to listen on; whoever can connect there can use the display, except guests on a loopback address
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
     /// Start no viewer: only print the address, and serve it until interrupted
@@ -96,6 +97,10 @@ async fn serve(session: &Session, vm: &str, listener: &TcpListener) -> Result<()
 
 /// Returns when the viewer or the display has closed the connection.
 async fn relay(session: &Session, vm: &str, mut viewer: TcpStream) -> Result<(), Failure> {
+    let is_loopback = viewer.local_addr().is_ok_and(|own| own.ip().to_canonical().is_loopback());
+    if is_loopback && may_be_guest(&viewer).await.map_err(Failure::io("finding out who has connected"))? {
+        return Ok(());
+    }
     viewer.set_nodelay(true).map_err(Failure::io("setting up the connection"))?;
     carry(console::open_stream(session, vm, ConsoleMode::Display).await?, viewer.split()).await
 }
