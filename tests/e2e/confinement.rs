@@ -66,6 +66,9 @@ fn real_qemu_is_refused_the_files_of_its_host() -> anyhow::Result<()> {
     let doctor = fleet.run(&["doctor"])?.stdout;
     ensure!(doctor.contains("driver") && !doctor.contains("confined"), "{doctor}");
     let (mine, other) = (fleet.vm("mine")?, fleet.vm("other")?);
+    let environment =
+        std::fs::read_to_string(format!("/proc/{}/environ", mine.status.pid.unwrap_or_default()))?;
+    ensure!(environment.contains("PATH=") && !environment.contains("DUNLIN_"), "{environment}");
     let folder = fleet.dir().join(format!("host-1/data/qemu/guests/{}", mine.metadata.uid));
     fleet.agent("host-1")?.kill()?;
     fleet.controller(1)?.kill()?;

@@ -9,6 +9,7 @@ pub(super) mod cgroup;
 mod file_rules;
 mod uid;
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -28,8 +29,8 @@ use super::{Site, program};
 
 /// Devices that are usually open to a group only.
 const GROUP_DEVICES: [&str; 2] = ["/dev/kvm", "/dev/userfaultfd"];
-/// Variables of the agent's environment that may hold its join token.
-const SECRET_VARIABLES: [&str; 2] = ["DUNLIN_TOKEN", "DUNLIN_AGENT"];
+/// How the variables begin that are passed on from the agent's environment. Others may hold secrets, such as its join token.
+const KEPT_VARIABLES: [&str; 6] = ["PATH", "TZ", "LANG", "LD_", "QEMU_", "CEPH_CONF"];
 /// Lets processes without capabilities handle page faults of the kernel (userfaultfd(2)).
 const UNPRIVILEGED_USERFAULTFD: &str = "/proc/sys/vm/unprivileged_userfaultfd";
 
@@ -128,9 +129,10 @@ impl Confinement {
     /// A command that runs the file `program` confined. Besides the system's files it may open those in `grants`.
     pub(super) fn command(&self, program: &Path, grants: &[Grant<'_>]) -> io::Result<Command> {
         let mut command = Command::new(program);
-        for variable in SECRET_VARIABLES {
-            command.env_remove(variable);
-        }
+        let is_kept = |name: &OsStr| {
+            KEPT_VARIABLES.iter().any(|kept| name.as_encoded_bytes().starts_with(kept.as_bytes()))
+        };
+        command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_kept(name)));
         let ruleset = self.landlock.then(|| file_rules::ruleset(program, grants)).transpose()?;
         let identity = self.uid().map(|uid| (uid, device_groups()));
         if ruleset.is_some() || identity.is_some() {

@@ -65,7 +65,8 @@ const FENCES: &[Fence] = &[
     },
     Fence {
         names: SURROUNDINGS,
-        places: &["cli/src/main.rs"],
+        // The second takes no setting from there: it only chooses what guests inherit.
+        places: &["cli/src/main.rs", "drivers/src/qemu/confinement.rs"],
         why: "only main.rs reads arguments and environment",
     },
     Fence {
