@@ -29,7 +29,7 @@ pub(crate) struct UpArgs {
     /// First three octets of the /24 network between the namespaces [default: a free one, 10.77.0 first]
     #[arg(long)]
     pub(crate) subnet: Option<String>,
-    /// Give hosts and guests no way out, and leave the forwarding and the firewall of this machine alone
+    /// Give the namespaces of the hosts no way out, and leave the forwarding and the firewall of this machine alone
     #[arg(long)]
     pub(crate) isolated: bool,
     /// Name of the context to create [default: local]

@@ -260,6 +260,11 @@ fn plan(args: &UpArgs, dir: &Path) -> Result<FleetRecord, Failure> {
         return Err(Failure::Local("--namespaces always needs root".into()));
     }
     let namespaces = root && args.namespaces != Namespaces::Never;
+    if args.isolated && !namespaces {
+        output::remark(
+            "--isolated needs namespaces: guests behind the hypervisor's NAT reach what this machine reaches",
+        );
+    }
     // Without namespaces, no network is changed.
     let routes = if namespaces { namespace::routes()? } else { String::new() };
     let subnet = subnet::choose(args.subnet.as_deref(), &routes)?;
