@@ -24,7 +24,8 @@ use tracing::Instrument as _;
 use crate::metrics;
 
 /// Verbs that only read, and are called all the time: their success is not logged.
-const QUIET: [&str; 6] = ["list", "foreign", "sample", "trim_logs", "guest_facts", "read_firmware"];
+const QUIET: [&str; 7] =
+    ["list", "foreign", "sample", "trim_logs", "guest_facts", "read_firmware", "firmware_modified"];
 
 /// A driver whose verbs are timed and logged.
 #[derive(Debug)]
@@ -141,6 +142,7 @@ verbs! {
     drop_snapshot(vm: VmId, parts: SnapshotParts) -> ();
     put_firmware(vm: VmId, vars: String, state: Vec<u8>) -> ();
     read_firmware(vm: VmId) -> Option<Vec<u8>>;
+    firmware_modified(vm: VmId) -> Option<std::time::SystemTime>;
     measure_snapshot_disk(vm: VmId, disk: SnapshotDisk) -> u64;
     copy_snapshot_disk(vm: VmId, disk: SnapshotDisk, file: PathBuf, packed: bool, tell: OnPercent) -> ();
     read_snapshot_disk(vm: VmId, disk: SnapshotDisk, folder: PathBuf) -> NbdDisk;

@@ -294,6 +294,12 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
         Ok(None)
     }
 
+    /// When that state was last written. Cheap enough to be called every second. `None` if there is none.
+    async fn firmware_modified(&self, vm: VmId) -> DriverResult<Option<std::time::SystemTime>> {
+        let _ = vm;
+        Ok(None)
+    }
+
     /// Maximum size of a copy of a disk in a snapshot, bytes. `Refused` if the disk has no such snapshot.
     async fn measure_snapshot_disk(&self, vm: VmId, disk: SnapshotDisk) -> DriverResult<u64> {
         let _ = (vm, disk);

@@ -302,6 +302,10 @@ impl Hypervisor for Qemu {
         firmware_state::own(self.dir_of(vm)).await.map_err(|fault| fault.of("read_firmware"))
     }
 
+    async fn firmware_modified(&self, vm: VmId) -> DriverResult<Option<std::time::SystemTime>> {
+        Ok(firmware_state::modified(self.dir_of(vm)).await)
+    }
+
     async fn measure_snapshot_disk(&self, _: VmId, disk: SnapshotDisk) -> DriverResult<u64> {
         snapshot_copy::measure(&disk).await
     }

@@ -10,6 +10,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -100,6 +101,12 @@ pub(super) async fn own(dir: RunDir) -> Result<Option<Vec<u8>>, Fault> {
         return Err(Fault::Busy("its guest is writing UEFI variables or to its TPM".to_owned()));
     }
     Ok(now)
+}
+
+/// When the state that [`own`] reads was last written.
+pub(super) async fn modified(dir: RunDir) -> Option<SystemTime> {
+    let of_file = |file: PathBuf| fs::symlink_metadata(file).ok()?.modified().ok();
+    tokio::task::spawn_blocking(move || places(&dir, "").into_iter().filter_map(of_file).max()).await.ok()?
 }
 
 /// Reads one of the two files. That of the TPM is in a folder of swtpm's, which must not make the agent read another one by a link.

@@ -1,7 +1,7 @@
 //! Copies the firmware state of VMs to the storage pools that have their disks. If its host is lost, a VM starts with the copy.
 //!
-//! The host that has a VM copies the state soon after anything has happened to the VM, such as a start, a stop, a move or a revert, and now
-//! and then.
+//! The host that has a VM copies the state soon after anything has happened to the VM, such as a start, a stop, a move or a revert, and
+//! within a second or two after its guest has written to it.
 //!
 //! The copy of a VM that is off has everything that the VM has written. The host [reports that](crate::vm_table::VmTable::copied_firmware),
 //! and the VM may start anywhere. For a VM that runs there is no such report: its guest may write until the moment in which the host is
@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_model::local_pool::is_local;
@@ -26,8 +26,9 @@ use crate::vm_table::Look;
 
 /// Longest time between two checks of what has happened to the VMs. Each costs a look at the table of VMs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a copy is compared while nothing happens to its VM. What a guest has written since is lost with its host: that is rare, as new
-/// keys in its TPM or an update of its boot loader are. A comparison reads half a MiB of the host's own files, and of the pool.
+/// The same while a guest may write to its state. What it has written since is lost with its host, such as the key of its disk.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a copy is compared while nothing happens to its VM. That reads half a MiB of the host's own files, and of the pool.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What a VM was like when its state was copied.
@@ -37,21 +38,24 @@ struct Moment {
     record: Arc<Record>,
     has_guest: bool,
     is_at_rest: bool,
+    /// When the state was last written.
+    modified: Option<SystemTime>,
     /// The time by the host's timer.
     at: Duration,
 }
 
 impl Moment {
-    fn of(look: &Look, at: Duration) -> Self {
+    fn of(look: &Look, modified: Option<SystemTime>, at: Duration) -> Self {
         let has_guest = look.guest.as_ref().is_some_and(|guest| !guest.has_ended());
-        Self { record: Arc::clone(&look.record), has_guest, is_at_rest: look.is_at_rest(), at }
+        Self { record: Arc::clone(&look.record), has_guest, is_at_rest: look.is_at_rest(), modified, at }
     }
 
     /// May the state of the VM have changed since it was copied?
     fn is_due(&self, copied: Option<&Self>) -> bool {
         copied.is_none_or(|then| {
             then.record != self.record
-                || (then.has_guest, then.is_at_rest) != (self.has_guest, self.is_at_rest)
+                || (then.has_guest, then.is_at_rest, then.modified)
+                    != (self.has_guest, self.is_at_rest, self.modified)
                 || self.at.saturating_sub(then.at) >= COMPARE_INTERVAL
         })
     }
@@ -71,7 +75,10 @@ pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
             known = trouble;
         }
         // A VM that was stopped may be wanted on another host at once.
-        host.environment.within(LOOK_INTERVAL, rests.changed()).await;
+        let has_guests = copied.values().any(|moment| moment.has_guest);
+        host.environment
+            .within(if has_guests { WATCH_INTERVAL } else { LOOK_INTERVAL }, rests.changed())
+            .await;
     }
 }
 
@@ -84,7 +91,11 @@ async fn catch_up(host: &Host, pool: &Pool, copied: &mut BTreeMap<VmId, Moment>)
     let mut trouble = String::new();
     for (vm, entry) in here {
         let Some(look) = host.vms.look(vm) else { continue };
-        let now = Moment::of(&look, host.environment.timer.elapsed());
+        let modified = match host.driver_of(&look) {
+            Ok(driver) => driver.firmware_modified(vm).await.ok().flatten(),
+            Err(_) => None,
+        };
+        let now = Moment::of(&look, modified, host.environment.timer.elapsed());
         if !now.is_due(copied.get(&vm)) {
             continue;
         }
@@ -183,7 +194,13 @@ mod tests {
         let at = |minutes: u64, has_guest: bool, changes: u32| {
             let name = format!("web-{changes}").parse().unwrap();
             let record = Arc::new(Record { name, ..record.clone() });
-            Moment { record, has_guest, is_at_rest: false, at: Duration::from_secs(60 * minutes) }
+            Moment {
+                record,
+                has_guest,
+                is_at_rest: false,
+                modified: None,
+                at: Duration::from_secs(60 * minutes),
+            }
         };
         let then = at(5, true, 0);
         assert!(then.is_due(None) && !at(14, true, 0).is_due(Some(&then)));
@@ -193,6 +210,10 @@ mod tests {
             "what it has now is the last"
         );
         assert!(at(5, true, 1).is_due(Some(&then)), "its host has done something");
+        assert!(
+            Moment { modified: Some(SystemTime::UNIX_EPOCH), ..at(5, true, 0) }.is_due(Some(&then)),
+            "its guest has written"
+        );
         assert!(at(15, true, 0).is_due(Some(&then)), "it is time");
     }
 }
