@@ -17,9 +17,10 @@ use dunlin_state::{Command, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::{balancer, fencing, host_upkeep, notifiers, power};
-use dunlin_raft::ProposeError;
+use crate::{balancer, fencing, host_upkeep, notifiers, power, protection};
 use dunlin_raft::fleet::View;
+use dunlin_raft::{Leadership, ProposeError};
+use dunlin_reconcile::ha::BOOT_MS;
 use dunlin_reconcile::{Memory, Observed, PLACED_PER_STEP_MAX};
 use dunlin_service::calls::{Node, agents, found, workflows};
 use dunlin_service::metrics;
@@ -43,20 +44,29 @@ const FORGET_AFTER: Duration = Duration::from_secs(30);
 /// Until the controller stops: runs the leader's tasks in every term in which this controller leads.
 pub(crate) async fn drive(node: Arc<Node>) {
     let mut leadership = node.replica.leadership();
+    let (started, mut has_had_leader) = (Instant::now(), false);
     loop {
+        let is_me = |now: &Leadership| {
+            has_had_leader |= now.leader.as_ref().is_some_and(|leader| leader.id != node.config.id);
+            now.is_me
+        };
         let lead = tokio::select! {
-            lead = leadership.wait_for(|now| now.is_me) => lead.map(|now| now.term),
+            lead = leadership.wait_for(is_me) => lead.map(|now| now.term),
             () = node.closing.cancelled() => return,
         };
         let Ok(term) = lead else { return };
         tracing::info!(term, "became the leader");
+        let is_cold_start = !std::mem::replace(&mut has_had_leader, true)
+            && started.elapsed() < Duration::from_millis(BOOT_MS);
         let over = leadership.wait_for(|now| !now.is_me || now.term != term);
         tokio::select! {
             // Dropping the tasks takes nothing back, and proposes nothing more.
             over = over => if over.is_err() { return },
             () = lead_term(&node, term) => {}
             () = balancer::level(&node, term) => {}
-            () = fencing::run(&node, term) => {}
+            () = fencing::run(&node, term, is_cold_start) => {}
+            () = protection::watch_controllers(&node, term) => {}
+            () = protection::assess(&node, term) => {}
             () = power::run(&node, term) => {}
             () = host_upkeep::maintain(&node, term) => {}
             () = host_upkeep::save_power(&node, term) => {}

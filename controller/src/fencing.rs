@@ -34,8 +34,8 @@ enum Done {
 }
 
 /// Fences silent hosts for as long as this controller leads in `term`: the caller drops it when that ends.
-pub(crate) async fn run(node: &Node, term: u64) {
-    let mut monitor = Monitor::new(clock::steady_ms());
+pub(crate) async fn run(node: &Node, term: u64, is_cold_start: bool) {
+    let mut monitor = Monitor::new(clock::steady_ms(), is_cold_start);
     let mut under_way: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
     let mut powering = BTreeSet::new();
     let mut steps = interval(STEP_EVERY);
@@ -83,14 +83,15 @@ async fn carry_out(node: &Node, term: u64, action: Action) -> Done {
         }
         Action::Propose(change) => {
             let step = match change {
-                HaChange::Revoke { .. } => "revoke",
-                HaChange::Expire { .. } => "expire",
-                _ => "evict",
+                HaChange::Revoke { .. } => Some("revoke"),
+                HaChange::Expire { .. } => Some("expire"),
+                HaChange::Evict { .. } => Some("evict"),
+                _ => None,
             };
             // The monitor sees in the state whether it had an effect.
             if let Ok(Ok(_)) = node.replica.propose_in_term(term, &Command::Ha(change.clone())).await {
                 tracing::warn!(?change, "high availability");
-                metrics::HA_STEPS.inc(&[step]);
+                step.into_iter().for_each(|step| metrics::HA_STEPS.inc(&[step]));
             }
             Done::Proposed
         }

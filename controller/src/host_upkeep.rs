@@ -23,9 +23,8 @@ pub(crate) async fn maintain(node: &Node, term: u64) {
         tokio::time::sleep(MAINTENANCE_PERIOD).await;
         let progress = node.replica.read().maintenance().and_then(|task| task.status.maintenance.clone());
         let Some(progress) = progress else { continue };
-        let controllers = if progress.current.is_empty() { members::list(node).await } else { Vec::new() };
-        let silent: Vec<_> = controllers.iter().filter(|seen| !seen.answers).map(|seen| seen.id).collect();
-        // Read again: a wave must not be planned without that list.
+        let silent = members::silent(node).await;
+        // Read again: no step must be planned with a list from before the last one.
         let is_same = move |fleet: &FleetView<'_>| {
             fleet.state.maintenance().is_some_and(|task| task.status.maintenance.as_ref() == Some(&progress))
         };
@@ -55,7 +54,7 @@ pub(crate) async fn save_power(node: &Node, term: u64) {
     }
 }
 
-async fn on_own_thread<T: Send + 'static>(
+pub(crate) async fn on_own_thread<T: Send + 'static>(
     node: &Node,
     step: impl FnOnce(&FleetView<'_>) -> T + Send + 'static,
 ) -> Result<T, JoinError> {
@@ -67,7 +66,7 @@ async fn on_own_thread<T: Send + 'static>(
 }
 
 /// A refused command was planned for an older state. The next step sees why.
-async fn propose(node: &Node, term: u64, commands: Vec<Command>) {
+pub(crate) async fn propose(node: &Node, term: u64, commands: Vec<Command>) {
     for command in commands {
         match node.replica.propose_in_term(term, &command).await {
             Ok(Ok(_)) => {}

@@ -14,6 +14,7 @@ mod foreign_data_dir;
 mod host_upkeep;
 mod notifiers;
 mod power;
+mod protection;
 mod renewal;
 mod run;
 

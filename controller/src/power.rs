@@ -8,14 +8,15 @@ use std::time::Duration;
 use dunlin_model::bmc::{BmcProblem, PowerAction};
 use dunlin_model::host::Host;
 use dunlin_model::task::{Act, TaskPhase};
-use dunlin_model::{Generation, HostId, TaskId};
+use dunlin_model::{Generation, HostId, Level, TaskId};
 use dunlin_service::bmc::{BmcError, Power, PowerRequest, PowerSwitch};
-use dunlin_service::calls::Node;
-use dunlin_service::metrics;
+use dunlin_service::calls::{Node, members};
+use dunlin_service::{metrics, mint};
 use dunlin_state::protection::has_credible_bmc;
 use dunlin_state::{Command, HaChange, State};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use thiserror::Error;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 /// How often new tasks and due checks are looked for.
@@ -44,16 +45,16 @@ pub(crate) async fn run(node: &Node, term: u64) {
             Some(ended) = under_way.next() => begun.retain(|task| Some(*task) != ended),
             _ = looks.tick() => {
                 let view = node.replica.read();
-                for (task, host, action) in tasks(&view) {
+                for (task, host, action, cause) in tasks(&view) {
                     if under_way.len() < UNDER_WAY_MAX && begun.insert(task) {
-                        under_way.push(Box::pin(carry_out(Job { node, term, host }, task, action)));
+                        under_way.push(Box::pin(carry_out(Job { node, term, host, cause }, task, action)));
                     }
                 }
                 // Checks leave half of the room to tasks.
                 for host in due_checks(&view, &mut checked, (UNDER_WAY_MAX / 2).saturating_sub(under_way.len())) {
                     under_way.push(Box::pin(async move {
                         // The result is stored with the host.
-                        let _ = Job { node, term, host }.perform(PowerAction::Status, |_| true).await;
+                        let _ = Job { node, term, host, cause: Cause::Task }.perform(PowerAction::Status).await;
                         None
                     }));
                 }
@@ -62,17 +63,21 @@ pub(crate) async fn run(node: &Node, term: u64) {
     }
 }
 
-/// Cuts the power of a host whose lease is revoked, unless it has come back by the time that its BMC answers.
+/// Cuts the power of a host whose lease is revoked, and switches it on again. Not if it has come back by the time that its BMC answers.
 pub(crate) async fn fence(node: &Node, term: u64, host: HostId) {
-    let is_silent = |host: &Host| host.status.lease.is_revoked() && has_credible_bmc(host);
-    if let Err(error) = (Job { node, term, host }).perform(PowerAction::Fence, is_silent).await {
+    if let Err(error) = (Job { node, term, host, cause: Cause::Silence }).perform(PowerAction::Fence).await {
         tracing::warn!(%host, %error, "could not cut the power of a silent host");
     }
 }
 
-fn tasks(state: &State) -> Vec<(TaskId, HostId, PowerAction)> {
+fn tasks(state: &State) -> Vec<(TaskId, HostId, PowerAction, Cause)> {
     let of_power = state.active_tasks().filter_map(|task| match task.spec.act {
-        Act::Power { action } => Some((task.metadata.uid, HostId(task.spec.uid), action)),
+        Act::Power { action, force } => Some((
+            task.metadata.uid,
+            HostId(task.spec.uid),
+            action,
+            if force { Cause::ForcedTask } else { Cause::Task },
+        )),
         _ => None,
     });
     of_power.collect()
@@ -108,12 +113,33 @@ async fn carry_out(job: Job<'_>, task: TaskId, action: PowerAction) -> Option<Ta
         drain: None,
     };
     job.propose(&progress(TaskPhase::Running, 0, "asking the BMC".to_owned())).await;
-    let end = match job.perform(action, |_| true).await {
+    let end = match job.perform(action).await {
         Ok(power) => progress(TaskPhase::Succeeded, 100, format!("the power is {}", power.as_str())),
-        Err(error) => progress(TaskPhase::Failed, 0, format!("BMC: {error}")),
+        Err(error) => progress(TaskPhase::Failed, 0, error.to_string()),
     };
     job.propose(&end).await;
     Some(task)
+}
+
+/// Why the leader works with a BMC.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Task,
+    /// A task that may cost the controllers their quorum.
+    ForcedTask,
+    /// The lease of the host is revoked.
+    Silence,
+}
+
+/// Why the power was not read or switched.
+#[derive(Debug, Error)]
+enum Error {
+    #[error("BMC: {0}")]
+    Bmc(#[from] BmcError),
+    #[error(
+        "the controllers would lose their quorum with this machine; bring the others back first, or use --force"
+    )]
+    Quorum,
 }
 
 /// Work with the BMC of one host.
@@ -122,14 +148,30 @@ struct Job<'a> {
     node: &'a Node,
     term: u64,
     host: HostId,
+    cause: Cause,
 }
 
 impl Job<'_> {
-    /// Does the action, and stores what that has shown about the BMC. The power is cut only if the host `is_wanted_off` just before.
-    async fn perform(self, action: PowerAction, is_wanted_off: fn(&Host) -> bool) -> Result<Power, BmcError> {
+    /// Does the action, unless that would take a controller that the quorum needs.
+    async fn perform(self, action: PowerAction) -> Result<Power, Error> {
         let host = self.current()?;
+        let takes_machine = matches!(action, PowerAction::Off | PowerAction::Fence | PowerAction::Shutdown);
+        if takes_machine
+            && self.cause != Cause::ForcedTask
+            && members::need_for_quorum(self.node, &host).await
+        {
+            return Err(Error::Quorum);
+        }
+        Ok(self.use_bmc(&host, action).await?)
+    }
+
+    /// Does the action, and stores what that has shown about the BMC.
+    async fn use_bmc(self, host: &Host, action: PowerAction) -> Result<Power, BmcError> {
+        let is_wanted_off = |now: &Host| {
+            self.cause != Cause::Silence || now.status.lease.is_revoked() && has_credible_bmc(now)
+        };
         let result = async {
-            let switch = PowerSwitch::of(&host).await?;
+            let switch = PowerSwitch::of(host).await?;
             match (action, self.read(&switch).await?) {
                 (PowerAction::On, Power::Off | Power::Changing) => switch_to(&switch, PowerRequest::On).await,
                 (PowerAction::Shutdown, power) => self.shut_down(&switch, power).await,
@@ -143,7 +185,7 @@ impl Job<'_> {
         let problem = result.as_ref().err().map(|error| error.problem);
         let is_known = host.status.bmc.as_ref().is_some_and(|status| status.problem == problem);
         // Only a BMC that reports a running machine as on is believed again.
-        if !is_known && (has_credible_bmc(&host) || result == Ok(Power::On)) {
+        if !is_known && (has_credible_bmc(host) || result == Ok(Power::On)) {
             let (generation, detail) = (
                 host.metadata.generation,
                 result.as_ref().err().map(ToString::to_string).unwrap_or_default(),
@@ -173,7 +215,14 @@ impl Job<'_> {
         if self.read(switch).await? != Power::Off {
             return Err(BmcError::failed("the power has not stayed off"));
         }
-        if !self.propose(&Command::Ha(HaChange::PoweredOff { host: self.host, session })).await {
+        // Whoever has switched a host off before this may be working on it.
+        let is_own_cut = self.cause == Cause::Silence && power != Power::Off;
+        let change = if is_own_cut && self.node.replica.read().level() >= Level::CAREFUL_FENCING {
+            HaChange::PowerCycle { host: self.host, session, task: TaskId(mint::uuid()) }
+        } else {
+            HaChange::PoweredOff { host: self.host, session }
+        };
+        if !self.propose(&Command::Ha(change)).await {
             return Err(BmcError::failed(
                 "it has reported that the power is off, but the host is back or the leader has changed",
             ));

@@ -2,7 +2,9 @@
 //!
 //! One thread enforces the leases, one serves the agent, one stores the table, and each storage pool has one, since a pool may hang.
 
-use std::collections::BTreeSet;
+mod heartbeat;
+
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -17,7 +19,6 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::mm::{MlockAllFlags, mlockall};
 use thiserror::Error;
 
-use super::files::{LeaseFolder, Renewal};
 use super::guard::{Guard, Stored};
 use super::link::{FOLDER, socket_in};
 use super::now_ms;
@@ -69,8 +70,8 @@ pub struct Daemon {
     guard: Mutex<Guard>,
     /// Notified when the table has changed in a way that has to be enforced now.
     changed: Condvar,
-    /// The pools that have a thread.
-    renewed: Mutex<BTreeSet<Name>>,
+    /// The pools that have a thread, and whether the last heartbeat there was for a guest.
+    renewed: Mutex<BTreeMap<Name, bool>>,
     /// The report of the table that is stored. Held while the table is written.
     stored: Mutex<Option<LeaseReport>>,
     /// The folder, locked.
@@ -107,6 +108,7 @@ impl Daemon {
     pub fn stop(&self) {
         let _ = std::fs::remove_file(socket_in(&self.anchor));
         self.guard().stop();
+        self.await_idle_heartbeats();
     }
 
     fn guard(&self) -> MutexGuard<'_, Guard> {
@@ -129,7 +131,7 @@ impl Daemon {
         loop {
             let now_ms = now_ms();
             let next_ms = guard.enforce(now_ms);
-            self.start_renewals(&guard);
+            self.start_heartbeats(&guard);
             let all_run = guard
                 .table
                 .guests()
@@ -141,53 +143,7 @@ impl Daemon {
         }
     }
 
-    /// Starts a thread for each pool that has guests and none yet.
-    fn start_renewals(self: &Arc<Self>, guard: &Guard) {
-        let mut renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
-        for pool in guard.table.guests().values().map(|guest| &guest.terms.lease.pool) {
-            if !renewed.contains(pool) {
-                let own = pool.clone();
-                // If it cannot be started, that is tried again with the next round.
-                renewed.extend(
-                    self.spawn("renew", move |daemon| daemon.keep_renewed(&own)).ok().map(|()| pool.clone()),
-                );
-            }
-        }
-    }
-
-    /// Renews the lease through a pool for as long as that has guests.
-    fn keep_renewed(&self, pool: &Name) {
-        let mut has_failed = false;
-        loop {
-            let guard = self.guard();
-            let Some(((terms, root), epoch)) = guard.guest_in(pool).zip(guard.table.epoch()) else { break };
-            // Through the guest's own mounts, so that this daemon need not be in the mount namespace of the agent.
-            let (directory, uid) = (root.join(terms.path.trim_start_matches('/')), terms.pool_uid);
-            let (host, number, every_ms) = (epoch.host, epoch.number, epoch.timing.renew_every_ms());
-            drop(guard);
-            let begun_ms = now_ms();
-            let renewal =
-                LeaseFolder::open(&directory, uid).and_then(|folder| folder.renew(host, number, begun_ms));
-            match &renewal {
-                Ok(Renewal::Renewed) => self.guard().table.renew(number, Some(pool), begun_ms),
-                Ok(Renewal::Revoked) => {
-                    self.guard().table.revoke(number, pool);
-                    self.changed.notify_one();
-                }
-                Err(error) if !has_failed => {
-                    tracing::warn!(%pool, %error, "cannot renew the lease through a storage pool");
-                }
-                Err(_) => {}
-            }
-            has_failed = renewal.is_err();
-            std::thread::sleep(Duration::from_millis(
-                (begun_ms + every_ms).saturating_sub(now_ms()).min(every_ms),
-            ));
-        }
-        self.renewed.lock().unwrap_or_else(PoisonError::into_inner).remove(pool);
-    }
-
-    fn serve(&self, listener: &UnixListener) {
+    fn serve(self: &Arc<Self>, listener: &UnixListener) {
         loop {
             match listener.accept() {
                 Ok((stream, _)) => {
@@ -201,7 +157,7 @@ impl Daemon {
         }
     }
 
-    fn respond(&self, mut stream: UnixStream) -> io::Result<()> {
+    fn respond(self: &Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
         let mut text = Vec::new();
@@ -209,6 +165,7 @@ impl Daemon {
         let request: Request = serde_json::from_slice(&text)?;
         let mut guard = self.guard();
         guard.take(&request, now_ms());
+        self.start_heartbeats(&guard);
         let report = guard.report();
         drop(guard);
         // The leader may rely only on what a restarted daemon would know too.
@@ -220,14 +177,18 @@ impl Daemon {
     }
 
     fn keep_stored(self: &Arc<Self>) {
+        let mut had_work = true;
         loop {
             std::thread::sleep(STORE_EVERY);
-            let has_guests = {
+            let has_work = {
                 let mut guard = self.guard();
                 guard.forget_ended();
-                !guard.table.guests().is_empty()
+                !guard.table.guests().is_empty() || !guard.heartbeats.is_empty()
             };
-            if has_guests && let Err(error) = self.store() {
+            // Once more afterwards, so that no heartbeat is left in the file.
+            if (std::mem::replace(&mut had_work, has_work) || has_work)
+                && let Err(error) = self.store()
+            {
                 tracing::warn!(%error, "cannot store the table of guests");
             }
         }

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::{HostId, PoolId};
-use rustix::fs::{Mode, OFlags, fstatfs, fsync, mkdirat, open, openat};
+use rustix::fs::{AtFlags, Mode, OFlags, fstatfs, fsync, linkat, mkdirat, open, openat, statat, unlinkat};
 use rustix::io::Errno;
 use serde::Deserialize;
 
@@ -62,8 +62,28 @@ impl LeaseFolder {
 
     /// Writes the host's heartbeat, and then reads whether its epoch is revoked.
     pub(crate) fn renew(&self, host: HostId, epoch: u64, heartbeat: u64) -> io::Result<Renewal> {
-        write(&self.heartbeat(host)?, heartbeat)?;
+        self.beat(host, heartbeat)?;
+        self.allocate(&revocation_name(host, epoch))?;
         Ok(if read(&self.revocation(host, epoch)?)? == 0 { Renewal::Renewed } else { Renewal::Revoked })
+    }
+
+    pub(crate) fn beat(&self, host: HostId, heartbeat: u64) -> io::Result<()> {
+        write(&self.heartbeat(host)?, heartbeat)
+    }
+
+    /// Creates a missing file with its block, so that it can be written when the pool is full. It is linked into place, because a write
+    /// could undo that of a witness.
+    fn allocate(&self, name: &str) -> io::Result<()> {
+        if statat(&self.0, name, AtFlags::empty()).is_ok() {
+            return Ok(());
+        }
+        let new = format!("{name}.new");
+        // One that is left over may be a link to the file itself.
+        let _ = unlinkat(&self.0, &new, AtFlags::empty());
+        write(&self.file(&new)?, 0)?;
+        // Without hard links, or after a witness has come first, the file is used as it is.
+        let _ = linkat(&self.0, &new, &self.0, name, AtFlags::empty());
+        Ok(unlinkat(&self.0, &new, AtFlags::empty())?)
     }
 
     /// Writes the revocations that the leader asks for, durably, and reads the host's heartbeat.
@@ -82,7 +102,7 @@ impl LeaseFolder {
     }
 
     fn revocation(&self, host: HostId, epoch: u64) -> io::Result<File> {
-        self.file(&format!("{host}.{epoch}.revocation"))
+        self.file(&revocation_name(host, epoch))
     }
 
     fn file(&self, name: &str) -> io::Result<File> {
@@ -107,6 +127,10 @@ impl LeaseFolder {
 pub(crate) enum Renewal {
     Renewed,
     Revoked,
+}
+
+fn revocation_name(host: HostId, epoch: u64) -> String {
+    format!("{host}.{epoch}.revocation")
 }
 
 fn write(file: &File, value: u64) -> io::Result<()> {
@@ -144,6 +168,11 @@ mod tests {
         };
         assert_eq!(witness(Vec::new()), 0);
         assert_eq!(folder.renew(host, 4, 77).unwrap(), Renewal::Renewed);
+        assert_eq!(
+            folder.revocation(host, 4).unwrap().metadata().unwrap().len(),
+            BLOCK_BYTES as u64,
+            "a full pool has no new block"
+        );
         assert_eq!(witness(vec![4]), 77);
         let renewals =
             [(host, 4), (host, 5), (other, 4)].map(|(host, epoch)| folder.renew(host, epoch, 78).unwrap());

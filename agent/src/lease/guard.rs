@@ -1,16 +1,16 @@
 //! Makes the processes of guests follow the table, and feeds the watchdog while they do. Nothing here waits for a disk or the network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use dunlin_drivers::freezer::{Freezer, ProcessKey};
 use dunlin_drivers::watchdog::Watchdog;
-use dunlin_model::VmId;
 use dunlin_model::ha::WATCHDOG_MS;
 use dunlin_model::ha::lease::{LeaseDaemon, LeaseReport};
+use dunlin_model::{Name, VmId};
 use serde::{Deserialize, Serialize};
 
-use super::order::{Request, Terms};
+use super::order::{Heartbeat, Request};
 use super::table::{Table, Verdict};
 
 /// What the daemon finds again after its own restart.
@@ -19,6 +19,7 @@ use super::table::{Table, Verdict};
 pub(super) struct Stored {
     table: Table,
     processes: BTreeMap<VmId, ProcessKey>,
+    heartbeats: BTreeMap<Name, Heartbeat>,
 }
 
 /// The guarded guests with their processes.
@@ -26,6 +27,10 @@ pub(super) struct Stored {
 pub(super) struct Guard {
     pub(super) table: Table,
     processes: BTreeMap<VmId, Held>,
+    /// From the last order. They go on when their guests have ended, so that the leader does not take the host for dead.
+    pub(super) heartbeats: BTreeMap<Name, Heartbeat>,
+    /// The pools in which the last renewal has failed.
+    pub(super) failing_pools: BTreeSet<Name>,
     /// The device of a watchdog that works.
     device: Option<PathBuf>,
     /// The watchdog while it runs, which it does while there are guests.
@@ -63,18 +68,26 @@ impl Guard {
         let mut table = if processes.is_empty() { Table::default() } else { stored.table };
         stored.processes.keys().filter(|vm| !processes.contains_key(vm)).for_each(|vm| table.remove(*vm));
         let device = device.filter(|device| device.exists() && !Watchdog::has_no_way_out(device));
-        let mut guard = Self { table, processes, device, watchdog: None };
+        let mut guard = Self {
+            table,
+            processes,
+            heartbeats: stored.heartbeats,
+            failing_pools: BTreeSet::new(),
+            device,
+            watchdog: None,
+        };
         guard.arm();
         guard
     }
 
     pub(super) fn stored(&self) -> Stored {
         let processes = self.processes.iter().map(|(vm, held)| (*vm, held.process.key().clone())).collect();
-        Stored { table: self.table.clone(), processes }
+        Stored { table: self.table.clone(), processes, heartbeats: self.heartbeats.clone() }
     }
 
     pub(super) fn report(&self) -> LeaseReport {
-        self.table.report(LeaseDaemon { watchdog: self.device.is_some() })
+        let report = self.table.report(LeaseDaemon { watchdog: self.device.is_some() });
+        LeaseReport { failing_pools: self.failing_pools.clone(), ..report }
     }
 
     /// Takes in a request of the agent.
@@ -82,6 +95,7 @@ impl Guard {
         self.forget_ended();
         if let Some(order) = &request.order {
             self.table.take_order(order, &request.processes, now_ms);
+            self.heartbeats = order.heartbeats();
         }
         if let Some(grant) = request.grant.filter(|grant| grant.requested_ms <= now_ms) {
             self.table.renew(grant.epoch, None, grant.requested_ms);
@@ -113,12 +127,13 @@ impl Guard {
         }
     }
 
-    /// The terms of a guest with a lease in this pool, and the root directory through which that guest sees it.
-    pub(super) fn guest_in(&self, pool: &dunlin_model::Name) -> Option<(&Terms, PathBuf)> {
+    /// The heartbeat for a guest with a lease in this pool, the epoch, and the root directory through which that guest sees the pool.
+    pub(super) fn guest_in(&self, pool: &Name) -> Option<(Heartbeat, u64, PathBuf)> {
+        let epoch = self.table.epoch()?;
         let mut guests = self.table.guests().iter().filter(|(_, guest)| guest.terms.lease.pool == *pool);
         guests.find_map(|(vm, guest)| {
             let held = self.processes.get(vm).filter(|held| !held.process.has_ended())?;
-            Some((&guest.terms, held.process.root()))
+            Some((Heartbeat::new(epoch.host, epoch.timing, &guest.terms), epoch.number, held.process.root()))
         })
     }
 

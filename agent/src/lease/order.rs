@@ -1,9 +1,11 @@
 //! What the agent tells the lease daemon. Both may be of different releases while a host is upgraded: fields are only ever added.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::desired::{Assignment, DesiredSet, Role};
 use dunlin_model::ha::Timing;
 use dunlin_model::ha::lease::{GuestLease, LeaseRenewal};
-use dunlin_model::{HostId, Incarnation, PoolId, Revision, VmId};
+use dunlin_model::{HostId, Incarnation, Name, PoolId, Revision, VmId};
 use serde::{Deserialize, Serialize};
 
 /// One request to the daemon. The response is a [`LeaseReport`](dunlin_model::ha::lease::LeaseReport).
@@ -55,6 +57,21 @@ pub struct Terms {
     pub path: String,
 }
 
+/// Where and how often a host writes its heartbeat in one storage pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub(super) host: HostId,
+    pub(super) pool_uid: PoolId,
+    pub(super) path: String,
+    pub(super) every_ms: u64,
+}
+
+impl Heartbeat {
+    pub(super) fn new(host: HostId, timing: Timing, terms: &Terms) -> Self {
+        Self { host, pool_uid: terms.pool_uid, path: terms.path.clone(), every_ms: timing.renew_every_ms() }
+    }
+}
+
 /// The process of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestProcess {
@@ -95,6 +112,13 @@ impl Order {
     /// The VMs that are to be guarded.
     pub fn leased(&self) -> impl Iterator<Item = VmId> {
         self.vms.iter().filter(|order| order.terms.is_some()).map(|order| order.vm)
+    }
+
+    /// The storage pools in which the leader looks for this host's heartbeat.
+    #[must_use]
+    pub fn heartbeats(&self) -> BTreeMap<Name, Heartbeat> {
+        let one = |terms: &Terms| (terms.lease.pool.clone(), Heartbeat::new(self.host, self.timing, terms));
+        self.vms.iter().filter_map(|order| order.terms.as_ref()).map(one).collect()
     }
 
     pub(super) fn vm(&self, vm: VmId) -> Option<&VmOrder> {

@@ -194,7 +194,7 @@ impl Table {
             .collect();
         // So that a host without such guests has nothing new to report with each desired set.
         let generation = if guests.is_empty() { Revision::default() } else { self.generation };
-        LeaseReport { daemon: Some(daemon), epoch, generation, guests }
+        LeaseReport { daemon: Some(daemon), epoch, generation, guests, failing_pools: BTreeSet::new() }
     }
 }
 

@@ -3,6 +3,7 @@
 //! They only put decisions into words and numbers: what is explained is what the leader would do, found by the same
 //! functions over the same snapshot.
 
+mod assessment;
 mod capacity;
 mod explain;
 mod facts;
@@ -10,6 +11,7 @@ mod forecast;
 mod plans;
 mod pools;
 
+pub use assessment::Assessor;
 pub use capacity::capacity;
 pub use explain::{explain_host, explain_migration, explain_vm};
 pub use forecast::forecast;

@@ -3,6 +3,7 @@
 pub(crate) mod confirm;
 mod monitor;
 pub(crate) mod order;
+pub(crate) mod restart;
 mod storage;
 
-pub use monitor::{Action, Monitor};
+pub use monitor::{Action, BOOT_MS, Monitor};

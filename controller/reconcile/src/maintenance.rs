@@ -151,7 +151,13 @@ impl Run<'_> {
             (MaintenanceStage::Draining, _) if !host.spec.cordoned => {
                 Next::Finish("it was uncordoned".to_owned())
             }
-            (MaintenanceStage::Draining, TaskPhase::Succeeded) if state.is_empty(host) => Next::RunProgram,
+            (MaintenanceStage::Draining, TaskPhase::Succeeded) if state.is_empty(host) => {
+                let is_elsewhere = |id: &&ControllerId| state.controllers_on(host).all(|own| own != **id);
+                match self.silent.iter().find(is_elsewhere).filter(|_| state.runs_controller(host)) {
+                    Some(id) => Next::Wait(format!("waits for controller {id}, which does not answer")),
+                    None => Next::RunProgram,
+                }
+            }
             (MaintenanceStage::Draining, TaskPhase::Succeeded) => Next::Finish("it has VMs again".to_owned()),
             (MaintenanceStage::Draining, _) => {
                 Next::Wait(format!("is being drained ({})", child.status.message))
@@ -166,7 +172,10 @@ impl Run<'_> {
     fn follow_program(&self, current: &HostMaintenance, host: &Host, child: &Task) -> Next {
         let view = self.view(host);
         let awaited = if child.status.phase == TaskPhase::Succeeded {
-            let Some(defect) = defect(current, host, view) else { return Next::Finish(String::new()) };
+            let silent = self.fleet.state.controllers_on(host).find(|id| self.silent.contains(id));
+            let defect =
+                defect(current, host, view).or_else(|| silent.map(|id| format!("lacks controller {id}")));
+            let Some(defect) = defect else { return Next::Finish(String::new()) };
             defect
         } else if child.status.cancel {
             return Next::Finish("the wait for its program was cancelled".to_owned());

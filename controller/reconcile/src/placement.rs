@@ -14,7 +14,7 @@ use dunlin_scheduler::snapshot::HostState;
 use dunlin_scheduler::{HostIdx, Placer, Reason, Request, Snapshot, Standby, keep_spare, place};
 use dunlin_state::{Command, State};
 
-use super::ha::order;
+use super::ha::{order, restart};
 use super::observed::Sight;
 use super::unknown_guests::objection;
 use super::{Observed, mirror, record};
@@ -47,7 +47,7 @@ pub(super) fn step(
     if batch.is_some() || commands.len() > before {
         return;
     }
-    let pending = in_order(state, observed, now, waiting, commands);
+    let (pending, delayed) = in_order(state, observed, now, waiting, commands);
     let planned: Vec<&Migration> = state
         .active_migrations()
         .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
@@ -58,10 +58,18 @@ pub(super) fn step(
     let mut places = Places::new(state, observed, now, pending.len());
     // A VM that has no place now may have one as soon as all hosts have reported. So it is not told that there is none, and is tried again.
     let early = !places.unheard.is_empty() && now.millis_since(observed.since()) < NEW_MS;
+    let mut holders = holders(state, delayed);
+    // What finds no room beside these may find some without any change that `waiting` follows.
+    let has_holders = !holders.is_empty();
     let (before, mut pending) = (commands.len(), pending.into_iter());
     while !places.is_step_full(commands.len() - before)
         && let Some(vm) = pending.next()
     {
+        while let Some(holder) = holders.pop_if(|holder| precedence(holder) < precedence(vm)) {
+            // It is told that there is no room when its turn has come.
+            let _ = restart::reserve(&mut places.snapshot, holder);
+            places.placer = None;
+        }
         let (reason, message) = match obstacle(state, observed, vm) {
             Some(obstacle) => obstacle,
             None => match places.bind(state, vm, commands) {
@@ -71,36 +79,51 @@ pub(super) fn step(
             },
         };
         commands.extend(waiting.explain(vm, reason, message, now));
-        waiting.refused(vm);
+        if !has_holders {
+            waiting.refused(vm);
+        }
     }
     destinations::reserve_all(state, observed, planned, &places.unheard, &mut places.snapshot, commands);
-    if places.refusals.is_empty() {
+    if places.refusals.is_empty() && !has_holders {
         *batch = Batch::new(places, &commands[before..], pending, state, now);
     }
 }
 
-/// The VMs that may get a host now, in the order in which they do. The others are told what they wait for.
+/// The order in which highly available VMs get room, as the forecast assumes it.
+fn precedence(vm: &Vm) -> impl Ord + use<> {
+    (order::rank(vm), vm.metadata.uid)
+}
+
+/// The VMs whose restart is still to come, and whose room those after them must not take. The first is last.
+fn holders<'a>(state: &'a State, delayed: Vec<&'a Vm>) -> Vec<&'a Vm> {
+    let mut all: Vec<&Vm> =
+        delayed.into_iter().filter(|vm| order::is_restart(vm)).chain(restart::leaving(state)).collect();
+    all.sort_by_key(|vm| std::cmp::Reverse(precedence(vm)));
+    all
+}
+
+/// The VMs that may get a host now, in the order in which they do, and those whose turn has not come. These are told what they wait for.
 fn in_order<'a>(
     state: &'a State,
     observed: &Observed,
     now: Timestamp,
     waiting: &mut Waiting,
     commands: &mut Vec<Command>,
-) -> Vec<&'a Vm> {
+) -> (Vec<&'a Vm>, Vec<&'a Vm>) {
     let open: Vec<&Vm> = waiting.open(state, now).filter(|vm| vm.status.migration.is_none()).collect();
-    let (mut pending, busy): (Vec<&Vm>, Vec<&Vm>) =
+    let (pending, busy): (Vec<&Vm>, Vec<&Vm>) =
         open.into_iter().partition(|vm| state.disk_task(vm).is_none());
     explain_busy(state, now, &busy, waiting, commands);
     let turns = Turns::new(state, observed, &pending, now);
-    pending.retain(|vm| {
+    let (mut pending, delayed): (Vec<&Vm>, Vec<&Vm>) = pending.into_iter().partition(|vm| {
         let objection = turns.objection(vm, now).or_else(|| order::predecessor(state, observed, vm, now));
-        let Some((reason, message)) = objection else { return true };
+        let Some((reason, message)) = objection else { return !order::is_backing_off(vm, now) };
         commands.extend(waiting.explain(vm, reason, message, now));
         false
     });
     pending.sort_by_cached_key(|vm| (order::rank(vm), vm.status.since, vm.metadata.uid));
     pace_restarts(state, now, &mut pending);
-    pending
+    (pending, delayed)
 }
 
 /// Leaves out the VMs from the first restart on that has to wait for others to start. Those behind it must not take its room.
@@ -134,7 +157,7 @@ fn explain_busy(
 }
 
 /// Why a VM must not start now, however much room there is: reason and message.
-fn obstacle(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
+pub(crate) fn obstacle(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
     let lost = state.lost(vm).map(|lost| (LOST_WITH_HOST.to_owned(), lost.join("; ")));
     lost.or_else(|| objection(state, observed, vm)).or_else(|| maintenance(state, vm))
 }
@@ -187,10 +210,26 @@ impl Places {
             || self.standby.cost() - self.spent >= STANDBY_COST_MAX
     }
 
+    /// Closes the hosts on which the restart of the VM has failed, if another one can take it.
+    fn avoid_failed_hosts(&self, state: &State, vm: &Vm, request: &mut Request) {
+        let Some(outage) = vm.status.open_outage().filter(|outage| !outage.failed_on.is_empty()) else {
+            return;
+        };
+        let mut avoiding = request.clone();
+        let failed = outage.failed_on.iter().filter_map(|name| state.host_named(name));
+        avoiding.closed.extend(failed.filter_map(|host| self.snapshot.find_host(host.metadata.uid)));
+        avoiding.closed.sort_unstable();
+        avoiding.closed.dedup();
+        if place(&self.snapshot, &avoiding).host().is_some() {
+            *request = avoiding;
+        }
+    }
+
     /// Binds a VM to a host, or says why there is none for it.
     fn bind(&mut self, state: &State, vm: &Vm, commands: &mut Vec<Command>) -> Option<&Refusal> {
         let mut request = self.snapshot.start(&mirror::to_be_started(state, vm));
         (request.closed, request.closed_for) = (self.unheard.clone(), Reason::Unheard);
+        self.avoid_failed_hosts(state, vm, &mut request);
         let anybody = Request { vm: None, ..request.clone() };
         let known = self.refusals.iter().position(|(refused, ..)| *refused == anybody);
         let at = match known {

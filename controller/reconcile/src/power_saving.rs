@@ -15,6 +15,7 @@ use dunlin_state::{Command, State};
 
 use crate::advise::FleetView;
 use crate::drain::uid_of;
+use crate::ha::restart::count_stranded;
 use crate::{levelling, mirror};
 
 /// A host is switched on so long before its certificate expires, ms. Its agent then renews it, and there is time for an admin if it cannot.
@@ -25,6 +26,8 @@ const NEW_LEADER_MS: u64 = 15_000;
 const BOOTING_MAX: usize = 32;
 /// Most waiting VMs for which a host is looked for in one step, the oldest first.
 const WAITING_MAX: usize = 256;
+/// Most hosts for which one step tries what their power changes. Each try places all highly available VMs.
+const TRIED_MAX: usize = 4;
 
 /// What the leader remembers: since when it has seen each host empty.
 #[derive(Debug, Default)]
@@ -69,6 +72,7 @@ impl PowerPlanner {
             Room::new(fleet, Reserve { ready_hosts, failures: levelling::failures(state) }, asleep);
         room.wake_for_waiting_vms();
         room.wake_for_reserve();
+        room.wake_for_protection();
         if room.booting > 0 {
             return room.commands;
         }
@@ -88,14 +92,19 @@ impl PowerPlanner {
         let due =
             self.idle_since.iter().filter(|(_, since)| fleet.now.millis_since(**since) >= idle_s * 1_000);
         // Waiting VMs have their places in the snapshot.
-        let mut due = due
+        let due = due
             .filter_map(|(host, _)| room.snapshot.find_host(*host))
             .filter(|at| room.snapshot.room(*at).vms.is_empty());
-        let at = due.next()?;
-        let (mut without, host) = (room.snapshot.clone(), state.host(room.snapshot.host(at).uid)?);
-        without.remove_host(at);
-        let enter = StandbyChange::Enter { host: host.metadata.uid, task: task_of(host) };
-        room.reserve.shortage(&without).is_none().then_some(Command::Standby(enter))
+        let mut stranded = None;
+        let at = due.take(TRIED_MAX).find(|at| {
+            let mut without = room.snapshot.clone();
+            without.remove_host(*at);
+            let count = || count_stranded(&mut room.snapshot.clone(), state);
+            room.reserve.shortage(&without).is_none()
+                && count_stranded(&mut without, state) <= *stranded.get_or_insert_with(count)
+        })?;
+        let host = state.host(room.snapshot.host(at).uid)?;
+        Some(Command::Standby(StandbyChange::Enter { host: host.metadata.uid, task: task_of(host) }))
     }
 }
 
@@ -166,6 +175,23 @@ impl<'a> Room<'a> {
             if !self.wake(last, &reason) {
                 return;
             }
+        }
+    }
+
+    /// Switches on a host without which a highly available VM could not restart.
+    fn wake_for_protection(&mut self) {
+        let state = self.fleet.state;
+        if self.booting > 0 || self.asleep.is_empty() {
+            return;
+        }
+        let stranded = count_stranded(&mut self.snapshot, state);
+        let helps = |at: &usize| {
+            let mut with = self.snapshot.clone();
+            mirror::set_up(&mut with, self.asleep[*at], true);
+            count_stranded(&mut with, state) < stranded
+        };
+        if let Some(at) = (0..self.asleep.len()).rev().take(TRIED_MAX).filter(|_| stranded > 0).find(helps) {
+            self.wake(at, "a highly available VM could restart on no host that is on");
         }
     }
 

@@ -59,6 +59,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::DrainPool { .. }
         | Act::Power { .. }
         | Act::ConfirmOff
+        | Act::ForceConfirmOff
         | Act::Clone(_)
         | Act::CreateTemplate(_)
         | Act::CreateImage(_)

@@ -190,7 +190,9 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
     match &spec.act {
         Act::Maintain(request) => maintenance::create(draft, (uid, name), spec, request),
         Act::MoveDisk { .. } | Act::DrainPool { .. } => disk_move::create(draft, uid, name, spec),
-        Act::Power { .. } | Act::ConfirmOff => ha::power::create(draft, uid, name, spec),
+        Act::Power { .. } | Act::ConfirmOff | Act::ForceConfirmOff => {
+            ha::power::create(draft, uid, name, spec)
+        }
         _ => act::create(draft, uid, name, spec),
     }
 }

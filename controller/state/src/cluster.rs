@@ -1,5 +1,7 @@
 //! The cluster object: founding, controllers, settings and feature level.
 
+use std::collections::BTreeSet;
+
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, ClusterStatus, Controller};
 use dunlin_model::event::EventLevel;
 use dunlin_model::isolation::Isolation;
@@ -25,7 +27,8 @@ pub(crate) fn found(
         return Err(Rejected::new(ErrorCode::AlreadyExists, message));
     }
     let metadata = draft.new_metadata::<Cluster, _>(uid, uid.0, name, &Labels::new())?;
-    let status = ClusterStatus { controllers: controllers.to_vec(), leader: None, level, restored_at: None };
+    let (controllers, down_controllers) = (controllers.to_vec(), BTreeSet::new());
+    let status = ClusterStatus { controllers, leader: None, level, restored_at: None, down_controllers };
     let mut spec = ClusterSpec::default();
     if level >= Level::BALANCE_LIMITS {
         spec.balance.mode = BalanceMode::Recommend;
@@ -42,6 +45,7 @@ pub(crate) fn found(
 pub(crate) fn set_controllers(draft: &mut Draft, controllers: &[Controller]) -> Result<(), Rejected> {
     let mut cluster = take_cluster(draft)?;
     cluster.status.controllers = controllers.to_vec();
+    cluster.status.down_controllers.retain(|id| controllers.iter().any(|controller| controller.id == *id));
     draft.put(cluster);
     Ok(())
 }
@@ -101,7 +105,7 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
     Ok(())
 }
 
-fn take_cluster(draft: &mut Draft) -> Result<Cluster, Rejected> {
+pub(crate) fn take_cluster(draft: &mut Draft) -> Result<Cluster, Rejected> {
     let uid = draft.state.cluster().map(|cluster| cluster.metadata.uid);
     let uid = uid.ok_or_else(|| Rejected::new(ErrorCode::WrongState, "the cluster is not founded yet"))?;
     draft.take::<Cluster>(uid)

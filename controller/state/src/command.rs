@@ -541,7 +541,7 @@ impl Command {
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
             Self::WorkflowFailed { .. } => Level::WORKFLOWS,
             Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,
-            Self::Ha(_) => Level::HIGH_AVAILABILITY,
+            Self::Ha(change) => change.level(),
             Self::Maintain { .. } => Level::MAINTENANCE,
             Self::Standby(_) => Level::POWER_SAVING,
             Self::Trust(TrustChange::Join { machine: Some(_), .. }) => Level::MACHINE_ADMINS,

@@ -7,6 +7,7 @@
 //! The leader measures all waits with its own clock. What is checked here is that the host has not come back meanwhile.
 
 mod admit;
+mod assessment;
 mod fence;
 mod lease;
 mod outage;
@@ -15,9 +16,9 @@ pub(crate) mod power;
 pub(crate) use admit::{refuse, refuse_circle};
 pub(crate) use lease::change_length;
 
-use crate::Rejected;
 use crate::command::{Command, HaChange, MigrationEvent};
 use crate::draft::Draft;
+use crate::{Rejected, quorum};
 
 pub(crate) fn change(draft: &mut Draft, change: &HaChange) -> Result<(), Rejected> {
     match change {
@@ -34,6 +35,15 @@ pub(crate) fn change(draft: &mut Draft, change: &HaChange) -> Result<(), Rejecte
             fence::expire(draft, *host, *epoch, pool, *watchdog)
         }
         HaChange::PoweredOff { host, session } => power::seen_off(draft, *host, *session),
+        HaChange::PowerCycle { host, session, task } => power::cycle(draft, *host, *session, *task),
+        HaChange::Heartbeat { host, session, goes_on } => {
+            lease::set_heartbeat(draft, *host, *session, *goes_on)
+        }
+        HaChange::ControllerDown { id, is_down } => quorum::set_down(draft, *id, *is_down),
+        HaChange::Assessed { vms } => {
+            assessment::store(draft, vms);
+            Ok(())
+        }
         HaChange::Evict { vm, incarnation, lost_ms } => outage::evict(draft, *vm, *incarnation, *lost_ms),
         HaChange::BmcChecked { host, generation, problem, detail } => {
             power::checked(draft, *host, *generation, *problem, detail)

@@ -70,6 +70,9 @@ pub(crate) fn close_session(
     host.status.since = draft.now();
     if host.status.standby.is_some() {
         "it is off to save power".clone_into(&mut host.status.message);
+    } else if draft.state.level() >= Level::CONTROLLER_HEALTH && draft.state.is_maintained(&host) {
+        "it is down for its maintenance".clone_into(&mut host.status.message);
+        draft.event(EventLevel::Normal, "HostRestarting", &host, &host.status.message);
     } else {
         message.clone_into(&mut host.status.message);
         draft.event(EventLevel::Warning, "HostDown", &host, message);

@@ -216,7 +216,7 @@ fn check_vm(state: &State, vm: &Vm) -> Result<(), String> {
     if matches!(status.phase, VmPhase::Stopped | VmPhase::Saved) {
         ensure(vm.spec.power == Power::Stopped, || "it should be Pending".to_owned())?;
     }
-    let says_down = status.reason == HOST_DOWN;
+    let says_down = status.reason == HOST_DOWN && !crate::reason::has_schedulers_reason(state, vm);
     ensure(says_down == crate::reason::down(state, vm).is_some(), || {
         "its reason does not say whether its host is down".to_owned()
     })?;

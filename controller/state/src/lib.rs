@@ -39,6 +39,7 @@ pub mod plain;
 mod pool;
 mod ports;
 pub mod protection;
+mod quorum;
 mod quota;
 mod reason;
 pub mod recommendation;

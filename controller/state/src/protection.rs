@@ -5,18 +5,20 @@ mod conditions;
 
 pub use bound::{RestartBound, STARTS_PER_HOST};
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use dunlin_model::bmc::BmcProblem;
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::ha::lease::GuestLease;
+use dunlin_model::ha::lease::{GuestLease, HostLease};
 use dunlin_model::ha::{HaSettings, Timing};
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::MigrationPhase;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolKind;
+use dunlin_model::snapshot::Snapshot;
 use dunlin_model::vm::{Disk, RestartPolicy, Vm, VmPhase, VmSpec};
-use dunlin_model::{HostId, Name, VmId};
+use dunlin_model::{HostId, Level, Name, VmId};
 
 use crate::State;
 
@@ -29,6 +31,18 @@ pub enum Barrier {
     Watchdog,
     /// Nothing but cutting its power.
     PowerOff,
+}
+
+impl Barrier {
+    /// What holds once a revoked lease has run out. `watchdog`: so has the time of a watchdog.
+    #[must_use]
+    pub fn after_expiry(lease: &HostLease, watchdog: bool) -> Self {
+        match (lease.confirmed_off, watchdog && lease.has_watchdog()) {
+            (true, _) => Self::PowerOff,
+            (false, true) => Self::Watchdog,
+            (false, false) => Self::Locks,
+        }
+    }
 }
 
 /// Why a VM would not be restarted if its host failed now.
@@ -62,7 +76,7 @@ impl fmt::Display for Gap {
             Self::LocalDisk(disk) => write!(f, "disk {disk} is on its host alone"),
             Self::LocalFirmware => write!(f, "its UEFI variables or TPM data are on its host alone"),
             Self::NoLeasePool => write!(f, "it has no storage pool with a directory for its lease"),
-            Self::Tied => write!(f, "it was adopted, or its host has saved memory of it"),
+            Self::Tied => write!(f, "it was adopted, or its host has saved memory or a snapshot of it"),
             Self::NoOtherHost => {
                 write!(f, "no second host has its storage pools and the labels that it asks for")
             }
@@ -85,7 +99,7 @@ impl Gap {
             Self::LocalDisk(_) => "put it in a shared storage pool; `dunlin vm migrate --pool` moves it",
             Self::LocalFirmware => "give it a disk in a shared directory, where they are then copied",
             Self::NoLeasePool => "name one that all its hosts have with `--ha-lease-pool`",
-            Self::Tied => "delete its snapshots with memory; an adopted VM has to be created anew",
+            Self::Tied => "delete those snapshots; an adopted VM has to be created anew",
             Self::NoOtherHost => {
                 "add a host, or see with `dunlin pool list -o wide` what keeps the others from its pools"
             }
@@ -169,6 +183,17 @@ impl State {
         all.filter(|vm| vm.status.lease.is_some())
     }
 
+    /// The same without those for which the host is fenced.
+    pub fn unfenced_vms(&self, host: HostId) -> impl Iterator<Item = &Vm> {
+        self.leased_vms(host).filter(move |vm| !self.is_fenced(host, vm.metadata.uid))
+    }
+
+    /// The storage pools of their leases.
+    #[must_use]
+    pub fn unfenced_pools(&self, host: HostId) -> BTreeSet<&Name> {
+        self.unfenced_vms(host).filter_map(|vm| Some(&vm.status.lease.as_ref()?.pool)).collect()
+    }
+
     /// The barrier that the strictest disk of a VM needs.
     #[must_use]
     pub fn barrier(&self, vm: &Vm) -> Barrier {
@@ -235,7 +260,13 @@ impl State {
     #[must_use]
     pub fn tie(&self, vm: &Vm) -> Option<Gap> {
         let status = &vm.status;
-        let has_memory = || self.snapshots_of(vm.metadata.uid).any(|snapshot| snapshot.status.host.is_some());
+        // A highly available VM matters more than the memory in its snapshots.
+        let keeps_memory = vm.spec.ha.is_none() || self.level() < Level::REPEATED_RESTARTS;
+        let is_on_host = |snapshot: &Snapshot| match &snapshot.status.vm_spec {
+            Some(then) if !keeps_memory => snapshot.status.host.is_some() && then.has_local_disks(),
+            _ => snapshot.status.host.is_some(),
+        };
+        let has_memory = || self.snapshots_of(vm.metadata.uid).any(is_on_host);
         let is_tied = || status.adoption.is_some() || status.saved.is_some() || has_memory();
         self.left_behind(&vm.spec, disks(vm)).or_else(|| is_tied().then_some(Gap::Tied))
     }
@@ -289,5 +320,8 @@ pub(crate) fn follow(state: &State, vm: &mut Vm) {
     let is_on_its_way = vm.status.phase == VmPhase::Pending || vm.status.phase.holds_reservation();
     if vm.status.open_outage().is_some() && !is_on_its_way {
         vm.status.outage = None;
+    }
+    if vm.spec.ha.is_none() || !is_on_its_way {
+        vm.status.unprotected = None;
     }
 }

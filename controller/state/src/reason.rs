@@ -1,9 +1,9 @@
 //! The reason that a VM shows when its host is down or has a problem, or when its disks were lost with a host.
 
-use dunlin_model::HostId;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::UNSEEN;
 use dunlin_model::vm::{HOST_DOWN, HOST_TROUBLE, Vm, VmPhase};
+use dunlin_model::{HostId, Level};
 
 use crate::State;
 use crate::disks::lost;
@@ -12,7 +12,7 @@ use crate::disks::lost;
 /// its host has a problem, or that its disks are lost.
 pub(crate) fn show_host_down(state: &State, vm: &mut Vm) {
     let Some(host) = down(state, vm) else {
-        if vm.status.reason == HOST_DOWN {
+        if vm.status.reason == HOST_DOWN && !has_schedulers_reason(state, vm) {
             vm.status.reason.clear();
             vm.status.message.clear();
         }
@@ -58,6 +58,11 @@ fn show_host_trouble(state: &State, vm: &mut Vm) {
 pub(crate) fn down<'a>(state: &'a State, vm: &Vm) -> Option<&'a Host> {
     let mut hosts = waits_for(vm).filter_map(|host| state.host(host));
     hosts.find(|host| host.status.phase == HostPhase::Down)
+}
+
+/// Whether a VM's reason is why the scheduler found no host for it, which may be `HostDown` too.
+pub(crate) fn has_schedulers_reason(state: &State, vm: &Vm) -> bool {
+    vm.status.phase == VmPhase::Pending && state.level() >= Level::REPEATED_RESTARTS
 }
 
 /// The hosts that a VM needs: the one it is bound to and, to be deleted, those with its disks or saved memory.

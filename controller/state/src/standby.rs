@@ -73,7 +73,7 @@ pub(crate) fn change(draft: &mut Draft, change: &StandbyChange) -> Result<(), Re
 }
 
 fn switch(draft: &mut Draft, host: Host, uid: TaskId, action: PowerAction) -> Result<(), Rejected> {
-    let (name, spec) = task::of_host(&host, uid, Act::Power { action });
+    let (name, spec) = task::of_host(&host, uid, Act::Power { action, force: false });
     draft.put(host);
     ha::power::create(draft, uid, &name, &spec)
 }
@@ -84,7 +84,7 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
         // The agent may reconnect while its machine shuts down.
         Command::OpenSession { host, .. } if !draft.state.is_shutting_down(*host) => end(draft, *host),
         Command::Progress { task, phase, .. } if phase.is_terminal() => {
-            let shutdown = Act::Power { action: PowerAction::Shutdown };
+            let shutdown = Act::Power { action: PowerAction::Shutdown, force: false };
             let host = draft
                 .state
                 .task(*task)

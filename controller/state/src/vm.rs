@@ -8,6 +8,7 @@ mod observe;
 pub(crate) mod protected;
 pub(crate) mod reboot;
 mod restore;
+mod retry;
 pub(crate) mod snapshot;
 mod write;
 
@@ -34,6 +35,8 @@ pub const STEADY_RUN_MS: u64 = 600_000;
 
 /// The reason that a Pending VM shows while it waits for VMs with a lower start order.
 pub const START_ORDER: &str = "StartOrder";
+/// Reason of a highly available VM that waits for those that it starts after.
+pub const STARTS_AFTER: &str = "StartsAfter";
 
 /// A step of a VM from phase to phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

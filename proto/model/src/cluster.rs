@@ -231,6 +231,9 @@ pub struct ClusterStatus {
     /// Set by a restore from a backup: lower incarnations were assigned before it, in a history that is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Incarnation>,
+    /// The controllers that the leader has not reached for a while.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub down_controllers: BTreeSet<ControllerId>,
 }
 
 /// One controller of the cluster.

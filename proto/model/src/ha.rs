@@ -141,6 +141,12 @@ pub struct Outage {
     /// When the VM ran again. None: it does not yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
+    /// Number of starts that have failed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_starts: Option<u32>,
+    /// The last hosts on which they have. Others are tried first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_on: Vec<Name>,
 }
 
 /// How the cluster knows that a VM no longer runs on its host.

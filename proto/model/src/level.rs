@@ -15,7 +15,8 @@
 //!   availability, tablets, notifiers, networks, security groups, tasks that make clones, templates and images, what
 //!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
 //! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement,
-//!   the user and SSH keys of guests, formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
+//!   the user and SSH keys of guests, controllers that are down, assessments of protection, repeated restarts, careful fencing,
+//!   formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -201,6 +202,14 @@ impl Level {
     pub const MACHINE_ADMINS: Self = Self(5);
     /// The cloud-init settings of VMs name a user and SSH keys.
     pub const GUEST_LOGINS: Self = Self(5);
+    /// The cluster stores which controllers are down. A host or controller that a maintenance reboots causes no warning.
+    pub const CONTROLLER_HEALTH: Self = Self(5);
+    /// VMs store why the forecast promises nothing for them.
+    pub const ASSESSMENTS: Self = Self(5);
+    /// A restart after the failure of a host is repeated until it succeeds, and snapshots with memory do not prevent it.
+    pub const REPEATED_RESTARTS: Self = Self(5);
+    /// Hosts show a heartbeat that goes on, and are switched on again after an automatic fence. Acts on their power can be forced.
+    pub const CAREFUL_FENCING: Self = Self(5);
     /// Webhooks have a format and headers, and mail servers a certificate of their own.
     pub const RECEIVERS: Self = Self(5);
     /// The user of a BMC can be an operator.

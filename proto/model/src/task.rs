@@ -129,9 +129,14 @@ pub enum Act {
     Power {
         /// What to do with the power.
         action: PowerAction,
+        /// Switch it off even if the controllers lose their quorum by that.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// Declare that a host which is down is switched off. Its VMs on shared storage then start on other hosts.
     ConfirmOff,
+    /// The same although its heartbeat goes on. Its lease is revoked, and its VMs start on other hosts when that has run out.
+    ForceConfirmOff,
     /// Create a copy of the VM, with the data on its disks. The VM keeps running.
     Clone(Shared<NewClone>),
     /// Create a template from the VM, or the next version of one. The VM keeps running.
@@ -168,14 +173,14 @@ impl Act {
             Self::MoveDisk { .. } => "move-disk",
             Self::DrainPool { .. } => "drain-pool",
             Self::Recover { .. } => "recover",
-            Self::Power { action: PowerAction::Status } => "power-status",
-            Self::Power { action: PowerAction::On } => "power-on",
-            Self::Power { action: PowerAction::Off } => "power-off",
-            Self::Power { action: PowerAction::Fence } => "fence",
-            Self::Power { action: PowerAction::Shutdown } => "power-shutdown",
+            Self::Power { action: PowerAction::Status, .. } => "power-status",
+            Self::Power { action: PowerAction::On, .. } => "power-on",
+            Self::Power { action: PowerAction::Off, .. } => "power-off",
+            Self::Power { action: PowerAction::Fence, .. } => "fence",
+            Self::Power { action: PowerAction::Shutdown, .. } => "power-shutdown",
             Self::Maintain(_) => "maintain",
             Self::MaintenanceProgram => "maintenance-program",
-            Self::ConfirmOff => "confirm-off",
+            Self::ConfirmOff | Self::ForceConfirmOff => "confirm-off",
             Self::Clone(_) => "clone",
             Self::CreateTemplate(_) => "create-template",
             Self::CreateImage(_) => "create-image",
@@ -197,6 +202,7 @@ impl Act {
             Self::Reclaim => Level::BACKUP_DAMAGE,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
+            Self::Power { force: true, .. } | Self::ForceConfirmOff => Level::CAREFUL_FENCING,
             Self::Power { .. } | Self::ConfirmOff => Level::HIGH_AVAILABILITY,
             Self::Maintain(_) | Self::MaintenanceProgram => Level::MAINTENANCE,
             Self::Clone(_)
@@ -210,7 +216,11 @@ impl Act {
     /// Can the act be started on an object of this kind? If not, returns the kind that it is for.
     pub fn applies_to(&self, kind: Kind) -> Result<(), Kind> {
         let needed = match self {
-            Self::Drain | Self::Power { .. } | Self::ConfirmOff | Self::MaintenanceProgram => Kind::Host,
+            Self::Drain
+            | Self::Power { .. }
+            | Self::ConfirmOff
+            | Self::ForceConfirmOff
+            | Self::MaintenanceProgram => Kind::Host,
             Self::Maintain(_) => Kind::Cluster,
             Self::CheckBackups { .. } | Self::Reclaim | Self::DrainPool { .. } | Self::Recover { .. } => {
                 Kind::Pool

@@ -33,7 +33,7 @@ records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, ho
 
 choices!([default] BalanceMode { Off, Recommend, Auto });
 
-records!([default] ClusterStatus { controllers, leader, level, restored_at });
+records!([default] ClusterStatus { controllers, leader, level, restored_at, down_controllers });
 
 records!(Controller { id, endpoint });
 

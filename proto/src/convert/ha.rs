@@ -10,7 +10,7 @@ records!(HaSpec { priority or HaSpec::default().priority, after, lease_pool });
 
 records!([default] HaSettings { lease_s or HaSettings::default().lease_s, suspended_until as suspended_until_ms });
 
-records!(Outage { cause, host, incarnation, since as since_ms, promised_ms, ended as ended_ms });
+records!(Outage { cause, host, incarnation, since as since_ms, promised_ms, ended as ended_ms, failed_starts, failed_on });
 
 impl Wire<Box<v1::Outage>> for model::Outage {
     fn to_wire(self) -> Box<v1::Outage> {
@@ -56,6 +56,9 @@ mod lease {
         revoked_in,
         fenced,
         powered_off as powered_off_ms,
+        has_heartbeat,
+        confirmed_off,
+        power_cycles as power_cycles_ms,
     });
 
     records!(LeaseDaemon { watchdog });
@@ -64,7 +67,7 @@ mod lease {
 
     records!(LeaseOrder { epoch, lease_s });
 
-    records!(LeaseReport { daemon, epoch, generation, guests });
+    records!(LeaseReport { daemon, epoch, generation, guests, failing_pools });
 
     records!(GuardedGuest { vm, incarnation, lease });
 

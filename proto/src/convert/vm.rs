@@ -171,6 +171,7 @@ records!([default] VmStatus {
     firmware_incarnation,
     lease,
     outage,
+    unprotected,
     conditions,
     ports,
     published,

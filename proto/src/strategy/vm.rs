@@ -216,6 +216,7 @@ fn vm_status() -> BoxedStrategy<VmStatus> {
                 restarts,
                 since,
                 rolled_back: pid.map(|_| since),
+                unprotected: pid.map(|_| "no room".to_owned()),
                 last_host: last_host.map(HostId),
                 built: built.map(Into::into),
                 pending,

@@ -67,7 +67,8 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn found(hosts: u64, lease_s: u32, rate_percent: u64) -> Self {
-        let (state, observed, monitor) = (State::new(), Observed::new(Timestamp(START_MS)), Monitor::new(0));
+        let (state, observed, monitor) =
+            (State::new(), Observed::new(Timestamp(START_MS)), Monitor::new(0, false));
         let mut leader = Self {
             state,
             observed,
@@ -225,7 +226,7 @@ impl Leader {
             // One more tick, so that every host notices.
             if now_ms > until_ms + TICK_MS {
                 (self.away_until_ms, self.monitor, self.observed) =
-                    (None, Monitor::new(clock_ms), Observed::new(self.time()));
+                    (None, Monitor::new(clock_ms, false), Observed::new(self.time()));
             }
             return Ok(());
         }

@@ -38,11 +38,16 @@ pub enum HostVerb {
     #[command(subcommand)]
     Power(PowerVerb),
     /// Cut the power of a host through its BMC, whatever runs there; its VMs on shared storage then start on other hosts
-    Fence { name: String },
+    Fence(host_power::OffArgs),
     /// Declare that a host which is down is switched off; its VMs on shared storage then start on other hosts
     ///
     /// Only if you have seen that it is off: otherwise its VMs may run twice. The host stays in the cluster, and rejoins by itself.
-    ConfirmOff { name: String },
+    ConfirmOff {
+        name: String,
+        /// Also while its heartbeat goes on: its lease is then revoked, and its VMs start elsewhere when that has run out
+        #[arg(long)]
+        force: bool,
+    },
     /// Cordon hosts and migrate all their VMs away
     Drain {
         #[arg(required = true)]
@@ -78,10 +83,12 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
         HostVerb::Uncordon { name } => cordon(session, &name, false, "uncordoned").await,
         HostVerb::Set(args) => host_set::run(session, *args).await,
         HostVerb::Power(verb) => host_power::power(session, verb).await,
-        HostVerb::Fence { name } => {
-            host_power::run(session, &name, Act::Power { action: PowerAction::Fence }).await
+        HostVerb::Fence(host_power::OffArgs { name, force }) => {
+            host_power::run(session, &name, Act::Power { action: PowerAction::Fence, force }).await
         }
-        HostVerb::ConfirmOff { name } => host_power::run(session, &name, Act::ConfirmOff).await,
+        HostVerb::ConfirmOff { name, force } => {
+            host_power::run(session, &name, if force { Act::ForceConfirmOff } else { Act::ConfirmOff }).await
+        }
         HostVerb::Drain { names, dry_run: true, .. } => drain_plan(session, names).await,
         HostVerb::Drain { names, wait, .. } => drain(session, names, wait).await,
         HostVerb::Maintain(args) => host_maintain::run(session, args).await,

@@ -23,9 +23,17 @@ pub enum PowerVerb {
     /// Switch the power on
     On { name: String },
     /// Cut the power of a host that has no VMs, or is down
-    Off { name: String },
+    Off(OffArgs),
     /// Shut down a host that has no VMs, as by its power button; after five minutes the power is cut
-    Shutdown { name: String },
+    Shutdown(OffArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct OffArgs {
+    pub(super) name: String,
+    /// Even if the controllers lose their quorum with this machine
+    #[arg(long)]
+    pub(super) force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -90,13 +98,13 @@ impl BmcFlags {
 }
 
 pub(super) async fn power(session: &Session, verb: PowerVerb) -> Result<(), Failure> {
-    let (name, action) = match verb {
-        PowerVerb::Status { name } => (name, PowerAction::Status),
-        PowerVerb::On { name } => (name, PowerAction::On),
-        PowerVerb::Off { name } => (name, PowerAction::Off),
-        PowerVerb::Shutdown { name } => (name, PowerAction::Shutdown),
+    let (name, action, force) = match verb {
+        PowerVerb::Status { name } => (name, PowerAction::Status, false),
+        PowerVerb::On { name } => (name, PowerAction::On, false),
+        PowerVerb::Off(OffArgs { name, force }) => (name, PowerAction::Off, force),
+        PowerVerb::Shutdown(OffArgs { name, force }) => (name, PowerAction::Shutdown, force),
     };
-    run(session, &name, Act::Power { action }).await
+    run(session, &name, Act::Power { action, force }).await
 }
 
 /// Starts a task, waits for it, and prints its result. It always waits, because a request to a BMC is no result.

@@ -46,7 +46,7 @@ fn empty(fleet: &FleetView<'_>, kind: Kind, name: &Name) -> Explanation {
 pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let mut explanation = empty(fleet, Kind::Vm, &vm.metadata.name);
     explanation.facts = vm_facts(fleet, vm);
-    explanation.facts.extend(fleet.state.vm_conditions(vm).iter().map(fact));
+    explanation.facts.extend(fleet.state.vm_conditions(vm, fleet.now).iter().map(fact));
     explanation.facts.extend(network_facts(fleet, vm));
     let migration = last_move(fleet, vm);
     let chosen = migration.and_then(|m| m.status.chosen.as_deref()).or(vm.status.chosen.as_deref());

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_model::HostId;
 use dunlin_model::ha::forecast::{FORECAST_VMS_MAX, HaForecast, VmForecast};
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::Vm;
-use dunlin_scheduler::{Reason, Snapshot, place};
+use dunlin_model::{ControllerId, HostId, VmId};
+use dunlin_scheduler::{Reason, Snapshot};
 use dunlin_state::State;
 use dunlin_state::protection::{Barrier, RestartBound, has_credible_bmc};
 
 use super::FleetView;
-use crate::ha::order::rank;
+use crate::ha::restart;
+use crate::placement;
+
+/// The leader finds a controller down within this time, an election included. It finds a host down sooner.
+const CONTROLLER_DETECTION_MAX_MS: u64 = 30_000;
 
 /// The forecast for those VMs with a host that are `wanted`.
 pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForecast {
@@ -23,16 +27,9 @@ pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForeca
     });
     let more = all.len().saturating_sub(FORECAST_VMS_MAX) as u64;
     all.truncate(FORECAST_VMS_MAX);
-    let (mut snapshot, mut by_host) = (None, BTreeMap::<HostId, BTreeMap<_, _>>::new());
+    let mut outlooks = Outlooks::new(fleet);
     let one = |vm: &Vm| {
-        let host = state.host(vm.status.host?)?;
-        let outlook = match state.gap(vm) {
-            Some(gap) => Err(format!("{gap}: {}", gap.advice())),
-            None => {
-                let make = || of_host(fleet, snapshot.get_or_insert_with(|| fleet.mirror()), host);
-                by_host.entry(host.metadata.uid).or_insert_with(make).get(&vm.metadata.uid)?.clone()
-            }
-        };
+        let (host, outlook) = (state.host(vm.status.host?)?, outlooks.of(vm)?);
         Some(VmForecast {
             vm: vm.metadata.name.clone(),
             host: host.metadata.name.clone(),
@@ -57,61 +54,102 @@ fn notes(state: &State) -> Vec<String> {
     is_alone.then(|| alone.to_owned()).into_iter().collect()
 }
 
-/// The bound of each protected VM of a host, or why it would not be restarted.
-fn of_host(
-    fleet: &FleetView<'_>,
-    snapshot: &mut Snapshot,
-    host: &Host,
-) -> BTreeMap<dunlin_model::VmId, Result<RestartBound, String>> {
-    let bounds = fleet.state.restart_bounds(host);
+/// For how long a VM would be away, or why it would not come back.
+type Outlook = Result<RestartBound, String>;
+
+/// The one answer to what happens to a VM if its host dies now. It is worked out once for each host.
+pub(super) struct Outlooks<'a> {
+    fleet: &'a FleetView<'a>,
+    snapshot: Option<Snapshot>,
+    by_host: BTreeMap<HostId, BTreeMap<VmId, Outlook>>,
+}
+
+impl<'a> Outlooks<'a> {
+    pub(super) const fn new(fleet: &'a FleetView<'a>) -> Self {
+        Self { fleet, snapshot: None, by_host: BTreeMap::new() }
+    }
+
+    /// None if the VM has no host.
+    pub(super) fn of(&mut self, vm: &Vm) -> Option<Outlook> {
+        let fleet = self.fleet;
+        let host = fleet.state.host(vm.status.host?)?;
+        if let Some(gap) = fleet.state.gap(vm) {
+            return Some(Err(format!("{gap}: {}", gap.advice())));
+        }
+        let make = || of_host(fleet, self.snapshot.get_or_insert_with(|| fleet.mirror()), host);
+        self.by_host.entry(host.metadata.uid).or_insert_with(make).get(&vm.metadata.uid).cloned()
+    }
+}
+
+fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTreeMap<VmId, Outlook> {
+    let (state, bounds) = (fleet.state, fleet.state.restart_bounds(host));
     if let Some(why) = obstacle(fleet, host) {
         return bounds.into_keys().map(|vm| (vm, Err(why.clone()))).collect();
     }
-    let mut vms: Vec<(&Vm, RestartBound)> =
-        bounds.into_iter().filter_map(|(vm, bound)| Some((fleet.state.vm(vm)?, bound))).collect();
-    vms.sort_by_key(|(vm, _)| rank(vm));
-    let known = vms.iter().filter_map(|(vm, _)| snapshot.find_vm(vm.metadata.uid));
-    let places: Vec<_> = known.filter_map(|at| Some((at, snapshot.vm(at).at?))).collect();
-    places.iter().for_each(|(at, _)| snapshot.take(*at));
-    let outlooks = vms
-        .into_iter()
-        .map(|(vm, bound)| (vm.metadata.uid, restart(snapshot, vm, host).map(|()| bound)))
-        .collect();
-    // The next host fails in the cluster as it is.
-    places.iter().for_each(|(at, _)| snapshot.take(*at));
-    places.iter().for_each(|(at, location)| snapshot.put(*at, *location));
-    outlooks
+    let stranded = restart::stranded(snapshot, state, host);
+    let vms = || bounds.keys().filter_map(|vm| state.vm(*vm));
+    let hindrance = |vm: &Vm| {
+        let start = || placement::obstacle(state, fleet.observed, vm).map(|(_, message)| message);
+        let room = || stranded.get(&vm.metadata.uid).copied().map(no_room);
+        lease_pool_problem(fleet, host, vm).or_else(start).or_else(room)
+    };
+    let mut lost: BTreeMap<VmId, String> =
+        vms().filter_map(|vm| Some((vm.metadata.uid, hindrance(vm)?))).collect();
+    while let Some((vm, first)) = vms().filter(|vm| !lost.contains_key(&vm.metadata.uid)).find_map(|vm| {
+        Some((vm, state.predecessors(vm).find(|other| lost.contains_key(&other.metadata.uid))?))
+    }) {
+        lost.insert(
+            vm.metadata.uid,
+            format!("it starts after VM {}, which would not come back", first.metadata.name),
+        );
+    }
+    bounds.iter().map(|(vm, bound)| (*vm, lost.remove(vm).map_or(Ok(*bound), Err))).collect()
 }
 
-/// Places the VM as the leader would after the death of its host.
-fn restart(snapshot: &mut Snapshot, vm: &Vm, host: &Host) -> Result<(), String> {
-    let mut vm = vm.clone();
-    (vm.status.volumes_on, vm.status.restarts) = (None, 1);
-    let mut request = snapshot.start(&vm);
-    (request.closed, request.closed_for) =
-        (snapshot.find_host(host.metadata.uid).into_iter().collect(), Reason::Unheard);
-    let decision = place(snapshot, &request);
-    let refusal = || {
-        format!("no other host could take it ({}): see `dunlin cluster set --spare-hosts`", decision.reason())
+fn no_room(reason: Option<Reason>) -> String {
+    let advice = match reason {
+        Some(Reason::Cpus | Reason::Memory | Reason::Devices | Reason::Licences) => {
+            "keep room with `dunlin cluster set --spare-hosts`"
+        }
+        Some(Reason::AffinityElsewhere | Reason::ApartFrom | Reason::FaultDomain) => {
+            "add a host, or relax its placement rules"
+        }
+        _ => "see `dunlin host list`",
     };
-    snapshot.accept(&request, decision.location().ok_or_else(refusal)?);
-    Ok(())
+    let reason = reason.map_or_else(String::new, |reason| format!(" ({reason:?})"));
+    format!("no other host could take it{reason}: {advice}")
+}
+
+/// Why the lease of a VM could not be revoked in its storage pool.
+fn lease_pool_problem(fleet: &FleetView<'_>, host: &Host, vm: &Vm) -> Option<String> {
+    let (state, pool) = (fleet.state, &vm.status.lease.as_ref()?.pool);
+    let report = fleet.observed.host(host.metadata.uid).and_then(|view| view.lease.as_ref());
+    if report.is_some_and(|report| report.failing_pools.contains(pool)) {
+        return Some(format!(
+            "its host cannot write its lease in storage pool {pool}: see whether that is full or read-only"
+        ));
+    }
+    let is_witness = |other: &Host| other.metadata.uid != host.metadata.uid && state.has_pool(other, pool);
+    (!state.hosts().any(is_witness)).then(|| {
+        format!(
+            "no other host has storage pool {pool} to revoke its lease in: see `dunlin pool list -o wide`"
+        )
+    })
 }
 
 /// Why this host would not be fenced at all.
 fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
     let (state, name) = (fleet.state, &host.metadata.name);
-    if let Some(until) = state.ha_settings().suspension(fleet.now) {
-        return Some(format!(
-            "high availability is suspended until {until}: end that with `dunlin ha resume`"
-        ));
+    if let Some(why) = state.suspension(fleet.now) {
+        return Some(why);
     }
-    let (controllers, lost) =
-        (state.cluster().map_or(0, |cluster| cluster.status.controllers.len()), state.controllers_on(host));
-    if lost > 0 && (controllers - lost) * 2 <= controllers {
-        return Some(format!(
-            "the controllers would lose their quorum with host {name}: run three of them, on three machines"
-        ));
+    let down = lost_controllers(fleet);
+    if state.needs_for_quorum(host, &down) {
+        let advice = down.first().map_or_else(
+            || "run three of them, on three machines".to_owned(),
+            |id| format!("bring controller {id} back"),
+        );
+        return Some(format!("the controllers would lose their quorum with host {name}: {advice}"));
     }
     let expected: Vec<&Host> = state.hosts().filter(|other| state.is_expected(other)).collect();
     let left = expected
@@ -119,6 +157,17 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         .filter(|other| other.status.phase == HostPhase::Up && other.metadata.uid != host.metadata.uid);
     (left.count() * 2 < expected.len())
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
+}
+
+/// The controllers that are down, and those that may be: their machine has only just fallen silent.
+fn lost_controllers(fleet: &FleetView<'_>) -> Vec<ControllerId> {
+    let state = fleet.state;
+    let fell_silent = |host: &&Host| {
+        host.status.phase == HostPhase::Down
+            && fleet.now.millis_since(host.status.since) < CONTROLLER_DETECTION_MAX_MS
+    };
+    let suspected = state.hosts().filter(fell_silent).flat_map(|host| state.controllers_on(host));
+    state.down_controllers().chain(suspected).collect()
 }
 
 /// What a bound consists of.

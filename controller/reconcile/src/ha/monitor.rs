@@ -1,31 +1,34 @@
 //! Watches the hosts for the leader, and decides the steps that fence a silent one. Pure: the caller passes a steady clock in.
 //!
 //! ```text
-//!  silent -> read its heartbeat -> read it again: the same -> Revoke -> write the revocation -> wait -> Expire
-//!                   ^--------------- it has changed -/           `-> cut the power, if it has a BMC
+//!  silent -> read its heartbeat, again and again
+//!              |- it goes on, with guests: nothing happens
+//!              |- it goes on or has stopped, without guests -> Revoke -> write the revocation -> wait -> Expire
+//!              `- it has stopped with guests -> the same, and cut the power if the host has a BMC
 //! ```
 //! That happens for each storage pool of the host's protected VMs. A new leader repeats the step that the state shows, with fresh timers.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod attempt;
+
+use std::collections::BTreeMap;
 
 use dunlin_model::ha::lease::WitnessRequest;
-use dunlin_model::host::Host;
-use dunlin_model::{HostId, Name, Timestamp};
+use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::{HostId, Level, Name, Timestamp};
 use dunlin_state::protection::{Barrier, has_credible_bmc};
 use dunlin_state::{HaChange, State};
 
+use self::attempt::{Attempt, Pulse, RETRY_MS};
 use super::storage::LostPools;
 
+/// The time that a machine gets to shut down or to boot before its power is cut, ms. Large servers take minutes for their self-test.
+pub const BOOT_MS: u64 = 600_000;
 /// A host that was heard within this time, ms, is alive: every agent answers a ping every 2 s.
 const ALIVE_MS: u64 = 5_000;
 /// For so long, ms, a new leader takes it for normal that most hosts are silent: they give the old one up after 7 s.
 const NEW_LEADER_MS: u64 = 15_000;
 /// After most hosts were silent, none is fenced for so long, ms: they do not all come back at the same moment.
 const HOLD_MS: u64 = 60_000;
-/// A witness has so long to respond, ms. Then another one is asked.
-const WITNESS_MS: u64 = 3_000;
-/// Pause before a failed request or a proposal without effect is repeated, ms.
-const RETRY_MS: u64 = 500;
 /// Pause between two attempts to cut the power of a host, ms.
 const POWER_RETRY_MS: u64 = 10_000;
 
@@ -40,59 +43,29 @@ pub enum Action {
     Propose(HaChange),
 }
 
+type Attempts = BTreeMap<(HostId, Name), Attempt>;
+
 /// What the leader knows about silent hosts. All times are ms on its steady clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Monitor {
     began_ms: u64,
+    /// The controllers have just started, as after a power cut of the site. Hosts that were not heard yet may be booting.
+    is_cold_start: bool,
     heard_ms: BTreeMap<HostId, u64>,
     held_until_ms: u64,
-    attempts: BTreeMap<(HostId, Name), Attempt>,
+    attempts: Attempts,
     powered_ms: BTreeMap<HostId, u64>,
     lost_pools: LostPools,
-    evicted_ms: u64,
+    /// When the steps that need no haste were last taken.
+    tended_ms: u64,
     requests: u64,
 }
 
-/// The attempt to fence one host in one pool.
-#[derive(Debug, Default)]
-struct Attempt {
-    /// The session and the epoch of the host that it is about.
-    of: (u64, u64),
-    stage: Stage,
-    /// The id of the request that a witness has, and whether it writes the revocation.
-    pending: Option<(u64, bool)>,
-    /// Nothing is done before then.
-    next_ms: u64,
-    /// Number of requests that have failed. It chooses the witness.
-    failures: usize,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
-    #[default]
-    Unread,
-    /// The heartbeat had this value at that time.
-    Read { heartbeat: u64, at_ms: u64 },
-    /// It has kept its value for long enough.
-    Stopped,
-    /// The revocation was in the pool at that time.
-    Written { at_ms: u64 },
-}
-
 impl Monitor {
-    /// The monitor of a leader that begins at that time.
+    /// The monitor of a leader that begins at that time. `is_cold_start`: it is the first one since its controller has started.
     #[must_use]
-    pub fn new(now_ms: u64) -> Self {
-        Self {
-            began_ms: now_ms,
-            heard_ms: BTreeMap::new(),
-            held_until_ms: 0,
-            attempts: BTreeMap::new(),
-            powered_ms: BTreeMap::new(),
-            lost_pools: LostPools::default(),
-            evicted_ms: 0,
-            requests: 0,
-        }
+    pub fn new(now_ms: u64, is_cold_start: bool) -> Self {
+        Self { began_ms: now_ms, is_cold_start, ..Self::default() }
     }
 
     /// Notes when a host last sent a message.
@@ -103,19 +76,9 @@ impl Monitor {
 
     /// Takes in the response of a witness: the heartbeat, or None if the request has failed.
     pub fn witnessed(&mut self, id: u64, heartbeat: Option<u64>, now_ms: u64) {
-        let is_it = |attempt: &&mut Attempt| attempt.pending.is_some_and(|(pending, _)| pending == id);
-        let Some(attempt) = self.attempts.values_mut().find(is_it) else { return };
-        let writes = attempt.pending.take().is_some_and(|(_, writes)| writes);
-        let Some(heartbeat) = heartbeat else {
-            (attempt.failures, attempt.next_ms) = (attempt.failures + 1, now_ms + RETRY_MS);
-            return;
-        };
-        attempt.next_ms = now_ms;
-        attempt.stage = match attempt.stage {
-            _ if writes => Stage::Written { at_ms: now_ms },
-            Stage::Read { heartbeat: before, .. } if before == heartbeat => Stage::Stopped,
-            _ => Stage::Read { heartbeat, at_ms: now_ms },
-        };
+        if let Some(attempt) = self.attempts.values_mut().find(|attempt| attempt.awaits(id)) {
+            attempt.take_response(heartbeat, now_ms);
+        }
     }
 
     /// Is fencing held back because most hosts are silent, or were a moment ago?
@@ -126,119 +89,153 @@ impl Monitor {
 
     /// What to do now. `time` is the cluster's, which only the end of a suspension is compared with.
     pub fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<Action> {
-        if !self.has_majority(state, now_ms)
-            || self.is_held(now_ms)
-            || state.ha_settings().suspension(time).is_some()
-        {
-            self.attempts.clear();
-            self.lost_pools = LostPools::default();
-            return Vec::new();
-        }
+        let may_fence = self.has_majority(state, now_ms)
+            && !self.is_held(now_ms)
+            && state.ha_settings().suspension(time).is_none();
+        let tends = now_ms >= self.tended_ms + RETRY_MS;
         let (mut before, mut actions) = (std::mem::take(&mut self.attempts), Vec::new());
         for host in state.hosts().filter(|host| host.status.lease.daemon.is_some()) {
             if self.silent_ms(host, now_ms) >= state.timing(host).silence_ms() {
-                self.fence(state, host, &mut before, now_ms, &mut actions);
+                self.watch(state, host, &mut before, (may_fence, now_ms), &mut actions);
+                actions.extend(self.cut_power(state, host, may_fence, now_ms));
+                actions.extend(tends.then(|| self.heartbeat_news(state, host)).flatten());
             }
         }
-        if now_ms >= self.evicted_ms + RETRY_MS {
-            self.evicted_ms = now_ms;
-            actions.extend(self.lost_pools.step(state, now_ms).into_iter().map(Action::Propose));
+        if !may_fence {
+            self.lost_pools = LostPools::default();
+        } else if tends {
+            actions.extend(self.lost_pools.step(state, time, now_ms).into_iter().map(Action::Propose));
+        }
+        if tends {
+            self.tended_ms = now_ms;
         }
         actions
     }
 
-    fn silent_ms(&self, host: &Host, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.heard_ms.get(&host.metadata.uid).copied().unwrap_or(self.began_ms))
+    fn last_heard_ms(&self, host: &Host) -> u64 {
+        self.heard_ms.get(&host.metadata.uid).copied().unwrap_or(self.began_ms)
     }
 
-    fn is_alive(&self, host: &Host, now_ms: u64) -> bool {
-        self.heard_ms.contains_key(&host.metadata.uid) && self.silent_ms(host, now_ms) < ALIVE_MS
+    fn silent_ms(&self, host: &Host, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.last_heard_ms(host))
+    }
+
+    fn is_heard_since(&self, host: &Host, since_ms: u64) -> bool {
+        self.heard_ms.get(&host.metadata.uid).is_some_and(|heard_ms| *heard_ms >= since_ms)
+    }
+
+    /// Were at least half of the hosts heard since then?
+    fn are_most_heard(&self, state: &State, since_ms: u64) -> bool {
+        let expected = state.hosts().filter(|host| state.is_expected(host));
+        let (all, heard) = expected.fold((0, 0), |(all, heard), host| {
+            (all + 1, heard + usize::from(self.is_heard_since(host, since_ms)))
+        });
+        heard * 2 >= all
     }
 
     /// Are at least half of the hosts alive? If not, the fault is more likely that of this leader or its network.
     fn has_majority(&mut self, state: &State, now_ms: u64) -> bool {
-        let expected = state.hosts().filter(|host| state.is_expected(host));
-        let (all, alive) = expected
-            .fold((0, 0), |(all, alive), host| (all + 1, alive + usize::from(self.is_alive(host, now_ms))));
-        let has_majority = alive * 2 >= all;
+        let has_majority = self.are_most_heard(state, now_ms.saturating_sub(ALIVE_MS));
         if !has_majority && now_ms >= self.began_ms + NEW_LEADER_MS {
             self.held_until_ms = now_ms + HOLD_MS;
         }
         has_majority
     }
 
-    fn fence(
+    /// Heartbeats are read whether or not the host may be fenced: an admin has to know that it lives.
+    fn watch(
         &mut self,
         state: &State,
         host: &Host,
-        before: &mut BTreeMap<(HostId, Name), Attempt>,
-        now_ms: u64,
+        before: &mut Attempts,
+        (may_fence, now_ms): (bool, u64),
         actions: &mut Vec<Action>,
     ) {
         let (id, lease) = (host.metadata.uid, &host.status.lease);
-        let unfenced = state.leased_vms(id).filter(|vm| !lease.has_fenced(vm.metadata.uid));
-        let pools: BTreeSet<&Name> =
-            unfenced.filter_map(|vm| Some(&vm.status.lease.as_ref()?.pool)).collect();
-        let of = (host.status.session, lease.epoch);
-        for pool in &pools {
-            let key = (id, (*pool).clone());
-            let mut attempt = before
-                .remove(&key)
-                .filter(|attempt| attempt.of == of)
-                .unwrap_or(Attempt { of, ..Attempt::default() });
-            if now_ms >= attempt.next_ms {
-                actions.extend(self.advance(state, (host, pool), &mut attempt, now_ms));
+        let (of, unfenced) = ((host.status.session, lease.epoch), state.unfenced_pools(id));
+        let may_fence = may_fence || lease.confirmed_off || lease.powered_off.is_some();
+        let only_revoked = lease.revoked_in.iter().filter(|pool| !unfenced.contains(pool));
+        for pool in unfenced.iter().copied().chain(only_revoked) {
+            let key = (id, pool.clone());
+            let mut attempt =
+                before.remove(&key).filter(|attempt| attempt.of == of).unwrap_or_else(|| Attempt::new(of));
+            let is_revoked = lease.revoked_in.contains(pool);
+            if may_fence {
+                let change = match is_revoked {
+                    true => expire(state, (host, pool), &mut attempt, now_ms),
+                    false => self.revoke(state, (host, pool), &mut attempt, now_ms),
+                };
+                actions.extend(change.map(Action::Propose));
+            }
+            let writes = may_fence && is_revoked && attempt.written_ms.is_none();
+            let is_settled =
+                !unfenced.contains(pool) && matches!(attempt.pulse, Some(Pulse { goes_on: false, .. }));
+            let reads = !is_settled && attempt.is_reading_due(state.timing(host), now_ms);
+            if (writes || reads) && attempt.may_request(now_ms) {
+                actions.extend(self.request(state, (host, pool), &mut attempt, writes, now_ms));
             }
             self.attempts.insert(key, attempt);
         }
-        // A heartbeat in any pool shows that guests are well there.
-        let is_dead = !pools.is_empty() && pools.iter().all(|pool| lease.revoked_in.contains(*pool));
-        if is_dead
-            && has_credible_bmc(host)
-            && self.powered_ms.get(&id).is_none_or(|at_ms| now_ms >= at_ms + POWER_RETRY_MS)
-        {
-            self.powered_ms.insert(id, now_ms);
-            actions.push(Action::PowerOff(id));
-        }
     }
 
-    fn advance(
-        &mut self,
+    fn revoke(
+        &self,
         state: &State,
         (host, pool): (&Host, &Name),
         attempt: &mut Attempt,
         now_ms: u64,
-    ) -> Option<Action> {
-        let (id, (session, epoch), timing) = (host.metadata.uid, attempt.of, state.timing(host));
-        let is_revoked = host.status.lease.revoked_in.contains(pool);
-        attempt.failures += usize::from(attempt.pending.take().is_some());
-        match attempt.stage {
-            Stage::Written { at_ms } => {
-                let watchdog =
-                    host.status.lease.has_watchdog() && now_ms >= at_ms + timing.watchdog_expiry_ms();
-                let proven = if watchdog { Barrier::Watchdog } else { Barrier::Locks };
-                if now_ms < at_ms + timing.expiry_ms() || !has_due_vms(state, host, pool, proven) {
-                    return None;
-                }
-                attempt.next_ms = now_ms + RETRY_MS;
-                Some(Action::Propose(HaChange::Expire { host: id, epoch, pool: pool.clone(), watchdog }))
-            }
-            _ if is_revoked => self.request(state, (host, pool), attempt, true, now_ms),
-            Stage::Stopped => {
-                // If the proposal is lost, the host may have recovered by the time that is known.
-                attempt.stage = Stage::Unread;
-                let silent_ms = self.silent_ms(host, now_ms);
-                Some(Action::Propose(HaChange::Revoke {
-                    host: id,
-                    session,
-                    epoch,
-                    pool: pool.clone(),
-                    silent_ms,
-                }))
-            }
-            Stage::Read { at_ms, .. } if now_ms < at_ms + timing.silence_ms() => None,
-            Stage::Unread | Stage::Read { .. } => self.request(state, (host, pool), attempt, false, now_ms),
+    ) -> Option<HaChange> {
+        // With the short lease this comes before hosts that fell silent together with this one stop counting as alive.
+        let since_ms = self.last_heard_ms(host) + state.timing(host).silence_ms();
+        if !attempt.shows_no_renewal(now_ms) || !self.are_most_heard(state, since_ms) {
+            return None;
         }
+        // If the proposal is lost, the host may have recovered by the time that is known.
+        attempt.use_reading();
+        let ((session, epoch), silent_ms) = (attempt.of, self.silent_ms(host, now_ms));
+        Some(HaChange::Revoke { host: host.metadata.uid, session, epoch, pool: pool.clone(), silent_ms })
+    }
+
+    /// A heartbeat in any pool shows that the host lives. One that has ended without guests is that of a host which shuts down.
+    fn cut_power(&mut self, state: &State, host: &Host, may_fence: bool, now_ms: u64) -> Option<Action> {
+        let (id, lease) = (host.metadata.uid, &host.status.lease);
+        let is_due = self.powered_ms.get(&id).is_none_or(|at_ms| now_ms >= at_ms + POWER_RETRY_MS);
+        if !may_fence
+            || !is_due
+            || !has_credible_bmc(host)
+            || lease.confirmed_off
+            || lease.revoked_in.is_empty()
+        {
+            return None;
+        }
+        let stopped = |pool: &Name| {
+            let pulse = self.attempts.get(&(id, pool.clone()))?.pulse?;
+            (!pulse.goes_on && lease.revoked_in.contains(pool)).then_some(pulse)
+        };
+        let pulses: Vec<Pulse> = state.unfenced_pools(id).into_iter().map(stopped).collect::<Option<_>>()?;
+        let may_boot = self.is_cold_start && !self.heard_ms.contains_key(&id);
+        let is_dead = !may_boot && pulses.iter().any(|pulse| pulse.has_guests);
+        if pulses.is_empty() || !is_dead && self.silent_ms(host, now_ms) < BOOT_MS {
+            return None;
+        }
+        self.powered_ms.insert(id, now_ms);
+        Some(Action::PowerOff(id))
+    }
+
+    /// Stores whether a host that is down has a heartbeat, if that is known and differs from the state.
+    fn heartbeat_news(&self, state: &State, host: &Host) -> Option<Action> {
+        let (id, status) = (host.metadata.uid, &host.status);
+        if state.level() < Level::CAREFUL_FENCING
+            || status.phase == HostPhase::Up
+            || status.lease.powered_off.is_some()
+        {
+            return None;
+        }
+        let pools = state.unfenced_pools(id).into_iter().chain(&status.lease.revoked_in);
+        let pulses = pools.filter_map(|pool| self.attempts.get(&(id, pool.clone()))?.pulse);
+        let goes_on =
+            pulses.map(|pulse| pulse.goes_on).max().filter(|now| *now != status.lease.has_heartbeat)?;
+        Some(Action::Propose(HaChange::Heartbeat { host: id, session: status.session, goes_on }))
     }
 
     /// A request to a host that has the pool and is alive. None if there is no such host: the VMs then wait.
@@ -252,28 +249,44 @@ impl Monitor {
     ) -> Option<Action> {
         let is_able = |other: &&Host| {
             other.metadata.uid != host.metadata.uid
+                && self.is_heard_since(other, now_ms.saturating_sub(ALIVE_MS))
                 && state.has_pool(other, pool)
-                && self.is_alive(other, now_ms)
         };
         let mut able: Vec<&Host> = state.hosts().filter(is_able).collect();
         // One that has died in the same moment was heard longer ago than the others.
         able.sort_by_key(|other| self.silent_ms(other, now_ms));
-        let witness = able.get(attempt.failures.checked_rem(able.len())?)?.metadata.uid;
-        let (lease, pool_uid) = (&host.status.lease, state.pool_named(pool)?.metadata.uid);
-        // The host may not have learnt of its latest epochs.
-        let revoke = if writes { (lease.confirmed_epoch..=lease.epoch).collect() } else { Vec::new() };
         self.requests += 1;
-        (attempt.pending, attempt.next_ms) = (Some((self.requests, writes)), now_ms + WITNESS_MS);
+        let chosen = attempt.failures().checked_rem(able.len());
+        let Some((chosen, pool_uid)) = chosen.zip(state.pool_named(pool).map(|pool| pool.metadata.uid))
+        else {
+            attempt.pause(now_ms);
+            return None;
+        };
+        attempt.begin_request(self.requests, writes, now_ms);
+        // The host may not have learnt of its latest epochs.
+        let lease = &host.status.lease;
+        let revoke = if writes { (lease.confirmed_epoch..=lease.epoch).collect() } else { Vec::new() };
         let request = WitnessRequest { host: host.metadata.uid, pool: pool.clone(), pool_uid, revoke };
-        Some(Action::Witness { id: self.requests, witness, request })
+        Some(Action::Witness { id: self.requests, witness: able[chosen].metadata.uid, request })
     }
 }
 
-/// Has the host VMs with a lease in this pool that are not fenced yet, and for which that barrier is enough?
-fn has_due_vms(state: &State, host: &Host, pool: &Name, proven: Barrier) -> bool {
-    let mut unfenced =
-        state.leased_vms(host.metadata.uid).filter(|vm| !host.status.lease.has_fenced(vm.metadata.uid));
-    unfenced.any(|vm| {
-        vm.status.lease.as_ref().is_some_and(|lease| lease.pool == *pool) && state.barrier(vm) <= proven
-    })
+/// Takes the VMs from the host for which the time since the revocation is proof enough.
+fn expire(
+    state: &State,
+    (host, pool): (&Host, &Name),
+    attempt: &mut Attempt,
+    now_ms: u64,
+) -> Option<HaChange> {
+    let (id, timing, written_ms) = (host.metadata.uid, state.timing(host), attempt.written_ms?);
+    let watchdog = host.status.lease.has_watchdog() && now_ms >= written_ms + timing.watchdog_expiry_ms();
+    let proven = Barrier::after_expiry(&host.status.lease, watchdog);
+    let mut vms = state.unfenced_vms(id).filter(|vm| vm.status.lease.iter().any(|lease| lease.pool == *pool));
+    if now_ms < attempt.expire_ms.max(written_ms + timing.expiry_ms())
+        || !vms.any(|vm| state.barrier(vm) <= proven)
+    {
+        return None;
+    }
+    attempt.expire_ms = now_ms + RETRY_MS;
+    Some(HaChange::Expire { host: id, epoch: attempt.of.1, pool: pool.clone(), watchdog })
 }

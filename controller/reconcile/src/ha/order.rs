@@ -8,6 +8,7 @@ use dunlin_model::observed::Process;
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_state::State;
 use dunlin_state::protection::STARTS_PER_HOST;
+use dunlin_state::vm::STARTS_AFTER;
 
 use crate::Observed;
 
@@ -15,6 +16,10 @@ use crate::Observed;
 const PREDECESSORS_MAX_MS: u64 = 180_000;
 /// A restart holds up others for so long at most, ms. One that takes longer waits for locks or an image, and does not load its host.
 const PACED_MS: u64 = 6_000;
+/// Pause after the first start that has failed, ms. Each further one doubles it.
+const RETRY_MIN_MS: u64 = 1_000;
+/// The longest such pause, ms.
+const RETRY_MAX_MS: u64 = 120_000;
 
 /// The key by which waiting VMs are sorted: the highest priority first, and VMs without high availability last.
 pub(crate) fn rank(vm: &Vm) -> Reverse<Option<u32>> {
@@ -43,7 +48,15 @@ pub(crate) fn predecessor(
         _ => false,
     };
     let name = &state.predecessors(vm).find(is_awaited)?.metadata.name;
-    Some(("StartsAfter".to_owned(), format!("it starts after VM {name}, which does not run yet")))
+    Some((STARTS_AFTER.to_owned(), format!("it starts after VM {name}, which does not run yet")))
+}
+
+/// Does the VM pause after a restart that has failed?
+pub(crate) fn is_backing_off(vm: &Vm, now: Timestamp) -> bool {
+    vm.status.open_outage().and_then(|outage| outage.failed_starts).is_some_and(|failed| {
+        let pause_ms = RETRY_MIN_MS.saturating_mul(2_u64.saturating_pow(failed.saturating_sub(1)));
+        now.millis_since(vm.status.since) < pause_ms.min(RETRY_MAX_MS)
+    })
 }
 
 /// Is this a start after a failure, of which many may come at once?

@@ -3,23 +3,56 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::Vm;
-use dunlin_model::{HostId, Name};
+use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::{HostId, Name, Timestamp};
 use dunlin_state::protection::Barrier;
 use dunlin_state::{HaChange, State};
 
+use super::{order, restart};
+use crate::{Observed, mirror};
+
 /// For how long a pool has to be lost on one host alone, ms. If it is down everywhere, the others have reported that long before.
 const LOST_MS: u64 = 40_000;
+/// How often room is looked for while VMs find none, ms. Each time takes a snapshot of the cluster.
+const PLACE_EVERY_MS: u64 = 3_000;
 
 /// Since when each host has been without a pool that others have.
 #[derive(Debug, Default)]
-pub(super) struct LostPools(BTreeMap<(HostId, Name), u64>);
+pub(super) struct LostPools {
+    since_ms: BTreeMap<(HostId, Name), u64>,
+    /// Room is not looked for before then.
+    place_at_ms: u64,
+}
 
 impl LostPools {
-    /// The evictions that are due.
-    pub(super) fn step(&mut self, state: &State, now_ms: u64) -> Vec<HaChange> {
-        let mut before = std::mem::take(&mut self.0);
-        let mut changes = Vec::new();
+    /// The evictions that are due. A guest that could start nowhere else is left to wait for its storage.
+    pub(super) fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<HaChange> {
+        let mut due = self.due(state, now_ms);
+        if due.is_empty() || now_ms < self.place_at_ms {
+            return Vec::new();
+        }
+        self.place_at_ms = now_ms + PLACE_EVERY_MS;
+        let mut snapshot = mirror::of(state, &Observed::default(), time);
+        let waiting =
+            state.active_vms().filter(|vm| vm.status.phase == VmPhase::Pending && order::is_restart(vm));
+        for earlier in waiting.chain(restart::leaving(state)) {
+            // One that has no room takes none.
+            let _ = restart::reserve(&mut snapshot, earlier);
+        }
+        due.sort_by_key(|(vm, _)| (order::rank(vm), vm.metadata.uid));
+        due.dedup_by_key(|(vm, _)| vm.metadata.uid);
+        due.retain(|(vm, _)| restart::reserve(&mut snapshot, vm).is_ok());
+        let evict = |(vm, lost_ms): (&Vm, u64)| HaChange::Evict {
+            vm: vm.metadata.uid,
+            incarnation: vm.status.incarnation,
+            lost_ms,
+        };
+        due.into_iter().map(evict).collect()
+    }
+
+    /// The VMs that have been without a pool for long enough, each with that time.
+    fn due<'a>(&mut self, state: &'a State, now_ms: u64) -> Vec<(&'a Vm, u64)> {
+        let (mut before, mut due) = (std::mem::take(&mut self.since_ms), Vec::new());
         for host in
             state.hosts().filter(|host| host.status.phase == HostPhase::Up && host.status.reserved.vms > 0)
         {
@@ -29,19 +62,15 @@ impl LostPools {
             {
                 let key = (host.metadata.uid, pool.clone());
                 let since_ms = before.remove(&key).unwrap_or(now_ms);
-                self.0.insert(key, since_ms);
+                self.since_ms.insert(key, since_ms);
                 let lost_ms = now_ms - since_ms;
                 let vms = state
                     .host_vms(host.metadata.uid)
                     .filter(|vm| lost_ms >= LOST_MS && is_evictable(state, vm, pool));
-                changes.extend(vms.map(|vm| HaChange::Evict {
-                    vm: vm.metadata.uid,
-                    incarnation: vm.status.incarnation,
-                    lost_ms,
-                }));
+                due.extend(vms.map(|vm| (vm, lost_ms)));
             }
         }
-        changes
+        due
     }
 }
 

@@ -23,6 +23,11 @@ pub fn plan(fleet: &FleetView<'_>, request: &Maintenance) -> Result<MaintenanceP
     }
     let mut plan = MaintenancePlan { revision: fleet.state.revision(), ..MaintenancePlan::default() };
     plan.warnings.extend(waiting.iter().filter_map(|host| unmanaged(fleet, host)).take(PLANNED_MAX));
+    let down = fleet
+        .state
+        .down_controllers()
+        .filter(|_| waiting.iter().any(|host| fleet.state.runs_controller(host)));
+    plan.warnings.extend(down.map(|id| format!("controller {id} is down, and the maintenance waits for it")));
     order(&mut waiting);
     while !waiting.is_empty() && plan.waves.len() + plan.obstacles.len() < PLANNED_MAX {
         let (hosts, wave) = match choose(fleet, &snapshot, request, &waiting) {

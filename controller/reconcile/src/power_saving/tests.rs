@@ -21,6 +21,7 @@ fn give_bmcs(fleet: &mut Fleet) {
             insecure: false,
             cipher_suite: None,
             machine_uuid: None,
+            privilege: Default::default(),
         };
         let (uid, revision) = (host(number), fleet.state.host(host(number)).unwrap().metadata.revision);
         let (labels, taints, resources, bmc) =
@@ -61,7 +62,7 @@ fn after(fleet: &mut Fleet, seconds: u64) -> String {
         fleet.now += 5_000;
         planner.step(&fleet.view()).iter().for_each(|command| fleet.ok(command));
         for task in fleet.state.active_tasks().cloned().collect::<Vec<_>>() {
-            if task.spec.act == (Act::Power { action: PowerAction::Shutdown }) {
+            if task.spec.act == (Act::Power { action: PowerAction::Shutdown, force: false }) {
                 fleet.ok(&Command::Ha(HaChange::PoweredOff { host: HostId(task.spec.uid), session: 1 }));
             }
             let (task, phase) = (task.metadata.uid, TaskPhase::Succeeded);

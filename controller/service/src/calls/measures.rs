@@ -71,7 +71,7 @@ fn render(node: &Node) -> String {
     metrics::AUDIT_WAITING.set(node.audit.waiting() as u64);
     metrics::DISK_FREE.set(node.disk_reserve.free_bytes().unwrap_or(0));
     measure_pools(&view);
-    measure_ha(&view);
+    measure_ha(&view, node.time.now());
     let all = [
         phases::<Host>(&view, "Host", |host| match host.status.standby {
             Some(standby) if !standby.is_overdue(node.time.now()) => "Standby".to_owned(),
@@ -86,9 +86,12 @@ fn render(node: &Node) -> String {
     dunlin_metrics::render(&[raft::ALL, metrics::ALL, dunlin_metrics::process(env!("CARGO_PKG_VERSION"))])
 }
 
-fn measure_ha(state: &State) {
-    let kinds: Vec<_> =
-        state.active_vms().flat_map(|vm| state.vm_conditions(vm)).map(|condition| condition.kind).collect();
+fn measure_ha(state: &State, now: dunlin_model::Timestamp) {
+    let kinds: Vec<_> = state
+        .active_vms()
+        .flat_map(|vm| state.vm_conditions(vm, now))
+        .map(|condition| condition.kind)
+        .collect();
     let all = [
         ConditionKind::Protected,
         ConditionKind::Unprotected,

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dunlin_model::host::Host;
 use dunlin_model::rights::Verb;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Kind, Level};
 use dunlin_raft::Member;
@@ -95,6 +96,25 @@ pub async fn list(node: &Node) -> Vec<Seen> {
         }
     });
     join_all(ask).await
+}
+
+/// The controllers that do not answer now.
+pub async fn silent(node: &Node) -> Vec<ControllerId> {
+    list(node).await.into_iter().filter(|seen| !seen.answers).map(|seen| seen.id).collect()
+}
+
+/// Would the controllers lose their quorum if the machine of this host went off now?
+pub async fn need_for_quorum(node: &Node, host: &Host) -> bool {
+    let view = node.replica.read();
+    let own: Vec<ControllerId> = view.controllers_on(host).collect();
+    // Its own are not asked: if the machine is dead, that would only delay its fence.
+    let others = node.controllers().into_iter().filter(|known| !own.is_empty() && !own.contains(&known.id));
+    let probes = others.map(|known| async move {
+        let answers = known.id == node.config.id || node.others.cluster_of(&known.endpoint).await.is_some();
+        (!answers).then_some(known.id)
+    });
+    let down: Vec<ControllerId> = join_all(probes).await.into_iter().flatten().collect();
+    view.needs_for_quorum(host, &down)
 }
 
 /// The number for a controller that joins with this key: the one that it got before, or the next that was never used.

@@ -28,7 +28,7 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
         vm.status.same_macs = state.same_macs(vm);
         vm.status.missing_networks = state.missing_networks(vm);
         vm.status.published = state.published_ports(vm);
-        vm.status.conditions = state.vm_conditions(vm);
+        vm.status.conditions = state.vm_conditions(vm, node.time.now());
         let host = vm.status.host.and_then(|host| state.host(host));
         vm.status.needs_restart =
             vm.needs_restart(host.and_then(|host| host.status.capabilities.driver(vm.spec.driver)));

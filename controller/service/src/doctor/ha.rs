@@ -36,8 +36,13 @@ pub(super) fn high_availability(state: &State, now: Timestamp, found: &mut Vec<F
 fn unprotected(state: &State, found: &mut Vec<Finding>) {
     let mut by_gap: BTreeMap<(String, &str), Vec<&str>> = BTreeMap::new();
     for vm in state.active_vms().filter(|vm| vm.spec.ha.is_some()) {
-        if let Some(gap) = state.gap(vm).filter(|gap| *gap != Gap::Unconfirmed) {
-            by_gap.entry((gap.to_string(), gap.advice())).or_default().push(vm.metadata.name.as_str());
+        let why = match state.gap(vm) {
+            Some(Gap::Unconfirmed) => None,
+            Some(gap) => Some((gap.to_string(), gap.advice())),
+            None => vm.status.unprotected.clone().map(|why| (why, "see `dunlin ha forecast`")),
+        };
+        if let Some(why) = why {
+            by_gap.entry(why).or_default().push(vm.metadata.name.as_str());
         }
     }
     for ((why, advice), mut names) in by_gap {

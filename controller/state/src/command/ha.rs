@@ -2,7 +2,7 @@
 
 use dunlin_model::bmc::BmcProblem;
 use dunlin_model::ha::lease::{GuardedGuest, LeaseDaemon};
-use dunlin_model::{Generation, HostId, Incarnation, Name, VmId};
+use dunlin_model::{ControllerId, Generation, HostId, Incarnation, Level, Name, TaskId, VmId};
 use serde::{Deserialize, Serialize};
 
 /// A step of high availability.
@@ -21,8 +21,28 @@ pub enum HaChange {
     Expire { host: HostId, epoch: u64, pool: Name, watchdog: bool },
     /// The host's BMC has reported that the power is off. Refused if the host has had a newer session.
     PoweredOff { host: HostId, session: u64 },
+    /// The same after the leader has cut the power by itself. The task switches it on again, unless that has happened too often.
+    PowerCycle { host: HostId, session: u64, task: TaskId },
+    /// The heartbeat of a host that is down goes on, or has stopped. Refused if the host has had a newer session.
+    Heartbeat { host: HostId, session: u64, goes_on: bool },
+    /// The leader has not reached a controller for a while, or reaches it again.
+    ControllerDown { id: ControllerId, is_down: bool },
+    /// For each of these VMs, why it would not be restarted if its host failed. None: it would.
+    Assessed { vms: Vec<(VmId, Option<String>)> },
     /// The host of a VM has been without one of its storage pools for `lost_ms`, while others have it. It is to end the guest.
     Evict { vm: VmId, incarnation: Incarnation, lost_ms: u64 },
     /// The result of a check of a host's BMC. Refused if the spec of the host has changed.
     BmcChecked { host: HostId, generation: Generation, problem: Option<BmcProblem>, detail: String },
+}
+
+impl HaChange {
+    /// The lowest feature level at which every controller knows this step.
+    pub(super) const fn level(&self) -> Level {
+        match self {
+            Self::PowerCycle { .. } | Self::Heartbeat { .. } => Level::CAREFUL_FENCING,
+            Self::ControllerDown { .. } => Level::CONTROLLER_HEALTH,
+            Self::Assessed { .. } => Level::ASSESSMENTS,
+            _ => Level::HIGH_AVAILABILITY,
+        }
+    }
 }

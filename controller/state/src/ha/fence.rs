@@ -61,14 +61,11 @@ pub(super) fn expire(
             format!("the lease of host {} is not revoked in storage pool {pool}", host.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
-    let proven =
-        if watchdog && host.status.lease.has_watchdog() { Barrier::Watchdog } else { Barrier::Locks };
-    let is_new = |vm: &&Vm| !host.status.lease.has_fenced(vm.metadata.uid);
+    let proven = Barrier::after_expiry(&host.status.lease, watchdog);
     let is_proven = |vm: &&Vm| {
         vm.status.lease.as_ref().is_some_and(|lease| lease.pool == *pool) && draft.state.barrier(vm) <= proven
     };
-    let vms: Vec<VmId> =
-        draft.state.leased_vms(id).filter(is_new).filter(is_proven).map(|vm| vm.metadata.uid).collect();
+    let vms: Vec<VmId> = draft.state.unfenced_vms(id).filter(is_proven).map(|vm| vm.metadata.uid).collect();
     if vms.is_empty() {
         return Ok(());
     }
@@ -76,14 +73,19 @@ pub(super) fn expire(
     let message = format!("its lease in storage pool {pool} has run out for {}", plural(vms.len(), "VM"));
     draft.event(EventLevel::Warning, "HostFenced", &host, message);
     draft.put(host.clone());
-    take_vms(draft, &host, &vms, OutageCause::LeaseExpired)
+    take_vms(draft, &host, &vms, OutageCause::LeaseExpired)?;
+    if host.status.lease.confirmed_off && draft.state.unfenced_vms(id).next().is_none() {
+        let host = draft.take::<Host>(id)?;
+        powered_off(draft, host, OutageCause::ConfirmedOff)?;
+    }
+    Ok(())
 }
 
 /// Notes that a host is off, and takes from it all VMs that can start elsewhere. Returns their number.
 pub(super) fn powered_off(draft: &mut Draft, mut host: Host, cause: OutageCause) -> Result<usize, Rejected> {
     let id = host.metadata.uid;
     if host.status.lease.powered_off.is_none() {
-        host.status.lease.powered_off = Some(draft.now());
+        (host.status.lease.powered_off, host.status.lease.has_heartbeat) = (Some(draft.now()), false);
         if host.status.standby.is_none() {
             draft.event(EventLevel::Warning, "HostFenced", &host, format!("it {}", cause.text()));
         }
@@ -136,7 +138,7 @@ fn end_disk_moves(draft: &mut Draft, host: HostId) -> Result<(), Rejected> {
 }
 
 /// Unbinds a VM from its fenced host. It waits for another one, if it is to run and to be restarted.
-fn release(draft: &Draft, vm: &mut Vm) -> Result<(), Rejected> {
+fn release(draft: &mut Draft, vm: &mut Vm) -> Result<(), Rejected> {
     if vm.status.phase != VmPhase::Deleting {
         let event = match (vm.spec.power, vm.spec.restart) {
             (Power::Stopped, _) => VmEvent::Ended,
@@ -150,7 +152,7 @@ fn release(draft: &Draft, vm: &mut Vm) -> Result<(), Rejected> {
         }
     }
     unbind(vm);
-    outage::set_free(vm);
+    outage::set_free(draft, vm);
     Ok(())
 }
 
@@ -161,7 +163,7 @@ pub(super) fn after_hand_over(draft: &mut Draft, uid: VmId) -> Result<(), Reject
     if is_fenced && draft.state.tie(&vm).is_none() {
         match vm.status.host {
             Some(_) => release(draft, &mut vm)?,
-            None => outage::set_free(&mut vm),
+            None => outage::set_free(draft, &mut vm),
         }
     } else if vm.status.host.is_some() && vm.status.open_outage().is_some() {
         // The guest goes on where it was.

@@ -52,6 +52,18 @@ pub(super) fn confirm(
     Ok(())
 }
 
+pub(super) fn set_heartbeat(
+    draft: &mut Draft,
+    id: HostId,
+    session: u64,
+    goes_on: bool,
+) -> Result<(), Rejected> {
+    let mut host = host::in_session(draft, id, session)?;
+    host.status.lease.has_heartbeat = goes_on;
+    draft.put(host);
+    Ok(())
+}
+
 pub(super) fn confirm_guest(
     draft: &mut Draft,
     id: HostId,
@@ -98,14 +110,21 @@ pub(super) fn carry_over(draft: &mut Draft, uid: VmId) {
 /// the host which of its guests were taken from it.
 pub(super) fn host_is_back(draft: &mut Draft, id: HostId) {
     let Some(mut host) = draft.state.host(id).cloned() else { return };
+    host.status.lease.has_heartbeat = false;
     let (before, floor) = (&host.status.lease, draft.state.restored_at().0);
     if before.epoch < floor && draft.state.level() >= Level::HIGH_AVAILABILITY {
         // Storage pools may have revocations from the history that was lost with the restore.
         host.status.lease = HostLease { epoch: floor, confirmed_epoch: floor, ..HostLease::default() };
     } else if before.is_revoked() {
-        let HostLease { epoch, confirmed_epoch, longest_s, daemon, .. } = *before;
-        host.status.lease =
-            HostLease { epoch: epoch + 1, confirmed_epoch, longest_s, daemon, ..HostLease::default() };
+        let HostLease { epoch, confirmed_epoch, longest_s, daemon, power_cycles, .. } = before.clone();
+        host.status.lease = HostLease {
+            epoch: epoch + 1,
+            confirmed_epoch,
+            longest_s,
+            daemon,
+            power_cycles,
+            ..HostLease::default()
+        };
         let message = "it has a new lease, and ends the guests that were taken from it";
         draft.event(EventLevel::Normal, "HostRejoined", &host, message);
     }

@@ -3,6 +3,7 @@
 use dunlin_model::event::EventLevel;
 use dunlin_model::ha::{Outage, OutageCause};
 use dunlin_model::host::Host;
+use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Incarnation, Timestamp, VmId};
 
@@ -25,13 +26,35 @@ pub(super) fn begin(
     };
     let (host, incarnation) = (host.metadata.name.clone(), vm.status.incarnation);
     draft.event(EventLevel::Warning, "VmFenced", &*vm, format!("host {host} {}", cause.text()));
-    vm.status.outage = Some(Outage { cause, host, incarnation, since, promised_ms, ended: None }.into());
+    let (ended, failed_starts, failed_on) = Default::default();
+    vm.status.outage =
+        Some(Outage { cause, host, incarnation, since, promised_ms, ended, failed_starts, failed_on }.into());
 }
 
 /// Lets a VM that has no host any more start on any. It gets the last copy of its UEFI variables, and may use the room of spare hosts.
-pub(super) fn set_free(vm: &mut Vm) {
+pub(super) fn set_free(draft: &mut Draft, vm: &mut Vm) {
+    drop_memory(draft, vm);
     vm.status.volumes_on = None;
     vm.status.restarts = vm.status.restarts.max(1);
+}
+
+/// Makes snapshots of the disks alone of those whose memory is on the failed host.
+fn drop_memory(draft: &mut Draft, vm: &Vm) {
+    let is_on_host = |snapshot: &&Snapshot| {
+        snapshot.status.host.is_some() && snapshot.status.phase != SnapshotPhase::Creating
+    };
+    for mut snapshot in
+        draft.state.snapshots_of(vm.metadata.uid).filter(is_on_host).cloned().collect::<Vec<_>>()
+    {
+        let host = snapshot.status.host_name.take();
+        (snapshot.status.host, snapshot.spec.memory, snapshot.status.size.memory_bytes) = (None, false, 0);
+        snapshot.metadata.generation = snapshot.metadata.generation.next();
+        if let Some(host) = host.filter(|_| snapshot.status.phase == SnapshotPhase::Ready) {
+            let message = format!("its memory was on host {host}; a revert now brings back the disks alone");
+            draft.event(EventLevel::Warning, "SnapshotMemoryLost", &snapshot, message);
+        }
+        draft.put(snapshot);
+    }
 }
 
 pub(super) fn evict(
@@ -61,7 +84,7 @@ pub(super) fn follow(draft: &mut Draft, uid: VmId) {
     };
     let (mut vm, mut outage) = (vm.clone(), outage.clone());
     if vm.status.host.is_none() && draft.state.tie(&vm).is_none() {
-        set_free(&mut vm);
+        set_free(draft, &mut vm);
     }
     if matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused)
         && vm.status.incarnation > outage.incarnation

@@ -6,12 +6,17 @@ use dunlin_model::ha::OutageCause;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::numbers::plural;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
-use dunlin_model::{ErrorCode, Generation, HostId, Kind, Name, TaskId};
+use dunlin_model::{ErrorCode, Generation, HostId, Kind, Level, Name, TaskId};
 
 use super::fence;
 use crate::draft::Draft;
 use crate::protection::has_credible_bmc;
 use crate::{Rejected, State, act, host, task};
+
+/// A host is switched on so often after automatic fences. One that keeps failing would take VMs with it each time.
+const CYCLES_MAX: usize = 3;
+/// The time in which these are counted, ms.
+const CYCLES_WINDOW_MS: u64 = 24 * 3_600_000;
 
 /// Creates a task about the power of a host. The leader carries it out, except for a confirmation, which is done at once.
 pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> Result<(), Rejected> {
@@ -21,19 +26,43 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         return Err(Rejected::new(ErrorCode::WrongState, format!("host {} {why}", host.metadata.name)));
     }
     task::begin(draft, uid, name, TaskSpec { name: host.metadata.name.clone(), ..spec.clone() }, None)?;
-    if spec.act != Act::ConfirmOff {
+    if matches!(spec.act, Act::Power { .. }) {
         return Ok(());
     }
-    let taken = fence::powered_off(draft, host, OutageCause::ConfirmedOff)?;
-    let left = draft.state.host_vms(HostId(spec.uid)).count();
-    let message = format!("{} taken from the host; {left} cannot start elsewhere", plural(taken, "VM"));
+    let message = confirm_off(draft, host)?;
     act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)
+}
+
+/// Takes an admin's word that a host is off, and returns what follows. The lease is revoked, in case the admin is wrong.
+fn confirm_off(draft: &mut Draft, mut host: Host) -> Result<String, Rejected> {
+    let (id, lease) = (host.metadata.uid, &mut host.status.lease);
+    if draft.state.level() >= Level::CAREFUL_FENCING {
+        let pools = draft.state.unfenced_pools(id).into_iter().cloned().collect::<Vec<_>>();
+        lease.confirmed_off = lease.has_heartbeat && !pools.is_empty();
+        lease.revoked_in.extend(pools);
+    }
+    if lease.confirmed_off {
+        lease.silent_since.get_or_insert(draft.now());
+        draft.event(EventLevel::Warning, "LeaseRevoked", &host, "an admin has insisted that it is off");
+        draft.put(host);
+        return Ok("its lease is revoked, and its VMs are taken from it when that has run out".to_owned());
+    }
+    let taken = fence::powered_off(draft, host, OutageCause::ConfirmedOff)?;
+    let left = draft.state.host_vms(id).count();
+    Ok(format!("{} taken from the host; {left} cannot start elsewhere", plural(taken, "VM")))
 }
 
 /// Why the act is not possible, as the end of a sentence about the host.
 fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
     let is_up = host.status.phase == HostPhase::Up;
-    let Act::Power { action } = *act else {
+    if *act == Act::ConfirmOff && host.status.lease.has_heartbeat {
+        return Some(
+            "is not off: its heartbeat in a storage pool goes on, so only its agent or its network has failed. \
+             With --force its lease is revoked, and its highly available guests are frozen"
+                .to_owned(),
+        );
+    }
+    let Act::Power { action, .. } = *act else {
         return is_up.then(|| "is Up: its agent was connected less than 20 s ago. If it has just died, try again in a moment".to_owned());
     };
     let is_other =
@@ -59,6 +88,30 @@ fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
 pub(super) fn seen_off(draft: &mut Draft, id: HostId, session: u64) -> Result<(), Rejected> {
     let host = host::in_session(draft, id, session)?;
     fence::powered_off(draft, host, OutageCause::PoweredOff).map(drop)
+}
+
+/// Fences a host whose power the leader has cut, and has it switched on again.
+pub(super) fn cycle(draft: &mut Draft, id: HostId, session: u64, uid: TaskId) -> Result<(), Rejected> {
+    seen_off(draft, id, session)?;
+    let mut host = draft.take::<Host>(id)?;
+    let on = Act::Power { action: PowerAction::On, force: false };
+    if objection(draft.state, &host, &on).is_some() {
+        return Ok(());
+    }
+    let (cycles, now) = (&mut host.status.lease.power_cycles, draft.now());
+    cycles.retain(|at| now.millis_since(*at) < CYCLES_WINDOW_MS);
+    if cycles.len() >= CYCLES_MAX {
+        let message = format!(
+            "it was fenced more than {CYCLES_MAX} times in a day; repair it, and run `dunlin host power on {}`",
+            host.metadata.name
+        );
+        draft.event(EventLevel::Warning, "HostLeftOff", &host, message);
+        return Ok(());
+    }
+    cycles.push(now);
+    let (name, spec) = task::of_host(&host, uid, on);
+    draft.put(host);
+    create(draft, uid, &name, &spec)
 }
 
 pub(super) fn checked(

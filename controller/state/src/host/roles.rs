@@ -3,6 +3,7 @@
 use dunlin_model::HostId;
 use dunlin_model::bmc::PowerAction;
 use dunlin_model::host::Host;
+use dunlin_model::maintenance::MaintenanceStage;
 use dunlin_model::task::Act;
 
 use crate::State;
@@ -14,29 +15,18 @@ impl State {
         host.status.reserved.vms == 0 && self.host_migrations(host.metadata.uid).next().is_none()
     }
 
-    /// Does a controller run on the same machine? Judged by the address or name in its endpoint.
+    /// Does the host run its maintenance program, which may reboot it?
     #[must_use]
-    pub fn runs_controller(&self, host: &Host) -> bool {
-        let capabilities = &host.status.capabilities;
-        let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
-        let mut controllers = self.cluster().into_iter().flat_map(|cluster| &cluster.status.controllers);
-        controllers.any(|controller| {
-            let Some(machine) = controller.machine() else { return false };
-            match machine.parse() {
-                Ok(address) => {
-                    capabilities.address == machine || capabilities.other_addresses.contains(&address)
-                }
-                Err(_) => [capabilities.hostname.as_str(), host.metadata.name.as_str()]
-                    .into_iter()
-                    .any(|name| first_label(name) == first_label(machine)),
-            }
-        })
+    pub fn is_maintained(&self, host: &Host) -> bool {
+        let progress = self.maintenance().and_then(|task| task.status.maintenance.as_ref());
+        let mut current = progress.into_iter().flat_map(|progress| &progress.current);
+        current.any(|one| one.host == host.metadata.name && one.stage == MaintenanceStage::Program)
     }
 
     /// Is a task shutting the host down through its BMC?
     #[must_use]
     pub fn is_shutting_down(&self, host: HostId) -> bool {
-        let shutdown = Act::Power { action: PowerAction::Shutdown };
+        let shutdown = Act::Power { action: PowerAction::Shutdown, force: false };
         self.active_tasks().any(|task| task.spec.uid == host.0 && task.spec.act == shutdown)
     }
 }

@@ -46,20 +46,6 @@ impl RestartBound {
 }
 
 impl State {
-    /// The number of controllers that run on the machine of this host, by its address and its name.
-    #[must_use]
-    pub fn controllers_on(&self, host: &Host) -> usize {
-        let capabilities = &host.status.capabilities;
-        let is_here = |endpoint: &str| {
-            let server = endpoint.rsplit_once(':').map_or(endpoint, |(server, _)| server);
-            let server = server.trim_start_matches("https://").trim_matches(['[', ']']);
-            server == capabilities.address
-                || server.split('.').next() == capabilities.hostname.split('.').next()
-        };
-        let all = self.cluster().into_iter().flat_map(|cluster| &cluster.status.controllers);
-        all.filter(|controller| is_here(&controller.endpoint)).count()
-    }
-
     /// The bound for each protected VM of a host.
     #[must_use]
     pub fn restart_bounds(&self, host: &Host) -> BTreeMap<VmId, RestartBound> {

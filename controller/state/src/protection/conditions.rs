@@ -16,7 +16,7 @@ const fn condition(kind: ConditionKind, since: Option<Timestamp>, message: Strin
 impl State {
     /// What holds for the high availability of a VM.
     #[must_use]
-    pub fn vm_conditions(&self, vm: &Vm) -> Vec<Condition> {
+    pub fn vm_conditions(&self, vm: &Vm, now: Timestamp) -> Vec<Condition> {
         let restarting = vm.status.open_outage().map(|outage| {
             let message = format!("it is restarted because host {} {}", outage.host, outage.cause.text());
             condition(ConditionKind::Restarting, Some(outage.since), message)
@@ -28,13 +28,23 @@ impl State {
                 condition(ConditionKind::LeaseRevoked, host.status.lease.silent_since, message)
             },
         );
-        [self.protection(vm), revoked, restarting].into_iter().flatten().collect()
+        [self.protection(vm, now), revoked, restarting].into_iter().flatten().collect()
     }
 
-    fn protection(&self, vm: &Vm) -> Option<Condition> {
+    /// Why no host is fenced at this time.
+    #[must_use]
+    pub fn suspension(&self, now: Timestamp) -> Option<String> {
+        let until = self.ha_settings().suspension(now)?;
+        Some(format!("high availability is suspended until {until}: end that with `dunlin ha resume`"))
+    }
+
+    fn protection(&self, vm: &Vm, now: Timestamp) -> Option<Condition> {
         vm.spec.ha.as_ref()?;
-        if let Some(gap) = self.gap(vm) {
-            return Some(condition(ConditionKind::Unprotected, None, format!("{gap}: {}", gap.advice())));
+        let gap = self.gap(vm).map(|gap| format!("{gap}: {}", gap.advice()));
+        let of_host =
+            || vm.status.host.and_then(|_| self.suspension(now).or_else(|| vm.status.unprotected.clone()));
+        if let Some(why) = gap.or_else(of_host) {
+            return Some(condition(ConditionKind::Unprotected, None, why));
         }
         let pool = &vm.status.lease.as_ref()?.pool;
         let message = format!(

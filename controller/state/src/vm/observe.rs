@@ -9,7 +9,8 @@ use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Level, VmId};
 
 use super::{
-    RESTARTS_MAX, START_ORDER, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot, unbind,
+    RESTARTS_MAX, START_ORDER, STARTS_AFTER, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot,
+    retry, unbind,
 };
 use crate::command::{FirmwareCopied, Seen};
 use crate::disks::{firmware, untie, volume};
@@ -113,7 +114,9 @@ pub(crate) fn explain(
     reason.clone_into(&mut vm.status.reason);
     message.clone_into(&mut vm.status.message);
     // Only a new reason is worth an event: the numbers in the message change all the time.
-    if news && reason == START_ORDER {
+    let is_planned =
+        reason == START_ORDER || reason == STARTS_AFTER && draft.state.level() >= Level::REPEATED_RESTARTS;
+    if news && is_planned {
         draft.event(EventLevel::Normal, "VmWaiting", &vm, message);
     } else if news {
         draft.event(EventLevel::Warning, "VmUnschedulable", &vm, message);
@@ -159,6 +162,9 @@ pub(crate) fn observe(
         }
         Seen::Refused { message } if vm.status.adoption == Some(Adoption::Asked) => {
             super::adopt::refused(draft, &mut vm, message)?;
+        }
+        Seen::Refused { message } | Seen::Died { message } if retry::applies(draft.state, &vm) => {
+            retry::start_failed(draft, &mut vm, message)?;
         }
         Seen::Refused { message } => {
             enter(draft, &mut vm, VmEvent::Fail)?;

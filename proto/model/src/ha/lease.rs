@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HostId, Incarnation, Name, PoolId, Revision, Timestamp, VmId};
 
+/// Set in a heartbeat while no guest runs under the lease in that storage pool. The other bits are the time on the host's lease clock.
+pub const HEARTBEAT_IDLE: u64 = 1 << 63;
+
 /// The lease under which a host runs its highly available VMs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -33,6 +36,15 @@ pub struct HostLease {
     /// When the host was found to be off. None once it is back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub powered_off: Option<Timestamp>,
+    /// The host is down, but its heartbeat in a storage pool goes on: only its agent or its network has failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_heartbeat: bool,
+    /// An admin has insisted that the host is off. It counts as off once its lease has run out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub confirmed_off: bool,
+    /// When the host was last switched on again after an automatic fence.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub power_cycles: Vec<Timestamp>,
 }
 
 impl HostLease {
@@ -99,6 +111,9 @@ pub struct LeaseReport {
     pub generation: Revision,
     /// The guests that it guards.
     pub guests: Vec<GuardedGuest>,
+    /// The storage pools in which it cannot write its lease.
+    #[serde(default)]
+    pub failing_pools: BTreeSet<Name>,
 }
 
 /// A guest that is frozen if the lease of its host runs out.

@@ -236,6 +236,9 @@ pub struct VmStatus {
     /// The last time that the VM was taken from a failed host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Shared<Outage>>,
+    /// Why the leader has last found that the VM would not be restarted if its host failed. None: it would.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unprotected: Option<String>,
     /// What holds for its high availability now. Determined when the VM is read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,

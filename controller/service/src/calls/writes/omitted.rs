@@ -46,7 +46,7 @@ impl Kept {
                 new.spec.isolation.clone_from(&stored.spec.isolation);
             }
             (Self::Grants, Object::Project(new), Object::Project(stored)) => {
-                new.spec.grants = stored.spec.grants
+                new.spec.grants = stored.spec.grants;
             }
             (Self::BmcPrivilege, Object::Host(new), Object::Host(stored)) => {
                 if let (Some(new), Some(stored)) = (&mut new.spec.bmc, &stored.spec.bmc) {
