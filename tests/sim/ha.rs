@@ -6,6 +6,7 @@
 //! - No write of an incarnation arrives after one of a later incarnation.
 //! - No two guests of a VM execute, except within 2 s of a thaw.
 //! - No guest is frozen or killed whose host could renew its lease throughout, unless that host has lost the VM's storage.
+//! - No host loses its power whose lease daemon and storage have worked since it was last heard, or that reboots in good order.
 //!
 //! In the end every VM runs once.
 
@@ -14,6 +15,7 @@ mod bmc;
 mod fleet;
 mod host;
 mod leader;
+mod promises;
 mod storage;
 mod users;
 
@@ -43,6 +45,8 @@ enum Mutant {
     ShortWait,
     /// The lease daemon does not abort the connections of a frozen guest.
     NoDisconnect,
+    /// The heartbeat stops with the last guest.
+    NoIdleHeartbeat,
 }
 
 struct Site {
@@ -175,6 +179,11 @@ mod long {
         for outcome in fences.iter().chain(&work) {
             assert!(outcomes.contains_key(outcome), "never happened: {outcome}");
         }
+    }
+
+    #[test]
+    fn a_heartbeat_that_stops_with_the_guests_is_found() {
+        assert!(finds(Mutant::NoIdleHeartbeat, "the power of a healthy host"));
     }
 
     #[test]

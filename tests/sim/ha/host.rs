@@ -6,7 +6,7 @@ use dunlin_agent::lease::order::Order;
 use dunlin_agent::lease::table::{Table, Verdict};
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::WATCHDOG_MS;
-use dunlin_model::ha::lease::{LeaseDaemon, LeaseReport};
+use dunlin_model::ha::lease::{HEARTBEAT_IDLE, LeaseDaemon, LeaseReport};
 use dunlin_model::observed::{EndCause, Report};
 use dunlin_model::{HostId, Revision, VmId};
 use dunlin_reconcile::desired_set;
@@ -49,10 +49,12 @@ pub(super) enum Fault {
     DaemonsHang,
     /// The lease daemon restarts from its stored table, and the agent is away.
     Upgrade,
+    /// The agent stops, and then the guests. The lease daemon follows when its machine goes off, for the last [`BOOT_MS`].
+    Reboot,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Power,
         Self::Network,
         Self::Storage,
@@ -61,6 +63,7 @@ impl Fault {
         Self::Frozen,
         Self::DaemonsHang,
         Self::Upgrade,
+        Self::Reboot,
     ];
 }
 
@@ -80,6 +83,8 @@ struct Memory {
     set: Option<(DesiredSet, Order)>,
     /// The heartbeat that is on its way: its epoch, and when it was begun.
     heartbeat: Option<(u64, u64)>,
+    /// The last heartbeat has said that no guest runs.
+    is_idle: bool,
     /// The oldest write to each disk that has not arrived.
     queued: BTreeMap<VmId, DiskWrite>,
 }
@@ -88,7 +93,9 @@ pub(super) struct Machine {
     pub(super) id: HostId,
     bmc: Option<Bmc>,
     is_hardware: bool,
-    disconnects: bool,
+    mutant: Option<Mutant>,
+    /// Has its lease daemon or its storage failed, other than by a reboot, since the leader last heard it?
+    has_failed: bool,
     fault: Option<(Fault, u64)>,
     clock_ms: u64,
     rate_percent: u64,
@@ -107,7 +114,8 @@ impl Machine {
             id: host_id(number),
             bmc,
             is_hardware: number < HARDWARE,
-            disconnects: mutant != Some(Mutant::NoDisconnect),
+            mutant,
+            has_failed: false,
             fault: None,
             clock_ms: 0,
             rate_percent: 95 + rng.below(11),
@@ -132,6 +140,9 @@ impl Machine {
     /// The leader has the BMC cut the power.
     pub(super) fn power_off(&mut self, now_ms: u64) -> Result<(), String> {
         self.bmc.as_mut().unwrap().request_off(now_ms);
+        if !self.has_failed {
+            return Err(format!("the power of a healthy host is cut: {:?}", self.fault));
+        }
         let healthy = self.agent.guests.values().find(|guest| !guest.was_cut_off);
         healthy.map_or(Ok(()), |guest| Err(format!("the power of the healthy guest {} is cut", guest.name)))
     }
@@ -160,9 +171,13 @@ impl Machine {
     ) -> Result<(), String> {
         self.follow_faults(now_ms, leader);
         let has_leader = leader.is_there() && (self.fault.is_none() || self.has(&[Fault::Storage]));
-        let has_storage =
-            self.fault.is_none() || self.has(&[Fault::Network, Fault::Upgrade, Fault::DaemonsHang]);
+        let has_storage = self.fault.is_none()
+            || self.has(&[Fault::Network, Fault::Upgrade, Fault::DaemonsHang, Fault::Reboot]);
         let has_daemon = !self.has(&[Fault::DaemonsHang]);
+        self.has_failed = !has_daemon || !has_storage || self.has_failed && !has_leader;
+        if self.has(&[Fault::Reboot]) {
+            self.agent.lose_power();
+        }
         for guest in self.agent.guests.values_mut() {
             guest.was_cut_off |= !has_daemon || !has_leader && !has_storage;
             guest.has_lost_storage |= !has_storage;
@@ -173,7 +188,11 @@ impl Machine {
         if self.is_hardware || !self.has(&[Fault::Frozen]) {
             self.clock_ms += TICK_MS * self.rate_percent / 100;
         }
-        if self.has(&[Fault::Power, Fault::Frozen]) {
+        // Its last heartbeat is written first.
+        let is_booting =
+            self.fault.is_some_and(|(fault, until_ms)| fault == Fault::Reboot && now_ms + BOOT_MS > until_ms)
+                && self.memory.is_idle;
+        if is_booting || self.has(&[Fault::Power, Fault::Frozen]) {
             return Ok(());
         }
         // Before the daemon, which may be late after a thaw.
@@ -281,8 +300,16 @@ impl Machine {
     /// Renews the lease through the pool.
     fn beat(&mut self, storage: &mut Storage, has_storage: bool) {
         let is_late = self.has(&[Fault::LateWrites]);
-        let Memory { table, heartbeat, .. } = &mut self.memory;
-        let Some(epoch) = table.epoch().filter(|_| !table.guests().is_empty()) else { return };
+        let Memory { table, heartbeat, set, is_idle, .. } = &mut self.memory;
+        let Some(epoch) = table.epoch().filter(|_| !table.guests().is_empty()) else {
+            let is_wanted = !*is_idle || set.iter().any(|(_, order)| !order.heartbeats().is_empty());
+            if has_storage && is_wanted && self.mutant != Some(Mutant::NoIdleHeartbeat) {
+                storage.beat(self.id, 0, self.clock_ms | HEARTBEAT_IDLE);
+                (*heartbeat, *is_idle) = (None, true);
+            }
+            return;
+        };
+        *is_idle = false;
         let (epoch, begun_ms) = *heartbeat.get_or_insert((epoch.number, self.clock_ms));
         if has_storage || is_late && self.clock_ms >= begun_ms + LATE_MS {
             *heartbeat = None;
@@ -308,7 +335,7 @@ impl Machine {
             let verdict = guarded.map(|guarded| guarded.verdict(self.clock_ms));
             guest.is_frozen = matches!(verdict, Some(Verdict::Freeze | Verdict::Kill));
             if guest.is_frozen
-                && self.disconnects
+                && self.mutant != Some(Mutant::NoDisconnect)
                 && guarded.is_some_and(|guarded| guarded.terms.lease.disconnect)
             {
                 queued.remove(&vm);

@@ -24,6 +24,16 @@ pub(super) fn create_object(kind: Kind, uid: Uuid, name: &str, spec: &serde_json
 impl Leader {
     /// Creates a VM that must not share a host with the others of its group.
     pub(super) fn create_vm(&mut self, number: u64, is_on_network: bool) {
+        self.create_vm_with(number, is_on_network, |_| {});
+    }
+
+    /// The same with a change of its spec.
+    pub(super) fn create_vm_with(
+        &mut self,
+        number: u64,
+        is_on_network: bool,
+        change: impl FnOnce(&mut VmSpec),
+    ) {
         let vda = "vda".parse().unwrap();
         let disk = match is_on_network {
             false => Disk { pool: Some(pool_name()), ..Disk::new(vda, DiskSource::EmptyMib(1)) },
@@ -33,6 +43,7 @@ impl Leader {
         let mut spec = VmSpec { power: Power::Running, ha, disks: vec![disk], ..VmSpec::new(256) };
         let labels: Labels = [("group".to_owned(), (number / GROUP_SIZE).to_string())].into();
         spec.placement.apart_from.clone_from(&labels);
+        change(&mut spec);
         let name = format!("v{number}").parse().unwrap();
         self.write(Write::CreateVm { uid: vm_id(number), own_uid: false, name, labels, spec }).unwrap();
     }
