@@ -5,6 +5,7 @@ mod long;
 mod maintenance;
 mod nested;
 mod power_saving;
+mod promises;
 mod redfish;
 mod site;
 
@@ -46,6 +47,5 @@ fn a_silent_host_is_fenced_by_its_bmc() -> anyhow::Result<()> {
     fleet.ok(&["host", "power", "status", &host])?;
     assert!(!fleet.ok(&["host", "show", &host, "-o", "json"])?.contains(bmc::PASSWORD));
     site.restarts_after("host hangs, BMC, default lease", |host| site.hang(host).map(drop))?;
-    assert!(!bmc.is_on());
-    Ok(())
+    bmc.await_power_cycle()
 }

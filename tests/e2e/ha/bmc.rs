@@ -31,7 +31,7 @@ impl SimulatedBmc {
         let (pids, guid, dir) = (pids.join(" "), MACHINE.replace('-', ""), folder.display());
         let switch = format!(
             "#!/bin/sh\ncase \"$*\" in\n*'get power') [ -e {dir}/off ] && echo power:0 || echo power:1 ;;\n\
-             *'set power 1') rm {dir}/off ;;\n\
+             *'set power 1') rm {dir}/off && : >{dir}/on ;;\n\
              *'set shutdown 1') : >{dir}/shutdown; kill {pids}; : >{dir}/off ;;\n\
              *'set power 0') mkdir {dir}/asked && (sleep {delay_s}; kill -9 {pids}; : >{dir}/off) >/dev/null 2>&1 & ;;\nesac\n"
         );
@@ -74,6 +74,13 @@ impl SimulatedBmc {
 
     pub(super) fn was_shut_down(&self) -> bool {
         self.folder.join("shutdown").exists()
+    }
+
+    /// Waits until the power has been switched on again, which works only while it is off.
+    pub(super) fn await_power_cycle(&self) -> anyhow::Result<()> {
+        eventually("the host is switched on again", BOOT_LIMIT, || {
+            self.folder.join("on").exists().then_some(()).ok_or_else(|| format!("it is on: {}", self.is_on()))
+        })
     }
 
     pub(super) fn is_on(&self) -> bool {

@@ -56,7 +56,7 @@ fn a_bmc_cuts_the_power_of_a_hanging_host_at_once_or_slowly() -> anyhow::Result<
         let bmc = SimulatedBmc::start(&site, &host, delay_s)?;
         bmc.assign(&site.fleet, &host, MACHINE)?;
         site.restarts_after(&format!("host hangs, BMC takes {delay_s} s"), |host| site.hang(host).map(drop))?;
-        assert!(!bmc.is_on());
+        bmc.await_power_cycle()?;
         site.rejoin()?;
     }
     Ok(())

@@ -87,5 +87,8 @@ fn three_hosts_are_maintained_under_guests_that_keep_writing() -> anyhow::Result
     await_runs(fleet, &[&HOSTS[..], &HOSTS[..1]].concat())?;
     let doctor = fleet.run(&["doctor"])?.stdout;
     ensure!(doctor.contains("is cordoned since its maintenance has failed"), "{doctor}");
-    Ok(())
+
+    site.await_event("ControllerDown")?;
+    fleet.up()?;
+    site.await_event("ControllerUp")
 }

@@ -78,6 +78,13 @@ impl Site {
         Ok(self.fleet.ok(&["event", "list", "-o", "json"])?.matches(&format!("\"{reason}\"")).count())
     }
 
+    pub(super) fn await_event(&self, reason: &str) -> anyhow::Result<()> {
+        eventually(reason, RESTART_LIMIT, || match self.events(reason) {
+            Ok(1..) => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+    }
+
     /// Waits until the VM is protected.
     pub(super) fn forecast_s(&self) -> anyhow::Result<u64> {
         eventually("a forecast", RESTART_LIMIT, || {

@@ -1,0 +1,77 @@
+//! Tests that restarts get past what used to stop them, and that hosts which live are spared.
+
+use super::bmc::{MACHINE, SimulatedBmc};
+use super::site::{Site, VM};
+
+#[test]
+fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result<()> {
+    let site = Site::start("short")?;
+    let (fleet, host, other) = (&site.fleet, site.host()?, site.other_host()?);
+    fleet.ok(&["host", "cordon", other])?;
+    site.await_event("VmUnprotected")?;
+    assert!(fleet.run(&["doctor"])?.stdout.contains("no other host could take it (Cordoned)"));
+    assert_eq!(fleet.json(&["vm", "show", VM])?["status"]["conditions"][0]["kind"], "Unprotected");
+    fleet.ok(&["host", "uncordon", other])?;
+    site.await_event("VmProtected")?;
+
+    let bmc = SimulatedBmc::start(&site, &host, 0)?;
+    bmc.assign(fleet, &host, MACHINE)?;
+    fleet.line("snapshot create web before --memory --wait")?;
+    site.restarts_after("agent and guest end", |host| {
+        fleet.agent(host)?.kill()?;
+        site.guests().iter().try_for_each(dunlin_tests::process::Process::kill)
+    })?;
+    assert!(bmc.is_on() && fleet.lease_daemon(&host).is_ok(), "its power was cut");
+    let refused = fleet.run(&["host", "confirm-off", &host])?;
+    assert!(refused.stderr.contains("its heartbeat"), "{refused:?}");
+    assert_eq!(site.events("SnapshotMemoryLost")?, 1);
+    fleet.line("snapshot revert web before --wait").map(drop)
+}
+
+mod long {
+    use std::os::unix::fs::symlink;
+
+    use dunlin_tests::eventually;
+    use dunlin_tests::fleet::BOOT_LIMIT;
+
+    use super::super::site::RESTART_LIMIT;
+    use super::*;
+
+    #[test]
+    fn a_forced_confirmation_waits_until_the_old_guest_is_frozen() -> anyhow::Result<()> {
+        let site = Site::start("short")?;
+        let (fleet, host) = (&site.fleet, site.host()?);
+        fleet.agent(&host)?.kill()?;
+        eventually("its heartbeat is shown", BOOT_LIMIT, || {
+            let lease =
+                fleet.json(&["host", "show", &host]).map_err(|e| e.to_string())?["status"]["lease"].take();
+            (lease["has_heartbeat"] == true).then_some(()).ok_or(lease.to_string())
+        })?;
+        assert_ne!(fleet.run(&["host", "confirm-off", &host])?.status, 0);
+        fleet.ok(&["host", "confirm-off", &host, "--force"])?;
+        site.await_event("VmFenced")?;
+        let old = fleet.processes(&["qemu-system", &format!("{host}/data")]);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", old[0].pid))?;
+        assert!(status.contains("(stopped)"), "{status}");
+        site.rejoin()
+    }
+
+    #[test]
+    fn a_restart_is_repeated_until_it_succeeds() -> anyhow::Result<()> {
+        let site = Site::start("short")?;
+        let aside = site.disk.with_extension("aside");
+        site.restarts_after("power lost, and the disk cannot be opened at first", |host| {
+            site.cut_power(host)?;
+            std::fs::rename(&site.disk, &aside)?;
+            symlink(&site.disk, &site.disk)?;
+            eventually("two starts have failed", RESTART_LIMIT, || {
+                let status = site.fleet.vm(VM).map_err(|e| e.to_string())?.status;
+                let failed = status.open_outage().and_then(|outage| outage.failed_starts);
+                (failed >= Some(2) && status.reason == "StartRefused")
+                    .then_some(())
+                    .ok_or(format!("{status:?}"))
+            })?;
+            Ok(std::fs::rename(&aside, &site.disk)?)
+        })
+    }
+}
