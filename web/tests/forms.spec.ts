@@ -181,6 +181,11 @@ test("hosts and balancing", async ({ page }) => {
     .poll(() => json("vm list --search busy").items.map(({ status }: { status: object }) => status))
     .toMatchObject([{ phase: "Running" }, { phase: "Running" }]);
   await choose(page, "Actions for host-2", "Uncordon");
+  await visit(page, "/hosts?view=ha");
+  await open(page, "Suspend", {});
+  expect(json("cluster show").spec.ha.suspended_until).toBeDefined();
+  await button(page, "Resume").click();
+  await expect.poll(() => json("cluster show").spec.ha).toBeUndefined();
   await expect(async () => {
     await page.goto(new URL("/hosts?view=balance", page.url()).href);
     await settled(page);
@@ -296,7 +301,7 @@ test("access and settings", async ({ page }) => {
     "Switch empty hosts off after, minutes": "30",
   });
   expect(json("cluster show").spec).toMatchObject({
-    balance: { mode: "recommend", hours: "22:00-06:00 UTC" },
+    balance: { mode: "recommend", hours: "22:00-06:00" },
     migrations_per_host: 3,
     power_saving: { idle_s: 1800, ready_hosts: 1 },
   });

@@ -11,11 +11,13 @@ import { Balance } from "./hosts/Balance";
 import { HeatMap } from "./hosts/HeatMap";
 import { HostList } from "./hosts/HostList";
 import { Maintain } from "./hosts/Maintain";
+import { Protection } from "./hosts/Protection";
 
 const VIEWS = [
   ["table", "Table"],
   ["map", "Heat map"],
   ["balance", "Balancing"],
+  ["ha", "Availability"],
 ] as const;
 
 export default function Hosts(): ReactNode {
@@ -43,7 +45,7 @@ export default function Hosts(): ReactNode {
       }
     >
       <MaintenanceNotice />
-      {view === "map" ? <HeatMap /> : view === "balance" ? <Balance /> : <HostList />}
+      {view === "map" ? <HeatMap /> : view === "balance" ? <Balance /> : view === "ha" ? <Protection /> : <HostList />}
     </Page>
   );
 }

@@ -64,6 +64,17 @@ function confirmOffAction({ metadata: { name } }: Host): Action {
   return { label: "Confirm that it is off", icon: PowerOff, run };
 }
 
+function fenceAction({ metadata: { name } }: Host): Action {
+  const run = (): void =>
+    confirm({
+      title: `Cut the power of ${name}?`,
+      submit: "Cut the power",
+      consequence: "Its guests end at once. Those on shared storage start on other hosts.",
+      run: () => startTask("Host", name, { power: { action: "fence" } }),
+    });
+  return { label: "Cut the power", icon: PowerOff, isDangerous: true, run };
+}
+
 export function actionsOf(host: Host, can: Can): Actions {
   const [
     { name },
@@ -72,6 +83,7 @@ export function actionsOf(host: Host, can: Can): Actions {
       standby,
     },
   ] = [host.metadata, host.status];
+  const hasBmc = Boolean(host.spec.bmc);
   const switchOn = (): void => perform(startTask("Host", name, { power: { action: "on" } }), `Switching ${name} on`);
   const removal = deletion(
     host,
@@ -80,7 +92,10 @@ export function actionsOf(host: Host, can: Can): Actions {
   return [
     can("operate", "Host") && drainAction(host),
     can("operate", "Host") && { label: "Maintain", icon: Wrench, run: () => openDialog(<Maintain host={name} />) },
-    can("operate", "Host") && Boolean(standby) && { label: "Switch on", icon: Power, run: switchOn },
+    can("operate", "Host") &&
+      hasBmc &&
+      host.status.phase === "Down" && { label: "Switch on", icon: Power, run: switchOn },
+    can("operate", "Host") && hasBmc && !standby && fenceAction(host),
     can("update", "Host") && cordonAction(host),
     can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<EditHost host={host} />) },
     can("delete", "Host") && host.status.phase === "Down" && !standby && confirmOffAction(host),
