@@ -204,6 +204,20 @@ fn near_source(snapshot: &Snapshot, request: &Request, host: HostIdx) -> u64 {
     }
 }
 
+/// The part of the score that comes from the VM's own preferences, for host labels and about other VMs.
+pub(crate) fn preferences(snapshot: &Snapshot, request: &Request, host: HostIdx) -> u64 {
+    let (weights, shape) = (snapshot.weights(), snapshot.profile(request.profile));
+    weights.prefers * prefers(snapshot, shape, host) + weights.affinity * affinity(snapshot, request, host)
+}
+
+/// The value of [`preferences`] on a host that meets them all.
+pub(crate) fn preferences_max(snapshot: &Snapshot, request: &Request) -> u64 {
+    let has_labels = !snapshot.profile(request.profile).prefers.is_empty();
+    let has_rules = snapshot.ties(request.ties).rules.iter().any(|rule| rule.soft.is_some());
+    let weights = snapshot.weights();
+    TERM_MAX * (weights.prefers * u64::from(has_labels) + weights.affinity * u64::from(has_rules))
+}
+
 /// The total score. The host has to fit.
 #[must_use]
 pub fn score(snapshot: &Snapshot, weights: &Weights, request: &Request, host: HostIdx) -> u64 {

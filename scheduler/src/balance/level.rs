@@ -27,6 +27,8 @@ pub struct Thresholds {
     pub band_percent: u64,
     /// Most VMs that may be migrated within one [`WINDOW_MS`], ppm of all VMs.
     pub radius_ppm: u64,
+    /// Whether VMs are migrated to hosts that meet more of their preferences.
+    pub fails_back: bool,
 }
 
 /// The period in which migrations are limited, ms: one hour, about as long as people need to notice a problem and to intervene.
@@ -59,6 +61,7 @@ pub const LEVELS: [Thresholds; 5] = [
         unfair_ppm: 0,
         band_percent: 100,
         radius_ppm: 5_000,
+        fails_back: false,
     },
     Thresholds {
         name: "overload",
@@ -71,6 +74,7 @@ pub const LEVELS: [Thresholds; 5] = [
         unfair_ppm: 0,
         band_percent: 100,
         radius_ppm: 10_000,
+        fails_back: false,
     },
     Thresholds {
         name: "foresight",
@@ -83,6 +87,7 @@ pub const LEVELS: [Thresholds; 5] = [
         unfair_ppm: 50_000,
         band_percent: 25,
         radius_ppm: 500_000,
+        fails_back: true,
     },
     Thresholds {
         name: "fairness",
@@ -95,6 +100,7 @@ pub const LEVELS: [Thresholds; 5] = [
         unfair_ppm: 100_000,
         band_percent: 15,
         radius_ppm: 500_000,
+        fails_back: true,
     },
     Thresholds {
         name: "level",
@@ -107,6 +113,7 @@ pub const LEVELS: [Thresholds; 5] = [
         unfair_ppm: 200_000,
         band_percent: 5,
         radius_ppm: 500_000,
+        fails_back: true,
     },
 ];
 

@@ -7,7 +7,7 @@
 //! ```text
 //! Snapshot (loads, places, rules) + History -> pain of each host -> worst host first: its busiest VM that helps, the best destination
 //!   (if none has room: VMs that make room first)
-//!   -> worth it? gain over the horizon against data, downtime and slow-down -> waves within the budgets -> BalancePlan
+//!   -> worth it? gain over the horizon against data, downtime and slow-down -> failback -> waves within the budgets -> BalancePlan
 //! ```
 //!
 //! The leader calls [`balance`] (or [`consolidate`](crate::consolidate)) regularly, and when the load of a host changes. It carries out
@@ -16,6 +16,7 @@
 
 pub mod cost;
 mod exchange;
+mod failback;
 pub mod level;
 pub(crate) mod load_table;
 mod memory;
@@ -164,6 +165,9 @@ impl BalancePlan {
         let (moves, waves) = (plural(count, "move"), plural(self.waves.len(), "wave"));
         if !self.emptied.is_empty() {
             return format!("{moves} in {waves}: {} can be switched off", plural(self.emptied.len(), "host"));
+        }
+        if self.moves().all(|planned| planned.gain_milli == 0) {
+            return format!("{moves} in {waves}: to hosts that the VMs prefer");
         }
         let cpus = |pain: &Pain| cpus(pain.unserved_milli + pain.unfair_milli);
         format!(

@@ -52,6 +52,17 @@ impl Search {
         )
     }
 
+    pub(super) fn reason_for_failback(&self, choice: &Choice) -> String {
+        let fleet = &self.table.fleet;
+        format!(
+            "{} meets more of the preferences of {} than {} does: {} CPU-s spent",
+            fleet.host(choice.location.host).name,
+            fleet.vm(choice.vm).name,
+            fleet.host(choice.from).name,
+            choice.cost.cpu_ms / 1_000,
+        )
+    }
+
     fn hurt_by_memory(&self, cell: &HostLoad) -> String {
         let (used_mib, capacity_mib) = (cell.memory.used_mib, cell.capacity_mib);
         if cell.memory_pain.unserved_milli > 0 {

@@ -43,7 +43,7 @@ pub(crate) struct Choice {
     pub(crate) cost: Cost,
 }
 
-/// Plans migrations that lower the pain. The same snapshot and parameters always give the same plan.
+/// Plans migrations that lower the pain, and then those that meet preferences. The same snapshot and parameters always give the same plan.
 #[must_use]
 pub fn balance(snapshot: &Snapshot, ask: &Ask<'_>) -> BalancePlan {
     let mut search = Search::new(snapshot, ask);
@@ -68,6 +68,7 @@ pub fn balance(snapshot: &Snapshot, ask: &Ask<'_>) -> BalancePlan {
         );
         search.left.insert(0, Left { host: None, why: Why::Radius, text });
     }
+    chosen.extend(search.fail_back(search.moves_left.saturating_sub(chosen.len())));
     if chosen.is_empty() && search.left.is_empty() {
         search.left.push(search.calm());
     }
