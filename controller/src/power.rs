@@ -218,7 +218,7 @@ impl Job<'_> {
         // Whoever has switched a host off before this may be working on it.
         let is_own_cut = self.cause == Cause::Silence && power != Power::Off;
         let change = if is_own_cut && self.node.replica.read().level() >= Level::CAREFUL_FENCING {
-            HaChange::PowerCycle { host: self.host, session, task: TaskId(mint::uuid()) }
+            HaChange::PowerCycle { host: self.host, session, task: TaskId(mint::random_uuid()) }
         } else {
             HaChange::PoweredOff { host: self.host, session }
         };

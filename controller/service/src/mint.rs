@@ -28,6 +28,11 @@ pub fn uuid() -> Uuid {
     uuid::Builder::from_unix_timestamp_millis(clock::now().0, &random()).into_uuid()
 }
 
+/// A new uid that is random from its first byte on (UUID version 4), for an object whose name is made from these bytes.
+pub fn random_uuid() -> Uuid {
+    uuid::Builder::from_random_bytes(random()).into_uuid()
+}
+
 /// A new hardware address.
 pub fn mac() -> Mac {
     let [a, b, c] = random();

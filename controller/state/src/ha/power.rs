@@ -95,16 +95,13 @@ pub(super) fn cycle(draft: &mut Draft, id: HostId, session: u64, uid: TaskId) ->
     seen_off(draft, id, session)?;
     let mut host = draft.take::<Host>(id)?;
     let on = Act::Power { action: PowerAction::On, force: false };
-    if objection(draft.state, &host, &on).is_some() {
-        return Ok(());
-    }
-    let (cycles, now) = (&mut host.status.lease.power_cycles, draft.now());
+    let (obstacle, now) = (objection(draft.state, &host, &on), draft.now());
+    let cycles = &mut host.status.lease.power_cycles;
     cycles.retain(|at| now.millis_since(*at) < CYCLES_WINDOW_MS);
-    if cycles.len() >= CYCLES_MAX {
-        let message = format!(
-            "it was fenced more than {CYCLES_MAX} times in a day; repair it, and run `dunlin host power on {}`",
-            host.metadata.name
-        );
+    let limit =
+        (cycles.len() >= CYCLES_MAX).then(|| format!("was fenced more than {CYCLES_MAX} times in a day"));
+    if let Some(why) = obstacle.or(limit) {
+        let message = format!("it {why}; check it, and run `dunlin host power on {}`", host.metadata.name);
         draft.event(EventLevel::Warning, "HostLeftOff", &host, message);
         return Ok(());
     }
