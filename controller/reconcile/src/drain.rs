@@ -217,7 +217,7 @@ fn look<'a>(state: &'a State, now: Timestamp, task: &Task, host: HostId) -> Left
             continue;
         }
         let runs = matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
-        if !runs || vm.spec.power == Power::Stopped || vm.status.task.is_some() {
+        if !runs || vm.spec.power == Power::Stopped || vm.status.task.is_some() || shuts_down(state, vm) {
             left.waits += 1;
             continue;
         }
@@ -232,6 +232,13 @@ fn look<'a>(state: &'a State, now: Timestamp, task: &Task, host: HostId) -> Left
         }
     }
     left
+}
+
+/// Does a maintenance shut the VM down, instead of having it migrated?
+fn shuts_down(state: &State, vm: &Vm) -> bool {
+    let progress = state.maintenance().and_then(|task| task.status.maintenance.as_ref());
+    progress
+        .is_some_and(|progress| progress.current.iter().any(|host| host.shut_down.contains(&vm.metadata.uid)))
 }
 
 /// How many migrations may be started now, within the limits of the host and of the cluster.

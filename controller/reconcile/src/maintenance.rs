@@ -10,10 +10,12 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::maintenance::{HostMaintenance, Maintenance, MaintenanceProgress, MaintenanceStage};
 use dunlin_model::numbers::plural;
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::{ControllerId, Name, TaskId};
+use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::{ControllerId, Name, TaskId, VmId};
 use dunlin_state::Command;
 use dunlin_state::command::{MaintenanceStep, WaveHost};
 
+use waves::Members;
 pub use waves::plan;
 
 use crate::advise::FleetView;
@@ -69,7 +71,7 @@ impl Run<'_> {
             return self.report(TaskPhase::Running, format!("waiting for {awaited}; {done}"));
         }
         match waves::next(self.fleet, self.request, waiting) {
-            Ok(hosts) => Some(self.begin_wave(&hosts)),
+            Ok(members) => Some(self.begin_wave(&members)),
             Err(obstacle) => self.report(TaskPhase::Failed, format!("{obstacle}; {done}")),
         }
     }
@@ -86,19 +88,32 @@ impl Run<'_> {
             Some(standby) => !standby.is_overdue(now) && (!host.spec.cordoned || waiting.contains(host)),
             None => host.status.phase == HostPhase::Up && self.view(host).is_none(),
         };
-        state.hosts().find(is_coming).map(|host| format!("host {} to connect", host.metadata.name))
+        // It needs its room back before other VMs take it.
+        let is_starting = |vm: &&Vm| {
+            vm.spec.placement.shut_down_for_maintenance
+                && vm.status.phase == VmPhase::Pending
+                && vm.status.reason.is_empty()
+        };
+        let host =
+            state.hosts().find(is_coming).map(|host| format!("host {} to connect", host.metadata.name));
+        host.or_else(|| {
+            state.active_vms().find(is_starting).map(|vm| format!("VM {} to start", vm.metadata.name))
+        })
     }
 
-    fn begin_wave(&self, hosts: &[&Host]) -> Command {
+    fn begin_wave(&self, Members { hosts, shut_down }: &Members<'_>) -> Command {
+        let wave = self.progress.wave + 1;
         let entering = |host: &&Host| WaveHost {
             host: host.metadata.name.clone(),
             drain: self.child("drain", &host.metadata.name),
             features: self.view(host).map(|view| features(host, view)).unwrap_or_default(),
+            shutdowns: shut_down
+                .iter()
+                .filter(|vm| vm.status.host == Some(host.metadata.uid))
+                .map(|vm| (vm.metadata.uid, self.shutdown_task(wave, vm.metadata.uid)))
+                .collect(),
         };
-        self.command(MaintenanceStep::BeginWave {
-            wave: self.progress.wave + 1,
-            hosts: hosts.iter().map(entering).collect(),
-        })
+        self.command(MaintenanceStep::BeginWave { wave, hosts: hosts.iter().map(entering).collect() })
     }
 
     fn within_wave(&self) -> Vec<Command> {
@@ -142,6 +157,9 @@ impl Run<'_> {
         let Some(child) = state.task(current.task) else {
             return Next::Finish("its task is gone".to_owned());
         };
+        if let Some(next) = self.follow_shutdowns(current) {
+            return next;
+        }
         let stops = self.task.status.cancel || !self.progress.failure.is_empty();
         match (current.stage, child.status.phase) {
             (MaintenanceStage::Draining, _) if stops => Next::Finish(String::new()),
@@ -167,6 +185,23 @@ impl Run<'_> {
             }
             (MaintenanceStage::Program, _) => self.follow_program(current, host, child),
         }
+    }
+
+    /// Shutdowns are waited for even if the maintenance is to stop, since a guest that powered off later would stay off.
+    fn follow_shutdowns(&self, current: &HostMaintenance) -> Option<Next> {
+        let (state, mut failure) = (self.fleet.state, None);
+        for vm in current.shut_down.iter().filter_map(|vm| state.vm(*vm)) {
+            let name = &vm.metadata.name;
+            let is_here = vm.status.host.is_some() && vm.status.host_name.as_ref() == Some(&current.host);
+            match state.task(self.shutdown_task(self.progress.wave, vm.metadata.uid)).filter(|_| is_here) {
+                Some(task) if matches!(task.status.phase, TaskPhase::Failed | TaskPhase::Cancelled) => {
+                    failure = Some(format!("VM {name} has not shut down: {}", task.status.message));
+                }
+                Some(_) => return Some(Next::Wait(format!("waits for VM {name} to shut down"))),
+                None => {}
+            }
+        }
+        failure.map(Next::Finish)
     }
 
     fn follow_program(&self, current: &HostMaintenance, host: &Host, child: &Task) -> Next {
@@ -203,6 +238,10 @@ impl Run<'_> {
     /// The uid of a task for one host, without randomness.
     fn child(&self, what: &str, host: &Name) -> TaskId {
         TaskId(uid_of(&[self.task.metadata.uid.0.as_bytes(), what.as_bytes(), host.as_str().as_bytes()]))
+    }
+
+    fn shutdown_task(&self, wave: u32, vm: VmId) -> TaskId {
+        TaskId(uid_of(&[self.task.metadata.uid.0.as_bytes(), &wave.to_be_bytes(), vm.0.as_bytes()]))
     }
 
     fn command(&self, step: MaintenanceStep) -> Command {

@@ -1,5 +1,7 @@
 //! Rolling maintenance: its task, and the steps of its hosts. Each drain and each run of a program is a task of its own.
 
+use std::collections::BTreeSet;
+
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
 use dunlin_model::maintenance::{
@@ -7,12 +9,16 @@ use dunlin_model::maintenance::{
 };
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
+use dunlin_model::vm::{Power, VmPhase};
 use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Name, TaskId, VmId};
 
 use crate::command::{MaintenanceStep, WaveHost};
 use crate::draft::Draft;
 use crate::state::OrderFor;
-use crate::{Rejected, State, act, host, task};
+use crate::{Rejected, State, act, host, task, vm};
+
+/// How long a guest has to shut down, s: enough for a database, or for updates that are installed then.
+const SHUTDOWN_TIMEOUT_S: u64 = 900;
 
 impl State {
     /// The maintenance that is under way. There is at most one.
@@ -94,7 +100,11 @@ pub(crate) fn step(draft: &mut Draft, uid: TaskId, step: &MaintenanceStep) -> Re
             progress.wave = *wave;
             for host in hosts {
                 progress.waiting.take(&host.host).ok_or_else(outdated)?;
-                progress.current.push(drain(draft, host)?);
+                let mut current = drain(draft, host)?;
+                if let Err(refusal) = shut_down(draft, host, &mut current) {
+                    progress.failure = format!("host {}: {}", host.host, refusal.message);
+                }
+                progress.current.push(current);
             }
         }
         MaintenanceStep::RunProgram { host, task } => {
@@ -146,7 +156,34 @@ fn drain(draft: &mut Draft, entering: &WaveHost) -> Result<HostMaintenance, Reje
         task: entering.drain,
         was_cordoned: host.spec.cordoned,
         features: entering.features.clone(),
+        shut_down: BTreeSet::new(),
     })
+}
+
+/// Starts the shutdowns of the VMs that cannot leave a host, and notes them in `current`.
+fn shut_down(draft: &mut Draft, entering: &WaveHost, current: &mut HostMaintenance) -> Result<(), Rejected> {
+    for (vm, uid) in &entering.shutdowns {
+        let Some(name) = draft.state.vm(*vm).map(|vm| vm.metadata.name.clone()) else { continue };
+        let act = Act::Shutdown { timeout_s: SHUTDOWN_TIMEOUT_S };
+        let task_name = task::name_for(&name, *uid, &act);
+        act::create(draft, *uid, &task_name, &TaskSpec { act, kind: Kind::Vm, uid: vm.0, name })?;
+        current.shut_down.insert(*vm);
+    }
+    Ok(())
+}
+
+/// Starts the VMs that were shut down for a host. One that is refused does not hold up the maintenance.
+fn start_again(draft: &mut Draft, finished: &HostMaintenance) {
+    for uid in &finished.shut_down {
+        let Some(vm) = draft.state.vm(*uid).filter(|vm| vm.status.phase == VmPhase::Stopped).cloned() else {
+            continue;
+        };
+        if let Err(refusal) = vm::set_power(draft, *uid, Power::Running) {
+            let message =
+                format!("it was shut down for host {}, and stays off: {}", finished.host, refusal.message);
+            draft.event(EventLevel::Warning, "VmLeftOff", &vm, message);
+        }
+    }
 }
 
 fn run_program(draft: &mut Draft, host: &Name, uid: TaskId) -> Result<(), Rejected> {
@@ -181,6 +218,7 @@ fn finish(
     if progress.failure.is_empty() && !failure.is_empty() {
         progress.failure = format!("host {}: {failure}", finished.host);
     }
+    start_again(draft, finished);
     let Some(host) = draft.state.host_named(&finished.host).cloned() else { return Ok(()) };
     if has_run && !failure.is_empty() {
         progress.failed.insert(finished.host.clone());

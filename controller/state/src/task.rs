@@ -49,9 +49,13 @@ pub(crate) fn begin(
 /// Name and spec of a task that the leader starts for a host.
 pub(crate) fn of_host(host: &Host, uid: TaskId, act: Act) -> (Name, TaskSpec) {
     let (host, id) = (host.metadata.name.clone(), host.metadata.uid);
+    (name_for(&host, uid, &act), TaskSpec { act, kind: Kind::Host, uid: id.0, name: host })
+}
+
+/// The name of a task that the leader starts for an object. It has the first bytes of the uid, so these must differ between tasks.
+pub(crate) fn name_for(object: &Name, uid: TaskId, act: &Act) -> Name {
     let tail = format!("{}-{:08x}", act.as_str(), uid.0.as_fields().0);
-    let name = Name::with_tail(host.as_str(), &tail).expect("letters, digits and dashes can end a name");
-    (name, TaskSpec { act, kind: Kind::Host, uid: id.0, name: host })
+    Name::with_tail(object.as_str(), &tail).expect("letters, digits and dashes can end a name")
 }
 
 /// What the task is doing that has this VM to itself, as the end of a sentence about the VM. None if no task has.

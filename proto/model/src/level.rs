@@ -16,7 +16,7 @@
 //!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
 //! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement,
 //!   the user and SSH keys of guests, controllers that are down, assessments of protection, repeated restarts, careful fencing,
-//!   formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
+//!   shutdowns for maintenance, formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -210,6 +210,8 @@ impl Level {
     pub const REPEATED_RESTARTS: Self = Self(5);
     /// Hosts show a heartbeat that goes on, and are switched on again after an automatic fence. Acts on their power can be forced.
     pub const CAREFUL_FENCING: Self = Self(5);
+    /// A maintenance shuts down VMs that cannot leave their host, if they allow that.
+    pub const MAINTENANCE_SHUTDOWNS: Self = Self(5);
     /// Webhooks have a format and headers, and mail servers a certificate of their own.
     pub const RECEIVERS: Self = Self(5);
     /// The user of a BMC can be an operator.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::{Host, HostPhase};
 use crate::invalid::in_range;
-use crate::{Invalid, Name, Revision, TaskId};
+use crate::{Invalid, Name, Revision, TaskId, VmId};
 
 /// Most hosts of one wave. The tasks of a wave must all be among the ended ones that the cluster keeps.
 pub const WAVE_MAX: u32 = 100;
@@ -144,6 +144,9 @@ pub struct HostMaintenance {
     pub was_cordoned: bool,
     /// What worked on it before, and has to work again: drivers, storage pools, networks, the lease daemon.
     pub features: BTreeSet<String>,
+    /// VMs that cannot leave it. They are shut down, and started afterwards.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub shut_down: BTreeSet<VmId>,
 }
 
 /// What is being done with a host.

@@ -14,7 +14,7 @@ records!(MaintenanceWave { hosts, vms, drain_ms });
 
 records!(MaintenanceProgress { paused, wave, waiting, current, done, failed, failure });
 
-records!(HostMaintenance { host, stage, task, was_cordoned, features });
+records!(HostMaintenance { host, stage, task, was_cordoned, features, shut_down });
 
 choices!(MaintenanceStage { Draining, Program });
 

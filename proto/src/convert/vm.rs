@@ -108,7 +108,9 @@ impl Wire<Box<v1::VmSpec>> for Box<VmSpec> {
 choices!([default] RestartPolicy { Never, OnCrash });
 choices!([default] RebootAction { Restart, Destroy });
 
-records!([default] Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing });
+records!([default] Placement {
+    host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing, shut_down_for_maintenance
+});
 
 records!(Rule { wants, with, over, weight });
 

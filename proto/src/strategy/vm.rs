@@ -313,9 +313,20 @@ pub(crate) fn vm() -> BoxedStrategy<Vm> {
 
 fn placement() -> impl Strategy<Value = Placement> {
     let prefers = btree_map("[a-z]{1,4}=[a-z]{0,4}", 1u32..=100, 0..3);
-    (of(name()), labels(), labels(), vec(rule(), 0..3), tolerated(), prefers, resources(), any::<bool>())
-        .prop_map(|(host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing)| {
-            Placement { host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing }
+    (of(name()), labels(), labels(), vec(rule(), 0..3), tolerated(), prefers, resources(), any::<[bool; 2]>())
+        .prop_map(|(host, host_labels, apart_from, rules, tolerates, prefers, resources, flags)| {
+            let [no_balancing, shut_down_for_maintenance] = flags;
+            Placement {
+                host,
+                host_labels,
+                apart_from,
+                rules,
+                tolerates,
+                prefers,
+                resources,
+                no_balancing,
+                shut_down_for_maintenance,
+            }
         })
 }
 

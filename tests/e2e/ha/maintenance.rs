@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
+use dunlin_model::vm::VmPhase;
 use dunlin_tests::fleet::BOOT_LIMIT;
 use dunlin_tests::{Fleet, Ring, eventually};
 
@@ -46,6 +47,7 @@ fn three_hosts_are_maintained_under_guests_that_keep_writing() -> anyhow::Result
     write_programs(&fleet)?;
     let folder = locking_pool(&fleet, "nas", 3)?;
     let other = fleet.create_ticking("db", "image=disk,format=raw,pool=nas", &["--ha"])?;
+    fleet.line("vm create pinned --mem-mib 16 --driver test --host host-2 --shut-down-for-maintenance --start --wait")?;
     let site = Site::in_pool(fleet, &folder)?;
     let (fleet, disks) =
         (&site.fleet, [site.disk.clone(), folder.join(format!("volumes/{}/vda.raw", other.metadata.uid))]);
@@ -66,10 +68,12 @@ fn three_hosts_are_maintained_under_guests_that_keep_writing() -> anyhow::Result
     await_message(fleet, task, "paused; 1 host maintained")?;
     fleet.ok(&["task", "resume", task])?;
     await_runs(fleet, &HOSTS[..2])?;
+    ensure!(fleet.vm("pinned")?.status.phase == VmPhase::Stopped);
     fleet.controller(fleet.leader()?)?.kill()?;
     HOSTS[1..].iter().try_for_each(|host| end(host, "0"))?;
     await_message(fleet, task, "3 hosts maintained in 3 waves")?;
     await_runs(fleet, &HOSTS)?;
+    fleet.wait_phase("pinned", VmPhase::Running, BOOT_LIMIT)?;
     ensure!(!fleet.line("host list")?.contains("Cordoned"));
     for disk in &disks {
         // A ring with a missing or repeated tick cannot be read.

@@ -25,7 +25,7 @@ pub(super) struct Site {
 }
 
 pub(super) fn start_fleet(controllers: u8, hosts: u8, lease: &str) -> anyhow::Result<Fleet> {
-    let fleet = Fleet::start(FleetOptions { controllers, hosts, drivers: "qemu" })?;
+    let fleet = Fleet::start(FleetOptions { controllers, hosts, drivers: "qemu,test" })?;
     fleet.ok(&["cluster", "set", "--ha-lease", lease])?;
     fleet.import_guest()?;
     Ok(fleet)

@@ -125,6 +125,9 @@ pub struct VmFlags {
     /// Never migrate the VM to balance the load; a drain still does
     #[arg(long)]
     no_balancing: bool,
+    /// If the VM cannot leave a host that is to be maintained, shut it down and start it afterwards
+    #[arg(long)]
+    shut_down_for_maintenance: bool,
     /// Allow hosts with this taint
     #[arg(long = "tolerate", value_name = "KEY=VALUE", value_parser = key_value)]
     tolerates: Vec<(String, String)>,
@@ -236,6 +239,7 @@ impl VmFlags {
             }
         }
         spec.placement.no_balancing |= self.no_balancing;
+        spec.placement.shut_down_for_maintenance |= self.shut_down_for_maintenance;
         spec.placement.tolerates.extend(once("--tolerate", &self.tolerates)?);
         spec.placement.prefers.extend(once("--prefer", &self.prefers)?);
         let resources = once("--resource", &self.resources)?;

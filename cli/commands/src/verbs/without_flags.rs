@@ -59,6 +59,9 @@ pub(super) struct WithoutFlags {
     /// Let the balancer migrate the VM again
     #[arg(long, conflicts_with = "no_balancing")]
     balancing: bool,
+    /// Let the VM block the maintenance of a host that it cannot leave
+    #[arg(long, conflicts_with = "shut_down_for_maintenance")]
+    no_shut_down_for_maintenance: bool,
     /// Remove all placement rules, also those of --host and --resource; then the rules in this command are added
     #[arg(long)]
     no_placement: bool,
@@ -99,6 +102,7 @@ impl WithoutFlags {
             spec.placement.host = None;
         }
         spec.placement.no_balancing &= !self.balancing;
+        spec.placement.shut_down_for_maintenance &= !self.no_shut_down_for_maintenance;
         if self.no_placement {
             spec.placement = Placement::default();
         }

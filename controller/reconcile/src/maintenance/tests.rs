@@ -1,16 +1,17 @@
 //! A maintenance in a cluster of hosts with 4 GiB, whose agents are played by the test.
 
+use dunlin_model::capabilities::DriverPower;
 use dunlin_model::cluster::{BalanceMode, Controller};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::observed::{ActReport, Report};
 use dunlin_model::task::TaskSpec;
-use dunlin_model::vm::VmSpec;
+use dunlin_model::vm::{Placement, VmSpec};
 use dunlin_model::{Kind, Timestamp};
-use dunlin_state::Write;
+use dunlin_state::{Seen, Write};
 use uuid::Uuid;
 
 use super::*;
-use crate::balance_tests::{Fleet, host};
+use crate::balance_tests::{Fleet, host, vm};
 
 const TASK: TaskId = TaskId(Uuid::from_u128(77));
 
@@ -136,4 +137,43 @@ fn a_pause_and_a_silent_controller_hold_the_next_wave_back() {
     fleet.write(Write::CancelTask { uid: TASK });
     assert_eq!(settle(&mut fleet, &[]), "cancelled; 1 host maintained");
     assert_eq!((cordoned(&fleet).len(), fleet.state.active_tasks().count()), (0, 0));
+}
+
+/// A maintenance has begun, and VM 9 may only run on the first host.
+fn with_pinned_vm(shut_down_for_maintenance: bool) -> Fleet {
+    let mut fleet = cluster(3);
+    fleet.change_capabilities(0, |it| it.drivers[0].powers.extend([DriverPower::Shutdown]));
+    let placement = Placement { host: "h0".parse().ok(), shut_down_for_maintenance, ..Placement::default() };
+    fleet.begin(9, 0, VmSpec { placement, ..VmSpec::new(64) });
+    start(&mut fleet);
+    fleet
+}
+
+fn power_off(fleet: &mut Fleet) {
+    let incarnation = fleet.state.vm(vm(9)).unwrap().status.incarnation;
+    fleet.ok(&Command::Observe { vm: vm(9), host: host(0), incarnation, seen: Seen::PoweredOff });
+}
+
+#[test]
+fn a_vm_that_cannot_leave_blocks_or_is_shut_down_meanwhile() {
+    assert!(settle(&mut with_pinned_vm(false), &[]).starts_with("host h0 cannot be drained: VM v9"));
+
+    let mut fleet = with_pinned_vm(true);
+    assert_eq!(planned(&fleet).warnings[0], "VM v9 cannot leave host h0, and is shut down meanwhile");
+    assert_eq!(settle(&mut fleet, &[]), "wave 1: h0 waits for VM v9 to shut down");
+    power_off(&mut fleet);
+    assert_eq!(settle(&mut fleet, &[]), "wave 1: h0 is starting its program");
+    end_program(&mut fleet, 0, TaskPhase::Succeeded);
+    assert_eq!(settle(&mut fleet, &[]), "waiting for VM v9 to start; 1 host maintained");
+}
+
+#[test]
+fn a_cancelled_maintenance_starts_what_it_was_shutting_down() {
+    let mut fleet = with_pinned_vm(true);
+    settle(&mut fleet, &[]);
+    fleet.write(Write::CancelTask { uid: TASK });
+    assert_eq!(settle(&mut fleet, &[]), "wave 1: h0 waits for VM v9 to shut down");
+    power_off(&mut fleet);
+    assert_eq!(settle(&mut fleet, &[]), "cancelled; 0 hosts maintained");
+    assert_eq!(fleet.state.vm(vm(9)).unwrap().status.phase, VmPhase::Pending);
 }

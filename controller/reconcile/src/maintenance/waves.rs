@@ -5,6 +5,7 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::maintenance::{Maintenance, MaintenancePlan, MaintenanceWave, objection};
 use dunlin_model::numbers::plural;
 use dunlin_model::task::Act;
+use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_scheduler::Snapshot;
 use dunlin_scheduler::maintenance::{Wave, carry_out, widest};
 
@@ -13,6 +14,12 @@ use crate::{levelling, mirror};
 
 /// Most waves and obstacles of a plan. Each costs several plans of a drain.
 const PLANNED_MAX: usize = 32;
+
+/// The hosts of a wave, and the VMs of the first one that are shut down because they cannot leave it.
+pub(super) struct Members<'a> {
+    pub(super) hosts: Vec<&'a Host>,
+    pub(super) shut_down: Vec<&'a Vm>,
+}
 
 /// The waves of a maintenance, as far as they can be foreseen.
 pub fn plan(fleet: &FleetView<'_>, request: &Maintenance) -> Result<MaintenancePlan, Invalid> {
@@ -30,7 +37,7 @@ pub fn plan(fleet: &FleetView<'_>, request: &Maintenance) -> Result<MaintenanceP
     plan.warnings.extend(down.map(|id| format!("controller {id} is down, and the maintenance waits for it")));
     order(&mut waiting);
     while !waiting.is_empty() && plan.waves.len() + plan.obstacles.len() < PLANNED_MAX {
-        let (hosts, wave) = match choose(fleet, &snapshot, request, &waiting) {
+        let (Members { hosts, shut_down }, wave) = match choose(fleet, &snapshot, request, &waiting) {
             Ok(chosen) => chosen,
             Err(obstacle) => {
                 plan.obstacles.push(obstacle);
@@ -40,8 +47,11 @@ pub fn plan(fleet: &FleetView<'_>, request: &Maintenance) -> Result<MaintenanceP
         };
         waiting.retain(|host| hosts.iter().all(|chosen| chosen.metadata.uid != host.metadata.uid));
         carry_out(&mut snapshot, &wave.evacuation);
+        let name = &hosts[0].metadata.name;
+        plan.warnings.extend(shut_down.iter().map(|vm| {
+            format!("VM {} cannot leave host {name}, and is shut down meanwhile", vm.metadata.name)
+        }));
         if !wave.is_safe {
-            let name = &hosts[0].metadata.name;
             plan.warnings
                 .push(format!("while host {name} is out, there is not enough room for another host to fail"));
         }
@@ -57,12 +67,12 @@ pub fn plan(fleet: &FleetView<'_>, request: &Maintenance) -> Result<MaintenanceP
 
 /// The hosts of the wave that begins now, or why the next host cannot be maintained.
 pub(super) fn next<'a>(
-    fleet: &FleetView<'_>,
+    fleet: &FleetView<'a>,
     request: &Maintenance,
     mut waiting: Vec<&'a Host>,
-) -> Result<Vec<&'a Host>, String> {
+) -> Result<Members<'a>, String> {
     order(&mut waiting);
-    choose(fleet, &fleet.mirror(), request, &waiting).map(|(hosts, _)| hosts)
+    choose(fleet, &fleet.mirror(), request, &waiting).map(|(members, _)| members)
 }
 
 /// Hosts of one rack go together, so that a wave takes few fault domains.
@@ -73,11 +83,11 @@ fn order(hosts: &mut [&Host]) {
 /// The widest wave that begins with the first waiting host. It has fewer than half of the hosts, because the leader fences none while most
 /// are silent, and at most one controller.
 fn choose<'a>(
-    fleet: &FleetView<'_>,
+    fleet: &FleetView<'a>,
     snapshot: &Snapshot,
     request: &Maintenance,
     waiting: &[&'a Host],
-) -> Result<(Vec<&'a Host>, Wave), String> {
+) -> Result<(Members<'a>, Wave), String> {
     let (state, first) = (fleet.state, waiting[0]);
     let name = &first.metadata.name;
     if let Some(why) = obstacle(fleet, first) {
@@ -92,12 +102,31 @@ fn choose<'a>(
         .take(width)
         .collect();
     let candidates: Vec<_> = hosts.iter().filter_map(|host| snapshot.find_host(host.metadata.uid)).collect();
-    let wave = widest(snapshot, &candidates, levelling::failures(state), &levelling::budgets(state));
+    let plan = |snapshot: &Snapshot| {
+        widest(snapshot, &candidates, levelling::failures(state), &levelling::budgets(state))
+    };
+    let mut wave = plan(snapshot);
+    let misfits = wave.evacuation.misfits.iter().filter_map(|misfit| state.vm(misfit.vm));
+    let shut_down: Vec<&Vm> = misfits.filter(|vm| may_shut_down(vm)).collect();
+    if !shut_down.is_empty() {
+        wave = plan(&without(snapshot, &shut_down));
+    }
     if let Some(misfit) = wave.evacuation.misfits.first() {
         return Err(format!("host {name} cannot be drained: VM {}: {}", misfit.vm_name, misfit.reason));
     }
     hosts.truncate(wave.width);
-    Ok((hosts, wave))
+    Ok((Members { hosts, shut_down }, wave))
+}
+
+/// A transient VM would be deleted, and a paused guest cannot shut down.
+fn may_shut_down(vm: &Vm) -> bool {
+    vm.spec.placement.shut_down_for_maintenance && !vm.spec.transient && vm.status.phase == VmPhase::Running
+}
+
+fn without(snapshot: &Snapshot, vms: &[&Vm]) -> Snapshot {
+    let mut rest = snapshot.clone();
+    vms.iter().filter_map(|vm| snapshot.find_vm(vm.metadata.uid)).for_each(|vm| rest.remove_vm(vm));
+    rest
 }
 
 fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {

@@ -1,8 +1,8 @@
 //! [`MaintenanceStep`] and [`StandbyChange`]: how the leader takes hosts out of service and brings them back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::{HostId, Name, TaskId};
+use dunlin_model::{HostId, Name, TaskId, VmId};
 use serde::{Deserialize, Serialize};
 
 /// A step of a rolling maintenance.
@@ -26,6 +26,9 @@ pub struct WaveHost {
     pub drain: TaskId,
     /// What works on it now.
     pub features: BTreeSet<String>,
+    /// VMs that cannot leave it, with the uids for the tasks that shut them down.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shutdowns: BTreeMap<VmId, TaskId>,
 }
 
 /// A host is switched off or on to save power, by a new task with this uid.

@@ -129,6 +129,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             tolerates,
             resources: std::collections::BTreeMap::from([("device/gpu".to_owned(), 1)]),
             no_balancing: true,
+            shut_down_for_maintenance: true,
         },
     )
 }

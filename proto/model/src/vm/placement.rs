@@ -42,6 +42,9 @@ pub struct Placement {
     /// The balancer never migrates the VM. A drain still does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_balancing: bool,
+    /// If the VM cannot leave a host that is to be maintained, it is shut down, and started afterwards. Otherwise it blocks the maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shut_down_for_maintenance: bool,
 }
 
 /// Most different resources of one host or VM.

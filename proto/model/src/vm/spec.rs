@@ -401,6 +401,7 @@ impl VmSpec {
                 .then_some(Level::MORE_DEVICES),
             (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
+            self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
         needs.into_iter().flatten().max().unwrap_or_default()

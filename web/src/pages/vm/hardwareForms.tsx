@@ -33,7 +33,10 @@ function machineOf(values: Values): Fields<Vm> {
       description: values.raw("description").replaceAll("\r\n", "\n"),
       autostart: values.flag("autostart"),
       protected: values.flag("protected"),
-      placement: { no_balancing: values.flag("no_balancing") },
+      placement: {
+        no_balancing: values.flag("no_balancing"),
+        shut_down_for_maintenance: values.flag("shut_down_for_maintenance"),
+      },
       start_order: order === undefined ? undefined : { order, delay_s: values.integer("delay_s") ?? 0 },
     },
   };
@@ -99,6 +102,12 @@ export function EditMachine({ vm }: { vm: Vm }): ReactNode {
         label="Exclude from balancing"
         hint="A drain still migrates it."
         defaultChecked={spec.placement?.no_balancing}
+      />
+      <Checkbox
+        name="shut_down_for_maintenance"
+        label="Shut down for maintenance"
+        hint="Only if it cannot leave its host. It is started afterwards."
+        defaultChecked={spec.placement?.shut_down_for_maintenance}
       />
       <Checkbox name="vnc" label="Display" defaultChecked={!!spec.vnc} />
       <Checkbox
