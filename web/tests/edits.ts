@@ -21,6 +21,7 @@ const MAC = "52:54:00:00:00:01";
 const NIC = { mac: MAC, network: { network: "blue" }, groups: ["front"], limits: { in_mib_s: 3 } };
 const DISK = { name: "vda", source: { empty_mib: 1025 }, pool: "nas" };
 const disk = (name: string, empty_mib: number) => ({ ...DISK, name, source: { empty_mib } });
+const BMC = { address: "ipmi://127.0.0.1:1", user: " root", password: "calvin", cipher_suite: 3 };
 const GROUPS = ["cn=ops,ou=people", "Domain Users"];
 const RULE = { kinds: ["Vm", "Image"], verbs: ["read", "delete"] };
 const HOST_RULE = { kinds: ["Host"], verbs: ["read"] };
@@ -29,7 +30,7 @@ const object = (kind: string, name: string, spec: object, labels = {}) => ({ kin
 
 export const OBJECTS = [
   object("Cluster", "", { power_saving: { idle_s: 90 }, host_reserve_mib: 257, balance: { level: 5 } }),
-  object("Host", "host-1", { zone: "east" }, LABELS),
+  object("Host", "host-1", { zone: "east", bmc: BMC }, LABELS),
   object("Project", "shop", { description: " two\nlines ", quota: { vms: 0, mem_mib: 1537, pools_mib: { nas: 7 } } }),
   object("User", "jane", { display_name: " Doe, Jane ", groups: GROUPS }),
   object("Role", "tidy", { rules: [RULE] }),
@@ -151,6 +152,14 @@ export const EDITS = {
     colleague: { metadata: { labels: { owner: null, disk: "ssd" } }, spec: { zone: "west" } },
     input: { Rack: "r1" },
     result: { spec: { rack: "r1" } },
+  },
+  EditBmc: {
+    object: "hosts/host-1",
+    path: "/hosts",
+    opener: ["Actions for host-1", "Set BMC"],
+    colleague: { spec: { bmc: { user: "fence" } } },
+    input: { "Privilege for IPMI": "operator" },
+    result: { spec: { bmc: { privilege: "operator" } } },
   },
   EditSchedule: {
     ...POOL,

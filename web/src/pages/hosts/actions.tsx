@@ -1,6 +1,6 @@
 // The menu of a host.
 
-import { Ban, CircleCheck, LogOut, Pencil, Power, PowerOff, Wrench } from "lucide-react";
+import { Ban, CircleCheck, LogOut, Pencil, Plug, Power, PowerOff, Wrench } from "lucide-react";
 import type { ReactNode } from "react";
 import type { Can } from "../../api/account";
 import { saveEdit, type Fields } from "../../api/edit";
@@ -16,6 +16,7 @@ import { labelsText } from "../../ui/quoting";
 import { perform } from "../../ui/Toasts";
 import type { Values } from "../../ui/values";
 import { Drain } from "./Drain";
+import { EditBmc } from "./EditBmc";
 import { Maintain } from "./Maintain";
 
 function EditHost({ host }: { host: Host }): ReactNode {
@@ -98,6 +99,7 @@ export function actionsOf(host: Host, can: Can): Actions {
     can("operate", "Host") && hasBmc && !standby && fenceAction(host),
     can("update", "Host") && cordonAction(host),
     can("update", "Host") && { label: "Edit", icon: Pencil, run: () => openDialog(<EditHost host={host} />) },
+    can("update", "Host") && { label: "Set BMC", icon: Plug, run: () => openDialog(<EditBmc host={host} />) },
     can("delete", "Host") && host.status.phase === "Down" && !standby && confirmOffAction(host),
     can("delete", "Host") && { ...removal, obstacle: vms > 0 ? `has ${count(vms, "VM")}` : undefined },
   ];
