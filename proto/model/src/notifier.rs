@@ -38,7 +38,7 @@ pub struct NotifierSpec {
     /// Send events of this level or above.
     #[serde(default = "warning")]
     pub level: EventLevel,
-    /// Also send events with these reasons. By default that is `VmRecovered`: high availability has restarted a VM.
+    /// Also send events with these reasons. By default these are the all-clears `VmRecovered`, `VmProtected` and `ControllerUp`.
     #[serde(default = "default_reasons")]
     pub reasons: BTreeSet<String>,
     /// Send only the events of this project.
@@ -53,7 +53,7 @@ const fn warning() -> EventLevel {
 /// The reasons of a notifier that names none.
 #[must_use]
 pub fn default_reasons() -> BTreeSet<String> {
-    ["VmRecovered".to_owned()].into()
+    ["VmRecovered", "VmProtected", "ControllerUp"].map(str::to_owned).into()
 }
 
 /// A mail server, and the addresses.

@@ -70,7 +70,7 @@ pub struct NotifierCreateArgs {
     /// File with the password of that user
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// Send all events [default: warnings, and restarts by high availability]
+    /// Send all events [default: warnings, and the all-clears of high availability]
     #[arg(long)]
     all_events: bool,
     /// Also send events with this reason, such as BackupMade
