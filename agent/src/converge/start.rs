@@ -18,7 +18,7 @@ use super::plan::Start;
 use crate::host::Host;
 use crate::journal::{Ended, Record, Started};
 use crate::network;
-use crate::storage::volumes::{Need, Ready, VolumeError};
+use crate::storage::volumes::{Need, Ready, VolumeError, without_missing_media};
 use crate::vm_table::Look;
 use tokio_util::sync::CancellationToken;
 
@@ -109,6 +109,11 @@ impl Starting<'_> {
         let spec: Shared<VmSpec> =
             built.as_ref().map_or_else(|| desired.spec.clone(), |built| built.onto(&desired.spec).into());
         let ready = self.prepare_files(&spec, given_up).await?;
+        let mut spec = spec.into_inner();
+        // A drive that starts empty gets its medium later, as after a change of the spec.
+        for (drive, ready) in spec.cdroms.iter_mut().zip(&ready.cdroms) {
+            drive.medium.take_if(|_| ready.medium.is_none());
+        }
         let nics = self.plug_nics(&spec).await?;
         if matches!(mode, Start::Boot) {
             host.networks.managed.forget_flows(vm).await.map_err(network::NetworkError::from)?;
@@ -119,7 +124,7 @@ impl Starting<'_> {
             vm,
             name: desired.name.clone(),
             incarnation: desired.incarnation,
-            spec: spec.into_inner(),
+            spec,
             disks: ready.disks,
             cdroms: ready.cdroms,
             floppy: ready.floppy,
@@ -168,6 +173,11 @@ impl Starting<'_> {
             driver: host.drivers.get(&spec.driver).map(|driver| (driver, desired.incarnation)),
             given_up,
         };
+        let reduced = match desired.ha.is_restart && matches!(mode, Start::Boot) {
+            true => Some(Box::pin(without_missing_media(need, &host.images, &host.environment)).await),
+            false => None,
+        };
+        let need = Need { spec: reduced.as_ref().unwrap_or(spec), ..need };
         let ready = host.volumes.prepare(need, &host.images, &|doing: String| self.tell(doing)).await?;
         self.learn_disks(&ready);
         Ok(ready)

@@ -17,6 +17,7 @@ mod format;
 mod image_file;
 mod linked;
 mod making;
+mod media;
 mod moved;
 mod place;
 pub(crate) mod pooled;
@@ -50,6 +51,7 @@ pub(crate) use format::detected;
 pub(crate) use linked::{clear_beside, flatten, is_linked, restore_name};
 use making::{Source, make, source_of};
 pub(crate) use making::{make_empty, size_unknown};
+pub(crate) use media::without_missing_media;
 
 /// What is needed to prepare the disks and other files of a VM.
 #[derive(Clone, Copy, Debug)]

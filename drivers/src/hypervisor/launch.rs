@@ -27,7 +27,7 @@ pub struct Launch {
     pub disks: Vec<LaunchDisk>,
     /// CD-ROM drives in the order of the spec.
     pub cdroms: Vec<LaunchCdrom>,
-    /// File of the floppy disk. `None`: the VM has no floppy drive.
+    /// File of the floppy disk. `None`: the drive is empty if the spec has one.
     pub floppy: Option<PathBuf>,
     /// File of the kernel, if the spec boots one.
     pub kernel: Option<PathBuf>,

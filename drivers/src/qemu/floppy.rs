@@ -21,12 +21,18 @@ pub(super) async fn open(launch: &Launch, sets: &mut FdSets) -> Result<Access, F
 
 /// The options for the drive. It is the last in the boot order, after all disks and CD-ROM drives.
 pub(super) fn options(launch: &Launch, access: &Access) -> Vec<(&'static str, String)> {
-    let Some(path) = &launch.floppy else { return Vec::new() };
+    if launch.floppy.is_none() && launch.spec.floppy.is_none() {
+        return Vec::new();
+    }
     let last = launch.disks.len() + launch.cdroms.len() + 1;
     let mut options = vec![("-global", format!("isa-fdc.bootindexA={last}"))];
     if launch.spec.machine != MachineType::Pc {
         options.push(("-device", "isa-fdc".to_owned()));
     }
+    let Some(path) = &launch.floppy else {
+        options.push(("-device", "floppy".to_owned()));
+        return options;
+    };
     options
         .extend(nodes(&access::medium(path), NODE, true, access).map(|node| ("-blockdev", node.to_string())));
     options.push(("-device", format!("floppy,drive={NODE}")));

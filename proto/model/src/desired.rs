@@ -223,6 +223,9 @@ pub struct HaOrder {
     /// A failed host may still have locks on the disks. The start waits for them, however long that takes. With [`Role::Hold`]: this is
     /// that host, and its killed process need not be gone before the VM starts elsewhere.
     pub awaits_locks: bool,
+    /// The start follows a failure, so a CD or floppy disk that is not at hand is left out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
 }
 
 impl HaOrder {

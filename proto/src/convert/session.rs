@@ -24,7 +24,7 @@ records!(PoolOrder {
 
 records!(VolumeOrder { uid, size_mib, image, lun, labels, spec, name, made });
 
-records!([default] HaOrder { lease, is_required, awaits_locks });
+records!([default] HaOrder { lease, is_required, awaits_locks, is_restart });
 
 records!(BackupPlace { uid, pool });
 

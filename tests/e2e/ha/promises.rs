@@ -34,7 +34,7 @@ mod long {
     use dunlin_tests::eventually;
     use dunlin_tests::fleet::BOOT_LIMIT;
 
-    use super::super::site::RESTART_LIMIT;
+    use super::super::site::{RESTART_LIMIT, locking_pool, start_fleet};
     use super::*;
 
     #[test]
@@ -54,6 +54,26 @@ mod long {
         let status = std::fs::read_to_string(format!("/proc/{}/status", old[0].pid))?;
         assert!(status.contains("(stopped)"), "{status}");
         site.rejoin()
+    }
+
+    #[test]
+    fn missing_media_do_not_keep_a_vm_down() -> anyhow::Result<()> {
+        let fleet = start_fleet(1, 2, "short")?;
+        let (folder, medium) = (locking_pool(&fleet, "nas", 2)?, fleet.scratch().join("medium.img"));
+        std::fs::File::create(&medium)?.set_len(1440 << 10)?;
+        let path = medium.display().to_string();
+        let flags = ["--ha", "--machine", "q35", "--cdrom", &path, "--cdrom", "disk", "--floppy", &path];
+        let vm = fleet.create_ticking(VM, "image=disk,format=raw,pool=nas", &flags)?;
+        let disk = folder.join(format!("volumes/{}/vda.raw", vm.metadata.uid));
+        let site = Site { fleet, folder, disk }.booted()?;
+        std::fs::remove_file(&medium)?;
+        site.restarts_after("power lost, and its media are gone", |host| site.cut_power(host))?;
+        eventually("only the missing CD is reported", RESTART_LIMIT, || {
+            let vm = site.fleet.vm(VM).map_err(|e| e.to_string())?;
+            let built = vm.status.built.as_ref().ok_or("nothing differs from the spec")?;
+            let is_reported = built.pending(&vm.spec).len() == 1 && built.note.contains("medium.img");
+            is_reported.then_some(()).ok_or(format!("{built:?}"))
+        })
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_model::ha::forecast::{FORECAST_VMS_MAX, HaForecast, VmForecast};
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::Vm;
+use dunlin_model::vm::{Boot, Vm};
 use dunlin_model::{ControllerId, HostId, VmId};
 use dunlin_scheduler::{Reason, Snapshot};
 use dunlin_state::State;
@@ -35,7 +35,7 @@ pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForeca
             host: host.metadata.name.clone(),
             priority: vm.spec.ha.as_ref().map(|ha| ha.priority),
             bound_s: outlook.as_ref().ok().map(|bound| bound.total_ms().div_ceil(1_000)),
-            why: outlook.map_or_else(|why| why, |bound| parts(&bound, host)),
+            why: outlook.map_or_else(|why| why, |bound| parts(&bound, host) + &assumed_files(vm)),
         })
     };
     let vms = all.into_iter().filter_map(one).collect();
@@ -187,4 +187,17 @@ fn parts(bound: &RestartBound, host: &Host) -> String {
     let locks =
         if locks > 0 { format!(", {locks} s more until the storage frees its locks") } else { String::new() };
     format!("{detect} s to find the host dead, {fence} s {proof}{sooner}{locks}, {start} s to start")
+}
+
+/// Names the files outside of storage pools that a VM boots from. Only a start shows whether a host has them.
+fn assumed_files(vm: &Vm) -> String {
+    let mut files = match &vm.spec.boot {
+        Boot::Kernel { kernel, initrd, .. } => std::iter::once(kernel).chain(initrd).collect(),
+        Boot::Disk | Boot::Cdrom => Vec::new(),
+    };
+    if vm.spec.disks.is_empty() {
+        files.extend(vm.spec.cdroms.iter().flat_map(|drive| &drive.medium).chain(&vm.spec.floppy));
+    }
+    let paths: Vec<&str> = files.into_iter().filter_map(|file| file.path()).collect();
+    if paths.is_empty() { String::new() } else { format!(", if the other hosts have {}", paths.join(" and ")) }
 }
