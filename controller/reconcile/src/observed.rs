@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::host::HostPhase;
 use dunlin_model::observed::{ActReport, ObservedVm, Report, UnmanagedVm};
-use dunlin_model::{HostId, Revision, TaskId, Timestamp, VmId};
+use dunlin_model::{ControllerId, HostId, Revision, TaskId, Timestamp, VmId};
 use dunlin_state::State;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
@@ -20,6 +20,7 @@ use super::{Loads, Measured};
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     since: Timestamp,
+    leader: Option<ControllerId>,
     hosts: OrdMap<HostId, Arc<HostView>>,
     lost: OrdMap<HostId, Timestamp>,
     /// The hosts that report each VM: mostly one.
@@ -75,6 +76,18 @@ impl Observed {
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self { since: now, ..Self::default() }
+    }
+
+    /// The same, as known to that controller.
+    #[must_use]
+    pub fn led_by(self, leader: ControllerId) -> Self {
+        Self { leader: Some(leader), ..self }
+    }
+
+    /// The controller that these reports were made to.
+    #[must_use]
+    pub const fn leader(&self) -> Option<ControllerId> {
+        self.leader
     }
 
     /// When this leader started.

@@ -3,7 +3,7 @@
 mod bound;
 mod conditions;
 
-pub use bound::{RestartBound, STARTS_PER_HOST};
+pub use bound::{POOL_LOST_MS, RestartBound, STARTS_PER_HOST};
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -99,5 +99,5 @@ mod forecast {
 
     records!(HaForecast { revision, lease_s, notes, vms, more });
 
-    records!(VmForecast { vm, host, priority, bound_s, why });
+    records!(VmForecast { vm, host, priority, bound_s, storage_bound_s, why });
 }

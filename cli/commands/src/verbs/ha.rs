@@ -64,7 +64,15 @@ async fn forecast(session: &Session, vm: String) -> Result<(), Failure> {
     let row = |vm: &VmForecast| {
         let priority = vm.priority.map_or_else(|| "-".to_owned(), |priority| priority.to_string());
         let back = vm.bound_s.map_or_else(|| "unprotected".to_owned(), |bound_s| format!("{bound_s} s"));
-        vec![vm.vm.to_string(), vm.host.to_string(), priority, back, vm.why.clone()]
+        let storage =
+            vm.storage_bound_s.map(|bound_s| format!("; {bound_s} s if the host loses only its storage"));
+        vec![
+            vm.vm.to_string(),
+            vm.host.to_string(),
+            priority,
+            back,
+            vm.why.clone() + &storage.unwrap_or_default(),
+        ]
     };
     output::line(&columns(&["VM", "HOST", "PRIORITY", "BACK WITHIN", "WHY"], forecast.vms.iter().map(row)))?;
     forecast.notes.iter().for_each(|note| output::remark(note));

@@ -30,11 +30,13 @@ pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForeca
     let mut outlooks = Outlooks::new(fleet);
     let one = |vm: &Vm| {
         let (host, outlook) = (state.host(vm.status.host?)?, outlooks.of(vm)?);
+        let bound = outlook.as_ref().ok();
         Some(VmForecast {
             vm: vm.metadata.name.clone(),
             host: host.metadata.name.clone(),
             priority: vm.spec.ha.as_ref().map(|ha| ha.priority),
-            bound_s: outlook.as_ref().ok().map(|bound| bound.total_ms().div_ceil(1_000)),
+            bound_s: bound.map(|bound| bound.total_ms().div_ceil(1_000)),
+            storage_bound_s: bound.and_then(RestartBound::storage_loss_ms).map(|ms| ms.div_ceil(1_000)),
             why: outlook.map_or_else(|why| why, |bound| parts(&bound, host) + &assumed_files(vm)),
         })
     };
@@ -82,7 +84,9 @@ impl<'a> Outlooks<'a> {
 }
 
 fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTreeMap<VmId, Outlook> {
-    let (state, bounds) = (fleet.state, fleet.state.restart_bounds(host));
+    let state = fleet.state;
+    let has_leader = state.controllers_on(host).any(|id| Some(id) == fleet.observed.leader());
+    let bounds = state.restart_bounds(host, has_leader);
     if let Some(why) = obstacle(fleet, host) {
         return bounds.into_keys().map(|vm| (vm, Err(why.clone()))).collect();
     }
@@ -173,7 +177,7 @@ fn lost_controllers(fleet: &FleetView<'_>) -> Vec<ControllerId> {
 /// What a bound consists of.
 fn parts(bound: &RestartBound, host: &Host) -> String {
     let [detect, fence, locks, start] =
-        [bound.detect_ms, bound.fence_ms, bound.locks_ms, bound.start_ms].map(|ms| ms.div_ceil(1_000));
+        [bound.detect_ms, bound.fence_ms, bound.locks_ms(), bound.start_ms].map(|ms| ms.div_ceil(1_000));
     let proof = match bound.barrier {
         Barrier::Locks => "until its lease runs out",
         Barrier::Watchdog => "until its lease and its watchdog run out",

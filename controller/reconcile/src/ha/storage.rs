@@ -5,21 +5,30 @@ use std::collections::BTreeMap;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{HostId, Name, Timestamp};
-use dunlin_state::protection::Barrier;
+use dunlin_state::protection::{Barrier, POOL_LOST_MS};
 use dunlin_state::{HaChange, State};
 
 use super::{order, restart};
 use crate::{Observed, mirror};
 
-/// For how long a pool has to be lost on one host alone, ms. If it is down everywhere, the others have reported that long before.
-const LOST_MS: u64 = 40_000;
+/// After a pool was down everywhere, a host has so long to follow the first one that has it again, ms. Clients of NFS reconnect slowly.
+const RECOVERY_MS: u64 = 40_000;
 /// How often room is looked for while VMs find none, ms. Each time takes a snapshot of the cluster.
 const PLACE_EVERY_MS: u64 = 3_000;
 
-/// Since when each host has been without a pool that others have.
+/// The loss of a pool on one host.
+#[derive(Clone, Copy, Debug)]
+struct Loss {
+    /// Since when others have had the pool meanwhile.
+    since_ms: u64,
+    /// How long that may last.
+    limit_ms: u64,
+}
+
+/// The pools that hosts have lost.
 #[derive(Debug, Default)]
 pub(super) struct LostPools {
-    since_ms: BTreeMap<(HostId, Name), u64>,
+    losses: BTreeMap<(HostId, Name), Loss>,
     /// Room is not looked for before then.
     place_at_ms: u64,
 }
@@ -52,21 +61,22 @@ impl LostPools {
 
     /// The VMs that have been without a pool for long enough, each with that time.
     fn due<'a>(&mut self, state: &'a State, now_ms: u64) -> Vec<(&'a Vm, u64)> {
-        let (mut before, mut due) = (std::mem::take(&mut self.since_ms), Vec::new());
+        let (mut before, mut due) = (std::mem::take(&mut self.losses), Vec::new());
         for host in
             state.hosts().filter(|host| host.status.phase == HostPhase::Up && host.status.reserved.vms > 0)
         {
             let lost = host.status.capabilities.pools.iter().filter(|(_, seen)| !seen.problem.is_empty());
-            for (pool, _) in
-                lost.filter(|(pool, _)| state.hosts().any(|other| can_take_over(state, other, pool)))
-            {
+            for (pool, _) in lost {
                 let key = (host.metadata.uid, pool.clone());
-                let since_ms = before.remove(&key).unwrap_or(now_ms);
-                self.since_ms.insert(key, since_ms);
-                let lost_ms = now_ms - since_ms;
+                let loss = match state.hosts().any(|other| can_take_over(state, other, pool)) {
+                    true => before.remove(&key).unwrap_or(Loss { since_ms: now_ms, limit_ms: POOL_LOST_MS }),
+                    false => Loss { since_ms: now_ms, limit_ms: RECOVERY_MS },
+                };
+                self.losses.insert(key, loss);
+                let lost_ms = now_ms - loss.since_ms;
                 let vms = state
                     .host_vms(host.metadata.uid)
-                    .filter(|vm| lost_ms >= LOST_MS && is_evictable(state, vm, pool));
+                    .filter(|vm| lost_ms >= loss.limit_ms && is_evictable(state, vm, pool));
                 due.extend(vms.map(|vm| (vm, lost_ms)));
             }
         }

@@ -96,6 +96,7 @@ impl Node {
     ) -> Self {
         let disk_reserve = DiskReserve::new(&config.data_dir);
         let time = Arc::clone(&keys.time);
+        let reports = HostReports::new(config.id, Arc::clone(&time));
         Self {
             config,
             replica,
@@ -106,7 +107,7 @@ impl Node {
             keys,
             sessions: Sessions::default(),
             networks: NetworkUpdates::default(),
-            reports: HostReports::new(Arc::clone(&time)),
+            reports,
             meters: Meters::default(),
             history: OnceCell::new(),
             time,

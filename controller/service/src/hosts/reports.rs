@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use dunlin_model::HostId;
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::observed::{Report, UnmanagedVm};
+use dunlin_model::{ControllerId, HostId};
 use dunlin_state::State;
 use tokio::sync::watch;
 
@@ -15,6 +15,7 @@ use dunlin_reconcile::{Measured, News, Observed, desired_set};
 /// The reports of all hosts.
 #[derive(Debug)]
 pub struct HostReports {
+    own: ControllerId,
     time: Arc<ClusterTime>,
     reports: Mutex<Reports>,
     /// Changes with every report.
@@ -31,16 +32,16 @@ struct Reports {
 }
 
 impl HostReports {
-    pub fn new(time: Arc<ClusterTime>) -> Self {
+    pub fn new(own: ControllerId, time: Arc<ClusterTime>) -> Self {
         let (news, measured) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { time, reports: Mutex::default(), news, measured }
+        Self { own, time, reports: Mutex::default(), news, measured }
     }
 
     /// Begins a new term, and forgets what was reported in an older one. Does nothing when the term has begun already.
     pub fn begin(&self, term: u64) {
         let mut reports = self.lock();
         if reports.term < term {
-            let observed = Arc::new(Observed::new(self.time.now()));
+            let observed = Arc::new(Observed::new(self.time.now()).led_by(self.own));
             *reports = Reports { term, observed };
         }
     }

@@ -98,7 +98,8 @@ pub(super) fn powered_off(draft: &mut Draft, mut host: Host, cause: OutageCause)
 
 fn take_vms(draft: &mut Draft, host: &Host, vms: &[VmId], cause: OutageCause) -> Result<(), Rejected> {
     let id = host.metadata.uid;
-    let bounds = draft.state.restart_bounds(host);
+    // An outage counts from when this leader missed the host, which is after any election.
+    let bounds = draft.state.restart_bounds(host, false);
     end_disk_moves(draft, id)?;
     for uid in vms {
         let vm =

@@ -12,9 +12,14 @@ use crate::State;
 
 /// VMs that are restarted at a time on each host: as many as an agent starts at once.
 pub const STARTS_PER_HOST: usize = 8;
-/// Allowance for deciding, placing and starting a VM, or a wave of them, ms. That takes a second on an idle host, and up to ten on
-/// one busy processor.
-const START_MS: u64 = 12_000;
+/// Allowance for deciding, placing and starting a wave of VMs, ms. That takes a second on an idle host.
+const WAVE_MS: u64 = 6_000;
+/// Further allowance for each VM that a host starts in the wave, ms. They share its processors.
+const START_MS: u64 = 750;
+/// An agent reports a lost directory within this time, ms: it probes every 10 s, and waits 5 s for the response.
+const POOL_DETECT_MS: u64 = 15_000;
+/// For how long a pool has to be lost on one host alone, ms. If it is down everywhere, the others have reported that before.
+pub const POOL_LOST_MS: u64 = POOL_DETECT_MS + 5_000;
 /// Allowance for a BMC to cut the power and report it, ms.
 const POWER_OFF_MS: u64 = 15_000;
 /// Allowance for a leader that dies with the host, ms: agents give a silent leader up after 7 s.
@@ -31,8 +36,8 @@ pub struct RestartBound {
     pub barrier: Barrier,
     /// How long that takes, ms.
     pub fence_ms: u64,
-    /// For how much longer the storage keeps the locks of the host, ms.
-    pub locks_ms: u64,
+    /// Until a start finds the locks of the host freed, counted from the fault, ms.
+    pub unlocked_ms: u64,
     /// Until the VM runs, including the VMs that start before it, ms.
     pub start_ms: u64,
 }
@@ -41,14 +46,27 @@ impl RestartBound {
     /// The sum of the parts, ms.
     #[must_use]
     pub const fn total_ms(&self) -> u64 {
-        self.detect_ms + self.fence_ms + self.locks_ms + self.start_ms
+        self.detect_ms + self.fence_ms + self.locks_ms() + self.start_ms
+    }
+
+    /// For how much longer the storage keeps the locks of a host that is fenced, ms.
+    #[must_use]
+    pub const fn locks_ms(&self) -> u64 {
+        self.unlocked_ms.saturating_sub(self.detect_ms + self.fence_ms)
+    }
+
+    /// The bound if the host loses only its storage, ms. None: the guest then waits for that, because no lock protects its disks.
+    #[must_use]
+    pub fn storage_loss_ms(&self) -> Option<u64> {
+        let free_ms = self.unlocked_ms.max(POOL_DETECT_MS + POOL_LOST_MS);
+        (self.barrier == Barrier::Locks).then_some(free_ms + self.start_ms)
     }
 }
 
 impl State {
-    /// The bound for each protected VM of a host.
+    /// The bound for each protected VM of a host. `has_election`: the leader fails with it.
     #[must_use]
-    pub fn restart_bounds(&self, host: &Host) -> BTreeMap<VmId, RestartBound> {
+    pub fn restart_bounds(&self, host: &Host, has_election: bool) -> BTreeMap<VmId, RestartBound> {
         let id = host.metadata.uid;
         let mut vms: Vec<&Vm> = self.host_vms(id).filter(|vm| vm.status.lease.is_some()).collect();
         if vms.is_empty() {
@@ -59,9 +77,13 @@ impl State {
             other.status.phase == HostPhase::Up && !other.spec.cordoned && other.metadata.uid != id
         };
         let others = self.hosts().filter(takes_vms).take(vms.len()).count().max(1);
-        let waves = (1..).flat_map(|wave| std::iter::repeat_n(wave, others * STARTS_PER_HOST));
-        let own = vms.iter().zip(waves).map(|(vm, wave)| (vm.metadata.uid, self.own_bound(host, vm, wave)));
-        let mut bounds: BTreeMap<_, _> = own.collect();
+        let (mut bounds, mut start_ms) = (BTreeMap::new(), 0);
+        for wave in vms.chunks(others * STARTS_PER_HOST) {
+            // The scheduler need not spread them evenly.
+            start_ms += WAVE_MS + START_MS * wave.len().min(STARTS_PER_HOST) as u64;
+            let own = |vm: &&Vm| (vm.metadata.uid, self.own_bound(host, vm, has_election, start_ms));
+            bounds.extend(wave.iter().map(own));
+        }
         // A chain has no more links than there are VMs. Only a circle, which a restore could bring, uses all rounds.
         for _ in 0..vms.len() {
             if !self.follow_predecessors(&vms, &mut bounds) {
@@ -76,7 +98,9 @@ impl State {
         let mut is_raised = false;
         for vm in vms {
             let before = self.predecessors(vm).filter_map(|other| bounds.get(&other.metadata.uid));
-            let Some(earliest_ms) = before.map(|bound| bound.total_ms() + START_MS).max() else { continue };
+            let Some(earliest_ms) = before.map(|bound| bound.total_ms() + WAVE_MS + START_MS).max() else {
+                continue;
+            };
             if let Some(bound) =
                 bounds.get_mut(&vm.metadata.uid).filter(|bound| bound.total_ms() < earliest_ms)
             {
@@ -93,10 +117,8 @@ impl State {
         named.filter(|other| other.spec.project == vm.spec.project)
     }
 
-    fn own_bound(&self, host: &Host, vm: &Vm, wave: u64) -> RestartBound {
+    fn own_bound(&self, host: &Host, vm: &Vm, has_election: bool, start_ms: u64) -> RestartBound {
         let timing = self.timing(host);
-        // A leader on another machine may lose its power with the host too.
-        let has_election = self.cluster().is_some_and(|cluster| cluster.status.controllers.len() > 1);
         let leader_ms = if has_election { LEADER_CHANGE_MS } else { 0 };
         let detect_ms = 2 * timing.silence_ms() + leader_ms;
         // A BMC may lose its power with the host. So it counts only where nothing else helps.
@@ -110,7 +132,7 @@ impl State {
         let pools = vm.spec.pools().into_iter().filter_map(|name| self.pool_named(name));
         let kept_ms =
             pools.map(|pool| u64::from(pool.spec.lock_timeout_s()) * 1_000).max().filter(|ms| *ms > 0);
-        let locks_ms = kept_ms.map_or(0, |ms| (ms + LOCK_RETRY_MS).saturating_sub(detect_ms + fence_ms));
-        RestartBound { detect_ms, barrier, fence_ms, locks_ms, start_ms: wave * START_MS }
+        let unlocked_ms = kept_ms.map_or(0, |ms| ms + LOCK_RETRY_MS);
+        RestartBound { detect_ms, barrier, fence_ms, unlocked_ms, start_ms }
     }
 }

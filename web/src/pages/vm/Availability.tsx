@@ -62,6 +62,8 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
     : forecast?.bound_s
       ? ["Fine", `If its host fails, it runs again within ${forecast.bound_s} s.`]
       : ["Warning", "On, but not protected now."];
+  const storage = forecast?.storage_bound_s && `${forecast.storage_bound_s} s if its host loses only its storage`;
+  const details = [forecast?.why, storage, ...(data?.notes ?? [])].filter((text) => typeof text === "string");
   const change = useCan()("update", "Vm", projectOf(vm)) && (
     <Button aria-label="Change high availability" onClick={() => openDialog(<EditAvailability vm={vm} />)}>
       Change
@@ -73,7 +75,7 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
         <Status state={state} isIconOnly />
         {verdict}
       </p>
-      {ha && <Sentences items={[...(forecast ? [forecast.why] : []), ...(data?.notes ?? [])]} />}
+      {ha && <Sentences items={details} />}
     </Panel>
   );
 }
