@@ -10,7 +10,7 @@ use dunlin_model::maintenance::{
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Power, VmPhase};
-use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Name, TaskId, VmId};
+use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Level, Name, TaskId, VmId};
 
 use crate::command::{MaintenanceStep, WaveHost};
 use crate::draft::Draft;
@@ -25,6 +25,19 @@ impl State {
     #[must_use]
     pub fn maintenance(&self) -> Option<&Task> {
         self.active_tasks().find(|task| matches!(task.spec.act, Act::Maintain(_)))
+    }
+
+    /// Why a host cannot be maintained, whatever runs there, as the end of a sentence about it.
+    #[must_use]
+    pub fn maintenance_objection(&self, host: &Host, request: &Maintenance) -> Option<String> {
+        // Below that level it cannot be forced. If all controllers are on one machine, there is no other way to maintain that.
+        let is_guarded =
+            !request.force && self.level() >= Level::CAREFUL_FENCING && !self.runs_all_controllers(host);
+        objection(host).or_else(|| {
+            (is_guarded && self.needs_for_quorum(host, &[])).then(|| {
+                "runs a controller that the quorum needs: run three of them, on three machines, or use --force".to_owned()
+            })
+        })
     }
 
     /// The hosts that a request means. Refuses an invalid one, unknown names, and an empty result.
@@ -69,7 +82,9 @@ pub(crate) fn create(
             other.metadata.name
         )));
     }
-    if let Some((host, why)) = hosts.iter().find_map(|host| Some((host, objection(host)?))) {
+    let refused =
+        hosts.iter().find_map(|host| Some((host, draft.state.maintenance_objection(host, request)?)));
+    if let Some((host, why)) = refused {
         return Err(wrong_state(format!("host {} {why}", host.metadata.name)));
     }
     let waiting = hosts.iter().map(|host| host.metadata.name.clone()).collect();

@@ -24,6 +24,10 @@ impl State {
         self.controllers_on(host).next().is_some()
     }
 
+    pub(crate) fn runs_all_controllers(&self, host: &Host) -> bool {
+        self.controllers().iter().all(|controller| is_on(controller, host))
+    }
+
     /// The controllers that the leader has not reached for a while.
     pub fn down_controllers(&self) -> impl Iterator<Item = ControllerId> {
         self.cluster().into_iter().flat_map(|cluster| cluster.status.down_controllers.iter().copied())

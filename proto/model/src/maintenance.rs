@@ -38,6 +38,9 @@ pub struct Maintenance {
     /// How long a host may take from the start of its program until it is healthy, s.
     #[serde(default = "default_timeout_s")]
     pub timeout_s: u64,
+    /// Also machines without which the controllers have no quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 const fn default_width() -> u32 {
@@ -55,6 +58,7 @@ impl Default for Maintenance {
             selector: String::new(),
             width: WAVE_MAX,
             timeout_s: DEFAULT_TIMEOUT_S,
+            force: false,
         }
     }
 }

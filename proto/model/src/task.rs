@@ -191,7 +191,7 @@ impl Act {
 
     /// The lowest feature level at which every controller and agent knows this act.
     #[must_use]
-    pub const fn level(&self) -> Level {
+    pub fn level(&self) -> Level {
         match self {
             Self::Shutdown { .. } | Self::Reboot { .. } | Self::Reset | Self::Save | Self::Drain => {
                 Level::OLDEST
@@ -203,6 +203,7 @@ impl Act {
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
             Self::Power { force: true, .. } | Self::ForceConfirmOff => Level::CAREFUL_FENCING,
+            Self::Maintain(request) if request.force => Level::CAREFUL_FENCING,
             Self::Power { .. } | Self::ConfirmOff => Level::HIGH_AVAILABILITY,
             Self::Maintain(_) | Self::MaintenanceProgram => Level::MAINTENANCE,
             Self::Clone(_)

@@ -6,7 +6,7 @@ use dunlin_model::maintenance as model;
 use super::{Wire, missing, read, refuse};
 use crate::v1;
 
-records!(Maintenance { hosts, selector, width or model::WAVE_MAX, timeout_s or model::DEFAULT_TIMEOUT_S });
+records!(Maintenance { hosts, selector, width or model::WAVE_MAX, timeout_s or model::DEFAULT_TIMEOUT_S, force });
 
 records!(MaintenancePlan { revision, waves, later, obstacles, warnings });
 

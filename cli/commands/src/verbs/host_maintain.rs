@@ -28,6 +28,9 @@ pub struct MaintainArgs {
     /// How long a host may take from the start of its program until it is healthy, as in 30m [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = timeout_s)]
     timeout: Option<u64>,
+    /// Also machines without which the controllers have no quorum
+    #[arg(long)]
+    force: bool,
     /// Only show the plan
     #[arg(long)]
     dry_run: bool,
@@ -48,6 +51,7 @@ pub(super) async fn run(session: &Session, args: MaintainArgs) -> Result<(), Fai
         selector: args.selector.unwrap_or_default(),
         width: args.width,
         timeout_s: args.timeout.unwrap_or(DEFAULT_TIMEOUT_S),
+        force: args.force,
     };
     session.fleet.refuse_newer(Level::MAINTENANCE).await?;
     let wire = v1::Maintenance::from(request.clone());

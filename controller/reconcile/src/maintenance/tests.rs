@@ -91,6 +91,16 @@ fn waves_leave_a_majority_room_and_the_other_controllers() {
 }
 
 #[test]
+fn one_of_two_controllers_is_rebooted_only_by_force() {
+    let mut fleet = cluster(3);
+    let controller = |id| Controller { id: ControllerId(id), endpoint: format!("https://h{id}:7400") };
+    fleet.ok(&Command::SetControllers { controllers: [1, 2].map(controller).into() });
+    assert!(planned(&fleet).obstacles[0].starts_with("host h1 runs a controller that the quorum needs"));
+    let forced = plan(&fleet.view(), &Maintenance { force: true, ..Maintenance::default() }).unwrap();
+    assert_eq!((forced.obstacles.len(), forced.waves.len()), (0, 3));
+}
+
+#[test]
 fn a_failure_lets_running_programs_end_and_starts_no_other() {
     let mut fleet = cluster(5);
     start(&mut fleet);

@@ -2,7 +2,7 @@
 
 use dunlin_model::Invalid;
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::maintenance::{Maintenance, MaintenancePlan, MaintenanceWave, objection};
+use dunlin_model::maintenance::{Maintenance, MaintenancePlan, MaintenanceWave};
 use dunlin_model::numbers::plural;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Vm, VmPhase};
@@ -90,13 +90,13 @@ fn choose<'a>(
 ) -> Result<(Members<'a>, Wave), String> {
     let (state, first) = (fleet.state, waiting[0]);
     let name = &first.metadata.name;
-    if let Some(why) = obstacle(fleet, first) {
+    if let Some(why) = obstacle(fleet, request, first) {
         return Err(format!("host {name} {why}"));
     }
     let on = state.hosts().filter(|host| host.status.phase == HostPhase::Up || host.status.standby.is_some());
     let width = (on.count().saturating_sub(1) / 2).clamp(1, request.width as usize);
     let mut has_controller = false;
-    let ready = waiting.iter().copied().take_while(|host| obstacle(fleet, host).is_none());
+    let ready = waiting.iter().copied().take_while(|host| obstacle(fleet, request, host).is_none());
     let mut hosts: Vec<&Host> = ready
         .filter(|host| !state.runs_controller(host) || !std::mem::replace(&mut has_controller, true))
         .take(width)
@@ -129,13 +129,16 @@ fn without(snapshot: &Snapshot, vms: &[&Vm]) -> Snapshot {
     rest
 }
 
-fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
+fn obstacle(fleet: &FleetView<'_>, request: &Maintenance, host: &Host) -> Option<String> {
     if host.status.standby.is_some_and(|standby| standby.is_overdue(fleet.now)) {
         return Some("was switched on, but has not come back".to_owned());
     }
     let mut tasks = fleet.state.active_tasks();
     let drain = tasks.find(|task| task.spec.act == Act::Drain && task.spec.uid == host.metadata.uid.0);
-    objection(host).or_else(|| drain.map(|task| format!("is being drained by task {}", task.metadata.name)))
+    fleet
+        .state
+        .maintenance_objection(host, request)
+        .or_else(|| drain.map(|task| format!("is being drained by task {}", task.metadata.name)))
 }
 
 fn unmanaged(fleet: &FleetView<'_>, host: &Host) -> Option<String> {

@@ -6,7 +6,7 @@ import { api, result } from "../../api/client";
 import { startTask } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { capitalized, count, duration } from "../../format";
-import { FormDialog, Input, Row } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, Row } from "../../ui/Form";
 import { Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
 import type { Values } from "../../ui/values";
@@ -42,8 +42,9 @@ function Plan({ plan: { waves, later, obstacles, warnings } }: { plan: Schema["M
 /** For one host, or for those that the user selects by labels. */
 export function Maintain({ host }: { host?: string }): ReactNode {
   const [[selector, setSelector], [width, setWidth]] = [useState(""), useState("")];
+  const [force, setForce] = useState(false);
   const hosts = host ? [host] : [];
-  const body = { hosts, selector: useDeferredValue(selector), width: Number(width) || undefined };
+  const body = { hosts, selector: useDeferredValue(selector), width: Number(width) || undefined, force };
   const plan = useQuery({
     queryKey: ["maintenance", body],
     queryFn: () => result(api.POST("/v1/plans/maintenance", { body })),
@@ -54,7 +55,7 @@ export function Maintain({ host }: { host?: string }): ReactNode {
     const [obstacle] = plan.data?.obstacles ?? [];
     if (obstacle) throw new Error(obstacle);
     const minutes = values.integer("timeout_s");
-    const maintain = { hosts, selector, width: values.integer("width"), timeout_s: minutes && minutes * 60 };
+    const maintain = { hosts, selector, width: values.integer("width"), timeout_s: minutes && minutes * 60, force };
     await startTask("Cluster", "", { maintain });
     return "The maintenance has begun";
   };
@@ -80,6 +81,11 @@ export function Maintain({ host }: { host?: string }): ReactNode {
         </Row>
       )}
       <Input name="timeout_s" label="Time for each host, minutes" inputMode="numeric" placeholder="60" />
+      <Checkbox
+        name="force"
+        label="Also machines without which the controllers have no quorum"
+        onChange={({ target }) => setForce(target.checked)}
+      />
       <Loaded query={plan}>{(found) => <Plan plan={found} />}</Loaded>
     </FormDialog>
   );
