@@ -31,6 +31,8 @@ const UNDER_WAY_MAX: usize = 32;
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an operating system may take to shut down before its power is cut.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often a cut is requested before it counts as failed. A BMC that acts after that leaves its host off.
+const CUT_TRIES_MAX: usize = 3;
 /// Pause between two readings meanwhile.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
@@ -167,15 +169,12 @@ impl Job<'_> {
 
     /// Does the action, and stores what that has shown about the BMC.
     async fn use_bmc(self, host: &Host, action: PowerAction) -> Result<Power, BmcError> {
-        let is_wanted_off = |now: &Host| {
-            self.cause != Cause::Silence || now.status.lease.is_revoked() && has_credible_bmc(now)
-        };
         let result = async {
             let switch = PowerSwitch::of(host).await?;
             match (action, self.read(&switch).await?) {
                 (PowerAction::On, Power::Off | Power::Changing) => switch_to(&switch, PowerRequest::On).await,
                 (PowerAction::Shutdown, power) => self.shut_down(&switch, power).await,
-                (PowerAction::Off | PowerAction::Fence, power) if is_wanted_off(self.current()?.as_ref()) => {
+                (PowerAction::Off | PowerAction::Fence, power) if self.is_wanted_off()? => {
                     self.cut(&switch, power).await
                 }
                 (_, power) => Ok(power),
@@ -206,9 +205,30 @@ impl Job<'_> {
         self.cut(switch, power).await
     }
 
+    fn is_wanted_off(self) -> Result<bool, BmcError> {
+        let host = self.current()?;
+        Ok(self.cause != Cause::Silence || host.status.lease.is_revoked() && has_credible_bmc(&host))
+    }
+
+    /// A request that has timed out may still be carried out. A later fence would take that for an admin's doing, and leave the host off.
+    async fn switch_off(self, switch: &PowerSwitch) -> Result<Power, BmcError> {
+        let mut result = switch_to(switch, PowerRequest::Off).await;
+        for _ in 1..CUT_TRIES_MAX {
+            if result.is_ok() || self.cause != Cause::Silence {
+                break;
+            }
+            result = match switch.read().await {
+                Ok(Power::Off) => Ok(Power::Off),
+                _ if self.is_wanted_off()? => switch_to(switch, PowerRequest::Off).await,
+                _ => break,
+            };
+        }
+        result
+    }
+
     async fn cut(self, switch: &PowerSwitch, power: Power) -> Result<Power, BmcError> {
         if power != Power::Off {
-            switch_to(switch, PowerRequest::Off).await?;
+            self.switch_off(switch).await?;
         }
         // A session that begins after this is of a machine that was switched on again, and the proposal is then refused.
         let session = self.current()?.status.session;
