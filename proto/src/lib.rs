@@ -18,6 +18,9 @@ pub use rpcs::{Answered, Refused, Sent, send};
 /// Metadata key for the feature level that a client can read. Objects are translated to that level before they are sent.
 pub const LEVEL_KEY: &str = "dunlin-level";
 
+/// Metadata key and HTTP header of a response, for a consequence of a write that its caller may not expect.
+pub const WARNING_KEY: &str = "dunlin-warning";
+
 /// The `.proto` files as an encoded `FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

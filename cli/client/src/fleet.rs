@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Secret};
 use dunlin_pki::{Keyring, NotOurs, UnixDialer};
-use dunlin_proto::{GrpcFault as _, LEVEL_KEY, v1};
+use dunlin_proto::{GrpcFault as _, LEVEL_KEY, WARNING_KEY, v1};
 use tokio::time::Instant;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -47,6 +47,7 @@ pub struct Fleet {
     try_timeout: Duration,
     credentials: Credentials,
     on_delay: OnDelay,
+    on_warning: fn(&str),
 }
 
 /// Called once for a request without an answer for some seconds, with the last error and the time for which retries continue.
@@ -101,7 +102,14 @@ impl Fleet {
         let channels = endpoints.iter().map(dial).collect::<Result<_, Error>>()?;
         let correlation = uuid::Uuid::new_v4().simple().to_string();
         let credentials = Credentials { token: None, correlation };
-        Ok(Self { endpoints, channels, try_timeout: TRY_TIMEOUT, credentials, on_delay: |_, _| {} })
+        Ok(Self {
+            endpoints,
+            channels,
+            try_timeout: TRY_TIMEOUT,
+            credentials,
+            on_delay: |_, _| {},
+            on_warning: |_| {},
+        })
     }
 
     /// The same client with this token, or with none.
@@ -129,6 +137,12 @@ impl Fleet {
     #[must_use]
     pub fn on_delay(self, on_delay: OnDelay) -> Self {
         Self { on_delay, ..self }
+    }
+
+    /// The same client with a function that is called for the warning in a response, as when a write ends the protection of a VM.
+    #[must_use]
+    pub fn on_warning(self, on_warning: fn(&str)) -> Self {
+        Self { on_warning, ..self }
     }
 
     /// The same client with a timeout that is long enough to transfer an image.
@@ -277,7 +291,12 @@ impl Fleet {
         let channel = InterceptedService::new(channel.clone(), self.credentials.clone());
         // Boxed, because otherwise every caller's future would contain this one.
         match tokio::time::timeout(self.try_timeout, Box::pin(call(channel))).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(response)) => {
+                if let Some(Ok(warning)) = response.metadata().get(WARNING_KEY).map(|value| value.to_str()) {
+                    (self.on_warning)(warning);
+                }
+                Ok(response.into_inner())
+            }
             Ok(Err(status)) => Err(Failed { fault: fault_of(&status), is_foreign: is_foreign(&status) }),
             Err(_) => Err(Failed { fault: self.timed_out(), is_foreign: false }),
         }

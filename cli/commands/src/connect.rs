@@ -16,9 +16,12 @@ pub fn connect(endpoints: &[String], keyring: Option<&Arc<Keyring>>) -> Result<F
     Ok(of_this_command(Fleet::new(endpoints, keyring)?))
 }
 
-/// Adds the correlation id of this command, and the message about delays.
+/// Adds the correlation id of this command, and the messages about delays and warnings.
 pub fn of_this_command(fleet: Fleet) -> Fleet {
-    fleet.with_correlation(correlation()).on_delay(remark)
+    fleet
+        .with_correlation(correlation())
+        .on_delay(remark)
+        .on_warning(|text| output::remark(&format!("warning: {text}")))
 }
 
 fn remark(why: &Fault, left: Duration) {

@@ -6,6 +6,7 @@
 mod assessment;
 mod capacity;
 mod explain;
+mod exposure;
 mod facts;
 mod forecast;
 mod plans;
@@ -14,6 +15,7 @@ mod pools;
 pub use assessment::Assessor;
 pub use capacity::capacity;
 pub use explain::{explain_host, explain_migration, explain_vm};
+pub use exposure::exposure;
 pub use forecast::forecast;
 pub use plans::{BalanceGoal, balance_plan, drain_plan};
 

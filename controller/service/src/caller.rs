@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
 
 use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Secret};
 use dunlin_state::keys::OWNER_DIGITS;
@@ -76,6 +77,25 @@ impl FromStr for Peer {
     }
 }
 
+/// What a response says beside its result. The first warning stands.
+#[derive(Clone, Debug, Default)]
+pub struct Warning(Arc<OnceLock<String>>);
+
+impl Warning {
+    /// Longest text, characters: far less than proxies allow for the headers of a response.
+    const CHARS_MAX: usize = 1_000;
+
+    /// Keeps the text as printable ASCII, which a header can carry.
+    pub fn set(&self, text: &str) {
+        let printable = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
+        self.0.get_or_init(|| text.chars().take(Self::CHARS_MAX).map(printable).collect());
+    }
+
+    pub fn get(&self) -> Option<&str> {
+        self.0.get().map(String::as_str)
+    }
+}
+
 /// The caller of a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
@@ -92,6 +112,7 @@ pub struct Caller {
     pub peer: Option<Peer>,
     /// This controller asks for itself: it shows only its own certificate.
     pub own: bool,
+    pub warning: Warning,
 }
 
 impl Caller {
@@ -106,6 +127,7 @@ impl Caller {
             bearer: None,
             peer: None,
             own: false,
+            warning: Warning::default(),
         }
     }
 

@@ -7,7 +7,8 @@ use super::site::{Site, VM};
 fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result<()> {
     let site = Site::start("short")?;
     let (fleet, host, other) = (&site.fleet, site.host()?, site.other_host()?);
-    fleet.ok(&["host", "cordon", other])?;
+    let cordoned = fleet.run(&["host", "cordon", other])?;
+    assert!(cordoned.stderr.contains("warning: VM web is no longer protected"), "{cordoned:?}");
     site.await_event("VmUnprotected")?;
     assert!(fleet.run(&["doctor"])?.stdout.contains("no other host could take it (Cordoned)"));
     assert_eq!(fleet.json(&["vm", "show", VM])?["status"]["conditions"][0]["kind"], "Unprotected");
@@ -62,7 +63,7 @@ mod long {
         let (folder, medium) = (locking_pool(&fleet, "nas", 2)?, fleet.scratch().join("medium.img"));
         std::fs::File::create(&medium)?.set_len(1440 << 10)?;
         let path = medium.display().to_string();
-        let flags = ["--ha", "--machine", "q35", "--cdrom", &path, "--cdrom", "disk", "--floppy", &path];
+        let flags = ["--ha", "--machine", "q35", "--cd", &path, "--cd", "disk", "--floppy", &path];
         let vm = fleet.create_ticking(VM, "image=disk,format=raw,pool=nas", &flags)?;
         let disk = folder.join(format!("volumes/{}/vda.raw", vm.metadata.uid));
         let site = Site { fleet, folder, disk }.booted()?;

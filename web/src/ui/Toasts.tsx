@@ -2,7 +2,7 @@
 
 import { CircleAlert, CircleCheck, X } from "lucide-react";
 import type { ReactNode } from "react";
-import { messageOf } from "../api/client";
+import { api, messageOf } from "../api/client";
 import { refreshAll } from "../api/live";
 import { capitalized } from "../format";
 import { Store, useStore } from "../store";
@@ -26,6 +26,14 @@ export function notify(text: string, isError = false): void {
   toasts.set([...toasts.get().filter((other) => other.text !== text), toast].slice(-TOASTS_MAX));
   if (!isError) setTimeout(() => dismiss(toast), SHOWN_MS);
 }
+
+// Any write may have a consequence that its user does not expect.
+api.use({
+  onResponse({ response }) {
+    const warning = response.headers.get("dunlin-warning");
+    if (warning) notify(warning, true);
+  },
+});
 
 /** Reports the outcome of a write that has no form. */
 export function perform(write: Promise<unknown>, done: string): void {

@@ -8,7 +8,7 @@ use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use dunlin_model::{ErrorCode, Secret};
-use dunlin_proto::CODE_KEY;
+use dunlin_proto::{CODE_KEY, WARNING_KEY};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -101,6 +101,9 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
     };
     if let Ok(id) = HeaderValue::from_str(&caller.correlation) {
         answer.headers_mut().insert(HeaderName::from_static(CORRELATION), id);
+    }
+    if let Some(Ok(warning)) = caller.warning.get().map(HeaderValue::from_str) {
+        answer.headers_mut().insert(HeaderName::from_static(WARNING_KEY), warning);
     }
     if is_too_large(&answer) {
         callers::note_refusal(node, &caller, "call", &path, TOO_LARGE);

@@ -211,7 +211,16 @@ pub(super) async fn send(
         Ask::PauseTask { name, paused } => sent!(pause_task, PauseTaskRequest { name, paused }),
         Ask::Decide { recommendation: name, approve } => sent!(decide, DecideRequest { name, approve }),
     };
-    written(answer.or_fault()?.into_inner())
+    written(keep_warning(call, answer.or_fault()?))
+}
+
+/// The message of the leader's response. Its warning goes on to the caller.
+fn keep_warning<T>(call: &Call, response: Response<T>) -> T {
+    if let Some(Ok(warning)) = response.metadata().get(dunlin_proto::WARNING_KEY).map(|value| value.to_str())
+    {
+        call.caller.warning.set(warning);
+    }
+    response.into_inner()
 }
 
 /// Has another controller make several writes. If its release has no call for that, each is sent by itself.
@@ -224,7 +233,7 @@ pub(super) async fn send_each(
     if let Some(documents) = documents {
         match fleet.apply_many(pass_on(call, v1::ApplyManyRequest { documents })).await {
             Err(status) if is_unknown_call(&status) => {}
-            answer => return settled(answer.or_fault()?.into_inner()),
+            answer => return settled(keep_warning(call, answer.or_fault()?)),
         }
     }
     let mut under_way = Vec::with_capacity(asked.len());

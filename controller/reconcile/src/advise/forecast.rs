@@ -71,6 +71,11 @@ impl<'a> Outlooks<'a> {
         Self { fleet, snapshot: None, by_host: BTreeMap::new() }
     }
 
+    /// The same with the room that this snapshot has.
+    pub(super) const fn with(fleet: &'a FleetView<'a>, snapshot: Snapshot) -> Self {
+        Self { fleet, snapshot: Some(snapshot), by_host: BTreeMap::new() }
+    }
+
     /// None if the VM has no host.
     pub(super) fn of(&mut self, vm: &Vm) -> Option<Outlook> {
         let fleet = self.fleet;
@@ -203,5 +208,9 @@ fn assumed_files(vm: &Vm) -> String {
         files.extend(vm.spec.cdroms.iter().flat_map(|drive| &drive.medium).chain(&vm.spec.floppy));
     }
     let paths: Vec<&str> = files.into_iter().filter_map(|file| file.path()).collect();
-    if paths.is_empty() { String::new() } else { format!(", if the other hosts have {}", paths.join(" and ")) }
+    if paths.is_empty() {
+        String::new()
+    } else {
+        format!(", if the other hosts have {}", paths.join(" and "))
+    }
 }

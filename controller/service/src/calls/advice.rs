@@ -19,7 +19,8 @@ use dunlin_reconcile::advise::{
 };
 use dunlin_reconcile::level_by;
 use dunlin_scheduler::balance::Eagerness;
-use dunlin_state::rights::Scope;
+use dunlin_state::State;
+use dunlin_state::rights::{Grants, Scope};
 
 use super::call::Call;
 use super::node::Node;
@@ -93,7 +94,7 @@ pub async fn ask_capacity(
 }
 
 /// Computes an answer on a thread of its own, since it takes a while in a large cluster.
-async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
+pub(super) async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
     node: &Node,
     asked: Q,
     answer: impl Fn(&FleetView<'_>, Q) -> Result<A, Fault> + Send + 'static,
@@ -184,15 +185,14 @@ pub(super) async fn forecast_here(node: &Node, caller: &Caller, vm: &str) -> Res
         named => Some(reads::visible(node, caller, &view, (Kind::Vm, named), "forecast_ha")?.uid()),
     };
     on_own_thread(node, grants, move |fleet, grants| {
-        let is_seen = |vm: &Vm| {
-            fleet
-                .state
-                .object(Kind::Vm, vm.metadata.uid.0)
-                .is_some_and(|object| grants.sees(fleet.state, object))
-        };
-        Ok(forecast(fleet, |vm| only.is_none_or(|uid| uid == vm.metadata.uid.0) && is_seen(vm)))
+        let is_named = |vm: &Vm| only.is_none_or(|uid| uid == vm.metadata.uid.0);
+        Ok(forecast(fleet, |vm| is_named(vm) && is_seen(fleet.state, &grants, vm)))
     })
     .await
+}
+
+pub(super) fn is_seen(state: &State, grants: &Grants, vm: &Vm) -> bool {
+    state.object(Kind::Vm, vm.metadata.uid.0).is_some_and(|object| grants.sees(state, object))
 }
 
 pub(super) async fn balance_here(node: &Node, caller: &Caller, wish: Wish) -> Result<BalancePlan, Fault> {

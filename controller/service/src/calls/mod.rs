@@ -58,6 +58,7 @@ pub mod snapshot_disks;
 mod streams;
 pub mod upgrade;
 pub mod volume_content;
+mod warnings;
 pub mod watch;
 pub mod workflows;
 pub mod writes;

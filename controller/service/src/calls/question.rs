@@ -24,6 +24,7 @@ use super::many::{self, MadeVms, NewVms};
 use super::members::{self, Controllers};
 use super::network_check;
 use super::node::Node;
+use super::warnings;
 use super::workflows;
 use super::writes::{self, Ask, WriteOptions, Written};
 use crate::caller::Caller;
@@ -80,9 +81,13 @@ impl Question {
         match self {
             Self::Write(options, ask) => answer!(async {
                 workflows::rehearse(node, caller, options, ask).await?;
-                writes::carry_out(node, caller, options, ask).await
+                let write = writes::carry_out(node, caller, options, ask);
+                warnings::around(node, caller, &[ask], write).await
             }),
-            Self::WriteEach(asked) => answer!(each::carry_out(node, caller, asked)),
+            Self::WriteEach(asked) => answer!(async {
+                let asks: Vec<&Ask> = asked.iter().map(|(_, ask)| ask).collect();
+                warnings::around(node, caller, &asks, each::carry_out(node, caller, asked)).await
+            }),
             Self::CreateVms(asked) => answer!(many::make_all(node, caller, asked)),
             Self::CreateJoinToken(asked) => answer!(join_tokens::make(node, caller, asked)),
             Self::ListUnmanaged => Box::pin(async move { Ok(adoption::list(node, caller)?.into()) }),
