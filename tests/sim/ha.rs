@@ -12,11 +12,13 @@
 
 mod agent;
 mod bmc;
+mod controllers;
 mod fleet;
 mod host;
 mod leader;
 mod promises;
 mod storage;
+mod upkeep;
 mod users;
 
 use dunlin_model::vm::VmPhase;
@@ -47,6 +49,18 @@ enum Mutant {
     NoDisconnect,
     /// The heartbeat stops with the last guest.
     NoIdleHeartbeat,
+    /// A restart fails without its CD.
+    NeedsMedia,
+    /// Controllers that are down count towards the quorum in the forecast.
+    CountsDeadControllers,
+    /// A maintenance checks the controllers only between its waves.
+    NoCheckWithinWaves,
+}
+
+fn trace(step: std::fmt::Arguments<'_>) {
+    if std::env::var_os("DUNLIN_SIM_TRACE").is_some() {
+        println!("{step}");
+    }
 }
 
 struct Site {

@@ -1,4 +1,5 @@
-//! A simple agent with its guests, by docs/life-cycle.md. It starts, ends and migrates them, and gives tasks up after a while.
+//! A simple agent with its guests, by docs/life-cycle.md. It starts, ends and migrates them, takes snapshots, runs the maintenance
+//! program, and gives other tasks up after a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,8 @@ use dunlin_model::migration::{Endpoint, MigrationFigures};
 use dunlin_model::observed::{
     ActReport, EndCause, ObservedVm, Process, ReceiveState, SendProgress, SendState,
 };
-use dunlin_model::task::TaskPhase;
+use dunlin_model::snapshot::SnapshotSize;
+use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::{Incarnation, MigrationId, Name, TaskId, VmId};
 
 use super::storage::Lock;
@@ -17,6 +19,8 @@ use super::storage::Lock;
 const COPY_MS: u64 = 6_000;
 /// The same for a task.
 const TASK_MS: u64 = 20_000;
+/// How long a task takes that succeeds, ms.
+const QUICK_TASK_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -118,8 +122,13 @@ pub(super) struct Agent {
     pub(super) guests: BTreeMap<VmId, Guest>,
     /// The last incarnation of each VM that has ended here. It outlives a loss of power.
     journal: BTreeMap<VmId, ObservedVm>,
-    /// When each task fails.
-    tasks: BTreeMap<TaskId, u64>,
+    /// When each task ends, and how.
+    tasks: BTreeMap<TaskId, (u64, TaskPhase)>,
+    /// The maintenance program has begun to reboot the machine.
+    pub(super) reboots: bool,
+    /// The files of CDs are gone.
+    pub(super) lacks_media: bool,
+    pub(super) needs_media: bool,
 }
 
 impl Agent {
@@ -128,17 +137,30 @@ impl Agent {
         self.guests.iter().map(|(vm, guest)| guest.observed(*vm)).chain(ended).collect()
     }
 
-    pub(super) fn failed_tasks(&self, now_ms: u64) -> Vec<ActReport> {
-        let failed = self.tasks.iter().filter(|(_, at_ms)| now_ms >= **at_ms);
-        let report = |(task, _): (&TaskId, _)| ActReport {
+    pub(super) fn ended_tasks(&self, now_ms: u64) -> Vec<ActReport> {
+        let ended = self.tasks.iter().filter(|(_, (at_ms, _))| now_ms >= *at_ms);
+        let report = |(task, (_, phase)): (&TaskId, &(u64, TaskPhase))| ActReport {
             task: *task,
-            phase: TaskPhase::Failed,
+            phase: *phase,
             progress_percent: 0,
-            message: "given up".to_owned(),
-            size: None,
+            message: phase.to_string(),
+            size: (*phase == TaskPhase::Succeeded).then(SnapshotSize::default),
             backup: None,
         };
-        failed.map(report).collect()
+        ended.map(report).collect()
+    }
+
+    fn take_tasks(&mut self, set: &DesiredSet, now_ms: u64) {
+        self.tasks.retain(|task, _| set.acts.iter().any(|order| order.task == *task));
+        for order in &set.acts {
+            self.reboots |= order.act == Act::MaintenanceProgram && !self.tasks.contains_key(&order.task);
+            self.tasks.entry(order.task).or_insert(match order.act {
+                Act::Snapshot { .. } | Act::DropSnapshot { .. } | Act::MaintenanceProgram => {
+                    (now_ms + QUICK_TASK_MS, TaskPhase::Succeeded)
+                }
+                _ => (now_ms + TASK_MS, TaskPhase::Failed),
+            });
+        }
     }
 
     pub(super) fn processes(&self) -> Vec<GuestProcess> {
@@ -163,7 +185,7 @@ impl Agent {
     }
 
     fn note_end(&mut self, vm: VmId, name: &Name, incarnation: Incarnation, cause: EndCause) {
-        let process = Process::Ended { cause, message: String::new(), ever_ran: true };
+        let process = Process::Ended { cause, message: String::new(), ever_ran: cause != EndCause::Refused };
         self.journal.insert(vm, observed(vm, name, incarnation, process));
     }
 
@@ -175,8 +197,7 @@ impl Agent {
         is_stalled: bool,
         now_ms: u64,
     ) -> Result<(), String> {
-        let end_ms = |task| self.tasks.get(&task).copied().unwrap_or(now_ms + TASK_MS);
-        self.tasks = set.acts.iter().map(|order| (order.task, end_ms(order.task))).collect();
+        self.take_tasks(set, now_ms);
         for assignment in &set.assignments {
             self.replace(assignment)?;
             let Some(guest) =
@@ -189,6 +210,12 @@ impl Agent {
             guest.lock.take_if(|_| matches!(guest.stage, Stage::Sent(_)));
         }
         Ok(())
+    }
+
+    fn misses_medium(&self, assignment: &Assignment) -> bool {
+        self.lacks_media
+            && !assignment.spec.cdroms.is_empty()
+            && (self.needs_media || !assignment.ha.is_restart)
     }
 
     /// Ends a process that is not to go on, and starts one that is missing.
@@ -205,6 +232,11 @@ impl Agent {
         match assignment.role {
             Role::Discard { .. } => drop(self.journal.remove(&vm)),
             _ if has_ended || self.guests.contains_key(&vm) => {}
+            Role::Run { received: false, .. }
+                if assignment.continues.is_none() && self.misses_medium(assignment) =>
+            {
+                self.note_end(vm, &assignment.name, incarnation, EndCause::Refused);
+            }
             Role::Run { received: false, .. } if assignment.continues.is_none() => {
                 self.guests.insert(vm, Guest::new(assignment, Stage::Starting));
             }

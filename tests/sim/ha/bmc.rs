@@ -30,6 +30,16 @@ impl Bmc {
             Some(BmcProblem::WrongPower),
         ];
         let problem = rng.pick(&problems).filter(|_| rng.chance(50))?;
+        Some(Self::checked(host, problem, rng.below(DELAY_MAX_MS), leader))
+    }
+
+    /// Gives a host a BMC, for which a check finds that problem.
+    pub(super) fn checked(
+        host: HostId,
+        problem: Option<BmcProblem>,
+        delay_ms: u64,
+        leader: &mut Leader,
+    ) -> Self {
         leader.set_bmc(host);
         let generation = leader.state.host(host).unwrap().metadata.generation;
         leader.propose(&Command::Ha(HaChange::BmcChecked {
@@ -38,7 +48,7 @@ impl Bmc {
             problem,
             detail: String::new(),
         }));
-        Some(Self { host, problem, delay_ms: rng.below(DELAY_MAX_MS), due_ms: None })
+        Self { host, problem, delay_ms, due_ms: None }
     }
 
     pub(super) fn request_off(&mut self, now_ms: u64) {

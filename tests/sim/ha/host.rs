@@ -8,12 +8,12 @@ use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::WATCHDOG_MS;
 use dunlin_model::ha::lease::{HEARTBEAT_IDLE, LeaseDaemon, LeaseReport};
 use dunlin_model::observed::{EndCause, Report};
-use dunlin_model::{HostId, Revision, VmId};
+use dunlin_model::{HostId, Name, Revision, VmId};
 use dunlin_reconcile::desired_set;
 
 use super::agent::{Agent, Stage};
 use super::bmc::Bmc;
-use super::leader::{Leader, host_id, pool_name};
+use super::leader::{Leader, POOLS, host_id};
 use super::storage::{DiskWrite, Storage};
 use super::{Mutant, TICK_MS};
 use crate::rng::Rng;
@@ -30,6 +30,8 @@ const REFRESH_MS: u64 = 10_000;
 const STORE_MS: u64 = 2_000;
 /// How long a machine is away after a reset, ms.
 const BOOT_MS: u64 = 20_000;
+/// How long the maintenance program takes to shut a machine down, ms.
+const SHUTDOWN_MS: u64 = 4_000;
 /// So many hosts are hardware with a watchdog. The others are VMs, whose clock stands still while they are frozen.
 const HARDWARE: u64 = 3;
 
@@ -75,16 +77,22 @@ struct Session {
     reported: Option<(Report, LeaseReport)>,
 }
 
+/// The heartbeat in one pool.
+#[derive(Default)]
+struct Heartbeat {
+    /// The one that is on its way: its epoch, and when it was begun.
+    pending: Option<(u64, u64)>,
+    /// The last one has said that no guest runs.
+    is_idle: bool,
+}
+
 /// What a machine loses with its power.
 #[derive(Default)]
 struct Memory {
     table: Table,
     stored: Table,
     set: Option<(DesiredSet, Order)>,
-    /// The heartbeat that is on its way: its epoch, and when it was begun.
-    heartbeat: Option<(u64, u64)>,
-    /// The last heartbeat has said that no guest runs.
-    is_idle: bool,
+    heartbeats: [Heartbeat; POOLS.len()],
     /// The oldest write to each disk that has not arrived.
     queued: BTreeMap<VmId, DiskWrite>,
 }
@@ -101,6 +109,8 @@ pub(super) struct Machine {
     rate_percent: u64,
     fed_ms: u64,
     thawed_ms: Option<u64>,
+    /// Dunlin has had it rebooted or switched off since this was last cleared.
+    pub(super) is_taken_down: bool,
     agent: Agent,
     memory: Memory,
     session: Option<Session>,
@@ -110,6 +120,8 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(number: u64, mutant: Option<Mutant>, bmc: Option<Bmc>, rng: &mut Rng) -> Self {
+        let mut agent = Agent::default();
+        agent.needs_media = mutant == Some(Mutant::NeedsMedia);
         Self {
             id: host_id(number),
             bmc,
@@ -121,7 +133,8 @@ impl Machine {
             rate_percent: 95 + rng.below(11),
             fed_ms: 0,
             thawed_ms: None,
-            agent: Agent::default(),
+            is_taken_down: false,
+            agent,
             memory: Memory::default(),
             session: None,
             silent: None,
@@ -130,6 +143,7 @@ impl Machine {
 
     pub(super) fn begin(&mut self, fault: Fault, until_ms: u64) {
         if self.fault.is_none() && (self.is_hardware || fault != Fault::DaemonsHang) {
+            super::trace(format_args!("host {}: {fault:?} until {until_ms} ms", self.id));
             self.fault = Some((fault, until_ms));
             if fault == Fault::Upgrade {
                 self.memory.table = self.memory.stored.clone();
@@ -140,11 +154,37 @@ impl Machine {
     /// The leader has the BMC cut the power.
     pub(super) fn power_off(&mut self, now_ms: u64) -> Result<(), String> {
         self.bmc.as_mut().unwrap().request_off(now_ms);
+        self.is_taken_down = true;
         if !self.has_failed {
             return Err(format!("the power of a healthy host is cut: {:?}", self.fault));
         }
         let healthy = self.agent.guests.values().find(|guest| !guest.was_cut_off);
         healthy.map_or(Ok(()), |guest| Err(format!("the power of the healthy guest {} is cut", guest.name)))
+    }
+
+    /// A task shuts the machine down.
+    pub(super) fn shut_down(&mut self) -> Result<(), String> {
+        (self.fault, self.is_taken_down) = (Some((Fault::Power, u64::MAX)), true);
+        let guest = self.agent.guests.values().find(|guest| guest.executes());
+        guest.map_or(Ok(()), |guest| Err(format!("the host of guest {} is shut down", guest.name)))
+    }
+
+    pub(super) fn switch_on(&mut self, now_ms: u64) {
+        if self.has(&[Fault::Power]) {
+            self.fault = Some((Fault::Power, now_ms + BOOT_MS));
+        }
+    }
+
+    pub(super) const fn lose_media(&mut self) {
+        self.agent.lacks_media = true;
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        !self.has(&[Fault::Power, Fault::Reboot])
+    }
+
+    pub(super) fn has_storage(&self) -> bool {
+        self.fault.is_none() || self.has(&[Fault::Network, Fault::Upgrade, Fault::DaemonsHang, Fault::Reboot])
     }
 
     fn has(&self, faults: &[Fault]) -> bool {
@@ -171,8 +211,7 @@ impl Machine {
     ) -> Result<(), String> {
         self.follow_faults(now_ms, leader);
         let has_leader = leader.is_there() && (self.fault.is_none() || self.has(&[Fault::Storage]));
-        let has_storage = self.fault.is_none()
-            || self.has(&[Fault::Network, Fault::Upgrade, Fault::DaemonsHang, Fault::Reboot]);
+        let has_storage = self.has_storage();
         let has_daemon = !self.has(&[Fault::DaemonsHang]);
         self.has_failed = !has_daemon || !has_storage || self.has_failed && !has_leader;
         if self.has(&[Fault::Reboot]) {
@@ -191,7 +230,7 @@ impl Machine {
         // Its last heartbeat is written first.
         let is_booting =
             self.fault.is_some_and(|(fault, until_ms)| fault == Fault::Reboot && now_ms + BOOT_MS > until_ms)
-                && self.memory.is_idle;
+                && self.memory.heartbeats.iter().all(|heartbeat| heartbeat.is_idle);
         if is_booting || self.has(&[Fault::Power, Fault::Frozen]) {
             return Ok(());
         }
@@ -201,7 +240,7 @@ impl Machine {
             self.exchange(leader, has_storage, now_ms)?;
         }
         if has_daemon {
-            self.beat(storage, has_storage);
+            POOLS.into_iter().enumerate().for_each(|pool| self.beat(pool, storage, has_storage));
             self.guard(storage, has_leader && has_storage, now_ms)?;
         }
         Ok(())
@@ -213,6 +252,10 @@ impl Machine {
             self.thawed_ms = Some(now_ms);
         } else if self.has_just_thawed(now_ms) && !self.has(&[Fault::Power]) {
             self.fault = None;
+        }
+        if std::mem::take(&mut self.agent.reboots) {
+            self.begin(Fault::Reboot, now_ms + SHUTDOWN_MS + BOOT_MS);
+            self.is_taken_down = true;
         }
         let is_armed = self.is_hardware && !self.memory.table.guests().is_empty();
         let is_reset = is_armed && self.clock_ms >= self.fed_ms + WATCHDOG_MS;
@@ -268,7 +311,7 @@ impl Machine {
         leader.hear(self.id);
         let Memory { table, stored, set, .. } = &mut self.memory;
         let taken = set.as_ref().map_or_else(Revision::default, |(set, _)| set.generation);
-        let (vms, acts) = (self.agent.report(), self.agent.failed_tasks(now_ms));
+        let (vms, acts) = (self.agent.report(), self.agent.ended_tasks(now_ms));
         let report = (
             Report { complete: true, taken, vms, acts, gone: Vec::new() },
             table.report(LeaseDaemon { watchdog: self.is_hardware }),
@@ -297,14 +340,16 @@ impl Machine {
         set.as_ref().map_or(Ok(()), |(set, _)| self.agent.converge(set, &mut leader.sent, !has_pool, now_ms))
     }
 
-    /// Renews the lease through the pool.
-    fn beat(&mut self, storage: &mut Storage, has_storage: bool) {
+    /// Renews the lease through a pool.
+    fn beat(&mut self, (index, pool): (usize, &str), storage: &mut Storage, has_storage: bool) {
         let is_late = self.has(&[Fault::LateWrites]);
-        let Memory { table, heartbeat, set, is_idle, .. } = &mut self.memory;
-        let Some(epoch) = table.epoch().filter(|_| !table.guests().is_empty()) else {
+        let Memory { table, heartbeats, set, .. } = &mut self.memory;
+        let (Heartbeat { pending: heartbeat, is_idle }, pool): (_, Name) = (&mut heartbeats[index], pool.parse().unwrap());
+        let has_guests = table.guests().values().any(|guest| guest.terms.lease.pool == pool);
+        let Some(epoch) = table.epoch().filter(|_| has_guests) else {
             let is_wanted = !*is_idle || set.iter().any(|(_, order)| !order.heartbeats().is_empty());
             if has_storage && is_wanted && self.mutant != Some(Mutant::NoIdleHeartbeat) {
-                storage.beat(self.id, 0, self.clock_ms | HEARTBEAT_IDLE);
+                storage.beat(self.id, &pool, 0, self.clock_ms | HEARTBEAT_IDLE);
                 (*heartbeat, *is_idle) = (None, true);
             }
             return;
@@ -313,9 +358,9 @@ impl Machine {
         let (epoch, begun_ms) = *heartbeat.get_or_insert((epoch.number, self.clock_ms));
         if has_storage || is_late && self.clock_ms >= begun_ms + LATE_MS {
             *heartbeat = None;
-            match storage.beat(self.id, epoch, begun_ms) {
-                true => table.renew(epoch, Some(&pool_name()), begun_ms),
-                false => table.revoke(epoch, &pool_name()),
+            match storage.beat(self.id, &pool, epoch, begun_ms) {
+                true => table.renew(epoch, Some(&pool), begun_ms),
+                false => table.revoke(epoch, &pool),
             }
         }
     }

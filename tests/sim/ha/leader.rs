@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use dunlin_model::capabilities::{
     Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, HostCapabilities,
 };
-use dunlin_model::cluster::ClusterSpec;
-use dunlin_model::ha::HaSettings;
 use dunlin_model::host::HostPhase;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ClusterId, HostId, Kind, Labels, Level, MigrationId, Name, Role, Timestamp, VmId};
+use dunlin_model::{
+    ClusterId, ControllerId, HostId, Kind, Labels, Level, MigrationId, Name, Role, Timestamp, VmId,
+};
+use dunlin_reconcile::advise::FleetView;
 use dunlin_reconcile::ha::{Action, Monitor};
 use dunlin_reconcile::{Observed, step};
-use dunlin_state::command::Ask;
+use dunlin_state::command::{Ask, MaintenanceStep, StandbyChange};
 use dunlin_state::{Command, HaChange, Stamp, State, Write, apply, invariant};
 use serde_json::json;
 use uuid::Uuid;
@@ -54,7 +55,11 @@ pub(super) struct Leader {
     pub(super) sent: BTreeSet<MigrationId>,
     pub(super) outcomes: Outcomes,
     /// False for a large cluster, where that would take longer than everything else.
-    checks_every_commit: bool,
+    pub(super) checks_every_commit: bool,
+    /// The controller that leads, or is about to.
+    pub(super) id: ControllerId,
+    /// The controllers that do not answer.
+    pub(super) silent: Vec<ControllerId>,
     monitor: Monitor,
     /// There is no leader until then.
     away_until_ms: Option<u64>,
@@ -67,8 +72,11 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn found(hosts: u64, lease_s: u32, rate_percent: u64) -> Self {
-        let (state, observed, monitor) =
-            (State::new(), Observed::new(Timestamp(START_MS)), Monitor::new(0, false));
+        let (state, observed, monitor) = (
+            State::new(),
+            Observed::new(Timestamp(START_MS)).led_by(ControllerId(0)),
+            Monitor::new(0, false),
+        );
         let mut leader = Self {
             state,
             observed,
@@ -76,6 +84,8 @@ impl Leader {
             sent: BTreeSet::new(),
             outcomes: Outcomes::new(),
             checks_every_commit: hosts <= HOSTS,
+            id: ControllerId(0),
+            silent: Vec::new(),
             monitor,
             away_until_ms: None,
             now_ms: 0,
@@ -86,10 +96,7 @@ impl Leader {
         leader
             .commit(&Command::FoundCluster { uid, name, controllers: Vec::new(), level: Level::NEWEST })
             .unwrap();
-        let spec =
-            ClusterSpec { ha: HaSettings { lease_s, ..HaSettings::default() }, ..ClusterSpec::default() };
-        let revision = leader.state.cluster().unwrap().metadata.revision;
-        leader.write(Write::UpdateCluster { revision, labels: Labels::new(), spec }).unwrap();
+        leader.change_cluster(|spec| spec.ha.lease_s = lease_s);
         for (name, uid) in pools() {
             let spec = json!({ "path": format!("/{name}"), "trust_locks": true });
             leader.write(create_object(Kind::Pool, uid, name, &spec)).unwrap();
@@ -127,6 +134,7 @@ impl Leader {
     fn commit(&mut self, command: &Command) -> Result<(), String> {
         let stamp = Stamp { index: self.state.index() + 1, time: self.time() };
         apply(&mut self.state, &stamp, command).map_err(|refused| refused.to_string())?;
+        super::trace(format_args!("{} ms: {command:?}", self.now_ms));
         if self.checks_every_commit {
             invariant::check(&self.state).unwrap();
         }
@@ -149,7 +157,7 @@ impl Leader {
         }
     }
 
-    /// The step of fencing that this is, and what the VMs of a host are busy with when its lease is revoked.
+    /// The step of fencing or upkeep that this is, and what the VMs of a host are busy with when its lease is revoked.
     fn outcomes_of(&self, command: &Command) -> Vec<String> {
         let work = |vm: &Vm| {
             let task = || {
@@ -173,6 +181,11 @@ impl Leader {
             }
             Command::Ha(HaChange::PoweredOff { .. }) => vec!["powered off".to_owned()],
             Command::Ha(HaChange::Evict { .. }) => vec!["evicted".to_owned()],
+            Command::Standby(StandbyChange::Enter { .. }) => vec!["standby".to_owned()],
+            Command::Maintain { step: MaintenanceStep::RunProgram { .. }, .. } => {
+                vec!["maintained".to_owned()]
+            }
+            Command::SnapshotTaken { .. } => vec!["snapshot".to_owned()],
             _ => Vec::new(),
         }
     }
@@ -185,7 +198,8 @@ impl Leader {
 
     pub(super) fn open_session(&mut self, host: HostId, has_pools: bool) -> u64 {
         let accels = vec![AccelProbe { accel: Accel::Tcg, usable: true, evidence: String::new() }];
-        let powers = [DriverPower::Migrate, DriverPower::Snapshot].into();
+        let powers =
+            [DriverPower::Migrate, DriverPower::Snapshot, DriverPower::Uefi, DriverPower::Tpm].into();
         let drivers = vec![DriverCapabilities {
             name: DriverName::Qemu,
             accels,
@@ -197,13 +211,27 @@ impl Leader {
         let pools = pools()
             .map(|(name, uid)| (name.parse().unwrap(), serde_json::from_value(seen(uid)).unwrap()))
             .collect();
-        let capabilities =
-            HostCapabilities { cpus: 16, mem_mib: 8_192, drivers, pools, ..HostCapabilities::default() };
+        let capabilities = HostCapabilities {
+            cpus: 16,
+            mem_mib: 8_192,
+            drivers,
+            pools,
+            maintenance_program: "/reboot".to_owned(),
+            ..HostCapabilities::default()
+        };
         let session = self.state.host(host).unwrap().status.session + 1;
         self.commit(&Command::OpenSession { host, session, agent_version: "0.4".to_owned(), capabilities })
             .unwrap();
         self.observed.open(host, session, self.time());
         session
+    }
+
+    pub(super) fn view(&self) -> FleetView<'_> {
+        FleetView { state: &self.state, observed: &self.observed, now: self.time() }
+    }
+
+    pub(super) fn needs_for_quorum(&self, host: HostId) -> bool {
+        self.state.needs_for_quorum(self.state.host(host).unwrap(), &self.silent)
     }
 
     pub(super) fn hear(&mut self, host: HostId) {
@@ -226,7 +254,7 @@ impl Leader {
             // One more tick, so that every host notices.
             if now_ms > until_ms + TICK_MS {
                 (self.away_until_ms, self.monitor, self.observed) =
-                    (None, Monitor::new(clock_ms, false), Observed::new(self.time()));
+                    (None, Monitor::new(clock_ms, false), Observed::new(self.time()).led_by(self.id));
             }
             return Ok(());
         }
@@ -238,6 +266,7 @@ impl Leader {
                     }
                 }
                 Action::Propose(change) => self.propose(&Command::Ha(change)),
+                Action::PowerOff(host) if self.needs_for_quorum(host) => {}
                 Action::PowerOff(host) => {
                     let machine = machines.iter_mut().find(|machine| machine.id == host).unwrap();
                     machine.power_off(now_ms)?;

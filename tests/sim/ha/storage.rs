@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::ha::lease::WitnessRequest;
-use dunlin_model::{HostId, Incarnation, VmId};
+use dunlin_model::{HostId, Incarnation, Name, VmId};
 
 /// A lock on the file of a VM. Each has another number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub(super) struct DiskWrite {
 
 #[derive(Default)]
 pub(super) struct Storage {
-    heartbeats: BTreeMap<HostId, u64>,
-    revoked: BTreeSet<(HostId, u64)>,
+    heartbeats: BTreeMap<(HostId, Name), u64>,
+    revoked: BTreeSet<(HostId, Name, u64)>,
     /// After so long without contact, ms, the locks of a host go to whoever asks for them.
     lock_timeout_ms: u64,
     contact_ms: BTreeMap<HostId, u64>,
@@ -39,14 +39,14 @@ impl Storage {
     }
 
     pub(super) fn witness(&mut self, request: &WitnessRequest) -> u64 {
-        self.revoked.extend(request.revoke.iter().map(|epoch| (request.host, *epoch)));
-        self.heartbeats.get(&request.host).copied().unwrap_or(0)
+        self.revoked.extend(request.revoke.iter().map(|epoch| (request.host, request.pool.clone(), *epoch)));
+        self.heartbeats.get(&(request.host, request.pool.clone())).copied().unwrap_or(0)
     }
 
     /// Writes a heartbeat. Returns whether the epoch is still valid.
-    pub(super) fn beat(&mut self, host: HostId, epoch: u64, heartbeat: u64) -> bool {
-        self.heartbeats.insert(host, heartbeat);
-        !self.revoked.contains(&(host, epoch))
+    pub(super) fn beat(&mut self, host: HostId, pool: &Name, epoch: u64, heartbeat: u64) -> bool {
+        self.heartbeats.insert((host, pool.clone()), heartbeat);
+        !self.revoked.contains(&(host, pool.clone(), epoch))
     }
 
     /// Notes that a host is there, and frees the locks that it no longer holds.

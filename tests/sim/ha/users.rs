@@ -1,10 +1,12 @@
 //! What admins and users ask of the leader.
 
+use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::ha::HaSpec;
+use dunlin_model::maintenance::Maintenance;
 use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, DiskSource, Power, VmSpec};
-use dunlin_model::{HostId, Kind, Labels, MigrationId, Name, TaskId, document};
+use dunlin_model::{HostId, Kind, Labels, MigrationId, Name, SnapshotId, TaskId, document};
 use dunlin_state::Write;
 use dunlin_state::command::ObjectWrite;
 use serde_json::json;
@@ -46,6 +48,35 @@ impl Leader {
         change(&mut spec);
         let name = format!("v{number}").parse().unwrap();
         self.write(Write::CreateVm { uid: vm_id(number), own_uid: false, name, labels, spec }).unwrap();
+    }
+
+    pub(super) fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterSpec)) {
+        let cluster = self.state.cluster().unwrap();
+        let (revision, mut spec) = (cluster.metadata.revision, cluster.spec.clone());
+        change(&mut spec);
+        self.write(Write::UpdateCluster { revision, labels: Labels::new(), spec }).unwrap();
+    }
+
+    /// Asks for a maintenance of all hosts, which may be refused.
+    pub(super) fn maintain(&mut self, rng: &mut Rng) {
+        let cluster = &self.state.cluster().unwrap().metadata;
+        let act = Act::Maintain(Maintenance::default().into());
+        let spec = TaskSpec { act, kind: Kind::Cluster, uid: cluster.uid.0, name: cluster.name.clone() };
+        self.request(Write::CreateTask { uid: TaskId(rng.uuid()), name: "maintain".parse().unwrap(), spec });
+    }
+
+    /// Asks for a snapshot with memory, which may be refused.
+    pub(super) fn snapshot(&mut self, number: u64, rng: &mut Rng) {
+        let spec = json!({ "vm": vm_id(number), "vm_name": format!("v{number}"), "memory": true });
+        let name: Name = format!("s{number}").parse().unwrap();
+        self.request(Write::CreateSnapshot {
+            uid: SnapshotId(rng.uuid()),
+            name: name.clone(),
+            labels: Labels::new(),
+            task: TaskId(rng.uuid()),
+            task_name: name,
+            spec: serde_json::from_value(spec).unwrap(),
+        });
     }
 
     pub(super) fn set_bmc(&mut self, uid: HostId) {
@@ -104,6 +135,10 @@ impl Leader {
                 Write::CreateMigration { uid: MigrationId(uid), name, spec }
             }
         };
+        self.request(write);
+    }
+
+    fn request(&mut self, write: Write) {
         if self.is_there()
             && let Err(refused) = self.write(write)
         {
