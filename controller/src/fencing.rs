@@ -68,6 +68,7 @@ fn step(node: &Node, monitor: &mut Monitor) -> Vec<Action> {
         monitor.hear(host, now_ms.saturating_sub(agent.silent_ms));
     }
     let actions = monitor.step(&node.replica.read(), node.time.now(), now_ms);
+    node.reports.set_fencing_held(monitor.is_held(now_ms));
     metrics::HA_HELD.set(u64::from(monitor.is_held(now_ms)));
     actions
 }

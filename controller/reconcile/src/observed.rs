@@ -21,6 +21,7 @@ use super::{Loads, Measured};
 pub struct Observed {
     since: Timestamp,
     leader: Option<ControllerId>,
+    is_fencing_held: bool,
     hosts: OrdMap<HostId, Arc<HostView>>,
     lost: OrdMap<HostId, Timestamp>,
     /// The hosts that report each VM: mostly one.
@@ -88,6 +89,17 @@ impl Observed {
     #[must_use]
     pub const fn leader(&self) -> Option<ControllerId> {
         self.leader
+    }
+
+    /// Notes what [`Monitor::is_held`](crate::ha::Monitor::is_held) says.
+    pub const fn set_fencing_held(&mut self, is_held: bool) {
+        self.is_fencing_held = is_held;
+    }
+
+    /// Does this leader fence no host, because most of them are silent or were a moment ago?
+    #[must_use]
+    pub const fn is_fencing_held(&self) -> bool {
+        self.is_fencing_held
     }
 
     /// When this leader started.

@@ -22,6 +22,9 @@ use dunlin_model::{HostId, Level, Name, VmId};
 
 use crate::State;
 
+/// How the stored reason begins for a loss of protection that raises no alarm.
+pub const DURING_MAINTENANCE: &str = "during the maintenance, ";
+
 /// What keeps a failed host from writing to a disk, once its lease has run out. Each later one also does for the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Barrier {
@@ -159,11 +162,12 @@ impl State {
         self.host(host).is_some_and(|host| host.status.lease.has_fenced(vm))
     }
 
-    /// Does the host count when it is asked whether most hosts are silent? One that is down and runs nothing may have been switched off.
+    /// Does the host count when it is asked whether most hosts are silent? One that runs nothing and is down or cordoned may
+    /// have been switched off.
     #[must_use]
     pub fn is_expected(&self, host: &Host) -> bool {
         let status = &host.status;
-        status.phase == HostPhase::Up || status.reserved.vms > 0 && status.lease.powered_off.is_none()
+        status.phase == HostPhase::Up && !host.spec.cordoned || status.reserved.vms > 0 && status.lease.powered_off.is_none()
     }
 
     /// The terms on which the guest of a VM is to be guarded. None if it is not highly available, or cannot be.

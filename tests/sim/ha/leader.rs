@@ -273,6 +273,7 @@ impl Leader {
                 }
             }
         }
+        self.observed.set_fencing_held(self.monitor.is_held(clock_ms));
         if std::mem::take(&mut self.has_news) || now_ms.is_multiple_of(STEP_MS) {
             step(&self.state, &self.observed, self.time()).iter().for_each(|command| self.propose(command));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_model::host::HostPhase;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{Level, VmId};
-use dunlin_state::protection::Gap;
+use dunlin_state::protection::{DURING_MAINTENANCE, Gap};
 use dunlin_state::{Command, HaChange, State};
 
 use super::FleetView;
@@ -27,9 +27,13 @@ impl Assessor {
         if state.level() < Level::ASSESSMENTS || state.suspension(fleet.now).is_some() {
             return Vec::new();
         }
+        let is_maintaining = state.maintenance().is_some();
         let (mut outlooks, mut changes) = (Outlooks::new(fleet), Vec::new());
         for vm in state.active_vms().filter(|vm| vm.spec.ha.is_some() && is_settled(state, vm)) {
             let (uid, why) = (vm.metadata.uid, outlooks.of(vm).and_then(Result::err));
+            let is_planned = is_maintaining
+                && vm.status.unprotected.as_ref().is_none_or(|before| before.starts_with(DURING_MAINTENANCE));
+            let why = why.map(|why| if is_planned { format!("{DURING_MAINTENANCE}{why}") } else { why });
             self.suspected.extend(why.is_some().then_some(uid));
             if why != vm.status.unprotected && (why.is_none() || before.contains(&uid)) {
                 changes.push((uid, why));

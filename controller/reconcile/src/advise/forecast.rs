@@ -27,16 +27,18 @@ pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForeca
     });
     let more = all.len().saturating_sub(FORECAST_VMS_MAX) as u64;
     all.truncate(FORECAST_VMS_MAX);
-    let mut outlooks = Outlooks::new(fleet);
+    let (mut outlooks, is_maintaining) = (Outlooks::new(fleet), state.maintenance().is_some());
     let one = |vm: &Vm| {
         let (host, outlook) = (state.host(vm.status.host?)?, outlooks.of(vm)?);
         let bound = outlook.as_ref().ok();
+        // A guest is not evicted while it migrates or has a task, and neither ends without storage.
+        let is_idle = vm.status.migration.is_none() && vm.status.task.is_none() && !host.spec.cordoned && !is_maintaining;
         Some(VmForecast {
             vm: vm.metadata.name.clone(),
             host: host.metadata.name.clone(),
             priority: vm.spec.ha.as_ref().map(|ha| ha.priority),
             bound_s: bound.map(|bound| bound.total_ms().div_ceil(1_000)),
-            storage_bound_s: bound.and_then(RestartBound::storage_loss_ms).map(|ms| ms.div_ceil(1_000)),
+            storage_bound_s: bound.filter(|_| is_idle).and_then(RestartBound::storage_loss_ms).map(|ms| ms.div_ceil(1_000)),
             why: outlook.map_or_else(|why| why, |bound| parts(&bound, host) + &assumed_files(vm)),
         })
     };
@@ -152,11 +154,14 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
     if let Some(why) = state.suspension(fleet.now) {
         return Some(why);
     }
+    if fleet.observed.is_fencing_held() {
+        return Some("more than half of the hosts were silent, so none is fenced until a minute after that has ended".to_owned());
+    }
     let down = lost_controllers(fleet);
     if state.needs_for_quorum(host, &down) {
         let advice = down.first().map_or_else(
             || "run three of them, on three machines".to_owned(),
-            |id| format!("bring controller {id} back"),
+            |id| format!("controller {id} has to come back"),
         );
         return Some(format!("the controllers would lose their quorum with host {name}: {advice}"));
     }
@@ -168,14 +173,15 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
 }
 
-/// The controllers that are down, and those that may be: their machine has only just fallen silent.
+/// The controllers that are down, and those that may be: their machine has only just fallen silent, or runs its maintenance program.
 fn lost_controllers(fleet: &FleetView<'_>) -> Vec<ControllerId> {
     let state = fleet.state;
-    let fell_silent = |host: &&Host| {
+    let is_suspect = |host: &&Host| {
         host.status.phase == HostPhase::Down
             && fleet.now.millis_since(host.status.since) < CONTROLLER_DETECTION_MAX_MS
+            || host.spec.cordoned && state.is_maintained(host)
     };
-    let suspected = state.hosts().filter(fell_silent).flat_map(|host| state.controllers_on(host));
+    let suspected = state.hosts().filter(is_suspect).flat_map(|host| state.controllers_on(host));
     state.down_controllers().chain(suspected).collect()
 }
 

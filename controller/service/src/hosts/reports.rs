@@ -84,6 +84,14 @@ impl HostReports {
         });
     }
 
+    /// Notes whether fencing is held back, for the forecast.
+    pub fn set_fencing_held(&self, is_held: bool) {
+        let mut reports = self.lock();
+        if reports.observed.is_fencing_held() != is_held {
+            Arc::make_mut(&mut reports.observed).set_fencing_held(is_held);
+        }
+    }
+
     /// Forgets acts whose tasks are over.
     pub fn forget_acts(&self, state: &State) {
         self.change(|observed| {

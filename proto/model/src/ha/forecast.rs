@@ -36,7 +36,7 @@ pub struct VmForecast {
     /// Longest time from the fault until its vCPUs run on another host, s. None: it is not protected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound_s: Option<u64>,
-    /// The same if the host loses only the VM's storage. None: the guest then waits until that is back.
+    /// The same if the host loses only the VM's storage. None: the guest may then wait until that is back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_bound_s: Option<u64>,
     /// What `bound_s` consists of, or why the VM is not protected.
