@@ -2,6 +2,7 @@
 //!
 //! After a failure or a cancellation no program is started any more. Those that run are waited for, and drains are taken back.
 
+mod failover;
 mod waves;
 
 use std::collections::BTreeSet;
@@ -67,7 +68,9 @@ impl Run<'_> {
             return self.report(TaskPhase::Succeeded, format!("{done} in {}", plural(progress.wave, "wave")));
         } else if progress.paused {
             return self.report(TaskPhase::Running, format!("paused; {done}"));
-        } else if let Some(awaited) = self.awaited(&waiting) {
+        } else if let Some(failure) = failover::failure(self.fleet, self.task.metadata.created) {
+            return self.report(TaskPhase::Failed, format!("{failure}; {done}"));
+        } else if let Some(awaited) = self.awaited(&waiting).or_else(|| failover::awaited(self.fleet)) {
             return self.report(TaskPhase::Running, format!("waiting for {awaited}; {done}"));
         }
         match waves::next(self.fleet, self.request, waiting) {
@@ -161,8 +164,14 @@ impl Run<'_> {
             return next;
         }
         let stops = self.task.status.cancel || !self.progress.failure.is_empty();
+        if current.stage == MaintenanceStage::Draining {
+            if stops {
+                return Next::Finish(String::new());
+            } else if let Some(failure) = failover::failure(self.fleet, self.task.metadata.created) {
+                return Next::Finish(failure);
+            }
+        }
         match (current.stage, child.status.phase) {
-            (MaintenanceStage::Draining, _) if stops => Next::Finish(String::new()),
             (MaintenanceStage::Draining, TaskPhase::Failed | TaskPhase::Cancelled) => {
                 Next::Finish(format!("its drain has ended: {}", child.status.message))
             }
@@ -171,10 +180,10 @@ impl Run<'_> {
             }
             (MaintenanceStage::Draining, TaskPhase::Succeeded) if state.is_empty(host) => {
                 let is_elsewhere = |id: &&ControllerId| state.controllers_on(host).all(|own| own != **id);
-                match self.silent.iter().find(is_elsewhere).filter(|_| state.runs_controller(host)) {
-                    Some(id) => Next::Wait(format!("waits for controller {id}, which does not answer")),
-                    None => Next::RunProgram,
-                }
+                let silent = self.silent.iter().find(is_elsewhere).filter(|_| state.runs_controller(host));
+                let silent = silent.map(|id| format!("controller {id}, which does not answer"));
+                let awaited = silent.or_else(|| failover::awaited(self.fleet));
+                awaited.map_or(Next::RunProgram, |awaited| Next::Wait(format!("waits for {awaited}")))
             }
             (MaintenanceStage::Draining, TaskPhase::Succeeded) => Next::Finish("it has VMs again".to_owned()),
             (MaintenanceStage::Draining, _) => {

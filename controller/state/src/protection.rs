@@ -3,7 +3,7 @@
 mod bound;
 mod conditions;
 
-pub use bound::{POOL_LOST_MS, RestartBound, STARTS_PER_HOST};
+pub use bound::{LeaderChange, POOL_LOST_MS, RestartBound, STARTS_PER_HOST};
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -167,7 +167,8 @@ impl State {
     #[must_use]
     pub fn is_expected(&self, host: &Host) -> bool {
         let status = &host.status;
-        status.phase == HostPhase::Up && !host.spec.cordoned || status.reserved.vms > 0 && status.lease.powered_off.is_none()
+        status.phase == HostPhase::Up && !host.spec.cordoned
+            || status.reserved.vms > 0 && status.lease.powered_off.is_none()
     }
 
     /// The terms on which the guest of a VM is to be guarded. None if it is not highly available, or cannot be.

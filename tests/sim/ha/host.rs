@@ -344,7 +344,8 @@ impl Machine {
     fn beat(&mut self, (index, pool): (usize, &str), storage: &mut Storage, has_storage: bool) {
         let is_late = self.has(&[Fault::LateWrites]);
         let Memory { table, heartbeats, set, .. } = &mut self.memory;
-        let (Heartbeat { pending: heartbeat, is_idle }, pool): (_, Name) = (&mut heartbeats[index], pool.parse().unwrap());
+        let (Heartbeat { pending: heartbeat, is_idle }, pool): (_, Name) =
+            (&mut heartbeats[index], pool.parse().unwrap());
         let has_guests = table.guests().values().any(|guest| guest.terms.lease.pool == pool);
         let Some(epoch) = table.epoch().filter(|_| has_guests) else {
             let is_wanted = !*is_idle || set.iter().any(|(_, order)| !order.heartbeats().is_empty());

@@ -9,7 +9,7 @@ use dunlin_state::protection::{DURING_MAINTENANCE, Gap};
 use dunlin_state::{Command, HaChange, State};
 
 use super::FleetView;
-use super::forecast::Outlooks;
+use super::forecast::{Outlooks, is_unheard};
 
 /// Most VMs in one command, so that it stays a small part of a log entry.
 const VMS_PER_COMMAND_MAX: usize = 256;
@@ -24,7 +24,9 @@ impl Assessor {
     /// All commands to propose now. A loss of protection counts when two rounds have found it: a migration holds room on two hosts.
     pub fn step(&mut self, fleet: &FleetView<'_>) -> Vec<Command> {
         let (state, before) = (fleet.state, std::mem::take(&mut self.suspected));
-        if state.level() < Level::ASSESSMENTS || state.suspension(fleet.now).is_some() {
+        // Such a host is back or down in a moment, as after the restart of its agent or an election.
+        let is_in_flux = state.hosts().any(|host| is_unheard(fleet, host));
+        if state.level() < Level::ASSESSMENTS || state.suspension(fleet.now).is_some() || is_in_flux {
             return Vec::new();
         }
         let is_maintaining = state.maintenance().is_some();

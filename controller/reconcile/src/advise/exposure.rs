@@ -7,7 +7,7 @@ use dunlin_state::State;
 use dunlin_state::protection::Gap;
 
 use super::FleetView;
-use super::forecast::Outlooks;
+use super::forecast::{Outlooks, usable_room};
 use crate::mirror;
 
 /// Most VMs that a warning names.
@@ -47,7 +47,7 @@ pub fn exposure(
 
 /// The cluster once the VMs that the write has started have their hosts.
 fn foreseen(before: &State, after: &FleetView<'_>, going_off: Option<HostId>) -> Snapshot {
-    let (state, mut snapshot) = (after.state, after.mirror());
+    let (state, mut snapshot) = (after.state, usable_room(after));
     if let Some(host) = going_off.and_then(|host| state.host(host)) {
         mirror::set_up(&mut snapshot, host, false);
     }

@@ -8,11 +8,11 @@ use dunlin_model::vm::{Boot, Vm};
 use dunlin_model::{ControllerId, HostId, VmId};
 use dunlin_scheduler::{Reason, Snapshot};
 use dunlin_state::State;
-use dunlin_state::protection::{Barrier, RestartBound, has_credible_bmc};
+use dunlin_state::protection::{Barrier, LeaderChange, RestartBound, has_credible_bmc};
 
 use super::FleetView;
 use crate::ha::restart;
-use crate::placement;
+use crate::{mirror, placement};
 
 /// The leader finds a controller down within this time, an election included. It finds a host down sooner.
 const CONTROLLER_DETECTION_MAX_MS: u64 = 30_000;
@@ -32,13 +32,19 @@ pub fn forecast(fleet: &FleetView<'_>, wanted: impl Fn(&Vm) -> bool) -> HaForeca
         let (host, outlook) = (state.host(vm.status.host?)?, outlooks.of(vm)?);
         let bound = outlook.as_ref().ok();
         // A guest is not evicted while it migrates or has a task, and neither ends without storage.
-        let is_idle = vm.status.migration.is_none() && vm.status.task.is_none() && !host.spec.cordoned && !is_maintaining;
+        let is_idle = vm.status.migration.is_none()
+            && vm.status.task.is_none()
+            && !host.spec.cordoned
+            && !is_maintaining;
         Some(VmForecast {
             vm: vm.metadata.name.clone(),
             host: host.metadata.name.clone(),
             priority: vm.spec.ha.as_ref().map(|ha| ha.priority),
             bound_s: bound.map(|bound| bound.total_ms().div_ceil(1_000)),
-            storage_bound_s: bound.filter(|_| is_idle).and_then(RestartBound::storage_loss_ms).map(|ms| ms.div_ceil(1_000)),
+            storage_bound_s: bound
+                .filter(|_| is_idle)
+                .and_then(RestartBound::storage_loss_ms)
+                .map(|ms| ms.div_ceil(1_000)),
             why: outlook.map_or_else(|why| why, |bound| parts(&bound, host) + &assumed_files(vm)),
         })
     };
@@ -85,15 +91,13 @@ impl<'a> Outlooks<'a> {
         if let Some(gap) = fleet.state.gap(vm) {
             return Some(Err(format!("{gap}: {}", gap.advice())));
         }
-        let make = || of_host(fleet, self.snapshot.get_or_insert_with(|| fleet.mirror()), host);
+        let make = || of_host(fleet, self.snapshot.get_or_insert_with(|| usable_room(fleet)), host);
         self.by_host.entry(host.metadata.uid).or_insert_with(make).get(&vm.metadata.uid).cloned()
     }
 }
 
 fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTreeMap<VmId, Outlook> {
-    let state = fleet.state;
-    let has_leader = state.controllers_on(host).any(|id| Some(id) == fleet.observed.leader());
-    let bounds = state.restart_bounds(host, has_leader);
+    let (state, bounds) = (fleet.state, fleet.state.restart_bounds(host, leader_change(fleet, host)));
     if let Some(why) = obstacle(fleet, host) {
         return bounds.into_keys().map(|vm| (vm, Err(why.clone()))).collect();
     }
@@ -115,6 +119,37 @@ fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTree
         );
     }
     bounds.iter().map(|(vm, bound)| (*vm, lost.remove(vm).map_or(Ok(*bound), Err))).collect()
+}
+
+fn leader_change(fleet: &FleetView<'_>, host: &Host) -> LeaderChange {
+    let state = fleet.state;
+    let has_leader = |host: &Host| state.controllers_on(host).any(|id| Some(id) == fleet.observed.leader());
+    let progress = state.maintenance().and_then(|task| task.status.maintenance.as_ref());
+    let due =
+        progress.into_iter().flat_map(|it| it.current.iter().map(|current| &current.host).chain(&it.waiting));
+    if has_leader(host) {
+        LeaderChange::WithHost
+    } else if due.filter_map(|name| state.host_named(name)).any(has_leader) {
+        LeaderChange::AnyTime
+    } else {
+        LeaderChange::Never
+    }
+}
+
+/// The cluster without the room of hosts that are not down yet, but silent: a restart would not go there.
+pub(super) fn usable_room(fleet: &FleetView<'_>) -> Snapshot {
+    let mut snapshot = fleet.mirror();
+    fleet
+        .state
+        .hosts()
+        .filter(|host| is_unheard(fleet, host))
+        .for_each(|host| mirror::set_up(&mut snapshot, host, false));
+    snapshot
+}
+
+pub(super) fn is_unheard(fleet: &FleetView<'_>, host: &Host) -> bool {
+    host.status.phase == HostPhase::Up
+        && fleet.observed.sight(fleet.state, host.metadata.uid).view().is_none()
 }
 
 fn no_room(reason: Option<Reason>) -> String {
@@ -155,7 +190,10 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         return Some(why);
     }
     if fleet.observed.is_fencing_held() {
-        return Some("more than half of the hosts were silent, so none is fenced until a minute after that has ended".to_owned());
+        return Some(
+            "more than half of the hosts were silent, so none is fenced until a minute after that has ended"
+                .to_owned(),
+        );
     }
     let down = lost_controllers(fleet);
     if state.needs_for_quorum(host, &down) {
@@ -166,9 +204,11 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         return Some(format!("the controllers would lose their quorum with host {name}: {advice}"));
     }
     let expected: Vec<&Host> = state.hosts().filter(|other| state.is_expected(other)).collect();
-    let left = expected
-        .iter()
-        .filter(|other| other.status.phase == HostPhase::Up && other.metadata.uid != host.metadata.uid);
+    let left = expected.iter().filter(|other| {
+        other.status.phase == HostPhase::Up
+            && !is_unheard(fleet, other)
+            && other.metadata.uid != host.metadata.uid
+    });
     (left.count() * 2 < expected.len())
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
 }

@@ -126,7 +126,8 @@ impl Monitor {
 
     /// Were at least half of the hosts heard since then?
     fn are_most_heard(&self, state: &State, since_ms: u64) -> bool {
-        let expected = state.hosts().filter(|host| state.is_expected(host) || self.is_heard_since(host, since_ms));
+        let expected =
+            state.hosts().filter(|host| state.is_expected(host) || self.is_heard_since(host, since_ms));
         let (all, heard) = expected.fold((0, 0), |(all, heard), host| {
             (all + 1, heard + usize::from(self.is_heard_since(host, since_ms)))
         });

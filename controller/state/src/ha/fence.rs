@@ -11,7 +11,7 @@ use dunlin_model::{ErrorCode, HostId, Kind, Name, Timestamp, VmId};
 use super::lease::refuse_other_epoch;
 use super::outage;
 use crate::draft::Draft;
-use crate::protection::Barrier;
+use crate::protection::{Barrier, LeaderChange};
 use crate::vm::{VmEvent, enter, unbind};
 use crate::{Rejected, act, disk_move, host, pool};
 
@@ -99,7 +99,7 @@ pub(super) fn powered_off(draft: &mut Draft, mut host: Host, cause: OutageCause)
 fn take_vms(draft: &mut Draft, host: &Host, vms: &[VmId], cause: OutageCause) -> Result<(), Rejected> {
     let id = host.metadata.uid;
     // An outage counts from when this leader missed the host, which is after any election.
-    let bounds = draft.state.restart_bounds(host, false);
+    let bounds = draft.state.restart_bounds(host, LeaderChange::Never);
     end_disk_moves(draft, id)?;
     for uid in vms {
         let vm =

@@ -9,7 +9,7 @@ use dunlin_model::{ErrorCode, Incarnation, Timestamp, VmId};
 
 use crate::Rejected;
 use crate::draft::Draft;
-use crate::protection::RestartBound;
+use crate::protection::{LeaderChange, RestartBound};
 
 /// Notes why a VM leaves its host. If it was still recovering from another outage, that one goes on, with both promises added up.
 pub(super) fn begin(
@@ -73,7 +73,7 @@ pub(super) fn evict(
         return Err(Rejected::new(ErrorCode::WrongState, message));
     };
     let since = Timestamp(draft.now().0.saturating_sub(lost_ms));
-    let bounds = draft.state.restart_bounds(&host, false);
+    let bounds = draft.state.restart_bounds(&host, LeaderChange::Never);
     let promised_ms = bounds.get(&uid).and_then(RestartBound::storage_loss_ms);
     begin(draft, &mut vm, (&host, OutageCause::StorageLost), since, promised_ms);
     draft.put(vm);

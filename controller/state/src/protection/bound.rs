@@ -27,6 +27,16 @@ const LEADER_CHANGE_MS: u64 = 8_000;
 /// A start that finds a disk locked is tried again after this long at most, ms.
 const LOCK_RETRY_MS: u64 = 5_000;
 
+/// Whether the leader may change before the VMs of a failed host run again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderChange {
+    Never,
+    /// It fails with the host.
+    WithHost,
+    /// A maintenance reboots its machine. The next leader begins the fence again.
+    AnyTime,
+}
+
 /// The parts of the time that a VM is away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartBound {
@@ -64,9 +74,9 @@ impl RestartBound {
 }
 
 impl State {
-    /// The bound for each protected VM of a host. `has_election`: the leader fails with it.
+    /// The bound for each protected VM of a host.
     #[must_use]
-    pub fn restart_bounds(&self, host: &Host, has_election: bool) -> BTreeMap<VmId, RestartBound> {
+    pub fn restart_bounds(&self, host: &Host, leader: LeaderChange) -> BTreeMap<VmId, RestartBound> {
         let id = host.metadata.uid;
         let mut vms: Vec<&Vm> = self.host_vms(id).filter(|vm| vm.status.lease.is_some()).collect();
         if vms.is_empty() {
@@ -81,7 +91,7 @@ impl State {
         for wave in vms.chunks(others * STARTS_PER_HOST) {
             // The scheduler need not spread them evenly.
             start_ms += WAVE_MS + START_MS * wave.len().min(STARTS_PER_HOST) as u64;
-            let own = |vm: &&Vm| (vm.metadata.uid, self.own_bound(host, vm, has_election, start_ms));
+            let own = |vm: &&Vm| (vm.metadata.uid, self.own_bound(host, vm, leader, start_ms));
             bounds.extend(wave.iter().map(own));
         }
         // A chain has no more links than there are VMs. Only a circle, which a restore could bring, uses all rounds.
@@ -117,10 +127,8 @@ impl State {
         named.filter(|other| other.spec.project == vm.spec.project)
     }
 
-    fn own_bound(&self, host: &Host, vm: &Vm, has_election: bool, start_ms: u64) -> RestartBound {
+    fn own_bound(&self, host: &Host, vm: &Vm, leader: LeaderChange, start_ms: u64) -> RestartBound {
         let timing = self.timing(host);
-        let leader_ms = if has_election { LEADER_CHANGE_MS } else { 0 };
-        let detect_ms = 2 * timing.silence_ms() + leader_ms;
         // A BMC may lose its power with the host. So it counts only where nothing else helps.
         let (barrier, fence_ms) = match self.barrier(vm) {
             Barrier::Locks => (Barrier::Locks, timing.expiry_ms()),
@@ -128,6 +136,12 @@ impl State {
                 (Barrier::Watchdog, timing.watchdog_expiry_ms())
             }
             _ => (Barrier::PowerOff, POWER_OFF_MS),
+        };
+        let silence_ms = 2 * timing.silence_ms();
+        let detect_ms = match leader {
+            LeaderChange::Never => silence_ms,
+            LeaderChange::WithHost => LEADER_CHANGE_MS + silence_ms,
+            LeaderChange::AnyTime => silence_ms + fence_ms + LEADER_CHANGE_MS + silence_ms,
         };
         let pools = vm.spec.pools().into_iter().filter_map(|name| self.pool_named(name));
         let kept_ms =
