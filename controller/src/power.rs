@@ -157,8 +157,7 @@ impl Job<'_> {
     /// Does the action, unless that would take a controller that the quorum needs.
     async fn perform(self, action: PowerAction) -> Result<Power, Error> {
         let host = self.current()?;
-        let takes_machine = matches!(action, PowerAction::Off | PowerAction::Fence | PowerAction::Shutdown);
-        if takes_machine
+        if action.switches_off()
             && self.cause != Cause::ForcedTask
             && members::need_for_quorum(self.node, &host).await
         {

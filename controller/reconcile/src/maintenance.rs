@@ -180,8 +180,10 @@ impl Run<'_> {
             }
             (MaintenanceStage::Draining, TaskPhase::Succeeded) if state.is_empty(host) => {
                 let is_elsewhere = |id: &&ControllerId| state.controllers_on(host).all(|own| own != **id);
-                let silent = self.silent.iter().find(is_elsewhere).filter(|_| state.runs_controller(host));
-                let silent = silent.map(|id| format!("controller {id}, which does not answer"));
+                let gone: Vec<_> = self.silent.iter().copied().chain(state.departing_controllers()).collect();
+                let silent = gone.iter().find(is_elsewhere).filter(|_| state.runs_controller(host));
+                let silent =
+                    silent.map(|id| format!("controller {id}, which does not answer or is about to go"));
                 let awaited = silent.or_else(|| failover::awaited(self.fleet));
                 awaited.map_or(Next::RunProgram, |awaited| Next::Wait(format!("waits for {awaited}")))
             }

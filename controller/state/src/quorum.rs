@@ -4,8 +4,10 @@ use dunlin_model::ControllerId;
 use dunlin_model::cluster::Controller;
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
+use dunlin_model::task::Act;
 
 use crate::draft::Draft;
+use crate::protection::has_credible_bmc;
 use crate::{Rejected, State, cluster};
 
 impl State {
@@ -31,6 +33,25 @@ impl State {
     /// The controllers that the leader has not reached for a while.
     pub fn down_controllers(&self) -> impl Iterator<Item = ControllerId> {
         self.cluster().into_iter().flat_map(|cluster| cluster.status.down_controllers.iter().copied())
+    }
+
+    /// The controllers whose machines are about to go: they run their maintenance program, are being switched off, or may be fenced.
+    pub fn departing_controllers(&self) -> impl Iterator<Item = ControllerId> {
+        let is_switched_off = |host: &Host| {
+            self.active_tasks().any(|task| {
+                task.spec.uid == host.metadata.uid.0
+                    && matches!(task.spec.act, Act::Power { action, .. } if action.switches_off())
+            })
+        };
+        let is_fenced = |host: &Host| {
+            host.status.lease.is_revoked()
+                && has_credible_bmc(host)
+                && self.unfenced_vms(host.metadata.uid).next().is_some()
+        };
+        let hosts = self.hosts().filter(|host| self.runs_controller(host));
+        hosts
+            .filter(move |host| self.is_maintained(host) || is_switched_off(host) || is_fenced(host))
+            .flat_map(|host| self.controllers_on(host))
     }
 
     /// Would the controllers lose their quorum with the machine of this host, while those in `down` do not work?

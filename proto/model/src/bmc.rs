@@ -224,6 +224,14 @@ pub enum PowerAction {
     Shutdown,
 }
 
+impl PowerAction {
+    /// Does the machine end up without power?
+    #[must_use]
+    pub const fn switches_off(self) -> bool {
+        matches!(self, Self::Off | Self::Fence | Self::Shutdown)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

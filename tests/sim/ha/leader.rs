@@ -231,7 +231,8 @@ impl Leader {
     }
 
     pub(super) fn needs_for_quorum(&self, host: HostId) -> bool {
-        self.state.needs_for_quorum(self.state.host(host).unwrap(), &self.silent)
+        let gone: Vec<_> = self.silent.iter().copied().chain(self.state.departing_controllers()).collect();
+        self.state.needs_for_quorum(self.state.host(host).unwrap(), &gone)
     }
 
     pub(super) fn hear(&mut self, host: HostId) {

@@ -195,7 +195,7 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
                 .to_owned(),
         );
     }
-    let down = lost_controllers(fleet);
+    let down = if state.runs_controller(host) { lost_controllers(fleet) } else { Vec::new() };
     if state.needs_for_quorum(host, &down) {
         let advice = down.first().map_or_else(
             || "run three of them, on three machines".to_owned(),
@@ -213,16 +213,15 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
 }
 
-/// The controllers that are down, and those that may be: their machine has only just fallen silent, or runs its maintenance program.
+/// The controllers that are down, and those that may be: their machine has only just fallen silent, or is about to go.
 fn lost_controllers(fleet: &FleetView<'_>) -> Vec<ControllerId> {
     let state = fleet.state;
     let is_suspect = |host: &&Host| {
         host.status.phase == HostPhase::Down
             && fleet.now.millis_since(host.status.since) < CONTROLLER_DETECTION_MAX_MS
-            || host.spec.cordoned && state.is_maintained(host)
     };
     let suspected = state.hosts().filter(is_suspect).flat_map(|host| state.controllers_on(host));
-    state.down_controllers().chain(suspected).collect()
+    state.down_controllers().chain(suspected).chain(state.departing_controllers()).collect()
 }
 
 /// What a bound consists of.

@@ -101,6 +101,18 @@ fn one_of_two_controllers_is_rebooted_only_by_force() {
 }
 
 #[test]
+fn a_controller_counts_as_gone_while_its_machine_runs_the_program() {
+    let mut fleet = cluster(3);
+    let controller = |id| Controller { id: ControllerId(id), endpoint: format!("https://h{id}:7400") };
+    fleet.ok(&Command::SetControllers { controllers: [0, 1, 2].map(controller).into() });
+    start(&mut fleet);
+    settle(&mut fleet, &[]);
+    let departing: Vec<_> = fleet.state.departing_controllers().collect();
+    assert_eq!(departing, [ControllerId(0)]);
+    assert!(fleet.state.needs_for_quorum(fleet.state.host(host(1)).unwrap(), &departing));
+}
+
+#[test]
 fn a_failure_lets_running_programs_end_and_starts_no_other() {
     let mut fleet = cluster(5);
     start(&mut fleet);

@@ -113,7 +113,8 @@ pub async fn need_for_quorum(node: &Node, host: &Host) -> bool {
         let answers = known.id == node.config.id || node.others.cluster_of(&known.endpoint).await.is_some();
         (!answers).then_some(known.id)
     });
-    let down: Vec<ControllerId> = join_all(probes).await.into_iter().flatten().collect();
+    let mut down: Vec<ControllerId> = join_all(probes).await.into_iter().flatten().collect();
+    down.extend(node.replica.read().departing_controllers());
     view.needs_for_quorum(host, &down)
 }
 

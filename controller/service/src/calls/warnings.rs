@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dunlin_model::bmc::PowerAction;
 use dunlin_model::task::Act;
 use dunlin_model::vm::Vm;
 use dunlin_model::{Fault, HostId, Kind};
@@ -68,6 +67,5 @@ fn may_expose(ask: &Ask) -> bool {
 fn going_off(state: &State, ask: &Ask) -> Option<HostId> {
     let Ask::StartTask { name, act: Act::Power { action, .. }, .. } = ask else { return None };
     let host = reads::find(state, Kind::Host, name).ok()?;
-    matches!(action, PowerAction::Off | PowerAction::Shutdown | PowerAction::Fence)
-        .then(|| HostId(host.uid()))
+    action.switches_off().then(|| HostId(host.uid()))
 }

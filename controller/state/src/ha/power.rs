@@ -62,7 +62,7 @@ fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
                 .to_owned(),
         );
     }
-    let Act::Power { action, .. } = *act else {
+    let Act::Power { action, force } = *act else {
         return is_up.then(|| "is Up: its agent was connected less than 20 s ago. If it has just died, try again in a moment".to_owned());
     };
     let is_other =
@@ -71,18 +71,26 @@ fn objection(state: &State, host: &Host, act: &Act) -> Option<String> {
         Some("has no BMC: set one with `dunlin host set --bmc`, or switch it off by hand and run `dunlin host confirm-off`".to_owned())
     } else if let Some(other) = state.active_tasks().find(is_other) {
         Some(format!("is busy with task {}", other.metadata.name))
-    } else if matches!(action, PowerAction::Off | PowerAction::Fence | PowerAction::Shutdown)
-        && !has_credible_bmc(host)
-    {
+    } else if action.switches_off() && !has_credible_bmc(host) {
         Some("has a BMC that has reported the power wrongly: check it with `dunlin host power status` while the host is on".to_owned())
     } else if matches!(action, PowerAction::Off | PowerAction::Shutdown)
         && is_up
         && host.status.reserved.vms > 0
     {
         Some("has VMs: drain it first, or cut its power all the same with `dunlin host fence`".to_owned())
+    } else if action.switches_off() && !force && is_next_to_go(state, host) {
+        Some("runs a controller that the quorum needs, since the machine of another one is about to go; wait for that, or use --force".to_owned())
     } else {
         None
     }
+}
+
+/// Of two tasks at once the second is refused. Controllers that are down already are found when a task is carried out.
+fn is_next_to_go(state: &State, host: &Host) -> bool {
+    let departing: Vec<_> = state.departing_controllers().collect();
+    state.level() >= Level::CAREFUL_FENCING
+        && state.needs_for_quorum(host, &departing)
+        && !state.needs_for_quorum(host, &[])
 }
 
 pub(super) fn seen_off(draft: &mut Draft, id: HostId, session: u64) -> Result<(), Rejected> {
