@@ -67,7 +67,7 @@ pub(super) fn step(
     {
         while let Some(holder) = holders.pop_if(|holder| precedence(holder) < precedence(vm)) {
             // It is told that there is no room when its turn has come.
-            let _ = restart::reserve(&mut places.snapshot, holder);
+            let _ = restart::reserve(&mut places.snapshot, state, holder);
             places.placer = None;
         }
         let (reason, message) = match obstacle(state, observed, vm) {
@@ -210,14 +210,17 @@ impl Places {
             || self.standby.cost() - self.spent >= STANDBY_COST_MAX
     }
 
-    /// Closes the hosts on which the restart of the VM has failed, if another one can take it.
+    /// Closes the hosts on which the restart of the VM has failed or would fail, if another one can take it.
     fn avoid_failed_hosts(&self, state: &State, vm: &Vm, request: &mut Request) {
-        let Some(outage) = vm.status.open_outage().filter(|outage| !outage.failed_on.is_empty()) else {
-            return;
-        };
-        let mut avoiding = request.clone();
+        let Some(outage) = vm.status.open_outage() else { return };
+        let mut avoided = restart::port_rivals(&self.snapshot, state, vm);
         let failed = outage.failed_on.iter().filter_map(|name| state.host_named(name));
-        avoiding.closed.extend(failed.filter_map(|host| self.snapshot.find_host(host.metadata.uid)));
+        avoided.extend(failed.filter_map(|host| self.snapshot.find_host(host.metadata.uid)));
+        if avoided.is_empty() {
+            return;
+        }
+        let mut avoiding = request.clone();
+        avoiding.closed.extend(avoided);
         avoiding.closed.sort_unstable();
         avoiding.closed.dedup();
         if place(&self.snapshot, &avoiding).host().is_some() {

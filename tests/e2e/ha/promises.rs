@@ -32,6 +32,7 @@ fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result
 mod long {
     use std::os::unix::fs::symlink;
 
+    use dunlin_model::vm::VmPhase;
     use dunlin_tests::eventually;
     use dunlin_tests::fleet::BOOT_LIMIT;
 
@@ -55,6 +56,24 @@ mod long {
         let status = std::fs::read_to_string(format!("/proc/{}/status", old[0].pid))?;
         assert!(status.contains("(stopped)"), "{status}");
         site.rejoin()
+    }
+
+    #[test]
+    fn nothing_is_promised_behind_a_vm_that_stays_down_or_without_a_free_display_port() -> anyhow::Result<()> {
+        let site = Site::start("short")?;
+        let (fleet, host, other) = (&site.fleet, site.host()?, site.other_host()?);
+        fleet.line(&format!("vm create plain --driver test --host {host} --start"))?;
+        fleet.wait_phase("plain", VmPhase::Running, BOOT_LIMIT)?;
+        let ordered = fleet.run(&["vm", "set", VM, "--ha-after", "plain"])?;
+        assert!(ordered.stderr.contains("it starts after VM plain"), "{ordered:?}");
+        fleet.create_ticking("shown", "image=disk,pool=nas", &["--ha", "--vnc", "5911"])?;
+        let its_host = fleet.vm("shown")?.status.host_name.map(|name| name.to_string());
+        let rival_host = if its_host.as_ref() == Some(&host) { other } else { &host };
+        fleet.line(&format!("vm create rival --driver test --host {rival_host} --vnc 5911 --start"))?;
+        eventually("the port is named", BOOT_LIMIT, || {
+            let forecast = fleet.line("ha forecast shown").map_err(|e| e.to_string())?;
+            forecast.contains("its display port is taken").then_some(()).ok_or(forecast)
+        })
     }
 
     #[test]

@@ -22,7 +22,8 @@ const CREATE_MS: u64 = 1_000;
 const STARTED_MS: u64 = 6_000;
 /// Faults and the maintenance begin before then, ms.
 const DISTURBED_MS: u64 = 30_000;
-/// The leader knows of a fault after so long, ms. The forecast promises nothing about two at once.
+/// A leader knows of a fault after so long, ms, also of one from before its time.
+/// The forecast promises nothing about two at once.
 const NOTICED_MS: u64 = 14_000;
 /// Longest fault, and longest time from `NOTICED_MS` after the last one until the host is lost, ms.
 const WAIT_MAX_MS: u64 = 40_000;
@@ -50,6 +51,7 @@ fn draw_settings(rng: &mut Rng, number: u64, spec: &mut VmSpec) {
     if number > 0 && rng.chance(25) {
         ha.after.insert(format!("v{}", rng.below(number)).parse().unwrap());
     }
+    spec.ha.take_if(|_| rng.chance(10));
 }
 
 struct Scenario {
@@ -75,7 +77,7 @@ impl Scenario {
         let controllers = (hosts >= 3 && rng.chance(60)).then(|| Controllers::found(&mut leader, mutant));
         if rng.chance(40) {
             leader.change_cluster(|spec| {
-                (spec.power_saving.idle_s, spec.power_saving.ready_hosts) = (Some(1), 0)
+                (spec.power_saving.idle_s, spec.power_saving.ready_hosts) = (Some(1), 0);
             });
         }
         let vms = 1 + rng.below(hosts * 3);
@@ -133,7 +135,9 @@ impl Scenario {
         let Site { rng, leader, machines, .. } = &mut self.site;
         let (index, has_power) = (rng.index(machines.len()), rng.chance(20));
         let machine = &mut machines[index];
-        if !leader.is_there() || !machine.is_well() {
+        let has_noticed =
+            leader.is_there() && leader.time().millis_since(leader.observed.since()) >= NOTICED_MS;
+        if !has_noticed || !machine.is_well() {
             return Vec::new();
         }
         machine.begin(if has_power { Fault::Storage } else { Fault::Power }, u64::MAX);
@@ -196,7 +200,7 @@ fn hold_for(seeds: u64) -> Outcomes {
     for seed in first..first + crate::number("DUNLIN_SIM_SEEDS", seeds) {
         match run(seed, None) {
             Ok(outcomes) => {
-                outcomes.into_iter().for_each(|(what, times)| *all.entry(what).or_default() += times)
+                outcomes.into_iter().for_each(|(what, times)| *all.entry(what).or_default() += times);
             }
             Err(failure) => failures.push(failure),
         }

@@ -30,7 +30,7 @@ pub fn exposure(
         if vm.status.migration.is_some() || after.state.gap(vm) == Some(Gap::Unconfirmed) {
             return None;
         }
-        let why = now.of(vm)?.err()?;
+        let why = now.of(vm)?.err().or_else(|| gap_at_next_start(after.state, old, vm))?;
         then.of(old)?.is_ok().then(|| (vm.metadata.name.to_string(), why))
     };
     let mut lost: Vec<_> =
@@ -43,6 +43,12 @@ pub fn exposure(
     let mut names: Vec<String> = lost.iter().take(NAMED_MAX).map(|(name, _)| name.clone()).collect();
     names.extend((lost.len() > NAMED_MAX).then(|| format!("and {} more", lost.len() - NAMED_MAX)));
     Some(format!("VMs {} are no longer protected by high availability; for {first}: {why}", names.join(", ")))
+}
+
+fn gap_at_next_start(state: &State, old: &Vm, vm: &Vm) -> Option<String> {
+    let next = vm.spec.next.as_deref().filter(|_| vm.spec.next != old.spec.next)?;
+    let gap = state.gap(&Vm { spec: next.clone().into(), ..vm.clone() })?;
+    Some(format!("from its next start on, {gap}: {}", gap.advice()))
 }
 
 /// The cluster once the VMs that the write has started have their hosts.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use dunlin_model::ha::forecast::{FORECAST_VMS_MAX, HaForecast, VmForecast};
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::{Boot, Vm};
+use dunlin_model::vm::{Boot, Power, Vm};
 use dunlin_model::{ControllerId, HostId, VmId};
 use dunlin_scheduler::{Reason, Snapshot};
 use dunlin_state::State;
 use dunlin_state::protection::{Barrier, LeaderChange, RestartBound, has_credible_bmc};
 
 use super::FleetView;
-use crate::ha::restart;
+use crate::ha::{order, restart};
 use crate::{mirror, placement};
 
 /// The leader finds a controller down within this time, an election included. It finds a host down sooner.
@@ -105,18 +105,16 @@ fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTree
     let vms = || bounds.keys().filter_map(|vm| state.vm(*vm));
     let hindrance = |vm: &Vm| {
         let start = || placement::obstacle(state, fleet.observed, vm).map(|(_, message)| message);
-        let room = || stranded.get(&vm.metadata.uid).copied().map(no_room);
-        lease_pool_problem(fleet, host, vm).or_else(start).or_else(room)
+        let room = || stranded.get(&vm.metadata.uid).map(|reasons| no_room(reasons));
+        let waits = || state.predecessors(vm).find(|other| stays_down(state, other, host)).map(starts_after);
+        lease_pool_problem(fleet, host, vm).or_else(start).or_else(room).or_else(waits)
     };
     let mut lost: BTreeMap<VmId, String> =
         vms().filter_map(|vm| Some((vm.metadata.uid, hindrance(vm)?))).collect();
     while let Some((vm, first)) = vms().filter(|vm| !lost.contains_key(&vm.metadata.uid)).find_map(|vm| {
         Some((vm, state.predecessors(vm).find(|other| lost.contains_key(&other.metadata.uid))?))
     }) {
-        lost.insert(
-            vm.metadata.uid,
-            format!("it starts after VM {}, which would not come back", first.metadata.name),
-        );
+        lost.insert(vm.metadata.uid, starts_after(first));
     }
     bounds.iter().map(|(vm, bound)| (*vm, lost.remove(vm).map_or(Ok(*bound), Err))).collect()
 }
@@ -152,8 +150,29 @@ pub(super) fn is_unheard(fleet: &FleetView<'_>, host: &Host) -> bool {
         && fleet.observed.sight(fleet.state, host.metadata.uid).view().is_none()
 }
 
-fn no_room(reason: Option<Reason>) -> String {
-    let advice = match reason {
+/// Would a VM that is meant to run be down after the loss of this host, whatever room there is?
+fn stays_down(state: &State, vm: &Vm, lost: &Host) -> bool {
+    let is_unprotected = |host: &Host| {
+        (host.metadata.uid == lost.metadata.uid || host.status.phase == HostPhase::Down)
+            && state.gap(vm).is_some()
+    };
+    let host = vm.status.host.and_then(|host| state.host(host));
+    vm.spec.power != Power::Stopped && (order::is_stranded(vm) || host.is_some_and(is_unprotected))
+}
+
+fn starts_after(first: &Vm) -> String {
+    format!(
+        "it starts after VM {}, which would not come back, and waits three minutes for it",
+        first.metadata.name
+    )
+}
+
+/// The advice is for the hosts that came nearest to taking the VM.
+fn no_room(reasons: &[Reason]) -> String {
+    if reasons.contains(&Reason::Closed) {
+        return "its display port is taken on other hosts, and no further one could take it: set `--vnc auto`".to_owned();
+    }
+    let advice = match reasons.iter().max() {
         Some(Reason::Cpus | Reason::Memory | Reason::Devices | Reason::Licences) => {
             "keep room with `dunlin cluster set --spare-hosts`"
         }
@@ -162,8 +181,9 @@ fn no_room(reason: Option<Reason>) -> String {
         }
         _ => "see `dunlin host list`",
     };
-    let reason = reason.map_or_else(String::new, |reason| format!(" ({reason:?})"));
-    format!("no other host could take it{reason}: {advice}")
+    let names: Vec<String> = reasons.iter().map(|reason| format!("{reason:?}")).collect();
+    let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+    format!("no other host could take it{names}: {advice}")
 }
 
 /// Why the lease of a VM could not be revoked in its storage pool.

@@ -51,6 +51,11 @@ pub(crate) fn predecessor(
     Some((STARTS_AFTER.to_owned(), format!("it starts after VM {name}, which does not run yet")))
 }
 
+/// Has the VM been refused a start, rather than waiting for its turn?
+pub(crate) fn is_stranded(vm: &Vm) -> bool {
+    vm.status.phase == VmPhase::Pending && !["", STARTS_AFTER].contains(&vm.status.reason.as_str())
+}
+
 /// Does the VM pause after a restart that has failed?
 pub(crate) fn is_backing_off(vm: &Vm, now: Timestamp) -> bool {
     vm.status.open_outage().and_then(|outage| outage.failed_starts).is_some_and(|failed| {

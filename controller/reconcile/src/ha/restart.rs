@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use dunlin_model::VmId;
 use dunlin_model::host::Host;
-use dunlin_model::vm::Vm;
-use dunlin_scheduler::{Reason, Snapshot, place};
+use dunlin_model::vm::{Vm, VncPort};
+use dunlin_scheduler::{HostIdx, Reason, Snapshot, place};
 use dunlin_state::State;
 
 use super::order::rank;
 
-/// Takes the VM from its host in the snapshot, and gives it room on another one. Returns what keeps most hosts from taking it.
-pub(crate) fn reserve(snapshot: &mut Snapshot, vm: &Vm) -> Result<(), Option<Reason>> {
+/// Takes the VM from its host in the snapshot, and gives it room on another one. Returns what keeps the others from taking it;
+/// [`Reason::Closed`] stands for its display port.
+pub(crate) fn reserve(snapshot: &mut Snapshot, state: &State, vm: &Vm) -> Result<(), Vec<Reason>> {
     if let Some(at) = snapshot.find_vm(vm.metadata.uid) {
         snapshot.take(at);
     }
@@ -19,12 +20,27 @@ pub(crate) fn reserve(snapshot: &mut Snapshot, vm: &Vm) -> Result<(), Option<Rea
     let mut vm = vm.clone();
     (vm.status.volumes_on, vm.status.restarts) = (None, 1);
     let mut request = snapshot.start(&vm);
-    (request.closed, request.closed_for) = (own.into_iter().collect(), Reason::Closed);
+    let mut closed = port_rivals(snapshot, state, &vm);
+    let has_rivals = !closed.is_empty();
+    closed.extend(own);
+    closed.sort_unstable();
+    closed.dedup();
+    (request.closed, request.closed_for) = (closed, Reason::Closed);
     let decision = place(snapshot, &request);
-    let reason =
-        || decision.refused.iter().map(|group| group.reason).find(|reason| *reason != Reason::Closed);
-    snapshot.accept(&request, decision.location().ok_or_else(reason)?);
+    let all = decision.refused.iter().map(|group| group.reason);
+    let reasons = || all.filter(|reason| has_rivals || *reason != Reason::Closed).collect::<Vec<_>>();
+    snapshot.accept(&request, decision.location().ok_or_else(reasons)?);
     Ok(())
+}
+
+/// The hosts on which another VM has the fixed port of this one's display.
+pub(crate) fn port_rivals(snapshot: &Snapshot, state: &State, vm: &Vm) -> Vec<HostIdx> {
+    let Some(own) = vm.spec.vnc.as_ref().filter(|vnc| vnc.port != VncPort::Auto) else { return Vec::new() };
+    let is_rival = |other: &&Vm| {
+        other.status.host != vm.status.host
+            && other.spec.vnc.as_ref().is_some_and(|vnc| (vnc.port, &vnc.listen) == (own.port, &own.listen))
+    };
+    state.active_vms().filter(is_rival).filter_map(|other| snapshot.find_host(other.status.host?)).collect()
 }
 
 /// The VMs of a host that are taken from it if it fails, in the order in which they get room.
@@ -35,18 +51,16 @@ fn restarted<'a>(state: &'a State, host: &Host) -> Vec<&'a Vm> {
     vms
 }
 
-/// The VMs that would find no room if this host failed, each with the reason. The snapshot stays as it is.
-pub(crate) fn stranded(
-    snapshot: &mut Snapshot,
-    state: &State,
-    host: &Host,
-) -> BTreeMap<VmId, Option<Reason>> {
+/// The VMs that would find no room if this host failed, each with the reasons. The snapshot stays as it is.
+pub(crate) fn stranded(snapshot: &mut Snapshot, state: &State, host: &Host) -> BTreeMap<VmId, Vec<Reason>> {
     let vms = restarted(state, host);
     let known = vms.iter().filter_map(|vm| snapshot.find_vm(vm.metadata.uid));
     let places: Vec<_> = known.filter_map(|at| Some((at, snapshot.vm(at).at?))).collect();
     places.iter().for_each(|(at, _)| snapshot.take(*at));
-    let stranded =
-        vms.into_iter().filter_map(|vm| Some((vm.metadata.uid, reserve(snapshot, vm).err()?))).collect();
+    let stranded = vms
+        .into_iter()
+        .filter_map(|vm| Some((vm.metadata.uid, reserve(snapshot, state, vm).err()?)))
+        .collect();
     places.iter().for_each(|(at, _)| snapshot.take(*at));
     places.iter().for_each(|(at, location)| snapshot.put(*at, *location));
     stranded

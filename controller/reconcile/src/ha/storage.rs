@@ -46,11 +46,11 @@ impl LostPools {
             state.active_vms().filter(|vm| vm.status.phase == VmPhase::Pending && order::is_restart(vm));
         for earlier in waiting.chain(restart::leaving(state)) {
             // One that has no room takes none.
-            let _ = restart::reserve(&mut snapshot, earlier);
+            let _ = restart::reserve(&mut snapshot, state, earlier);
         }
         due.sort_by_key(|(vm, _)| (order::rank(vm), vm.metadata.uid));
         due.dedup_by_key(|(vm, _)| vm.metadata.uid);
-        due.retain(|(vm, _)| restart::reserve(&mut snapshot, vm).is_ok());
+        due.retain(|(vm, _)| restart::reserve(&mut snapshot, state, vm).is_ok());
         let evict = |(vm, lost_ms): (&Vm, u64)| HaChange::Evict {
             vm: vm.metadata.uid,
             incarnation: vm.status.incarnation,

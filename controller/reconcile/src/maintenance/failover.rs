@@ -2,10 +2,10 @@
 
 use dunlin_model::Timestamp;
 use dunlin_model::host::Host;
-use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_state::vm::STARTS_AFTER;
+use dunlin_model::vm::Vm;
 
 use crate::advise::FleetView;
+use crate::ha::order::is_stranded;
 
 /// The failover that is under way, as what is waited for.
 pub(super) fn awaited(fleet: &FleetView<'_>) -> Option<String> {
@@ -28,8 +28,4 @@ pub(super) fn failure(fleet: &FleetView<'_>, began: Timestamp) -> Option<String>
     let is_new = |vm: &Vm| vm.status.open_outage().is_some() && vm.status.since >= began;
     let vm = fleet.state.active_vms().find(|vm| is_new(vm) && is_stranded(vm))?;
     Some(format!("VM {} has lost its host, and finds no other", vm.metadata.name))
-}
-
-fn is_stranded(vm: &Vm) -> bool {
-    vm.status.phase == VmPhase::Pending && !["", STARTS_AFTER].contains(&vm.status.reason.as_str())
 }
