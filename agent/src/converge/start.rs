@@ -108,7 +108,7 @@ impl Starting<'_> {
         let built = built_like(desired, look, mode);
         let spec: Shared<VmSpec> =
             built.as_ref().map_or_else(|| desired.spec.clone(), |built| built.onto(&desired.spec).into());
-        let ready = self.prepare_files(&spec, given_up).await?;
+        let ready = Box::pin(self.prepare_files(&spec, given_up)).await?;
         let mut spec = spec.into_inner();
         // A drive that starts empty gets its medium later, as after a change of the spec.
         for (drive, ready) in spec.cdroms.iter_mut().zip(&ready.cdroms) {
@@ -175,7 +175,9 @@ impl Starting<'_> {
         };
         let reduced = match desired.ha.is_restart && matches!(mode, Start::Boot) {
             true => Some(Box::pin(without_missing_media(need, &host.images, &host.environment)).await),
-            false => None,
+            false => built_like(desired, look, mode)
+                .filter(|built| built.lacks_floppy)
+                .map(|_| VmSpec { floppy: None, ..spec.clone() }),
         };
         let need = Need { spec: reduced.as_ref().unwrap_or(spec), ..need };
         let ready = host.volumes.prepare(need, &host.images, &|doing: String| self.tell(doing)).await?;
@@ -271,7 +273,8 @@ impl Starting<'_> {
             return self.refuse(format!("driver {} is not enabled on this host", desired.spec.driver)).await;
         };
         let started = |up| Some(Started { incarnation, receiving, up });
-        let built = Built::of(&launch.spec);
+        let lacks_floppy = launch.spec.floppy.is_some() && launch.floppy.is_none();
+        let built = Built { lacks_floppy, ..Built::of(&launch.spec) };
         let has_veth = launch.nics.iter().any(|nic| matches!(nic, LaunchNic::Veth { .. }));
         host.amend(vm, |record| {
             record.started = started(false);

@@ -63,7 +63,8 @@ fn ha_order(state: &State, vm: &Vm, role: &Role) -> HaOrder {
         return HaOrder { awaits_locks: vm.status.is_evicted(), ..HaOrder::default() };
     }
     let awaits_locks = vm.spec.ha.is_some() || vm.status.open_outage().is_some();
-    let (is_required, is_restart) = (vm.status.lease.is_some(), crate::ha::order::is_restart(vm));
+    let is_required = vm.status.lease.is_some();
+    let is_restart = state.level() >= Level::REPEATED_RESTARTS && crate::ha::order::is_restart(vm);
     HaOrder { lease: state.wanted_lease(vm), is_required, awaits_locks, is_restart }
 }
 

@@ -198,7 +198,7 @@ records!(KeptDisk { size_mib, host });
 
 records!(KeptPoolDisk { size_mib, pool, format, linked });
 
-records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, nics, layout, note }; |built| built.validate());
+records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note }; |built| built.validate());
 
 choices!(Adoption { Asked, Done, Leaving });
 

@@ -59,7 +59,8 @@ mod long {
     }
 
     #[test]
-    fn nothing_is_promised_behind_a_vm_that_stays_down_or_without_a_free_display_port() -> anyhow::Result<()> {
+    fn nothing_is_promised_behind_a_vm_that_stays_down_or_without_a_free_display_port() -> anyhow::Result<()>
+    {
         let site = Site::start("short")?;
         let (fleet, host, other) = (&site.fleet, site.host()?, site.other_host()?);
         fleet.line(&format!("vm create plain --driver test --host {host} --start"))?;
@@ -82,18 +83,22 @@ mod long {
         let (folder, medium) = (locking_pool(&fleet, "nas", 2)?, fleet.scratch().join("medium.img"));
         std::fs::File::create(&medium)?.set_len(1440 << 10)?;
         let path = medium.display().to_string();
-        let flags = ["--ha", "--machine", "q35", "--cd", &path, "--cd", "disk", "--floppy", &path];
+        let flags = ["--ha", "--machine", "q35", "--cd", &path, "--cd", "initrd", "--floppy", &path];
         let vm = fleet.create_ticking(VM, "image=disk,format=raw,pool=nas", &flags)?;
         let disk = folder.join(format!("volumes/{}/vda.raw", vm.metadata.uid));
         let site = Site { fleet, folder, disk }.booted()?;
         std::fs::remove_file(&medium)?;
         site.restarts_after("power lost, and its media are gone", |host| site.cut_power(host))?;
-        eventually("only the missing CD is reported", RESTART_LIMIT, || {
+        eventually("only the missing media are reported", RESTART_LIMIT, || {
             let vm = site.fleet.vm(VM).map_err(|e| e.to_string())?;
             let built = vm.status.built.as_ref().ok_or("nothing differs from the spec")?;
-            let is_reported = built.pending(&vm.spec).len() == 1 && built.note.contains("medium.img");
+            let is_reported =
+                built.pending(&vm.spec) == ["cdroms[cd0]", "floppy"] && built.note.contains("medium.img");
             is_reported.then_some(()).ok_or(format!("{built:?}"))
-        })
+        })?;
+        site.rejoin()?;
+        site.runs_on_for(1, || Ok(()))?;
+        site.fleet.line("vm migrate web --wait").map(drop)
     }
 
     #[test]

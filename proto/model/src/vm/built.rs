@@ -36,6 +36,9 @@ pub struct Built {
     /// CD-ROM drives and their media.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cdroms: Vec<Cdrom>,
+    /// The floppy drive is empty, because the host lacked its disk at a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_floppy: bool,
     /// Network cards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<Nic>,
@@ -109,6 +112,7 @@ impl Built {
         let changed = self.cdroms.iter().filter(|drive| !spec.cdroms.contains(drive));
         let fresh = spec.cdroms.iter().filter(|drive| self.cdroms.iter().all(|has| has.name != drive.name));
         fields.extend(changed.chain(fresh).map(|drive| format!("cdroms[{}]", drive.name)));
+        fields.extend(self.lacks_floppy.then(|| "floppy".to_owned()));
         let most = self.nics.len().max(spec.nics.len());
         let differs =
             |index: &usize| self.nics.get(*index).map(Nic::card) != spec.nics.get(*index).map(Nic::card);
