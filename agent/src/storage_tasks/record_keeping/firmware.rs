@@ -8,6 +8,7 @@
 //! lost, and nobody can tell afterwards whether it has.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +27,7 @@ use crate::vm_table::Look;
 
 /// Longest time between two checks of what has happened to the VMs. Each costs a look at the table of VMs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-/// The same while a guest may write to its state. What it has written since is lost with its host, such as the key of its disk.
+/// The same while a VM has state in the pool, to which its guest may write. What it has written since is lost with its host, such as the key of its disk.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a copy is compared while nothing happens to its VM. That reads half a MiB of the host's own files, and of the pool.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
@@ -64,8 +65,11 @@ impl Moment {
 /// Copies the state of VMs to one pool. Ends with the pool.
 pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
     let (mut copied, mut known, mut rests) = (BTreeMap::new(), String::new(), host.vms.rests());
+    let mut records = host.pools.records.subscribe();
     while let Some(cluster) = cluster_of(&host, &name, uid) {
         rests.mark_unchanged();
+        let is_here = |entry: &Entry| entry.pools.contains_key(&name) && with_state(entry).is_some();
+        let has_state = records.borrow_and_update().all.values().any(is_here);
         if let Ok(directory) = host.pools.directory(&name) {
             let pool = Pool { name: name.clone(), cluster, volumes: directory.join(VOLUMES) };
             let trouble = catch_up(&host, &pool, &mut copied).await;
@@ -75,10 +79,9 @@ pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
             known = trouble;
         }
         // A VM that was stopped may be wanted on another host at once.
-        let has_guests = copied.values().any(|moment| moment.has_guest);
-        host.environment
-            .within(if has_guests { WATCH_INTERVAL } else { LOOK_INTERVAL }, rests.changed())
-            .await;
+        let (rested, changed) = (pin!(rests.changed()), pin!(records.changed()));
+        let news = futures_util::future::select(rested, changed);
+        host.environment.within(if has_state { WATCH_INTERVAL } else { LOOK_INTERVAL }, news).await;
     }
 }
 
