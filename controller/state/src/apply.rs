@@ -220,7 +220,11 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::WithImages { write, images } => {
             dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))
         }
-        Write::SetPower { uid, power } => vm::set_power(draft, *uid, *power),
+        Write::SetPower { uid, power } => vm::set_power(draft, *uid, *power).map(|()| {
+            if *power == dunlin_model::vm::Power::Stopped {
+                crate::maintenance::keep_off(draft, *uid);
+            }
+        }),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {
             pool::refuse_discarded(draft.state, *uid)?;

@@ -10,7 +10,7 @@ use dunlin_model::maintenance::{
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Power, VmPhase};
-use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Level, Name, TaskId, VmId};
+use dunlin_model::{ErrorCode, Incarnation, Invalid, Kind, Level, Name, Shared, TaskId, VmId};
 
 use crate::command::{MaintenanceStep, WaveHost};
 use crate::draft::Draft;
@@ -178,13 +178,26 @@ fn drain(draft: &mut Draft, entering: &WaveHost) -> Result<HostMaintenance, Reje
 /// Starts the shutdowns of the VMs that cannot leave a host, and notes them in `current`.
 fn shut_down(draft: &mut Draft, entering: &WaveHost, current: &mut HostMaintenance) -> Result<(), Rejected> {
     for (vm, uid) in &entering.shutdowns {
-        let Some(name) = draft.state.vm(*vm).map(|vm| vm.metadata.name.clone()) else { continue };
+        let Some(found) = draft.state.vm(*vm).cloned() else { continue };
+        let message = format!("it cannot leave host {}, and is off for its maintenance", entering.host);
+        draft.event(EventLevel::Normal, "VmOffForMaintenance", &found, message);
+        let name = found.metadata.name;
         let act = Act::Shutdown { timeout_s: SHUTDOWN_TIMEOUT_S };
         let task_name = task::name_for(&name, *uid, &act);
         act::create(draft, *uid, &task_name, &TaskSpec { act, kind: Kind::Vm, uid: vm.0, name })?;
         current.shut_down.insert(*vm);
     }
     Ok(())
+}
+
+/// Makes a VM that its user has powered off stay off after the maintenance of its host.
+pub(crate) fn keep_off(draft: &mut Draft, vm: VmId) {
+    let Some(mut task) = draft.state.maintenance().cloned() else { return };
+    let Some(mut progress) = task.status.maintenance.take().map(Shared::into_inner) else { return };
+    if progress.current.iter_mut().any(|current| current.shut_down.remove(&vm)) {
+        task.status.maintenance = Some(progress.into());
+        draft.put(task);
+    }
 }
 
 /// Starts the VMs that were shut down for a host. One that is refused does not hold up the maintenance.

@@ -190,6 +190,18 @@ fn a_vm_that_cannot_leave_blocks_or_is_shut_down_meanwhile() {
 }
 
 #[test]
+fn a_vm_that_its_user_powers_off_meanwhile_stays_off() {
+    let mut fleet = with_pinned_vm(true);
+    settle(&mut fleet, &[]);
+    power_off(&mut fleet);
+    settle(&mut fleet, &[]);
+    fleet.write(Write::SetPower { uid: vm(9), power: dunlin_model::vm::Power::Stopped });
+    end_program(&mut fleet, 0, TaskPhase::Succeeded);
+    settle(&mut fleet, &[]);
+    assert_eq!(fleet.state.vm(vm(9)).unwrap().status.phase, VmPhase::Stopped);
+}
+
+#[test]
 fn a_cancelled_maintenance_starts_what_it_was_shutting_down() {
     let mut fleet = with_pinned_vm(true);
     settle(&mut fleet, &[]);
