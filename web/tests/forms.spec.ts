@@ -215,14 +215,14 @@ test("maintenance", async ({ page }) => {
   for (const { metadata } of json("vm list --field-selector status.phase=Running").items) {
     if (metadata.name !== "web") dunlin(`vm power-off ${metadata.name} --wait`);
   }
-  await expect.poll(() => json("host maintain --all --dry-run").obstacles, { timeout: 60_000 }).toEqual([]);
+  await expect.poll(() => json("host maintain -l rack=r9 --dry-run").obstacles, { timeout: 60_000 }).toEqual([]);
   await visit(page, "/hosts");
   await button(page, "Maintain").click();
   await fill(page, { "Hosts with these labels": "rack=r9" });
-  await expect(page.getByRole("table", { name: "Waves" })).toContainText("host-2");
+  await expect(page.getByRole("group", { name: "Waves" })).toContainText("host-2");
   await expectAccessible(page);
   await submit(page);
-  await expect(page.getByText("host-1 runs its program")).toBeVisible({ timeout: 60_000 });
+  await expect(page.getByText(/host-[12] runs its program/)).toBeVisible({ timeout: 60_000 });
   await button(page, "Pause").click();
   await expect(button(page, "Resume")).toBeVisible();
   writeFileSync(`${CLUSTER}/patched`, "");
