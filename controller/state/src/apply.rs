@@ -6,6 +6,7 @@ use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::host::HostSpec;
 use dunlin_model::recommendation::RecommendationPhase;
 use dunlin_model::task::{Act, TaskSpec};
+use dunlin_model::vm::Power;
 use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, VmId};
 
 use crate::command::{Command, Stamp, TrustChange, Write};
@@ -220,11 +221,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::WithImages { write, images } => {
             dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))
         }
-        Write::SetPower { uid, power } => vm::set_power(draft, *uid, *power).map(|()| {
-            if *power == dunlin_model::vm::Power::Stopped {
-                crate::maintenance::keep_off(draft, *uid);
-            }
-        }),
+        Write::SetPower { uid, power } => set_power(draft, *uid, *power),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {
             pool::refuse_discarded(draft.state, *uid)?;
@@ -270,4 +267,12 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             checked::write(draft, expect.as_ref(), claim.as_ref(), write, dispatch_write)
         }
     }
+}
+
+fn set_power(draft: &mut Draft, uid: VmId, power: Power) -> Result<(), Rejected> {
+    vm::set_power(draft, uid, power)?;
+    if power == Power::Stopped {
+        maintenance::keep_off(draft, uid);
+    }
+    Ok(())
 }
