@@ -10,7 +10,8 @@ fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result
     let cordoned = fleet.run(&["host", "cordon", other])?;
     assert!(cordoned.stderr.contains("warning: VM web is no longer protected"), "{cordoned:?}");
     site.await_event("VmUnprotected")?;
-    assert!(fleet.run(&["doctor"])?.stdout.contains("no other host could take it (Cordoned)"));
+    let findings = fleet.run(&["doctor"])?.stdout;
+    assert!(findings.contains("no other host could take it (Cordoned)"), "{findings}");
     assert_eq!(fleet.json(&["vm", "show", VM])?["status"]["conditions"][0]["kind"], "Unprotected");
     fleet.ok(&["host", "uncordon", other])?;
     site.await_event("VmProtected")?;
