@@ -229,7 +229,8 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
             && !is_unheard(fleet, other)
             && other.metadata.uid != host.metadata.uid
     });
-    (left.count() * 2 < expected.len())
+    // If no other host is expected, the VMs lack room, which is the better reason.
+    (expected.len() > 1 && left.count() * 2 < expected.len())
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
 }
 
