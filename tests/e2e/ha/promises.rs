@@ -18,7 +18,6 @@ fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result
 
     let bmc = SimulatedBmc::start(&site, &host, 0)?;
     bmc.assign(fleet, &host, MACHINE)?;
-    fleet.line("snapshot create web before --memory --wait")?;
     site.restarts_after("agent and guest end", |host| {
         fleet.agent(host)?.kill()?;
         site.guests().iter().try_for_each(dunlin_tests::process::Process::kill)
@@ -26,8 +25,7 @@ fn a_host_whose_guest_ends_without_its_agent_keeps_its_power() -> anyhow::Result
     assert!(bmc.is_on() && fleet.lease_daemon(&host).is_ok(), "its power was cut");
     let refused = fleet.run(&["host", "confirm-off", &host])?;
     assert!(refused.stderr.contains("its heartbeat"), "{refused:?}");
-    assert_eq!(site.events("SnapshotMemoryLost")?, 1);
-    fleet.line("snapshot revert web before --wait").map(drop)
+    Ok(())
 }
 
 mod long {
@@ -76,6 +74,22 @@ mod long {
             let forecast = fleet.line("ha forecast shown").map_err(|e| e.to_string())?;
             forecast.contains("its display port is taken").then_some(()).ok_or(forecast)
         })
+    }
+
+    #[test]
+    fn a_snapshot_with_memory_does_not_keep_a_vm_down() -> anyhow::Result<()> {
+        let fleet = start_fleet(1, 2, "short")?;
+        let folder = locking_pool(&fleet, "nas", 2)?;
+        let vm = fleet.create_ticking(VM, "image=disk,pool=nas", &["--ha"])?;
+        let disk = folder.join(format!("volumes/{}/vda.qcow2", vm.metadata.uid));
+        let site = Site { fleet, folder, disk };
+        site.fleet.line("snapshot create web before --memory --wait")?;
+        site.forecast_s()?;
+        let host = site.host()?;
+        site.cut_power(&host)?;
+        site.await_other_host(&host)?;
+        assert_eq!(site.events("SnapshotMemoryLost")?, 1);
+        Ok(())
     }
 
     #[test]
