@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use dunlin_model::capabilities::{HostCapabilities, IMAGES_TOLD_MAX, SET_ASIDE_TOLD_MAX};
+use dunlin_storage::disks::disk_room::taken_bytes;
 
 use crate::converge::SET_ASIDE;
 use crate::host::Host;
-use crate::storage::disks::disk_room::taken_bytes;
 
 /// Free disk space is rounded down to this, MiB.
 const DISK_STEP_MIB: u64 = 1024;

@@ -16,6 +16,7 @@ use dunlin_drivers::hypervisor::Duplex;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::{ErrorCode, Fault, VmId};
 use dunlin_proto::{OrFault as _, v1};
+use dunlin_storage::transfers::fetch::Fetch;
 use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,7 +26,6 @@ use crate::host::Host;
 use crate::question::Question;
 use crate::serial_log::{Place, SerialLog};
 use crate::shared_console::{Client, Consoles, LAGGED};
-use crate::storage::transfers::fetch::Fetch;
 
 /// Consoles, logs and questions to guests that are open at the same time. Each holds a connection and two buffers.
 const CONSOLES_MAX: usize = 256;

@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::identity::DirLock;
 use crate::journal::{Journal, Record};
 use crate::{Error, open_drivers};
 
@@ -26,7 +25,7 @@ const PRESS_EVERY: Duration = Duration::from_secs(2);
 pub fn stop_guests(config: Config, patience: Duration) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
         let deadline = Instant::now() + patience;
-        let lock = DirLock::take(&config.data_dir)?;
+        let lock = crate::identity::lock(&config.data_dir)?;
         let drivers = open_drivers(&config).await?;
         let files = Environment::this_machine().files;
         let (journal, records, _) = Journal::open(config.data_dir.join("vms"), files, lock)?;

@@ -5,7 +5,7 @@
 //! ```
 //! UID and key are stored before the call, so a join whose answer was lost is repeated with the same ones.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use std::sync::Arc;
 use dunlin_model::{ClusterId, ErrorCode, Fault, HostId, Invalid, Role, Secret};
 use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Sha256, Trust};
 use dunlin_proto::{OrFault as _, v1};
+use dunlin_storage::DirLock;
+use dunlin_storage::durable;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::config::Config;
 use crate::controllers::Controllers;
-use crate::durable;
 use crate::keys::{self, Keys, KeysError};
 
 /// Layout of `identity.json`.
@@ -130,37 +131,28 @@ struct OnDisk {
     used_token: String,
 }
 
-/// The lock on a data folder. Held by everything that may still write there, including threads that outlive their task.
-#[derive(Clone, Debug)]
-pub(crate) struct DirLock {
-    _file: Arc<File>,
-}
-
-impl DirLock {
-    pub(crate) fn take(folder: &Path) -> Result<Self, IdentityError> {
-        let path = folder.join("lock");
-        let at = |source| IdentityError::Io { path: path.clone(), source };
-        std::fs::create_dir_all(folder).map_err(at)?;
-        let mut file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(at)?;
-        if let Err(e) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            if e != rustix::io::Errno::WOULDBLOCK {
-                return Err(at(e.into()));
-            }
-            let mut pid = String::new();
-            file.read_to_string(&mut pid).map_err(at)?;
-            return Err(IdentityError::InUse { path: folder.to_owned(), pid: pid.trim().to_owned() });
+/// Locks a data folder against other agents.
+pub(crate) fn lock(folder: &Path) -> Result<DirLock, IdentityError> {
+    let path = folder.join("lock");
+    let at = |source| IdentityError::Io { path: path.clone(), source };
+    std::fs::create_dir_all(folder).map_err(at)?;
+    let mut file =
+        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(at)?;
+    if let Err(e) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        if e != rustix::io::Errno::WOULDBLOCK {
+            return Err(at(e.into()));
         }
-        // The process id is only for people to read: a full disk must not keep the agent from starting.
-        let noted = file
-            .set_len(0)
-            .and_then(|()| file.rewind())
-            .and_then(|()| writeln!(file, "{}", std::process::id()));
-        if let Err(error) = noted {
-            tracing::warn!(%error, path = %path.display(), "could not write the process id to the lock file");
-        }
-        Ok(Self { _file: Arc::new(file) })
+        let mut pid = String::new();
+        file.read_to_string(&mut pid).map_err(at)?;
+        return Err(IdentityError::InUse { path: folder.to_owned(), pid: pid.trim().to_owned() });
     }
+    // The process id is only for people to read: a full disk must not keep the agent from starting.
+    let noted =
+        file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
+    if let Err(error) = noted {
+        tracing::warn!(%error, path = %path.display(), "could not write the process id to the lock file");
+    }
+    Ok(DirLock::holding(file))
 }
 
 /// The host's identity. Joins the cluster if the host has none, or if there is a token that it has not used yet.

@@ -19,16 +19,14 @@ use std::sync::Arc;
 
 use dunlin_model::VmId;
 use dunlin_pki::Sha256;
+use dunlin_storage::DirLock;
+use dunlin_storage::durable;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::durable;
 use crate::files::{self, Files};
-use crate::identity::DirLock;
-pub(crate) use record::{
-    ActRecord, DiskCopy, Ended, FileId, LeftDisk, Record, Saved, Sending, Started, Target,
-};
+pub(crate) use record::{ActRecord, DiskCopy, Ended, LeftDisk, Record, Saved, Sending, Started};
 
 /// Layout of the record files. Raised when a record of an older agent cannot be read as it stands.
 const VERSION: u32 = 1;

@@ -24,7 +24,7 @@ impl Kept {
         Journal::open(
             self.dir.path().join("vms"),
             Arc::new(ThisMachine),
-            DirLock::take(self.dir.path()).unwrap(),
+            crate::identity::lock(self.dir.path()).unwrap(),
         )
     }
 

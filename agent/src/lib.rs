@@ -9,14 +9,13 @@
 //! takes them over when it is back. Entry point: [`run`].
 
 mod capabilities;
+mod cluster_images;
 mod config;
 mod console;
 mod controllers;
 mod converge;
 mod credentials;
 mod device_change;
-mod durable;
-pub mod environment;
 mod guests;
 mod host;
 mod host_shutdown;
@@ -35,7 +34,6 @@ mod sample;
 mod serial_log;
 mod session;
 mod shared_console;
-mod storage;
 mod storage_tasks;
 #[cfg(test)]
 mod tests;
@@ -53,11 +51,12 @@ use dunlin_drivers::lxc::{self, LxcConfig};
 use dunlin_drivers::qemu::{Qemu, QemuConfig};
 use dunlin_drivers::simulated::{SimConfig, SimDriver};
 use dunlin_drivers::uml::{self, UmlConfig};
-use dunlin_drivers::{DriverError, Hypervisor, disk_file};
+use dunlin_drivers::{DriverError, Hypervisor};
 use futures_util::future::BoxFuture;
 use thiserror::Error;
 
 pub use dunlin_drivers::files;
+pub use dunlin_storage::environment;
 
 pub use config::{Config, Network, SimulatedHost};
 pub use host_shutdown::stop_guests;
@@ -65,9 +64,6 @@ pub use identity::IdentityError;
 pub use journal::JournalError;
 pub use keys::KeysError;
 pub use session::simulation;
-pub use storage::pool_kinds::iscsi::protocol as iscsi;
-pub use storage::pool_kinds::nfs::mounts;
-pub use storage::pools::pool_record;
 
 use controllers::Controllers;
 use environment::Environment;
@@ -143,7 +139,7 @@ impl<T> Folder<T> for std::io::Result<T> {
 
 /// Joins the cluster with the token in `config`, and runs nothing. A host that has joined keeps its identity if the token is refused.
 pub async fn enrol(config: &Config) -> Result<(), IdentityError> {
-    let _lock = identity::DirLock::take(&config.data_dir)?;
+    let _lock = identity::lock(&config.data_dir)?;
     Box::pin(identity::enrol(config)).await.map(drop)
 }
 
@@ -157,7 +153,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
 /// each program that runs one.
 fn run_boxed(config: Config, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), Error>> {
     Box::pin(async move {
-        let lock = identity::DirLock::take(&config.data_dir)?;
+        let lock = identity::lock(&config.data_dir)?;
         let drivers = open_drivers(&config).await?;
         run_locked(config, lock, drivers, shutdown).await
     })
@@ -200,13 +196,13 @@ pub async fn run_with(
     drivers: Vec<Arc<dyn Hypervisor>>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    let lock = identity::DirLock::take(&config.data_dir)?;
+    let lock = identity::lock(&config.data_dir)?;
     run_locked(config, lock, drivers, shutdown).await
 }
 
 async fn run_locked(
     config: Config,
-    lock: identity::DirLock,
+    lock: dunlin_storage::DirLock,
     drivers: Vec<Arc<dyn Hypervisor>>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Error> {

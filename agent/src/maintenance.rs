@@ -17,11 +17,11 @@ use std::time::Duration;
 use dunlin_model::TaskId;
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::TaskPhase;
+use dunlin_storage::durable;
 use rustix::fs::{Access, FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
-use crate::durable;
 use crate::host::Host;
 
 /// Pause between two checks of a program that runs.

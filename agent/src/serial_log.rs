@@ -12,12 +12,11 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use dunlin_model::Name;
+use dunlin_storage::durable::off_thread;
 use rustix::fs::{SeekFrom, inotify, seek};
 use rustix::io::Errno;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
-
-use crate::durable::off_thread;
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 << 10;

@@ -3,8 +3,6 @@
 
 use std::io::Write as _;
 
-use dunlin_agent::pool_record::{self, PoolRecord};
-use dunlin_agent::{iscsi, mounts};
 use dunlin_commands::text::yaml;
 use dunlin_domain_xml as domain_xml;
 use dunlin_drivers::disk_file::references::references;
@@ -18,6 +16,9 @@ use dunlin_model::vm::{DiskAuth, Vm, VmStatus};
 use dunlin_model::{
     Generation, Labels, Metadata, Object, Revision, Secret, Timestamp, VmId, document, object,
 };
+use dunlin_storage::pool_kinds::iscsi::protocol as iscsi;
+use dunlin_storage::pool_kinds::nfs::mounts;
+use dunlin_storage::pools::pool_record::{self, PoolRecord};
 use serde::Deserialize as _;
 use serde_json::Value;
 

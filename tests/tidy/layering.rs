@@ -84,6 +84,11 @@ const LAYERS: &[Layer] = &[
     },
     Layer { name: "dunlin-network", below: &["dunlin-model"], outside: Outside::Any },
     Layer {
+        name: "dunlin-storage",
+        below: &["dunlin-drivers", "dunlin-model", "dunlin-pki"],
+        outside: Outside::Any,
+    },
+    Layer {
         name: "dunlin-agent",
         below: &[
             "dunlin-metrics",
@@ -92,6 +97,7 @@ const LAYERS: &[Layer] = &[
             "dunlin-proto",
             "dunlin-drivers",
             "dunlin-network",
+            "dunlin-storage",
         ],
         outside: Outside::Any,
     },
@@ -232,6 +238,7 @@ const EVERYTHING: &[&str] = &[
     "dunlin-reconcile",
     "dunlin-drivers",
     "dunlin-network",
+    "dunlin-storage",
     "dunlin-agent",
     "dunlin-service",
     "dunlin-front",
@@ -278,7 +285,10 @@ const KEPT: &[(&str, &[&str])] = &[
     ("axum", &["dunlin-front", "dunlin-grpc", "dunlin-portal", "dunlin-rest", "dunlin-faces"]),
     ("rcgen", &["dunlin-pki"]),
     ("rustls-webpki", &["dunlin-pki"]),
-    ("reqwest", &["dunlin-agent", "dunlin-commands", "dunlin-controller", "dunlin-service", "dunlin-tests"]),
+    (
+        "reqwest",
+        &["dunlin-storage", "dunlin-commands", "dunlin-controller", "dunlin-service", "dunlin-tests"],
+    ),
     ("clap", &["dunlin", "dunlin-commands"]),
     ("comfy-table", &["dunlin-commands"]),
     ("indicatif", &["dunlin-commands"]),

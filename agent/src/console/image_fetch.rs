@@ -3,11 +3,11 @@
 use dunlin_model::Name;
 use dunlin_model::workflow::ImageImport;
 use dunlin_proto::{read, v1};
+use dunlin_storage::transfers::fetch::{Fetch, Fetched};
+use dunlin_storage::transfers::uploads::Stage;
 
 use super::{Chunks, refuse, snapshot_disk, volume};
 use crate::host::Host;
-use crate::storage::transfers::fetch::{Fetch, Fetched};
-use crate::storage::transfers::uploads::Stage;
 
 pub(super) async fn open(host: &Host, order: v1::ImageFetchOrder) -> Result<Fetch, String> {
     let import: ImageImport = read(order.import, "import").map_err(|e| e.to_string())?;

@@ -4,17 +4,17 @@
 use std::io;
 use std::path::Path;
 
+use dunlin_drivers::disk_file::{self, Kind};
 use dunlin_model::Invalid;
 use dunlin_model::desired::PoolOrder;
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_proto::{read, v1};
+use dunlin_storage::durable;
+use dunlin_storage::pool_kinds::directory::marker;
+use dunlin_storage::pools::bases;
+use dunlin_storage::volumes::{bytes_of, pooled};
 
-use crate::disk_file::{self, Kind};
-use crate::durable;
 use crate::host::Host;
-use crate::storage::pool_kinds::directory::marker;
-use crate::storage::pools::bases;
-use crate::storage::volumes::{bytes_of, pooled};
 
 /// Refuses an image whose file in the storage pool is missing or differs from the spec. Returns the size of its disk, bytes.
 pub(super) async fn check(host: &Host, asked: v1::ImageSpec) -> Result<u64, String> {
@@ -49,10 +49,10 @@ fn look(directory: &Path, order: &PoolOrder, image: &ImageSpec) -> io::Result<Re
 
 #[cfg(test)]
 mod tests {
+    use dunlin_storage::fixtures::pool_order;
     use serde_json::json;
 
     use super::*;
-    use crate::storage::pools::tests::pool_order;
 
     /// An image is accepted only if the pool has a file with its hash, size and format.
     #[test]

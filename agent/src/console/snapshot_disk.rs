@@ -13,12 +13,12 @@ use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::{ErrorCode, Invalid, Name};
 use dunlin_proto::{read, v1};
+use dunlin_storage::durable;
+use dunlin_storage::transfers::disk_copies::{CopyState, FileVersion, FinishedCopy, Key, Reader, Source};
+use dunlin_storage::volumes::pooled;
 
 use super::{Chunks, refuse};
-use crate::durable;
 use crate::host::Host;
-use crate::storage::transfers::disk_copies::{CopyState, FileVersion, FinishedCopy, Key, Reader, Source};
-use crate::storage::volumes::pooled;
 use crate::vm_table::Look;
 
 /// Bytes of the copy in one chunk: large enough to spare calls, small enough not to matter in memory.

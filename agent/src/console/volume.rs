@@ -11,18 +11,18 @@ use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::recovery::VolumeRecord;
 use dunlin_model::{ErrorCode, Invalid, Name, Revision, VolumeId};
 use dunlin_proto::{read, v1};
+use dunlin_storage::durable;
+use dunlin_storage::pools::both_files;
+use dunlin_storage::pools::pool_record::{Owner, PoolRecord};
+use dunlin_storage::transfers::disk_copies::{FileVersion, Source};
+use dunlin_storage::transfers::uploads::{Received, Stage, Upload, UploadError, Writing};
+use dunlin_storage::volumes::pooled;
 use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 
 use super::snapshot_disk::{Reading, TELL_INTERVAL, Wanted};
 use super::{Chunks, refuse};
-use crate::durable;
 use crate::host::Host;
-use crate::storage::pools::both_files;
-use crate::storage::pools::pool_record::{Owner, PoolRecord};
-use crate::storage::transfers::disk_copies::{FileVersion, Source};
-use crate::storage::transfers::uploads::{Received, Stage, Upload, UploadError, Writing};
-use crate::storage::volumes::pooled;
 
 /// Interval at which it is reported how much has arrived: the client shows a progress bar.
 const RECEIVED_INTERVAL: Duration = Duration::from_secs(1);

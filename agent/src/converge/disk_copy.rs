@@ -9,17 +9,17 @@ use dunlin_model::VmId;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::task::TaskPhase;
 use dunlin_model::vm::{Disk, DiskFormat};
+use dunlin_storage::backups::{Progress, in_background};
+use dunlin_storage::disks::disk_lock;
+use dunlin_storage::durable::{self, in_time, on_own_thread};
+use dunlin_storage::pools::pool_record;
+use dunlin_storage::volumes::{self, VolumeError};
 use tokio_util::sync::CancellationToken;
 
 use super::disk_move::{POOL_TRIES_MAX, TRIES_MAX};
 use super::execute::{Trouble, is_transient};
-use crate::durable::{self, in_time, on_own_thread};
 use crate::host::Host;
 use crate::journal::DiskCopy;
-use crate::storage::backups::{Progress, in_background};
-use crate::storage::disks::disk_lock;
-use crate::storage::pools::pool_record;
-use crate::storage::volumes::{self, VolumeError};
 use crate::vm_table::Look;
 
 /// Longest wait for the removal of a file: some TiB take a file system a minute. Meanwhile nothing else is done for the VM.

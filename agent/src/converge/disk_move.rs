@@ -7,12 +7,12 @@
 use dunlin_model::VmId;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::task::{Act, TaskPhase};
+use dunlin_storage::volumes::pooled;
 
 use super::execute::{Trouble, begun};
 use super::move_plan::{MoveStep, needs_storage};
 use crate::host::Host;
 use crate::journal::{ActRecord, DiskCopy, Record};
-use crate::storage::volumes::pooled;
 use crate::vm_table::Look;
 
 /// Tries to copy a disk, and to remove the outdated file: storage may be away for a moment. After that the act fails, or reports the file

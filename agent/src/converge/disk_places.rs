@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::vm::Disk;
 use dunlin_model::{Name, VmId};
+use dunlin_storage::disks::disk_room::DiskRoom;
+use dunlin_storage::durable::in_time;
+use dunlin_storage::pools::bases;
+use dunlin_storage::volumes::{self, VolumeError, pooled};
 
 use super::outdated_file::why_it_stays;
-use crate::durable::in_time;
 use crate::host::Host;
 use crate::journal::DiskCopy;
-use crate::storage::disks::disk_room::DiskRoom;
-use crate::storage::pools::bases;
-use crate::storage::volumes::{self, VolumeError, pooled};
 use crate::vm_table::Look;
 
 impl Host {

@@ -14,20 +14,20 @@ use dunlin_model::desired::{ActOrder, Assignment, Role, SendStep};
 use dunlin_model::migration::Endpoint;
 use dunlin_model::vm::Built;
 use dunlin_model::{Incarnation, MigrationId, SnapshotId, VmId};
+use dunlin_storage::durable;
+use dunlin_storage::pools::VOLUMES;
+use dunlin_storage::pools::pool_record::{self, kept_firmware};
+use dunlin_storage::volumes::VolumeError;
 use thiserror::Error;
 
 use super::act::ActStep;
 use super::force_off;
 use super::plan::Step;
 use super::worker::Next;
-use crate::durable;
 use crate::host::Host;
 use crate::journal::{ActRecord, Ended, JournalError, Record, Sending, Started, TOMBSTONES_MAX};
 use crate::metrics;
 use crate::network::NetworkError;
-use crate::storage::pools::VOLUMES;
-use crate::storage::pools::pool_record::{self, kept_firmware};
-use crate::storage::volumes::VolumeError;
 use crate::vm_table::Look;
 
 /// Tries to list a driver's guests while they keep changing. After that the notices alone are used.

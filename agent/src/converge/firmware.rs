@@ -8,16 +8,16 @@ use dunlin_model::desired::{Assignment, DiskMoveOrder};
 use dunlin_model::local_pool::is_local;
 use dunlin_model::vm::VmSpec;
 use dunlin_model::{ClusterId, Incarnation, Name, SnapshotId, VmId};
+use dunlin_storage::durable;
+use dunlin_storage::pools::VOLUMES;
+use dunlin_storage::pools::pool_record::firmware::{self, is_newest, load, newest};
+use dunlin_storage::pools::pool_record::kept_firmware;
+use dunlin_storage::volumes::VolumeError;
 
 use super::execute::Trouble;
 use super::plan::Start;
-use crate::durable;
 use crate::host::Host;
 use crate::journal::Record;
-use crate::storage::pools::VOLUMES;
-use crate::storage::pools::pool_record::firmware::{self, is_newest, load, newest};
-use crate::storage::pools::pool_record::kept_firmware;
-use crate::storage::volumes::VolumeError;
 use crate::vm_table::Look;
 
 impl Host {

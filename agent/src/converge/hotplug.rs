@@ -14,14 +14,14 @@ use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{Built, Cdrom, DiskLimits, MachineType, Nic, NicNetwork, VmSpec};
 use dunlin_model::{Name, VmId};
+use dunlin_storage::volumes::{Need, VolumeError, grown_bytes};
+use tokio_util::sync::CancellationToken;
 
 use super::execute::Trouble;
 use crate::device_change::Change;
 use crate::host::Host;
 use crate::network::{self, shaping};
-use crate::storage::volumes::{Need, VolumeError, grown_bytes};
 use crate::vm_table::Look;
-use tokio_util::sync::CancellationToken;
 
 /// Tries to add, remove or change a device, before that waits for the next start.
 const TRIES_MAX: u32 = 2;

@@ -5,10 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::{Name, VmId};
+use dunlin_storage::disks::links;
 
 use super::execute::Trouble;
 use crate::host::Host;
-use crate::storage::disks::links;
 use crate::vm_table::Look;
 
 /// Paths with the files to which they lead: each path is followed only once, however many files are checked.

@@ -7,13 +7,13 @@ use std::io;
 use std::path::Path;
 
 use dunlin_model::{Name, VmId};
+use dunlin_storage::disks::disk_lock;
+use dunlin_storage::durable;
+use dunlin_storage::volumes::{self, pooled};
 
 use super::execute::Trouble;
 use super::named::Followed;
-use crate::durable;
 use crate::host::Host;
-use crate::storage::disks::disk_lock;
-use crate::storage::volumes::{self, pooled};
 
 impl Host {
     /// Removes a file that is not the disk any more, a half-made version of it, and its folder if that is then empty. `disk` is the file
@@ -83,8 +83,9 @@ pub(super) fn why_it_stays(
 
 #[cfg(test)]
 mod tests {
+    use dunlin_storage::fixtures::Opened;
+
     use super::*;
-    use crate::storage::disks::disk_lock::tests::Opened;
 
     /// A file is removed only if another one can replace it, and nobody has the first one open.
     #[test]

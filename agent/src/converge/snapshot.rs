@@ -15,15 +15,15 @@ use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Built, Disk, DiskFormat, DiskSource};
 use dunlin_model::{SnapshotId, VmId};
+use dunlin_storage::backups::log_of;
+use dunlin_storage::durable;
+use dunlin_storage::pools::pool_record::kept_firmware;
+use dunlin_storage::volumes::{detected, pooled};
 
 use super::execute::{Trouble, begun, is_transient};
 use super::plan::Start;
-use crate::durable;
 use crate::host::Host;
 use crate::journal::{Record, Saved};
-use crate::storage::backups::log_of;
-use crate::storage::pools::pool_record::kept_firmware;
-use crate::storage::volumes::{detected, pooled};
 use crate::vm_table::Look;
 
 /// Tries to take a snapshot of a VM that is busy. After that the user may rather try again later.

@@ -11,6 +11,8 @@ use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::observed::EndCause;
 use dunlin_model::vm::{Built, Nic, Power, VmSpec};
 use dunlin_model::{MigrationId, Name, Shared, VmId};
+use dunlin_storage::volumes::{Need, Ready, VolumeError, without_missing_media};
+use tokio_util::sync::CancellationToken;
 
 use super::execute::{Trouble, is_transient};
 use super::force_off;
@@ -18,9 +20,7 @@ use super::plan::Start;
 use crate::host::Host;
 use crate::journal::{Ended, Record, Started};
 use crate::network;
-use crate::storage::volumes::{Need, Ready, VolumeError, without_missing_media};
 use crate::vm_table::Look;
-use tokio_util::sync::CancellationToken;
 
 /// VMs started at the same time with the same storage. A start is heavy on disk and CPU; more at once would only make each one later.
 pub(crate) const STARTS_MAX: usize = 8;

@@ -1,5 +1,5 @@
 //! Disks at paths that a user named, in a migration: they are received into new files at the same paths, and the old files on the source
-//! are renamed. Each step is journaled before it is done; [`crate::storage::disks::targets`] makes the files.
+//! are renamed. Each step is journaled before it is done; [`dunlin_storage::disks::targets`] makes the files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,14 +9,15 @@ use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::vm::cloud_init::SEED_DISK;
 use dunlin_model::vm::{Disk, VmSpec};
 use dunlin_model::{Incarnation, Name, VmId};
+use dunlin_storage::disks::targets::Target;
+use dunlin_storage::disks::{links, targets};
+use dunlin_storage::durable::{in_time, off_thread, on_own_thread};
+use dunlin_storage::volumes::{self, VolumeError};
 
 use super::execute::Trouble;
 use super::named::Followed;
-use crate::durable::{in_time, off_thread, on_own_thread};
 use crate::host::Host;
-use crate::journal::{LeftDisk, Record, Target};
-use crate::storage::disks::{links, targets};
-use crate::storage::volumes::{self, VolumeError};
+use crate::journal::{LeftDisk, Record};
 use crate::vm_table::Look;
 
 /// Folder of disks that were set aside because their guests continued elsewhere without them.

@@ -12,6 +12,7 @@ use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Built, Disk, VmSpec};
 use dunlin_model::{Incarnation, MigrationId, Name, Revision, SnapshotId, TaskId, VmId};
+use dunlin_storage::disks::targets::Target;
 use serde::{Deserialize, Serialize};
 
 /// The journal record of one VM.
@@ -76,26 +77,6 @@ pub(crate) struct Record {
     pub(crate) machines: BTreeMap<SnapshotId, Built>,
     /// Acts begun or ended.
     pub(crate) acts: BTreeMap<TaskId, ActRecord>,
-}
-
-/// A file that is made at a path that a user named.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Target {
-    /// Its path.
-    pub(crate) path: PathBuf,
-    /// The incarnation whose process needs it: until that has run, the file is only half a disk.
-    pub(crate) incarnation: Incarnation,
-    /// Which file it is. Written before the file gets its name, so that no other is ever taken for it.
-    pub(crate) mark: Option<FileId>,
-}
-
-/// Identifies a file, whatever its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FileId {
-    /// Device of its file system.
-    pub(crate) device: u64,
-    /// Its inode.
-    pub(crate) inode: u64,
 }
 
 /// A disk of a guest that was sent away. If the guest lives elsewhere now, the file is out of date.

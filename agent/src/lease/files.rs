@@ -11,11 +11,10 @@ use std::path::Path;
 
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::{HostId, PoolId};
+use dunlin_storage::pools::MARKER;
 use rustix::fs::{AtFlags, Mode, OFlags, fstatfs, fsync, linkat, mkdirat, open, openat, statat, unlinkat};
 use rustix::io::Errno;
 use serde::Deserialize;
-
-use crate::storage::pools::MARKER;
 
 /// Folder of these files in the directory of a pool.
 const LEASES: &str = "leases";

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::{read, v1};
+use dunlin_storage::durable;
 use tokio::sync::mpsc;
 
-use crate::durable;
 use crate::host::Host;
 use crate::lease::files::LeaseFolder;
 

@@ -13,6 +13,7 @@ use dunlin_pki::KeyPair;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::v1::to_agent::Message as Down;
 use dunlin_proto::{GrpcFault as _, OrFault as _, v1};
+use dunlin_storage::pools::pool_record::Records;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tonic::transport::Channel;
@@ -22,7 +23,6 @@ use crate::host::{Host, Measured};
 use crate::keys::{self, Keys, KeysError};
 use crate::lease::order::Order;
 use crate::metrics;
-use crate::storage::pools::pool_record::Records;
 use crate::storage_tasks::vm_backup;
 use crate::vm_table::{Changes, Sent};
 

@@ -11,15 +11,15 @@ use dunlin_drivers::Hypervisor;
 use dunlin_model::{HostId, Incarnation, Labels, VmId};
 use dunlin_pki::{Keyring, Ring, Trust};
 use dunlin_proto::v1;
+use dunlin_storage::durable;
 
 use super::live::{REPORT_VMS_MAX, report, take_in};
 use crate::controllers::Controllers;
 use crate::environment::Environment;
 use crate::host::Host;
-use crate::identity::DirLock;
 use crate::presence;
 use crate::vm_table::Sent;
-use crate::{Config, Error, durable};
+use crate::{Config, Error};
 
 /// A simulated agent.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Agent {
         environment: Environment,
     ) -> Result<Self, Error> {
         durable::stay_on_thread();
-        let lock = DirLock::take(&data_dir)?;
+        let lock = crate::identity::lock(&data_dir)?;
         let ring = Ring { shown: None, trust: Trust::Roots(Vec::new()), beside: Vec::new() };
         let keyring =
             Keyring::new(ring, environment.clock.clone()).expect("a keyring without certificates is valid");

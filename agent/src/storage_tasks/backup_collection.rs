@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::{Name, PoolId};
+use dunlin_storage::backups::{Progress, Store, in_background};
+use dunlin_storage::limits::under_way::{Turn, UnderWay};
 use tokio_util::sync::CancellationToken;
 
 use crate::host::Host;
-use crate::storage::backups::{Progress, Store, in_background};
-use crate::storage::limits::under_way::{Turn, UnderWay};
 
 /// Interval at which it is checked whether a pool is due. Each check costs a file in the pool, and nobody waits for the space.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3600);

@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use dunlin_model::desired::PoolOrder;
 use dunlin_model::{Name, PoolId};
+use dunlin_storage::durable;
+use dunlin_storage::limits::under_way::{Turn, UnderWay};
+use dunlin_storage::pool_kinds::directory::marker;
+use dunlin_storage::pools::bases::{self, Known};
+use dunlin_storage::volumes::pooled;
 use futures_util::future::join_all;
 
-use crate::durable;
+use crate::cluster_images;
 use crate::host::Host;
-use crate::storage::limits::under_way::{Turn, UnderWay};
-use crate::storage::pool_kinds::directory::marker;
-use crate::storage::pools::bases::{self, Known};
-use crate::storage::volumes::pooled;
 
 /// Interval of the checks.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -45,7 +46,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             continue;
         }
         // The cluster is asked after the pools were checked: images that are stored later are too young to be removed.
-        let Some(now) = host.images.in_fleet_now().await else { continue };
+        let Some(now) = cluster_images::current_hashes(&host.controllers).await else { continue };
         last = Some(now.clone());
         let Some(before) = before else { continue };
         let known = Arc::new(Known { now, before });

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::VmId;
+use dunlin_storage::disks::disk_room::taken_bytes;
+use dunlin_storage::durable;
+use dunlin_storage::limits::under_way::UnderWay;
 use futures_util::StreamExt as _;
 
-use crate::durable;
 use crate::host::Host;
-use crate::storage::disks::disk_room::taken_bytes;
-use crate::storage::limits::under_way::UnderWay;
 
 /// Interval of the measurements: a guest may migrate soon after it has started.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);

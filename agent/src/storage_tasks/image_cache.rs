@@ -11,11 +11,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_storage::disks::disk_room::DiskRoom;
+use dunlin_storage::images::Cached;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::cluster_images;
 use crate::host::Host;
-use crate::storage::disks::disk_room::DiskRoom;
-use crate::storage::images::Cached;
 
 /// Interval at which the folder is checked. Images come and go in hours.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -89,7 +90,7 @@ async fn look(host: &Host, is_full: bool) -> u64 {
             return 0;
         }
     };
-    let fleet = host.images.in_fleet().await;
+    let fleet = cluster_images::hashes(&host.controllers).await;
     let rules = Rules {
         needed: &needed,
         fleet: fleet.as_ref(),

@@ -1,7 +1,7 @@
 //! Tasks on the storage of this host: they watch its pools, keep records in them, make and check backups, and remove what
 //! nobody needs any more.
 //!
-//! They know the whole [`Host`](crate::host::Host). What they work with is in [`storage`](crate::storage).
+//! They know the whole [`Host`](crate::host::Host). What they work with is in [`storage`](dunlin_storage).
 
 pub(crate) mod backup_collection;
 pub(crate) mod base_collection;

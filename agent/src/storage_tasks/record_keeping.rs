@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::{ClusterId, Name, PoolId};
+use dunlin_storage::backups::{Progress, in_background};
+use dunlin_storage::durable;
+use dunlin_storage::pools::VOLUMES;
+use dunlin_storage::pools::pool_record::firmware::FIRMWARE_FILE;
+use dunlin_storage::pools::pool_record::{self, Entry, Owner, PoolRecord, Records};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::durable;
 use crate::host::Host;
-use crate::storage::backups::{Progress, in_background};
-use crate::storage::pools::VOLUMES;
-use crate::storage::pools::pool_record::firmware::FIRMWARE_FILE;
-use crate::storage::pools::pool_record::{self, Entry, Owner, PoolRecord, Records};
 
 /// Pause before writing is tried again. Each try looks at some folders.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -198,11 +198,11 @@ fn clear(pool: &Pool, records: &Records, folder: &Path, owner: &Owner) -> io::Re
 mod tests {
     use dunlin_model::Revision;
     use dunlin_model::desired::{Assignment, VolumeOrder};
+    use dunlin_storage::pools::pool_record::VM_FILE;
     use serde_json::{Value, json};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::storage::pools::pool_record::VM_FILE;
 
     const VM: Uuid = Uuid::from_u128(1);
 

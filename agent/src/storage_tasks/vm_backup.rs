@@ -16,11 +16,11 @@ use dunlin_model::desired::ActOrder;
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::{BackupId, Name};
+use dunlin_storage::backups::{BackupError, Followed, Known, Progress, Reclaimed, Store, in_background};
 use tokio_util::sync::CancellationToken;
 
 use self::making::Making;
 use crate::host::Host;
-use crate::storage::backups::{BackupError, Followed, Known, Progress, Reclaimed, Store, in_background};
 
 /// Pause between two tries to reach the pool.
 const POOL_INTERVAL: Duration = Duration::from_secs(1);

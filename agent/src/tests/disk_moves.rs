@@ -7,10 +7,10 @@ use dunlin_model::task::TaskPhase;
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
 use dunlin_model::{ClusterId, Name};
 use dunlin_proto::v1::to_agent::Message;
+use dunlin_storage::fixtures::Opened;
+use dunlin_storage::fixtures::pool_order;
 
 use super::*;
-use crate::storage::disks::disk_lock::tests::Opened;
-use crate::storage::pools::tests::pool_order;
 
 fn name(text: &str) -> Name {
     text.parse().unwrap()

@@ -8,10 +8,10 @@ use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::{AccelChoice, Disk, DiskBus, DiskFormat, DiskSource};
 use dunlin_pki::Sha256;
 use dunlin_proto::v1::to_agent::Message;
+use dunlin_storage::images::{ImageError, Images};
 
 use super::*;
 use crate::controllers::Controllers;
-use crate::storage::images::{ImageError, Images};
 
 fn image(fake: &Fake, format: ImageFormat, bytes: &[u8]) -> ImageSpec {
     let sha256 = Sha256::hex(bytes);
@@ -129,8 +129,7 @@ async fn a_real_guest() {
     let spec = image(&fake, ImageFormat::Qcow2, &std::fs::read(&golden).unwrap());
     let start = async |host: &mut TestHost| {
         let driver = Arc::new(Qemu::new(QemuConfig::new(host.config.data_dir.join("qemu"))));
-        eventually("the data folder", async || crate::identity::DirLock::take(&host.config.data_dir).ok())
-            .await;
+        eventually("the data folder", async || crate::identity::lock(&host.config.data_dir).ok()).await;
         let running = run_with(host.config.clone(), vec![driver.clone()], std::future::pending());
         host.agent = Some(tokio::spawn(running));
         driver

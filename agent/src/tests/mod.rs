@@ -81,7 +81,7 @@ impl TestHost {
         let driver =
             eventually("the driver's folder", async || SimDriver::open(sim.clone()).await.ok()).await;
         let driver = Arc::new(driver);
-        let lock = || crate::identity::DirLock::take(&self.config.data_dir).ok();
+        let lock = || crate::identity::lock(&self.config.data_dir).ok();
         drop(eventually("the data folder", async || lock()).await);
         self.driver = Some(Arc::clone(&driver));
         let config = self.config.clone();

@@ -21,7 +21,7 @@ const GENERATED_PLACES: &[&str] = &[
     "agent/src/console",
     "agent/src/credentials",
     "agent/src/identity",
-    "agent/src/storage/images",
+    "agent/src/cluster_images",
     "cli/client/src",
     // Each command of the CLI only fills in a request.
     "cli/src/local",

@@ -9,14 +9,14 @@ use dunlin_model::desired::ActOrder;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::Built;
 use dunlin_model::{Name, TaskId, VmId};
+use dunlin_storage::durable;
+use dunlin_storage::volumes::VolumeError;
 
 use super::{Trouble, begun};
 use crate::converge::act::ActStep;
 use crate::converge::named::Followed;
-use crate::durable;
 use crate::host::Host;
 use crate::journal::Saved;
-use crate::storage::volumes::VolumeError;
 use crate::vm_table::Look;
 
 impl Host {

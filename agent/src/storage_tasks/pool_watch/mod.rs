@@ -1,7 +1,7 @@
 //! Checks the storage pools for as long as the agent runs, so that the leader places VMs only where their disks are.
 //!
 //! A process that touches a share whose server is gone waits for it, and cannot be interrupted. So the checks are programs of their own,
-//! one at a time for each pool, and nobody waits for them longer than [`ANSWER_MAX`]. The [kind of the pool](crate::storage::pool_kinds)
+//! one at a time for each pool, and nobody waits for them longer than [`ANSWER_MAX`]. The [kind of the pool](dunlin_storage::pool_kinds)
 //! says what there is to check.
 
 mod watches;
@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use dunlin_model::Name;
 use dunlin_model::desired::PoolOrder;
+use dunlin_storage::pool_kinds::directory::removals::{Removals, Removing};
+use dunlin_storage::pool_kinds::{HostView, away, nfs, silent, verbs};
+use dunlin_storage::pools::PoolOrders;
 
 use crate::host::Host;
-use crate::storage::pool_kinds::directory::removals::{Removals, Removing};
-use crate::storage::pool_kinds::{HostView, away, nfs, silent, verbs};
-use crate::storage::pools::PoolOrders;
 use watches::Watches;
 
 /// A directory that takes longer is away: a healthy share answers in milliseconds, and a busy one in a second.

@@ -58,10 +58,10 @@ mod tests {
     use std::cell::{Cell, RefCell};
     use std::path::Path;
 
+    use dunlin_storage::fixtures::pool_order;
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::storage::pools::tests::pool_order;
 
     /// Only the work for a changed pool is restarted, and that for a removed one ends.
     #[test]

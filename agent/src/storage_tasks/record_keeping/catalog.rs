@@ -15,15 +15,15 @@ use dunlin_model::desired::PoolOrder;
 use dunlin_model::image::Image;
 use dunlin_model::recovery::{ImageRecord, TemplateRecord};
 use dunlin_model::{ClusterId, Name, PoolId, Revision};
+use dunlin_storage::durable;
+use dunlin_storage::pool_kinds::directory::marker;
+use dunlin_storage::pools::bases;
+use dunlin_storage::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, TEMPLATE_FILE};
 use uuid::Uuid;
 
 use super::RETRY_INTERVAL;
-use crate::durable;
+use crate::cluster_images::{self, Catalog};
 use crate::host::Host;
-use crate::storage::images::Catalog;
-use crate::storage::pool_kinds::directory::marker;
-use crate::storage::pools::bases;
-use crate::storage::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, TEMPLATE_FILE};
 
 /// Keeps the files in one pool up to date. Ends with the pool.
 pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
@@ -64,7 +64,7 @@ pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
 /// Asks for all images and templates, and writes those of the pool. False: it is too early for that.
 async fn write(host: &Host, name: &Name, order: PoolOrder) -> io::Result<bool> {
     let Ok(directory) = host.pools.directory(name) else { return Ok(false) };
-    let Some(catalog) = host.images.catalog().await else { return Ok(false) };
+    let Some(catalog) = cluster_images::catalog(&host.controllers).await else { return Ok(false) };
     let (pool, cluster, revision) = (name.clone(), order.cluster, catalog.revision);
     let work = move || {
         let Some(since) = marker::known_since(&directory, &order)? else { return Ok(false) };

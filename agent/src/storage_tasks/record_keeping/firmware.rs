@@ -15,14 +15,14 @@ use std::time::{Duration, SystemTime};
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::{Incarnation, Name, PoolId, VmId};
+use dunlin_storage::durable;
+use dunlin_storage::pools::VOLUMES;
+use dunlin_storage::pools::pool_record::firmware::{FirmwareCopy, save};
+use dunlin_storage::pools::pool_record::{Entry, Owner, kept_firmware};
 
 use super::{Pool, cluster_of};
-use crate::durable;
 use crate::host::Host;
 use crate::journal::Record;
-use crate::storage::pools::VOLUMES;
-use crate::storage::pools::pool_record::firmware::{FirmwareCopy, save};
-use crate::storage::pools::pool_record::{Entry, Owner, kept_firmware};
 use crate::vm_table::Look;
 
 /// Longest time between two checks of what has happened to the VMs. Each costs a look at the table of VMs.

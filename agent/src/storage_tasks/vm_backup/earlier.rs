@@ -11,10 +11,10 @@ use dunlin_drivers::hypervisor::{ChangeLog, SnapshotDisk, SnapshotSource};
 use dunlin_model::backup::BackupStatus;
 use dunlin_model::vm::Disk;
 use dunlin_model::{BackupId, Name};
+use dunlin_storage::backups::{BackupError, EarlierDisk, Progress, backup_of, in_background};
 use thiserror::Error;
 
 use super::making::Making;
-use crate::storage::backups::{BackupError, EarlierDisk, Progress, backup_of, in_background};
 
 /// Pause before a busy VM is asked again.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);

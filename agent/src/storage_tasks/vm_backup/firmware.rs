@@ -2,8 +2,9 @@
 
 use std::io;
 
+use dunlin_storage::backups::{BackupError, Manifest, Progress, in_background};
+
 use super::making::Making;
-use crate::storage::backups::{BackupError, Manifest, Progress, in_background};
 
 /// Name of the state in the backup's own file.
 const NAME: &str = "firmware";

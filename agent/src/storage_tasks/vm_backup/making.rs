@@ -11,15 +11,15 @@ use dunlin_drivers::nbd::NbdDisk;
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupStatus};
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
 use dunlin_model::vm::Disk;
+use dunlin_storage::backups::{BackupError, MAKING_MAX, Manifest, Progress, Store, in_background};
+use dunlin_storage::disks::disk_room::DiskRoom;
+use dunlin_storage::durable;
+use dunlin_storage::limits::rate_limit::RateLimit;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::earlier::BUSY_TRIES_MAX;
-use crate::durable;
 use crate::host::Host;
-use crate::storage::backups::{BackupError, MAKING_MAX, Manifest, Progress, Store, in_background};
-use crate::storage::disks::disk_room::DiskRoom;
-use crate::storage::limits::rate_limit::RateLimit;
 
 /// Data that is stored between two checks of the free space in the pool, bytes: far less than is kept free, and a second of work.
 const ROOM_LOOK_BYTES: u64 = 64 << 20;

@@ -6,12 +6,12 @@ use dunlin_model::Name;
 use dunlin_model::backup::BackupReport;
 use dunlin_model::desired::ActOrder;
 use dunlin_model::recovery::{PoolFinds, RecoverOrder};
+use dunlin_storage::backups::{BackupError, Progress, in_background};
+use dunlin_storage::pool_search::{Place, Search};
 use tokio_util::sync::CancellationToken;
 
 use super::directory;
 use crate::host::Host;
-use crate::storage::backups::{BackupError, Progress, in_background};
-use crate::storage::pool_search::{Place, Search};
 
 pub(super) async fn search(
     host: &Host,

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use dunlin_model::vm::DiskFormat;
 use dunlin_model::{Name, VmId};
+use dunlin_storage::disks::disk_lock;
+use dunlin_storage::durable;
+use dunlin_storage::pools::pool_record::firmware;
+use dunlin_storage::pools::{VOLUMES, both_files};
+use dunlin_storage::volumes::{self, pooled};
 
 use crate::converge::execute::Trouble;
-use crate::durable;
 use crate::host::Host;
-use crate::storage::disks::disk_lock;
-use crate::storage::pools::pool_record::firmware;
-use crate::storage::pools::{VOLUMES, both_files};
-use crate::storage::volumes::{self, pooled};
 
 impl Host {
     /// Removes the file of the disk. The inner error says why it stays; after the outer one another try may work.

@@ -1,0 +1,116 @@
+//! Asks the controllers for the images of the cluster, their data, and the templates that name them.
+
+use std::collections::BTreeSet;
+
+use dunlin_model::image::Image;
+use dunlin_model::template::Template;
+use dunlin_model::{Fault, Invalid, Kind, Revision};
+use dunlin_proto::v1::object::Choice;
+use dunlin_proto::{OrFault as _, v1};
+use dunlin_storage::images::{Download, ImageServers};
+use futures_util::StreamExt as _;
+
+use crate::controllers::Controllers;
+
+/// All images and templates of the cluster.
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    /// The revision of the images. Templates may be newer.
+    pub(crate) revision: Revision,
+    pub(crate) images: Vec<Image>,
+    pub(crate) templates: Vec<Template>,
+}
+
+#[async_trait::async_trait]
+impl ImageServers for Controllers {
+    fn endpoints(&self) -> Vec<String> {
+        Controllers::endpoints(self)
+    }
+
+    async fn download(&self, endpoint: &str, sha256: &str, offset_bytes: u64) -> Result<Download, Fault> {
+        let mut client = v1::fleet_client::FleetClient::new(self.dial(endpoint).await?);
+        let request = v1::DownloadBlobRequest { sha256: sha256.to_owned(), offset: offset_bytes };
+        let chunks = client.download_blob(request).await.or_fault()?.into_inner();
+        Ok(chunks.map(|chunk| Ok(chunk.or_fault()?.data)).boxed())
+    }
+}
+
+/// The hashes of all images of the cluster. None: no controller could be asked.
+pub(crate) async fn hashes(controllers: &Controllers) -> Option<BTreeSet<String>> {
+    list_hashes(controllers, v1::Consistency::Stale).await
+}
+
+/// The same, but up to date: one controller may not have heard of the newest changes yet.
+pub(crate) async fn current_hashes(controllers: &Controllers) -> Option<BTreeSet<String>> {
+    list_hashes(controllers, v1::Consistency::Linearizable).await
+}
+
+async fn list_hashes(controllers: &Controllers, consistency: v1::Consistency) -> Option<BTreeSet<String>> {
+    let (_, images) = all(controllers, Kind::Image, consistency).await?;
+    let hash = |choice| match choice {
+        Choice::Image(v1::Image { spec: Some(spec), .. }) => Some(spec.sha256),
+        _ => None,
+    };
+    Some(images.into_iter().filter_map(hash).collect())
+}
+
+/// All images and templates, up to date. None: no controller could be asked, or one of them cannot be read, which would make it seem
+/// deleted.
+pub(crate) async fn catalog(controllers: &Controllers) -> Option<Catalog> {
+    let (revision, images) = all(controllers, Kind::Image, v1::Consistency::Linearizable).await?;
+    let (_, templates) = all(controllers, Kind::Template, v1::Consistency::Linearizable).await?;
+    let unreadable =
+        |refusal: &Invalid| tracing::error!(%refusal, "could not read the cluster's images and templates");
+    read(revision, images, templates).inspect_err(unreadable).ok()
+}
+
+fn read(revision: Revision, images: Vec<Choice>, templates: Vec<Choice>) -> Result<Catalog, Invalid> {
+    let image = |choice| if let Choice::Image(image) = choice { Some(Image::try_from(image)) } else { None };
+    let template = |choice| {
+        if let Choice::Template(template) = choice { Some(Template::try_from(template)) } else { None }
+    };
+    let images = images.into_iter().filter_map(image).collect::<Result<_, _>>()?;
+    let templates = templates.into_iter().filter_map(template).collect::<Result<_, _>>()?;
+    Ok(Catalog { revision, images, templates })
+}
+
+/// All objects of a kind, and the revision of the list. None: no controller could be asked.
+async fn all(
+    controllers: &Controllers,
+    kind: Kind,
+    consistency: v1::Consistency,
+) -> Option<(Revision, Vec<Choice>)> {
+    for endpoint in controllers.endpoints() {
+        match of_one(controllers, &endpoint, kind, consistency).await {
+            Ok(listed) => return Some(listed),
+            Err(fault) => {
+                tracing::debug!(%fault, %kind, "this controller did not list the cluster's objects");
+            }
+        }
+    }
+    None
+}
+
+/// The objects that one controller knows.
+async fn of_one(
+    controllers: &Controllers,
+    endpoint: &str,
+    kind: Kind,
+    consistency: v1::Consistency,
+) -> Result<(Revision, Vec<Choice>), Fault> {
+    let mut client = v1::fleet_client::FleetClient::new(controllers.dial(endpoint).await?);
+    let mut objects = Vec::new();
+    let mut request = v1::ListRequest {
+        kind: v1::Kind::from(kind).into(),
+        consistency: consistency.into(),
+        ..v1::ListRequest::default()
+    };
+    loop {
+        let page = client.list(request.clone()).await.or_fault()?.into_inner();
+        objects.extend(page.objects.into_iter().filter_map(|object| object.choice));
+        if !page.more {
+            return Ok((Revision(page.revision), objects));
+        }
+        request.page_token = page.next_page_token;
+    }
+}

@@ -1,0 +1,208 @@
+//! Lists the backups in a storage pool, whoever made them, and finds those that are damaged.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use dunlin_model::backup::{CheckedBackup, CheckedBackups};
+use dunlin_model::{BackupId, Timestamp};
+
+use super::collect::pieces_in;
+use super::disk::PIECES_AT_ONCE;
+use super::piece::{Digest, short};
+use super::thread::at_once;
+use super::{BackupError, Manifest, Progress, Store, StoredDisk};
+
+/// Backups in one report. The cluster stores it in one write, which has to stay far below 4 MiB, and the configuration of a VM may have 100
+/// KiB.
+const CHECKED_MAX: usize = 16;
+/// Most backups in the last report that were made during the check and have a damaged piece. They are reported without their records, so
+/// that all of them fit; each host makes two at a time.
+const LATE_MAX: usize = 4096;
+
+/// What a check has found so far.
+#[derive(Debug, Default)]
+pub struct Known {
+    /// Pieces that are intact, or for a check that reads no data, that are there. Many backups share them.
+    sound: HashSet<u64>,
+    /// Pieces that are damaged or missing.
+    damaged: HashSet<u64>,
+    /// Backups that were checked.
+    seen: HashSet<BackupId>,
+    /// The check has begun on this host.
+    has_begun: bool,
+    /// When a host had last met damage as the check began. None also for one that continues after a restart of the agent.
+    damage_met: Option<Timestamp>,
+}
+
+impl Store {
+    /// Checks the next backups after `after`, in the order of their UIDs; with `verify`, it reads all their data, and without, it
+    /// looks whether their pieces are there.
+    pub fn check(
+        &self,
+        after: Option<BackupId>,
+        verify: bool,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<CheckedBackups, BackupError> {
+        let is_there = self.folder.try_exists().map_err(BackupError::at(&self.folder))?;
+        if is_there && !std::mem::replace(&mut known.has_begun, true) {
+            self.begin_check(after, verify, known, progress)?;
+        }
+        let files = if is_there { self.manifests()? } else { Vec::new() };
+        let all: Vec<(BackupId, PathBuf)> =
+            files.into_iter().filter_map(|file| Some((uid_of(&file)?, file))).collect();
+        let first = all.partition_point(|(uid, _)| after.is_some_and(|after| *uid <= after));
+        let mut backups = Vec::new();
+        for (number, (uid, file)) in all.iter().enumerate().skip(first).take(CHECKED_MAX) {
+            progress.go_on(number as u64, all.len() as u64)?;
+            known.seen.insert(*uid);
+            backups.extend(self.check_one(*uid, file, known, progress)?);
+        }
+        let is_last = all.len() <= first + CHECKED_MAX;
+        if is_last {
+            backups.extend(self.late(known, progress)?);
+        }
+        // The check may have taken hours. A backup that was deleted meanwhile must not be reported: the cluster would take it for one that
+        // it does not know.
+        backups.retain(|backup| !self.is_deleted(backup.uid));
+        // What was not found is missing only if the pool was mounted until now.
+        self.refuse_unmounted()?;
+        if is_last && verify {
+            self.forget_damage(known.damage_met);
+        }
+        Ok(CheckedBackups { after, backups, is_last, damage_met: known.damage_met })
+    }
+
+    fn begin_check(
+        &self,
+        after: Option<BackupId>,
+        verify: bool,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<(), BackupError> {
+        // A new file in the folder makes a host forget what it has cached of it. A pool that takes none is checked all the same.
+        let _ = self.now();
+        known.damage_met = self.damage_met().filter(|_| after.is_none());
+        if !verify && self.pieces().is_dir() {
+            for folder in self.piece_folders()? {
+                progress.refuse_end()?;
+                known.sound.extend(pieces_in(&folder).map_err(BackupError::at(&folder))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the file, because what this host has cached of a file on a share may be out of date.
+    fn is_deleted(&self, backup: BackupId) -> bool {
+        File::open(self.manifest(backup)).is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Backups that were made during the check and have a piece that it found damaged: they may have found that piece there before.
+    fn late(&self, known: &mut Known, progress: &Progress) -> Result<Vec<CheckedBackup>, BackupError> {
+        let mut late = Vec::new();
+        if known.damaged.is_empty() {
+            return Ok(late);
+        }
+        for file in self.manifests()? {
+            progress.refuse_end()?;
+            let Some(uid) = uid_of(&file).filter(|uid| !known.seen.contains(uid)) else { continue };
+            // Other damage is found by the next check.
+            let Ok(Some(manifest)) = self.read(&file) else { continue };
+            if late.len() < LATE_MAX
+                && manifest.digests().any(|digest| known.damaged.contains(&short(digest)))
+            {
+                let damage = self.damage(&manifest, known, progress)?;
+                late.extend((!damage.is_empty()).then_some(CheckedBackup { uid, backup: None, damage }));
+            }
+        }
+        Ok(late)
+    }
+
+    /// Checks one backup. None: it was removed meanwhile.
+    fn check_one(
+        &self,
+        uid: BackupId,
+        file: &Path,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<Option<CheckedBackup>, BackupError> {
+        let manifest = match self.read(file) {
+            Ok(Some(manifest)) if manifest.backup.metadata.uid == uid => manifest,
+            Ok(Some(_)) => {
+                let damage = "its file is that of another backup".to_owned();
+                return Ok(Some(CheckedBackup { uid, backup: None, damage }));
+            }
+            Ok(None) => return Ok(None),
+            Err(BackupError::Damaged { why, .. }) => {
+                let damage = format!("its file cannot be used: {why}");
+                return Ok(Some(CheckedBackup { uid, backup: None, damage }));
+            }
+            Err(error) => return Err(error),
+        };
+        let damage = self.damage(&manifest, known, progress)?;
+        Ok(Some(CheckedBackup { uid, backup: Some(manifest.backup.into()), damage }))
+    }
+
+    /// What is missing or damaged in a backup, in words. Empty: nothing.
+    fn damage(
+        &self,
+        manifest: &Manifest,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<String, BackupError> {
+        let mut damage = Vec::new();
+        for disk in &manifest.disks {
+            let damaged = self.damaged(disk, known, progress)?;
+            if damaged > 0 {
+                let all = disk.pieces.len();
+                damage.push(format!("disk {}: {damaged} of {all} MiB are missing or damaged", disk.name));
+            }
+        }
+        if let Some(firmware) = &manifest.firmware
+            && self.damaged(firmware, known, progress)? > 0
+        {
+            damage.push("the UEFI variables and the data of the TPM are missing or damaged".to_owned());
+        }
+        Ok(damage.join("; "))
+    }
+
+    /// How many pieces of a disk cannot be restored.
+    fn damaged(
+        &self,
+        disk: &StoredDisk,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<usize, BackupError> {
+        let unread = disk.digests().filter(|digest| !known.sound.contains(&short(digest)));
+        let mut unread: Vec<&Digest> = unread.collect();
+        // A disk may have the same data in many places.
+        unread.sort_unstable();
+        unread.dedup();
+        for some in unread.chunks(PIECES_AT_ONCE) {
+            progress.refuse_end()?;
+            let read = at_once(PIECES_AT_ONCE, some, |digest| self.get(digest).map(drop));
+            for (found, digest) in read.into_iter().zip(some) {
+                let is_sound = match found {
+                    Ok(()) => true,
+                    // Another host may have stored it anew by now.
+                    Err(BackupError::Gone { .. }) => false,
+                    Err(BackupError::Damaged { path, .. }) => !self.set_aside(digest, &path)?,
+                    Err(error) => return Err(error),
+                };
+                let pieces = if is_sound { &mut known.sound } else { &mut known.damaged };
+                pieces.insert(short(digest));
+            }
+        }
+        let is_sound = |digest: &Digest| known.sound.contains(&short(digest));
+        let is_whole = |(number, digest): &&(u32, Digest)| {
+            is_sound(digest) && disk.partial.get(number).is_none_or(|partial| is_sound(&partial.digest))
+        };
+        Ok(disk.pieces.len() - disk.pieces.iter().filter(is_whole).count())
+    }
+}
+
+fn uid_of(file: &Path) -> Option<BackupId> {
+    file.file_stem()?.to_str()?.parse().ok()
+}

@@ -1,0 +1,33 @@
+//! Disks, images and backups of this host, and the storage pools that it has. Each part knows only those above it:
+//!
+//! - [`durable`], [`environment`]: writes that survive a crash, and what a simulation replaces
+//! - [`zeros`]: which data need not be written
+//! - [`disks`]: files that are disks, whoever made them
+//! - [`limits`]: how much work on storage goes on at a time
+//! - [`pools`]: storage pools, and what they keep beside disks and backups
+//! - [`images`]: images that this host has downloaded
+//! - [`backups`]: backups in storage pools
+//! - [`pool_kinds`]: how this host gets at the storage of a pool, by its kind
+//! - [`volumes`]: the disks of VMs, and how they are made
+//! - [`transfers`]: uploads and downloads of disks
+//! - [`pool_search`]: what can be recovered from a storage pool
+//!
+//! It knows one host and no cluster: the agent passes in what the leader has ordered.
+
+pub mod backups;
+mod dir_lock;
+pub mod disks;
+pub mod durable;
+pub mod environment;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixtures;
+pub mod images;
+pub mod limits;
+pub mod pool_kinds;
+pub mod pool_search;
+pub mod pools;
+pub mod transfers;
+pub mod volumes;
+pub mod zeros;
+
+pub use dir_lock::DirLock;

@@ -1,0 +1,125 @@
+//! Storage pools in directories that administrators mount on the hosts, and files in them. A marker in such a directory says to which pool
+//! it belongs.
+
+pub mod marker;
+pub mod removals;
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dunlin_drivers::hypervisor::NetworkSource;
+use dunlin_model::capabilities::HostPool;
+use dunlin_model::desired::{PoolOrder, VolumeOrder};
+use uuid::Uuid;
+
+use super::{HostView, LOOK_INTERVAL, PoolVerbs, VolumeVerbs, away};
+use crate::backups::Store;
+use crate::durable;
+use crate::pools::{MARKER, PoolOrders};
+use marker::Marker;
+use removals::Removals;
+
+/// Free space is reported in steps of the total space divided by this: each step causes a write for every host that has the pool.
+const FREE_STEPS: u64 = 64;
+
+/// The kind of pool that is a directory.
+#[derive(Debug)]
+pub(super) struct Directory;
+
+#[async_trait]
+impl PoolVerbs for Directory {
+    fn address(&self, order: &PoolOrder) -> String {
+        order.path.clone()
+    }
+
+    fn look_interval(&self) -> Duration {
+        LOOK_INTERVAL
+    }
+
+    async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool {
+        look(host.orders, order).await
+    }
+}
+
+/// Volumes that are files, each in a folder of its own.
+#[derive(Debug)]
+pub(super) struct Files;
+
+#[async_trait]
+impl VolumeVerbs for Files {
+    fn open(&self, _: Option<&VolumeOrder>) -> Result<Option<NetworkSource>, String> {
+        Ok(None)
+    }
+
+    async fn remove(&self, order: &PoolOrder, removals: &mut Removals) -> BTreeSet<Uuid> {
+        removals.carry_out(order).await
+    }
+}
+
+/// The size of the directory, and who has prepared it. Prepares it, if this host is to do that.
+pub(super) async fn look(orders: &PoolOrders, order: &PoolOrder) -> HostPool {
+    let seen = async {
+        let (total_mib, free_mib) = size(Path::new(&order.path)).await?;
+        let mut marker = read_marker(Path::new(&order.path)).await?;
+        if order.prepare && marker.as_ref().is_none_or(|marker| marker.gives_way(orders, order)) {
+            marker::put(orders, order, marker.as_ref()).await?;
+            marker = read_marker(Path::new(&order.path)).await?;
+        }
+        let prepared_by = marker::judge(orders, order, marker.as_ref())?;
+        if let Some(marker) = marker.filter(|_| prepared_by.is_some())
+            && let Err(error) = marker::renew(orders, order, &marker).await
+        {
+            // It is tried again at the next look. Until then no image is removed.
+            tracing::debug!(path = order.path, %error, "could not note in a storage pool that the cluster was restored");
+        }
+        let backups = Store::of(Path::new(&order.path));
+        let damage_met = durable::on_own_thread(move || Ok(backups.damage_met())).await.unwrap_or_default();
+        Ok(HostPool { prepared_by, total_mib, free_mib, damage_met, ..away(order, String::new()) })
+    };
+    seen.await.unwrap_or_else(|problem: String| away(order, problem))
+}
+
+/// Size and free space of the file system, MiB; the latter in steps.
+async fn size(path: &Path) -> Result<(u64, u64), String> {
+    // With the dot this fails for a file that is no directory.
+    let said = run("stat", &["-f", "-c", "%S %b %a", "--"], &path.join(".")).await?;
+    let mut numbers = said.split_whitespace().map(|word| word.parse::<u64>().unwrap_or(0));
+    let mut next = || numbers.next().unwrap_or(0);
+    let (block_bytes, blocks, free_blocks) = (next(), next(), next());
+    let mib = |blocks: u64| blocks.saturating_mul(block_bytes) >> 20;
+    let (total_mib, free_mib) = (mib(blocks), mib(free_blocks));
+    Ok((total_mib, in_steps(free_mib, total_mib)))
+}
+
+pub(super) fn in_steps(free_mib: u64, total_mib: u64) -> u64 {
+    free_mib - free_mib % (total_mib / FREE_STEPS).max(1)
+}
+
+async fn read_marker(path: &Path) -> Result<Option<Marker>, String> {
+    let file = path.join(MARKER);
+    match run("cat", &["--"], &file).await {
+        Ok(text) => serde_json::from_str(&text)
+            .map(Some)
+            .map_err(|e| format!("{} is not the marker of a pool: {e}", file.display())),
+        Err(why) if why.contains("No such file") => Ok(None),
+        Err(why) => Err(why),
+    }
+}
+
+/// Runs a program on a path. Returns its output, or its error message.
+pub(super) async fn run(program: &str, options: &[&str], path: &Path) -> Result<String, String> {
+    let mut command = tokio::process::Command::new(program);
+    command.args(options.iter().map(OsStr::new)).arg(path).env("LC_ALL", "C").stdin(Stdio::null());
+    let output = command.kill_on_drop(true).output().await;
+    let output = output.map_err(|e| format!("{program} could not be run: {e}"))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let words = String::from_utf8_lossy(&output.stderr);
+    let words = words.trim().strip_prefix(program).unwrap_or(words.trim());
+    Err(words.trim_start_matches([':', ' ']).to_owned())
+}

@@ -1,0 +1,123 @@
+//! What a host does with a storage pool, by the kind of the pool. Each kind has a file or folder here, and its row in [`verbs`].
+//!
+//! There are two contracts: [`PoolVerbs`] for the pool as a whole, and [`VolumeVerbs`] for what is in it. Volumes that are files are made,
+//! grown and copied by [`volumes`](crate::volumes), whatever the directory is.
+
+pub mod directory;
+pub mod iscsi;
+mod local;
+pub mod nfs;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Display};
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dunlin_drivers::hypervisor::NetworkSource;
+use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostPool};
+use dunlin_model::desired::{PoolOrder, VolumeOrder};
+use dunlin_model::pool_kind::PoolKind;
+use tokio::sync::watch::Sender;
+use uuid::Uuid;
+
+use crate::environment::Environment;
+use crate::pools::PoolOrders;
+use directory::removals::Removals;
+use directory::{Directory, Files};
+use iscsi::Iscsi;
+use local::Local;
+use nfs::Nfs;
+
+/// Interval at which a directory is checked: a share that has gone away is noticed before many VMs were placed for it.
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Pool verbs: what is done with a pool as a whole.
+#[async_trait]
+pub trait PoolVerbs: Debug + Send + Sync {
+    /// What has to answer: a server, or a path on this host. For messages.
+    fn address(&self, order: &PoolOrder) -> String;
+
+    /// Interval of the calls of `look`.
+    fn look_interval(&self) -> Duration;
+
+    /// Makes the pool usable on this host, as by a mount, and says how much room it has; or why this host cannot use it. It is repeated as
+    /// long as there is the pool, and may wait for a server that is gone.
+    async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool;
+}
+
+/// Volume verbs: what is done with the volumes in a pool, and the disks that VMs have there.
+#[async_trait]
+pub trait VolumeVerbs: Debug + Send + Sync {
+    /// The disk on the network that a volume is, or why that is not known yet. None: it is a file in the directory of the pool.
+    fn open(&self, volume: Option<&VolumeOrder>) -> Result<Option<NetworkSource>, String>;
+
+    /// Removes what the order names as deleted. Returns the UIDs of which nothing is left.
+    async fn remove(&self, order: &PoolOrder, removals: &mut Removals) -> BTreeSet<Uuid>;
+}
+
+/// The verbs of one pool.
+#[derive(Debug)]
+pub struct Verbs {
+    pub pool: Box<dyn PoolVerbs>,
+    pub volumes: Box<dyn VolumeVerbs>,
+}
+
+/// Which verbs each kind has.
+pub fn verbs(kind: PoolKind<'_>) -> Verbs {
+    match kind {
+        PoolKind::Local => Verbs { pool: Box::new(Local), volumes: Box::new(Files) },
+        PoolKind::Directory => Verbs { pool: Box::new(Directory), volumes: Box::new(Files) },
+        PoolKind::Nfs(share) => Verbs { pool: Box::new(Nfs(share.clone())), volumes: Box::new(Files) },
+        PoolKind::Iscsi(target) => {
+            let target = Iscsi(target.clone());
+            Verbs { pool: Box::new(target.clone()), volumes: Box::new(target) }
+        }
+    }
+}
+
+impl Verbs {
+    /// Looks at the pool. If this host has it, removes what was deleted from it.
+    pub async fn look(&self, host: HostView<'_>, order: &PoolOrder, removals: &mut Removals) -> HostPool {
+        let seen = self.pool.look(host, order).await;
+        if !seen.is_ready() {
+            return seen;
+        }
+        let discarded = self.volumes.remove(order, removals).await;
+        HostPool { discarded, ..seen }
+    }
+}
+
+/// What the verbs have to know of the host.
+#[derive(Clone, Copy, Debug)]
+pub struct HostView<'a> {
+    /// What the last desired set says of storage pools.
+    pub orders: &'a PoolOrders,
+    pub environment: &'a Environment,
+    /// The agent's data folder.
+    pub data_dir: &'a Path,
+    /// The capabilities of each driver, as they were last probed.
+    pub drivers: &'a Sender<BTreeMap<DriverName, DriverCapabilities>>,
+}
+
+/// The message about a pool whose directory or server takes too long.
+pub fn silent(address: &impl Display) -> String {
+    format!("{address} does not answer")
+}
+
+/// A pool that this host cannot use.
+pub fn away(order: &PoolOrder, problem: String) -> HostPool {
+    HostPool {
+        uid: order.uid,
+        prepared_by: None,
+        total_mib: 0,
+        free_mib: 0,
+        promised_mib: 0,
+        problem,
+        discarded: BTreeSet::new(),
+        luns: Vec::new(),
+        damage_met: None,
+    }
+}

@@ -1,0 +1,331 @@
+//! The storage pools and volumes as the leader describes them, and the state of each pool on this host, which
+//! the agent finds out.
+//!
+//! Its submodules are about what a pool keeps beside disks and backups ([`pool_record`], [`bases`]).
+
+pub mod bases;
+pub mod pool_record;
+pub mod storage_clock;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dunlin_model::capabilities::HostPool;
+use dunlin_model::desired::{BackupPlace, CatalogMark, PoolOrder, VolumeOrder};
+use dunlin_model::local_pool::is_local;
+use dunlin_model::pool_kind::PoolFacts;
+use dunlin_model::vm::{Disk, DiskFormat};
+use dunlin_model::{HostId, Name, VmId, VolumeId};
+use tokio::sync::{Notify, watch};
+
+use super::backups::Store;
+use crate::durable;
+use pool_record::Records;
+
+/// Folder of the disks in the directory of a pool. Each VM and each volume has a folder of its own there, named by its UID.
+pub const VOLUMES: &str = "volumes";
+/// The marker of a pool: a file in its directory that says to which pool that belongs.
+pub const MARKER: &str = ".dunlin-pool";
+/// Name of a volume's file in its folder, without the extension.
+pub(crate) const VOLUME: &str = "volume";
+/// Added to that, or to the name of a disk, if the file is that of a linked disk: see [`bases`].
+const LINKED: &str = "+linked";
+
+/// The files that a disk can have in its folder, given one of them: that of a full disk, and that of a linked one. It has both while it is
+/// made independent of its image.
+pub fn both_files(file: &Path) -> [PathBuf; 2] {
+    let name = file.file_name().unwrap_or_default().to_string_lossy().replace(LINKED, "");
+    let (disk, ending) = name.rsplit_once('.').unwrap_or((name.as_str(), ""));
+    let linked = format!("{disk}{LINKED}.{ending}");
+    [file.with_file_name(&name), file.with_file_name(linked)]
+}
+
+/// The storage pools as the leader described them last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolOrders {
+    /// This host. None: no desired set has come yet.
+    pub host: Option<HostId>,
+    pub by_name: Arc<BTreeMap<Name, PoolOrder>>,
+}
+
+/// What this host knows of storage pools, and of the volumes and backups in them.
+#[derive(Debug, Default)]
+pub struct Pools {
+    /// The name of this host.
+    pub host: String,
+    /// The directory of the pool `local` on this host.
+    here: PathBuf,
+    pub orders: watch::Sender<PoolOrders>,
+    pub seen: watch::Sender<BTreeMap<Name, HostPool>>,
+    /// Notified when this host has changed something in a pool that the leader should know before the next look.
+    pub look_again: Notify,
+    /// The volumes that VMs on this host have.
+    volumes: watch::Sender<BTreeMap<Name, VolumeOrder>>,
+    /// The backups from which disks of VMs on this host are made.
+    backups: watch::Sender<BTreeMap<Name, BackupPlace>>,
+    /// The VMs and volumes that have to be described beside their disks in pools.
+    pub records: watch::Sender<Arc<Records>>,
+    /// The pools in which this host describes images and templates.
+    pub catalogs: watch::Sender<BTreeMap<Name, CatalogMark>>,
+}
+
+impl Pools {
+    /// The pools of the host with this name, which has the pool `local` in the directory `here`.
+    pub fn on(host: &Name, here: PathBuf) -> Self {
+        Self { host: host.to_string(), here, ..Self::default() }
+    }
+
+    /// The directory of the pool `local` on this host.
+    pub fn here(&self) -> &Path {
+        &self.here
+    }
+
+    /// The order of a pool. That of the pool `local` gets its directory, which only this host knows.
+    pub fn placed(&self, pool: &Name, order: PoolOrder) -> PoolOrder {
+        match is_local(pool) {
+            true => PoolOrder { path: self.here.display().to_string(), ..order },
+            false => order,
+        }
+    }
+
+    /// Takes in which pools there are. The state of those that are gone is forgotten.
+    pub fn tell(&self, host: HostId, orders: BTreeMap<Name, PoolOrder>) {
+        self.seen.send_if_modified(|seen| {
+            let before = seen.len();
+            seen.retain(|name, seen| orders.get(name).is_some_and(|order| order.uid == seen.uid));
+            seen.len() < before
+        });
+        self.orders.send_if_modified(|known| {
+            let is_news = known.host != Some(host) || *known.by_name != orders;
+            if is_news {
+                *known = PoolOrders { host: Some(host), by_name: Arc::new(orders) };
+            }
+            is_news
+        });
+    }
+
+    /// Takes in which volumes VMs on this host have.
+    pub fn tell_volumes(&self, volumes: BTreeMap<Name, VolumeOrder>) {
+        self.volumes.send_replace(volumes);
+    }
+
+    /// The volume that a disk is, as the leader describes it.
+    pub fn volume(&self, disk: &Disk) -> Option<VolumeOrder> {
+        self.volumes.borrow().get(disk.volume()?).cloned()
+    }
+
+    /// Takes in from which backups disks of VMs on this host are made.
+    pub fn tell_backups(&self, backups: BTreeMap<Name, BackupPlace>) {
+        self.backups.send_replace(backups);
+    }
+
+    /// Where a backup is, as the leader says.
+    pub fn backup(&self, name: &Name) -> Option<BackupPlace> {
+        self.backups.borrow().get(name).cloned()
+    }
+
+    /// Reports the damage that a backup or restore has met, if any: in its pool, and so to the leader.
+    pub async fn report_damage(&self, store: &Store) {
+        if store.has_met_damage() {
+            let store = store.clone();
+            if let Err(error) =
+                durable::in_time(move || store.report_damage().map_err(io::Error::other)).await
+            {
+                tracing::error!(%error, "could not note in a storage pool that backups are damaged");
+            }
+            self.look_again.notify_waiters();
+        }
+    }
+
+    /// Notes the state of a pool on this host.
+    pub fn note(&self, name: &Name, now: HostPool) {
+        self.seen.send_if_modified(|seen| {
+            let is_news = seen.get(name) != Some(&now);
+            if is_news {
+                seen.insert(name.clone(), now);
+            }
+            is_news
+        });
+    }
+
+    /// The file of a VM's disk in a pool, or why this host has not got the pool. That of a volume is the same for every VM.
+    pub fn file(&self, pool: &Name, vm: VmId, disk: &Disk) -> Result<PathBuf, String> {
+        let (folder, file) = match (disk.volume(), self.volume(disk)) {
+            (None, _) => (vm.to_string(), disk.name.as_str()),
+            (Some(_), Some(volume)) => (volume.uid.to_string(), VOLUME),
+            (Some(name), None) => return Err(format!("nothing is known of volume {name} yet")),
+        };
+        let linked = if disk.linked { LINKED } else { "" };
+        let file = format!("{file}{linked}.{}", disk.format.as_str());
+        Ok(self.directory(pool)?.join(VOLUMES).join(folder).join(file))
+    }
+
+    /// The file of a volume in a pool, whether or not a VM here has it; or why this host has not got the pool.
+    pub fn volume_file(&self, pool: &Name, volume: VolumeId, format: DiskFormat) -> Result<PathBuf, String> {
+        let file = format!("{VOLUME}.{}", format.as_str());
+        Ok(self.directory(pool)?.join(VOLUMES).join(volume.to_string()).join(file))
+    }
+
+    /// The files that a disk would have if it had moved: those of a full disk, in the other pools of this host.
+    pub fn other_files(&self, vm: VmId, disk: &Disk) -> Vec<PathBuf> {
+        let orders = Arc::clone(&self.orders.borrow().by_name);
+        let moved = Disk { linked: false, ..disk.clone() };
+        let others = orders.keys().filter(|pool| disk.linked || Some(*pool) != disk.pool.as_ref());
+        others.filter_map(|pool| self.file(pool, vm, &moved).ok()).collect()
+    }
+
+    /// The other pools that have files, and so may have a disk that is not in its own pool.
+    pub fn others(&self, disk: &Disk) -> Vec<(Name, PoolOrder)> {
+        let orders = Arc::clone(&self.orders.borrow().by_name);
+        // A pool that was never prepared has no files.
+        let has_files = |pool: &Name, order: &PoolOrder| {
+            order.kind(pool).facts().has_directory && order.prepared_by.is_some()
+        };
+        let others =
+            orders.iter().filter(|(pool, order)| has_files(pool, order) && Some(*pool) != disk.pool.as_ref());
+        others.map(|(pool, order)| (pool.clone(), order.clone())).collect()
+    }
+
+    /// The pool in whose directory a file is, whether or not its storage is there now. None: the file is on this host.
+    pub fn of_file(&self, file: &Path) -> Option<Name> {
+        let orders = self.orders.borrow();
+        let is_in = |order: &PoolOrder| !order.path.is_empty() && file.starts_with(&order.path);
+        orders.by_name.iter().find(|found| is_in(found.1)).map(|(name, _)| name.clone())
+    }
+
+    /// The directory of a pool, or why this host has not got the pool.
+    pub fn directory(&self, pool: &Name) -> Result<PathBuf, String> {
+        let orders = self.orders.borrow();
+        let order = orders.by_name.get(pool).ok_or("there is no such pool")?;
+        let PoolFacts { has_directory, refusal: [why, _], .. } = order.kind(pool).facts();
+        if !has_directory {
+            return Err(format!("it {why}"));
+        }
+        if is_local(pool) {
+            return Ok(self.here.clone());
+        }
+        match self.seen.borrow().get(pool) {
+            Some(seen) if !seen.problem.is_empty() => Err(seen.problem.clone()),
+            // If another host has prepared what is there, it is other storage.
+            Some(seen) if seen.is_ready() && seen.prepared_by == order.prepared_by => {
+                Ok(PathBuf::from(&order.path))
+            }
+            _ => Err("its directory is not ready yet".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_model::vm::DiskSource;
+    use dunlin_model::{ClusterId, PoolId};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::fixtures::{pool_order, volume_order};
+
+    const HOST: HostId = HostId(Uuid::from_u128(1));
+    const VM: VmId = VmId(Uuid::from_u128(2));
+
+    fn fast() -> Name {
+        "fast".parse().unwrap()
+    }
+
+    /// The leader says that the pool `fast` has this uid and was prepared by that host.
+    fn tell(pools: &Pools, uid: u128, prepared_by: Option<HostId>) {
+        let order = PoolOrder { prepared_by, ..pool_order(uid, Path::new("/srv/fast")) };
+        pools.tell(HOST, [(fast(), order)].into());
+    }
+
+    /// This host finds the pool with UID 3 in this state.
+    fn see(pools: &Pools, prepared_by: Option<HostId>, problem: &str) {
+        let seen = HostPool {
+            uid: PoolId(Uuid::from_u128(3)),
+            prepared_by,
+            total_mib: 1,
+            free_mib: 1,
+            promised_mib: 0,
+            problem: problem.to_owned(),
+            discarded: Default::default(),
+            luns: Vec::new(),
+            damage_met: None,
+        };
+        pools.note(&fast(), seen);
+    }
+
+    /// A pool that this host can use.
+    fn ready() -> Pools {
+        let pools = Pools::default();
+        tell(&pools, 3, Some(HOST));
+        see(&pools, Some(HOST), "");
+        pools
+    }
+
+    /// A pool is used once its marker was seen, and not after another pool of the same name has replaced it.
+    #[test]
+    fn a_pool_is_used_once_it_was_seen() {
+        let pools = Pools::default();
+        let check = |why: &str, when: &str| {
+            assert_eq!(pools.directory(&fast()).err().unwrap_or_default(), why, "{when}");
+        };
+        let not_ready = "its directory is not ready yet";
+        check("there is no such pool", "before anything is told");
+        tell(&pools, 3, None);
+        check(not_ready, "nobody has looked at it");
+        see(&pools, None, "");
+        check(not_ready, "nobody has prepared it");
+        see(&pools, Some(HOST), "");
+        check(not_ready, "the fleet does not know that it was prepared");
+        tell(&pools, 3, Some(HostId(Uuid::from_u128(9))));
+        check(not_ready, "it is other storage");
+        tell(&pools, 3, Some(HOST));
+        check("", "all agree on who has prepared it");
+        see(&pools, Some(HOST), "it does not answer");
+        check("it does not answer", "its storage is away");
+        tell(&pools, 4, Some(HOST));
+        check(not_ready, "it is another pool of that name");
+    }
+
+    /// A disk is in the folder of its VM, linked or not.
+    #[test]
+    fn a_disk_has_a_file() {
+        let pools = ready();
+        let disk = Disk::new("vda".parse().unwrap(), DiskSource::EmptyMib(1));
+        let file = pools.file(&fast(), VM, &disk).unwrap();
+        assert_eq!(file, Path::new(&format!("/srv/fast/volumes/{VM}/vda.qcow2")));
+        let linked = pools.file(&fast(), VM, &Disk { linked: true, ..disk }).unwrap();
+        assert!(linked.ends_with("vda+linked.qcow2"), "{linked:?}");
+        assert_eq!(both_files(&file), [file.clone(), linked.clone()]);
+        assert_eq!(both_files(&linked), [file.clone(), linked]);
+        see(&pools, Some(HOST), "it does not answer");
+        assert_eq!(pools.of_file(&file), Some(fast()), "it is there all the same");
+        assert_eq!(pools.of_file(Path::new("/srv/faster/vda.qcow2")), None);
+    }
+
+    /// A volume has a folder of its own, whatever its disk is called in a VM.
+    #[test]
+    fn a_volume_has_a_file() {
+        let pools = ready();
+        let disk = Disk::new("vdb".parse().unwrap(), DiskSource::Volume("data".parse().unwrap()));
+        let unknown = pools.file(&fast(), VM, &disk).expect_err("it was not told of");
+        assert!(unknown.contains("volume data"), "{unknown}");
+        let order = volume_order(None);
+        pools.tell_volumes([("data".parse().unwrap(), order.clone())].into());
+        let file = pools.file(&fast(), VM, &disk).unwrap();
+        assert_eq!(file, Path::new(&format!("/srv/fast/volumes/{}/volume.qcow2", order.uid)));
+        let without_vm = pools.volume_file(&fast(), order.uid, DiskFormat::Qcow2).unwrap();
+        assert_eq!(file, without_vm, "it is the same without a VM");
+    }
+
+    /// A pool of LUNs has no directory, and the error says so.
+    #[test]
+    fn luns_are_in_no_directory() {
+        let (pools, san): (_, Name) = (Pools::default(), "san".parse().unwrap());
+        let iscsi = Some("iscsi://nas/iqn.2026-01.org.example:tank".parse().unwrap());
+        let order = PoolOrder { iscsi, ..pool_order(3, Path::new("")) };
+        pools.tell(HostId(Uuid::from_u128(1)), [(san.clone(), order)].into());
+        assert_eq!(pools.directory(&san).unwrap_err(), "it has LUNs, and no files");
+    }
+}

@@ -1,0 +1,110 @@
+//! What copies are made of: a disk of a snapshot, to which nobody writes, or a volume to which nobody should.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dunlin_drivers::Hypervisor;
+use dunlin_drivers::hypervisor::{OnPercent, SnapshotDisk};
+use dunlin_drivers::qemu::DiskFile;
+use dunlin_model::VmId;
+use dunlin_model::image::ImageFormat;
+
+use super::CopyError;
+use crate::durable;
+
+/// What a copy is made from.
+#[derive(Clone, Debug)]
+pub enum Source {
+    Snapshot {
+        driver: Arc<dyn Hypervisor>,
+        vm: VmId,
+        disk: SnapshotDisk,
+        /// The copy gets a random name in place of its hash.
+        unhashed: bool,
+    },
+    /// The file of a volume, in this version. No lock keeps VMs on any host from starting with the volume: whether one has written to it is
+    /// checked afterwards. The copy gets this format.
+    Volume(DiskFile, FileVersion, ImageFormat),
+}
+
+impl Source {
+    /// The format of the copy.
+    pub(super) const fn format(&self) -> ImageFormat {
+        match self {
+            Self::Snapshot { .. } => ImageFormat::Qcow2,
+            Self::Volume(.., format) => *format,
+        }
+    }
+
+    /// Most bytes that a copy can take.
+    pub(super) async fn measure(&self) -> Result<u64, CopyError> {
+        Ok(match self {
+            Self::Snapshot { driver, vm, disk, .. } => {
+                driver.measure_snapshot_disk(*vm, disk.clone()).await?
+            }
+            Self::Volume(file, ..) => file.measure().await?,
+        })
+    }
+
+    /// Copies it to a new file.
+    pub(super) async fn copy(&self, to: PathBuf, packed: bool, tell: OnPercent) -> Result<(), CopyError> {
+        match self {
+            Self::Snapshot { driver, vm, disk, .. } => {
+                Ok(driver.copy_snapshot_disk(*vm, disk.clone(), to, packed, tell).await?)
+            }
+            Self::Volume(file, before, format) => {
+                let packed = packed && *format == ImageFormat::Qcow2;
+                let copied = file.copy(&DiskFile { path: to, format: (*format).into() }, packed, &tell).await;
+                if FileVersion::of(file).await? != *before {
+                    return Err(CopyError::Written);
+                }
+                Ok(copied?)
+            }
+        }
+    }
+}
+
+/// The version of a file, which changes when somebody writes to it. That of a disk in a snapshot is always the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileVersion {
+    inode: u64,
+    length: u64,
+    modified: (i64, i64),
+}
+
+impl FileVersion {
+    /// Opens the file, so that this host asks the server of a share, and not its own cache (nfs(5), close-to-open).
+    pub async fn of(file: &DiskFile) -> io::Result<Self> {
+        let path = file.path.clone();
+        let look = move || {
+            let meta = File::open(path)?.metadata()?;
+            let modified = (meta.mtime(), meta.mtime_nsec());
+            io::Result::Ok(Self { inode: meta.ino(), length: meta.len(), modified })
+        };
+        durable::in_time(look).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A volume is copied, unless somebody writes to it meanwhile.
+    #[tokio::test]
+    async fn a_volume_that_changes_is_not_copied() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("volume.raw");
+        std::fs::write(&path, vec![7_u8; 1 << 20]).unwrap();
+        let file = DiskFile { path: path.clone(), format: ImageFormat::Raw.into() };
+        let version = FileVersion::of(&file).await.unwrap();
+        let source = Source::Volume(file, version, ImageFormat::Qcow2);
+        let quiet = OnPercent(Arc::new(|_| ()));
+        source.copy(folder.path().join("one"), true, quiet).await.unwrap();
+        let write = OnPercent(Arc::new(move |_| std::fs::write(&path, "longer").unwrap()));
+        let refused = source.copy(folder.path().join("two"), true, write).await.unwrap_err();
+        assert!(matches!(refused, CopyError::Written), "{refused}");
+    }
+}

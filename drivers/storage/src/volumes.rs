@@ -1,0 +1,453 @@
+//! The disks of the VMs on this host.
+//!
+//! Owns `volumes/<uid>/<disk>.<format>`: copies of images, empty disks, and the disks a migration is received into. Everything in there was
+//! made here and is removed with the VM. A disk at a path belongs to the user, and is never made or removed here
+//! ([`targets`](crate::disks::targets) has the one exception), and neither is a disk on the network. A disk gets its name only
+//! when it is complete and durable. Disks in storage pools are [`pooled`], and may be [`linked`].
+//!
+//! DECISION: a disk on this host is a full copy of its image (a reflink where the file system can), not an overlay on the cached
+//! image. An overlay would start faster, but then the disk of a guest depends on a cache file for ever: the cache could
+//! never be cleaned, and a migrated guest would change its layout on the way, since mirroring flattens it.
+
+mod copied;
+mod disk_size;
+mod error;
+mod firmware;
+mod format;
+mod image_file;
+mod linked;
+mod making;
+mod media;
+mod moved;
+mod place;
+pub mod pooled;
+mod restored;
+mod seed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dunlin_drivers::Hypervisor;
+use dunlin_drivers::hypervisor::{LaunchCdrom, LaunchDisk};
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::image::ImageSpec;
+use dunlin_model::vm::cloud_init::SEED_DISK;
+use dunlin_model::vm::{Boot, Cdrom, CloudInit, Disk, DiskFormat, DiskSource, FileRef, VmSpec};
+use dunlin_model::{Incarnation, Name, VmId};
+use tokio_util::sync::CancellationToken;
+
+use crate::dir_lock::DirLock;
+use crate::disks::links;
+use crate::durable;
+use crate::images::{Images, Tell};
+use crate::pools::Pools;
+pub use copied::copy;
+pub use disk_size::{bytes_of, grown_bytes};
+pub use error::VolumeError;
+pub use format::detected;
+pub use linked::{clear_beside, flatten, is_linked, restore_name};
+use making::{Source, make, source_of};
+pub use making::{make_empty, size_unknown};
+pub use media::without_missing_media;
+
+/// What is needed to prepare the disks and other files of a VM.
+#[derive(Clone, Copy, Debug)]
+pub struct Need<'a> {
+    pub vm: VmId,
+    pub name: &'a Name,
+    pub spec: &'a VmSpec,
+    /// Disks are only targets, filled by a migration.
+    pub receiving: bool,
+    /// Files of disks that were made on this host before, by the disk's name.
+    pub made: &'a BTreeMap<Name, PathBuf>,
+    /// Files of its disks in storage pools, as far as this host knows them.
+    pub pooled: &'a BTreeSet<PathBuf>,
+    pub pools: &'a Pools,
+    /// Sizes of the source's disks as its host reported them, bytes.
+    pub sizes: &'a BTreeMap<Name, u64>,
+    /// The images that the leader described.
+    pub catalog: &'a BTreeMap<Name, ImageSpec>,
+    /// Images from which disks are made, in place of their sources.
+    pub disk_copies: &'a BTreeMap<Name, ImageSpec>,
+    /// Disks that the VM had before the cluster was restored: they exist somewhere.
+    pub restored: &'a BTreeSet<Name>,
+    /// Disks that the VM may have had then: they may exist somewhere.
+    pub unsure: &'a BTreeSet<Name>,
+    /// The driver that gives the VM the firmware state of a backup, and the incarnation that is to start with it. None: the VM has its own
+    /// state, and gets only a disk.
+    pub driver: Option<(&'a Arc<dyn Hypervisor>, Incarnation)>,
+    /// Cancelled when the disks are no longer wanted. Stops only work that may be interrupted anywhere, never the moment in which a disk
+    /// gets its name.
+    pub given_up: &'a CancellationToken,
+}
+
+/// The files of a VM that are ready.
+#[derive(Debug, Default)]
+pub struct Ready {
+    pub disks: Vec<LaunchDisk>,
+    pub cdroms: Vec<LaunchCdrom>,
+    pub floppy: Option<PathBuf>,
+    pub kernel: Option<PathBuf>,
+    pub initrd: Option<PathBuf>,
+    /// Files of disks that were made on this host, now or before.
+    pub made: BTreeMap<Name, PathBuf>,
+    /// Files of disks in storage pools.
+    pub pooled: BTreeSet<PathBuf>,
+}
+
+/// The folder with the disks of VMs on this host.
+#[derive(Debug)]
+pub struct Volumes {
+    folder: PathBuf,
+    lock: DirLock,
+}
+
+impl Volumes {
+    pub fn open(folder: PathBuf, lock: DirLock) -> io::Result<Self> {
+        std::fs::create_dir_all(&folder)?;
+        for entry in std::fs::read_dir(&folder)? {
+            let entry = entry?;
+            // A leftover of an agent that was killed: the program that listened there has ended with it.
+            if entry.file_type()?.is_socket() {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(Self { folder, lock })
+    }
+
+    /// The folder for the sockets of programs that serve a disk to this agent.
+    pub fn sockets(&self) -> PathBuf {
+        self.folder.clone()
+    }
+
+    /// The folder of one VM.
+    pub fn folder_of(&self, vm: VmId) -> PathBuf {
+        self.folder.join(vm.to_string())
+    }
+
+    /// VMs that have a folder here.
+    pub fn owners(&self) -> io::Result<Vec<VmId>> {
+        let mut owners = Vec::new();
+        for entry in std::fs::read_dir(&self.folder)? {
+            owners.extend(entry?.file_name().to_str().and_then(|name| name.parse::<VmId>().ok()));
+        }
+        Ok(owners)
+    }
+
+    /// Makes the disks and other files that are missing. After a crash it finds what was made, and makes the rest.
+    pub async fn prepare(
+        &self,
+        need: Need<'_>,
+        images: &Images,
+        tell: Tell<'_>,
+    ) -> Result<Ready, VolumeError> {
+        let mut ready = Ready::default();
+        for disk in &need.spec.disks {
+            let network = pooled::network(need.pools, disk)?;
+            let (path, format) = match (&network, &disk.pool) {
+                (Some(network), _) => (PathBuf::from(network.disk.to_string()), disk.format),
+                (None, Some(pool)) => {
+                    Box::pin(self.pooled(need, (disk, pool), images, tell, &mut ready)).await?
+                }
+                (None, None) => self.disk(need, disk, images, tell, &mut ready.made).await?,
+            };
+            let launched = LaunchDisk { network, format, ..LaunchDisk::of(disk, path) };
+            disk_size::refuse_cut(need, &launched).await?;
+            ready.disks.push(launched);
+        }
+        for drive in &need.spec.cdroms {
+            ready.cdroms.push(self.drive(need, drive, images, tell).await?);
+        }
+        if let Some(disk) = &need.spec.floppy {
+            ready.floppy = Some(inserted(need, "the floppy disk", disk, images, tell).await?);
+        }
+        if let Some(cloud_init) = &need.spec.cloud_init {
+            let path = self.seed(need, cloud_init).await?;
+            let name = SEED_DISK.parse::<Name>().expect("it is a name");
+            ready.made.insert(name.clone(), path.clone());
+            // Every host makes the same disk, so migrations need not copy it.
+            let disk = Disk::new(name, DiskSource::Path(path.display().to_string()));
+            let disk = Disk { format: DiskFormat::Raw, read_only: true, shared: true, ..disk };
+            ready.disks.push(LaunchDisk::of(&disk, path));
+        }
+        if let (Boot::Kernel { kernel, initrd, .. }, true) =
+            (&need.spec.boot, need.spec.driver != DriverName::Test)
+        {
+            ready.kernel =
+                Some(unless_given_up(need, boot_file(need, "kernel", kernel, images, tell)).await?);
+            if let Some(initrd) = initrd {
+                ready.initrd =
+                    Some(unless_given_up(need, boot_file(need, "initrd", initrd, images, tell)).await?);
+            }
+        }
+        Ok(ready)
+    }
+
+    /// A CD drive with the file of its medium.
+    pub async fn drive(
+        &self,
+        need: Need<'_>,
+        drive: &Cdrom,
+        images: &Images,
+        tell: Tell<'_>,
+    ) -> Result<LaunchCdrom, VolumeError> {
+        let medium = match &drive.medium {
+            Some(medium) => {
+                let what = format!("medium of {}", drive.name);
+                Some(inserted(need, &what, medium, images, tell).await?)
+            }
+            None => None,
+        };
+        Ok(LaunchCdrom { name: drive.name.clone(), medium })
+    }
+
+    /// Makes the disk for cloud-init. It is written at every start, because its content may have changed.
+    async fn seed(&self, need: Need<'_>, cloud_init: &CloudInit) -> Result<PathBuf, VolumeError> {
+        let folder = self.folder_of(need.vm);
+        let path = folder.join("cloud-init.iso");
+        let image = seed::image(need.vm, need.name, cloud_init);
+        let (to, lock) = (path.clone(), self.lock.clone());
+        let write = move || {
+            let _lock = lock;
+            std::fs::create_dir_all(&folder)?;
+            let beside = durable::half_made(&to);
+            // It may hold passwords.
+            let mode = std::os::unix::fs::OpenOptionsExt::mode;
+            let mut options = std::fs::OpenOptions::new();
+            let mut file = mode(options.create(true).write(true).truncate(true), 0o600).open(&beside)?;
+            std::io::Write::write_all(&mut file, &image)?;
+            durable::settle(&beside, &to)
+        };
+        let failed = |source| VolumeError::Io { disk: SEED_DISK.to_owned(), source };
+        durable::off_thread(write).await.map_err(failed)?;
+        Ok(path)
+    }
+
+    async fn disk(
+        &self,
+        need: Need<'_>,
+        disk: &Disk,
+        images: &Images,
+        tell: Tell<'_>,
+        made: &mut BTreeMap<Name, PathBuf>,
+    ) -> Result<(PathBuf, DiskFormat), VolumeError> {
+        let simulated = need.spec.driver == DriverName::Test;
+        if let Some(path) = need.made.get(&disk.name) {
+            if !path.exists() {
+                return Err(VolumeError::Lost { disk: disk.name.clone(), path: path.clone() });
+            }
+            let format = disk.format.as_str();
+            if path.extension().is_some_and(|made| made != format) {
+                return Err(VolumeError::OtherFormat { disk: disk.name.clone(), path: path.clone(), format });
+            }
+            disk_size::catch_up(need, disk, path).await?;
+            made.insert(disk.name.clone(), path.clone());
+            return Ok((path.clone(), disk.format));
+        }
+        if let DiskSource::Path(path) = &disk.source
+            && !is_received_as_copy(need, disk)
+        {
+            let path = Path::new(path);
+            // Nothing reads the disks of a simulated guest.
+            if simulated {
+                return Ok((path.to_owned(), disk.format));
+            }
+            must_exist(&format!("disk {}", disk.name), path).await?;
+            let format = format::of(need, disk, path).await?;
+            disk_size::catch_up(need, &Disk { format, ..disk.clone() }, path).await?;
+            return Ok((path.to_owned(), format));
+        }
+        let folder = self.folder_of(need.vm);
+        let path = folder.join(format!("{}.{}", disk.name, disk.format.as_str()));
+        if path.exists() {
+            disk_size::catch_up(need, disk, &path).await?;
+        } else {
+            self.refuse_moved(need, disk, &path).await?;
+            self.make_at(need, disk, images, tell, &path).await?;
+        }
+        made.insert(disk.name.clone(), path.clone());
+        Ok((path, disk.format))
+    }
+
+    /// Makes a disk, and gives it its name once it is complete.
+    async fn make_at(
+        &self,
+        need: Need<'_>,
+        disk: &Disk,
+        images: &Images,
+        tell: Tell<'_>,
+        path: &Path,
+    ) -> Result<(), VolumeError> {
+        // The copy of a disk is newer than the backup that the disk was made from.
+        let is_copy = need.disk_copies.contains_key(&disk.name);
+        let content = match is_copy {
+            true => None,
+            false => unless_given_up(need, restored::find(need, disk)).await?,
+        };
+        let simulated = need.spec.driver == DriverName::Test;
+        let source = match &content {
+            Some(content) => Source::Empty(content.size_bytes()),
+            None if disk.linked && !simulated => {
+                Box::pin(self.base_of(need, disk, images, tell, path)).await?
+            }
+            None => unless_given_up(need, source_of(need, disk, images, tell)).await?,
+        };
+        pooled::must_be_mounted(need, disk).await?;
+        tell(format!("making disk {}", disk.name));
+        let at = |source| VolumeError::Io { disk: disk.name.to_string(), source };
+        let (to, is_pooled) = (path.to_owned(), disk.pool.is_some());
+        let beside = durable::in_time(move || place::begin(&to)).await.map_err(at)?;
+        let making = async {
+            make(&source, disk, simulated, &beside).await?;
+            if let Some(content) = content {
+                self.restore(need, disk, content, (&beside, path), tell).await?;
+            }
+            // The copy of a disk may be larger than asked, as the disk itself may.
+            match is_copy {
+                true => disk_size::catch_up(need, disk, &beside).await,
+                false => disk_size::give(need, disk, &beside).await,
+            }
+        };
+        let made = unless_given_up(need, making).await;
+        let (from, to, lock) = (beside.clone(), path.to_owned(), self.lock.clone());
+        let settle = move || {
+            let _lock = lock;
+            place::settle(&from, &to, is_pooled)
+        };
+        settle_or_remove(disk, made, beside, settle).await
+    }
+
+    /// Removes everything that was made for the VM, except for files to which the paths in `named` lead. It is no error if there is
+    /// nothing.
+    pub async fn remove(&self, vm: VmId, named: Vec<PathBuf>) -> Result<(), VolumeError> {
+        let folder = self.folder_of(vm);
+        let (doomed, named) = (folder.clone(), links::follow(named).await);
+        let named: Vec<PathBuf> = named.into_values().collect();
+        match durable::off_thread(move || clear(&doomed, &named)).await {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(VolumeError::Io { disk: format!("in {}", folder.display()), source })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Removes a folder with its content, except for these files, which other VMs name.
+fn clear(folder: &Path, named: &[PathBuf]) -> io::Result<()> {
+    let here = folder.canonicalize().ok().filter(|here| named.iter().any(|path| path.starts_with(here)));
+    let Some(here) = here else { return durable::remove_folder(folder) };
+    for entry in std::fs::read_dir(&here)? {
+        let entry = entry?;
+        if named.iter().any(|path| path.starts_with(entry.path())) {
+            tracing::warn!(file = %entry.path().display(), "kept a file of a VM that is no longer here, because another VM uses it");
+        } else if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        } else {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Is a disk at a user's path received as a copy of our own? It is if nobody writes to it: there may be another file at that path, for
+/// guests that were started here, and that is neither overwritten nor trusted to be the same.
+fn is_received_as_copy(need: Need<'_>, disk: &Disk) -> bool {
+    need.receiving && disk.read_only && !disk.shared && need.spec.driver != DriverName::Test
+}
+
+async fn unless_given_up<T>(
+    need: Need<'_>,
+    work: impl Future<Output = Result<T, VolumeError>>,
+) -> Result<T, VolumeError> {
+    need.given_up.run_until_cancelled(work).await.unwrap_or(Err(VolumeError::GivenUp))
+}
+
+/// Gives a new disk its name by `settle`. If it could not be finished, it is removed, because it must not keep full storage full.
+async fn settle_or_remove(
+    disk: &Disk,
+    made: Result<(), VolumeError>,
+    beside: PathBuf,
+    settle: impl FnOnce() -> io::Result<()> + Send + 'static,
+) -> Result<(), VolumeError> {
+    let failed = |source| VolumeError::Io { disk: disk.name.to_string(), source };
+    let done = match made {
+        Ok(()) => durable::on_own_thread(settle).await.map_err(failed),
+        Err(e) => Err(e),
+    };
+    if done.is_err() {
+        let _ = durable::in_time(move || durable::remove(&beside)).await;
+    }
+    done
+}
+
+async fn must_exist(what: &str, path: &Path) -> Result<(), VolumeError> {
+    let (what, file) = (what.to_owned(), path.to_owned());
+    match durable::in_time(move || file.try_exists()).await {
+        Ok(true) => Ok(()),
+        Err(e) if e.kind() == io::ErrorKind::TimedOut => {
+            Err(VolumeError::Silent { what, path: path.to_owned() })
+        }
+        _ => Err(VolumeError::Missing { what, path: path.to_owned() }),
+    }
+}
+
+fn image_of<'a>(need: Need<'a>, name: &Name) -> Result<&'a ImageSpec, VolumeError> {
+    need.catalog.get(name).ok_or_else(|| VolumeError::NoImage(name.clone()))
+}
+
+async fn file(
+    need: Need<'_>,
+    what: &str,
+    file: &FileRef,
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<PathBuf, VolumeError> {
+    match file {
+        FileRef::Image(name) => image_file::get(need, (name, image_of(need, name)?), images, tell).await,
+        FileRef::Path(path) => {
+            must_exist(what, Path::new(path)).await?;
+            Ok(PathBuf::from(path))
+        }
+    }
+}
+
+/// The file of a kernel or a RAM disk. An image becomes readable, within the agent's private folder: a confined guest would otherwise
+/// need a copy of it in memory.
+async fn boot_file(
+    need: Need<'_>,
+    what: &str,
+    source: &FileRef,
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<PathBuf, VolumeError> {
+    let path = file(need, what, source, images, tell).await?;
+    if matches!(source, FileRef::Image(_))
+        && let Err(error) = tokio::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).await
+    {
+        tracing::debug!(%error, path = %path.display(), "could not make an image readable for its guest");
+    }
+    Ok(path)
+}
+
+/// The file of a medium in a drive. Nobody writes to it, so the image itself is used.
+async fn inserted(
+    need: Need<'_>,
+    what: &str,
+    medium: &FileRef,
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<PathBuf, VolumeError> {
+    match medium {
+        // A simulated guest reads no media.
+        FileRef::Image(name) if need.spec.driver == DriverName::Test => Ok(name.as_str().into()),
+        FileRef::Path(path) if need.spec.driver == DriverName::Test => Ok(path.into()),
+        medium => unless_given_up(need, file(need, what, medium, images, tell)).await,
+    }
+}
+
+#[cfg(test)]
+#[path = "volumes_tests.rs"]
+mod tests;

@@ -1,0 +1,54 @@
+//! Finds the data of an image on this host: downloaded from the controllers, or in the storage pool that alone has it.
+
+use std::path::PathBuf;
+
+use dunlin_model::Name;
+use dunlin_model::image::ImageSpec;
+
+use super::{Need, VolumeError, bytes_of};
+use crate::durable;
+use crate::images::{Images, Tell};
+use crate::pools::bases;
+
+/// The file of an image, which is downloaded if it is not here.
+pub(super) async fn get(
+    need: Need<'_>,
+    (name, image): (&Name, &ImageSpec),
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<PathBuf, VolumeError> {
+    match in_pool(need, name, image).await? {
+        Some(file) => Ok(file),
+        None => Ok(images.get(name, image, tell).await?),
+    }
+}
+
+/// The size of the image's disk, bytes.
+pub(super) async fn disk_bytes(
+    need: Need<'_>,
+    (name, image): (&Name, &ImageSpec),
+    images: &Images,
+) -> Result<u64, VolumeError> {
+    let Some(file) = in_pool(need, name, image).await? else {
+        return Ok(images.disk_bytes(name, image).await?);
+    };
+    let format = bases::format_of(image.format);
+    let read = durable::in_time(move || bytes_of(&file, format)).await;
+    read.map_err(|source| VolumeError::Io { disk: format!("of image {name}"), source })
+}
+
+/// The image's file in the storage pool that has its data. None: the controllers have it.
+async fn in_pool(need: Need<'_>, name: &Name, image: &ImageSpec) -> Result<Option<PathBuf>, VolumeError> {
+    let Some(pool) = &image.pool else { return Ok(None) };
+    let refuse = |why: String| VolumeError::Pool { pool: pool.clone(), why };
+    let directory = need.pools.directory(pool);
+    let directory =
+        directory.map_err(|why| refuse(format!("{why}; it alone has the data of image {name}")))?;
+    let file = bases::path_in(&directory, image);
+    let there = file.clone();
+    match durable::in_time(move || there.try_exists()).await {
+        Ok(true) => Ok(Some(file)),
+        Ok(false) => Err(refuse(format!("the data of image {name} are missing: {}", file.display()))),
+        Err(e) => Err(refuse(format!("{}: {e}", file.display()))),
+    }
+}

@@ -1,0 +1,152 @@
+//! Makes the file of a disk: empty, as a copy of an image, or as an overlay on one. Knows neither where it is to be, nor what else is on
+//! the disk.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use dunlin_drivers::disk_file;
+use dunlin_drivers::qemu::make_qcow2;
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::image::ImageFormat;
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+
+use super::{Need, VolumeError, image_file, image_of, linked};
+use crate::durable;
+use crate::images::{Images, Tell};
+
+/// Longest message of qemu-img that is passed on, characters.
+const WORDS_MAX: usize = 1024;
+
+/// What a disk is to be made from.
+pub(super) enum Source {
+    Empty(u64),
+    Copy {
+        image: PathBuf,
+        format: ImageFormat,
+    },
+    /// A linked disk on the file `base` beside it.
+    Overlay {
+        base: String,
+        format: DiskFormat,
+    },
+}
+
+/// What a disk is made from, with the image that it needs.
+pub(super) async fn source_of(
+    need: Need<'_>,
+    disk: &Disk,
+    images: &Images,
+    tell: Tell<'_>,
+) -> Result<Source, VolumeError> {
+    if let Some(bytes) = need.sizes.get(&disk.name).filter(|_| need.receiving) {
+        return Ok(Source::Empty(*bytes));
+    }
+    let (name, spec) = match (need.disk_copies.get(&disk.name), &disk.source) {
+        (Some(copy), _) => (&disk.name, copy),
+        (None, DiskSource::EmptyMib(mib)) => return Ok(Source::Empty(mib << 20)),
+        (None, DiskSource::Image(name)) => (name, image_of(need, name)?),
+        (None, DiskSource::Path(path)) => return Err(size_unknown(disk, Path::new(path))),
+        (None, DiskSource::Volume(name)) => return Err(VolumeError::NoVolume(name.clone())),
+        (None, DiskSource::Url(url)) => return Err(size_unknown(disk, Path::new(&url.to_string()))),
+        // Nothing reads the disks of a simulated guest.
+        (None, DiskSource::Backup(_)) if need.spec.driver == DriverName::Test => {
+            return Ok(Source::Empty(disk.asked_mib().unwrap_or(1) << 20));
+        }
+        (None, DiskSource::Backup(from)) => return Err(size_unknown(disk, Path::new(&from.to_string()))),
+    };
+    if need.spec.driver == DriverName::Test {
+        return Ok(Source::Empty(spec.size_bytes));
+    }
+    if need.receiving {
+        return Ok(Source::Empty(image_file::disk_bytes(need, (name, spec), images).await?));
+    }
+    Ok(Source::Copy { image: image_file::get(need, (name, spec), images, tell).await?, format: spec.format })
+}
+
+/// The error if the size of a disk to receive is unknown: the source's agent is older than this one, or its hypervisor does not say.
+pub fn size_unknown(disk: &Disk, path: &Path) -> VolumeError {
+    let why = "its host did not report its size".to_owned();
+    VolumeError::NotReceivable { disk: disk.name.clone(), path: path.to_owned(), why }
+}
+
+/// Makes an empty disk of so many bytes.
+pub async fn make_empty(disk: &Disk, bytes: u64, to: &Path) -> Result<(), VolumeError> {
+    make(&Source::Empty(bytes), disk, false, to).await
+}
+
+/// Makes the file of a disk, at a path where nothing is yet.
+pub(super) async fn make(
+    source: &Source,
+    disk: &Disk,
+    simulated: bool,
+    to: &Path,
+) -> Result<(), VolumeError> {
+    let at = |source| VolumeError::Io { disk: disk.name.to_string(), source };
+    match source {
+        Source::Empty(bytes) if simulated || disk.format == DiskFormat::Raw => {
+            let (to, bytes) = (to.to_owned(), *bytes);
+            durable::on_own_thread(move || File::create(to)?.set_len(bytes)).await.map_err(at)
+        }
+        Source::Empty(bytes) if disk.format == DiskFormat::Qcow2 => {
+            let (to, bytes) = (to.to_owned(), *bytes);
+            durable::on_own_thread(move || make_qcow2(&to, bytes, None)).await.map_err(at)
+        }
+        Source::Empty(bytes) => {
+            let bytes = bytes.to_string();
+            let words = ["create", "-q", "-f", disk.format.as_str()].map(OsStr::new);
+            qemu_img(disk, &[&words[..], &[to.as_os_str(), bytes.as_ref()]].concat()).await
+        }
+        Source::Overlay { base, format } => linked::make(disk, base, *format, to).await,
+        Source::Copy { image, format } => copy_image(disk, (image, *format), to).await,
+    }
+}
+
+/// Makes a disk with the content of an image on this host.
+async fn copy_image(
+    disk: &Disk,
+    (image, format): (&Path, ImageFormat),
+    to: &Path,
+) -> Result<(), VolumeError> {
+    let at = |source| VolumeError::Io { disk: disk.name.to_string(), source };
+    let file = image.to_owned();
+    let reaches = durable::in_time(move || disk_file::other_files(&file, format)).await;
+    if let Some(what) = reaches.map_err(at)? {
+        return Err(VolumeError::ImageRefersElsewhere { disk: disk.name.clone(), what });
+    }
+    let (file, copy) = (image.to_owned(), to.to_owned());
+    if may_be_cloned(format, disk.format)
+        && durable::on_own_thread(move || Ok(reflink(&file, &copy))).await.map_err(at)?
+    {
+        return Ok(());
+    }
+    let words = ["convert", "-q", "-f", format.as_str(), "-O", disk.format.as_str()].map(OsStr::new);
+    qemu_img(disk, &[&words[..], &[image.as_os_str(), to.as_os_str()]].concat()).await
+}
+
+/// Can the disk be an exact copy of the image's file? Not a vmdk: those of appliances are compressed for streaming, and cannot be
+/// overwritten.
+pub(super) fn may_be_cloned(image: ImageFormat, disk: DiskFormat) -> bool {
+    image.as_str() == disk.as_str() && image != ImageFormat::Vmdk
+}
+
+/// Makes a copy that shares the blocks of the original, if the file system can: btrfs, XFS.
+fn reflink(from: &Path, to: &Path) -> bool {
+    let Ok(source) = File::open(from) else { return false };
+    let Ok(target) = File::create(to) else { return false };
+    rustix::fs::ioctl_ficlone(&target, &source).is_ok()
+}
+
+pub(crate) async fn qemu_img(disk: &Disk, arguments: &[&OsStr]) -> Result<(), VolumeError> {
+    let output = tokio::process::Command::new("qemu-img").args(arguments).kill_on_drop(true).output().await;
+    let output = output.map_err(|e| VolumeError::QemuImg {
+        disk: disk.name.to_string(),
+        words: format!("qemu-img could not be run: {e}"),
+    })?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let words = String::from_utf8_lossy(&output.stderr);
+    let words = words.trim().chars().take(WORDS_MAX).collect();
+    Err(VolumeError::QemuImg { disk: disk.name.to_string(), words })
+}

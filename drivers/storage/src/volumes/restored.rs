@@ -1,0 +1,104 @@
+//! Disks that are made from backups.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use dunlin_drivers::nbd::{self, Access};
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::{BackupDisk, Disk, DiskFormat};
+use tokio_util::sync::CancellationToken;
+
+use super::firmware::Firmware;
+use super::{Need, VolumeError, Volumes};
+use crate::backups::{BackupError, Manifest, Progress, Store, StoredDisk, in_background};
+use crate::images::Tell;
+
+/// The content of a disk in a backup.
+#[derive(Debug)]
+pub(super) struct Content {
+    store: Store,
+    from: BackupDisk,
+    disk: StoredDisk,
+    /// The firmware state that comes with the disk, if any.
+    firmware: Option<Firmware>,
+}
+
+/// Finds the content of a disk that is made from a backup. None: it is not, or a migration brings the content.
+pub(super) async fn find(need: Need<'_>, disk: &Disk) -> Result<Option<Content>, VolumeError> {
+    let is_made = !need.receiving && need.spec.driver != DriverName::Test;
+    let Some(from) = disk.backup().filter(|_| is_made) else { return Ok(None) };
+    let place = need.pools.backup(&from.name).filter(|place| from.uid.is_none_or(|uid| uid == place.uid));
+    let place = place.ok_or_else(|| VolumeError::NoBackup(from.name.clone()))?;
+    let away = |why| VolumeError::Pool { pool: place.pool.clone(), why };
+    let store = Store::of(&need.pools.directory(&place.pool).map_err(away)?);
+    let own = store.clone();
+    let found =
+        in_background(&CancellationToken::new(), &|_| (), move |_: &Progress| own.find(place.uid)).await;
+    let failed = |source| failed(disk, from, source);
+    let missing = || failed(BackupError::Missing("it is not in the storage pool".to_owned()));
+    if matches!(found, Ok(None)) {
+        store.note_damage();
+    }
+    need.pools.report_damage(&store).await;
+    let Manifest { disks, firmware, .. } = found.map_err(failed)?.ok_or_else(missing)?;
+    let firmware = Firmware::with(need, disk, &store, firmware);
+    let disk = disks.into_iter().find(|disk| disk.name == from.disk).ok_or_else(missing)?;
+    Ok(Some(Content { store, from: from.clone(), disk, firmware }))
+}
+
+pub(super) fn failed(disk: &Disk, from: &BackupDisk, source: BackupError) -> VolumeError {
+    VolumeError::Backup { disk: disk.name.clone(), from: from.to_string(), source: Box::new(source) }
+}
+
+impl Content {
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.disk.size_bytes
+    }
+}
+
+impl Volumes {
+    /// Writes the content to the file of a disk, which was just made, and gives the VM the firmware state that comes with it. `path` is the
+    /// final path of the file.
+    pub(super) async fn restore(
+        &self,
+        need: Need<'_>,
+        disk: &Disk,
+        mut content: Content,
+        (file, path): (&Path, &Path),
+        tell: Tell<'_>,
+    ) -> Result<(), VolumeError> {
+        let (firmware, store) = (content.firmware.take(), content.store.clone());
+        let restored = match (self.fill(disk, content, file, tell).await, firmware) {
+            // Before the disk has its name: from then on it is not made again.
+            (Ok(()), Some(firmware)) => Box::pin(firmware.put_back(need, disk, path)).await,
+            (filled, _) => filled,
+        };
+        need.pools.report_damage(&store).await;
+        restored
+    }
+
+    async fn fill(
+        &self,
+        disk: &Disk,
+        content: Content,
+        file: &Path,
+        tell: Tell<'_>,
+    ) -> Result<(), VolumeError> {
+        let Content { store, from, disk: stored, .. } = content;
+        let say = |percent: u64| tell(format!("restoring disk {}: {percent}%", disk.name));
+        let (format, file, sockets) = (disk.format, file.to_owned(), self.sockets());
+        let work = move |progress: &Progress| {
+            let go_on = |done| progress.go_on(done, stored.size_bytes);
+            if format == DiskFormat::Raw {
+                let raw = OpenOptions::new().write(true).open(&file).map_err(BackupError::Disk)?;
+                return store.restore_disk(&stored, |offset, data| raw.write_all_at(data, offset), go_on);
+            }
+            let mut served = nbd::serve(&file, Access::Write, &sockets).map_err(BackupError::Disk)?;
+            store.restore_disk(&stored, |offset, data| served.write(offset, data), go_on)?;
+            served.finish().map_err(BackupError::Disk)
+        };
+        let done = in_background(&CancellationToken::new(), &say, work).await;
+        done.map_err(|source| failed(disk, &from, source))
+    }
+}
