@@ -14,6 +14,7 @@ use dunlin_storage::backups::Jobs;
 use dunlin_storage::images::Images;
 use dunlin_storage::limits::queues::Queues;
 use dunlin_storage::limits::under_way::UnderWay;
+use dunlin_storage::pool_kinds::volume_verbs;
 use dunlin_storage::pools::Pools;
 use dunlin_storage::transfers::disk_copies::DiskCopies;
 use dunlin_storage::volumes::Volumes;
@@ -109,7 +110,8 @@ impl Host {
         let (journal, mut records, damaged) =
             Journal::open(folder("vms"), Arc::clone(&environment.files), lock.clone())?;
         let images = Images::open(folder("images"), controllers.clone()).folder(folder("images"))?;
-        let volumes = Volumes::open(folder("volumes"), lock.clone()).folder(folder("volumes"))?;
+        let volumes =
+            Volumes::open(folder("volumes"), lock.clone(), volume_verbs).folder(folder("volumes"))?;
         let (saves, here) = (folder("saves"), folder("local"));
         for folder in [&saves, &here] {
             std::fs::create_dir_all(folder).folder(folder.clone())?;

@@ -8,13 +8,11 @@ use dunlin_drivers::hypervisor::LaunchDisk;
 use dunlin_model::VmId;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::task::TaskPhase;
-use dunlin_model::vm::{Disk, DiskFormat};
-use dunlin_storage::backups::{Progress, in_background};
+use dunlin_model::vm::Disk;
 use dunlin_storage::disks::disk_lock;
 use dunlin_storage::durable::{self, in_time, on_own_thread};
 use dunlin_storage::pools::pool_record;
-use dunlin_storage::volumes::{self, VolumeError};
-use tokio_util::sync::CancellationToken;
+use dunlin_storage::volumes::{self, Source, Volume, VolumeError};
 
 use super::disk_move::{POOL_TRIES_MAX, TRIES_MAX};
 use super::execute::{Trouble, is_transient};
@@ -77,7 +75,8 @@ impl Host {
         // A file that is there was made by an earlier try, and the driver may have it open.
         if !is_there {
             let beside = self.make_room_for(&copy.to).await.map_err(failed)?;
-            volumes::make_empty(disk, bytes, &beside).await?;
+            let target = self.volumes.pool(&self.pools, moving.to.as_ref());
+            target.create(&Volume::file(disk, beside.clone()), &Source::Empty(bytes)).await?;
             let (beside, to) = (beside, copy.to.clone());
             // Here, and not by the driver: QEMU syncs only what it has written, and of an empty disk that may be nothing.
             in_time(move || durable::settle_empty(&beside, &to)).await.map_err(failed)?;
@@ -104,20 +103,11 @@ impl Host {
             return Err(Trouble::NotYet(format!("{} is not copied: {why}", from.display())));
         }
         let beside = self.make_room_for(to).await.map_err(at)?;
-        let (source, target, cancel) = (from.to_owned(), beside.clone(), CancellationToken::new());
-        let bandwidth_mib_s = order.act.bandwidth_mib_s();
-        let work = move |progress: &Progress| volumes::copy(&source, &target, bandwidth_mib_s, progress);
+        let (source, draft) =
+            (Volume::file(&moving.disk, from.to_owned()), Volume::file(&moving.disk, beside.clone()));
         let tell = |percent: u64| self.vms.copied(vm, u32::try_from(percent).unwrap_or(100));
-        let is_qcow2 = moving.disk.format == DiskFormat::Qcow2;
-        let copying = async {
-            let source = from.to_owned();
-            // Whatever the spec says: a disk that was recovered with its storage pool may be linked all the same.
-            let is_linked = move || io::Result::Ok(is_qcow2 && volumes::is_linked(&source)?);
-            if in_time(is_linked).await.map_err(at)? {
-                return Ok(volumes::flatten(&moving.disk, from, &beside, bandwidth_mib_s, &tell).await?);
-            }
-            in_background(&cancel, &tell, work).await.map_err(|e| Trouble::NotYet(e.to_string()))
-        };
+        let target = self.volumes.pool(&self.pools, moving.to.as_ref());
+        let copying = target.copy(&source, &draft, order.act.bandwidth_mib_s(), &tell);
         tokio::select! {
             // Without `biased` the order is random, and a simulation must be repeatable.
             biased;

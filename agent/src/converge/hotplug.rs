@@ -14,7 +14,7 @@ use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{Built, Cdrom, DiskLimits, MachineType, Nic, NicNetwork, VmSpec};
 use dunlin_model::{Name, VmId};
-use dunlin_storage::volumes::{Need, VolumeError, grown_bytes};
+use dunlin_storage::volumes::{Need, VolumeError};
 use tokio_util::sync::CancellationToken;
 
 use super::execute::Trouble;
@@ -77,7 +77,7 @@ impl Host {
             }
             Change::GrowDisk(name) => {
                 let Some(disk) = spec.disks.iter().find(|disk| disk.name == *name) else { return Ok(()) };
-                if let Some(bytes) = grown_bytes(&self.pools, vm, disk).await? {
+                if let Some(bytes) = self.volumes.grown_bytes(&self.pools, vm, disk).await? {
                     driver.adjust(vm, Adjustment::DiskBytes(name.clone(), bytes)).await?;
                 }
             }

@@ -9,7 +9,7 @@ use std::path::Path;
 use dunlin_model::{Name, VmId};
 use dunlin_storage::disks::disk_lock;
 use dunlin_storage::durable;
-use dunlin_storage::volumes::{self, pooled};
+use dunlin_storage::volumes::pooled;
 
 use super::execute::Trouble;
 use super::named::Followed;
@@ -38,11 +38,10 @@ impl Host {
         if let Some(why) = needed {
             return Err(Trouble::NotYet(format!("{} is kept: {why}", file.display())));
         }
-        let path = file.to_owned();
+        let (path, pool) = (file.to_owned(), self.volumes.pool(&self.pools, pool));
         let remove = move || {
-            durable::remove(&durable::half_made(&path))?;
-            durable::remove(&path)?;
-            volumes::clear_beside(&path)?;
+            pool.delete(&durable::half_made(&path))?;
+            pool.delete(&path)?;
             // This fails if there is more in the folder.
             let _ = path.parent().map(std::fs::remove_dir);
             io::Result::Ok(())

@@ -18,7 +18,7 @@ use dunlin_model::{SnapshotId, VmId};
 use dunlin_storage::backups::log_of;
 use dunlin_storage::durable;
 use dunlin_storage::pools::pool_record::kept_firmware;
-use dunlin_storage::volumes::{detected, pooled};
+use dunlin_storage::volumes::{SnapshotMethod, detected};
 
 use super::execute::{Trouble, begun, is_transient};
 use super::plan::Start;
@@ -68,9 +68,9 @@ impl Host {
 
     /// A disk that the VM had when a snapshot was taken, as the driver opens it; or why it is not here.
     pub(crate) async fn disk_of(&self, vm: VmId, record: &Record, disk: &Disk) -> Result<LaunchDisk, String> {
-        if let Some(network) = pooled::network(&self.pools, disk).map_err(|e| e.to_string())? {
-            let path = PathBuf::from(network.disk.to_string());
-            return Ok(LaunchDisk { network: Some(network), ..LaunchDisk::of(disk, path) });
+        let volume = self.volumes.locate(&self.pools, vm, disk).map_err(|e| e.to_string())?;
+        if volume.network.is_some() {
+            return Ok(volume.into_launch_disk());
         }
         let path = self.file_of(vm, record, disk)?;
         let format = match disk.detect_format {
@@ -78,6 +78,11 @@ impl Host {
             false => disk.format,
         };
         Ok(LaunchDisk { format, ..LaunchDisk::of(disk, path) })
+    }
+
+    /// Whether a disk stores snapshots in its volume.
+    pub(crate) fn keeps_snapshots(&self, disk: &Disk, found: &LaunchDisk) -> bool {
+        self.volumes.pool(&self.pools, disk.pool.as_ref()).snapshot(found) == SnapshotMethod::Internal
     }
 
     /// The file of a disk that the VM had when a snapshot was taken; or why it is not here.
@@ -333,7 +338,9 @@ impl SnapshotAct<'_> {
                 }
             };
             match found {
-                Ok(found) if found.keeps_snapshots() => drop(parts.disks.insert(found.name, found.path)),
+                Ok(found) if host.keeps_snapshots(disk, &found) => {
+                    drop(parts.disks.insert(found.name, found.path))
+                }
                 Ok(found) => drop(parts.copy_before_write.insert(found.name, found.path)),
                 Err(why) => {
                     missing.get_or_insert(why);

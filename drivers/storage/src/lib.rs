@@ -7,8 +7,8 @@
 //! - [`pools`]: storage pools, and what they keep beside disks and backups
 //! - [`images`]: images that this host has downloaded
 //! - [`backups`]: backups in storage pools
-//! - [`pool_kinds`]: how this host gets at the storage of a pool, by its kind
 //! - [`volumes`]: the disks of VMs, and how they are made
+//! - [`pool_kinds`]: how this host gets at the storage of a pool, by its kind
 //! - [`transfers`]: uploads and downloads of disks
 //! - [`pool_search`]: what can be recovered from a storage pool
 //!

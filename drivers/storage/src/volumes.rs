@@ -3,7 +3,7 @@
 //! Owns `volumes/<uid>/<disk>.<format>`: copies of images, empty disks, and the disks a migration is received into. Everything in there was
 //! made here and is removed with the VM. A disk at a path belongs to the user, and is never made or removed here
 //! ([`targets`](crate::disks::targets) has the one exception), and neither is a disk on the network. A disk gets its name only
-//! when it is complete and durable. Disks in storage pools are [`pooled`], and may be [`linked`].
+//! when it is complete and durable. All of them are volumes in a pool, which [`VolumeVerbs`] work on.
 //!
 //! DECISION: a disk on this host is a full copy of its image (a reflink where the file system can), not an overlay on the cached
 //! image. An overlay would start faster, but then the disk of a guest depends on a cache file for ever: the cache could
@@ -12,6 +12,7 @@
 mod copied;
 mod disk_size;
 mod error;
+mod files;
 mod firmware;
 mod format;
 mod image_file;
@@ -21,8 +22,10 @@ mod media;
 mod moved;
 mod place;
 pub mod pooled;
+mod provision;
 mod restored;
 mod seed;
+mod verbs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,9 +34,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
-use dunlin_drivers::hypervisor::{LaunchCdrom, LaunchDisk};
+use dunlin_drivers::hypervisor::{LaunchCdrom, LaunchDisk, NetworkSource};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageSpec;
+use dunlin_model::local_pool::local_pool;
 use dunlin_model::vm::cloud_init::SEED_DISK;
 use dunlin_model::vm::{Boot, Cdrom, CloudInit, Disk, DiskFormat, DiskSource, FileRef, VmSpec};
 use dunlin_model::{Incarnation, Name, VmId};
@@ -45,13 +49,14 @@ use crate::durable;
 use crate::images::{Images, Tell};
 use crate::pools::Pools;
 pub use copied::copy;
-pub use disk_size::{bytes_of, grown_bytes};
+pub use disk_size::bytes_of;
 pub use error::VolumeError;
+pub(crate) use files::Files;
 pub use format::detected;
-pub use linked::{clear_beside, flatten, is_linked, restore_name};
-use making::{Source, make, source_of};
+pub use linked::restore_name;
 pub use making::{make_empty, size_unknown};
 pub use media::without_missing_media;
+pub use verbs::{OnProgress, SnapshotMethod, Source, VerbsByKind, Volume, VolumeVerbs};
 
 /// What is needed to prepare the disks and other files of a VM.
 #[derive(Clone, Copy, Debug)]
@@ -103,10 +108,11 @@ pub struct Ready {
 pub struct Volumes {
     folder: PathBuf,
     lock: DirLock,
+    verbs: VerbsByKind,
 }
 
 impl Volumes {
-    pub fn open(folder: PathBuf, lock: DirLock) -> io::Result<Self> {
+    pub fn open(folder: PathBuf, lock: DirLock, verbs: VerbsByKind) -> io::Result<Self> {
         std::fs::create_dir_all(&folder)?;
         for entry in std::fs::read_dir(&folder)? {
             let entry = entry?;
@@ -115,7 +121,26 @@ impl Volumes {
                 std::fs::remove_file(entry.path())?;
             }
         }
-        Ok(Self { folder, lock })
+        Ok(Self { folder, lock, verbs })
+    }
+
+    /// The verbs of a pool. None: those of this folder, which has the disks that name no pool.
+    pub fn pool(&self, pools: &Pools, name: Option<&Name>) -> Arc<dyn VolumeVerbs> {
+        let orders = pools.orders.borrow();
+        match name.and_then(|name| Some(orders.by_name.get(name)?.kind(name))) {
+            Some(kind) => (self.verbs)(kind),
+            // `open` reports a pool that does not exist.
+            None => Arc::new(Files { default_directory: Some(self.folder.clone()) }),
+        }
+    }
+
+    /// The volume of a disk that is not at a user's path, whether or not it has data.
+    pub fn locate(&self, pools: &Pools, vm: VmId, disk: &Disk) -> Result<Volume, VolumeError> {
+        if let Some(network) = NetworkSource::of(disk) {
+            return Ok(Volume::on_network(disk, network));
+        }
+        let away = |why| VolumeError::Pool { pool: disk.pool.clone().unwrap_or_else(local_pool), why };
+        self.pool(pools, disk.pool.as_ref()).open(pools, vm, disk).map_err(away)
     }
 
     /// The folder for the sockets of programs that serve a disk to this agent.
@@ -146,15 +171,8 @@ impl Volumes {
     ) -> Result<Ready, VolumeError> {
         let mut ready = Ready::default();
         for disk in &need.spec.disks {
-            let network = pooled::network(need.pools, disk)?;
-            let (path, format) = match (&network, &disk.pool) {
-                (Some(network), _) => (PathBuf::from(network.disk.to_string()), disk.format),
-                (None, Some(pool)) => {
-                    Box::pin(self.pooled(need, (disk, pool), images, tell, &mut ready)).await?
-                }
-                (None, None) => self.disk(need, disk, images, tell, &mut ready.made).await?,
-            };
-            let launched = LaunchDisk { network, format, ..LaunchDisk::of(disk, path) };
+            let launched =
+                Box::pin(self.disk(need, disk, images, tell, &mut ready)).await?.into_launch_disk();
             disk_size::refuse_cut(need, &launched).await?;
             ready.disks.push(launched);
         }
@@ -226,98 +244,36 @@ impl Volumes {
         Ok(path)
     }
 
+    /// Prepares one disk. Unless it is the user's own, its file is noted in `ready` for the journal.
     async fn disk(
         &self,
         need: Need<'_>,
         disk: &Disk,
         images: &Images,
         tell: Tell<'_>,
-        made: &mut BTreeMap<Name, PathBuf>,
-    ) -> Result<(PathBuf, DiskFormat), VolumeError> {
-        let simulated = need.spec.driver == DriverName::Test;
-        if let Some(path) = need.made.get(&disk.name) {
-            if !path.exists() {
-                return Err(VolumeError::Lost { disk: disk.name.clone(), path: path.clone() });
+        ready: &mut Ready,
+    ) -> Result<Volume, VolumeError> {
+        match &disk.source {
+            DiskSource::Url(_) => return self.locate(need.pools, need.vm, disk),
+            DiskSource::Path(path)
+                if disk.pool.is_none()
+                    && !need.made.contains_key(&disk.name)
+                    && !is_received_as_copy(need, disk) =>
+            {
+                return at_path(need, disk, Path::new(path)).await;
             }
-            let format = disk.format.as_str();
-            if path.extension().is_some_and(|made| made != format) {
-                return Err(VolumeError::OtherFormat { disk: disk.name.clone(), path: path.clone(), format });
-            }
-            disk_size::catch_up(need, disk, path).await?;
-            made.insert(disk.name.clone(), path.clone());
-            return Ok((path.clone(), disk.format));
+            _ => {}
         }
-        if let DiskSource::Path(path) = &disk.source
-            && !is_received_as_copy(need, disk)
-        {
-            let path = Path::new(path);
-            // Nothing reads the disks of a simulated guest.
-            if simulated {
-                return Ok((path.to_owned(), disk.format));
-            }
-            must_exist(&format!("disk {}", disk.name), path).await?;
-            let format = format::of(need, disk, path).await?;
-            disk_size::catch_up(need, &Disk { format, ..disk.clone() }, path).await?;
-            return Ok((path.to_owned(), format));
+        let volume = self.provision(need, disk, images, tell).await.map_err(|error| match &disk.pool {
+            Some(pool) => error.in_pool(pool, &need.pools.host),
+            None => error,
+        })?;
+        if disk.pool.is_none() {
+            ready.made.insert(disk.name.clone(), volume.path.clone());
+        } else if volume.network.is_none() {
+            ready.pooled.insert(volume.path.clone());
         }
-        let folder = self.folder_of(need.vm);
-        let path = folder.join(format!("{}.{}", disk.name, disk.format.as_str()));
-        if path.exists() {
-            disk_size::catch_up(need, disk, &path).await?;
-        } else {
-            self.refuse_moved(need, disk, &path).await?;
-            self.make_at(need, disk, images, tell, &path).await?;
-        }
-        made.insert(disk.name.clone(), path.clone());
-        Ok((path, disk.format))
-    }
-
-    /// Makes a disk, and gives it its name once it is complete.
-    async fn make_at(
-        &self,
-        need: Need<'_>,
-        disk: &Disk,
-        images: &Images,
-        tell: Tell<'_>,
-        path: &Path,
-    ) -> Result<(), VolumeError> {
-        // The copy of a disk is newer than the backup that the disk was made from.
-        let is_copy = need.disk_copies.contains_key(&disk.name);
-        let content = match is_copy {
-            true => None,
-            false => unless_given_up(need, restored::find(need, disk)).await?,
-        };
-        let simulated = need.spec.driver == DriverName::Test;
-        let source = match &content {
-            Some(content) => Source::Empty(content.size_bytes()),
-            None if disk.linked && !simulated => {
-                Box::pin(self.base_of(need, disk, images, tell, path)).await?
-            }
-            None => unless_given_up(need, source_of(need, disk, images, tell)).await?,
-        };
-        pooled::must_be_mounted(need, disk).await?;
-        tell(format!("making disk {}", disk.name));
-        let at = |source| VolumeError::Io { disk: disk.name.to_string(), source };
-        let (to, is_pooled) = (path.to_owned(), disk.pool.is_some());
-        let beside = durable::in_time(move || place::begin(&to)).await.map_err(at)?;
-        let making = async {
-            make(&source, disk, simulated, &beside).await?;
-            if let Some(content) = content {
-                self.restore(need, disk, content, (&beside, path), tell).await?;
-            }
-            // The copy of a disk may be larger than asked, as the disk itself may.
-            match is_copy {
-                true => disk_size::catch_up(need, disk, &beside).await,
-                false => disk_size::give(need, disk, &beside).await,
-            }
-        };
-        let made = unless_given_up(need, making).await;
-        let (from, to, lock) = (beside.clone(), path.to_owned(), self.lock.clone());
-        let settle = move || {
-            let _lock = lock;
-            place::settle(&from, &to, is_pooled)
-        };
-        settle_or_remove(disk, made, beside, settle).await
+        Ok(volume)
     }
 
     /// Removes everything that was made for the VM, except for files to which the paths in `named` lead. It is no error if there is
@@ -365,22 +321,16 @@ async fn unless_given_up<T>(
     need.given_up.run_until_cancelled(work).await.unwrap_or(Err(VolumeError::GivenUp))
 }
 
-/// Gives a new disk its name by `settle`. If it could not be finished, it is removed, because it must not keep full storage full.
-async fn settle_or_remove(
-    disk: &Disk,
-    made: Result<(), VolumeError>,
-    beside: PathBuf,
-    settle: impl FnOnce() -> io::Result<()> + Send + 'static,
-) -> Result<(), VolumeError> {
-    let failed = |source| VolumeError::Io { disk: disk.name.to_string(), source };
-    let done = match made {
-        Ok(()) => durable::on_own_thread(settle).await.map_err(failed),
-        Err(e) => Err(e),
-    };
-    if done.is_err() {
-        let _ = durable::in_time(move || durable::remove(&beside)).await;
+/// A disk at a user's path, with the format of its file and in its size.
+async fn at_path(need: Need<'_>, disk: &Disk, path: &Path) -> Result<Volume, VolumeError> {
+    let mut volume = Volume::file(disk, path.to_owned());
+    // Nothing reads the disks of a simulated guest.
+    if need.spec.driver != DriverName::Test {
+        must_exist(&format!("disk {}", disk.name), path).await?;
+        volume.disk.format = format::of(need, disk, path).await?;
+        disk_size::catch_up(need, &Files::default(), &volume).await?;
     }
-    done
+    Ok(volume)
 }
 
 async fn must_exist(what: &str, path: &Path) -> Result<(), VolumeError> {

@@ -35,7 +35,8 @@ impl TestHost {
     fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let lock = DirLock::holding(tempfile::tempfile().unwrap());
-        let volumes = Volumes::open(dir.path().join("volumes"), lock).unwrap();
+        let volumes =
+            Volumes::open(dir.path().join("volumes"), lock, crate::pool_kinds::volume_verbs).unwrap();
         let images = Images::open(dir.path().join("images"), Arc::new(NoServers)).unwrap();
         let spec = VmSpec::new(64);
         Self {

@@ -87,7 +87,8 @@ impl Host {
                 return self.end_act(vm, look, order, TaskPhase::Failed, why).await;
             }
             let failed = |source| VolumeError::Io { disk: disk.to_string(), source };
-            durable::off_thread(move || durable::remove(&path)).await.map_err(failed)?;
+            let pool = self.volumes.pool(&self.pools, None);
+            durable::off_thread(move || pool.delete(&path)).await.map_err(failed)?;
         }
         self.amend(vm, |record| drop(record.volumes.remove(disk))).await?;
         self.end_act(vm, look, order, TaskPhase::Succeeded, format!("disk {disk} was deleted")).await

@@ -176,7 +176,7 @@ impl Making<'_> {
         let found =
             self.host.disk_of(self.order.vm, &look.record, disk).await.map_err(BackupError::Missing)?;
         let path = found.path.clone();
-        let source = match found.keeps_snapshots() {
+        let source = match self.host.keeps_snapshots(disk, &found) {
             true => SnapshotSource::Disk,
             false if self.backup.status.was_off() => SnapshotSource::Offline(Box::new(found)),
             false => SnapshotSource::Process,

@@ -1,8 +1,9 @@
 //! What a host does with a storage pool, by the kind of the pool. Each kind has a file or folder here, and its row in [`verbs`].
 //!
-//! There are two contracts: [`PoolVerbs`] for the pool as a whole, and [`VolumeVerbs`] for what is in it. Volumes that are files are made,
-//! grown and copied by [`volumes`](crate::volumes), whatever the directory is.
+//! There are two contracts: [`PoolVerbs`] for the pool as a whole, and [`VolumeVerbs`] for what is in it.
 
+#[cfg(test)]
+mod conformance_tests;
 pub mod directory;
 pub mod iscsi;
 mod local;
@@ -13,20 +14,21 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Display};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dunlin_drivers::hypervisor::NetworkSource;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName, HostPool};
-use dunlin_model::desired::{PoolOrder, VolumeOrder};
+use dunlin_model::desired::PoolOrder;
 use dunlin_model::pool_kind::PoolKind;
 use tokio::sync::watch::Sender;
 use uuid::Uuid;
 
 use crate::environment::Environment;
 use crate::pools::PoolOrders;
+use crate::volumes::{Files, VolumeVerbs};
+use directory::Directory;
 use directory::removals::Removals;
-use directory::{Directory, Files};
 use iscsi::Iscsi;
 use local::Local;
 use nfs::Nfs;
@@ -46,36 +48,39 @@ pub trait PoolVerbs: Debug + Send + Sync {
     /// Makes the pool usable on this host, as by a mount, and says how much room it has; or why this host cannot use it. It is repeated as
     /// long as there is the pool, and may wait for a server that is gone.
     async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool;
-}
 
-/// Volume verbs: what is done with the volumes in a pool, and the disks that VMs have there.
-#[async_trait]
-pub trait VolumeVerbs: Debug + Send + Sync {
-    /// The disk on the network that a volume is, or why that is not known yet. None: it is a file in the directory of the pool.
-    fn open(&self, volume: Option<&VolumeOrder>) -> Result<Option<NetworkSource>, String>;
-
-    /// Removes what the order names as deleted. Returns the UIDs of which nothing is left.
-    async fn remove(&self, order: &PoolOrder, removals: &mut Removals) -> BTreeSet<Uuid>;
+    /// Removes everything of the VMs, volumes and backups that the order names as deleted. Returns the UIDs of which nothing is left. The
+    /// default is for pools with a directory.
+    async fn purge(&self, order: &PoolOrder, removals: &mut Removals) -> BTreeSet<Uuid> {
+        removals.carry_out(order).await
+    }
 }
 
 /// The verbs of one pool.
 #[derive(Debug)]
 pub struct Verbs {
     pub pool: Box<dyn PoolVerbs>,
-    pub volumes: Box<dyn VolumeVerbs>,
+    pub volumes: Arc<dyn VolumeVerbs>,
 }
 
 /// Which verbs each kind has.
 pub fn verbs(kind: PoolKind<'_>) -> Verbs {
     match kind {
-        PoolKind::Local => Verbs { pool: Box::new(Local), volumes: Box::new(Files) },
-        PoolKind::Directory => Verbs { pool: Box::new(Directory), volumes: Box::new(Files) },
-        PoolKind::Nfs(share) => Verbs { pool: Box::new(Nfs(share.clone())), volumes: Box::new(Files) },
+        PoolKind::Local => Verbs { pool: Box::new(Local), volumes: Arc::new(Files::default()) },
+        PoolKind::Directory => Verbs { pool: Box::new(Directory), volumes: Arc::new(Files::default()) },
+        PoolKind::Nfs(share) => {
+            Verbs { pool: Box::new(Nfs(share.clone())), volumes: Arc::new(Files::default()) }
+        }
         PoolKind::Iscsi(target) => {
             let target = Iscsi(target.clone());
-            Verbs { pool: Box::new(target.clone()), volumes: Box::new(target) }
+            Verbs { pool: Box::new(target.clone()), volumes: Arc::new(target) }
         }
     }
+}
+
+/// The verbs for the volumes of each kind.
+pub fn volume_verbs(kind: PoolKind<'_>) -> Arc<dyn VolumeVerbs> {
+    verbs(kind).volumes
 }
 
 impl Verbs {
@@ -85,7 +90,7 @@ impl Verbs {
         if !seen.is_ready() {
             return seen;
         }
-        let discarded = self.volumes.remove(order, removals).await;
+        let discarded = self.pool.purge(order, removals).await;
         HostPool { discarded, ..seen }
     }
 }

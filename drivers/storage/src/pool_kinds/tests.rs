@@ -9,7 +9,7 @@ use super::directory::marker::known_since;
 use super::directory::removals::Removing;
 use super::*;
 use crate::fixtures::Opened;
-use crate::fixtures::{pool_order, volume_order};
+use crate::fixtures::pool_order;
 use crate::pools::{MARKER, VOLUMES};
 
 fn host(number: u128) -> HostId {
@@ -186,16 +186,4 @@ async fn a_host_has_its_own_storage() {
     assert!(seen.is_ready() && seen.total_mib > 0 && seen.free_mib <= seen.total_mib, "{seen:?}");
     assert_eq!(seen.discarded, [gone].into());
     assert!(!folder.exists() && !dir.path().join(MARKER).exists());
-}
-
-/// A volume in an iSCSI pool is a disk on the network, with the login of the pool. In other pools it is a file.
-#[test]
-fn a_lun_is_on_the_network() {
-    let target = "iscsi://nas/iqn.2026-01.org.example:tank".parse().unwrap();
-    let open = |kind, volume: Option<&VolumeOrder>| verbs(kind).volumes.open(volume);
-    assert!(open(PoolKind::Iscsi(&target), None).unwrap_err().contains("its volume"));
-    let order = volume_order(Some(3));
-    let lun = open(PoolKind::Iscsi(&target), Some(&order)).unwrap().unwrap();
-    assert_eq!(lun.disk.to_string(), "iscsi://nas/iqn.2026-01.org.example:tank/3");
-    assert_eq!(open(PoolKind::Directory, Some(&order)), Ok(None));
 }

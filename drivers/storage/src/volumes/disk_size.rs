@@ -7,10 +7,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use dunlin_drivers::DriverError;
 use dunlin_drivers::disk_file::{HEADER_BYTES, disk_bytes_of};
 use dunlin_drivers::hypervisor::LaunchDisk;
-use dunlin_drivers::qemu::drop_broken_logs;
 use dunlin_model::VmId;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
@@ -18,42 +16,49 @@ use dunlin_model::vm::{Disk, DiskFormat};
 
 use crate::durable;
 use crate::pools::Pools;
-use crate::volumes::making::qemu_img;
-use crate::volumes::{Need, VolumeError};
+use crate::volumes::{Need, Volume, VolumeError, VolumeVerbs, Volumes};
 
 /// Grows a disk that was there before. One that is larger than asked stays so: the data of the guest counts more.
-pub(super) async fn catch_up(need: Need<'_>, disk: &Disk, path: &Path) -> Result<(), VolumeError> {
-    match to_grow(need, disk, path).await? {
-        Some((has, asked)) if has < asked => grow(need, disk, path, asked).await,
+pub(super) async fn catch_up(
+    need: Need<'_>,
+    pool: &dyn VolumeVerbs,
+    volume: &Volume,
+) -> Result<(), VolumeError> {
+    match to_grow(need, pool, volume).await? {
+        Some((has, asked)) if has < asked => pool.grow(volume, asked).await,
         _ => Ok(()),
     }
 }
 
 /// Grows a disk that was just made. Its source must fit into the size that is asked for.
-pub(super) async fn give(need: Need<'_>, disk: &Disk, path: &Path) -> Result<(), VolumeError> {
-    match to_grow(need, disk, path).await? {
+pub(super) async fn give(need: Need<'_>, pool: &dyn VolumeVerbs, volume: &Volume) -> Result<(), VolumeError> {
+    match to_grow(need, pool, volume).await? {
         Some((has, asked)) if has > asked => Err(VolumeError::TooSmall {
-            disk: disk.name.clone(),
+            disk: volume.disk.name.clone(),
             asked_mib: asked >> 20,
             has_mib: has.div_ceil(1 << 20),
         }),
-        Some((has, asked)) if has < asked => grow(need, disk, path, asked).await,
+        Some((has, asked)) if has < asked => pool.grow(volume, asked).await,
         _ => Ok(()),
     }
 }
 
-/// The size that the disk of a running guest is to get, bytes. None: the spec has none. Another guest may have grown a volume that they
-/// share. The hypervisor of this one does not see that, and with a smaller size it would cut off what has been written there since.
-pub async fn grown_bytes(pools: &Pools, vm: VmId, disk: &Disk) -> Result<Option<u64>, VolumeError> {
-    let asked = disk.asked_mib().map(|mib| mib << 20);
-    let (Some(asked), Some(pool)) = (asked, disk.pool.as_ref().filter(|_| disk.shareable)) else {
-        return Ok(asked);
-    };
-    let away = |why| VolumeError::Pool { pool: pool.clone(), why };
-    let (file, format) = (pools.file(pool, vm, disk).map_err(away)?, disk.format);
-    let has = durable::in_time(move || bytes_of(&file, format)).await;
-    let has = has.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source })?;
-    Ok(Some(asked.max(has)))
+impl Volumes {
+    /// The size that the disk of a running guest is to get, bytes. None: the spec has none. Another guest may have grown a volume that
+    /// they share. The hypervisor of this one does not see that, and with a smaller size it would cut off what has been written there since.
+    pub async fn grown_bytes(
+        &self,
+        pools: &Pools,
+        vm: VmId,
+        disk: &Disk,
+    ) -> Result<Option<u64>, VolumeError> {
+        let asked = disk.asked_mib().map(|mib| mib << 20);
+        if asked.is_none() || disk.pool.is_none() || !disk.shareable {
+            return Ok(asked);
+        }
+        let volume = self.locate(pools, vm, disk)?;
+        Ok(asked.max(self.pool(pools, disk.pool.as_ref()).size_bytes(&volume).await?))
+    }
 }
 
 /// Refuses a disk that ends within a sector: its guest would not see the rest.
@@ -70,15 +75,16 @@ pub(super) async fn refuse_cut(need: Need<'_>, disk: &LaunchDisk) -> Result<(), 
 }
 
 /// The present and the wanted size of a disk, bytes. None: it is not to be changed here.
-async fn to_grow(need: Need<'_>, disk: &Disk, path: &Path) -> Result<Option<(u64, u64)>, VolumeError> {
-    let Some(asked_mib) = disk.asked_mib().filter(|_| !need.receiving && !disk.read_only) else {
+async fn to_grow(
+    need: Need<'_>,
+    pool: &dyn VolumeVerbs,
+    volume: &Volume,
+) -> Result<Option<(u64, u64)>, VolumeError> {
+    let Some(asked_mib) = volume.disk.asked_mib().filter(|_| !need.receiving && !volume.disk.read_only)
+    else {
         return Ok(None);
     };
-    let format = if need.spec.driver == DriverName::Test { DiskFormat::Raw } else { disk.format };
-    let file = path.to_owned();
-    let has = durable::in_time(move || bytes_of(&file, format)).await;
-    let has = has.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source })?;
-    Ok(Some((has, asked_mib << 20)))
+    Ok(pool.size_bytes(volume).await?.map(|has| (has, asked_mib << 20)))
 }
 
 /// The size of a disk as its guest sees it, bytes: from the header of its file, or the length of a raw one.
@@ -93,36 +99,4 @@ pub fn bytes_of(path: &Path, format: DiskFormat) -> io::Result<u64> {
     file.take(HEADER_BYTES as u64).read_to_end(&mut head)?;
     let none = || io::Error::new(io::ErrorKind::InvalidData, format!("not a {} file", format.as_str()));
     disk_bytes_of(&head, format).ok_or_else(none)
-}
-
-async fn grow(need: Need<'_>, disk: &Disk, path: &Path, bytes: u64) -> Result<(), VolumeError> {
-    if need.spec.driver == DriverName::Test {
-        let file = path.to_owned();
-        let longer = durable::in_time(move || File::options().write(true).open(file)?.set_len(bytes)).await;
-        return longer.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source });
-    }
-    if disk.format == DiskFormat::Qcow2 {
-        renew(disk, path).await?;
-        let refused = |e: DriverError| VolumeError::QemuImg { disk: disk.name.to_string(), words: e.message };
-        drop_broken_logs(path).await.map_err(refused)?;
-    }
-    let (format, bytes) = (disk.format.as_str(), bytes.to_string());
-    let words = ["resize", "-q", "-f", format].map(std::ffi::OsStr::new);
-    qemu_img(disk, &[&words[..], &[path.as_os_str(), bytes.as_ref()]].concat()).await
-}
-
-/// Brings a qcow2 of version 2 to version 3, which every QEMU since 1.1 reads: with snapshots in it the old one cannot grow.
-async fn renew(disk: &Disk, path: &Path) -> Result<(), VolumeError> {
-    let file = path.to_owned();
-    let read = move || {
-        let mut head = [0; 8];
-        File::open(file)?.read_exact(&mut head).map(|()| head)
-    };
-    let head = durable::in_time(read).await;
-    let head = head.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source })?;
-    if !head.ends_with(&2_u32.to_be_bytes()) {
-        return Ok(());
-    }
-    let words = ["amend", "-q", "-f", "qcow2", "-o", "compat=1.1"].map(std::ffi::OsStr::new);
-    qemu_img(disk, &[&words[..], &[path.as_os_str()]].concat()).await
 }

@@ -211,6 +211,12 @@ pub enum VolumeError {
         /// The size of a sector, bytes.
         sector_bytes: u64,
     },
+    /// The kind of pool does not have this verb.
+    #[error("this kind of storage pool cannot {0} volumes")]
+    Unsupported(&'static str),
+    /// A volume could not be copied.
+    #[error(transparent)]
+    Copy(Box<BackupError>),
     /// The desired state of the VM has changed meanwhile.
     #[error("cancelled: desired state changed")]
     GivenUp,
@@ -241,7 +247,7 @@ impl VolumeError {
             Self::Image(image) => image.is_transient(),
             Self::Backup { source, .. } => matches!(**source, BackupError::Io { .. }),
             Self::InPool { source, .. } => source.is_transient(),
-            Self::GivenUp | Self::Pool { .. } | Self::Silent { .. } => true,
+            Self::GivenUp | Self::Copy(_) | Self::Pool { .. } | Self::Silent { .. } => true,
             // Somebody may bring the file back.
             Self::NoFile { .. } => true,
             // The server of the file may be back by then.

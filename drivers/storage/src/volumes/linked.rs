@@ -17,9 +17,8 @@ use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::{Disk, DiskFormat};
 use tokio::sync::watch;
 
-use super::making::{Source, make as make_file};
 use super::{
-    Need, VolumeError, Volumes, bytes_of, image_file, image_of, pooled, settle_or_remove, unless_given_up,
+    Need, Source, Volume, VolumeError, Volumes, bytes_of, image_file, image_of, pooled, unless_given_up,
 };
 use crate::disks::{disk_lock, targets};
 use crate::durable;
@@ -87,13 +86,9 @@ impl Volumes {
         let place = base.to_owned();
         let beside = durable::in_time(move || bases::half_made(&place)).await.map_err(at)?;
         let kept = Disk { format: bases::format_of(image.format), ..disk.clone() };
-        let made = unless_given_up(need, make_file(&source, &kept, false, &beside)).await;
-        let (from, to, lock) = (beside.clone(), base.to_owned(), self.lock.clone());
-        let publish = move || {
-            let _lock = lock;
-            targets::publish(&from, &to)
-        };
-        settle_or_remove(disk, made, beside, publish).await
+        let (pool, draft) = (self.pool(need.pools, disk.pool.as_ref()), Volume::file(&kept, beside));
+        let written = unless_given_up(need, pool.create(&draft, &source)).await;
+        self.publish_or_delete(&pool, written, &draft, &Volume::file(&kept, base.to_owned())).await
     }
 }
 
@@ -110,7 +105,7 @@ pub(super) async fn make(disk: &Disk, base: &str, format: DiskFormat, to: &Path)
 }
 
 /// Does the file of a disk build on another one? That of a simulated guest does not.
-pub fn is_linked(file: &Path) -> io::Result<bool> {
+pub(super) fn is_linked(file: &Path) -> io::Result<bool> {
     let is_qcow2 = disk_file::kind_by_head(file)? == Kind::Disk(ImageFormat::Qcow2);
     Ok(is_qcow2 && disk_file::other_files(file, ImageFormat::Qcow2)?.is_some())
 }
@@ -133,7 +128,7 @@ pub fn restore_name(file: &Path) -> io::Result<bool> {
 
 /// Removes what a disk had beside a file that is gone. The disk may have been made independent of its image in the same folder: what its
 /// other file needs stays.
-pub fn clear_beside(gone: &Path) -> io::Result<()> {
+pub(super) fn clear_beside(gone: &Path) -> io::Result<()> {
     let [full, linked] = both_files(gone);
     let (has_full, has_linked) = (full.try_exists()?, linked.try_exists()?);
     if !has_full && !has_linked {
@@ -145,7 +140,7 @@ pub fn clear_beside(gone: &Path) -> io::Result<()> {
 
 /// Copies a linked disk to a full one: at most so many MiB/s, or as fast as it can (0). Passes the progress to `tell`, percent. A disk with
 /// snapshots is refused, because these are not copied. If this is dropped, the copy is cancelled.
-pub async fn flatten(
+pub(super) async fn flatten(
     disk: &Disk,
     from: &Path,
     to: &Path,

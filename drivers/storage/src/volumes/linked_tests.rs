@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
+use crate::volumes::linked::{clear_beside, flatten, is_linked};
 
 /// A host with the pool `share`, and the image `golden`.
 fn host(content: &[u8]) -> (TestHost, PathBuf) {

@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use dunlin_drivers::disk_file;
 use dunlin_drivers::qemu::make_qcow2;
@@ -11,26 +11,12 @@ use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
 
-use super::{Need, VolumeError, image_file, image_of, linked};
+use super::{Need, Source, VolumeError, image_file, image_of, linked};
 use crate::durable;
 use crate::images::{Images, Tell};
 
 /// Longest message of qemu-img that is passed on, characters.
 const WORDS_MAX: usize = 1024;
-
-/// What a disk is to be made from.
-pub(super) enum Source {
-    Empty(u64),
-    Copy {
-        image: PathBuf,
-        format: ImageFormat,
-    },
-    /// A linked disk on the file `base` beside it.
-    Overlay {
-        base: String,
-        format: DiskFormat,
-    },
-}
 
 /// What a disk is made from, with the image that it needs.
 pub(super) async fn source_of(

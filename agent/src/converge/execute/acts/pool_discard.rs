@@ -9,7 +9,7 @@ use dunlin_storage::disks::disk_lock;
 use dunlin_storage::durable;
 use dunlin_storage::pools::pool_record::firmware;
 use dunlin_storage::pools::{VOLUMES, both_files};
-use dunlin_storage::volumes::{self, pooled};
+use dunlin_storage::volumes::{VolumeVerbs, pooled};
 
 use crate::converge::execute::Trouble;
 use crate::host::Host;
@@ -39,7 +39,8 @@ impl Host {
             return Ok(Err(format!("a guest has disk {disk} open")));
         }
         let (key, doomed) = (folder.join(disk.as_str()), files.clone());
-        self.remove_once(&key, move || remove(&folder, &doomed)).await.map_err(failed)?;
+        let verbs = self.volumes.pool(&self.pools, Some(pool));
+        self.remove_once(&key, move || remove(&*verbs, &folder, &doomed)).await.map_err(failed)?;
         self.amend(vm, |record| record.pooled.retain(|file| !files.contains(file))).await.map(Ok)
     }
 }
@@ -54,15 +55,10 @@ fn files_of(folder: &Path, disk: &Name) -> Vec<PathBuf> {
 }
 
 /// Removes the files, the link to the image that a linked disk builds on, and the folder if no other disk is in it.
-fn remove(folder: &Path, files: &[PathBuf]) -> io::Result<()> {
+fn remove(pool: &dyn VolumeVerbs, folder: &Path, files: &[PathBuf]) -> io::Result<()> {
     if !folder.try_exists()? {
         return Ok(());
     }
-    for file in files {
-        durable::remove(file)?;
-    }
-    if let Some(qcow2) = files.first() {
-        volumes::clear_beside(qcow2)?;
-    }
+    files.iter().try_for_each(|file| pool.delete(file))?;
     firmware::leave(folder)
 }

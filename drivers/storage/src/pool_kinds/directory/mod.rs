@@ -1,27 +1,23 @@
-//! Storage pools in directories that administrators mount on the hosts, and files in them. A marker in such a directory says to which pool
+//! Storage pools in directories that administrators mount on the hosts. A marker in such a directory says to which pool
 //! it belongs.
 
 pub mod marker;
 pub mod removals;
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dunlin_drivers::hypervisor::NetworkSource;
 use dunlin_model::capabilities::HostPool;
-use dunlin_model::desired::{PoolOrder, VolumeOrder};
-use uuid::Uuid;
+use dunlin_model::desired::PoolOrder;
 
-use super::{HostView, LOOK_INTERVAL, PoolVerbs, VolumeVerbs, away};
+use super::{HostView, LOOK_INTERVAL, PoolVerbs, away};
 use crate::backups::Store;
 use crate::durable;
 use crate::pools::{MARKER, PoolOrders};
 use marker::Marker;
-use removals::Removals;
 
 /// Free space is reported in steps of the total space divided by this: each step causes a write for every host that has the pool.
 const FREE_STEPS: u64 = 64;
@@ -42,21 +38,6 @@ impl PoolVerbs for Directory {
 
     async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool {
         look(host.orders, order).await
-    }
-}
-
-/// Volumes that are files, each in a folder of its own.
-#[derive(Debug)]
-pub(super) struct Files;
-
-#[async_trait]
-impl VolumeVerbs for Files {
-    fn open(&self, _: Option<&VolumeOrder>) -> Result<Option<NetworkSource>, String> {
-        Ok(None)
-    }
-
-    async fn remove(&self, order: &PoolOrder, removals: &mut Removals) -> BTreeSet<Uuid> {
-        removals.carry_out(order).await
     }
 }
 

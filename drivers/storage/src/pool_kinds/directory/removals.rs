@@ -38,7 +38,7 @@ impl Removals {
 
     /// Removes what the order names, and returns the UIDs of which nothing is left. Each is removed only once: a host without a session
     /// does not learn that a new VM has the UID of a deleted one.
-    pub(super) async fn carry_out(&mut self, order: &PoolOrder) -> BTreeSet<Uuid> {
+    pub(crate) async fn carry_out(&mut self, order: &PoolOrder) -> BTreeSet<Uuid> {
         let begin = |owner: &Uuid| Some((*owner, self.under_way.begin((order.uid, *owner))?));
         let doomed: Vec<_> = order.discard.difference(&self.done).filter_map(begin).collect();
         if doomed.is_empty() {

@@ -6,16 +6,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dunlin_drivers::hypervisor::NetworkSource;
+use dunlin_drivers::hypervisor::{LaunchDisk, NetworkSource};
+use dunlin_model::VmId;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName, DriverPower, HostPool, Lun};
-use dunlin_model::desired::{PoolOrder, VolumeOrder};
+use dunlin_model::desired::PoolOrder;
 use dunlin_model::iscsi::IscsiTarget;
-use dunlin_model::vm::NetworkDisk;
+use dunlin_model::vm::{Disk, NetworkDisk};
 use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use super::directory::removals::Removals;
-use super::{HostView, PoolVerbs, VolumeVerbs, away, silent};
+use super::{HostView, PoolVerbs, away, silent};
+use crate::pools::Pools;
+use crate::volumes::{SnapshotMethod, Volume, VolumeError, VolumeVerbs};
 use protocol::{IscsiError, Login};
 
 /// Interval at which a target is asked. Each time is a login, which many targets write to their log.
@@ -44,19 +47,34 @@ impl PoolVerbs for Iscsi {
     async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool {
         look(host, order, &self.0).await
     }
-}
-
-#[async_trait]
-impl VolumeVerbs for Iscsi {
-    fn open(&self, volume: Option<&VolumeOrder>) -> Result<Option<NetworkSource>, String> {
-        let number = volume.and_then(|volume| volume.lun).ok_or("nothing is known of its volume yet")?;
-        let disk = self.0.disk(number).map_err(|e| e.to_string())?;
-        Ok(Some(NetworkSource { disk, auth: self.0.auth.clone() }))
-    }
 
     /// LUNs are never removed.
-    async fn remove(&self, _: &PoolOrder, _: &mut Removals) -> BTreeSet<Uuid> {
+    async fn purge(&self, _: &PoolOrder, _: &mut Removals) -> BTreeSet<Uuid> {
         BTreeSet::new()
+    }
+}
+
+/// The target creates, grows and deletes its LUNs.
+#[async_trait]
+impl VolumeVerbs for Iscsi {
+    fn open(&self, pools: &Pools, _: VmId, disk: &Disk) -> Result<Volume, String> {
+        let number =
+            pools.volume(disk).and_then(|volume| volume.lun).ok_or("nothing is known of its volume yet")?;
+        let lun = self.0.disk(number).map_err(|e| e.to_string())?;
+        Ok(Volume::on_network(disk, NetworkSource { disk: lun, auth: self.0.auth.clone() }))
+    }
+
+    /// The hypervisor reports a LUN that is gone. Asking here would cost another login.
+    async fn exists(&self, _: &Volume) -> Result<bool, VolumeError> {
+        Ok(true)
+    }
+
+    async fn size_bytes(&self, _: &Volume) -> Result<Option<u64>, VolumeError> {
+        Ok(None)
+    }
+
+    fn snapshot(&self, _: &LaunchDisk) -> SnapshotMethod {
+        SnapshotMethod::CopyBeforeWrite
     }
 }
 

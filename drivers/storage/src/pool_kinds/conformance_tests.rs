@@ -1,0 +1,200 @@
+//! The conformance suite of [`VolumeVerbs`]: on every kind of pool each verb works, or is refused as the kind's facts say.
+//!
+//! An NFS pool is tested as it is once mounted. `tests/e2e/storage_matrix` and `tests/nested/nfs` have guests and servers.
+
+use std::io;
+use std::process::Command;
+
+use dunlin_drivers::Hypervisor as _;
+use dunlin_drivers::hypervisor::SnapshotParts;
+use dunlin_drivers::qemu::{Qemu, QemuConfig};
+use dunlin_model::image::ImageFormat;
+use dunlin_model::pool_kind::PoolVerb;
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use dunlin_model::{HostId, Name, VmId};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::*;
+use crate::DirLock;
+use crate::fixtures::{pool_order, volume_order};
+use crate::pools::Pools;
+use crate::volumes::{SnapshotMethod, Source, Volume, VolumeError, Volumes};
+
+const HOST: HostId = HostId(Uuid::from_u128(1));
+const VM: VmId = VmId(Uuid::from_u128(2));
+const OTHER_VM: VmId = VmId(Uuid::from_u128(3));
+const MIB: u64 = 1 << 20;
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+fn lock() -> DirLock {
+    DirLock::holding(tempfile::tempfile().unwrap())
+}
+
+/// Reads or writes a volume as a guest would. A read fails if it finds another pattern.
+fn qemu_io(volume: &Volume, command: &str) {
+    let words = ["-f", volume.disk.format.as_str(), "-c", command];
+    let output = Command::new("qemu-io").args(words).arg(&volume.path).output().unwrap();
+    assert!(output.status.success(), "{command} on {}: {output:?}", volume.path.display());
+}
+
+struct Fixture {
+    dir: TempDir,
+    pools: Pools,
+    pool: Option<Name>,
+    verbs: Arc<dyn VolumeVerbs>,
+    supported: &'static [PoolVerb],
+}
+
+impl Fixture {
+    fn new(pool: Option<&str>, configure: impl FnOnce(&mut PoolOrder)) -> Self {
+        let dir = TempDir::new().unwrap();
+        let mut order = PoolOrder { prepared_by: Some(HOST), ..pool_order(5, &dir.path().join("pool")) };
+        configure(&mut order);
+        let (pools, listed) =
+            (Pools::on(&name("host"), dir.path().join("local")), name(pool.unwrap_or("local")));
+        pools.tell(HOST, [(listed.clone(), order.clone())].into());
+        pools.note(&listed, HostPool { prepared_by: Some(HOST), ..away(&order, String::new()) });
+        pools.tell_volumes([(name("data"), volume_order(Some(3)))].into());
+        let (volumes, pool) =
+            (Volumes::open(dir.path().join("volumes"), lock(), volume_verbs).unwrap(), pool.map(name));
+        let (verbs, supported) = (volumes.pool(&pools, pool.as_ref()), order.kind(&listed).facts().verbs);
+        Self { dir, pools, pool, verbs, supported }
+    }
+
+    fn open(&self, vm: VmId, source: DiskSource, format: DiskFormat) -> Result<Volume, String> {
+        self.verbs.open(
+            &self.pools,
+            vm,
+            &Disk { pool: self.pool.clone(), format, ..Disk::new(name("vda"), source) },
+        )
+    }
+
+    async fn check(&self) {
+        if self.pool.is_some() {
+            let open = |vm, volume| self.open(vm, DiskSource::Volume(name(volume)), DiskFormat::Raw);
+            let volume = open(VM, "data").unwrap();
+            assert_eq!(volume.path, open(OTHER_VM, "data").unwrap().path);
+            open(VM, "unknown").unwrap_err();
+            if !self.supported.contains(&PoolVerb::Disks) {
+                return self.refuses_changes(&volume).await;
+            }
+            self.first_draft_wins(&volume).await;
+        }
+        for format in [DiskFormat::Qcow2, DiskFormat::Raw] {
+            let [volume, copy] =
+                [VM, OTHER_VM].map(|vm| self.open(vm, DiskSource::EmptyMib(1), format).unwrap());
+            self.creates_and_grows(&volume).await;
+            self.copies_with_snapshots(&volume, &copy).await;
+            for volume in [&volume, &copy] {
+                assert!(self.verbs.exists(volume).await.unwrap());
+                self.verbs.delete(&volume.path).unwrap();
+                assert!(!self.verbs.exists(volume).await.unwrap());
+                self.verbs.delete(&volume.path).expect("a deletion can be repeated");
+            }
+        }
+    }
+
+    async fn draft(&self, volume: &Volume, vm: VmId, source: &Source) -> Volume {
+        let draft = self.verbs.draft(volume, vm).await.unwrap();
+        self.verbs.create(&draft, source).await.unwrap();
+        draft
+    }
+
+    async fn first_draft_wins(&self, volume: &Volume) {
+        let first = self.draft(volume, VM, &Source::Empty(MIB)).await;
+        let second = self.draft(volume, OTHER_VM, &Source::Empty(MIB)).await;
+        self.verbs.publish(&first, volume, lock()).await.unwrap();
+        qemu_io(volume, "read -P 0 0 1M");
+        qemu_io(volume, "write -P 5 0 4k");
+        self.verbs.publish(&second, volume, lock()).await.unwrap();
+        qemu_io(volume, "read -P 5 0 4k");
+        assert!(!self.verbs.exists(&second).await.unwrap());
+    }
+
+    async fn creates_and_grows(&self, volume: &Volume) {
+        let image = self.dir.path().join("image");
+        std::fs::write(&image, vec![7; 1 << 20]).unwrap();
+        let abandoned = self.draft(volume, VM, &Source::Empty(MIB)).await;
+        let draft = self.draft(volume, VM, &Source::Copy { image, format: ImageFormat::Raw }).await;
+        self.verbs.publish(&abandoned, volume, lock()).await.unwrap_err();
+        assert!(!self.verbs.exists(volume).await.unwrap());
+        self.verbs.publish(&draft, volume, lock()).await.unwrap();
+        assert_eq!(self.verbs.size_bytes(volume).await.unwrap(), Some(MIB));
+
+        self.verbs.grow(volume, 2 * MIB).await.unwrap();
+        self.verbs.grow(volume, MIB).await.expect_err("a volume never shrinks");
+        assert_eq!(self.verbs.size_bytes(volume).await.unwrap(), Some(2 * MIB));
+        qemu_io(volume, "read -P 7 0 1M");
+        qemu_io(volume, "read -P 0 1M 1M");
+    }
+
+    async fn copies_with_snapshots(&self, volume: &Volume, copy: &Volume) {
+        let qemu = Qemu::new(QemuConfig::new(self.dir.path().join("qemu")));
+        let parts = |volume: &Volume| -> SnapshotParts {
+            serde_json::from_value(json!({"tag": "before", "disks": {"vda": volume.path}})).unwrap()
+        };
+        let is_internal = self.verbs.snapshot(&volume.clone().into_launch_disk()) == SnapshotMethod::Internal;
+        assert_eq!(qemu.take_snapshot(VM, parts(volume)).await.is_ok(), is_internal);
+        qemu_io(volume, "write -P 8 0 4k");
+
+        let draft = self.verbs.draft(copy, OTHER_VM).await.unwrap();
+        self.verbs.copy(volume, &draft, 0, &|_| ()).await.unwrap();
+        self.verbs.publish(&draft, copy, lock()).await.unwrap();
+        qemu_io(volume, "write -P 9 0 4k");
+        qemu_io(copy, "read -P 8 0 4k");
+        if is_internal {
+            qemu.revert(OTHER_VM, parts(copy)).await.unwrap();
+            qemu_io(copy, "read -P 7 0 1M");
+        }
+    }
+
+    async fn refuses_changes(&self, volume: &Volume) {
+        let verbs = &self.verbs;
+        for result in [
+            verbs.draft(volume, VM).await.map(drop),
+            verbs.create(volume, &Source::Empty(MIB)).await,
+            verbs.copy(volume, volume, 0, &|_| ()).await,
+            verbs.publish(volume, volume, lock()).await,
+            verbs.grow(volume, MIB).await,
+        ] {
+            assert!(matches!(result, Err(VolumeError::Unsupported(_))), "{result:?}");
+        }
+        assert_eq!(verbs.delete(&volume.path).unwrap_err().kind(), io::ErrorKind::Unsupported);
+        assert_eq!(verbs.snapshot(&volume.clone().into_launch_disk()), SnapshotMethod::CopyBeforeWrite);
+        assert!(verbs.exists(volume).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn disks_without_a_pool_conform() {
+    Box::pin(Fixture::new(None, |_| ()).check()).await;
+}
+
+#[tokio::test]
+async fn the_local_pool_conforms() {
+    Box::pin(Fixture::new(Some("local"), |_| ()).check()).await;
+}
+
+#[tokio::test]
+async fn a_directory_conforms() {
+    Box::pin(Fixture::new(Some("share"), |_| ()).check()).await;
+}
+
+#[tokio::test]
+async fn an_nfs_share_conforms() {
+    let share = "127.0.0.1:/vms".parse().unwrap();
+    Box::pin(Fixture::new(Some("nas"), |order| order.nfs = Some(share)).check()).await;
+}
+
+#[tokio::test]
+async fn an_iscsi_target_conforms() {
+    let target = "iscsi://127.0.0.1/iqn.2026-01.org.example:tank";
+    let fixture = Fixture::new(Some("san"), |order| order.iscsi = Some(target.parse().unwrap()));
+    Box::pin(fixture.check()).await;
+    let lun = fixture.open(VM, DiskSource::Volume(name("data")), DiskFormat::Raw).unwrap();
+    assert_eq!(lun.network.unwrap().disk.to_string(), format!("{target}/3"));
+}

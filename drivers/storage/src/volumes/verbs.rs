@@ -1,0 +1,130 @@
+//! The contract between the disks of VMs and the storage that holds them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use dunlin_drivers::hypervisor::{LaunchDisk, NetworkSource};
+use dunlin_model::VmId;
+use dunlin_model::image::ImageFormat;
+use dunlin_model::pool_kind::PoolKind;
+use dunlin_model::vm::{Disk, DiskFormat};
+
+use super::VolumeError;
+use crate::dir_lock::DirLock;
+use crate::pools::Pools;
+
+/// Where the data of a disk are, or will be.
+#[derive(Clone, Debug)]
+pub struct Volume {
+    pub disk: Disk,
+    /// Its file, or its URL if it is on the network. Journals store this.
+    pub path: PathBuf,
+    pub network: Option<NetworkSource>,
+    /// Its guest is simulated, so only its size matters.
+    pub is_simulated: bool,
+}
+
+impl Volume {
+    pub fn file(disk: &Disk, path: PathBuf) -> Self {
+        Self { disk: disk.clone(), path, network: None, is_simulated: false }
+    }
+
+    pub fn on_network(disk: &Disk, network: NetworkSource) -> Self {
+        let url = PathBuf::from(network.disk.to_string());
+        Self { network: Some(network), ..Self::file(disk, url) }
+    }
+
+    /// The volume as a hypervisor attaches it.
+    pub fn into_launch_disk(self) -> LaunchDisk {
+        LaunchDisk { network: self.network, ..LaunchDisk::of(&self.disk, self.path) }
+    }
+
+    pub(super) fn io_error(&self, source: io::Error) -> VolumeError {
+        VolumeError::Io { disk: self.disk.name.to_string(), source }
+    }
+}
+
+/// What a volume is created from.
+#[derive(Debug)]
+pub enum Source {
+    /// So many bytes of zeros.
+    Empty(u64),
+    /// The file of an image on this host.
+    Copy { image: PathBuf, format: ImageFormat },
+    /// A linked disk on the file `base` beside it.
+    Overlay { base: String, format: DiskFormat },
+}
+
+/// Where a snapshot keeps the old data of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotMethod {
+    /// In the volume, until the snapshot is deleted.
+    Internal,
+    /// With the guest's process, until that ends. This is enough for a backup.
+    CopyBeforeWrite,
+}
+
+/// Receives the progress of a copy, percent.
+pub type OnProgress<'a> = &'a (dyn Fn(u64) + Send + Sync);
+
+/// Returns the verbs of a kind of pool.
+pub type VerbsByKind = fn(PoolKind<'_>) -> Arc<dyn VolumeVerbs>;
+
+/// What a pool does with its volumes. `pool_kinds/conformance_tests.rs` checks this contract on every kind.
+///
+/// A new volume is written as a draft, by `create` or `copy`, and exists once that is published: a crash never leaves half a volume.
+/// The verbs that change the pool are refused unless a kind implements them.
+#[async_trait]
+pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
+    /// The volume of a VM's disk, whether or not it has data; or why this host cannot reach it. Does no I/O.
+    fn open(&self, pools: &Pools, vm: VmId, disk: &Disk) -> Result<Volume, String>;
+
+    /// Whether the volume has data.
+    async fn exists(&self, volume: &Volume) -> Result<bool, VolumeError>;
+
+    /// The size that a guest sees. None: the storage server manages it.
+    async fn size_bytes(&self, volume: &Volume) -> Result<Option<u64>, VolumeError>;
+
+    /// How the volume takes part in a snapshot. The hypervisor takes that, because all disks and the memory must be of one instant.
+    fn snapshot(&self, volume: &LaunchDisk) -> SnapshotMethod;
+
+    /// Names a new draft of the volume, and deletes earlier drafts for the same VM.
+    async fn draft(&self, _volume: &Volume, _vm: VmId) -> Result<Volume, VolumeError> {
+        Err(VolumeError::Unsupported("create"))
+    }
+
+    /// Writes a draft from a source.
+    async fn create(&self, _draft: &Volume, _source: &Source) -> Result<(), VolumeError> {
+        Err(VolumeError::Unsupported("create"))
+    }
+
+    /// Writes a draft from a volume that no guest uses, with its snapshots. A bandwidth of 0 is unlimited. Dropping the call cancels it.
+    async fn copy(
+        &self,
+        _from: &Volume,
+        _draft: &Volume,
+        _bandwidth_mib_s: u64,
+        _progress: OnProgress<'_>,
+    ) -> Result<(), VolumeError> {
+        Err(VolumeError::Unsupported("copy"))
+    }
+
+    /// Turns a draft into the volume, durably. If the volume exists by now, it stays and the draft is deleted. `lock` is held until
+    /// the work has ended, even if the call is dropped.
+    async fn publish(&self, _draft: &Volume, _volume: &Volume, _lock: DirLock) -> Result<(), VolumeError> {
+        Err(VolumeError::Unsupported("create"))
+    }
+
+    /// Grows a volume or draft that no guest uses.
+    async fn grow(&self, _volume: &Volume, _size_bytes: u64) -> Result<(), VolumeError> {
+        Err(VolumeError::Unsupported("grow"))
+    }
+
+    /// Deletes the volume or draft with this path, durably, if it exists. It blocks, so that the caller can keep others away from the
+    /// path for as long as the storage takes.
+    fn delete(&self, _path: &Path) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, VolumeError::Unsupported("delete")))
+    }
+}
