@@ -69,5 +69,11 @@ fn without_version(
         let problem = format!("template {} has no version {number}", template.metadata.name);
         return Err(Invalid::new("version", problem, numbers.join(", ")).into());
     }
+    if rest.spec.versions.is_empty() {
+        let name = &template.metadata.name;
+        let problem = format!("{number} is the only version of template {name}");
+        let allowed = format!("deleting the whole template: `dunlin template delete {name}`");
+        return Err(Invalid::new("version", problem, allowed).into());
+    }
     Ok((update(Object::Template(rest), state)?, ended))
 }
