@@ -110,7 +110,99 @@ pub(crate) fn names(fleet: &Fleet, kind: &str) -> anyhow::Result<Vec<String>> {
 }
 
 mod long {
+    use std::os::unix::fs::MetadataExt as _;
+    use std::path::{Path, PathBuf};
+
     use super::*;
+
+    fn files(folder: &Path, pattern: &str) -> anyhow::Result<Vec<PathBuf>> {
+        let found = Command::new("find").arg(folder).args(["-type", "f", "-path", pattern]).output()?;
+        Ok(String::from_utf8(found.stdout)?.lines().map(PathBuf::from).collect())
+    }
+
+    /// Runs a command of qemu-io on the disk of a VM, which is stopped first. Returns the inode of the disk.
+    fn qemu_io(fleet: &Fleet, folder: &Path, vm: &str, command: &str) -> anyhow::Result<u64> {
+        fleet.ok(&["vm", "destroy", vm, "--wait"])?;
+        let pattern = format!("*/{}/vda.qcow2", fleet.vm(vm)?.metadata.uid);
+        let disk = files(folder, &pattern)?.pop().context("the disk has no file")?;
+        let output = Command::new("qemu-io").args(["-c", command]).arg(&disk).output()?;
+        ensure!(output.status.success(), "{vm}: {output:?}");
+        Ok(disk.metadata()?.ino())
+    }
+
+    fn no_image_is_left(fleet: &Fleet) -> anyhow::Result<()> {
+        eventually("no image is left", REMOVAL_LIMIT, || match names(fleet, "image") {
+            Ok(names) if names.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+    }
+
+    #[test]
+    fn real_qemu_the_copy_in_a_pool_becomes_the_disk_of_one_clone() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        let share = dunlin_tests::pool::share(&fleet, "share", 2)?;
+        fleet.ok(&[
+            "vm",
+            "create",
+            "web",
+            "--mem-mib",
+            "64",
+            "--disk",
+            "empty=8,pool=share",
+            "--start",
+            "--wait",
+        ])?;
+        qemu_io(&fleet, &share, "web", "write -P 7 0 4M")?;
+        fleet.ok(&["snapshot", "create", "web", "golden", "--wait"])?;
+        fleet.ok(&["vm", "clone", "web", "a", "--snapshot", "golden"])?;
+        let inode = files(&share, "*/images/*.qcow2")?.pop().context("there is no copy")?.metadata()?.ino();
+
+        let image = names(&fleet, "image")?.remove(0);
+        let used =
+            fleet.run(&["vm", "create", "x", "--mem-mib", "64", "--disk", &format!("image={image}")])?;
+        ensure!(used.stderr.contains("is reserved"), "{used:?}");
+        let mut spec = fleet.json(&["image", "show", &image])?["spec"].take();
+        for (exclusive, refusal) in [(true, "only the task of a clone"), (false, "is reserved")] {
+            spec["cloned_from"]["exclusive"] = exclusive.into();
+            let alias = serde_json::json!({"kind": "Image", "metadata": {"name": "alias"}, "spec": spec});
+            let applied = fleet.run_with_input(&["apply", "-f", "-"], &alias.to_string())?;
+            ensure!(applied.stderr.contains(refusal), "{applied:?}");
+        }
+
+        // Two clones at once, and a clone of one that has not started.
+        let mut other = fleet.command(&["vm", "clone", "web", "b", "--snapshot", "golden"])?.spawn()?;
+        fleet.ok(&["vm", "clone", "web", "c", "--snapshot", "golden"])?;
+        ensure!(other.wait()?.success());
+        fleet.ok(&["vm", "clone", "c", "d"])?;
+        for vm in ["a", "b", "c", "d"] {
+            fleet.ok(&["vm", "start", vm, "--wait"])?;
+            ensure!((qemu_io(&fleet, &share, vm, "read -P 7 0 4M")? == inode) == (vm == "a"), "{vm}");
+        }
+        no_image_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_qemu_a_local_clone_stays_on_its_host_if_that_suits_it() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        let folder = fleet.dir();
+        fleet.ok(&["vm", "create", "web", "--mem-mib", "64", "--disk", "empty=8", "--start", "--wait"])?;
+        let host_of = |vm| fleet.vm(vm)?.status.host_name.context("it has no host");
+        let host = host_of("web")?;
+        qemu_io(&fleet, &folder, "web", "write -P 7 0 4M")?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+
+        fleet.ok(&["vm", "clone", "web", "near", "--start", "--wait"])?;
+        ensure!(host_of("near")? == host);
+        let copies = [files(&folder, "*/blobs/*")?, files(&folder, "*/images/*")?].concat();
+        ensure!(copies.is_empty(), "{copies:?}");
+        qemu_io(&fleet, &folder, "near", "read -P 7 0 4M")?;
+
+        fleet.ok(&["host", "cordon", host.as_str()])?;
+        fleet.ok(&["vm", "clone", "web", "far", "--start", "--wait"])?;
+        ensure!(host_of("far")? != host);
+        qemu_io(&fleet, &folder, "far", "read -P 7 0 4M")?;
+        no_image_is_left(&fleet)
+    }
 
     /// The data of a volume are copied to a disk that belongs to the clone, in the same storage pool. The volume stays with its VM.
     #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_drivers::hypervisor::{SnapshotDisk, SnapshotSource};
 use dunlin_model::desired::SnapshotOrder;
-use dunlin_model::local_pool::is_local;
+use dunlin_model::local_pool::{LOCAL_POOL, is_local, local_pool};
 use dunlin_model::{ErrorCode, Invalid, Name};
 use dunlin_proto::{read, v1};
 use dunlin_storage::durable;
@@ -64,7 +64,10 @@ pub(super) async fn open(
     look: &Look,
     asked: v1::SnapshotDiskOrder,
 ) -> Result<Reading, String> {
-    let (pool, directory) = place(host, &asked.pool).await?.unzip();
+    let (pool, directory) = match asked.unhashed && asked.pool == LOCAL_POOL {
+        true => (Some(local_pool()), Some(host.pools.here().to_owned())),
+        false => place(host, &asked.pool).await?.unzip(),
+    };
     let order: SnapshotOrder = read(asked.snapshot, "snapshot").map_err(|e: Invalid| e.to_string())?;
     let disk = order.disks.iter().find(|disk| disk.name.as_str() == asked.disk);
     let disk = disk.ok_or_else(|| format!("the snapshot has no disk {:?}", asked.disk))?;
@@ -73,7 +76,14 @@ pub(super) async fn open(
     let vm = look.record.vm;
     let path = host.file_of(vm, &look.record, disk)?;
     let stays = pool.is_some();
-    let key = (order.uid.0, disk.name.clone(), FileVersion::default(), pool, false);
+    let key = (
+        order.uid.0,
+        disk.name.clone(),
+        FileVersion::default(),
+        pool,
+        false,
+        asked.unhashed.then(|| asked.sha256.clone()),
+    );
     let disk = SnapshotDisk {
         tag: order.uid.to_string(),
         name: disk.name.clone(),

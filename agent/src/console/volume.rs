@@ -41,7 +41,8 @@ pub(super) async fn download(host: &Arc<Host>, asked: v1::VolumeDownloadOrder) -
     let (volume, name, file) = locate(host, asked.clone()).await?;
     let version = FileVersion::of(&file).await.map_err(|e| format!("{}: {e}", file.path.display()))?;
     let format = if asked.raw { ImageFormat::Raw } else { ImageFormat::Qcow2 };
-    let (key, source) = ((volume.0, name, version, None, asked.raw), Source::Volume(file, version, format));
+    let (key, source) =
+        ((volume.0, name, version, None, asked.raw, None), Source::Volume(file, version, format));
     let wanted = Wanted { host: Arc::clone(host), key, source, pool: None };
     Ok(Reading::new(wanted, asked.sha256, asked.offset))
 }

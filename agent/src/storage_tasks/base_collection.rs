@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::desired::PoolOrder;
+use dunlin_model::local_pool::is_local;
 use dunlin_model::{Name, PoolId};
 use dunlin_storage::durable;
 use dunlin_storage::limits::under_way::{Turn, UnderWay};
@@ -75,11 +76,14 @@ async fn with_images(host: &Host, name: Name, under_way: &UnderWay<PoolId>) -> O
 
 async fn sweep(place: Place, known: Arc<Known>) {
     let Place { name: pool, directory, order, turn } = place;
+    let has_marker = !is_local(&pool);
     let work = move || {
         let _turn = turn;
         match marker::known_since(&directory, &order)? {
             Some(since) => bases::sweep(&directory, &known, since),
-            None => Ok(0),
+            None if has_marker => Ok(0),
+            // The only images on the host itself are copies for clones.
+            None => bases::sweep(&directory, &known, std::time::UNIX_EPOCH),
         }
     };
     match durable::on_own_thread(work).await {

@@ -78,7 +78,9 @@ pub(crate) fn to_be_started<'a>(state: &State, vm: &'a Vm) -> Cow<'a, Vm> {
     let volumes = vm.spec.disks.iter().filter_map(|disk| state.volume_named(disk.volume()?));
     let names = vm.spec.images().into_iter().chain(volumes.filter_map(|volume| volume.spec.image.as_ref()));
     let images = names.filter_map(|name| state.image_named(name)).map(|image| &image.spec);
-    let pools = images.chain(vm.status.disk_copies.values()).filter_map(|image| image.pool.clone());
+    let pools = images
+        .chain(vm.status.disk_copies.values().filter(|copy| copy.host().is_none()))
+        .filter_map(|image| image.pool.clone());
     let pools: BTreeSet<Name> = pools.filter(|pool| !vm.spec.pools().contains(pool)).collect();
     if pools.is_empty() {
         return Cow::Borrowed(vm);

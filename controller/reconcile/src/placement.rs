@@ -2,6 +2,7 @@
 //! given to one VM is taken for the rest of the step.
 
 mod batch;
+mod clone_host;
 mod destinations;
 mod start_order;
 mod waiting;
@@ -19,6 +20,7 @@ use super::observed::Sight;
 use super::unknown_guests::objection;
 use super::{Observed, mirror, record};
 pub(super) use batch::Batch;
+pub use clone_host::suits_clone;
 pub(crate) use destinations::asked_by;
 use start_order::Turns;
 pub(super) use waiting::Waiting;

@@ -2,6 +2,7 @@
 //!
 //! Users delete images. Only those that were made for clones or as media are deleted automatically, once nothing needs them.
 
+pub(crate) mod exclusive;
 pub(crate) mod project;
 
 use std::collections::BTreeSet;
@@ -32,7 +33,8 @@ pub(crate) fn create(
     spec: &ImageSpec,
 ) -> Result<(), Rejected> {
     spec.validate()?;
-    if let Some(pool) = &spec.pool {
+    exclusive::refuse_alias(draft.state, spec)?;
+    if let Some(pool) = spec.pool.as_ref().filter(|_| spec.host().is_none()) {
         let found = draft.state.find::<Pool>(pool)?;
         found.spec.refuse_without(PoolVerb::LinkedDisks, "spec.pool", pool)?;
     }
@@ -162,6 +164,7 @@ impl State {
             let age_ms = now.millis_since(image.metadata.created);
             let from = image.spec.cloned_from.as_ref();
             from.is_some_and(|from| age_ms >= CLONING_MAX_MS || self.snapshot(from.snapshot).is_none())
+                || exclusive::is_task_over(self, &image.spec)
                 || age_ms >= MEDIUM_WAIT_MS && image.metadata.labels.contains_key(MEDIUM_LABEL)
         };
         let over: Vec<&Image> = self.images().filter(is_over).collect();

@@ -5,7 +5,7 @@ mod header;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ImageId, Invalid, Level, Name, Resource, SnapshotId, hex};
+use crate::{HostId, ImageId, Invalid, Level, Name, Resource, SnapshotId, hex};
 
 pub use header::{HEADER_BYTES, disk_bytes_of};
 
@@ -61,9 +61,35 @@ pub struct ClonedFrom {
     pub snapshot: SnapshotId,
     /// Name of the disk.
     pub disk: Name,
+    /// The image is for one full clone, which takes its file as the disk. Only the task of a clone sets this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exclusive: bool,
+    /// Host that has the file, if the image is in the pool `local`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostId>,
+}
+
+impl ClonedFrom {
+    /// The origin of an image that clones can share.
+    #[must_use]
+    pub const fn new(snapshot: SnapshotId, disk: Name) -> Self {
+        Self { snapshot, disk, exclusive: false, host: None }
+    }
 }
 
 impl ImageSpec {
+    /// Whether a full clone takes the image's file as its disk.
+    #[must_use]
+    pub fn is_exclusive(&self) -> bool {
+        self.cloned_from.as_ref().is_some_and(|from| from.exclusive)
+    }
+
+    /// The host that alone has the data.
+    #[must_use]
+    pub fn host(&self) -> Option<HostId> {
+        self.cloned_from.as_ref()?.host
+    }
+
     /// Refuses an invalid digest, sizes out of range, and formats that the image's storage pool does not keep.
     pub fn validate(&self) -> Result<(), Invalid> {
         if !hex::is_bytes(&self.sha256, 32) {
@@ -101,6 +127,7 @@ impl ImageSpec {
     #[must_use]
     pub fn level(&self) -> Level {
         match (&self.project, &self.pool) {
+            _ if self.is_exclusive() || self.host().is_some() => Level::EXCLUSIVE_IMAGES,
             (Some(_), _) => Level::PROJECT_IMAGES,
             (None, Some(_)) => Level::LINKED_DISKS,
             (None, None) => Level::OLDEST,

@@ -200,6 +200,8 @@ impl Level {
     pub const CONFINEMENT: Self = Self(5);
     /// The certificate of an admin can belong to the machine of a controller, and is revoked when that controller is removed.
     pub const MACHINE_ADMINS: Self = Self(5);
+    /// A full clone takes the file of its image as its disk.
+    pub const EXCLUSIVE_IMAGES: Self = Self(5);
     /// The cloud-init settings of VMs name a user and SSH keys.
     pub const GUEST_LOGINS: Self = Self(5);
     /// The cluster stores which controllers are down. A host or controller that a maintenance reboots causes no warning.

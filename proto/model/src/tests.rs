@@ -199,8 +199,7 @@ fn image_specs() {
     let vmdk = ImageSpec { format: ImageFormat::Vmdk, pool, ..good.clone() };
     assert_eq!(vmdk.validate().unwrap_err().field, "spec.format");
     vmdk.validate_file().expect("the pool keeps a qcow2 of it");
-    let cloned_from =
-        Some(ClonedFrom { snapshot: SnapshotId(uuid::Uuid::nil()), disk: "vda".parse().unwrap() });
+    let cloned_from = Some(ClonedFrom::new(SnapshotId(uuid::Uuid::nil()), "vda".parse().unwrap()));
     let refusal = ImageSpec { cloned_from, ..good }.validate().unwrap_err();
     assert_eq!(refusal.field, "spec.cloned_from");
 }

@@ -54,7 +54,7 @@ mod image {
 
     records!(ImageSpec { format, sha256, size_bytes, source, pool, cloned_from, project });
 
-    records!(ClonedFrom { snapshot, disk });
+    records!(ClonedFrom { snapshot, disk, exclusive, host });
 
     records!([default] ImageStatus { disk_bytes });
 }

@@ -52,8 +52,9 @@ fn role() -> impl Strategy<Value = Role> {
 
 pub(super) fn images() -> impl Strategy<Value = BTreeMap<Name, ImageSpec>> {
     let format = select(vec![ImageFormat::Raw, ImageFormat::Qcow2, ImageFormat::Vmdk]);
-    let origin =
-        (uuid(), name()).prop_map(|(snapshot, disk)| ClonedFrom { snapshot: SnapshotId(snapshot), disk });
+    let origin = (uuid(), name(), any::<bool>(), of(uuid())).prop_map(|(snapshot, disk, exclusive, host)| {
+        ClonedFrom { snapshot: SnapshotId(snapshot), disk, exclusive, host: host.map(HostId) }
+    });
     let image = (format, "[0-9a-f]{64}", 1..=IMAGE_BYTES_MAX, words(), of(name()), of(origin), of(name()))
         .prop_map(|(format, sha256, size_bytes, source, pool, origin, project)| {
             let pool = pool.filter(|_| format != ImageFormat::Vmdk);

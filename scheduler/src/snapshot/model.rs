@@ -337,7 +337,11 @@ impl Snapshot {
             vm.status.saved.as_ref().map(|saved| (saved.host, Reason::SavedElsewhere, "saved memory is"));
         let is_firmware = vm.spec.has_local_firmware() && !vm.spec.has_local_disks();
         let what = if is_firmware { "UEFI variables or TPM data are" } else { "disks are" };
-        let disks = vm.status.volumes_on.map(|host| (host, Reason::VolumesElsewhere, what));
+        let disks = vm
+            .status
+            .volumes_on
+            .or_else(|| vm.status.copies_on())
+            .map(|host| (host, Reason::VolumesElsewhere, what));
         let kept = saved.or(disks).map(|(host, reason, what)| Pin {
             host: self.find_host(host),
             reason,

@@ -45,7 +45,7 @@ pub(super) async fn origin(
 ) -> Result<(Name, ClonedFrom), Failure> {
     match session.fleet.get(Kind::Snapshot, snapshot).await? {
         Object::Snapshot(found) => {
-            Ok((found.spec.vm_name, ClonedFrom { snapshot: found.metadata.uid, disk: disk.name.clone() }))
+            Ok((found.spec.vm_name, ClonedFrom::new(found.metadata.uid, disk.name.clone())))
         }
         other => Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
     }
@@ -77,7 +77,7 @@ mod tests {
     fn a_name_says_what_is_in_it() {
         let name = |text: &str| text.parse::<Name>().unwrap();
         let called = |snapshot, disk, pool| {
-            let from = ClonedFrom { snapshot: SnapshotId(Uuid::from_u128(snapshot)), disk: name(disk) };
+            let from = ClonedFrom::new(SnapshotId(Uuid::from_u128(snapshot)), name(disk));
             shared_image_name(&name("web"), &from, Some(&name(pool))).unwrap()
         };
         let first = called(1, "vda", "share");

@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn images_of_linked_clones_stay() {
         let name = |text: &str| text.parse::<Name>().unwrap();
-        let from = ClonedFrom { snapshot: SnapshotId(Uuid::from_u128(1)), disk: name("vda") };
+        let from = ClonedFrom::new(SnapshotId(Uuid::from_u128(1)), name("vda"));
         let mut made = Temporary::default();
         made.note_image(&name("clone-full"), None);
         made.note_image(&name("clone-linked"), Some(&from));

@@ -34,6 +34,11 @@ pub(super) fn may_use(node: &Node, caller: &Caller, state: &State, grants: &Gran
 
 /// Refuses an image of data that the caller may not use. He may have uploaded them to another controller.
 pub(super) async fn refuse_unowned(node: &Node, caller: &Caller, spec: &ImageSpec) -> Result<(), Fault> {
+    // A clone would take the file away from everybody else who uses these data.
+    if (spec.is_exclusive() || spec.host().is_some()) && !matches!(caller.subject, Ok(Subject::Workflow(_))) {
+        let problem = "only the task of a clone sets `exclusive` and `host`";
+        return Err(Invalid::new("spec.cloned_from", problem, "neither of them").into());
+    }
     let is_usable = {
         let view = node.replica.read();
         may_use(node, caller, &view, &access::grants(node, caller, &view)?, &spec.sha256)

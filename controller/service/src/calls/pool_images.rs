@@ -24,7 +24,13 @@ use crate::{fault, mint};
 /// Refuses an image whose data are not in the storage pool that it names. Returns the size of the disk in it, bytes.
 pub(super) async fn ensure_kept(node: &Node, spec: &ImageSpec, name: &Name) -> Result<u64, Fault> {
     spec.validate()?;
-    let host = host_of(&node.replica.read(), name)?;
+    let host = {
+        let view = node.replica.read();
+        match spec.host().and_then(|host| view.host(host)) {
+            Some(host) => (host.metadata.uid, host.metadata.name.to_string()),
+            None => host_of(&view, name)?,
+        }
+    };
     node.sessions.agent(&host)?.check_image(&host.1, spec).await
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use dunlin_model::capabilities::{DriverName, DriverPower, unsupported};
 use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::local_pool::LOCAL_POOL;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::rights::Verb;
@@ -78,11 +79,16 @@ pub(super) async fn read_here(
         snapshot: snapshot_order,
         sha256: asked.sha256.clone(),
         offset: asked.offset,
-        pool: pool_of(&view, asked)?,
+        // Only the copy for a clone may stay on its host.
+        pool: if unhashed && asked.pool == LOCAL_POOL { asked.pool.clone() } else { pool_of(&view, asked)? },
         unhashed,
     };
     // A copy that is stored begins at its first byte.
-    let order = if asked.store { DiskOrder { sha256: String::new(), offset: 0, ..order } } else { order };
+    let order = if asked.store && !unhashed {
+        DiskOrder { sha256: String::new(), offset: 0, ..order }
+    } else {
+        order
+    };
     let project = view.vm(snapshot.spec.vm).map(|vm| vm.spec.project.to_string());
     let entry = Entry::of(caller, "download");
     let entry = entry.about(&Kind::Snapshot.to_string(), snapshot.metadata.name.as_str(), project);

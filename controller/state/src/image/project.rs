@@ -17,7 +17,7 @@ impl State {
     pub fn image_for(&self, project: Option<&Name>, name: &Name) -> Result<&Image, Rejected> {
         let image = self.find::<Image>(name)?;
         if image.spec.is_open_to(project) {
-            return Ok(image);
+            return if image.spec.is_exclusive() { Err(super::exclusive::refusal(image)) } else { Ok(image) };
         }
         let owner = image.spec.project.as_ref().map(Name::as_str).unwrap_or_default();
         Err(Rejected::not_found(Kind::Image, name.as_str())

@@ -148,7 +148,7 @@ fn an_image_of_clones_goes_by_itself() {
     fleet.write_ok(snapshot(1, 2, false));
     fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
     let Write::CreateImage { uid, name: golden, labels, spec } = in_pool("fast") else { unreachable!() };
-    let cloned_from = Some(ClonedFrom { snapshot: snapshot_id(1), disk: name("vda") });
+    let cloned_from = Some(ClonedFrom::new(snapshot_id(1), name("vda")));
     let spec = ImageSpec { cloned_from, ..spec };
     fleet.write_ok(Write::CreateImage { uid, name: golden.clone(), labels, spec });
     let spent = |fleet: &Fleet, after_h: u64| {

@@ -38,6 +38,7 @@ pub(crate) fn bind(
     }
     let host = taker(draft, host)?;
     let pinned = vm.status.saved.as_ref().map(|saved| saved.host).or(vm.status.volumes_on);
+    let pinned = pinned.or_else(|| vm.status.copies_on());
     let on = host.metadata.uid;
     if pinned.is_some_and(|pinned| pinned != on) || !volume::are_on(draft.state, &vm, on) {
         let message = format!("the disks of VM {} are not on host {}", vm.metadata.name, host.metadata.name);

@@ -105,7 +105,7 @@ pub(crate) fn create_clone(
     let NewVm { uid, own_uid, name, labels, spec } = new;
     create(draft, *uid, *own_uid, name, labels, spec)?;
     let mut vm = draft.take::<Vm>(*uid)?;
-    vm.status.disk_copies.clone_from(disk_copies);
+    vm.status.disk_copies = crate::image::exclusive::share(draft, disk_copies)?;
     let sizes = sizes::of_copies(draft.state, &vm);
     if !sizes.is_empty() {
         vm.status.disk_sizes_mib.extend(sizes);

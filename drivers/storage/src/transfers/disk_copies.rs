@@ -26,6 +26,7 @@ use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::OnPercent;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
+use dunlin_model::local_pool::is_local;
 use dunlin_model::{ErrorCode, Name, SnapshotId};
 use dunlin_pki::Sha256;
 use thiserror::Error;
@@ -48,8 +49,9 @@ const UNREAD_MAX: Duration = Duration::from_secs(600);
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies a copy: the UID of the snapshot or volume, the name of the disk, and the version of a volume's file. Then the storage pool
-/// that is to keep the copy. None: the copy is removed once it was read. Last, whether the copy is raw.
-pub type Key = (Uuid, Name, FileVersion, Option<Name>, bool);
+/// that is to keep the copy. None: the copy is removed once it was read. Then whether the copy is raw. Last, what tells
+/// apart the copies for clones that must not share one.
+pub type Key = (Uuid, Name, FileVersion, Option<Name>, bool, Option<String>);
 
 /// Why there is no copy.
 #[derive(Clone, Debug, Error)]
@@ -226,12 +228,14 @@ impl DiskCopies {
         source: &Source,
         pool: Option<PathBuf>,
     ) -> Result<FinishedCopy, CopyError> {
-        let turns = self.turns.of(begun.key.3.clone(), COPIES_MAX);
+        let shared_pool = begun.key.3.clone().filter(|pool| !is_local(pool));
+        let is_shared = shared_pool.is_some();
+        let turns = self.turns.of(shared_pool, COPIES_MAX);
         let _turn = turns.acquire().await;
         // The name is new each time, because an earlier copy that was given up may still be written.
         let own = self.folder.join(format!("{}.qcow2", Uuid::new_v4()));
         let asked = pool.clone();
-        let unfinished = Unfinished(durable::in_time(move || begin(own, asked)).await?);
+        let unfinished = Unfinished(durable::in_time(move || begin(own, asked, is_shared)).await?);
         let folder = unfinished.0.parent().unwrap_or(&self.folder).to_owned();
         let needed_bytes = source.measure().await?;
         let no_room = |room: DiskRoom| CopyError::NoRoom {
@@ -266,13 +270,13 @@ impl DiskCopies {
 }
 
 /// Makes the folder of a copy, and returns the path to write it to: `own`, or a new one in the pool with that directory.
-fn begin(own: PathBuf, pool: Option<PathBuf>) -> io::Result<PathBuf> {
+fn begin(own: PathBuf, pool: Option<PathBuf>, is_shared: bool) -> io::Result<PathBuf> {
     let Some(pool) = pool else {
         own.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         return Ok(own);
     };
     // The copy may have waited for hours until its turn came.
-    match pool.join(MARKER).try_exists()? {
+    match !is_shared || pool.join(MARKER).try_exists()? {
         true => bases::new_place(&pool),
         false => {
             Err(io::Error::other(format!("the storage pool is not mounted at {} any more", pool.display())))
@@ -394,7 +398,7 @@ mod tests {
     use super::*;
 
     fn key() -> Key {
-        (Uuid::from_u128(1), "vda".parse().unwrap(), FileVersion::default(), None, false)
+        (Uuid::from_u128(1), "vda".parse().unwrap(), FileVersion::default(), None, false, None)
     }
 
     fn whole() -> Result<FinishedCopy, CopyError> {

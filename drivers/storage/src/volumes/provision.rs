@@ -1,13 +1,15 @@
 //! Finds the volume of a disk, or creates it. A VM's own disks and volume objects take this one path, in every pool.
 
+use std::io;
 use std::sync::Arc;
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::VolumeOrder;
+use dunlin_model::local_pool::local_pool;
 use dunlin_model::vm::{Disk, DiskSource};
 
 use super::files::with_file;
-use super::making::source_of;
+use super::making::{may_be_cloned, source_of};
 use super::{
     Need, Source, Volume, VolumeError, VolumeVerbs, Volumes, disk_size, linked, pooled, restored,
     unless_given_up,
@@ -86,6 +88,9 @@ impl Volumes {
         pooled::must_be_mounted(need, disk).await?;
         tell(format!("making disk {}", disk.name));
         let draft = Volume { disk: disk.clone(), ..pool.draft(volume, need.vm).await? };
+        if self.take_copy(need, &**pool, &source, volume).await? {
+            return disk_size::catch_up(need, &**pool, volume).await;
+        }
         let writing = Box::pin(async {
             pool.create(&draft, &source).await?;
             if let Some(content) = content {
@@ -99,6 +104,31 @@ impl Volumes {
         });
         let written = unless_given_up(need, writing).await;
         self.publish_or_delete(pool, written, &draft, volume).await
+    }
+
+    /// Publishes the file of an exclusive image as the volume, so that a full clone copies its data once. False: it has to be copied.
+    async fn take_copy(
+        &self,
+        need: Need<'_>,
+        pool: &dyn VolumeVerbs,
+        source: &Source,
+        volume: &Volume,
+    ) -> Result<bool, VolumeError> {
+        let disk = &volume.disk;
+        let (Some(copy), Source::Copy { image, format }) = (need.disk_copies.get(&disk.name), source) else {
+            return Ok(false);
+        };
+        let is_in_pool = copy.pool == Some(disk.pool.clone().unwrap_or_else(local_pool));
+        if !copy.is_exclusive() || !is_in_pool || !may_be_cloned(*format, disk.format) {
+            return Ok(false);
+        }
+        // Unlike a draft, the file stays if this fails: there is no other copy.
+        match pool.publish(&Volume::file(disk, image.clone()), volume, self.lock.clone()).await {
+            Err(VolumeError::Io { source, .. }) if source.kind() == io::ErrorKind::CrossesDevices => {
+                Ok(false)
+            }
+            published => published.map(|()| true),
+        }
     }
 
     /// Publishes a draft. One that could not be finished is deleted, because it must not keep full storage full.

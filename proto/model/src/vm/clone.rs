@@ -9,9 +9,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::device::DISK_MIB;
-use super::{Disk, DiskFormat, DiskSource, Power, VmSpec, VncPort};
+use super::{Disk, DiskFormat, DiskSource, Power, VmSpec, VmStatus, VncPort};
+use crate::image::ImageSpec;
 use crate::local_pool::is_local;
-use crate::{Invalid, Labels, Name};
+use crate::{HostId, Invalid, Labels, Name};
 
 /// A new VM that is to be a copy of another one, the original.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,6 +73,14 @@ pub struct ClonedDisk {
     /// Size of the disk, MiB. Needed only for a full disk that the original has under a path.
     #[serde(default)]
     pub size_mib: Option<u64>,
+}
+
+impl VmStatus {
+    /// The host that alone has the copies from which the disks of a clone are yet to be made.
+    #[must_use]
+    pub fn copies_on(&self) -> Option<HostId> {
+        self.disk_copies.values().find_map(ImageSpec::host)
+    }
 }
 
 impl VmSpec {

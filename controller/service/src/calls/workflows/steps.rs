@@ -68,7 +68,10 @@ impl DiskImage {
     pub(super) fn query(&self, snapshot: &Snapshot) -> DiskQuery {
         let [disk, pool] =
             [&self.disk, &self.pool].map(|name| name.as_ref().map(Name::to_string).unwrap_or_default());
+        // Keeps other clones of the snapshot from joining this copy.
+        let exclusive = self.cloned_from.as_ref().filter(|from| from.exclusive);
         DiskQuery {
+            sha256: exclusive.map(|_| mint::sha256_hex(self.name.as_str())).unwrap_or_default(),
             snapshot: snapshot.metadata.uid.to_string(),
             disk,
             pool,
