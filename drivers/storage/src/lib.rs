@@ -4,9 +4,9 @@
 //! - [`zeros`]: which data need not be written
 //! - [`disks`]: files that are disks, whoever made them
 //! - [`limits`]: how much work on storage goes on at a time
+//! - [`backups`]: backups in storage pools
 //! - [`pools`]: storage pools, and what they keep beside disks and backups
 //! - [`images`]: images that this host has downloaded
-//! - [`backups`]: backups in storage pools
 //! - [`volumes`]: the disks of VMs, and how they are made
 //! - [`pool_kinds`]: how this host gets at the storage of a pool, by its kind
 //! - [`transfers`]: uploads and downloads of disks
@@ -26,8 +26,12 @@ pub mod limits;
 pub mod pool_kinds;
 pub mod pool_search;
 pub mod pools;
+mod storage_clock;
 pub mod transfers;
 pub mod volumes;
 pub mod zeros;
 
 pub use dir_lock::DirLock;
+
+/// The marker of a pool: a file in its directory that says to which pool that belongs.
+pub const MARKER: &str = ".dunlin-pool";

@@ -5,7 +5,6 @@
 
 pub mod bases;
 pub mod pool_record;
-pub mod storage_clock;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,13 +20,12 @@ use dunlin_model::{HostId, Name, VmId, VolumeId};
 use tokio::sync::{Notify, watch};
 
 use super::backups::Store;
+pub use crate::MARKER;
 use crate::durable;
 use pool_record::Records;
 
 /// Folder of the disks in the directory of a pool. Each VM and each volume has a folder of its own there, named by its UID.
 pub const VOLUMES: &str = "volumes";
-/// The marker of a pool: a file in its directory that says to which pool that belongs.
-pub const MARKER: &str = ".dunlin-pool";
 /// Name of a volume's file in its folder, without the extension.
 pub(crate) const VOLUME: &str = "volume";
 /// Added to that, or to the name of a disk, if the file is that of a linked disk: see [`bases`].

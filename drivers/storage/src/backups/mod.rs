@@ -47,7 +47,7 @@ use rustix::io::Errno;
 
 use crate::disks::disk_room::DiskRoom;
 use crate::durable;
-use crate::pools::{MARKER, storage_clock};
+use crate::{MARKER, storage_clock};
 pub use check::Known;
 use damage::Damage;
 pub use error::BackupError;

@@ -22,9 +22,8 @@ use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::DiskFormat;
 use uuid::Uuid;
 
-use super::storage_clock;
 use crate::disks::{disk_room, targets};
-use crate::durable;
+use crate::{durable, storage_clock};
 
 /// The folder of images in the directory of a pool.
 const IMAGES: &str = "images";

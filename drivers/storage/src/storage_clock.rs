@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::durable;
 
 /// The present time of the storage, by a file that is written to this folder and removed again.
-pub fn now(folder: &Path) -> io::Result<SystemTime> {
+pub(crate) fn now(folder: &Path) -> io::Result<SystemTime> {
     let probe = durable::half_made(&folder.join(Uuid::new_v4().to_string()));
     let write = || {
         let mut file = File::create_new(&probe)?;
