@@ -217,8 +217,8 @@ impl Pools {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_model::PoolId;
     use dunlin_model::vm::DiskSource;
-    use dunlin_model::{ClusterId, PoolId};
     use uuid::Uuid;
 
     use super::*;

@@ -214,7 +214,7 @@ async fn a_shared_volume_never_shrinks() {
             shareable,
             ..Disk::new("vdb".parse().unwrap(), DiskSource::Volume(known_as.clone()))
         };
-        assert_eq!(grown_bytes(&host.pools, VM, &disk).await.unwrap(), Some(expected << 20));
+        assert_eq!(host.volumes.grown_bytes(&host.pools, VM, &disk).await.unwrap(), Some(expected << 20));
     };
     check(true, 2, 3).await;
     check(true, 4, 4).await;
