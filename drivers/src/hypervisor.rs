@@ -308,7 +308,8 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
 
     /// Copies a disk in a snapshot to the new file `file`: a qcow2 image without a backing file, compressed if
     /// `packed`. The guest runs meanwhile, and the copy has a low priority. `Refused` if the disk has no such snapshot,
-    /// or no longer has it at the end. On failure, and when the call is dropped, a part of the file may be left.
+    /// or no longer has it at the end; `NotFound` if a process kept it and has lost it.
+    /// On failure, and when the call is dropped, a part of the file may be left.
     async fn copy_snapshot_disk(
         &self,
         vm: VmId,

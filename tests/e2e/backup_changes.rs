@@ -1,6 +1,8 @@
 //! Tests which backups of a real guest read only the changes since the last one, and which read everything. In both cases exactly the data
 //! of that moment are restored.
 
+mod interruptions;
+
 use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
@@ -30,14 +32,21 @@ struct Guest {
 
 impl Guest {
     fn start() -> anyhow::Result<Self> {
-        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        Self::start_on(1, "")
+    }
+
+    /// `options` are added to those of both disks.
+    fn start_on(hosts: u8, options: &str) -> anyhow::Result<Self> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts, drivers: "qemu" })?;
         fleet.import_guest()?;
         let share = fleet.scratch().join("nas");
         std::fs::create_dir(&share)?;
         pool::create(&fleet, "nas", &share)?;
-        pool::ready_on(&fleet, "nas", 1)?;
-        let (ticks, data) =
-            (format!("empty={TICKS_MIB},format=qcow2"), format!("empty={DATA_MIB},format=qcow2"));
+        pool::ready_on(&fleet, "nas", hosts.into())?;
+        let (ticks, data) = (
+            format!("empty={TICKS_MIB},format=qcow2{options}"),
+            format!("empty={DATA_MIB},format=qcow2{options}"),
+        );
         fleet.create_ticking("web", &ticks, &["--disk", &data])?;
         later(&fleet, 3)?;
         Ok(Self { fleet, data: vec![0; DATA_MIB << 20], writes: 0 })
@@ -106,7 +115,11 @@ impl Guest {
         let copy = fleet.vm("copy")?;
         fleet.ok(&["vm", "destroy", "copy", "--wait"])?;
         let host = copy.status.host_name.as_ref().context("it is on no host")?;
-        let disk = fleet.dir().join(format!("{host}/data/volumes/{}/vdb.qcow2", copy.metadata.uid));
+        let folder = match &copy.spec.disks[1].pool {
+            Some(pool) => fleet.scratch().join(pool.as_str()),
+            None => fleet.dir().join(format!("{host}/data")),
+        };
+        let disk = folder.join(format!("volumes/{}/vdb.qcow2", copy.metadata.uid));
         let raw = fleet.scratch().join("vdb.raw");
         let convert = ["convert", "-f", "qcow2", "-O", "raw"];
         ensure!(Command::new("qemu-img").args(convert).arg(disk).arg(&raw).status()?.success());

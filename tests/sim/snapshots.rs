@@ -114,6 +114,7 @@ impl World {
                     vm_name: "any".parse().expect("a name"),
                     memory: self.rng.chance(50),
                     quiesce: false,
+                    copy_before_write: false,
                     description: String::new(),
                 };
                 let number = self.requests.len();

@@ -88,7 +88,7 @@ pub(super) async fn open(
         tag: order.uid.to_string(),
         name: disk.name.clone(),
         path,
-        source: SnapshotSource::Disk,
+        source: if order.copy_before_write { SnapshotSource::Process } else { SnapshotSource::Disk },
     };
     let (host, source) =
         (Arc::clone(host), Source::Snapshot { driver, vm, disk, unhashed: stays && asked.unhashed });

@@ -49,6 +49,9 @@ pub(crate) fn follow(host: &Arc<Host>, orders: Vec<ActOrder>) {
             let done = carry_out(&own, &order, &cancel).await;
             let (task, act) = (order.task, order.act.as_str());
             match &done {
+                Ok(Done::Report(BackupReport::Interrupted(why))) => {
+                    tracing::info!(%task, why, "a backup was interrupted");
+                }
                 Ok(_) => tracing::info!(%task, act, "a task is done"),
                 Err(error) => tracing::warn!(%task, act, %error, "a task failed"),
             }
@@ -59,12 +62,13 @@ pub(crate) fn follow(host: &Arc<Host>, orders: Vec<ActOrder>) {
 
 fn end(report: &mut ActReport, done: Result<Done, BackupError>) {
     (report.phase, report.message) = match &done {
+        Ok(Done::Report(BackupReport::Interrupted(why))) => (TaskPhase::Failed, why.clone()),
         Ok(Done::Report(_)) => (TaskPhase::Succeeded, String::new()),
         Ok(Done::Reclaimed(reclaimed)) => (TaskPhase::Succeeded, reclaimed.to_string()),
         Err(error @ BackupError::Cancelled) => (TaskPhase::Cancelled, error.to_string()),
         Err(error) => (TaskPhase::Failed, error.to_string()),
     };
-    report.progress_percent = if done.is_ok() { 100 } else { 0 };
+    report.progress_percent = if report.phase == TaskPhase::Succeeded { 100 } else { 0 };
     report.backup = if let Ok(Done::Report(found)) = done { Some(found) } else { None };
 }
 
@@ -75,7 +79,12 @@ async fn carry_out(host: &Host, order: &ActOrder, cancel: &CancellationToken) ->
         (Some(BackupOrder::Make(backup)), Some(snapshot)) => {
             let store = store(host, &backup.spec.pool, cancel).await?;
             let making = Making { host, order, backup, snapshot, store, cancel };
-            making.run().await.map(BackupReport::Made).map(Done::Report)
+            match making.run().await {
+                Err(error) if making.is_interruption(&error) => {
+                    Ok(Done::Report(BackupReport::Interrupted(error.to_string())))
+                }
+                made => made.map(BackupReport::Made).map(Done::Report),
+            }
         }
         (Some(BackupOrder::Check(asked)), _) => {
             check(host, order, asked, cancel).await.map(BackupReport::Checked).map(Done::Report)

@@ -19,6 +19,7 @@ fn order(task: u128, incarnation: u64, act: fn(dunlin_model::Name) -> Act) -> Ac
         memory: true,
         quiesce: false,
         quiesce_optional: false,
+        copy_before_write: false,
         disks: vec![disk()],
         backup: None,
     };

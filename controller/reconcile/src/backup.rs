@@ -11,20 +11,20 @@ use dunlin_model::recovery::RecoverOrder;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::Disk;
-use dunlin_model::{Level, Name, PoolId};
+use dunlin_model::{Level, Name, PoolId, Timestamp};
 use dunlin_state::backup::snapshot_of;
 use dunlin_state::{Command, State};
 
 use super::observed::{Observed, Sight};
 use super::progress::{host_lost, progress};
-use super::recovery;
+use super::{backup_repeat, recovery};
 
 /// What a host has to know for a task about backups. None if the task is about something else, or can no longer be done.
 pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>, BackupOrder)> {
     match &task.spec.act {
         Act::Backup { backup } => {
             let backup = state.backup_named(backup)?;
-            let snapshot = state.snapshot(snapshot_of(backup.metadata.uid))?;
+            let snapshot = state.snapshot(snapshot_of(backup))?;
             let order = (Some(SnapshotOrder::of(snapshot)), BackupOrder::Make(backup.clone().into()));
             (snapshot.status.phase == SnapshotPhase::Ready).then_some(order)
         }
@@ -56,7 +56,10 @@ pub(super) fn places(state: &State, assignments: &[Assignment]) -> BTreeMap<Name
 }
 
 /// The next step of a task about backups. One that makes a backup has no host before the snapshot is taken.
-pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Command> {
+pub(super) fn act(state: &State, observed: &Observed, now: Timestamp, task: &Task) -> Option<Command> {
+    if let Some(backup) = state.backup_made_by(task).filter(|backup| state.is_waiting(backup)) {
+        return backup_repeat::resume(state, now, task, backup);
+    }
     let uid = task.metadata.uid;
     let order = state.order_of(uid)?;
     let view = match observed.sight_of(state, order.host, order.vm) {
@@ -75,11 +78,12 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
         }
         Sight::Seen(view) => view,
     };
-    let report = view.acts.get(&uid)?;
+    let report = view.acts.get(&state.id_on_host(task))?;
     match &report.backup {
         Some(BackupReport::Made(figures)) => {
             Some(Command::BackupMade { task: uid, figures: figures.clone() })
         }
+        Some(BackupReport::Interrupted(why)) => backup_repeat::interrupted(state, task, why),
         Some(BackupReport::Checked(checked)) if checked.after == task.status.checked => {
             Some(Command::BackupsChecked { task: uid, checked: readable(checked.clone(), state.level()) })
         }
@@ -94,10 +98,15 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
 fn readable(mut checked: CheckedBackups, level: Level) -> CheckedBackups {
     checked.damage_met = checked.damage_met.filter(|_| level >= Level::BACKUP_DAMAGE);
     let found = checked.backups.iter_mut().filter_map(|one| one.backup.as_mut());
-    for backup in found.filter(|backup| backup.spec.level() > level) {
-        let spec = &mut backup.spec;
-        // Without its schedule no rule may delete it.
-        (spec.expires, spec.schedule, spec.utc_offset_min) = (false, None, 0);
+    for backup in found {
+        if level < Level::COPY_BEFORE_WRITE {
+            backup.status.attempt = 0;
+        }
+        if backup.spec.level() > level {
+            let spec = &mut backup.spec;
+            // Without its schedule no rule may delete it.
+            (spec.expires, spec.schedule, spec.utc_offset_min) = (false, None, 0);
+        }
     }
     checked
 }

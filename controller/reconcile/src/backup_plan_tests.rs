@@ -270,8 +270,9 @@ fn a_skipped_backup_is_reported_at_once() {
     let why = skipped(&fleet);
     assert!(why[0].contains("is still being made") && why[2].contains("waits for other backups"), "{why:?}");
 
-    let is_snapshot = |act: &Act| matches!(act, Act::Snapshot { .. });
-    let task = fleet.state.active_tasks().find(|task| is_snapshot(&task.spec.act)).unwrap().metadata.uid;
+    make_of(&mut fleet, "none");
+    let is_backup = |act: &Act| matches!(act, Act::Backup { .. });
+    let task = fleet.state.active_tasks().find(|task| is_backup(&task.spec.act)).unwrap().metadata.uid;
     fleet.now -= DAY_MS - 1;
     let message = "no space left".to_owned();
     fleet.ok(&Command::Progress {

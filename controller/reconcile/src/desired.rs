@@ -353,7 +353,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
         // What the act needs may be deleted together with its VM.
         let is_lost = (act.is_of_backups() && backup.is_none()) || disk_move::is_lost(state, task);
         (order.host == host && *act != Act::Drain).then(|| ActOrder {
-            task: task.metadata.uid,
+            task: state.id_on_host(task),
             vm: order.vm,
             incarnation: order.incarnation,
             act: reboot::act_for_host(task),

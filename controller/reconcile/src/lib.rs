@@ -13,6 +13,7 @@ mod backup;
 mod backup_plan;
 #[cfg(test)]
 mod backup_plan_tests;
+mod backup_repeat;
 mod backup_upkeep;
 mod balance;
 #[cfg(test)]

@@ -12,7 +12,8 @@ use dunlin_state::{Command, HaChange, State};
 use super::observed::{HostView, Observed};
 use super::placement::{Batch, Waiting};
 use super::{
-    after_restore, backup_plan, backup_upkeep, ha, host, image, migration, placement, snapshot, task, vm,
+    after_restore, backup_plan, backup_repeat, backup_upkeep, ha, host, image, migration, placement,
+    snapshot, task, vm,
 };
 
 /// Interval of work that only time brings and nobody waits for, and of the checks after a restore, ms.
@@ -74,6 +75,11 @@ impl Memory {
     pub fn place(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
         let mut commands = Vec::new();
         placement::step(state, observed, now, (&mut self.waiting, &mut self.batch), &mut commands);
+        for command in &mut commands {
+            if let Some(interruption) = backup_repeat::before_start(state, observed, command) {
+                self.again(&std::mem::replace(command, interruption));
+            }
+        }
         commands
     }
 

@@ -273,7 +273,7 @@ impl Observed {
     pub fn forget_acts(&mut self, state: &State) {
         let removals = state.doomed_snapshots().map(|snapshot| TaskId(snapshot.metadata.uid.0));
         let open: BTreeSet<TaskId> =
-            state.active_tasks().map(|task| task.metadata.uid).chain(removals).collect();
+            state.active_tasks().map(|task| state.id_on_host(task)).chain(removals).collect();
         let over = |view: &HostView| view.acts.keys().any(|task| !open.contains(task));
         let hosts: Vec<HostId> =
             self.hosts.iter().filter(|(_, view)| over(view)).map(|(host, _)| *host).collect();

@@ -18,7 +18,7 @@ use dunlin_state::{Command, State};
 use super::ha::{order, restart};
 use super::observed::Sight;
 use super::unknown_guests::objection;
-use super::{Observed, mirror, record};
+use super::{Observed, backup_repeat, mirror, record};
 pub(super) use batch::Batch;
 pub use clone_host::suits_clone;
 pub(crate) use destinations::asked_by;
@@ -118,7 +118,10 @@ fn in_order<'a>(
     explain_busy(state, now, &busy, waiting, commands);
     let turns = Turns::new(state, observed, &pending, now);
     let (mut pending, delayed): (Vec<&Vm>, Vec<&Vm>) = pending.into_iter().partition(|vm| {
-        let objection = turns.objection(vm, now).or_else(|| order::predecessor(state, observed, vm, now));
+        let objection = turns
+            .objection(vm, now)
+            .or_else(|| order::predecessor(state, observed, vm, now))
+            .or_else(|| backup_repeat::objection(state, observed, vm, now));
         let Some((reason, message)) = objection else { return !order::is_backing_off(vm, now) };
         commands.extend(waiting.explain(vm, reason, message, now));
         false

@@ -18,7 +18,14 @@ fn going_back_ends_with_the_vm() {
     let snapshot = SnapshotId(Uuid::from_u128(5));
     let [taking, going_back] = [6, 7].map(|number| TaskId(Uuid::from_u128(number)));
     let vm_name = "v0".parse().unwrap();
-    let spec = SnapshotSpec { vm: vm(0), vm_name, memory: true, quiesce: false, description: String::new() };
+    let spec = SnapshotSpec {
+        vm: vm(0),
+        vm_name,
+        memory: true,
+        quiesce: false,
+        copy_before_write: false,
+        description: String::new(),
+    };
     fleet.write(Write::CreateSnapshot {
         uid: snapshot,
         name: "s0".parse().unwrap(),

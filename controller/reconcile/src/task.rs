@@ -22,7 +22,7 @@ pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands:
     };
     for task in state.active_tasks().filter(is_for_hosts) {
         if task.spec.act.is_of_backups() {
-            commands.extend(backup::act(state, observed, task));
+            commands.extend(backup::act(state, observed, now, task));
             continue;
         }
         if task.spec.act.is_of_moves() {

@@ -105,9 +105,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::ExplainPending { vm, generation, reason, message } => {
             vm::explain(draft, *vm, *generation, reason, message)
         }
-        Command::Observe { vm, host, incarnation, seen } => {
-            vm::observe(draft, *vm, *host, *incarnation, seen)
-        }
+        Command::Observe { vm, host, incarnation: of, seen } => vm::observe(draft, *vm, *host, *of, seen),
         Command::FirmwareCopied(copied) => vm::firmware_copied(draft, copied),
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
@@ -128,6 +126,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::Reverted { task, saved } => act::reverted(draft, *task, saved.as_ref()),
         Command::ForgetSnapshot { snapshot } => vm::snapshot::forget(draft, *snapshot),
         Command::BackupMade { task, figures } => backup::made(draft, *task, figures),
+        Command::InterruptBackup { backup, attempt, why } => backup::interrupt(draft, *backup, *attempt, why),
+        Command::ResumeBackup { backup } => backup::resume(draft, *backup),
         Command::BackupsOverdue { pool, overdue } => backup::plan::overdue(draft, *pool, overdue),
         Command::SchedulesFollowed { pool, schedules } => backup::plan::followed(draft, *pool, schedules),
         Command::BackupsChecked { task, checked } => backup::check::checked(draft, *task, checked),

@@ -7,7 +7,11 @@
 //! A backup has two tasks. Their uids, and that of the snapshot, are derived from the uid of the backup. The first task takes the snapshot
 //! and has the VM to itself for that moment. The second one reads the disks; meanwhile the VM goes on, but cannot leave its disks. Only a
 //! VM that is off, with disks that keep no snapshots, has to stay off until they are read.
+//!
+//! The snapshot of a running VM is kept by its process, and is lost with that. The backup then waits until the VM has settled, and
+//! begins its next [`attempt`].
 
+mod attempt;
 pub(crate) mod check;
 pub(crate) mod plan;
 
@@ -18,37 +22,32 @@ use dunlin_model::capabilities::{DriverName, unsupported};
 use dunlin_model::event::EventLevel;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
-use dunlin_model::snapshot::{Snapshot, SnapshotPhase, SnapshotSpec};
+use dunlin_model::snapshot::{SNAPSHOTS_MAX, SnapshotPhase, SnapshotSpec};
 use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Name, SnapshotId, TaskId};
-use uuid::Uuid;
+use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Level, Name, SnapshotId, TaskId};
 
+pub use self::attempt::snapshot_of;
 use crate::command::Command;
 use crate::draft::Draft;
 use crate::plain::Plain;
 use crate::state::OrderFor;
 use crate::{Rejected, State, act, disks, pool, task, vm};
 
-/// Distinguishes the uid of the snapshot from that of the backup.
-const SNAPSHOT: u128 = 1;
-/// Distinguishes the uid of the task that takes the snapshot. The task that makes the backup has the uid of the backup.
-const SNAPSHOT_TASK: u128 = 2;
-
-/// Derives one uid from another. The same call on the result gives the first uid again.
-fn related(uid: Uuid, part: u128) -> Uuid {
-    Uuid::from_u128(uid.as_u128() ^ part)
-}
-
-/// Uid of the snapshot from which a backup is made.
-#[must_use]
-pub fn snapshot_of(backup: BackupId) -> SnapshotId {
-    SnapshotId(related(backup.0, SNAPSHOT))
-}
+/// Most backups of one VM that are being made or wait: as many as it can have snapshots.
+const UNFINISHED_MAX: usize = SNAPSHOTS_MAX;
+/// Room beyond the limit for scheduled backups that replace older ones: two at a time on each of a thousand hosts, and those that failed.
+const ROTATING_MAX: usize = 10_000;
 
 impl Plain for Backup {
     /// Some two dozen for each VM of a large cluster. Only their number is counted one by one.
     const COUNT_MAX: usize = 50_000;
+
+    /// Old backups expire only when a new one is complete, so there has to be room for that one.
+    fn count_max(&self, state: &State) -> usize {
+        let rotates = state.level() >= Level::BACKUP_ROTATION && plan::replaces_another(state, self);
+        Self::COUNT_MAX + if rotates { ROTATING_MAX } else { 0 }
+    }
 
     fn check(&self, state: &State) -> Result<(), Rejected> {
         self.spec.validate()?;
@@ -79,30 +78,15 @@ impl Plain for Backup {
     }
 }
 
-/// Begins the snapshot, and stores what the VM is like in the backup.
+/// Creates the task of a new backup, and begins its snapshot unless it has to wait for another backup.
 fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     let (uid, name) = (backup.metadata.uid, &backup.metadata.name);
     let vm = draft.state.find::<Vm>(&backup.spec.vm_name)?.clone();
-    let (vm, unattached) = disks::in_process::as_it_runs(draft.state, vm);
-    let mut left_out = left_out(&vm)?;
-    left_out
-        .extend(unattached.into_iter().map(|disk| (disk, "not attached to the running VM yet".to_owned())));
+    let (vm, mut status) = describe(draft.state, vm)?;
     refuse_second(draft.state, &vm)?;
-    let host_name = take_snapshot(draft, backup, &vm)?;
-    let mut then = vm.spec.clone();
-    (then.transient, then.next) = (false, None);
-    if !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
-        // The VM may be meant to run nevertheless: see `BackupStatus::was_off`.
-        then.power = Power::Stopped;
-    }
-    let status = BackupStatus {
-        vm: Some(vm.metadata.uid),
-        project: Some(vm.spec.project.clone()),
-        host_name,
-        vm_spec: Some(then),
-        vm_labels: vm.metadata.labels.clone(),
-        left_out,
-        ..BackupStatus::default()
+    status.host_name = match ahead(draft.state, &vm) {
+        Some(_) => admit_waiting(draft.state, backup, &vm)?,
+        None => take_snapshot(draft, backup, &vm)?,
     };
     draft.put(Backup { status, ..backup.clone() });
     let act = Act::Backup { backup: name.clone() };
@@ -110,6 +94,117 @@ fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     task::begin(draft, TaskId(uid.0), &named(name, "backup", uid), spec, None)?;
     draft.answer(Kind::Backup, uid.0);
     Ok(())
+}
+
+/// The backup that another one of this VM has to wait for: a process serves one at a time.
+fn ahead<'a>(state: &'a State, vm: &Vm) -> Option<&'a Backup> {
+    let host = vm
+        .status
+        .host_name
+        .as_ref()
+        .filter(|_| has_process(vm) && state.level() >= Level::COPY_BEFORE_WRITE)?;
+    state
+        .snapshots_of(vm.metadata.uid)
+        .filter_map(|snapshot| state.backup_made_from(snapshot))
+        .find(|other| other.status.host_name.as_ref() == Some(host))
+}
+
+fn has_process(vm: &Vm) -> bool {
+    matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused)
+}
+
+/// Checks a backup that has to wait. Returns the name of the host that is likely to make it.
+fn admit_waiting(state: &State, backup: &Backup, vm: &Vm) -> Result<Option<Name>, Rejected> {
+    let tasks = state.active_tasks().filter(|task| task.spec.uid == vm.metadata.uid.0);
+    if tasks.filter_map(|task| state.backup_made_by(task)).count() >= UNFINISHED_MAX {
+        let message =
+            format!("VM {} has {UNFINISHED_MAX} unfinished backups, the most allowed", vm.metadata.name);
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    }
+    if let Some(host) = vm.status.host.and_then(|host| state.host(host)) {
+        pool::refuse_away(state, &backup.spec.pool, host)?;
+    }
+    Ok(vm.status.host_name.clone())
+}
+
+/// Begins the snapshot of a backup that waits. The backup is of the VM as it is now.
+pub(crate) fn resume(draft: &mut Draft<'_>, uid: BackupId) -> Result<(), Rejected> {
+    let not_now = |why: String| Rejected::new(ErrorCode::WrongState, why);
+    let backup = draft.state.unfinished_backup(uid.0).filter(|backup| draft.state.is_waiting(backup));
+    let backup = backup.cloned().ok_or_else(|| not_now(format!("backup {uid} does not wait")))?;
+    let vm =
+        backup.status.vm.and_then(|vm| draft.state.vm(vm)).filter(|vm| vm.status.phase != VmPhase::Deleting);
+    let vm = vm.cloned().ok_or_else(|| Rejected::new(ErrorCode::NotFound, "the VM was deleted"))?;
+    if let Some(other) = ahead(draft.state, &vm) {
+        return Err(not_now(format!("backup {} is being made", other.metadata.name)));
+    }
+    let (vm, status) = describe(draft.state, vm)?;
+    if !vm::snapshot::refuse_unsettled(draft.state, &vm)? && vm.spec.needs_asides() {
+        // Nobody who stops a VM expects that it cannot start for hours.
+        let why = "the VM has stopped, and would have to stay off while its disks other than qcow2 are read";
+        return Err(Rejected::new(ErrorCode::Unsupported, why));
+    }
+    let host_name = take_snapshot(draft, &backup, &vm)?;
+    let status = BackupStatus { attempt: backup.status.attempt, host_name, ..status };
+    draft.put(Backup { status, ..backup });
+    Ok(())
+}
+
+/// Gives up an attempt whose disks are being read.
+pub(crate) fn interrupt(
+    draft: &mut Draft<'_>,
+    uid: BackupId,
+    attempt: u32,
+    why: &str,
+) -> Result<(), Rejected> {
+    let is_read = draft.state.order_of(TaskId(uid.0)).is_some();
+    let is_meant =
+        |backup: &&Backup| is_read && backup.status.attempt == attempt && draft.state.can_repeat(backup);
+    let Some(backup) = draft.state.unfinished_backup(uid.0).filter(is_meant).cloned() else {
+        let message = format!("attempt {attempt} of backup {uid} cannot be interrupted");
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    };
+    await_attempt(draft, backup, attempt + 1, why)
+}
+
+/// Ends the present attempt of a backup, which then waits for the one with this number.
+fn await_attempt(draft: &mut Draft<'_>, mut backup: Backup, attempt: u32, why: &str) -> Result<(), Rejected> {
+    let (task, snapshot) = (TaskId(backup.metadata.uid.0), snapshot_of(&backup));
+    (backup.status.attempt, backup.status.taken) = (attempt, None);
+    let message = format!("the backup is repeated: {why}");
+    draft.event(
+        EventLevel::Normal,
+        "BackupInterrupted",
+        &backup,
+        format!("VM {}: {message}", backup.spec.vm_name),
+    );
+    draft.put(backup);
+    draft.state.orders.remove(&task);
+    drop_snapshot(draft, snapshot)?;
+    act::progress(draft, task, TaskPhase::Running, 0, &message, None)
+}
+
+/// The VM with the disks that its guest has, and what a backup stores about it.
+fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
+    let (vm, unattached) = disks::in_process::as_it_runs(state, vm);
+    let mut left_out = left_out(&vm)?;
+    left_out
+        .extend(unattached.into_iter().map(|disk| (disk, "not attached to the running VM yet".to_owned())));
+    let mut then = vm.spec.clone();
+    (then.transient, then.next) = (false, None);
+    if !has_process(&vm) {
+        // The VM may be meant to run nevertheless: see `BackupStatus::was_off`.
+        then.power = Power::Stopped;
+    }
+    let status = BackupStatus {
+        vm: Some(vm.metadata.uid),
+        project: Some(vm.spec.project.clone()),
+        vm_spec: Some(then),
+        vm_labels: vm.metadata.labels.clone(),
+        left_out,
+        ..BackupStatus::default()
+    };
+    Ok((vm, status))
 }
 
 /// The disks that a backup will not have, each with the reason. Refuses a VM of which it would have none.
@@ -128,7 +223,7 @@ fn left_out(vm: &Vm) -> Result<BTreeMap<Name, String>, Rejected> {
 
 /// Begins the snapshot from which the backup is made. Returns the name of the host that takes it. That host must reach the pool.
 fn take_snapshot(draft: &mut Draft<'_>, backup: &Backup, vm: &Vm) -> Result<Option<Name>, Rejected> {
-    let (uid, name) = (backup.metadata.uid, &backup.metadata.name);
+    let (uid, name) = (BackupId(attempt::uid(backup)), &backup.metadata.name);
     let runs = vm.status.phase == VmPhase::Running;
     let spec = SnapshotSpec {
         vm: vm.metadata.uid,
@@ -136,11 +231,12 @@ fn take_snapshot(draft: &mut Draft<'_>, backup: &Backup, vm: &Vm) -> Result<Opti
         memory: false,
         // Only if a guest agent answers: a channel for one says little.
         quiesce: runs && vm.spec.guest_agent.is_some() && vm.status.guest.is_some(),
+        copy_before_write: draft.state.can_repeat(backup),
         description: String::new(),
     };
-    let task = TaskId(related(uid.0, SNAPSHOT_TASK));
+    let task = attempt::snapshot_task(backup);
     let (snapshot, task_name) = (named(name, "backup", uid), named(name, "snapshot", uid));
-    let of_snapshot = (snapshot_of(uid), &snapshot, &Labels::new());
+    let of_snapshot = (snapshot_of(backup), &snapshot, &Labels::new());
     vm::snapshot::create(draft, of_snapshot, (task, &task_name), &spec, Some(name))?;
     let host = draft.state.order_of(task).and_then(|order| draft.state.host(order.host));
     let Some(host) = host else { return Ok(None) };
@@ -150,10 +246,7 @@ fn take_snapshot(draft: &mut Draft<'_>, backup: &Backup, vm: &Vm) -> Result<Opti
 
 /// Refuses a second backup at the same time if the VM has disks without snapshots: their old data can only be kept for one backup.
 fn refuse_second(state: &State, vm: &Vm) -> Result<(), Rejected> {
-    let being_made = |snapshot: &Snapshot| {
-        let backup = state.backup_named(snapshot.status.backup.as_ref()?)?;
-        (backup.status.phase == BackupPhase::Creating).then_some(&backup.metadata.name)
-    };
+    let being_made = |snapshot| Some(&state.backup_made_from(snapshot)?.metadata.name);
     let other = state.snapshots_of(vm.metadata.uid).find_map(being_made);
     let Some(other) = other.filter(|_| vm.spec.needs_asides()) else { return Ok(()) };
     let message = format!(
@@ -171,21 +264,22 @@ fn named(backup: &Name, what: &str, uid: BackupId) -> Name {
 
 /// Continues a backup whose snapshot was just taken, and fails one whose tasks have ended without it.
 pub(crate) fn follow(draft: &mut Draft<'_>, command: &Command) -> Result<(), Rejected> {
-    let being_made = |state: &State, uid: Uuid| {
-        let backup = state.backup(BackupId(uid));
-        backup.filter(|backup| backup.status.phase == BackupPhase::Creating).cloned()
-    };
-    let made_from = |state: &State, task: TaskId| being_made(state, related(task.0, SNAPSHOT_TASK));
     match command {
-        Command::SnapshotTaken { task, .. } => match made_from(draft.state, *task) {
+        Command::SnapshotTaken { task, .. } => match draft.state.backup_awaiting(*task).cloned() {
             Some(backup) => read(draft, backup),
             None => Ok(()),
         },
         Command::Progress { task, phase, message, .. } if phase.is_terminal() => {
-            if let Some(backup) = being_made(draft.state, task.0) {
+            if let Some(backup) = draft.state.unfinished_backup(task.0).cloned() {
                 return fail(draft, backup, message);
             }
-            let Some(backup) = made_from(draft.state, *task) else { return Ok(()) };
+            let Some(backup) = draft.state.backup_awaiting(*task).cloned() else { return Ok(()) };
+            let snapshot = draft.state.snapshot(snapshot_of(&backup));
+            if *phase == TaskPhase::Failed && snapshot.is_some_and(|snapshot| snapshot.spec.copy_before_write)
+            {
+                // The host may be unable to keep the copies, for instance of a disk that is larger than its files can be.
+                return await_attempt(draft, backup, attempt::LAST, message);
+            }
             let own = TaskId(backup.metadata.uid.0);
             fail(draft, backup, message)?;
             let is_cancelled = *phase == TaskPhase::Cancelled;
@@ -198,13 +292,13 @@ pub(crate) fn follow(draft: &mut Draft<'_>, command: &Command) -> Result<(), Rej
 
 /// Has the disks read by the host that has them.
 fn read(draft: &mut Draft<'_>, mut backup: Backup) -> Result<(), Rejected> {
-    let (uid, task) = (backup.metadata.uid, TaskId(backup.metadata.uid.0));
+    let task = TaskId(backup.metadata.uid.0);
     if draft.state.task(task).is_some_and(|task| task.status.cancel) {
         let message = "cancelled: no backup was made";
         fail(draft, backup, message)?;
         return act::progress(draft, task, TaskPhase::Cancelled, 0, message, None);
     }
-    let snapshot = draft.state.snapshot(snapshot_of(uid));
+    let snapshot = draft.state.snapshot(snapshot_of(&backup));
     backup.status.taken = snapshot.and_then(|snapshot| snapshot.status.taken);
     let vm = snapshot.and_then(|snapshot| draft.state.vm(snapshot.spec.vm)).cloned();
     let host = snapshot.and_then(|snapshot| draft.state.snapshot_host(snapshot));
@@ -240,14 +334,13 @@ pub(crate) fn made(draft: &mut Draft<'_>, task: TaskId, figures: &BackupFigures)
             &backup,
             format!("VM {}: {message}", backup.spec.vm_name),
         );
-        let uid = backup.metadata.uid;
         let damage = std::mem::take(&mut backup.status.message);
         draft.put(backup.clone());
         if !damage.is_empty() {
             // A check of the pool had found this damage before the host reported the backup.
             check::damage(draft, backup.clone(), &damage);
         }
-        drop_snapshot(draft, uid)?;
+        drop_snapshot(draft, snapshot_of(&backup))?;
         plan::prune(draft, &backup);
     }
     act::progress(draft, task, TaskPhase::Succeeded, 100, &message, None)
@@ -255,18 +348,17 @@ pub(crate) fn made(draft: &mut Draft<'_>, task: TaskId, figures: &BackupFigures)
 
 /// Makes a backup Failed. What its host has stored of it has no name yet, and is removed without a command.
 fn fail(draft: &mut Draft<'_>, mut backup: Backup, why: &str) -> Result<(), Rejected> {
-    let uid = backup.metadata.uid;
+    let snapshot = snapshot_of(&backup);
     backup.status.phase = BackupPhase::Failed;
     why.clone_into(&mut backup.status.message);
     let message = format!("VM {}: {why}", backup.spec.vm_name);
     draft.event(EventLevel::Warning, "BackupFailed", &backup, message);
     draft.put(backup);
-    drop_snapshot(draft, uid)
+    drop_snapshot(draft, snapshot)
 }
 
-/// Removes the snapshot of a backup that has ended. One that could not be taken has left nothing on its host.
-fn drop_snapshot(draft: &mut Draft<'_>, backup: BackupId) -> Result<(), Rejected> {
-    let snapshot = snapshot_of(backup);
+/// Removes the snapshot of an attempt that has ended. One that could not be taken has left nothing on its host.
+fn drop_snapshot(draft: &mut Draft<'_>, snapshot: SnapshotId) -> Result<(), Rejected> {
     match draft.state.snapshot(snapshot).map(|snapshot| snapshot.status.phase) {
         Some(SnapshotPhase::Failed) => draft.remove(Kind::Snapshot, snapshot.0),
         Some(SnapshotPhase::Creating | SnapshotPhase::Ready) => vm::snapshot::delete(draft, snapshot)?,

@@ -133,6 +133,10 @@ pub enum Command {
     ForgetSnapshot { snapshot: SnapshotId },
     /// A host has stored the backup of this task, which ends the task.
     BackupMade { task: TaskId, figures: BackupFigures },
+    /// Gives up this attempt to make a backup, and deletes its snapshot. The backup waits for the next attempt.
+    InterruptBackup { backup: BackupId, attempt: u32, why: String },
+    /// Takes the snapshot of a backup that waits. Refused with `WrongState` if it has to wait longer.
+    ResumeBackup { backup: BackupId },
     /// A host has checked some backups in a storage pool. The last of them ends the task.
     BackupsChecked { task: TaskId, checked: CheckedBackups },
     /// A host has searched some folders of a storage pool for what can be recovered. The last of them ends the task.
@@ -384,6 +388,11 @@ impl Write {
             Self::AdoptVm { spec, .. } => spec.level().max(Level::ADOPTION),
             Self::ReleaseVm { .. } => Level::ADOPTION,
             Self::RenameVm { .. } => Level::RENAMES,
+            Self::CreateSnapshot { spec, .. } | Self::UpdateSnapshot { spec, .. }
+                if spec.copy_before_write =>
+            {
+                Level::COPY_BEFORE_WRITE
+            }
             Self::CreateSnapshot { .. } | Self::UpdateSnapshot { .. } | Self::DeleteSnapshot { .. } => {
                 Level::SNAPSHOTS
             }
@@ -528,6 +537,7 @@ impl Command {
             Self::SnapshotTaken { .. } | Self::Reverted { .. } | Self::ForgetSnapshot { .. } => {
                 Level::SNAPSHOTS
             }
+            Self::InterruptBackup { .. } | Self::ResumeBackup { .. } => Level::COPY_BEFORE_WRITE,
             Self::SchedulesFollowed { .. } => Level::BACKUP_SCHEDULES,
             Self::BackupsChecked { checked, .. } if checked.damage_met.is_some() => Level::BACKUP_DAMAGE,
             Self::BackupMade { .. } | Self::BackupsChecked { .. } | Self::BackupsOverdue { .. } => {

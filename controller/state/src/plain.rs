@@ -16,6 +16,11 @@ pub(crate) trait Plain: Typed + Clone + Into<Object> {
     /// Limit on the number of objects of this kind.
     const COUNT_MAX: usize = EACH_MAX;
 
+    /// The limit that applies to this new object.
+    fn count_max(&self, _: &State) -> usize {
+        Self::COUNT_MAX
+    }
+
     /// Fills in fields that follow from other objects, and from `_stored`, the object before an update.
     fn complete(&mut self, _: &State, _stored: Option<&Self>) -> Result<(), Rejected> {
         Ok(())
@@ -92,8 +97,7 @@ where
     object.complete(draft.state, None)?;
     object.check(draft.state)?;
     meta::validate_labels(&object.metadata.labels)?;
-    let (kind, most) = (<Resource<Id, Spec, Status>>::KIND, <Resource<Id, Spec, Status>>::COUNT_MAX);
-    refuse_more(draft.state, kind, most)?;
+    refuse_more(draft.state, <Resource<Id, Spec, Status>>::KIND, object.count_max(draft.state))?;
     let (id, asked) = (<Resource<Id, Spec, Status>>::id(uid), &object.metadata.name);
     let name = object.name_in_cluster(draft.state, uid)?.unwrap_or_else(|| asked.clone());
     let metadata =

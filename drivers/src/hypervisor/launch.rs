@@ -211,8 +211,9 @@ pub struct SnapshotParts {
     pub tag: String,
     /// The disks that store the snapshot in their own files, with these files.
     pub disks: BTreeMap<Name, PathBuf>,
-    /// The disks that cannot, with their files or URLs. Before the guest overwrites something there, its process copies the old data. These
-    /// copies are lost when the process ends, and when the next snapshot needs such copies. For a VM without a process nothing is copied.
+    /// The other disks, with their files or URLs. Before the guest overwrites something there, its process copies the old data. These
+    /// copies are lost when the process ends, and when another snapshot of these disks is taken or deleted. For a VM without a process
+    /// nothing is copied.
     #[serde(default, rename = "asides", skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_before_write: BTreeMap<Name, PathBuf>,
     /// The file for the memory. `None`: memory is not part of the snapshot.

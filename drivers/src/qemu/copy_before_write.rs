@@ -1,4 +1,5 @@
-//! Snapshots of disks that cannot store them: before the guest overwrites something, QEMU copies the old data.
+//! Snapshots that are only read, for backups and exports: before the guest overwrites something, QEMU copies the old data. Unlike a
+//! snapshot in a qcow2 file, this walks no tables of the disk, and works with every format.
 //!
 //! ```text
 //!  device --> filter --> disk        reading the snapshot: overwritten data from the copy, the rest from the disk
@@ -9,10 +10,11 @@
 //! If the copy cannot be written, the guest's write still succeeds, and reading the snapshot fails from then on.
 //!
 //! Only one snapshot at a time has such copies. They begin while vCPUs are stopped. They end with the snapshot,
-//! before a disk or its VM moves, and when the host runs out of space.
+//! before a disk or its VM moves, before another snapshot is taken or deleted, and when the host runs out of space.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -100,12 +102,11 @@ const fn is_short(free_blocks: u64, blocks: u64) -> bool {
 }
 
 impl Owner {
-    /// Begins the copies for a snapshot. Those for an earlier one are deleted: the caller makes sure that nobody reads them.
+    /// Begins the copies for a snapshot. There must be none for an earlier one.
     pub(super) async fn begin_copy_before_write(&mut self, parts: &SnapshotParts) -> Result<(), Fault> {
         if parts.copy_before_write.is_empty() {
             return Ok(());
         }
-        self.drop_copy_before_write().await?;
         let blocks = self.block_devices().await?;
         let (mut attached, mut nodes) = (Vec::new(), BTreeMap::new());
         for (disk, path) in &parts.copy_before_write {
@@ -184,6 +185,15 @@ impl Owner {
         }
     }
 
+    /// Ends the copies if they include the disk with this block node.
+    pub(super) async fn drop_filter_above(&mut self, node: &str) -> Result<(), Fault> {
+        let copies = self.record.copy_before_write.as_ref();
+        if copies.is_some_and(|copies| copies.nodes.values().any(|own| own == node)) {
+            self.drop_copy_before_write().await?;
+        }
+        Ok(())
+    }
+
     /// Ends the copies if the host runs out of space, which would halt other guests.
     pub(super) async fn spare_room(&mut self) -> Result<(), Fault> {
         let folder = self.dir.file("");
@@ -191,7 +201,7 @@ impl Owner {
         if !is_short(room.f_bavail, room.f_blocks) {
             return Ok(());
         }
-        tracing::warn!(vm = %self.record.vm, "the host has no room for what the VM writes over: its backup fails");
+        tracing::warn!(vm = %self.record.vm, "the host has no room for what the VM writes over: its backup or export is interrupted");
         self.drop_copy_before_write().await
     }
 
@@ -213,7 +223,7 @@ impl Owner {
         self.be_free_to_change()?;
         let copies = self.record.copy_before_write.as_ref().filter(|copies| copies.tag == tag);
         let node = copies.and_then(|copies| copies.nodes.get(disk)).map(|node| snapshot_node(node));
-        let why = "what was on this disk is lost: the VM was restarted since, or its host ran out of room";
+        let why = "what was on this disk is lost: the VM was restarted or migrated since, its snapshots have changed, or its host ran out of room";
         let lost = || Fault::Refused(why.to_owned());
         let export = json!({ "node-name": node.ok_or_else(lost)? });
         self.serve(export).await.map(Answer::Served)
@@ -223,6 +233,16 @@ impl Owner {
 impl Qemu {
     /// Opens a disk as it was at the time of the snapshot, through the process of its VM.
     pub(super) async fn read_from_process(&self, vm: VmId, disk: &SnapshotDisk) -> DriverResult<NbdDisk> {
+        let stream = self.connect_to_snapshot(vm, disk).await?;
+        on_own_thread(move || nbd::connect(stream)).await.map_err(|e| fail(READ, Refused, e.to_string()))
+    }
+
+    /// Connects to an NBD server with that disk. An earlier connection to the process ends.
+    pub(super) async fn connect_to_snapshot(
+        &self,
+        vm: VmId,
+        disk: &SnapshotDisk,
+    ) -> DriverResult<UnixStream> {
         if self.living(vm, READ).await?.is_none() {
             let why = "the VM has ended since, and the old content of this disk is lost";
             return Err(fail(READ, Refused, why));
@@ -231,7 +251,7 @@ impl Qemu {
         let Answer::Served(stream) = self.ask(vm, serve, VERB_DEADLINE).await? else {
             return Err(another(READ));
         };
-        on_own_thread(move || nbd::connect(stream)).await.map_err(|e| fail(READ, Refused, e.to_string()))
+        Ok(stream)
     }
 }
 

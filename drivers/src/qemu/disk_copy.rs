@@ -40,11 +40,7 @@ impl DiskFile {
         const VERB: &str = "measure_disk";
         let mut command = Command::new("qemu-img");
         command.args(["measure", "--output=json", "-O", "qcow2", "--image-opts"]).arg(self.options());
-        let told = run(VERB, command, &self.path).await?;
-        let told: Value = serde_json::from_slice(&told).map_err(|e| fail(VERB, Refused, e.to_string()))?;
-        told["required"]
-            .as_u64()
-            .ok_or_else(|| fail(VERB, Refused, "qemu-img did not tell the size of a copy"))
+        required_bytes(VERB, &run(VERB, command, &self.path).await?)
     }
 
     /// Copies the disk to a new file, in the format that `to` has. On failure, and when the call is dropped, a part of
@@ -80,14 +76,31 @@ impl DiskFile {
     }
 }
 
+/// Reads the output of `qemu-img measure`.
+pub(super) fn required_bytes(verb: &'static str, told: &[u8]) -> DriverResult<u64> {
+    let told: Value = serde_json::from_slice(told).map_err(|e| fail(verb, Refused, e.to_string()))?;
+    told["required"].as_u64().ok_or_else(|| fail(verb, Refused, "qemu-img did not tell the size of a copy"))
+}
+
 /// Runs `qemu-img convert -p` to its end.
 pub(super) async fn convert(
     verb: &'static str,
-    mut command: Command,
+    command: Command,
     deadline: Duration,
     tell: &OnPercent,
 ) -> DriverResult<()> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    convert_from(verb, command, Stdio::null(), deadline, tell).await
+}
+
+/// The same with this standard input.
+pub(super) async fn convert_from(
+    verb: &'static str,
+    mut command: Command,
+    input: Stdio,
+    deadline: Duration,
+    tell: &OnPercent,
+) -> DriverResult<()> {
+    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let failed = |e: io::Error| fail(verb, Transient, format!("qemu-img: {e}"));
     let child = command.spawn().map_err(failed)?;
     child.id().into_iter().for_each(|pid| lower_priority(Some(pid)));

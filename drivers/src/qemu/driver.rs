@@ -306,18 +306,24 @@ impl Hypervisor for Qemu {
         Ok(firmware_state::modified(self.dir_of(vm)).await)
     }
 
-    async fn measure_snapshot_disk(&self, _: VmId, disk: SnapshotDisk) -> DriverResult<u64> {
+    async fn measure_snapshot_disk(&self, vm: VmId, disk: SnapshotDisk) -> DriverResult<u64> {
+        if disk.source == SnapshotSource::Process {
+            return self.measure_served(vm, &disk).await;
+        }
         snapshot_copy::measure(&disk).await
     }
 
     async fn copy_snapshot_disk(
         &self,
-        _: VmId,
+        vm: VmId,
         disk: SnapshotDisk,
         file: PathBuf,
         packed: bool,
         tell: OnPercent,
     ) -> DriverResult<()> {
+        if disk.source == SnapshotSource::Process {
+            return self.copy_served(vm, &disk, &file, packed, &tell).await;
+        }
         snapshot_copy::copy(&disk, &file, packed, &tell).await
     }
 

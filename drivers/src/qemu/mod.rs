@@ -65,6 +65,7 @@ mod recover;
 mod save;
 mod screen;
 mod scsi;
+mod served_copy;
 mod serving;
 mod shared_folder;
 mod snapshot;

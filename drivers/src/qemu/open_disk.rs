@@ -68,7 +68,11 @@ impl Owner {
         let Some(name) = &parts.change_log else { return };
         // If QEMU does not answer, the snapshot will fail too.
         for open in self.open_disks().await.unwrap_or_default() {
-            let named = parts.disks.iter().find(|(_, path)| path.display().to_string() == open.path);
+            let named = parts
+                .disks
+                .iter()
+                .chain(&parts.copy_before_write)
+                .find(|(_, path)| path.display().to_string() == open.path);
             let Some((disk, _)) = named.filter(|_| !open.ignores_flushes) else { continue };
             if let Err(fault) = self.begin_log(&open, name, disk).await {
                 let (vm, error) = (self.record.vm, chain(&fault));

@@ -111,13 +111,11 @@ impl Owner {
         {
             return Ok(Some(size));
         }
-        if parts.memory.is_some() && self.record.copy_before_write.is_some() {
-            // QEMU cannot write memory while a disk has a filter above it.
-            return Err(Fault::Refused("its memory cannot be kept while it is being backed up".to_owned()));
-        }
         if let Some(firmware) = &parts.firmware {
             firmware_state::reach(&self.dir, firmware).await?;
         }
+        // While a disk has a filter above it, QEMU neither stores a snapshot in it nor writes memory.
+        self.drop_copy_before_write().await?;
         self.untag(parts, &images).await?;
         remove_files(parts)?;
         self.record.snapshotting = Some(Snapshotting { parts: parts.clone(), was_running: self.running });
@@ -156,8 +154,9 @@ impl Owner {
         self.write_memory(open).await
     }
 
-    async fn untag(&self, parts: &SnapshotParts, images: &BTreeMap<Name, Image>) -> Result<(), Fault> {
+    async fn untag(&mut self, parts: &SnapshotParts, images: &BTreeMap<Name, Image>) -> Result<(), Fault> {
         for image in images.values().filter(|image| image.has_tag) {
+            self.drop_filter_above(&image.node).await?;
             let which = json!({ "device": image.node, "name": parts.tag });
             self.qmp.run("blockdev-snapshot-delete-internal-sync", which).await?;
         }

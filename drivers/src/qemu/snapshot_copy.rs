@@ -9,10 +9,9 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
 use tokio::process::Command;
 
-use super::disk_copy::{COPY_DEADLINE, convert};
+use super::disk_copy::{COPY_DEADLINE, convert, required_bytes};
 use super::fail;
 use super::snapshot_files::{has_tag, options, qemu_img, run};
 use crate::error::DriverErrorKind::{Refused, Transient};
@@ -28,9 +27,7 @@ pub(super) async fn measure(disk: &SnapshotDisk) -> DriverResult<u64> {
     const VERB: &str = "measure_snapshot_disk";
     let snapshot = named(disk);
     let words = ["measure", "-U", "--output=json", "-O", "qcow2", "-l", &snapshot];
-    let told = qemu_img(VERB, &words, &disk.path).await?;
-    let told: Value = serde_json::from_slice(&told).map_err(|e| fail(VERB, Refused, e.to_string()))?;
-    told["required"].as_u64().ok_or_else(|| fail(VERB, Refused, "qemu-img did not tell the size of a copy"))
+    required_bytes(VERB, &qemu_img(VERB, &words, &disk.path).await?)
 }
 
 pub(super) async fn copy(

@@ -111,8 +111,18 @@ pub(super) async fn qemu_img(verb: &'static str, words: &[&str], path: &Path) ->
 }
 
 /// Runs a command that uses this file.
-pub(super) async fn run(verb: &'static str, mut command: Command, path: &Path) -> DriverResult<Vec<u8>> {
-    command.stdin(Stdio::null()).kill_on_drop(true);
+pub(super) async fn run(verb: &'static str, command: Command, path: &Path) -> DriverResult<Vec<u8>> {
+    run_with(verb, command, Stdio::null(), path).await
+}
+
+/// The same with this standard input.
+pub(super) async fn run_with(
+    verb: &'static str,
+    mut command: Command,
+    input: Stdio,
+    path: &Path,
+) -> DriverResult<Vec<u8>> {
+    command.stdin(input).kill_on_drop(true);
     let run = timeout(IMAGE_DEADLINE, command.output()).await;
     let run = run.map_err(|_| fail(verb, Transient, format!("qemu-img timed out: {}", path.display())))?;
     let run = run.map_err(|e| fail(verb, Transient, format!("qemu-img: {e}")))?;

@@ -49,9 +49,8 @@ pub struct BackupSpec {
     pub utc_offset_min: i64,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref)] // serde calls it so.
-const fn is_zero(minutes: &i64) -> bool {
-    *minutes == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl BackupSpec {
@@ -92,6 +91,9 @@ impl BackupSpec {
 pub struct BackupStatus {
     /// Phase of the backup.
     pub phase: BackupPhase,
+    /// Number of the attempt to make it, from 0. It rises when the backup is interrupted and begins again.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub attempt: u32,
     /// The instant that the disks are of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Timestamp>,
@@ -226,6 +228,8 @@ pub struct CheckOrder {
 pub enum BackupReport {
     /// The backup was made.
     Made(BackupFigures),
+    /// The VM's process has lost the data of the snapshot, for this reason. Another snapshot is needed.
+    Interrupted(String),
     /// Some backups were verified.
     Checked(CheckedBackups),
     /// Some folders of a storage pool were searched for what can be recovered.

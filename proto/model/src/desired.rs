@@ -367,6 +367,9 @@ pub struct SnapshotOrder {
     /// If they cannot be frozen, take the snapshot all the same. That is so for backups: one without a freeze is better than none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub quiesce_optional: bool,
+    /// The VM's process keeps the old data of all disks, also of those that could store the snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_before_write: bool,
     /// The disks that the VM had when the snapshot was taken.
     pub disks: Vec<Disk>,
     /// The backup that will be made from the snapshot. The disks log from then on where they are written to, for the next backup.
@@ -385,6 +388,7 @@ impl SnapshotOrder {
             memory: snapshot.spec.memory,
             quiesce: snapshot.spec.quiesce,
             quiesce_optional: snapshot.spec.quiesce && snapshot.status.backup.is_some(),
+            copy_before_write: snapshot.spec.copy_before_write,
             disks: spec.map(|spec| spec.disks.clone()).unwrap_or_default(),
             backup: None,
         }

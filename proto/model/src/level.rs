@@ -216,6 +216,10 @@ impl Level {
     pub const MAINTENANCE_SHUTDOWNS: Self = Self(5);
     /// Webhooks have a format and headers, and mail servers a certificate of their own.
     pub const RECEIVERS: Self = Self(5);
+    /// Running VMs are backed up and exported by copy-before-write. A backup that is interrupted is repeated.
+    pub const COPY_BEFORE_WRITE: Self = Self(5);
+    /// A scheduled backup that replaces an older one is made even if the cluster has as many backups as it may.
+    pub const BACKUP_ROTATION: Self = Self(5);
     /// The user of a BMC can be an operator.
     pub const BMC_PRIVILEGE: Self = Self(5);
 

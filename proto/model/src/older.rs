@@ -46,6 +46,7 @@ impl Object {
                 }
             }
             Self::Snapshot(snapshot) => {
+                snapshot.spec.copy_before_write &= level >= Level::COPY_BEFORE_WRITE;
                 snapshot.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level));
             }
             Self::Backup(backup) => backup.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level)),

@@ -37,6 +37,11 @@ pub struct SnapshotSpec {
     /// consistent.
     #[serde(default)]
     pub quiesce: bool,
+    /// Keep the snapshot in the VM's process instead of in its disks, which pauses the guest only for a moment however large these are.
+    /// Its disks can be downloaded until the process ends, the VM migrates, or another snapshot is taken or deleted. The VM cannot be
+    /// reverted to it. Ignored for a VM that is off, and for drivers other than `qemu`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_before_write: bool,
     /// Description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
@@ -55,11 +60,14 @@ impl Snapshot {
 }
 
 impl SnapshotSpec {
-    /// Refuses a description that is too long, and `quiesce` together with `memory`.
+    /// Refuses a description that is too long, and `quiesce` or `copy_before_write` together with `memory`.
     pub fn validate(&self) -> Result<(), Invalid> {
         if self.memory && self.quiesce {
             let problem = "not needed when the memory is kept: it has what the guest has not written yet";
             return Err(Invalid::new("spec.quiesce", problem, "false with memory"));
+        }
+        if self.memory && self.copy_before_write {
+            return Err(Invalid::new("spec.copy_before_write", "keeps only disks", "false with memory"));
         }
         in_range("spec.description (bytes)", self.description.len() as u64, 0..=DESCRIPTION_MAX)
     }

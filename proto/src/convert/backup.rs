@@ -11,6 +11,7 @@ records!(BackupSpec { vm_name, pool, description, expires, bandwidth_mib_s, sche
 
 records!([default] BackupStatus {
     phase,
+    attempt,
     taken as taken_ms,
     vm,
     project,
@@ -44,6 +45,7 @@ records!(CheckOrder { pool, after });
 
 oneofs!(BackupReport in backup_report {
     Made "made" (figures),
+    Interrupted "interrupted" (why),
     Checked "checked" (backups),
     Recovered "recovered" (finds),
 });
@@ -62,7 +64,7 @@ mod tests {
     const BACKUPS: &[&str] = &[
         r#"{"kind": "Backup", "metadata": METADATA, "spec": {"vm_name": "web", "pool": "share", "description": "d", "expires": true, "bandwidth_mib_s": 5,
             "schedule": "weekly", "utc_offset_min": -210}, "status": {
-            "phase": "Ready", "taken": "2026-11-23T10:00:00.123Z", "vm": "00000000-0000-0000-0000-000000000007", "project": "web",
+            "phase": "Ready", "attempt": 1, "taken": "2026-11-23T10:00:00.123Z", "vm": "00000000-0000-0000-0000-000000000007", "project": "web",
             "host_name": "h1", "vm_spec": {"mem_mib": 64}, "vm_labels": {"c": "d"}, "disks": {"vda": 9}, "left_out": {"vdb": "raw"}, "data_bytes": 8,
             "stored_bytes": 7, "read_bytes": 6, "read_whole": {"vda": "why"}, "verified": "2026-11-23T10:00:00.123Z", "message": "m"}}"#,
     ];

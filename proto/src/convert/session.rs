@@ -98,7 +98,7 @@ records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_m
 
 records!(DiskMoveOrder { disk, to, handed_over });
 
-records!(SnapshotOrder { uid, driver, memory, disks, quiesce, quiesce_optional, backup });
+records!(SnapshotOrder { uid, driver, memory, disks, quiesce, quiesce_optional, copy_before_write, backup });
 
 mod observed {
     use dunlin_model::observed as model;

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Wire, missing, read, refuse};
 use crate::v1;
 
-records!(SnapshotSpec { vm or VmId(Uuid::nil()), vm_name, memory, description, quiesce });
+records!(SnapshotSpec { vm or VmId(Uuid::nil()), vm_name, memory, description, quiesce, copy_before_write });
 
 records!([default] SnapshotStatus {
     phase,

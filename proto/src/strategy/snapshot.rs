@@ -15,12 +15,13 @@ use super::vm::vm_spec;
 use super::{name, resource, time, uuid, words};
 
 pub(crate) fn snapshot() -> BoxedStrategy<Snapshot> {
-    let spec = (uuid(), name(), any::<[bool; 2]>(), words()).prop_map(
-        |(vm, vm_name, [memory, quiesce], description)| SnapshotSpec {
+    let spec = (uuid(), name(), any::<[bool; 3]>(), words()).prop_map(
+        |(vm, vm_name, [memory, quiesce, copy_before_write], description)| SnapshotSpec {
             vm: VmId(vm),
             vm_name,
             memory,
             quiesce: quiesce && !memory,
+            copy_before_write: copy_before_write && !memory,
             description,
         },
     );
@@ -52,13 +53,14 @@ pub(crate) fn snapshot() -> BoxedStrategy<Snapshot> {
 
 pub(super) fn order() -> impl Strategy<Value = SnapshotOrder> {
     let backup = of((uuid(), name()).prop_map(|(uid, pool)| BackupPlace { uid: BackupId(uid), pool }));
-    (uuid(), any::<[bool; 3]>(), vec(disk(MachineType::Q35), 0..3), backup).prop_map(
-        |(uid, [memory, quiesce, quiesce_optional], disks, backup)| SnapshotOrder {
+    (uuid(), any::<[bool; 4]>(), vec(disk(MachineType::Q35), 0..3), backup).prop_map(
+        |(uid, [memory, quiesce, quiesce_optional, copy_before_write], disks, backup)| SnapshotOrder {
             uid: SnapshotId(uid),
             driver: DriverName::Qemu,
             memory,
             quiesce,
             quiesce_optional,
+            copy_before_write,
             disks,
             backup,
         },

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_drivers::DriverError;
 use dunlin_drivers::error::DriverErrorKind;
-use dunlin_drivers::hypervisor::{ChangeLog, SnapshotDisk, SnapshotSource};
+use dunlin_drivers::hypervisor::ChangeLog;
 use dunlin_model::backup::BackupStatus;
 use dunlin_model::vm::Disk;
 use dunlin_model::{BackupId, Name};
@@ -54,8 +54,9 @@ pub(super) enum FullRead {
 
 impl Making<'_> {
     /// Finds the newest earlier backup of a disk, with what has changed since.
-    pub(super) async fn find_earlier(&self, disk: &SnapshotDisk) -> Result<EarlierDisk, FullRead> {
-        if disk.source != SnapshotSource::Disk {
+    pub(super) async fn find_earlier(&self, disk: &Disk) -> Result<EarlierDisk, FullRead> {
+        let disk = self.find(disk).await?;
+        if !disk.keeps_snapshots() {
             return Err(FullRead::Unable);
         }
         let mut tries = 0;
@@ -119,14 +120,14 @@ impl Making<'_> {
     }
 
     async fn drop_logs_of(&self, disk: &Disk, is_made: bool) -> Result<(), FullRead> {
-        let (driver, SnapshotDisk { path, source, .. }) = (self.driver()?, self.locate(disk).await?);
-        if source != SnapshotSource::Disk {
+        let (driver, disk) = (self.driver()?, self.find(disk).await?);
+        if !disk.keeps_snapshots() {
             return Ok(());
         }
-        let logs = driver.change_logs(self.order.vm, path.clone()).await?;
+        let logs = driver.change_logs(self.order.vm, disk.path.clone()).await?;
         let logs = spent(logs, &self.backup.spec.pool, self.backup.metadata.uid, is_made);
         if !logs.is_empty() {
-            driver.drop_change_logs(self.order.vm, path, logs).await?;
+            driver.drop_change_logs(self.order.vm, disk.path, logs).await?;
         }
         Ok(())
     }

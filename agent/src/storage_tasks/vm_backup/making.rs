@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::error::DriverErrorKind;
-use dunlin_drivers::hypervisor::{SnapshotDisk, SnapshotSource};
+use dunlin_drivers::hypervisor::{LaunchDisk, SnapshotDisk, SnapshotSource};
 use dunlin_drivers::nbd::NbdDisk;
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupStatus};
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
@@ -50,6 +50,13 @@ impl Making<'_> {
         made
     }
 
+    /// Is the error about the snapshot that the VM's process keeps, so that another snapshot may help?
+    pub(super) fn is_interruption(&self, error: &BackupError) -> bool {
+        use BackupError::{Disk, Driver, HostFull, Missing};
+        self.snapshot.copy_before_write
+            && matches!(error, Disk(_) | Driver { .. } | HostFull { .. } | Missing(_))
+    }
+
     async fn make(&self) -> Result<BackupFigures, BackupError> {
         let (own, uid) = (self.store.clone(), self.backup.metadata.uid);
         let deadline = Instant::now() + MAKING_MAX;
@@ -66,7 +73,8 @@ impl Making<'_> {
             Ok::<_, BackupError>((began, own.find(uid)?))
         };
         let (began, made) = in_background(self.cancel, &|_| (), begin).await?;
-        if let Some(made) = made {
+        // What an earlier attempt has stored at the last moment is replaced: the change log may have begun again since.
+        if let Some(made) = made.filter(|made| made.backup.status.attempt == self.backup.status.attempt) {
             // An earlier agent has made it already.
             return Ok(figures(&made.backup));
         }
@@ -124,7 +132,7 @@ impl Making<'_> {
         };
         say(0);
         let from = self.locate(disk).await?;
-        let earlier = self.find_earlier(&from).await;
+        let earlier = self.find_earlier(disk).await;
         if let Err(reason) = &earlier {
             manifest.backup.status.read_whole.insert(disk.name.clone(), reason.to_string());
         }
@@ -164,19 +172,25 @@ impl Making<'_> {
     /// The folder on the host for data that the VM overwrites during the backup. None: all disks keep such data themselves, or the VM was
     /// off.
     fn copies_folder(&self) -> Option<PathBuf> {
-        let has_copies = !self.backup.status.was_off()
-            && self.snapshot.disks.iter().any(|disk| disk.refuses_snapshots().is_some());
+        let has_copies = self.snapshot.copy_before_write
+            || !self.backup.status.was_off()
+                && self.snapshot.disks.iter().any(|disk| disk.refuses_snapshots().is_some());
         has_copies.then(|| self.host.config.data_dir.clone())
     }
 
-    /// Finds a disk of the snapshot, and who has its data of that time.
-    pub(super) async fn locate(&self, disk: &Disk) -> Result<SnapshotDisk, BackupError> {
+    /// Finds a disk of the snapshot on this host.
+    pub(super) async fn find(&self, disk: &Disk) -> Result<LaunchDisk, BackupError> {
         let gone = || BackupError::Missing("the VM is not on this host".to_owned());
         let look = self.host.vms.look(self.order.vm).ok_or_else(gone)?;
-        let found =
-            self.host.disk_of(self.order.vm, &look.record, disk).await.map_err(BackupError::Missing)?;
+        self.host.disk_of(self.order.vm, &look.record, disk).await.map_err(BackupError::Missing)
+    }
+
+    /// Finds out who has the data that a disk had at the time of the snapshot.
+    async fn locate(&self, disk: &Disk) -> Result<SnapshotDisk, BackupError> {
+        let found = self.find(disk).await?;
         let path = found.path.clone();
         let source = match self.host.keeps_snapshots(disk, &found) {
+            _ if self.snapshot.copy_before_write => SnapshotSource::Process,
             true => SnapshotSource::Disk,
             false if self.backup.status.was_off() => SnapshotSource::Offline(Box::new(found)),
             false => SnapshotSource::Process,
@@ -237,7 +251,7 @@ fn refuse_full_host(folder: &Path) -> Result<(), BackupError> {
 
 /// Adds the likely reason to an error of a VM's process that has lost the old data of a disk.
 fn lost(error: &io::Error) -> io::Error {
-    let why = "the VM has ended, or its host could not keep what it has written over since the backup began";
+    let why = "the VM has stopped or migrated, its snapshots have changed, or its host could not keep what it has written over";
     io::Error::new(error.kind(), format!("{why} ({error})"))
 }
 

@@ -106,6 +106,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<(), Failure> {
         vm_name: args.vm.parse()?,
         memory: args.memory,
         quiesce: args.quiesce,
+        copy_before_write: false,
         description: args.description,
     };
     let snapshot = new_snapshot(name, args.labels.into_iter().collect(), spec);

@@ -267,6 +267,7 @@ fn wanted_snapshot(original: &Vm, (copy, quiesce): (&Name, bool)) -> Result<Snap
         vm_name: original.metadata.name.clone(),
         memory: false,
         quiesce,
+        copy_before_write: false,
         description: format!("made to clone the VM as {copy}, and deleted afterwards"),
     };
     Ok(snapshot::new_snapshot(name, Labels::new(), spec))

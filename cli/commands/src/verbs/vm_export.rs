@@ -1,33 +1,28 @@
 //! `vm export`: writes a VM to an OVA. The disks of a running VM are read from a snapshot, which is deleted afterwards.
 
 mod archive;
+mod source_snapshot;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use dunlin_appliance::ovf::{self, ExportedDisk};
-use dunlin_client::idempotency_key;
 use dunlin_drivers::disk_file::{HEADER_BYTES, disk_bytes_of};
 use dunlin_drivers::import::to_streamed_vmdk;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
-use dunlin_model::snapshot::SnapshotSpec;
 use dunlin_model::vm::{Boot, Disk, DiskFormat, DiskSource, Vm, VmPhase};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
 use dunlin_proto::v1;
 
 use self::archive::Staging;
+use self::source_snapshot::SourceSnapshot;
 use super::snapshot_disk::{self, Ask};
-use super::vm::{derived_name, fetch};
-use super::{Session, snapshot, vm_clone, workflow};
-use crate::args::WaitArgs;
+use super::vm::fetch;
+use super::{Session, workflow};
 use crate::failure::Failure;
 use crate::output::{self, progress::Progress};
-use crate::wait;
-
-/// Limit for the snapshot, s. It has no memory, and takes a moment.
-const SNAPSHOT_WAIT_S: u64 = 300;
 
 #[derive(Debug, Args)]
 pub struct VmExportArgs {
@@ -66,15 +61,13 @@ pub async fn run(session: &Session, args: &VmExportArgs) -> Result<(), Failure> 
         );
     }
     let file = args.file.clone().unwrap_or_else(|| format!("{}.ova", vm.metadata.name).into());
-    let (staging, mut taken) = (Staging::beside(&file)?, None);
-    let disks = tokio::select! {
-        disks = Box::pin(download(session, &vm, args, &staging, &mut taken)) => disks,
+    let mut snapshot = SourceSnapshot::new(session, args.quiesce).await;
+    let downloaded = tokio::select! {
+        downloaded = Box::pin(download_anew(session, vm, args, &file, &mut snapshot)) => downloaded,
         () = workflow::interrupted() => Err(Failure::Local("interrupted; the VM was not exported".to_owned())),
     };
-    if let Some(name) = taken {
-        vm_clone::remove(session, Kind::Snapshot, &name).await;
-    }
-    let disks = disks?;
+    snapshot.delete().await;
+    let (vm, staging, disks) = downloaded?;
     let files: Vec<&str> = disks.iter().filter_map(|disk| Some(disk.file.as_ref()?.0.as_str())).collect();
     let bytes = staging.pack(&vm.metadata.name, &ovf::write(&vm, &disks), &files, &file)?;
     output::line(&format!(
@@ -85,13 +78,30 @@ pub async fn run(session: &Session, args: &VmExportArgs) -> Result<(), Failure> 
     ))
 }
 
-/// `taken` gets the name of the snapshot before that is created, because it may exist even if no response arrives.
+/// Downloads the disks, and begins again if their snapshot is lost. Also returns the VM as it was then.
+async fn download_anew(
+    session: &Session,
+    mut vm: Vm,
+    args: &VmExportArgs,
+    file: &Path,
+    source: &mut SourceSnapshot<'_>,
+) -> Result<(Vm, Staging, Vec<ExportedDisk>), Failure> {
+    loop {
+        let staging = Staging::beside(file)?;
+        vm = source.await_backups(vm).await?;
+        match download(session, &vm, args, &staging, source).await {
+            Ok(disks) => return Ok((vm, staging, disks)),
+            Err(failure) => vm = source.begin_again(&vm, failure).await?,
+        }
+    }
+}
+
 async fn download(
     session: &Session,
     vm: &Vm,
     args: &VmExportArgs,
     staging: &Staging,
-    taken: &mut Option<Name>,
+    source: &mut SourceSnapshot<'_>,
 ) -> Result<Vec<ExportedDisk>, Failure> {
     let mut disks = Vec::new();
     for (disk, number) in vm.spec.disks.iter().zip(1..) {
@@ -102,10 +112,7 @@ async fn download(
             }
             Origin::Volume(volume) => Ask::Volume(v1::DownloadVolumeRequest { volume, ..Default::default() }),
             Origin::Snapshot => {
-                let snapshot = match taken {
-                    Some(name) => name.to_string(),
-                    None => take_snapshot(session, vm, args.quiesce, taken).await?,
-                };
+                let snapshot = source.name(vm).await?.to_string();
                 Ask::SnapshotDisk(v1::DownloadSnapshotDiskRequest {
                     snapshot,
                     disk: disk.name.to_string(),
@@ -154,34 +161,6 @@ async fn origin(session: &Session, vm: &Vm, disk: &Disk) -> Result<Origin, Failu
         _ if vm.status.is_new() => Err(unstarted().into()),
         _ => Ok(Origin::Snapshot),
     }
-}
-
-async fn take_snapshot(
-    session: &Session,
-    vm: &Vm,
-    quiesce: bool,
-    taken: &mut Option<Name>,
-) -> Result<String, Failure> {
-    let name = taken.insert(derived_name(&format!("export-{}", vm.metadata.name), uuid::Uuid::new_v4())?);
-    let description = "made to export the VM, and deleted afterwards".to_owned();
-    let spec = SnapshotSpec {
-        vm: vm.metadata.uid,
-        vm_name: vm.metadata.name.clone(),
-        memory: false,
-        quiesce,
-        description,
-    };
-    let created = session
-        .fleet
-        .create(snapshot::new_snapshot(name.clone(), Labels::new(), spec), &idempotency_key())
-        .await;
-    let created = created.map_err(|fault| Fault {
-        message: format!("exporting takes a snapshot of the VM: {}", fault.message),
-        ..fault
-    })?;
-    let wait = WaitArgs { wait: true, wait_s: SNAPSHOT_WAIT_S, since: None };
-    wait::until(&session.fleet, wait, created, wait::snapshot_taken).await?;
-    Ok(name.to_string())
 }
 
 /// Gives the downloaded `NAME.qcow2` the format that is wanted.

@@ -83,7 +83,9 @@ impl View<'_> {
     /// The snapshots that users have taken of a VM.
     pub(crate) fn snapshots(&self, vm: &Vm) -> impl Iterator<Item = Cow<'_, Snapshot>> + use<'_> {
         self.inventory.snapshots_of(vm.metadata.uid).filter(|snapshot| {
-            snapshot.status.phase == SnapshotPhase::Ready && snapshot.status.backup.is_none()
+            snapshot.status.phase == SnapshotPhase::Ready
+                && snapshot.status.backup.is_none()
+                && !snapshot.spec.copy_before_write
         })
     }
 

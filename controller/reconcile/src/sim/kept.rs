@@ -63,6 +63,7 @@ impl World {
                     vm_name: "any".parse().unwrap(),
                     memory: self.rng.chance(50),
                     quiesce: false,
+                    copy_before_write: false,
                     description: String::new(),
                 };
                 let (uid, task) = (SnapshotId(self.rng.uuid()), TaskId(self.rng.uuid()));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_model::backup::{Backup, BackupPhase};
+use dunlin_model::backup::{Backup, BackupPhase, BackupSpec};
 use dunlin_model::backup_plan::{BackupPlan, ScheduleStatus};
 use dunlin_model::event::EventLevel;
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
-use dunlin_model::{Kind, Name, PoolId, Timestamp};
+use dunlin_model::{Kind, Name, PoolId, Timestamp, VmId};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
@@ -23,30 +23,47 @@ impl State {
     }
 }
 
-/// After a new scheduled backup, deletes those of the same VM and schedule that no rule keeps. Damaged ones stay, because somebody may
-/// need to know of them.
-pub(super) fn prune(draft: &mut Draft<'_>, made: &Backup) {
-    let Some(pool) = draft.state.pool_named(&made.spec.pool) else { return };
-    let schedule = made.spec.schedule.as_ref();
+/// The backups of a VM in the pool and schedule of `like` that no rule keeps, if one more is taken at the time `next`. Damaged ones stay,
+/// because somebody may need to know of them.
+fn expired<'a>(
+    state: &'a State,
+    like: &BackupSpec,
+    vm: Option<VmId>,
+    next: Option<Timestamp>,
+) -> Vec<&'a Backup> {
+    let Some(pool) = state.pool_named(&like.pool) else { return Vec::new() };
+    let schedule = like.schedule.as_ref();
     let plan = schedule.map_or(pool.spec.backups.as_ref(), |name| pool.spec.schedules.get(name));
-    let Some(keep) = plan.map(|plan| plan.keep) else { return };
+    let Some(keep) = plan.map(|plan| plan.keep) else { return Vec::new() };
     let is_one = |backup: &&Backup| {
         let is_of_schedule = backup.spec.expires && backup.spec.schedule.as_ref() == schedule;
-        is_of_schedule && backup.spec.pool == made.spec.pool && backup.status.vm == made.status.vm
+        is_of_schedule && backup.spec.pool == like.pool && backup.status.vm == vm
     };
-    let ours: Vec<Backup> = draft.state.backups().filter(is_one).cloned().collect();
+    let mut ours: Vec<&Backup> = state.backups().filter(is_one).collect();
     let ready = ours.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
-    let taken: BTreeMap<Timestamp, i64> =
-        ready.filter_map(|backup| Some((backup.status.taken?, backup.spec.utc_offset_min))).collect();
-    let kept = keep.kept(&taken);
-    for backup in ours {
-        let goes = match backup.status.phase {
-            BackupPhase::Ready => backup.status.taken.is_some_and(|taken| !kept.contains(&taken)),
-            BackupPhase::Failed => true,
-            BackupPhase::Creating | BackupPhase::Damaged => false,
-        };
+    let taken = ready.filter_map(|backup| Some((backup.status.taken?, backup.spec.utc_offset_min)));
+    let kept = keep.kept(&taken.chain(next.map(|at| (at, like.utc_offset_min))).collect());
+    ours.retain(|backup| match backup.status.phase {
+        BackupPhase::Ready => backup.status.taken.is_some_and(|taken| !kept.contains(&taken)),
+        BackupPhase::Failed => true,
+        BackupPhase::Creating | BackupPhase::Damaged => false,
+    });
+    ours
+}
+
+/// Will an older backup expire when this new one is complete?
+pub(super) fn replaces_another(state: &State, new: &Backup) -> bool {
+    let vm = state.vm_named(&new.spec.vm_name).map(|vm| vm.metadata.uid);
+    new.spec.expires && !expired(state, &new.spec, vm, Some(state.time)).is_empty()
+}
+
+/// After a new scheduled backup, deletes those of the same VM and schedule that no rule keeps.
+pub(super) fn prune(draft: &mut Draft<'_>, made: &Backup) {
+    let old: Vec<Backup> =
+        expired(draft.state, &made.spec, made.status.vm, None).into_iter().cloned().collect();
+    for backup in old {
         // A backup that a VM still needs is deleted next time.
-        if goes && backup.may_go(draft.state).is_ok() {
+        if backup.may_go(draft.state).is_ok() {
             draft.event(EventLevel::Normal, "BackupExpired", &backup, "no rule of its storage pool keeps it");
             draft.remove(Kind::Backup, backup.metadata.uid.0);
             backup.gone(draft);

@@ -1,5 +1,7 @@
 //! Tests of backups.
 
+mod attempts;
+
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupSpec, CheckedBackup, CheckedBackups};
 use dunlin_model::backup_plan::BackupPlan;
 use dunlin_model::capabilities::{HostCapabilities, HostPool};
@@ -169,7 +171,7 @@ fn a_backup_outlives_its_vm() {
 #[test]
 fn a_backup_that_comes_to_nothing_says_why() {
     let check = |commands: &[Command], phase: TaskPhase, why: &str, left: Option<SnapshotPhase>| {
-        let mut fleet = fleet();
+        let mut fleet = fleet_at(Level::BACKUP_SCHEDULES);
         reports(&mut fleet, "");
         fleet.write_ok(create("vm1"));
         for command in commands {

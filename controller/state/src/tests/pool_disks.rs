@@ -117,7 +117,7 @@ fn back_up(fleet: &mut Fleet, uid: BackupId) -> HostId {
     assert_eq!(fleet.state.order_of(TaskId(uid.0)).unwrap().host, taker);
     let figures = BackupFigures { disks: [(name("root"), 20 << 20)].into(), ..BackupFigures::default() };
     fleet.ok(&Command::BackupMade { task: TaskId(uid.0), figures });
-    fleet.ok(&Command::ForgetSnapshot { snapshot: snapshot_of(uid) });
+    fleet.ok(&Command::ForgetSnapshot { snapshot: snapshot_of(fleet.state.backup(uid).unwrap()) });
     taker
 }
 

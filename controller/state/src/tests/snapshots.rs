@@ -36,6 +36,7 @@ pub(super) fn create(number: u64, vm: u64, memory: bool) -> Write {
             vm_name: "any".parse().unwrap(),
             memory,
             quiesce: false,
+            copy_before_write: false,
             description: String::new(),
         },
     }

@@ -9,8 +9,7 @@
 //!
 //! A snapshot for a backup has only the disks that are backed up. Nobody can revert to it, and it is deleted when the backup has ended.
 
-use dunlin_model::backup::BackupPhase;
-use dunlin_model::capabilities::{DriverPower, unsupported};
+use dunlin_model::capabilities::{DriverName, DriverPower, unsupported};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::snapshot::{
@@ -137,7 +136,7 @@ pub(crate) fn create(
         ..SnapshotStatus::default()
     };
     let vm_name = vm.metadata.name.clone();
-    draft.put(Snapshot { metadata, spec: SnapshotSpec { vm_name: vm_name.clone(), ..spec.clone() }, status });
+    draft.put(Snapshot { metadata, spec: stored_spec(spec, &vm, runs), status });
     if backup.is_none() && !stands_in(draft.state, &vm, &host) {
         // No storage pool has the UEFI variables and TPM data in this snapshot yet.
         disks::firmware::stay_on(&mut vm, host.metadata.uid);
@@ -148,6 +147,12 @@ pub(crate) fn create(
     task::begin(draft, task, task_name, spec, None)?;
     draft.answer(Kind::Snapshot, uid.0);
     Ok(())
+}
+
+/// The spec as it applies to this VM. `runs`: it has a process.
+fn stored_spec(asked: &SnapshotSpec, vm: &Vm, runs: bool) -> SnapshotSpec {
+    let copy_before_write = asked.copy_before_write && runs && vm.spec.driver == DriverName::Qemu;
+    SnapshotSpec { vm_name: vm.metadata.name.clone(), copy_before_write, ..asked.clone() }
 }
 
 /// Refuses a snapshot of something that the VM does not have now. `runs`: it has a process.
@@ -227,10 +232,7 @@ pub(crate) fn revert(
         return Err(Invalid::new("spec.act.snapshot", problem, "a snapshot of this VM").into());
     }
     refuse_of_backup(draft.state, &snapshot)?;
-    if snapshot.status.phase != SnapshotPhase::Ready {
-        let message = format!("snapshot {name} is {}, not Ready", snapshot.status.phase);
-        return Err(Rejected::new(ErrorCode::WrongState, message));
-    }
+    refuse_unusable(&snapshot, name)?;
     refuse_lost(draft.state, &snapshot)?;
     refuse_unsettled(draft.state, &vm)?;
     let then = snapshot.status.vm_spec.as_ref().map(|then| vm.spec.reverted_to(then));
@@ -257,12 +259,21 @@ pub(crate) fn revert(
     Ok(task)
 }
 
+/// Refuses to revert to a snapshot that the disks do not have.
+fn refuse_unusable(snapshot: &Snapshot, name: &Name) -> Result<(), Rejected> {
+    let message = match snapshot.status.phase {
+        SnapshotPhase::Ready if !snapshot.spec.copy_before_write => return Ok(()),
+        SnapshotPhase::Ready => {
+            format!("snapshot {name} is kept by copy-before-write, and can only be downloaded")
+        }
+        phase => format!("snapshot {name} is {phase}, not Ready"),
+    };
+    Err(Rejected::new(ErrorCode::WrongState, message))
+}
+
 /// Refuses a snapshot from which a backup is being made.
 fn refuse_of_backup(state: &State, snapshot: &Snapshot) -> Result<(), Rejected> {
-    let backup = snapshot.status.backup.as_ref().and_then(|name| state.backup_named(name));
-    let Some(backup) = backup.filter(|backup| backup.status.phase == BackupPhase::Creating) else {
-        return Ok(());
-    };
+    let Some(backup) = state.backup_made_from(snapshot) else { return Ok(()) };
     let message =
         format!("snapshot {} is needed for backup {}", snapshot.metadata.name, backup.metadata.name);
     Err(Rejected::new(ErrorCode::InUse, message))

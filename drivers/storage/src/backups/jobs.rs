@@ -197,6 +197,7 @@ mod tests {
             memory: false,
             quiesce: false,
             quiesce_optional: false,
+            copy_before_write: false,
             disks: Vec::new(),
             backup: None,
         };

@@ -94,6 +94,7 @@ impl CopyError {
         match self {
             Self::Unsupported(_) => ErrorCode::Unsupported,
             Self::NoRoom { .. } => ErrorCode::NoCapacity,
+            Self::Driver(lost) if lost.kind == DriverErrorKind::NotFound => ErrorCode::NotFound,
             Self::Driver(_) | Self::Written | Self::Io(_) => ErrorCode::WrongState,
         }
     }

@@ -196,6 +196,7 @@ async fn create(session: Session, call: SnapshotCreateXml) -> Result<wire::Snaps
         vm_name: vm.metadata.name.clone(),
         memory,
         quiesce: call.flags & QUIESCE != 0,
+        copy_before_write: false,
         description: new.description,
     };
     let snapshot = Snapshot {

@@ -105,6 +105,7 @@ fn snapshot_creation(name: Name, vm: &Vm, (copy, quiesce): (&Name, bool)) -> Ask
         vm_name: vm.metadata.name.clone(),
         memory: false,
         quiesce,
+        copy_before_write: false,
         description,
     };
     Ask::Create(Object::Snapshot(new_object(
