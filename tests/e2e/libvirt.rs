@@ -73,6 +73,15 @@ mod long {
     use super::*;
 
     #[test]
+    fn real_qemu_clients_use_folders_and_files_of_hosts() -> anyhow::Result<()> {
+        run(
+            &Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?,
+            &["host_storage"],
+            &[],
+        )
+    }
+
+    #[test]
     fn real_qemu_desktop_programs_show_a_display_and_a_client_in_go_works() -> anyhow::Result<()> {
         run(&cluster(3)?, &["desktop"], &[])
     }

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tonic::transport::Channel;
 
-use super::{Agent, End, Opened, fault_of, leases, networks};
+use super::{Agent, End, Opened, fault_of, files, leases, networks};
 use crate::host::{Host, Measured};
 use crate::keys::{self, Keys, KeysError};
 use crate::lease::order::Order;
@@ -116,6 +116,7 @@ impl Agent {
                 Err(refusal) => return Some(End::Broken(Fault::from(refusal))),
             },
             Down::Flows(flows) => networks::import(&self.host, flows),
+            Down::MeasureFile(asked) => files::measure(&self.host, asked, outgoing),
             Down::Probe(request) => networks::probe(&self.host, request, outgoing),
             // A second one changes nothing.
             Down::Welcome(_) => {}

@@ -301,7 +301,12 @@ impl Fake {
                         heard.acts.insert(act.task, act);
                     }
                 }
-                Up::Lease(_) | Up::RenewLease(_) | Up::Witnessed(_) | Up::Flows(_) | Up::Probed(_) => {}
+                Up::Lease(_)
+                | Up::RenewLease(_)
+                | Up::Witnessed(_)
+                | Up::Flows(_)
+                | Up::Probed(_)
+                | Up::FileMeasured(_) => {}
                 Up::Pong(pong) => heard.pongs = pong.nonce,
                 Up::Capabilities(capabilities) => {
                     heard.set_aside = capabilities.set_aside.into_keys().collect();

@@ -412,6 +412,7 @@ fn pools(state: &State, host: HostId) -> BTreeMap<Name, PoolOrder> {
         let here = pool.status.discard_on.iter().filter(|(_, on)| **on == host).map(|(volume, _)| volume);
         on_all.chain(here).copied().collect()
     };
+    let is_this_host = |name: &Name| state.host(host).is_some_and(|host| host.metadata.name == *name);
     let order = |pool: &Pool| PoolOrder {
         uid: pool.metadata.uid,
         cluster: cluster.metadata.uid,
@@ -419,6 +420,8 @@ fn pools(state: &State, host: HostId) -> BTreeMap<Name, PoolOrder> {
         prepared_by: pool.status.prepared_by,
         prepare: pool.status.prepared_by.is_none() && pool.status.keeper == Some(host),
         adopt: pool.status.prepared_by.is_none() && pool.spec.adopt,
+        // Later a missing directory means that its storage is not mounted.
+        create: pool.status.prepared_by.is_none() && pool.spec.create_on.as_ref().is_some_and(is_this_host),
         discard: discard(pool),
         nfs: pool.spec.nfs.clone(),
         iscsi: pool.spec.iscsi.clone(),

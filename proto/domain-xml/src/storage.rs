@@ -7,6 +7,7 @@ use dunlin_model::vm::DiskFormat;
 use dunlin_model::{Name, PoolId};
 
 use super::document::with_root;
+use super::escape::escaped_note;
 use super::write::Writer;
 use super::{VOLUMES, XmlError, unit};
 
@@ -120,15 +121,16 @@ pub fn parse_volume(text: &str) -> Result<NewVolume, XmlError> {
 
 /// Writes a volume. Its allocation is what the pool has promised to it: all of its capacity.
 #[must_use]
-pub fn write_volume(pool: &Name, name: &Name, capacity_bytes: u64, format: DiskFormat) -> String {
+pub fn write_volume(path: &str, name: &str, capacity_bytes: u64, format: DiskFormat) -> String {
+    let (path, name) = (escaped_note(path), escaped_note(name));
     let mut out = Writer::default();
     out.line(0, format_args!("<volume type='file'>"));
     out.line(1, format_args!("<name>{name}</name>"));
-    out.line(1, format_args!("<key>{VOLUMES}/{pool}/{name}</key>"));
+    out.line(1, format_args!("<key>{path}</key>"));
     out.line(1, format_args!("<capacity unit='bytes'>{capacity_bytes}</capacity>"));
     out.line(1, format_args!("<allocation unit='bytes'>{capacity_bytes}</allocation>"));
     out.line(1, format_args!("<target>"));
-    out.line(2, format_args!("<path>{VOLUMES}/{pool}/{name}</path>"));
+    out.line(2, format_args!("<path>{path}</path>"));
     out.line(2, format_args!("<format type='{}'/>", format.as_str()));
     out.line(1, format_args!("</target>"));
     out.line(0, format_args!("</volume>"));

@@ -132,6 +132,9 @@ pub struct PoolOrder {
     /// Prepare the pool even if another cluster has used the directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// This host is to create the directory if it is missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub create: bool,
     /// UIDs of deleted volumes and VMs whose files this host is to remove from the pool.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub discard: BTreeSet<Uuid>,

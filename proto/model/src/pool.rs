@@ -47,6 +47,9 @@ pub struct PoolSpec {
     /// If the directory belongs to a pool of another cluster, take it over. The other cluster can no longer use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// The host that creates the directory if it is missing, until the pool is prepared. None: the directory has to exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub create_on: Option<Name>,
     /// Schedule of backups of VMs into the pool. It is shown under the name `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupPlan>,
@@ -253,6 +256,9 @@ impl PoolSpec {
     /// The lowest feature level at which every controller can read it.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.create_on.is_some() {
+            return Level::HOST_FILES;
+        }
         if self.trust_locks || self.lock_timeout_s.is_some() {
             return Level::HIGH_AVAILABILITY;
         }
@@ -264,6 +270,9 @@ impl PoolSpec {
 
     /// Leaves out what a client at that level does not know.
     pub(crate) fn lower(&mut self, level: Level) {
+        if level < Level::HOST_FILES {
+            self.create_on = None;
+        }
         if level < Level::HIGH_AVAILABILITY {
             (self.trust_locks, self.lock_timeout_s) = (false, None);
         }
@@ -283,6 +292,7 @@ impl PoolSpec {
             description: _,
             path,
             adopt,
+            create_on,
             backups,
             schedules,
             verify,
@@ -301,6 +311,7 @@ impl PoolSpec {
             ("spec.path", path.is_empty()),
             ("spec.nfs", nfs.is_none()),
             ("spec.adopt", !adopt),
+            ("spec.create_on", create_on.is_none()),
             ("spec.backups", backups.is_none()),
             ("spec.schedules", schedules.is_empty()),
             ("spec.verify", verify.is_none()),

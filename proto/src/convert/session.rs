@@ -15,6 +15,7 @@ records!(PoolOrder {
     prepare,
     discard,
     adopt,
+    create,
     nfs,
     iscsi,
     restored_at,

@@ -14,9 +14,10 @@ use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
 use dunlin_pki::NotOurs;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
 use futures_util::StreamExt as _;
+use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::peers::{Peers, access, advisor, fleet, identities, mark, monitor, operator, pass_on};
+use super::peers::{Peers, access, advisor, fleet, identities, libvirt, mark, monitor, operator, pass_on};
 use super::translate::{Of as _, Translate as _};
 use super::volumes;
 use super::words::{api_token_made, balanced, unmanaged, unreadable};
@@ -28,6 +29,7 @@ use dunlin_service::calls::audit_log::{AuditLines, AuditQuery, Verified};
 use dunlin_service::calls::certificates::{Authorities, Credentials, Revoked};
 use dunlin_service::calls::consoles::ConsoleRequest;
 use dunlin_service::calls::diagnosis::Inspection;
+use dunlin_service::calls::host_files::{FileQuery, FileSize};
 use dunlin_service::calls::join_tokens::JoinTokenMade;
 use dunlin_service::calls::many::MadeVms;
 use dunlin_service::calls::members::Controllers;
@@ -42,6 +44,19 @@ use dunlin_service::hosts::{ConsoleParts, DiskPart, DiskParts, Typed, UploadData
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A controller that does not say within this time whether it has a blob counts as one that has not.
 const STAT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const fn of_vm(vm: String) -> v1::ForecastHaRequest {
+    v1::ForecastHaRequest { vm }
+}
+
+async fn find_host_file(
+    channel: Channel,
+    call: &Call,
+    FileQuery { path, host }: FileQuery,
+) -> Result<Answer, Fault> {
+    let found = libvirt(channel).find_host_file(pass_on(call, v1::FindHostFileRequest { path, host })).await;
+    Ok(FileSize(found.or_fault()?.into_inner().size_bytes).into())
+}
 
 #[async_trait]
 impl Others for Peers {
@@ -76,12 +91,11 @@ impl Others for Peers {
             }
             Question::PlanDrain(hosts) => answer!(advisor.plan_drain(named(hosts)), DrainPlan::try_from),
             Question::PlanMaintenance(of) => answer!(advisor.plan_maintenance(of.into()), maintenance_plan),
-            Question::ForecastHa(vm) => {
-                answer!(advisor.forecast_ha(v1::ForecastHaRequest { vm }), HaForecast::try_from)
-            }
+            Question::ForecastHa(vm) => answer!(advisor.forecast_ha(of_vm(vm)), HaForecast::try_from),
             Question::CheckNetwork(network) => {
                 answer!(advisor.check_network(v1::CheckNetworkRequest { network }), NetworkCheck::try_from)
             }
+            Question::FindHostFile(file) => find_host_file(channel, call, file).await,
             Question::PlanBalance(wish) => {
                 answer!(advisor.plan_balance(v1::PlanBalanceRequest::of(wish)), BalancePlan::try_from)
             }

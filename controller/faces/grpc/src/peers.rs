@@ -12,6 +12,7 @@ use dunlin_proto::v1::access_client::AccessClient;
 use dunlin_proto::v1::advisor_client::AdvisorClient;
 use dunlin_proto::v1::fleet_client::FleetClient;
 use dunlin_proto::v1::identities_client::IdentitiesClient;
+use dunlin_proto::v1::libvirt_client::LibvirtClient;
 use dunlin_proto::v1::monitor_client::MonitorClient;
 use dunlin_proto::v1::operator_client::OperatorClient;
 use tonic::Request;
@@ -81,6 +82,10 @@ pub(super) fn access(channel: Channel) -> AccessClient<Channel> {
 }
 
 /// A client of the Advisor service, for questions to the scheduler.
+pub(super) fn libvirt(channel: Channel) -> LibvirtClient<Channel> {
+    LibvirtClient::new(channel)
+}
+
 pub(super) fn advisor(channel: Channel) -> AdvisorClient<Channel> {
     AdvisorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }

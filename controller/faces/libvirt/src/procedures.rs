@@ -17,6 +17,7 @@ mod settings;
 mod snapshots;
 mod statistics;
 mod subscriptions;
+mod volume_facts;
 mod volumes;
 
 use std::sync::LazyLock;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use dunlin_model::{ErrorCode, Fault};
 use dunlin_proto::v1::libvirt_server::{Libvirt, LibvirtServer};
 use dunlin_proto::{Answered, v1};
+use dunlin_service::calls::host_files::{FileQuery, FileSize};
 use dunlin_service::calls::inventory::Inventory;
+use dunlin_service::calls::{CALL_DEADLINE, Call, Question, ask};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -53,6 +55,21 @@ impl Tunnels {
         })
     }
 
+    fn find_host_file(
+        &self,
+        request: Request<v1::FindHostFileRequest>,
+    ) -> Answered<'_, v1::FindHostFileResponse> {
+        Box::pin(async move {
+            let node = &self.server.node;
+            let arrived = dunlin_front::arrived(request.metadata().as_ref(), request.extensions());
+            let call = Call::admit(&node.calls, arrived, CALL_DEADLINE)?;
+            let v1::FindHostFileRequest { path, host } = request.into_inner();
+            let FileSize(size_bytes) =
+                ask(node, &call, &Question::FindHostFile(FileQuery { path, host })).await?;
+            Ok(Response::new(v1::FindHostFileResponse { size_bytes }))
+        })
+    }
+
     fn tunnel(&self, request: Request<Streaming<v1::ConsoleChunk>>) -> Answered<'_, Chunks> {
         Box::pin(async move {
             let caller = dunlin_front::caller(request.extensions());
@@ -91,6 +108,7 @@ impl Libvirt for Tunnels {
 
     dunlin_proto::rpcs! {
         get_listeners(v1::GetListenersRequest) -> v1::Listeners;
+        find_host_file(v1::FindHostFileRequest) -> v1::FindHostFileResponse;
         tunnel(Streaming<v1::ConsoleChunk>) -> Self::TunnelStream;
     }
 }

@@ -44,6 +44,14 @@ impl Agent for AgentConnection {
         Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)
     }
 
+    async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault> {
+        let (id, response) = self.files.expect();
+        if !self.say(Message::MeasureFile(v1::MeasureFile { id, path: path.to_owned() })) {
+            return Err(not_connected(host));
+        }
+        response.await.unwrap_or_else(|_| Err(not_connected(host)))
+    }
+
     fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>) {
         self.say(Message::Flows(v1::Flows {
             migration: migration.to_wire(),

@@ -33,6 +33,7 @@ pub(super) struct AgentConnection {
     tunnels: Arc<Tunnels>,
     pub(super) witnesses: Requests<u64>,
     pub(super) probes: Requests<v1::ProbeResponse>,
+    pub(super) files: Requests<Option<u64>>,
 }
 
 impl AgentConnection {
@@ -42,6 +43,7 @@ impl AgentConnection {
             tunnels,
             witnesses: Requests::default(),
             probes: Requests::default(),
+            files: Requests::default(),
         }
     }
 

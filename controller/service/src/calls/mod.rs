@@ -26,6 +26,7 @@ pub mod diagnosis;
 pub mod each;
 mod founding;
 pub mod guests;
+pub mod host_files;
 mod image_data;
 mod image_sizes;
 pub mod imports;

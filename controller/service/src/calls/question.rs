@@ -18,6 +18,7 @@ use super::adoption;
 use super::advice::{self, About, Balanced, Flavour, Wish};
 use super::certificates::{self, Authorities, Credentials, Joining, Revocation, Revoked};
 use super::each::{self, Settled};
+use super::host_files::{self, FileQuery, FileSize};
 use super::join_tokens::{self, JoinTokenMade, NewJoinToken};
 use super::load;
 use super::many::{self, MadeVms, NewVms};
@@ -49,6 +50,7 @@ pub enum Question {
     ForecastHa(String),
     /// Name or uid of a network.
     CheckNetwork(String),
+    FindHostFile(FileQuery),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
     ListLoad(LoadQuery),
@@ -98,6 +100,7 @@ impl Question {
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::CheckNetwork(network) => answer!(network_check::check_here(node, caller, network)),
+            Self::FindHostFile(query) => answer!(host_files::find_here(node, caller, query)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
             Self::ListLoad(query) => {
                 Box::pin(async move { Ok(load::list_here(node, caller, query)?.into()) })
@@ -158,6 +161,7 @@ answers! {
     Balanced(Balanced),
     HaForecast(HaForecast),
     NetworkCheck(NetworkCheck),
+    FileSize(FileSize),
     Loads(Loads),
     Controllers(Controllers),
     Session(Session),

@@ -31,6 +31,9 @@ pub trait Agent: Debug + Send + Sync {
     /// Has the agent take part in the check of a network.
     async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault>;
 
+    /// The size of a regular file on the host, bytes. None if it has no such file.
+    async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault>;
+
     /// Sends the open connections of a guest that migrates to the host. They are dropped if there is no room for them.
     fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>);
 

@@ -46,7 +46,7 @@ proptest! {
     #[test]
     fn a_volume_is_read_as_written_and_rounded_up(bytes in 1_u64..1 << 44, is_raw: bool) {
         let format = if is_raw { DiskFormat::Raw } else { DiskFormat::Qcow2 };
-        let read = storage::parse_volume(&storage::write_volume(&name(), &name(), bytes, format)).unwrap();
+        let read = storage::parse_volume(&storage::write_volume("/a & b", name().as_str(), bytes, format)).unwrap();
         prop_assert_eq!((read.size_mib, read.format), (bytes.div_ceil(1 << 20), Some(format)));
     }
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use dunlin_domain_xml::storage::{self as xml, NewVolume};
 use dunlin_libvirt_wire::calls::{
     PoolListAllVolumes, PoolListVolumes, PoolNumOfVolumes, VolumeCreateXml, VolumeCreateXmlFrom,
-    VolumeDelete, VolumeDownload, VolumeGetInfo, VolumeGetPath, VolumeGetXml, VolumeInfo, VolumeLookupByKey,
-    VolumeLookupByName, VolumeLookupByPath, VolumeResize, VolumeUpload,
+    VolumeDelete, VolumeDownload, VolumeLookupByName, VolumeResize, VolumeUpload,
 };
 use dunlin_libvirt_wire::fault::VOLUME_EXISTS;
 use dunlin_libvirt_wire::types as wire;
@@ -23,14 +22,13 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use uuid::Uuid;
 
 use super::lists::{count, counted, first};
+use super::volume_facts::{self, host_iso};
 use crate::error::{Error, Result, check_flags};
 use crate::session::Session;
 use crate::table::Table;
 use crate::transfer::{Transfer, zeros};
 use crate::view::{IMAGE_POOL, Item, View};
 
-/// The type of every volume.
-const FILE: i32 = 0;
 /// A hint that changes nothing for guests.
 const PREALLOCATE_METADATA: u32 = 1;
 /// Holes are accepted, and none are sent.
@@ -38,6 +36,7 @@ const SPARSE: u32 = 1;
 const RESIZE_BY: u32 = 2;
 
 pub(super) fn add(table: &mut Table) {
+    volume_facts::add(table);
     table.read(|view, call: &PoolListAllVolumes| {
         counted(
             call.need_results,
@@ -51,18 +50,6 @@ pub(super) fn add(table: &mut Table) {
     table.read(|view, VolumeLookupByName { pool, name }| {
         Ok(view.item(&pool.name, name)?.reference(&pool.name))
     });
-    table.read(|view, VolumeLookupByKey { path }| view.item_at(path).map(|item| item.reference(item.pool())));
-    table
-        .read(|view, VolumeLookupByPath { path }| view.item_at(path).map(|item| item.reference(item.pool())));
-    table.read(|view, call: &VolumeGetPath| Ok(find(view, &call.volume)?.path()));
-    table.read(|view, call: &VolumeGetInfo| {
-        let capacity = find(view, &call.volume)?.size_mib() << 20;
-        Ok(VolumeInfo { kind: FILE, capacity, allocation: capacity })
-    });
-    table.read(|view, call: &VolumeGetXml| {
-        let item = find(view, &call.volume)?;
-        Ok(xml::write_volume(&item.pool().parse()?, item.name(), item.size_mib() << 20, item.format()))
-    });
     table.call(|session, call: VolumeCreateXml| create(session, call, None));
     table.call(|session, VolumeCreateXmlFrom { pool, xml, volume, flags }| {
         create(session, VolumeCreateXml { pool, xml, flags }, Some(volume.key))
@@ -74,6 +61,12 @@ pub(super) fn add(table: &mut Table) {
 }
 
 fn find<'a>(view: &'a View<'_>, volume: &wire::Volume) -> Result<Item<'a>> {
+    if host_iso(&volume.key).is_some() {
+        return Err(Error::unsupported(format_args!(
+            "'{}' is a file of a host, which only domains can use",
+            volume.key
+        )));
+    }
     view.item(&volume.pool, &volume.name)
 }
 

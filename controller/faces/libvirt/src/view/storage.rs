@@ -1,6 +1,7 @@
 //! Storage as clients see it: every pool is the folder `/dunlin/POOL`. Two pools are added: `default`, and `image` with the images.
 
 use std::borrow::Cow;
+use std::path::Path;
 
 use dunlin_domain_xml::VOLUMES;
 use dunlin_libvirt_wire::fault::{NO_POOL, NO_VOLUME};
@@ -22,6 +23,8 @@ use crate::error::{Error, Result};
 pub(crate) const DEFAULT_POOL: &str = "default";
 /// The pool of the images. Domain XML has the same name for it.
 pub(crate) const IMAGE_POOL: &str = "image";
+/// The label of pools that clients have defined. virt-install does so for the folder of any disk, so they never stand for `default`.
+pub(crate) const DEFINED_BY: (&str, &str) = ("dunlin.dev/defined-by", "libvirt");
 
 pub(crate) fn path_of(pool: impl std::fmt::Display, name: &Name) -> String {
     format!("{VOLUMES}/{pool}/{name}")
@@ -64,6 +67,7 @@ impl PoolView {
 
 /// What a client takes for a volume.
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)] // Lives for one call.
 pub(crate) enum Item<'a> {
     Volume(Cow<'a, Volume>),
     Image(Cow<'a, Image>),
@@ -140,19 +144,31 @@ impl View<'_> {
         }
     }
 
-    /// The pool that the URI names, or the oldest shared one that is not for backups, or else `local`.
+    /// The pool that the URI names, or the oldest shared one that is neither for backups nor defined by a client, or else `local`.
     fn usual_pool(&self) -> Option<Cow<'_, Pool>> {
         if let Some(name) = &self.options.pool {
             return self.inventory.named(name.as_str());
         }
         let fits = |pool: &Cow<'_, Pool>| {
-            !pool.spec.local && pool.spec.kind().can(PoolVerb::Upload) && pool.spec.plans().next().is_none()
+            !pool.spec.local
+                && pool.spec.kind().can(PoolVerb::Upload)
+                && pool.spec.plans().next().is_none()
+                && !pool.metadata.labels.contains_key(DEFINED_BY.0)
         };
         self.inventory
             .all::<Pool>()
             .filter(fits)
             .min_by_key(|pool| pool.metadata.created)
             .or_else(|| self.inventory.named(LOCAL_POOL))
+    }
+
+    /// The oldest pool that has this directory on the hosts.
+    pub(crate) fn pool_in(&self, directory: &str) -> Option<PoolView> {
+        let is_there = |pool: &Cow<'_, Pool>| {
+            !directory.is_empty() && Path::new(&pool.spec.path) == Path::new(directory)
+        };
+        let pools = self.inventory.all::<Pool>().filter(is_there);
+        pools.min_by_key(|pool| pool.metadata.created).map(|pool| PoolView::of(&pool))
     }
 
     pub(crate) fn items(&self, pool: &str) -> Result<Vec<Item<'_>>> {

@@ -276,6 +276,7 @@ fn of_cluster(call: &str) -> Requests {
     match call {
         "Fleet/Adopt" => vec![request!(Refused, |_target| AdoptRequest { name: "guest", project: "shop" })],
         "Fleet/CreateToken" => vec![request!(Refused, |_target| CreateTokenRequest { ttl_s: 60_u64 })],
+        "Libvirt/FindHostFile" => vec![request!(Refused, |_target| FindHostFileRequest { path: "/a.iso" })],
         "Advisor/PlanImport" => of_import(),
         "Advisor/PlanMaintenance" => {
             vec![request!(Refused, |_target| Maintenance { hosts: ["h1".to_owned()] })]

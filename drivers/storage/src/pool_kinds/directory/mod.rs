@@ -37,6 +37,11 @@ impl PoolVerbs for Directory {
     }
 
     async fn look(&self, host: HostView<'_>, order: &PoolOrder) -> HostPool {
+        if order.create
+            && let Err(problem) = run("mkdir", &["-p", "--"], Path::new(&order.path)).await
+        {
+            return away(order, problem);
+        }
         look(host.orders, order).await
     }
 }
