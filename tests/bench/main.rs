@@ -32,7 +32,7 @@ mod traces;
 mod virsh;
 mod writes;
 
-use storage::{disk_move, incremental_backup, linked_clone, shared_migration, volumes};
+use storage::{backup_pause, disk_move, incremental_backup, linked_clone, shared_migration, volumes};
 
 type Bench = fn() -> anyhow::Result<()>;
 
@@ -49,13 +49,14 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 30] = [
+    let all: [(&str, Bench); 31] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
         ("libvirt-face", libvirt_face::run),
         ("shared-migration", shared_migration::run),
         ("disk-move", disk_move::run),
+        ("backup-pause", backup_pause::run),
         ("incremental-backup", incremental_backup::run),
         ("linked-clone", linked_clone::run),
         ("agent-rss", agent_rss::run),
