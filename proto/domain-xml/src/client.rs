@@ -67,6 +67,9 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
     if let Some((vnc, stored)) = new.vnc.as_mut().zip(stored.vnc.as_ref()) {
         vnc.password = vnc.password.take().or_else(|| stored.password.clone());
     }
+    if let Some((uefi, stored)) = new.uefi.as_mut().zip(stored.uefi.as_ref()) {
+        uefi.initial_variables.clone_from(&stored.initial_variables);
+    }
     for (index, nic) in new.nics.iter_mut().enumerate() {
         let same = stored
             .nics

@@ -107,8 +107,11 @@ fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     if is_uefi && spec.machine == MachineType::Microvm {
         os.remark(import, Loss::Change, "a microvm has no UEFI firmware");
     } else if is_uefi {
-        spec.uefi =
-            Some(Uefi { vars: nvram.map(|nvram| variables(nvram, import)).unwrap_or_default(), secure_boot });
+        spec.uefi = Some(Uefi {
+            vars: nvram.map(|nvram| variables(nvram, import)).unwrap_or_default(),
+            secure_boot,
+            ..Uefi::default()
+        });
     }
 }
 

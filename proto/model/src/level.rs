@@ -202,6 +202,10 @@ impl Level {
     pub const MACHINE_ADMINS: Self = Self(5);
     /// A full clone takes the file of its image as its disk.
     pub const EXCLUSIVE_IMAGES: Self = Self(5);
+    /// VMs have initial UEFI variables.
+    pub const INITIAL_VARIABLES: Self = Self(5);
+    /// A volume can be uploaded as a stream of unknown length.
+    pub const STREAMED_UPLOADS: Self = Self(5);
     /// The cloud-init settings of VMs name a user and SSH keys.
     pub const GUEST_LOGINS: Self = Self(5);
     /// Hosts create the directories of storage pools on request, and tell libvirt's clients which ISO files they have.

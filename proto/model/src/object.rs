@@ -148,6 +148,11 @@ impl Object {
             Self::Pool(pool) => pool.spec.level(),
             Self::Backup(backup) => backup.spec.level(),
             Self::Volume(volume)
+                if volume.spec.upload.as_ref().is_some_and(crate::volume::VolumeUpload::is_streamed) =>
+            {
+                Level::STREAMED_UPLOADS
+            }
+            Self::Volume(volume)
                 if volume.spec.upload.as_ref().is_some_and(|file| file.sha256.is_empty()) =>
             {
                 Level::RESUMABLE_UPLOADS

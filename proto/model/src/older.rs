@@ -57,6 +57,9 @@ impl Object {
                     .iter_mut()
                     .for_each(|version| version.vm = version.vm.clone().at(level));
             }
+            Self::Volume(volume) if level < Level::STREAMED_UPLOADS => {
+                volume.spec.upload.iter_mut().for_each(|file| file.size_bytes = file.size_bytes.max(1));
+            }
             Self::Role(role) => role.spec.lower(level),
             Self::Pool(pool) => pool.spec.lower(level),
             Self::Image(image) if level < Level::PROJECT_IMAGES && image.spec.pool.is_none() => {
@@ -114,6 +117,9 @@ impl VmSpec {
         self.next = self.next.map(|next| Box::new(next.at(level)));
         if let Some(cloud_init) = self.cloud_init.as_mut().filter(|_| level < Level::GUEST_LOGINS) {
             (cloud_init.user, cloud_init.ssh_keys) = Default::default();
+        }
+        if level < Level::INITIAL_VARIABLES {
+            self.uefi.iter_mut().for_each(|uefi| uefi.initial_variables.clear());
         }
         if level < Level::SAFEGUARDS {
             (self.protected, self.start_order) = (false, None);

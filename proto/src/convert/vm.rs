@@ -69,7 +69,7 @@ impl Wire<Box<v1::CloudInit>> for model::CloudInit {
 
 records!(GuestAgent { exec });
 
-records!(Uefi { vars, secure_boot });
+records!(Uefi { vars, secure_boot, initial_variables });
 
 records!(StartOrder { order, delay_s });
 

@@ -101,6 +101,11 @@ fn with_notes_and_lifetime(spec: VmSpec) -> impl Strategy<Value = VmSpec> {
     })
 }
 
+fn uefi(vars: String, secure_boot: bool) -> Uefi {
+    let key = (format!("PK-{}", uuid::Uuid::nil()), "07".repeat(21));
+    Uefi { vars, secure_boot, initial_variables: secure_boot.then_some(key).into_iter().collect() }
+}
+
 /// A spec without the settings that [`vm_spec`] adds.
 fn machine_spec() -> BoxedStrategy<VmSpec> {
     let machine = select(vec![MachineType::Q35, MachineType::Pc, MachineType::Microvm]);
@@ -135,7 +140,7 @@ fn machine_spec() -> BoxedStrategy<VmSpec> {
                     let guest_agent = guest_agent.filter(|_| driver != DriverName::Libvirt);
                     let has_uefi = driver != DriverName::Libvirt && machine != MachineType::Microvm;
                     let secure_boot = machine == MachineType::Q35 && firmware.1[0];
-                    let uefi = firmware.0.filter(|_| has_uefi).map(|vars| Uefi { vars, secure_boot });
+                    let uefi = firmware.0.filter(|_| has_uefi).map(|vars| uefi(vars, secure_boot));
                     let [tpm, is_local, rng, is_threaded] =
                         firmware.1.map(|is_asked| is_asked && driver != DriverName::Libvirt);
                     let tpm = tpm && machine != MachineType::Microvm;

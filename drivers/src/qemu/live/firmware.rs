@@ -10,7 +10,7 @@ const VARIABLE: &str = "/tmp/Dunlin-11111111-2222-3333-4444-555555555555";
 
 /// Adds UEFI and a TPM to a launch. `vars` is the file for the UEFI variables, or empty.
 fn with_firmware(vars: &str, mut launch: Launch) -> Launch {
-    (launch.spec.uefi, launch.spec.tpm) = (Some(Uefi { vars: vars.to_owned(), secure_boot: false }), true);
+    (launch.spec.uefi, launch.spec.tpm) = (Some(Uefi { vars: vars.to_owned(), ..Uefi::default() }), true);
     // The firmware needs more memory than the test guest has, and does not boot a plain ELF file.
     launch.spec.mem_mib = 256;
     launch.kernel = Some(guest_files().join("vmlinuz"));

@@ -193,7 +193,7 @@ fn firmware_is_uefi_however_it_is_asked_for() {
     ] {
         for machine in ["q35", "pc"] {
             let parsed = read(&dump(machine, &os, "", ""));
-            assert_eq!(parsed.spec.uefi, Some(Uefi { vars: vars.to_owned(), secure_boot: false }), "{os}");
+            assert_eq!(parsed.spec.uefi, Some(Uefi { vars: vars.to_owned(), ..Uefi::default() }), "{os}");
             remarked(&parsed, remarks);
         }
     }

@@ -222,7 +222,11 @@ pub(super) fn spec() -> impl Strategy<Value = VmSpec> {
                 placement,
                 cloud_init,
                 guest_agent: exec.map(|exec| GuestAgent { exec }),
-                uefi: vars.map(|vars| Uefi { vars, secure_boot: tpm && machine == MachineType::Q35 }),
+                uefi: vars.map(|vars| Uefi {
+                    vars,
+                    secure_boot: tpm && machine == MachineType::Q35,
+                    ..Uefi::default()
+                }),
                 tpm,
                 clock,
                 rng,

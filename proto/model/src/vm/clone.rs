@@ -236,7 +236,7 @@ mod tests {
             ..Default::default()
         };
         let vnc = |port| Some(Vnc { listen: "10.0.0.1".to_owned(), port, password: None });
-        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), secure_boot: false });
+        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), ..Uefi::default() });
         let root = Disk {
             size_mib: Some(64),
             pool: Some(name("nfs")),

@@ -1,11 +1,21 @@
 //! UEFI firmware and TPMs, which store data of their own.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::device::validate_path;
 use super::{Boot, DiskBus, MachineType, VmSpec};
-use crate::Invalid;
+use crate::invalid::{in_range, shortened};
+use crate::{Invalid, hex};
+
+/// Most that the initial variables take in a spec, bytes. Microsoft's keys with their revocations take half of it.
+pub const INITIAL_VARIABLES_BYTES_MAX: usize = 128 << 10;
+/// Length of the attributes and the time stamp before the data of a variable, bytes.
+pub const VARIABLE_PREFIX_BYTES: usize = 20;
+/// Longest key of a variable, bytes. Those in use have less than half of it.
+const KEY_BYTES_MAX: usize = 160;
 
 /// UEFI firmware instead of a BIOS. It stores variables, such as the boot order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -18,6 +28,38 @@ pub struct Uefi {
     /// The firmware starts only programs that are signed with Microsoft's keys, or with keys that the guest has enrolled. Only on q35.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub secure_boot: bool,
+    /// Variables that the VM and its clones begin with, such as the boot entries of an imported VM; at most 128 KiB. A key is `NAME-GUID`,
+    /// as in efivarfs. A value is in hex: 4 bytes of attributes, 16 of time stamp, and the data. Ignored once the VM has variables.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub initial_variables: BTreeMap<String, String>,
+}
+
+/// The name and the vendor in the key of a variable.
+#[must_use]
+pub fn split_variable_key(key: &str) -> Option<(&str, uuid::Uuid)> {
+    let (name, vendor) = key.split_at_checked(key.len().checked_sub(uuid::fmt::Hyphenated::LENGTH)?)?;
+    let is_valid = |name: &&str| !name.is_empty() && !name.contains('\0') && key.len() <= KEY_BYTES_MAX;
+    Some((name.strip_suffix('-').filter(is_valid)?, vendor.parse().ok()?))
+}
+
+impl Uefi {
+    fn validate_initial_variables(&self) -> Result<(), Invalid> {
+        let field = "spec.uefi.initial_variables";
+        let bytes: usize = self.initial_variables.iter().map(|(key, value)| key.len() + value.len()).sum();
+        in_range(&format!("{field} (bytes)"), bytes as u64, 0..=INITIAL_VARIABLES_BYTES_MAX as u64)?;
+        for (key, value) in &self.initial_variables {
+            let has_data = hex::decode(value).is_some_and(|bytes| bytes.len() > VARIABLE_PREFIX_BYTES);
+            if !has_data || split_variable_key(key).is_none() {
+                let problem = format!("{:?} is not a valid variable", shortened(key, KEY_BYTES_MAX));
+                return Err(Invalid::new(
+                    field,
+                    problem,
+                    "NAME-GUID, with attributes, time stamp and data in lower-case hex",
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 impl VmSpec {
@@ -69,6 +111,7 @@ impl VmSpec {
             let problem = "machine pc cannot protect the keys from the guest";
             return Err(Invalid::new("spec.uefi.secure_boot", problem, "false, or machine q35"));
         }
+        uefi.validate_initial_variables()?;
         if uefi.vars.is_empty() { Ok(()) } else { validate_path("spec.uefi.vars", &uefi.vars) }
     }
 }
@@ -99,7 +142,7 @@ mod tests {
     /// Machines with flash memory can have UEFI, `pc` since feature level 3. Data that one host stores ties the VM to it.
     #[test]
     fn firmware_has_its_board_and_its_place() {
-        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), secure_boot: false });
+        let uefi = |vars: &str| Some(Uefi { vars: vars.to_owned(), ..Uefi::default() });
         let check = |spec: VmSpec, local: bool, refused: &str| {
             assert_eq!(spec.has_local_state(), local, "{spec:?}");
             let problem = spec.validate().map_err(|e| e.field).err().unwrap_or_default();

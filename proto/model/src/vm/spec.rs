@@ -385,6 +385,10 @@ impl VmSpec {
             (!self.cdroms.is_empty() || self.boot == Boot::Cdrom).then_some(Level::MACHINE),
             (self.uefi.is_some() || self.tpm).then_some(Level::MACHINE),
             (self.uefi.is_some() && self.machine == MachineType::Pc).then_some(Level::MORE_MACHINE),
+            self.uefi
+                .iter()
+                .any(|uefi| !uefi.initial_variables.is_empty())
+                .then_some(Level::INITIAL_VARIABLES),
             (self.clock != Clock::Utc || self.rng || !self.topology.is_flat()).then_some(Level::MORE_MACHINE),
             (self.io_threads > 0 || !self.cpu_affinity.is_empty()).then_some(Level::MORE_MACHINE),
             self.ignition.as_ref().map(|_| Level::MORE_MACHINE),

@@ -19,7 +19,8 @@ pub struct VolumeUpload {
     /// SHA-256 of the file, 64 lower-case hex digits. Empty: the file is not checked against a hash.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sha256: String,
-    /// Size of the file, bytes.
+    /// Size of the file, bytes. 0, for qcow2 without a hash: a stream of unknown length. Its last 64 KiB replace its first as the header, and
+    /// end with the length of the stream in 8 big-endian bytes.
     pub size_bytes: u64,
     /// Format of the file: qcow2, raw or vmdk. The volume gets its own format from it.
     #[serde(default)]
@@ -30,6 +31,12 @@ pub struct VolumeUpload {
 }
 
 impl VolumeUpload {
+    /// Is the length of the file unknown until it ends?
+    #[must_use]
+    pub fn is_streamed(&self) -> bool {
+        self.size_bytes == 0 && self.format == DiskFormat::Qcow2 && self.sha256.is_empty()
+    }
+
     /// Refuses an invalid digest or size, and a raw file that is too large for the volume. For other formats only the host can tell the
     /// size of the disk.
     pub(super) fn validate(&self, volume: &VolumeSpec) -> Result<(), Invalid> {
@@ -37,7 +44,9 @@ impl VolumeUpload {
             let problem = format!("{:?} is not a SHA-256 digest", self.sha256);
             return Err(Invalid::new("spec.upload.sha256", problem, "64 lower-case hex digits"));
         }
-        in_range("spec.upload.size_bytes", self.size_bytes, 1..=DISK_MIB.end() << 20)?;
+        if !self.is_streamed() {
+            in_range("spec.upload.size_bytes", self.size_bytes, 1..=DISK_MIB.end() << 20)?;
+        }
         in_range("spec.upload.source (bytes)", self.source.len() as u64, 0..=SOURCE_MAX)?;
         if volume.image.is_some() {
             let problem = "the volume is made from a file that is uploaded";

@@ -204,7 +204,11 @@ async fn look_after(node: Arc<Node>, volume: Volume) {
 async fn look(node: &Arc<Node>, volume: &Volume) -> Result<(), Fault> {
     let host = host_of(&node.replica.read(), volume)?;
     let age_s = node.time.now().millis_since(volume.metadata.created) / 1_000;
-    let size_bytes = volume.spec.upload.as_ref().map_or(0, |upload| upload.size_bytes);
+    let size_bytes = volume
+        .spec
+        .upload
+        .as_ref()
+        .map_or(0, |upload| if upload.is_streamed() { u64::MAX } else { upload.size_bytes });
     let nothing = stream::empty::<Result<Vec<u8>, Fault>>();
     let mut parts = begin(node, volume, host, 0, Box::pin(nothing)).await?;
     while let Some(part) = parts.next().await.transpose()? {
