@@ -8,15 +8,23 @@
 //!                      +---> raw, qcow2, vmdk: whole? then it is the image
 //! ```
 //! Whole VMs come as a [`Package`]. [`locate`] finds the [`Source`] of each of its disks, which is converted while it is uploaded.
+//! A backup in a pipe is [`Piped`], and read only once.
 
 mod archive;
+mod chain;
 mod convert;
+mod in_use;
 mod input;
+mod layer;
 mod local_file;
 mod locate;
 mod package;
+mod piped;
 mod program;
+mod proxmox;
+mod served;
 mod source;
+mod unpacked;
 
 use std::io;
 use std::path::Path;
@@ -29,8 +37,9 @@ use thiserror::Error;
 pub use self::convert::to_streamed_vmdk;
 pub use self::input::ReadPercent;
 pub use self::local_file::{LocalFile, TemporaryFile};
-pub use self::locate::locate;
+pub use self::locate::{efi_disk, locate};
 pub use self::package::Package;
+pub use self::piped::Piped;
 use self::program::{ProgramError, run};
 pub use self::source::{Sink, Source, Survey, VolumeFile};
 use crate::disk_file::{self, Flaw, Kind};
@@ -98,6 +107,7 @@ pub async fn prepare(
     said: Option<ImageFormat>,
     workspace: Workspace<'_>,
 ) -> Result<(LocalFile, ImageFormat), ImportError> {
+    in_use::refuse_locked(source, &given.path)?;
     let (disk, format) = find_disk(source, given, said, workspace).await?;
     let bytes = disk.length().map_err(ImportError::io(format!("reading {source}")))?;
     if bytes > IMAGE_BYTES_MAX {
@@ -143,18 +153,9 @@ async fn find_disk(
                 }
             }
             Kind::Archive(what, command) => {
-                archive::disk(source, &given, (what, command), workspace.begin("unpacking")?).await?
+                Box::pin(archive::disk(source, &given, (what, command), &mut workspace)).await?
             }
-            Kind::VmdkDescription => {
-                convert::refuse_foreign_extents(source, &given)?;
-                convert::to_qcow2(
-                    source,
-                    &given,
-                    ("a VMware disk in several files", "vmdk"),
-                    workspace.begin("converting")?,
-                )
-                .await?
-            }
+            Kind::VmdkDescription => Box::pin(convert::described(source, &given, &mut workspace)).await?,
             Kind::Foreign(what, format) => {
                 convert::to_qcow2(source, &given, (what, format), workspace.begin("converting")?).await?
             }
@@ -280,6 +281,12 @@ fn unreadable(name: &str, error: DiskError) -> ImportError {
         {
             ImportError::Io { what: format!("reading {name}"), source }
         }
+        DiskError::Encrypted => {
+            Invalid::new(name, error.to_string(), "a disk whose encryption was removed in VMware").into()
+        }
+        DiskError::Mapped => {
+            Invalid::new(name, error.to_string(), "a copy of the device, as `vmkfstools -i` writes it").into()
+        }
         DiskError::Excess(_) => Invalid::new(name, error.to_string(), "a disk within that limit").into(),
         _ => Invalid::new(
             name,
@@ -296,7 +303,8 @@ fn file_name(source: &str) -> String {
         let path = source.split(['?', '#']).next().unwrap_or_default();
         path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("FILE")
     } else {
-        source
+        // The file of a package is called `PACKAGE: FILE`.
+        source.rsplit(": ").next().unwrap_or(source)
     };
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:@%".contains(c);
     if name.chars().all(is_plain) { name.to_owned() } else { format!("'{}'", name.replace('\'', "'\\''")) }

@@ -1,8 +1,10 @@
 //! Readers of the VMs of other hypervisors: descriptors, manifests, and disks.
 
+use dunlin_appliance::disk::descriptor::Descriptor;
 use dunlin_appliance::disk::qcow2::{Allocation, Layout};
 use dunlin_appliance::disk::{CLUSTER_BYTES, Clusters, DiskError, vma, vmdk};
-use dunlin_appliance::{Options, manifest};
+use dunlin_appliance::{Options, manifest, uefi};
+use dunlin_model::vm::{MachineType, Uefi, VmSpec};
 use dunlin_tests::vzdump;
 
 use crate::Target;
@@ -50,18 +52,21 @@ pub(crate) const DESCRIPTORS: Target = Target {
     },
 };
 
-/// Manifests, and the descriptors of flat disks.
+/// Manifests, and the descriptors of disks.
 pub(crate) const FILE_LISTS: Target = Target {
     name: "file-lists",
     seeds: &[
         b"SHA1(a b.vmdk)= da39a3ee5e6b4b0d3255bfef95601890afd80709\r\n",
-        b"# Disk DescriptorFile\nRW 2048 FLAT \"a-flat.vmdk\" 0\nRW 8 VMFS \"b\"\n",
+        b"# Disk DescriptorFile\nCID=1a\nparentFileNameHint=\"c\"\nRW 8 SESPARSE \"d\"\nRW 2048 FLAT \"a-flat.vmdk\" 0\nRW 8 VMFS \"b\"\n",
     ],
     words: &["(", ")", "=", "\"", "SHA256", "RW ", "18446744073709551615", "é", "\n"],
     run: |bytes| {
-        let extents = vmdk::flat_extents(bytes);
-        assert!(extents.iter().flatten().all(|extent| extent.offset.checked_add(extent.bytes).is_some()));
-        manifest::parse("file", bytes).is_ok() || extents.is_some()
+        let descriptor = Descriptor::parse(bytes);
+        if let Ok(descriptor) = &descriptor {
+            assert!(descriptor.extents.iter().all(|extent| extent.offset.checked_add(extent.bytes).is_some()));
+            assert_eq!(descriptor.for_qemu().lines().filter(|line| line.starts_with("RW")).count(), descriptor.extents.len());
+        }
+        manifest::parse("file", bytes).is_ok() || descriptor.is_ok()
     },
 };
 
@@ -89,6 +94,39 @@ pub(crate) const VZDUMP: Target = Target {
         vzdump::stamp(&mut backup[..extent], 32);
         vzdump::stamp(&mut backup[extent..extent + 512], 24);
         vma::Backup::open(&backup[..]).and_then(convert).is_ok()
+    },
+};
+
+/// Files of UEFI variables. What is taken from one is valid in a spec.
+pub(crate) const UEFI_VARIABLES: Target = Target {
+    name: "uefi-variables",
+    seeds: &[include_bytes!("seeds/variables.fd")],
+    words: &["\0", "\u{4}", "\u{7f}", "?"],
+    run: |bytes| {
+        let (file, mut taken) = ([bytes, &[0xff; 1_024]].concat(), Uefi::default());
+        uefi::take_variables(&mut taken, &file);
+        let written = uefi::Variables::from_spec(&taken.initial_variables).added_to(&file);
+        let has_some = !taken.initial_variables.is_empty();
+        assert_eq!(
+            VmSpec { uefi: Some(taken), machine: MachineType::Q35, ..VmSpec::new(64) }.validate(),
+            Ok(())
+        );
+        has_some && written.is_some()
+    },
+};
+
+/// Partition tables and FAT file systems. The input has the first 128 bytes of each sector, where nearly all numbers are.
+pub(crate) const BOOT_LOADER: Target = Target {
+    name: "boot-loader",
+    seeds: &[include_bytes!("seeds/sectors.bin")],
+    words: &["\0", "\u{1}", "\u{2}", "\u{f}", "\u{10}", "\u{7f}"],
+    run: |bytes| {
+        let disk = bytes.chunks(128).map(|sector| [sector, &[0; 384]].concat()).collect::<Vec<_>>().concat();
+        let loader = uefi::find_loader(512, |offset, count| {
+            let rest = disk.get(usize::try_from(offset).ok()?..)?;
+            Some([&rest[..count.min(rest.len())], &vec![0; count.saturating_sub(rest.len())]].concat())
+        });
+        loader.inspect(|path| assert!(path.starts_with(r"\EFI\") && path.len() <= 260)).is_some()
     },
 };
 

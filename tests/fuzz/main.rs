@@ -65,6 +65,8 @@ pub(crate) const TARGETS: &[Target] = &[
     appliance::FILE_LISTS,
     appliance::STREAMED_VMDK,
     appliance::VZDUMP,
+    appliance::UEFI_VARIABLES,
+    appliance::BOOT_LOADER,
     libvirt::DOCUMENTS,
     network::DHCP,
     network::DNS,

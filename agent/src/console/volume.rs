@@ -157,7 +157,7 @@ impl Receiving {
             return Ok(());
         }
         let Some(bytes) = self.take_in(received.bytes, chunks, incoming).await? else { return Ok(()) };
-        if bytes < self.upload.file.size_bytes && !matches!(self.origin, Origin::Volume(_)) {
+        if !matches!(self.origin, Origin::Volume(_)) && !self.upload.is_complete(bytes).await? {
             say(chunks, Received { bytes, ..Received::default() }).await;
             return Ok(());
         }

@@ -10,6 +10,7 @@
 mod qcow2;
 pub mod references;
 mod snapshot;
+pub mod streamed;
 mod vmdk;
 
 use std::fs::File;
@@ -60,11 +61,10 @@ pub enum Kind {
 }
 
 /// The marks of all formats, with their offsets.
-const MARKS: [(usize, &[u8], Kind); 27] = [
+const MARKS: [(usize, &[u8], Kind); 26] = [
     (0, b"QFI\xfb\0\0\0\x01", Kind::Foreign("a disk of an old QEMU", "qcow")),
     (0, b"QFI\xfb", Kind::Disk(ImageFormat::Qcow2)),
     (0, b"KDMV", Kind::Disk(ImageFormat::Vmdk)),
-    (0, b"# Disk DescriptorFile", Kind::VmdkDescription),
     (0, b"COWD", Kind::Foreign("a disk of an old ESX server", "vmdk")),
     (0x40, b"\x7f\x10\xda\xbe", Kind::Foreign("a VirtualBox disk (VDI)", "vdi")),
     (0, b"vhdxfile", Kind::Foreign("a Hyper-V disk (VHDX)", "vhdx")),
@@ -139,6 +139,9 @@ impl Kind {
             return *kind;
         }
         let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start().to_ascii_lowercase();
+        if vmdk::is_description(&text) {
+            return Self::VmdkDescription;
+        }
         let has_line = |begins| text.split(|byte| *byte == b'\n').any(|line| line.starts_with(begins));
         let found = TEXTS.iter().find(|(begins, _)| text.starts_with(begins));
         let found = found
@@ -181,8 +184,8 @@ pub fn flaw(file: &File, kind: Kind) -> io::Result<Option<Flaw>> {
     }
     match kind {
         Kind::Disk(format) if named(&head, format).is_some() => Ok(named(&head, format).map(Flaw::Refers)),
-        Kind::Disk(ImageFormat::Qcow2) => qcow2::flaw(file, &head, length(file)?),
-        Kind::Disk(ImageFormat::Vmdk) => vmdk::flaw(file, &head, length(file)?),
+        Kind::Disk(ImageFormat::Vmdk) if vmdk::is_part(&head) => Ok(Some(Flaw::Part)),
+        Kind::Disk(format) => own_flaw(file, format),
         Kind::Foreign(_, "vmdk") if vmdk::has_parent(&head) => Ok(Some(Flaw::Refers("a backing file"))),
         Kind::Foreign(_, "vdi") => {
             let length = length(file)?;
@@ -195,6 +198,15 @@ pub fn flaw(file: &File, kind: Kind) -> io::Result<Option<Flaw>> {
             Ok(Some(Flaw::Refers("a backing file")))
         }
         _ => Ok(None),
+    }
+}
+
+/// What is wrong with one file of a disk that may have several.
+pub(crate) fn own_flaw(file: &File, format: ImageFormat) -> io::Result<Option<Flaw>> {
+    match format {
+        ImageFormat::Raw => Ok(None),
+        ImageFormat::Qcow2 => qcow2::flaw(file, &head(file)?, length(file)?),
+        ImageFormat::Vmdk => vmdk::flaw(file, &head(file)?, length(file)?),
     }
 }
 
@@ -222,7 +234,7 @@ pub fn other_files(image: &Path, format: ImageFormat) -> io::Result<Option<&'sta
     Ok(named(&head(&File::open(image)?)?, format))
 }
 
-fn named(head: &[u8], format: ImageFormat) -> Option<&'static str> {
+pub(crate) fn named(head: &[u8], format: ImageFormat) -> Option<&'static str> {
     match format {
         ImageFormat::Raw => None,
         ImageFormat::Qcow2 => qcow2::named(head),

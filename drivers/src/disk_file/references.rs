@@ -9,6 +9,8 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
+use dunlin_model::image::{ImageFormat, disk_bytes_of};
+
 use super::qcow2::{DATA_FILE, eight, features, four};
 use super::{Kind, head, read_at};
 
@@ -68,6 +70,16 @@ pub fn references(file: &File, format: &str) -> io::Result<References> {
         "vmdk" => of_vmdk(file),
         _ => Ok(References::default()),
     }
+}
+
+/// Whether QEMU would open no other file for this one than its backing file.
+pub(crate) fn has_own_data(file: &File, format: ImageFormat) -> io::Result<bool> {
+    let head = head(file)?;
+    Ok(match format {
+        ImageFormat::Raw => true,
+        ImageFormat::Qcow2 => features(&head) & DATA_FILE == 0,
+        ImageFormat::Vmdk => disk_bytes_of(&head, format).is_some_and(|bytes| bytes > 0),
+    })
 }
 
 /// QEMU's name of the format of a file, by its first bytes.

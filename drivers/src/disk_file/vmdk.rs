@@ -41,15 +41,24 @@ pub(super) fn has_parent(head: &[u8]) -> bool {
     head.windows(PARENT.len()).any(|part| part.eq_ignore_ascii_case(PARENT))
 }
 
+/// Whether this beginning of a file, in lower case, is a description. Its usual first line is only a comment, and zeros may follow it.
+pub(super) fn is_description(head: &[u8]) -> bool {
+    let text = head.split(|byte| *byte == 0).next().unwrap_or_default();
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_start);
+    text.starts_with(b"# disk descriptorfile") || lines.any(|line| line.starts_with(b"createtype"))
+}
+
+/// Whether it has no description, as one of several files of a disk.
+pub(super) fn is_part(head: &[u8]) -> bool {
+    eight(head, 28) == Some(0)
+}
+
 pub(super) fn flaw(file: &File, head: &[u8], length: u64) -> io::Result<Option<Flaw>> {
-    let (Some(flags), Some(sectors), Some(grain), Some(description), Some(entries), Some(directory)) =
-        (four(head, 8), eight(head, 12), eight(head, 20), eight(head, 28), four(head, 44), eight(head, 56))
+    let (Some(flags), Some(sectors), Some(grain), Some(entries), Some(directory)) =
+        (four(head, 8), eight(head, 12), eight(head, 20), four(head, 44), eight(head, 56))
     else {
         return Ok(Some(Flaw::CutOff));
     };
-    if description == 0 {
-        return Ok(Some(Flaw::Part));
-    }
     if directory == AT_END {
         // This copy is written last.
         let footer = read_at(file, length.saturating_sub(FOOTER_BYTES), MARK.len())?;

@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::process::Stdio;
 
+use dunlin_appliance::disk::descriptor::{Descriptor, Extent};
 use dunlin_appliance::ovf;
 use dunlin_model::Invalid;
 use dunlin_model::image::ImageFormat;
@@ -12,9 +13,9 @@ use tokio::process::Command;
 
 use super::input::{Input, ReadPercent};
 use super::locate::extract;
-use super::package::Package;
+use super::package::{Package, folder_of};
 use super::program::{ProgramError, run};
-use super::{ImportError, LocalFile, TemporaryFile, file_name};
+use super::{ImportError, LocalFile, Workspace, convert, file_name};
 use crate::disk_file::Kind;
 
 /// Most files of an archive that are examined. An appliance does not have more.
@@ -31,7 +32,7 @@ pub(super) async fn disk(
     source: &str,
     given: &LocalFile,
     archive: (&str, &'static str),
-    scratch: TemporaryFile,
+    workspace: &mut Workspace<'_>,
 ) -> Result<LocalFile, ImportError> {
     let (what, command) = archive;
     let name = file_name(source);
@@ -41,7 +42,7 @@ pub(super) async fn disk(
         return Err(refuse(format!("is {what}"), &unpacked));
     };
     if let Some(disk) = described_disk(source, given).await? {
-        return extract(source, disk, scratch).await;
+        return extract(source, disk, workspace.begin("unpacking")?).await;
     }
     let unreadable =
         |error: &ProgramError| refuse(format!("is {what}, and {}", error.told(reader.program)), &unpacked);
@@ -56,13 +57,7 @@ pub(super) async fn disk(
         let problem = format!("is {what} with {} files, and no disk", files.len());
         return Err(refuse(problem, "a disk; of a file system `mkfs.ext4 -d FOLDER disk 2G` makes one"));
     }
-    let mut likely = Vec::new();
-    for file in &files {
-        likely.push((likeness(&reader.head(given, file).await), file));
-    }
-    let most = likely.iter().map(|(likeness, _)| *likeness).max().unwrap_or_default();
-    let disks = likely.into_iter().filter(|(likeness, _)| *likeness == most && most != Likeness::None);
-    let disks: Vec<&OsString> = disks.map(|(_, file)| file).collect();
+    let disks = likely_disks(&reader, given, &files).await;
     let [disk] = disks[..] else {
         let told: Vec<_> = disks.iter().map(|disk| disk.to_string_lossy()).collect();
         let problem = match disks.len() {
@@ -74,9 +69,63 @@ pub(super) async fn disk(
         );
         return Err(refuse(problem, &allowed));
     };
-    let taken = run(reader.print(given, disk).stdout(scratch.writer()?)).await;
-    taken.map_err(|error| unreadable(&error))?;
-    Ok(LocalFile::from(scratch))
+    take_disk(source, &reader, (given, &files), disk, workspace, unreadable).await
+}
+
+/// The files that are most likely disks. Those that a VMware descriptor names are parts of its disk.
+async fn likely_disks<'a>(reader: &Reader, archive: &LocalFile, files: &'a [OsString]) -> Vec<&'a OsString> {
+    let (mut likely, mut parts) = (Vec::new(), Vec::new());
+    for file in files {
+        let head = reader.head(archive, file).await;
+        likely.push((likeness(&head), file));
+        if Kind::of_head(&head) == Kind::VmdkDescription {
+            parts.extend(
+                Descriptor::parse(&head)
+                    .unwrap_or_default()
+                    .extents
+                    .iter()
+                    .map(|extent| beside(file, extent)),
+            );
+        }
+    }
+    likely.retain(|(likeness, file)| *likeness != Likeness::None && !parts.contains(file));
+    let most = likely.iter().map(|(likeness, _)| *likeness).max();
+    likely.into_iter().filter(|(likeness, _)| Some(*likeness) == most).map(|(_, file)| file).collect()
+}
+
+/// The name in the archive of an extent of this descriptor.
+fn beside(descriptor: &OsStr, extent: &Extent) -> OsString {
+    format!("{}{}", folder_of(&descriptor.to_string_lossy()), extent.file).into()
+}
+
+/// Unpacks a file, and if it is a descriptor, joins the files that it names.
+async fn take_disk(
+    source: &str,
+    reader: &Reader,
+    (archive, files): (&LocalFile, &[OsString]),
+    disk: &OsStr,
+    workspace: &mut Workspace<'_>,
+    unreadable: impl Fn(&ProgramError) -> ImportError,
+) -> Result<LocalFile, ImportError> {
+    let unreadable = &unreadable;
+    let take = |file: OsString, scratch: super::TemporaryFile| async move {
+        run(reader.print(archive, &file).stdout(scratch.writer()?))
+            .await
+            .map_err(|error| unreadable(&error))?;
+        Ok::<_, ImportError>(LocalFile::from(scratch))
+    };
+    let taken = take(disk.to_owned(), workspace.begin("unpacking")?).await?;
+    if !matches!(crate::disk_file::kind_by_head(&taken.path), Ok(Kind::VmdkDescription)) {
+        return Ok(taken);
+    }
+    let (descriptor, mut left, mut parts) =
+        (convert::whole_descriptor(source, &taken)?, files.to_vec(), Vec::new());
+    for extent in &descriptor.extents {
+        let place = left.iter().position(|file| *file == beside(disk, extent));
+        let file = left.swap_remove(place.ok_or_else(|| convert::lacks(source, extent))?);
+        parts.push(take(file, workspace.begin("unpacking")?).await?);
+    }
+    convert::joined(source, descriptor, parts, workspace).await
 }
 
 /// Checks the manifest of an OVA, and returns its only disk. None: no descriptor tells which file that is.
@@ -86,7 +135,9 @@ async fn described_disk(source: &str, given: &LocalFile) -> Result<Option<Input>
         let Ok(package) = Package::of_archive(&path, &name) else { return Ok(None) };
         package.verify(&ReadPercent::default())?;
         Ok(match ovf::disk_files(&package.descriptor).as_deref() {
-            Ok([file]) => package.find(file),
+            Ok([file]) => package
+                .find(file)
+                .filter(|disk| !disk.head().is_ok_and(|head| Kind::of_head(&head) == Kind::VmdkDescription)),
             _ => None,
         })
     });
@@ -94,9 +145,8 @@ async fn described_disk(source: &str, given: &LocalFile) -> Result<Option<Input>
 }
 
 /// How likely it is that a file is a disk. Raw disks cannot be recognised, and neither can some other files in archives.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
-    #[default]
     None,
     /// It is not text.
     Some,

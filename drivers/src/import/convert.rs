@@ -1,19 +1,19 @@
 //! Converts disks to formats that hosts can use, with `qemu-img`.
 
-use std::io::Read;
 use std::path::{Component, Path};
 use std::process::Stdio;
 
+use dunlin_appliance::disk::descriptor::{Descriptor, Extent};
 use dunlin_model::Invalid;
-use dunlin_model::image::ImageFormat;
 use tokio::process::Command;
 
+use super::input::{Input, Part};
+use super::layer::Layer;
+use super::locate::descriptor_of;
 use super::program::{ProgramError, run};
-use super::{ImportError, LocalFile, TemporaryFile, file_name, flawed};
-use crate::disk_file::{self, Flaw, Kind};
+use super::{ImportError, LocalFile, TemporaryFile, Workspace, file_name, flawed};
+use crate::disk_file::Flaw;
 
-/// Longest description of a VMware disk, bytes: QEMU reads no more.
-const DESCRIPTION_BYTES_MAX: u64 = 1 << 20;
 /// Exit statuses of `qemu-img check` for a disk that only wastes space, and for a format that it cannot check.
 const SOUND_ENOUGH: [Option<i32>; 2] = [Some(3), Some(63)];
 
@@ -24,12 +24,7 @@ pub(super) async fn to_qcow2(
     what: (&str, &str),
     scratch: TemporaryFile,
 ) -> Result<LocalFile, ImportError> {
-    let refuse = |error: &ProgramError| {
-        let problem = format!("is {}, and {}", what.0, error.told("qemu-img"));
-        let name = file_name(source);
-        let command = format!("qemu-img convert -f {} -O qcow2 {name} disk.qcow2", what.1);
-        Invalid::new(source, problem, format!("a whole disk as qcow2, raw or vmdk: `{command}`"))
-    };
+    let refuse = |error: &ProgramError| refusal(source, what, error);
     let disk = options(&given.path, what.1);
     let mut check = Command::new("qemu-img");
     let checked =
@@ -68,64 +63,58 @@ fn options(path: &Path, format: &str) -> String {
     format!("driver={format},{size}file.driver=file,file.filename={file}")
 }
 
-/// The description of a disk names the files with its data. Only files beside it are accepted, because its author must not be able to
-/// choose other files on this machine.
-pub(super) fn refuse_foreign_extents(source: &str, given: &LocalFile) -> Result<(), ImportError> {
-    let reading = || ImportError::io(format!("reading {source}"));
-    let mut text = Vec::new();
-    given
-        .open()
-        .and_then(|file| file.take(DESCRIPTION_BYTES_MAX).read_to_end(&mut text))
-        .map_err(reading())?;
-    let text = String::from_utf8_lossy(&text);
-    if text.to_lowercase().contains("parentfilenamehint") {
-        return Err(flawed(source, Flaw::Refers("a backing file")).into());
+/// The descriptor of a VMware disk in several files that builds on no other.
+pub(super) fn whole_descriptor(source: &str, given: &LocalFile) -> Result<Descriptor, ImportError> {
+    let file = Part::whole(given.path.clone()).map_err(ImportError::io(format!("reading {source}")))?;
+    let descriptor = descriptor_of(source, &Input::new(vec![file]))?;
+    match descriptor.parent {
+        Some(_) => Err(flawed(source, Flaw::Refers("a backing file")).into()),
+        None => Ok(descriptor),
     }
-    let folder = given.path.parent().unwrap_or(Path::new(""));
-    for name in text.lines().filter_map(extent) {
+}
+
+/// Converts the disk that a descriptor describes. Only files beside it are accepted, because its author must not be able to choose other
+/// files on this machine.
+pub(super) async fn described(
+    source: &str,
+    given: &LocalFile,
+    workspace: &mut Workspace<'_>,
+) -> Result<LocalFile, ImportError> {
+    let descriptor = whole_descriptor(source, given)?;
+    let beside = |extent: &Extent| {
         let is_beside =
-            matches!(Path::new(name).components().collect::<Vec<_>>()[..], [Component::Normal(_)]);
-        let is_there = || folder.join(name).symlink_metadata().is_ok_and(|meta| meta.is_file());
-        if !is_beside || !is_there() || names_others(&folder.join(name)) {
-            let problem = format!("only describes a VMware disk, whose data is in {name:?}");
-            return Err(Invalid::new(source, problem, "both files, in one folder").into());
-        }
-    }
-    Ok(())
+            matches!(Path::new(&extent.file).components().collect::<Vec<_>>()[..], [Component::Normal(_)]);
+        let path = given.path.with_file_name(&extent.file);
+        let is_there = is_beside && path.symlink_metadata().is_ok_and(|meta| meta.is_file());
+        is_there.then(|| LocalFile::at(&path)).ok_or_else(|| lacks(source, extent))
+    };
+    let files = descriptor.extents.iter().map(beside).collect::<Result<_, _>>()?;
+    joined(source, descriptor, files, workspace).await
 }
 
-/// Does this file with data have a description of its own that names other files? QEMU follows that if the first description has no size.
-fn names_others(extent: &Path) -> bool {
-    let is_vmdk = disk_file::kind_by_head(extent).is_ok_and(|kind| kind == Kind::Disk(ImageFormat::Vmdk));
-    is_vmdk && !matches!(disk_file::other_files(extent, ImageFormat::Vmdk), Ok(None))
+/// The error for an extent whose file is missing.
+pub(super) fn lacks(source: &str, extent: &Extent) -> Invalid {
+    let problem = format!("only describes a VMware disk, whose data is in {:?}", extent.file);
+    Invalid::new(source, problem, "both files, in one folder")
 }
 
-/// The file in a line such as `RW 8388608 SPARSE "disk-s001.vmdk"`, with any white space between the words. Empty if the name is missing,
-/// because QEMU then continues in the next line.
-fn extent(line: &str) -> Option<&str> {
-    let name = line.split('"').nth(1);
-    match line.split_whitespace().next()? {
-        "RW" => Some(name.unwrap_or_default()),
-        "RDONLY" | "NOACCESS" => name,
-        _ => None,
-    }
+/// Converts a VMware disk to qcow2. `files` are those of its extents.
+pub(super) async fn joined(
+    source: &str,
+    descriptor: Descriptor,
+    files: Vec<LocalFile>,
+    workspace: &mut Workspace<'_>,
+) -> Result<LocalFile, ImportError> {
+    let disk = Layer::of_extents(source, descriptor, files, workspace.folder).await?;
+    let (scratch, mut command) = (workspace.begin("converting")?, Command::new("qemu-img"));
+    command.args(["convert", "-q", "-O", "qcow2", &disk.name()]).arg(&scratch.path);
+    let converted = run(command.stdin(Stdio::null()).stdout(Stdio::null())).await;
+    converted.map_err(|error| refusal(source, ("a VMware disk in several files", "vmdk"), &error))?;
+    Ok(scratch.into())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::extent;
-
-    /// All files that QEMU would open are found, however the lines are written.
-    #[test]
-    fn files_of_a_description() {
-        let check = |line: &str, expected: Option<&str>| assert_eq!(extent(line), expected, "{line:?}");
-        check("RW 2048 FLAT \"a-flat.vmdk\" 0", Some("a-flat.vmdk"));
-        check(" \tRW\t2048\tFLAT\t\"/srv/other\" 0", Some("/srv/other"));
-        check("RW 2048 VMFS \"/srv/other", Some("/srv/other"));
-        check("RW", Some(""));
-        check("RW 2048 FLAT", Some(""));
-        check("NOACCESS 63 ZERO", None);
-        check("createType=\"monolithicFlat\"", None);
-        check("", None);
-    }
+fn refusal(source: &str, (what, format): (&str, &str), error: &ProgramError) -> Invalid {
+    let problem = format!("is {what}, and {}", error.told("qemu-img"));
+    let command = format!("qemu-img convert -f {format} -O qcow2 {} disk.qcow2", file_name(source));
+    Invalid::new(source, problem, format!("a whole disk as qcow2, raw or vmdk: `{command}`"))
 }

@@ -1,15 +1,17 @@
-//! Reads a file from its beginning to its end, wherever its bytes are: in an archive, in chunks, or compressed.
+//! Reads a file from its beginning to its end, wherever its bytes are: in an archive, in chunks, compressed, or served by QEMU.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, SeekFrom};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use flate2::Crc;
-use flate2::read::MultiGzDecoder;
+use crc32fast::Hasher;
+use dunlin_appliance::disk::{CLUSTER_BYTES, Sparse};
+
+use super::served::Served;
+use super::unpacked::Unpacked;
 
 /// How much is read at a time, bytes. It fits the cache of a core.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -27,7 +29,7 @@ impl ReadPercent {
         self.0.load(Ordering::Relaxed)
     }
 
-    fn set(&self, read_bytes: u64, bytes: u64) {
+    pub(super) fn set(&self, read_bytes: u64, bytes: u64) {
         self.0.store(read_bytes.saturating_mul(100) / bytes.max(1), Ordering::Relaxed);
     }
 }
@@ -58,15 +60,22 @@ impl Part {
 #[derive(Clone, Debug)]
 pub(super) struct Input {
     pub(super) parts: Vec<Part>,
-    /// The program that has compressed it. Any but gzip needs a whole file as the only part.
+    /// The program that has compressed it.
     packer: Option<&'static str>,
     /// It may expand to so many bytes.
     bytes_max: u64,
+    /// The raw disk that is read in place of the parts.
+    served: Option<Arc<Served>>,
 }
 
 impl Input {
     pub(super) const fn new(parts: Vec<Part>) -> Self {
-        Self { parts, packer: None, bytes_max: u64::MAX }
+        Self { parts, packer: None, bytes_max: u64::MAX, served: None }
+    }
+
+    /// The raw disk that QEMU makes of the file.
+    pub(super) fn served(self, served: Served) -> Self {
+        Self { served: Some(Arc::new(served)), ..Self::new(self.parts) }
     }
 
     /// What the file is once it is decompressed.
@@ -77,8 +86,10 @@ impl Input {
     /// The file of this machine that it is, all of it and as it is.
     pub(super) fn as_file(&self) -> Option<&Part> {
         let [part] = &self.parts[..] else { return None };
-        (self.packer.is_none() && Part::whole(part.path.clone()).is_ok_and(|whole| whole == *part))
-            .then_some(part)
+        (self.packer.is_none()
+            && self.served.is_none()
+            && Part::whole(part.path.clone()).is_ok_and(|whole| whole == *part))
+        .then_some(part)
     }
 
     pub(super) fn head(&self) -> io::Result<Vec<u8>> {
@@ -100,20 +111,20 @@ impl Input {
             bytes,
             percent: percent.clone(),
         };
-        let inner: Box<dyn Read + Send> = match (self.packer, self.parts.first()) {
-            (Some("gzip"), _) => Box::new(MultiGzDecoder::new(parts)),
-            (Some(program), Some(part)) => Box::new(Unpacking::start(program, part, percent)?),
-            _ => Box::new(parts),
+        let inner: Box<dyn Sparse + Send> = match (&self.served, self.packer) {
+            (Some(served), _) => Box::new(served.open(percent)?),
+            (None, Some(packer)) => Box::new(Unpacked::start(packer, parts)?),
+            (None, None) => Box::new(parts),
         };
-        let checked = Checked { inner, crc: Crc::new(), bytes: 0, bytes_max: self.bytes_max };
+        let checked = Checked { inner, crc: Hasher::new(), bytes: 0, bytes_max: self.bytes_max };
         Ok(BufReader::with_capacity(BUFFER_BYTES, checked))
     }
 }
 
 /// Counts what is read, and keeps it within its limit.
 pub(super) struct Checked {
-    inner: Box<dyn Read + Send>,
-    crc: Crc,
+    inner: Box<dyn Sparse + Send>,
+    crc: Hasher,
     bytes: u64,
     bytes_max: u64,
 }
@@ -122,7 +133,7 @@ impl Checked {
     /// Reads the rest, so that the checksum of a compressed file is checked. Returns the length and the CRC-32 of everything.
     pub(super) fn finish(mut reader: BufReader<Self>) -> io::Result<(u64, u32)> {
         io::copy(&mut reader, &mut io::sink())?;
-        Ok((reader.get_ref().bytes, reader.get_ref().crc.sum()))
+        Ok((reader.get_ref().bytes, reader.into_inner().crc.finalize()))
     }
 }
 
@@ -137,6 +148,20 @@ impl Read for Checked {
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         Ok(count)
+    }
+}
+
+impl Sparse for Checked {
+    /// The CRC-32 is the same as if the zeros were read: a file system may report other holes the next time.
+    fn skip_hole(&mut self) -> io::Result<u64> {
+        let bytes = self.inner.skip_hole()?;
+        if bytes > 0 {
+            // Zeros only shift the register, which is the complement of the CRC. `combine` shifts, and then adds the other value.
+            self.crc = Hasher::new_with_initial(!self.crc.clone().finalize());
+            self.crc.combine(&Hasher::new_with_initial_len(u32::MAX, bytes));
+            self.bytes += bytes;
+        }
+        Ok(bytes)
     }
 }
 
@@ -168,50 +193,25 @@ impl Read for Parts {
     }
 }
 
-/// The output of a program that decompresses a file.
-struct Unpacking {
-    program: &'static str,
-    child: Child,
-    /// Shares its position with the input of the program.
-    file: File,
-    bytes: u64,
-    percent: ReadPercent,
-}
-
-impl Unpacking {
-    fn start(program: &'static str, part: &Part, percent: &ReadPercent) -> io::Result<Self> {
-        let file = part.open()?;
-        let mut command = Command::new(program);
-        let child =
-            command.arg("-dc").stdin(file.try_clone()?).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let child = child.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("it is compressed, and this machine has no program `{program}`"),
-            ),
-            _ => error,
-        })?;
-        Ok(Self { program, child, file, bytes: part.bytes, percent: percent.clone() })
+impl Sparse for Parts {
+    fn skip_hole(&mut self) -> io::Result<u64> {
+        let Some(part) = &mut self.open else { return Ok(0) };
+        let here = part.get_mut().stream_position()?;
+        let data = match rustix::fs::seek(part.get_ref(), rustix::fs::SeekFrom::Data(here)) {
+            Ok(data) => data,
+            Err(rustix::io::Errno::NXIO) => part.get_mut().seek(SeekFrom::End(0))?,
+            // Block devices do not tell.
+            Err(_) => return Ok(0),
+        };
+        let bytes = whole_clusters(data.saturating_sub(here).min(part.limit()));
+        part.get_mut().seek(SeekFrom::Start(here + bytes))?;
+        part.set_limit(part.limit() - bytes);
+        self.read_bytes += bytes;
+        Ok(bytes)
     }
 }
 
-impl Read for Unpacking {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.child.stdout.as_mut().map_or(Ok(0), |stdout| stdout.read(buffer))?;
-        self.percent.set(self.file.stream_position()?, self.bytes);
-        if count == 0 && !buffer.is_empty() && !self.child.wait()?.success() {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("`{}` finds it damaged or cut off", self.program),
-            ));
-        }
-        Ok(count)
-    }
-}
-
-impl Drop for Unpacking {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-    }
+/// A length, rounded down to clusters.
+pub(super) const fn whole_clusters(bytes: u64) -> u64 {
+    bytes - bytes % CLUSTER_BYTES as u64
 }

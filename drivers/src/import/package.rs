@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, Read as _};
+use std::io::{self, BufRead as _, Read, Seek as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use dunlin_appliance::DESCRIPTOR_BYTES_MAX;
 use dunlin_appliance::disk::{DISK_BYTES_MAX, DiskError, vma};
@@ -15,8 +17,10 @@ use dunlin_model::{Invalid, hex};
 use ring::digest;
 
 use super::input::{Input, Part, ReadPercent};
-use super::{ImportError, file_name, unreadable};
-use crate::disk_file::Kind;
+use super::piped::Piped;
+use super::unpacked::Unpacked;
+use super::{ImportError, TemporaryFile, file_name, unreadable};
+use crate::disk_file::{Kind, PROXMOX_BACKUP};
 
 /// Most files of an archive: enough for 16 TiB in chunks of 2 GiB.
 const MEMBERS_MAX: usize = 8_192;
@@ -25,7 +29,7 @@ const FOLDERS_MAX: usize = 4;
 /// Extensions of descriptors in an archive, the most likely first.
 const DESCRIPTORS: [&str; 3] = [".ovf", ".vmx", ".conf"];
 /// One more than a descriptor may have, so that its reader sees when it is too long.
-const TEXT_BYTES: u64 = DESCRIPTOR_BYTES_MAX as u64 + 1;
+pub(super) const TEXT_BYTES: u64 = DESCRIPTOR_BYTES_MAX as u64 + 1;
 
 /// A VM's files.
 #[derive(Clone, Debug)]
@@ -35,10 +39,12 @@ pub struct Package {
     /// The text that describes the VM.
     pub descriptor: Vec<u8>,
     /// The name of that text in the folder or archive.
-    descriptor_name: String,
+    pub(super) descriptor_name: String,
     pub(super) contents: Contents,
     /// The descriptor may name any file or device of this machine.
     pub(super) is_trusted: bool,
+    /// Keeps the copy of an archive that came through a pipe.
+    _spooled: Option<Arc<TemporaryFile>>,
 }
 
 #[derive(Clone, Debug)]
@@ -48,10 +54,12 @@ pub(super) enum Contents {
     Archive(BTreeMap<String, Part>),
     /// A backup of vzdump.
     Backup(Input),
+    Piped(Piped),
 }
 
 impl Package {
     /// Reads the descriptor in a file that is called `name`. If that is all of the file, the disks are in `folder`, or else beside it.
+    /// The path `-` is the standard input.
     ///
     /// # Errors
     /// If the file is cut off, or has no descriptor.
@@ -64,33 +72,49 @@ impl Package {
         if path.is_dir() {
             return Err(Invalid::new(name, "is a folder", "the .ovf, .vmx or .conf in it").into());
         }
-        let mut beginning = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(TEXT_BYTES).read_to_end(&mut beginning))
-            .map_err(ImportError::io(format!("reading {name}")))?;
-        let whole = || Part::whole(path.to_owned()).map_err(ImportError::io(format!("reading {name}")));
+        let reading = || ImportError::io(format!("reading {name}"));
+        let is_stdin = path == Path::new("-");
+        let file = if is_stdin {
+            io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        } else {
+            File::open(path)
+        };
+        let (mut file, mut beginning) = (file.map_err(reading())?, Vec::new());
+        (&file).take(TEXT_BYTES).read_to_end(&mut beginning).map_err(reading())?;
+        let is_pipe = is_stdin || file.stream_position().is_err();
+        let (mut all, mut spooled) = (io::Cursor::new(beginning.clone()).chain(file), None);
+        let whole = |path: &Path| Part::whole(path.to_owned()).map_err(reading());
         let (descriptor_name, descriptor, contents) = match Kind::of_head(&beginning) {
-            Kind::Archive(_, "tar -xf") => open_archive(&whole()?, name)?,
-            Kind::Archive(what, command) => return Err(packed(name, &format!("is {what}"), command)),
-            Kind::Packed(program) => {
-                open_backup(Input::new(vec![whole()?]).unpacked(program, DISK_BYTES_MAX), name, program)?
+            Kind::Archive(_, "tar -xf") if is_pipe => {
+                let copy = spooled.insert(Arc::new(TemporaryFile::new(&std::env::temp_dir())?));
+                io::copy(&mut all, &mut copy.writer()?)
+                    .map_err(ImportError::io("writing a temporary file"))?;
+                open_archive(&whole(&copy.path)?, name)?
             }
-            _ if beginning.starts_with(vma::MAGIC) => open_backup(Input::new(vec![whole()?]), name, "")?,
+            Kind::Archive(_, "tar -xf") => open_archive(&whole(path)?, name)?,
+            Kind::Archive(what, command) => return Err(packed(name, &format!("is {what}"), command)),
+            kind @ (Kind::Packed(_) | Kind::NoDisk(PROXMOX_BACKUP)) => {
+                open_backup(Box::new(all), kind, (!is_pipe).then(|| whole(path)).transpose()?, name)?
+            }
             _ => {
-                let folder = folder
-                    .or(path.parent())
-                    .filter(|folder| !folder.as_os_str().is_empty())
-                    .unwrap_or(Path::new("."));
-                let folder = fs::canonicalize(folder)
-                    .map_err(ImportError::io(format!("reading {}", folder.display())))?;
-                (
-                    path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-                    beginning,
-                    Contents::Folder(folder),
-                )
+                let own_name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                (own_name, beginning, open_folder(folder.or(path.parent()))?)
             }
         };
-        Ok(Self { name: name.to_owned(), descriptor, descriptor_name, contents, is_trusted })
+        Ok(Self {
+            name: name.to_owned(),
+            descriptor,
+            descriptor_name,
+            contents,
+            is_trusted,
+            _spooled: spooled,
+        })
+    }
+
+    /// The backup, if it can be read only once.
+    #[must_use]
+    pub const fn piped(&self) -> Option<&Piped> {
+        if let Contents::Piped(piped) = &self.contents { Some(piped) } else { None }
     }
 
     /// Opens a file only if it is a tar archive with a descriptor.
@@ -100,7 +124,14 @@ impl Package {
     pub fn of_archive(path: &Path, name: &str) -> Result<Self, ImportError> {
         let whole = Part::whole(path.to_owned()).map_err(ImportError::io(format!("reading {name}")))?;
         let (descriptor_name, descriptor, contents) = open_archive(&whole, name)?;
-        Ok(Self { name: name.to_owned(), descriptor, descriptor_name, contents, is_trusted: false })
+        Ok(Self {
+            name: name.to_owned(),
+            descriptor,
+            descriptor_name,
+            contents,
+            is_trusted: false,
+            _spooled: None,
+        })
     }
 
     /// Compares the files with the manifest, if there is one.
@@ -170,15 +201,42 @@ impl Package {
         found.find(|(_, parts)| !parts.is_empty()).map(|(path, parts)| (path.to_owned(), Input::new(parts)))
     }
 
+    /// The same for a file that a disk in `folder` names. A copy may also be in that folder, wherever the original was.
+    pub(super) fn locate_from(&self, folder: &str, name: &str) -> Option<(String, Input)> {
+        let found =
+            if name.starts_with('/') { self.locate(name) } else { self.locate(&format!("{folder}{name}")) };
+        found.or_else(|| self.locate(&format!("{folder}{}", name.rsplit(['/', '\\']).next()?)))
+    }
+
+    /// What messages call one of its files.
+    pub(super) fn name_of(&self, path: &str) -> String {
+        format!("{}: {}", self.name, &path[folder_of(path).len()..])
+    }
+
+    /// The names of the files and folders beside the descriptor.
+    pub(super) fn names_beside(&self) -> Vec<String> {
+        match &self.contents {
+            Contents::Backup(_) | Contents::Piped(_) => Vec::new(),
+            Contents::Archive(members) => {
+                let below =
+                    members.keys().filter_map(|name| name.strip_prefix(folder_of(&self.descriptor_name)));
+                below.filter_map(|path| path.split('/').next()).map(str::to_owned).collect()
+            }
+            Contents::Folder(folder) => {
+                let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+            }
+        }
+    }
+
     /// A file by its path from the descriptor's folder. Windows does not mind letter case.
     fn member(&self, path: &str) -> Option<Part> {
         match &self.contents {
-            Contents::Backup(_) => None,
+            Contents::Backup(_) | Contents::Piped(_) => None,
             Contents::Archive(members) => {
-                let path = format!("{}{}", folder_of(&self.descriptor_name), path.trim_start_matches("./"));
-                let similar = || {
-                    members.iter().find(|(name, _)| name.eq_ignore_ascii_case(&path)).map(|(_, part)| part)
-                };
+                let path = joined(folder_of(&self.descriptor_name), path);
+                let similar =
+                    || members.iter().find(|(name, _)| is_same_name(name, &path)).map(|(_, part)| part);
                 members.get(&path).or_else(similar).cloned()
             }
             Contents::Folder(folder) => {
@@ -186,7 +244,7 @@ impl Package {
                     fs::read_dir(folder)
                         .ok()?
                         .flatten()
-                        .find(|entry| entry.file_name().eq_ignore_ascii_case(path))
+                        .find(|entry| is_same_name(&entry.file_name().to_string_lossy(), path))
                 };
                 let path = fs::canonicalize(folder.join(path))
                     .ok()
@@ -218,6 +276,19 @@ impl Package {
 /// The folder in a path, with its slash.
 pub(super) fn folder_of(path: &str) -> &str {
     &path[..path.rfind('/').map_or(0, |at| at + 1)]
+}
+
+/// The name in an archive of a path that begins in one of its folders.
+fn joined(mut folder: &str, mut path: &str) -> String {
+    while let Some((inner, rest)) = folder.strip_suffix('/').zip(path.strip_prefix("../")) {
+        (folder, path) = (folder_of(inner), rest);
+    }
+    format!("{folder}{}", path.trim_start_matches("./"))
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    one.len() == other.len()
+        && one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
 }
 
 fn has_extension(name: &str, extension: &str) -> bool {
@@ -275,15 +346,40 @@ fn index(archive: &Part) -> Result<BTreeMap<String, Part>, DiskError> {
     Ok(members)
 }
 
-/// `packer` is the program that has compressed it, if any has.
-fn open_backup(input: Input, name: &str, packer: &str) -> Result<(String, Vec<u8>, Contents), ImportError> {
-    let mut reader = input.open(&ReadPercent::default()).map_err(|e| unreadable(name, e.into()))?;
-    if !reader.fill_buf().map_err(|e| unreadable(name, e.into()))?.starts_with(vma::MAGIC) {
-        let problem = format!("is compressed with {packer}, and no vzdump backup of a VM");
-        return Err(packed(name, &problem, &format!("{packer} -dk")));
+fn open_folder(folder: Option<&Path>) -> Result<Contents, ImportError> {
+    let folder = folder.filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    fs::canonicalize(folder)
+        .map(Contents::Folder)
+        .map_err(ImportError::io(format!("reading {}", folder.display())))
+}
+
+/// `file` has the same data again, unless they come through a pipe.
+fn open_backup(
+    mut data: Box<dyn Read + Send>,
+    kind: Kind,
+    file: Option<Part>,
+    name: &str,
+) -> Result<(String, Vec<u8>, Contents), ImportError> {
+    let mut input = file.map(|file| Input::new(vec![file]));
+    if let Kind::Packed(packer) = kind {
+        let failed = |error: io::Error| unreadable(name, error.into());
+        let (mut unpacked, mut magic) =
+            (Unpacked::start(packer, data).map_err(failed)?, [0; vma::MAGIC.len()]);
+        unpacked.read_exact(&mut magic).map_err(failed)?;
+        if magic != vma::MAGIC {
+            let problem = format!("is compressed with {packer}, and no vzdump backup of a VM");
+            return Err(packed(name, &problem, &format!("{packer} -dk")));
+        }
+        data = Box::new(vma::MAGIC.chain(unpacked));
+        input = input.map(|input| input.unpacked(packer, DISK_BYTES_MAX));
     }
-    let backup = vma::Backup::open(reader).map_err(|error| unreadable(name, error))?;
-    Ok((String::new(), backup.configuration().to_vec(), Contents::Backup(input)))
+    let backup = vma::Backup::open(data).map_err(|error| unreadable(name, error))?;
+    let configuration = backup.configuration().to_vec();
+    Ok((
+        String::new(),
+        configuration,
+        input.map_or_else(|| Contents::Piped(Piped::new(name, backup)), Contents::Backup),
+    ))
 }
 
 fn hash(input: &Input, algorithm: Algorithm, percent: &ReadPercent) -> io::Result<String> {

@@ -3,18 +3,19 @@
 //! A first pass finds the data and checks the file, so that the size of each volume's file is known before its first byte is sent. A second
 //! one produces those bytes, the same each time: an interrupted upload can continue at any offset.
 
-use std::io::Read;
+use std::io::{BufReader, Read as _};
 
 use dunlin_appliance::disk::qcow2::{Allocation, Layout};
 use dunlin_appliance::disk::{CLUSTER_BYTES, Cluster, Clusters, DiskError, Raw, vma, vmdk};
 use dunlin_model::Invalid;
 use dunlin_model::image::{ImageFormat, disk_bytes_of};
 
+use super::in_use::SHUT_DOWN;
 use super::input::{Checked, Input, Part, ReadPercent};
 use super::{ImportError, LocalFile, unreadable};
 
 /// Size of the pieces in which a file is handed over, bytes.
-const PIECE_BYTES: usize = 4 * CLUSTER_BYTES;
+pub(super) const PIECE_BYTES: usize = 4 * CLUSTER_BYTES;
 
 /// How a file has its disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +64,8 @@ pub struct Survey {
     pub crc: u32,
     /// One for each of its disks.
     pub files: Vec<VolumeFile>,
+    /// The beginning of the disk with the UEFI variables, if it is a backup with one.
+    pub efi_disk: Option<Vec<u8>>,
 }
 
 impl Source {
@@ -77,8 +80,21 @@ impl Source {
         }
     }
 
-    pub(super) fn at_least(self, bytes: Option<u64>) -> Self {
-        Self { bytes_min: bytes.unwrap_or(self.bytes_min), ..self }
+    /// A raw disk. Only the size in its description tells whether it is complete.
+    pub(super) fn raw(name: &str, input: Input, size_bytes: Option<u64>) -> Result<Self, ImportError> {
+        let bytes_min = size_bytes.unwrap_or(1);
+        if let Some(Part { bytes, .. }) =
+            input.as_file().filter(|file| size_bytes.is_some_and(|size| file.bytes < size))
+        {
+            let problem = format!("is cut off: it has {bytes} bytes, and is described with {bytes_min}");
+            return Err(Invalid::new(
+                name,
+                problem,
+                "the whole file; copy it again, or correct the size in the description",
+            )
+            .into());
+        }
+        Ok(Self { bytes_min, ..Self::new(name, input, Encoding::Raw) })
     }
 
     pub(super) fn converted(self, original: Vec<Part>, file: LocalFile) -> Self {
@@ -115,23 +131,24 @@ impl Source {
     /// # Errors
     /// If the file is cut off or damaged.
     pub fn survey(self, percent: &ReadPercent) -> Result<Survey, ImportError> {
-        let (crc, files) = self.scan(percent).map_err(|error| unreadable(&self.name, error))?;
-        Ok(Survey { source: self, crc, files })
+        let name = self.name.clone();
+        self.scan(percent).map_err(|error| unreadable(&name, error))
     }
 
-    fn scan(&self, percent: &ReadPercent) -> Result<(u32, Vec<VolumeFile>), DiskError> {
+    fn scan(self, percent: &ReadPercent) -> Result<Survey, DiskError> {
         let mut reader = self.input.open(percent)?;
         if let Encoding::AsIs(format) = self.encoding {
             let (file_bytes, crc) = Checked::finish(reader)?;
             let disk_bytes = disk_bytes_of(&self.input.head()?, format).ok_or(DiskError::CutOff)?;
-            return Ok((crc, vec![VolumeFile { format, file_bytes, disk_bytes, layout: None }]));
+            let files = vec![VolumeFile { format, file_bytes, disk_bytes, layout: None }];
+            return Ok(Survey { source: self, crc, files, efi_disk: None });
         }
         let mut clusters = self.clusters(&mut reader)?;
         let mut allocations = vec![Allocation::default(); clusters.sizes().len()];
         while let Some(Cluster { disk, index }) = clusters.next_cluster()? {
             allocations[disk].push(index)?;
         }
-        let sizes = clusters.sizes();
+        let (sizes, efi_disk) = (clusters.sizes(), clusters.efi_disk());
         drop(clusters);
         let file = |(allocation, bytes): (Allocation, u64)| {
             let disk_bytes =
@@ -146,13 +163,14 @@ impl Source {
             })
         };
         let files = allocations.into_iter().zip(sizes).map(file).collect::<Result<_, DiskError>>()?;
-        Ok((Checked::finish(reader)?.1, files))
+        Ok(Survey { source: self, crc: Checked::finish(reader)?.1, files, efi_disk })
     }
 
     /// A file that stays as it is counts as one raw disk.
-    fn clusters<'a>(&self, reader: impl Read + 'a) -> Result<Box<dyn Clusters + 'a>, DiskError> {
+    fn clusters<'a>(&self, reader: &'a mut BufReader<Checked>) -> Result<Box<dyn Clusters + 'a>, DiskError> {
         Ok(match self.encoding {
-            Encoding::Raw | Encoding::AsIs(_) => Box::new(Raw::new(reader)),
+            // Without the buffer, which would read into holes.
+            Encoding::Raw | Encoding::AsIs(_) => Box::new(Raw::new(reader.get_mut())),
             Encoding::Streamed => Box::new(vmdk::Streamed::open(reader)?),
             Encoding::Backup => Box::new(vma::Backup::open(reader)?),
         })
@@ -206,12 +224,9 @@ impl Survey {
         match self.write(&mut outputs, percent) {
             Ok(()) | Err(Stop::Closed) => Ok(()),
             Err(Stop::Failed(error)) => Err(unreadable(self.name(), error)),
-            Err(Stop::Changed) => Err(Invalid::new(
-                self.name(),
-                "has changed while it was read",
-                "the disk of a VM that is shut down",
-            )
-            .into()),
+            Err(Stop::Changed) => {
+                Err(Invalid::new(self.name(), "has changed while it was read", SHUT_DOWN).into())
+            }
         }
     }
 

@@ -71,7 +71,8 @@ async fn the_disk_is_found() {
         qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw 'disk 1.vmdk'
         (head -c 32768 disk.raw; printf '\\001CD001'; head -c 9000 /dev/zero) > cd.iso
         (gzip -c disk.raw; echo signature) > signed.gz
-        tar -cf appliance.ova vm.ovf vm.nvram cd.iso 'disk 1.vmdk'; tar -czf cloud.tar.gz disk.raw; gzip -c vdi > vdi.gz",
+        tar -cf appliance.ova vm.ovf vm.nvram cd.iso 'disk 1.vmdk'; tar -czf cloud.tar.gz disk.raw; gzip -c vdi > vdi.gz
+        mkdir esx; cp flat.vmdk flat-flat.vmdk esx; tar -cf esx.tar esx; sed 1d flat.vmdk > edited.vmdk",
     );
     for (name, expected) in [
         ("disk.raw", ImageFormat::Raw),
@@ -88,6 +89,8 @@ async fn the_disk_is_found() {
         ("vhdx", ImageFormat::Qcow2),
         ("vpc", ImageFormat::Qcow2),
         ("qed", ImageFormat::Qcow2),
+        ("edited.vmdk", ImageFormat::Qcow2),
+        ("esx.tar", ImageFormat::Qcow2),
         ("flat.vmdk", ImageFormat::Qcow2),
     ] {
         let (given, format) = folder.prepare(name, None).await.unwrap();
@@ -148,7 +151,7 @@ async fn refusals_say_what_to_do() {
         ("none.tar", "is a tar archive without a disk", "`tar -xf none.tar`"),
         ("cut.ova", "is a tar archive, and cannot be read: ", "`tar -xf cut.ova`"),
         ("away.vmdk", "only describes a VMware disk, whose data is in \"/dev/sda\"", "in one folder"),
-        ("nested.vmdk", "only describes a VMware disk, whose data is in \"inner.vmdk\"", "in one folder"),
+        ("nested.vmdk", "inner.vmdk: builds on other files with its data", "qcow2 inner.vmdk"),
     ] {
         let refused = folder.prepare(name, None).await.unwrap_err();
         let (said, allowed) = refused.split_once("; allowed: ").unwrap();
@@ -156,4 +159,17 @@ async fn refusals_say_what_to_do() {
     }
     assert_eq!(file_name("https://example.org/a/disk.img.xz?raw=1"), "disk.img.xz");
     assert_eq!(file_name("my disk's.vdi"), "'my disk'\\''s.vdi'");
+}
+
+/// The checksum, by which an interrupted import recognises its file, does not depend on where that has holes.
+#[test]
+fn holes_count_as_zeros() {
+    let folder = Folder::new();
+    folder.run("truncate -s 9000000 sparse; cat disk.raw >>sparse; truncate -s 20000256 sparse");
+    let input = input::Input::new(vec![input::Part::whole(folder.at("sparse")).unwrap()]);
+    let survey = Source::raw("sparse", input, None).unwrap().survey(&ReadPercent::default()).unwrap();
+    assert_eq!(
+        (survey.crc, survey.files[0].disk_bytes),
+        (crc32fast::hash(&std::fs::read(folder.at("sparse")).unwrap()), 20_000_256)
+    );
 }

@@ -102,6 +102,12 @@ pub(crate) fn serve_image(
     start_server(&words, input, folder, Some(Context::Allocation))
 }
 
+/// Starts a server to read a disk in this format, by any name that QEMU takes, such as `rbd:POOL/IMAGE`.
+pub(crate) fn serve_named(format: &str, name: &str, folder: &Path) -> io::Result<NbdDisk> {
+    let words = ["--read-only", "--format", format, "--", name].map(str::to_owned);
+    start_server(&words, Stdio::null(), folder, Some(Context::Allocation))
+}
+
 /// Connects to a disk that the process of a guest serves at the other end of `stream`.
 pub(crate) fn connect(stream: UnixStream) -> io::Result<NbdDisk> {
     handshake(stream, Some(Context::Allocation))
@@ -200,6 +206,11 @@ impl NbdDisk {
     /// All dirty parts in the bitmap for which the disk was opened.
     pub fn changes(&mut self) -> io::Result<Changes> {
         self.client.changes()
+    }
+
+    /// The next extents from `offset` on: where each ends, and whether it has only zeros.
+    pub(crate) fn extents(&mut self, offset: u64) -> io::Result<Vec<(u64, bool)>> {
+        self.client.extents(offset)
     }
 
     /// Writes to the disk.

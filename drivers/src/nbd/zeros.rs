@@ -30,6 +30,13 @@ impl<S: Read + Write> Client<S> {
         Ok(found)
     }
 
+    /// The next extents from `offset` on: where each ends, and whether it has only zeros.
+    pub(super) fn extents(&mut self, offset: u64) -> io::Result<Vec<(u64, bool)>> {
+        let mut extents = Vec::new();
+        self.status(offset, Extents::Many, |extent, status| extents.push((extent.end, status & ZERO != 0)))?;
+        Ok(extents)
+    }
+
     /// The zeros that begin at this offset, or the first of them. Empty if there is data.
     fn zeros_from(&mut self, offset: u64) -> io::Result<Range<u64>> {
         let mut zeros = offset..offset;

@@ -5,6 +5,7 @@
 //!                                             `---> second pass: their data, in the same order ----> its clusters
 //! ```
 
+pub mod descriptor;
 pub mod qcow2;
 mod raw;
 #[cfg(test)]
@@ -16,10 +17,12 @@ use std::io::{self, Read};
 
 use thiserror::Error;
 
-pub use self::raw::Raw;
+pub use self::raw::{Raw, Sparse};
 
 /// Size of a cluster, bytes: that of QEMU's qcow2, of VMware's grains, and in vzdump backups.
 pub const CLUSTER_BYTES: usize = 1 << 16;
+/// How much of a disk with UEFI variables is read, bytes: twice as much as they take in the largest build of OVMF.
+pub const EFI_DISK_BYTES: usize = 512 << 10;
 /// Largest disk, bytes.
 pub const DISK_BYTES_MAX: u64 = *dunlin_model::vm::device::DISK_MIB.end() << 20;
 
@@ -32,6 +35,12 @@ pub enum DiskError {
     /// The file contradicts its format.
     #[error("is damaged: {0}")]
     Damaged(&'static str),
+    /// VMware has encrypted the disk.
+    #[error("is encrypted")]
+    Encrypted,
+    /// The disk is a raw device mapping.
+    #[error("maps a device of its host, and has no file with its data")]
+    Mapped,
     /// The disk is beyond a limit.
     #[error("has a disk that is {0}")]
     Excess(&'static str),
@@ -65,6 +74,11 @@ pub trait Clusters {
 
     /// The size of each disk, bytes. Certain only after the last cluster.
     fn sizes(&self) -> Vec<u64>;
+
+    /// The beginning of the disk with the UEFI variables, if the file has one. Complete only after the last cluster.
+    fn efi_disk(&self) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// Fills the buffer, or as much of it as the input has left. Returns how much that is.
@@ -82,6 +96,6 @@ fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 /// `N` bytes of a header. Zeros if it is too short for them.
-fn field<const N: usize>(header: &[u8], at: usize) -> [u8; N] {
+pub(crate) fn field<const N: usize>(header: &[u8], at: usize) -> [u8; N] {
     header.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!  OVF, .vmx, Proxmox VE --ovf, vmx, proxmox--> Machine: what the file says --plan--> Plan: the VM, its disks, what is left out
 //! ```
-//! [`disk`] reads the data of disks and [`manifest`] their checksums. Nothing here opens a file.
+//! [`disk`] reads the data of disks, [`manifest`] their checksums, and [`uefi`] what their firmware boots. Nothing here opens a file.
 
 pub mod disk;
 mod machine;
@@ -15,6 +15,7 @@ mod remark;
 #[cfg(test)]
 mod tests;
 mod text;
+pub mod uefi;
 mod vmx;
 
 use dunlin_model::Invalid;

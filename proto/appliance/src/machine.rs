@@ -14,6 +14,16 @@ const SUBJECT_BYTES_MAX: usize = 120;
 /// Longest message of a remark, bytes. It may contain a text from the file.
 const MESSAGE_BYTES_MAX: usize = 600;
 
+/// Remarks that several formats have.
+pub(crate) const LINK_IS_UP: &str = "the card was disconnected, and is connected now";
+pub(crate) const KEEPS_WRITES: &str = "the disk lost its changes at each power-off, and keeps them now";
+pub(crate) const NO_NETWORK_BOOT: &str = "the VM boots from its disks, and not first from the network";
+pub(crate) const NO_DISK_IDS: &str = "disks lose their serial numbers, and so their names in /dev/disk/by-id";
+pub(crate) const NO_SMBIOS: &str =
+    "of its SMBIOS data the VM keeps only the UUID; a licence may depend on the rest";
+pub(crate) const NESTED: &str = "the guest can run VMs only if its CPU model and its host allow it";
+pub(crate) const NO_SHARES: &str = "VMs have no limits or reservations of CPU time and memory";
+
 /// A VM of another hypervisor.
 #[derive(Clone, Debug)]
 pub(crate) struct Machine {
@@ -26,6 +36,8 @@ pub(crate) struct Machine {
     pub(crate) chipset: Option<MachineType>,
     /// In boot order.
     pub(crate) disks: Vec<SourceDisk>,
+    /// The disk with the UEFI variables.
+    pub(crate) efi_disk: Option<DiskData>,
     pub(crate) cdroms: usize,
     pub(crate) nics: Vec<SourceNic>,
     pub(crate) remarks: Vec<Remark>,
@@ -39,6 +51,7 @@ impl Machine {
             spec: VmSpec::new(mem_mib),
             chipset: None,
             disks: Vec::new(),
+            efi_disk: None,
             cdroms: 0,
             nics: Vec::new(),
             remarks: Vec::new(),

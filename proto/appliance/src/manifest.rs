@@ -44,7 +44,11 @@ pub fn parse(name: &str, bytes: &[u8]) -> Result<Vec<Checksum>, Invalid> {
         let allowed = "SHA1, SHA256 or SHA512, as in `SHA256(disk.vmdk)= DIGEST`";
         Invalid::new(name, format!("line {number} is not a checksum"), allowed)
     };
-    lines.map(|(line, number)| checksum(line).ok_or_else(|| refuse(number))).collect()
+    let checksums = lines.map(|(line, number)| checksum(line).ok_or_else(|| refuse(number)));
+    // `sha256sum --tag * >web.mf` lists the manifest itself, whose checksum cannot be right.
+    checksums
+        .filter(|read| !read.as_ref().is_ok_and(|checksum| checksum.file.to_lowercase().ends_with(".mf")))
+        .collect()
 }
 
 fn checksum(line: &str) -> Option<Checksum> {

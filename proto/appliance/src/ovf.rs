@@ -6,6 +6,7 @@
 mod disks;
 mod element;
 mod hardware;
+mod left_out;
 mod vendors;
 mod write;
 
@@ -14,6 +15,7 @@ use dunlin_model::vm::StartOrder;
 
 use self::disks::Disks;
 use self::element::Element;
+pub use self::left_out::left_out;
 pub use self::write::{ExportedDisk, write};
 use crate::machine::Machine;
 use crate::text::{self, is_true};

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::disks::PlannedDisk;
 use crate::machine::Machine;
-use crate::{Loss, Remark};
+use crate::{DiskData, Loss, Remark, text};
 
 /// The choices of whoever imports a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,6 +59,9 @@ pub struct Plan {
     pub spec: VmSpec,
     /// Those volumes.
     pub disks: Vec<PlannedDisk>,
+    /// The disk with the UEFI variables, for [`take_variables`](crate::uefi::take_variables).
+    #[serde(skip)]
+    pub efi_disk: Option<DiskData>,
     /// The networks that the file names, one for each NIC.
     pub networks: Vec<String>,
     /// What is left out or changed, the most important first.
@@ -74,7 +77,7 @@ pub(crate) fn all(
 ) -> Result<Vec<Plan>, Invalid> {
     let (is_alone, mut taken) = (machines.len() == 1, BTreeSet::new());
     let plan = |(machine, number): (Machine, usize)| {
-        let own = similar_name(&machine.name).or_else(|| similar_name(stem));
+        let own = text::name(&machine.name).or_else(|| text::name(stem));
         let name = match (&options.name, own) {
             (Some(name), _) if is_alone => name.clone(),
             (Some(name), own) => similar_name(&format!("{name}-{}", own.as_ref().map_or("vm", Name::as_str)))
@@ -110,12 +113,12 @@ fn one(mut machine: Machine, name: Name, options: &Options, networks: &[Network]
     settle_system(&mut machine);
     let disks = disks::plan(&mut machine, &name, options)?;
     let networks = nics::plan(&mut machine, options, networks);
-    let Machine { labels, spec, mut remarks, .. } = machine;
+    let Machine { labels, spec, efi_disk, mut remarks, .. } = machine;
     validate_labels(&labels)?;
     spec.validate()?;
     spec.refuse_excess()?;
     remarks.sort_by_key(|remark| remark.loss);
-    Ok(Plan { name, labels, spec, disks, networks, remarks })
+    Ok(Plan { name, labels, spec, disks, efi_disk, networks, remarks })
 }
 
 /// A name that had to be changed is kept as the title.
@@ -159,11 +162,14 @@ fn settle_system(machine: &mut Machine) {
             "the VM has an empty one; BitLocker will ask for its recovery key",
         );
     }
-    if machine.spec.uefi.is_some() {
+    if machine.efi_disk.is_some() {
         machine.remark(
             Loss::Detail,
             "UEFI variables",
-            r"the firmware boots Windows, or \EFI\BOOT\BOOTX64.EFI",
+            "all but the boot entries and the keys for secure boot",
         );
+    } else if machine.spec.uefi.is_some() {
+        let message = "boot entries and enrolled keys; the host looks for a boot loader at the first start";
+        machine.remark(Loss::Part, "UEFI variables", message);
     }
 }

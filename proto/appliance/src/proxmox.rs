@@ -3,6 +3,7 @@
 //! Source: qm.conf(5).
 
 mod drives;
+mod losses;
 mod settings;
 
 use dunlin_model::Invalid;
@@ -11,32 +12,12 @@ use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 use self::settings::{Properties, Settings};
 use crate::Loss;
 use crate::machine::{Machine, SourceNic};
-use crate::text::{self, is_true, number, numbered};
+use crate::text::{self, is_true, number};
 
 /// Memory of a VM that does not say, MiB.
 const DEFAULT_MEM_MIB: u64 = 512;
 /// Values of `ostype` for a Windows that do not begin with `win`.
 const OLD_WINDOWS: [&str; 5] = ["wxp", "w2k", "w2k3", "w2k8", "wvista"];
-/// Settings that are left out, by their keys without a number.
-const LEFT_OUT: [(&str, Loss, &str); 17] = [
-    ("hostpci", Loss::Part, "devices of a host cannot be passed through"),
-    ("virtiofs", Loss::Part, "folders of a host cannot be shared"),
-    ("args", Loss::Part, "VMs take no arguments for QEMU"),
-    ("hookscript", Loss::Part, "hosts run no scripts for VMs"),
-    ("ivshmem", Loss::Part, "VMs share no memory with their host"),
-    ("amd-sev", Loss::Part, "memory is not encrypted"),
-    ("vmstate", Loss::Part, "the VM is hibernated, and will boot as after a power cut"),
-    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
-    ("audio", Loss::Detail, "VMs have no sound card"),
-    ("parallel", Loss::Detail, "VMs have no parallel ports"),
-    ("unused", Loss::Detail, "the disk is not attached; `dunlin volume upload` takes it"),
-    ("cpulimit", Loss::Detail, "the CPU time of VMs is not limited"),
-    ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts"),
-    ("hugepages", Loss::Detail, "the VM has ordinary pages"),
-    ("parent", Loss::Detail, "snapshots are not imported: the VM is as it is now"),
-    ("template", Loss::Detail, "it becomes a VM; `dunlin template create` makes a template of that"),
-    ("vcpus", Loss::Detail, "the VM starts with all its vCPUs"),
-];
 
 pub(crate) fn is_configuration(text: &str) -> bool {
     let settings = Settings::parse(text);
@@ -65,13 +46,7 @@ pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
         let nic = read_nic(key, &Properties::parse(value, "model"), &mut machine)?;
         machine.nics.push(nic);
     }
-    for key in settings.keys() {
-        if let Some((_, loss, why)) =
-            LEFT_OUT.iter().find(|(kind, ..)| key == *kind || numbered(key, kind).is_some())
-        {
-            machine.remark(*loss, key, why);
-        }
-    }
+    losses::of_machine(&settings, &mut machine);
     Ok(machine)
 }
 
@@ -136,17 +111,7 @@ fn read_nic(key: &str, card: &Properties, machine: &mut Machine) -> Result<Sourc
     let (model, mac) = short
         .map_or_else(|| (card.get("model"), card.get("macaddr")), |(model, mac)| (Some(model), Some(mac)));
     let trunk = card.get("trunks").map(|trunks| trunks.replace(';', ",").parse()).transpose();
-    for (property, loss, message) in [
-        ("firewall", Loss::Part, "the rules of its firewall; `dunlin security-group` has such rules"),
-        ("link_down", Loss::Change, "its link is up"),
-    ] {
-        if card.is_on(property) {
-            machine.remark(loss, key, message);
-        }
-    }
-    if card.get("rate").is_some() {
-        machine.remark(Loss::Detail, key, "its rate is not limited");
-    }
+    losses::of_nic(key, card, machine);
     Ok(SourceNic {
         key: key.to_owned(),
         model: machine.nic_model(key, model.unwrap_or("e1000")),

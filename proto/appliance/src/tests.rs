@@ -34,7 +34,7 @@ fn buses(plan: &Plan) -> Vec<DiskBus> {
 fn an_ovf() {
     let plan = read(OVF);
     let spec = &plan.spec;
-    assert_eq!((plan.name.as_str(), spec.title.as_str()), ("Caf-shop", "Café shop"));
+    assert_eq!((plan.name.as_str(), spec.title.as_str()), ("Cafe-shop", "Café shop"));
     assert_eq!((spec.cpus, spec.topology.sockets, spec.mem_mib), (4, 2, 2_048));
     assert_eq!(
         (spec.os, spec.clock, spec.tpm, spec.uefi.is_some()),
@@ -181,6 +181,70 @@ fn cards_find_their_networks() {
 }
 
 #[test]
+fn names_in_any_script_are_spelled_in_ascii() {
+    let names = ["Büro", "Bu\u{308}ro", "Сервер 1", "База 1", "数据库"]
+        .map(|name| read(&VMX.replace("Café shop", name)).name);
+    assert_eq!(names, ["Buro", "Buro", "Server-1", "Baza-1", "Shu-Ju-Ku"].map(name));
+}
+
+#[test]
+fn a_guest_of_vmware_keeps_the_uuid_that_it_saw() {
+    let uuid =
+        |version: u8| read(&format!("{VMX}virtualHW.version = \"{version}\"")).spec.uuid.unwrap().to_string();
+    assert_eq!(
+        [11, 13].map(uuid),
+        ["564d0102-0304-0506-0708-090a0b0c0d0e", "02014d56-0403-0605-0708-090a0b0c0d0e"]
+    );
+}
+
+#[test]
+fn a_setting_that_is_lost_is_listed() {
+    let check = |text: &str, before: &str, added: &str, subject: &str| {
+        let is_listed = |text: &str| read(text).remarks.iter().any(|remark| remark.subject == subject);
+        assert!(
+            !is_listed(text) && is_listed(&text.replacen(before, &format!("{added}{before}"), 1)),
+            "{added}"
+        );
+    };
+    for (key, value) in [
+        ("ethernet0.startconnected", "FALSE"),
+        ("scsi0:0.mode", "independent-nonpersistent"),
+        ("bios.bootorder", "ethernet0,hdd"),
+        ("serialnumber", "42"),
+    ] {
+        check(VMX, "memSize", &format!("{key} = \"{value}\"\n"), key);
+    }
+    check(VMX, ".vmdk", "-000002", "scsi0:0.filename");
+    check(PROXMOX, "size=32G", "serial=A,", "serial of scsi1");
+    check(PROXMOX, "size=1.5G", "mbps=5,", "options of scsi0");
+    check(PROXMOX, "tag=20", "mtu=9000,", "options of net0");
+    check(PROXMOX, "uuid=", "serial=A,", "smbios1");
+    check(PROXMOX, "scsi1;", "net1;", "boot");
+    check(PROXMOX, "cores", "of-next-year: 1\n", "other settings");
+    check(OVF, "<rasd:Connection>", "<AutomaticAllocation>false</AutomaticAllocation>", "link of device");
+    check(OVF, "</VirtualSystem>", "<BootOrderSection type='net'/>", "BootOrderSection");
+}
+
+#[test]
+fn the_boot_disk_of_an_ovf_comes_first() {
+    let text = OVF.replace("data</rasd:HostResource>", "data</rasd:HostResource><InstanceID>9</InstanceID>");
+    let text =
+        text.replace("</VirtualSystem>", "<BootOrderSection instanceId='9' type='disk'/></VirtualSystem>");
+    assert_eq!(read(&text).spec.disks[0].source, DiskSource::EmptyMib(100));
+}
+
+#[test]
+fn an_export_names_its_system_and_what_it_leaves_out() {
+    let spec = dunlin_model::vm::VmSpec { io_threads: 2, ..read(OVF).spec };
+    let subjects: Vec<_> = ovf::left_out(&spec).into_iter().map(|remark| remark.subject).collect();
+    assert_eq!(subjects, ["UEFI variables", "contents of the TPM", "settings"]);
+    assert_eq!(ovf::left_out(&read(VMX).spec), []);
+    let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::new());
+    let descriptor = ovf::write(&Vm { metadata, spec: spec.into(), status: VmStatus::default() }, &[]);
+    assert!(descriptor.contains(r#"ovf:id="103""#) && descriptor.contains(">Windows2016_64<"));
+}
+
+#[test]
 fn refusals_name_the_place() {
     let check = |text: &str, expected: &str| {
         let refusal = plan(text.as_bytes(), "file", &Options::default(), &[]).unwrap_err().to_string();
@@ -231,12 +295,13 @@ proptest! {
         notes in "[a-z][ -~é\n]{0,20}[a-z]",
     ) {
         let disks: String = buses.iter().zip(0..).map(|(bus, number)| format!("{bus}{number}: a:b\n")).collect();
-        let system = format!("name: web\nsockets: {sockets}\ncores: {cores}\nostype: {os}\nbios: {bios}\nscsihw: virtio-scsi-pci\nagent: 1\n");
+        let system = format!("name: web\nsockets: {sockets}\ncores: {cores}\nostype: {os}\nbios: {bios}\nscsihw: virtio-scsi-pci\nagent: 1\nonboot: 1\nprotection: 1\nstartup: 3,up=9\n");
         let mut spec = read(&format!("{system}{disks}ide2: none,media=cdrom\nnet0: {model}=BC:24:11:01:02:03,bridge=lan,tag=7\n")).spec;
         (spec.description, spec.uuid) = (notes, Some(uuid::Uuid::from_u128(7)));
         let files = vec![ovf::ExportedDisk { capacity_bytes: 1 << 30, file: Some(("disk.vmdk".into(), DiskFormat::Vmdk, 1)) }; buses.len()];
-        let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::new());
+        let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::from([("tier".into(), "web".into())]));
         let vm = Vm { metadata, spec: spec.clone().into(), status: VmStatus::default() };
-        prop_assert_eq!(read(&ovf::write(&vm, &files)).spec, spec);
+        let back = read(&ovf::write(&vm, &files));
+        prop_assert_eq!((back.spec, back.labels), (spec, vm.metadata.labels));
     }
 }

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use dunlin_model::Invalid;
 use dunlin_model::vm::Mac;
+use dunlin_model::{Invalid, Name};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use uuid::Uuid;
 
@@ -51,6 +51,11 @@ fn declared(bytes: &[u8]) -> Option<&'static Encoding> {
     let label = head.split_once("encoding")?.1.split(['"', '\'']).nth(1)?;
     let page = CODE_PAGES.iter().find(|(page, _)| label.starts_with(page));
     Encoding::for_label(page.map_or(label, |(_, standard)| standard).as_bytes())
+}
+
+/// The most similar valid name, with other scripts spelled in ASCII.
+pub(crate) fn name(text: &str) -> Option<Name> {
+    dunlin_domain_xml::similar_name(&deunicode::deunicode_with_tofu(text, " "))
 }
 
 /// A whole number.

@@ -2,6 +2,8 @@
 //!
 //! VMware publishes no reference. Keys and defaults are as libvirt's driver for VMware documents them.
 
+mod losses;
+
 use std::collections::BTreeMap;
 
 use dunlin_model::Invalid;
@@ -13,15 +15,8 @@ use crate::text::{self, is_true, number, numbered};
 
 /// Kinds of controllers, in the order in which the firmware tries their disks.
 const CONTROLLERS: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
-/// Devices that are left out, by the beginning of their keys.
-const LEFT_OUT: [(&str, Loss, &str); 6] = [
-    ("pcipassthru", Loss::Part, "devices of a host cannot be passed through"),
-    ("sharedfolder", Loss::Part, "folders of a host cannot be shared"),
-    ("nvdimm", Loss::Part, "VMs have no persistent memory"),
-    ("parallel", Loss::Detail, "VMs have no parallel ports"),
-    ("sound", Loss::Detail, "VMs have no sound card"),
-    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
-];
+/// The first hardware version with SMBIOS 2.7.
+const SMBIOS_2_7_SINCE: u32 = 13;
 
 /// The values by their keys in lower case.
 struct Settings(BTreeMap<String, String>);
@@ -86,20 +81,7 @@ pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
     read_system(&settings, &mut machine);
     read_drives(&settings, &mut machine);
     read_nics(&settings, &mut machine);
-    for device in settings.devices() {
-        if let Some((_, loss, why)) =
-            LEFT_OUT.iter().find(|(kind, ..)| device == *kind || numbered(device, kind).is_some())
-        {
-            machine.remark(*loss, device, why);
-        }
-    }
-    if settings.get("checkpoint.vmstate").is_some() {
-        machine.remark(
-            Loss::Part,
-            "checkpoint.vmState",
-            "the VM is suspended, and will boot as after a power cut",
-        );
-    }
+    losses::list(&settings, &mut machine);
     Ok(machine)
 }
 
@@ -116,8 +98,16 @@ fn read_system(settings: &Settings, machine: &mut Machine) {
     }
     spec.tpm = settings.is_on("vtpm.present");
     spec.generation_id |= settings.get("vm.genid").is_some();
-    spec.uuid = settings.get("uuid.bios").and_then(text::uuid);
+    spec.uuid = guest_uuid(settings);
     spec.description = settings.get("annotation").unwrap_or_default().to_owned();
+}
+
+/// The UUID as the guest reads it. `uuid.bios` has the bytes of the SMBIOS table, whose first three fields are little-endian in SMBIOS 2.7.
+fn guest_uuid(settings: &Settings) -> Option<uuid::Uuid> {
+    let stored = text::uuid(settings.get("uuid.bios")?)?;
+    let version = settings.get("virtualhw.version").and_then(|version| version.trim().parse().ok());
+    let is_swapped = settings.get("acpi.smbiosversion2.7").map_or(version >= Some(SMBIOS_2_7_SINCE), is_true);
+    Some(if is_swapped { uuid::Uuid::from_bytes_le(stored.into_bytes()) } else { stored })
 }
 
 /// The place of a drive such as `scsi0:1`: the kind of its controller in [`CONTROLLERS`], the number of that, and the unit.

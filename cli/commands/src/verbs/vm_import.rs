@@ -4,7 +4,10 @@
 //!  file --plan--> dry run of the VM --> manifest and first pass over the disks --> volumes --upload--> the VM
 //! ```
 //! Nothing is created before the files have been read once. After an interruption the volumes stay, and the same command continues.
+//! A backup in a pipe is uploaded while it is read, and begins anew.
 
+mod firmware;
+mod piped;
 mod report;
 mod storage;
 mod transfer;
@@ -31,7 +34,7 @@ use crate::wait;
 
 #[derive(Debug, Args)]
 pub struct VmImportArgs {
-    /// An OVA; a .ovf, a .vmx or a configuration of Proxmox VE, with its disks beside it; or a vzdump backup, also compressed
+    /// An OVA; a .ovf, a .vmx or a configuration of Proxmox VE, with its disks beside it; or a vzdump backup, also compressed; - reads the standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Name of the VM [default: the one in the file]
@@ -52,6 +55,9 @@ pub struct VmImportArgs {
     /// Give the VM a new UUID and new MAC addresses, so that it can run beside the original
     #[arg(long)]
     new_identity: bool,
+    /// Give the VM a new UUID, but keep its MAC addresses: for clones that had the same UUID
+    #[arg(long)]
+    new_uuid: bool,
     /// Folder with the disks [default: that of the file]
     #[arg(long, value_name = "FOLDER")]
     disks: Option<PathBuf>,
@@ -124,6 +130,7 @@ async fn batch(cluster: Option<&Cluster<'_>>, args: &VmImportArgs, format: Forma
         };
         let (is_alone, mut unverified) = (args.files.len() == 1 && plans.len() == 1, Some(&package));
         for mut plan in plans {
+            plan.spec.uuid.take_if(|_| args.new_uuid);
             plan.labels.extend(labels.clone());
             plan.spec.power = if args.start { Power::Running } else { Power::Stopped };
             let prefix = if is_alone { String::new() } else { format!("{}: ", plan.name) };
@@ -164,7 +171,7 @@ fn read(
     options: &Options,
     networks: &[Network],
 ) -> Result<(Package, Vec<Plan>), Failure> {
-    let name = file.display().to_string();
+    let name = if file == Path::new("-") { "stdin".to_owned() } else { file.display().to_string() };
     let package = Package::open(file, &name, args.disks.as_deref(), args.trust)?;
     let plans = dunlin_appliance::plan(&package.descriptor, &name, options, networks)?;
     Ok((package, plans))
@@ -213,14 +220,18 @@ async fn prepare(cluster: &Cluster<'_>, plan: &mut Plan) -> Result<(), Failure> 
         .object(async |mut client| client.create(request.clone()).await)
         .await
         .map_err(advised)?;
-    Ok(())
+    volumes::refuse_taken(cluster.session, plan).await
 }
 
 fn advised(fault: Fault) -> Fault {
-    let advice = if fault.code == ErrorCode::AlreadyExists {
-        "; for a second copy give --name and --new-identity"
-    } else {
-        ""
+    let advice = match fault.code {
+        ErrorCode::AlreadyExists if fault.message.starts_with("spec.uuid") => {
+            "; give --new-identity for a second copy, or --new-uuid to keep the MAC addresses"
+        }
+        ErrorCode::AlreadyExists => {
+            "; for a second copy give --name and --new-identity; `dunlin vm delete --with-volumes` removes a trial import"
+        }
+        _ => "",
     };
     Fault { message: format!("{}{advice}", fault.message), ..fault }
 }
@@ -236,10 +247,20 @@ async fn import(
     let session = cluster.session;
     prepare(cluster, plan).await?;
     let mut progress = Progress::new(&format!("vm {}", plan.name));
-    let sources = transfer::survey(package, *unverified, &plan.disks, &mut progress).await?;
-    *unverified = None;
-    let uploaded = volumes::upload(session, plan, &cluster.storage, &sources, &mut progress).await?;
+    let (uploaded, efi_disk) = if let Some(backup) = package.piped() {
+        Box::pin(piped::upload(session, plan, &cluster.storage, (&package.name, backup), &mut progress))
+            .await?
+    } else {
+        let sources = transfer::survey(package, *unverified, &plan.disks, &mut progress).await?;
+        *unverified = None;
+        let uploaded = volumes::upload(session, plan, &cluster.storage, &sources, &mut progress).await?;
+        (uploaded, sources.iter().find_map(|source| source.survey.efi_disk.clone()))
+    };
     drop(progress);
+    if let Some(remark) = Box::pin(firmware::take_variables(session, package, plan, efi_disk)).await {
+        output::remark(&one_line(&format!("{}: {remark}", plan.name)));
+        plan.remarks.push(remark);
+    }
     let made = session.fleet.create(vm_of(plan, plan.spec.clone()), &idempotency_key()).await?;
     volumes::finish(session, &uploaded).await?;
     if plan.spec.power == Power::Running && wait.wait {

@@ -43,7 +43,7 @@ fn read_options(options: v1::ImportOptions) -> Result<Options, Invalid> {
 }
 
 impl Of<Plan> for v1::ImportPlan {
-    fn of(Plan { name, labels, spec, disks, networks, remarks }: Plan) -> Self {
+    fn of(Plan { name, labels, spec, disks, efi_disk: _, networks, remarks }: Plan) -> Self {
         Self {
             name: name.to_wire(),
             labels,

@@ -253,7 +253,7 @@ impl Session<'_> {
                 self.agent.probes.respond(id, response.unwrap_or_default(), error);
             }
             Some(from_agent::Message::FileMeasured(file)) => {
-                self.agent.files.respond(file.id, file.size_bytes, String::new())
+                self.agent.files.respond(file.id, file.size_bytes, String::new());
             }
             Some(from_agent::Message::Flows(v1::Flows { migration, flows, .. })) => {
                 let migration = read(migration, "migration").map_err(nonsense)?;

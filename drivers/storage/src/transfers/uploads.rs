@@ -54,6 +54,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// When so many bytes of a file have arrived, its header is complete, whatever the format. If that is wrong, the client is told before it
 /// sends the rest.
 const HEADER_BYTES: u64 = 64 << 10;
+/// A stream of unknown length needs room for so many bytes more, each time that it has sent as many.
+const STREAM_STEP_BYTES: u64 = 64 << 20;
 
 /// The progress of the work on a complete file: percent, and what is being done.
 pub type Stage = watch::Sender<(u64, &'static str)>;
@@ -201,6 +203,21 @@ impl Upload {
         durable::in_time(look).await
     }
 
+    /// Are so many bytes the whole file?
+    pub async fn is_complete(&self, bytes: u64) -> io::Result<bool> {
+        if !self.file.is_streamed() || bytes == 0 {
+            return Ok(bytes >= self.file.size_bytes.max(1));
+        }
+        let part = self.part();
+        durable::in_time(move || disk_file::streamed::is_complete(&File::open(part)?)).await
+    }
+
+    /// The most that may be sent, bytes.
+    fn bytes_max(&self) -> u64 {
+        let streamed = self.size_mib.filter(|_| self.file.is_streamed());
+        streamed.map_or(self.file.size_bytes, |mib| disk_file::streamed::bytes_max(mib << 20))
+    }
+
     /// Opens and locks the file for this call, if at least so many bytes have arrived.
     async fn lock(&self, min_bytes: u64) -> io::Result<Lock> {
         let (part, target) = (self.part(), self.target.clone());
@@ -268,6 +285,10 @@ impl Upload {
             return Err(UploadError::Unfit(format!(
                 "it was changed or damaged on the way: its SHA-256 is {found}, not {wanted}"
             )));
+        }
+        if self.file.is_streamed() {
+            let locked = Arc::clone(&locked);
+            durable::on_own_thread(move || disk_file::streamed::place_header(locked.file()?)).await?;
         }
         self.refuse_unfit(true).await?;
         let part = self.part();
@@ -408,11 +429,15 @@ impl Writing {
         if data.is_empty() {
             return Ok(());
         }
-        let whole_bytes = self.upload.file.size_bytes;
+        let whole_bytes = self.upload.bytes_max();
         let (file, at) = (Arc::clone(&self.file), self.bytes);
         let end = at + data.len() as u64;
         if end > whole_bytes {
             return Err(UploadError::Excess(whole_bytes));
+        }
+        if self.upload.file.is_streamed() && at.div_ceil(STREAM_STEP_BYTES) < end.div_ceil(STREAM_STEP_BYTES)
+        {
+            self.upload.refuse_full(STREAM_STEP_BYTES).await?;
         }
         // Zeros stay a hole. The file does not get longer for them yet: after a power cut it could have that length without the data before
         // it.

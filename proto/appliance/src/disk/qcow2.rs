@@ -3,11 +3,18 @@
 //! ```text
 //!  header | L1 table | refcount table | refcount blocks | L2 tables | data
 //! ```
+//! A stream, whose clusters are not known beforehand, has them first. Its receiver replaces the placeholder by the header.
+//!
+//! ```text
+//!  placeholder | data | L1 table | refcount table | refcount blocks | L2 tables | header
+//! ```
 //! Source: QEMU's `docs/interop/qcow2.txt`.
 
 use super::{CLUSTER_BYTES, DiskError};
 
 const CLUSTER: u64 = CLUSTER_BYTES as u64;
+/// The mark of the format, and its version.
+const MAGIC: &[u8] = b"QFI\xfb\0\0\0\x03";
 /// Entries in a cluster of a table.
 const ENTRIES: u64 = CLUSTER / 8;
 /// Counts of 16 bits in a refcount block.
@@ -60,7 +67,7 @@ impl Allocation {
 }
 
 /// A qcow2 file without its data. All numbers but `disk_bytes` count clusters.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Layout {
     disk_bytes: u64,
     /// By their place on the disk.
@@ -71,6 +78,8 @@ pub struct Layout {
     refcount_table: u64,
     refcount_blocks: u64,
     data: u64,
+    /// The data precede the tables.
+    is_stream: bool,
 }
 
 impl Layout {
@@ -100,6 +109,7 @@ impl Layout {
             refcount_table: 1,
             refcount_blocks: 1,
             data: clusters.into(),
+            is_stream: false,
         };
         // The refcounts count their own clusters too.
         while layout.refcount_blocks * REFCOUNTS < layout.clusters() {
@@ -117,6 +127,18 @@ impl Layout {
 
     /// The clusters that precede the data.
     pub fn head(&self) -> impl Iterator<Item = Vec<u8>> {
+        std::iter::once(self.header()).chain(self.metadata())
+    }
+
+    /// The clusters that follow the data in a stream.
+    pub fn stream_tail(&mut self) -> impl Iterator<Item = Vec<u8>> {
+        self.is_stream = true;
+        let mut header = self.header();
+        header[CLUSTER_BYTES - 8..].copy_from_slice(&(self.file_bytes() + CLUSTER).to_be_bytes());
+        self.metadata().chain([header])
+    }
+
+    fn metadata(&self) -> impl Iterator<Item = Vec<u8>> {
         let l1 = (0..self.l1).map(|number| {
             table(number, |entry| {
                 self.tables
@@ -138,11 +160,15 @@ impl Layout {
             .tables
             .iter()
             .map(|number| table(*number, |index| self.offset_of(index).map(|offset| offset | COPIED)));
-        std::iter::once(self.header()).chain(l1).chain(refcount_table).chain(refcount_blocks).chain(l2)
+        l1.chain(refcount_table).chain(refcount_blocks).chain(l2)
+    }
+
+    fn first_l1(&self) -> u64 {
+        if self.is_stream { 1 + self.data } else { 1 }
     }
 
     fn first_refcount_block(&self) -> u64 {
-        1 + self.l1 + self.refcount_table
+        self.first_l1() + self.l1 + self.refcount_table
     }
 
     fn first_l2(&self) -> u64 {
@@ -150,25 +176,26 @@ impl Layout {
     }
 
     fn clusters(&self) -> u64 {
-        self.first_l2() + self.tables.len() as u64 + self.data
+        1 + self.l1 + self.refcount_table + self.refcount_blocks + self.tables.len() as u64 + self.data
     }
 
     /// Where the file has a cluster of the disk.
     fn offset_of(&self, index: u64) -> Option<u64> {
         let run = self.runs.get(self.runs.partition_point(|run| run.end() <= index))?;
         let position = u64::from(run.position) + index.checked_sub(run.index.into())?;
-        Some((self.clusters() - self.data + position) * CLUSTER)
+        let first = if self.is_stream { 1 } else { self.clusters() - self.data };
+        Some((first + position) * CLUSTER)
     }
 
     fn header(&self) -> Vec<u8> {
         let four = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
         let fields: [(usize, &[u8]); 9] = [
-            (0, b"QFI\xfb\0\0\0\x03"),
+            (0, MAGIC),
             (20, &CLUSTER.ilog2().to_be_bytes()),
             (24, &self.disk_bytes.to_be_bytes()),
             (36, &four(self.disk_bytes.div_ceil(CLUSTER * ENTRIES))),
-            (40, &CLUSTER.to_be_bytes()),
-            (48, &((1 + self.l1) * CLUSTER).to_be_bytes()),
+            (40, &(self.first_l1() * CLUSTER).to_be_bytes()),
+            (48, &((self.first_l1() + self.l1) * CLUSTER).to_be_bytes()),
             (56, &four(self.refcount_table)),
             (96, &u16::BITS.ilog2().to_be_bytes()),
             (100, &HEADER_BYTES.to_be_bytes()),
@@ -177,6 +204,20 @@ impl Layout {
         fields.iter().for_each(|(at, bytes)| header[*at..at + bytes.len()].copy_from_slice(bytes));
         header
     }
+}
+
+/// The first cluster of a stream: the header of a disk without a size.
+#[must_use]
+pub fn stream_placeholder() -> Vec<u8> {
+    Layout::default().header()
+}
+
+/// Is this the last cluster of a stream of so many bytes? A header among the guest's data does not end with that number.
+#[must_use]
+pub fn is_stream_end(cluster: &[u8], stream_bytes: u64) -> bool {
+    cluster.len() == CLUSTER_BYTES
+        && cluster.starts_with(MAGIC)
+        && cluster.ends_with(&stream_bytes.to_be_bytes())
 }
 
 /// The cluster with this number of a table whose entries `entry` gives by their numbers.

@@ -6,8 +6,9 @@ use std::io::Write as _;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use super::descriptor::Descriptor;
 use super::qcow2::{Allocation, Layout};
-use super::vmdk::{Extent, Streamed, flat_extents};
+use super::vmdk::Streamed;
 use super::{CLUSTER_BYTES, Clusters, DiskError, Raw, field};
 
 const CLUSTER: u64 = CLUSTER_BYTES as u64;
@@ -99,12 +100,17 @@ fn every_cluster_of_a_large_file_is_counted() {
 }
 
 #[test]
-fn only_flat_disks_have_extents() {
-    let extent = |file: &str, offset, bytes| Extent { file: file.to_owned(), offset, bytes };
-    let flat = b"# Disk DescriptorFile\r\nRW 8 VMFS \"a b.vmdk\"\r\n RW\t2 FLAT \"c\" 1\r\n";
-    assert_eq!(flat_extents(flat), Some(vec![extent("a b.vmdk", 0, 4_096), extent("c", 512, 1_024)]));
-    assert_eq!(flat_extents(b"RW 8 FLAT \"a\" 0\nRW 8 SPARSE \"b\""), None);
-    assert_eq!(flat_extents(b"parentFileNameHint=\"base.vmdk\"\nRW 8 VMFS \"a\""), None);
+fn a_descriptor_names_its_files() {
+    let text =
+        b"encoding=\"windows-1252\"\r\nCID=1f\r\nparentCID = 2\r\nparentFileNameHint=\"C:\\a.vmdk\"\r\n\
+        RW 8 SESPARSE \"B\xfcro 1\"\r\n RDONLY\t2 FLAT \"c=d\" 1\r\n";
+    let read = Descriptor::parse(text).unwrap();
+    assert_eq!((read.id, read.parent_id, read.parent.as_deref()), (Some(31), Some(2), Some(r"C:\a.vmdk")));
+    assert!(read.for_qemu().ends_with("RW 8 SESPARSE \"Büro 1\"\nRW 2 FLAT \"c=d\" 1\n"));
+    assert!(matches!(Descriptor::parse(b"RW 8 VMFSRDM \"a\""), Err(DiskError::Mapped)));
+    assert!(matches!(Descriptor::parse(b"RW 8 FLAT\n\"a\""), Err(DiskError::Damaged(_))));
+    let embedded = [sector(b"KDMV"), sector(b"ddb.iofilters = \"spm:vmwarevmcrypt\"")].concat();
+    assert!(matches!(Descriptor::parse(&embedded), Err(DiskError::Encrypted)));
 }
 
 proptest! {

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use md5::{Digest as _, Md5};
 
-use super::{CLUSTER_BYTES, Cluster, Clusters, DISK_BYTES_MAX, DiskError, field, fill};
+use super::{CLUSTER_BYTES, Cluster, Clusters, DISK_BYTES_MAX, DiskError, EFI_DISK_BYTES, field, fill};
 
 /// The first bytes of a backup.
 pub const MAGIC: &[u8] = b"VMA\0";
@@ -24,6 +24,9 @@ const DEVICES: usize = 4_096;
 const EXTENT_HEADER_BYTES: usize = 512;
 /// Blocks of zeros are left out of a cluster.
 const BLOCK_BYTES: usize = 4_096;
+
+/// The device with the UEFI variables.
+const EFI_DISK: &str = "drive-efidisk0";
 
 /// A disk in a backup.
 #[derive(Clone, Debug)]
@@ -48,6 +51,7 @@ pub struct Backup<R> {
     /// The current cluster.
     mask: u16,
     blocks: Vec<u8>,
+    efi_disk: Option<Vec<u8>>,
 }
 
 impl<R: Read> Backup<R> {
@@ -95,6 +99,7 @@ impl<R: Read> Backup<R> {
             listed: VecDeque::new(),
             mask: 0,
             blocks: Vec::new(),
+            efi_disk: None,
         })
     }
 
@@ -106,6 +111,25 @@ impl<R: Read> Backup<R> {
     /// The number that the clusters of a device have as their disk.
     pub fn disk_named(&self, name: &str) -> Option<usize> {
         self.devices.iter().position(|device| device.name == name)
+    }
+
+    /// How much of the disks has been read, percent.
+    pub fn percent(&self) -> u64 {
+        let bytes: u64 = self.sizes().iter().sum();
+        let missing: u64 = self.devices.iter().map(|device| device.missing_clusters).sum();
+        100_u64.saturating_sub(100 * missing / (bytes / CLUSTER_BYTES as u64).max(1))
+    }
+
+    /// Copies the current cluster if it has UEFI variables.
+    fn keep_variables(&mut self, cluster: Cluster) -> Result<(), DiskError> {
+        let at = cluster.index as usize * CLUSTER_BYTES;
+        if at < EFI_DISK_BYTES && self.devices[cluster.disk].name == EFI_DISK {
+            let mut data = Vec::new();
+            self.append_data(&mut data)?;
+            self.efi_disk.get_or_insert_with(|| vec![0; EFI_DISK_BYTES])[at..at + CLUSTER_BYTES]
+                .copy_from_slice(&data);
+        }
+        Ok(())
     }
 
     /// Reads the header of the next extent. False: there is none.
@@ -144,8 +168,9 @@ impl<R: Read> Clusters for Backup<R> {
                     self.mask = mask;
                     self.blocks.resize(mask.count_ones() as usize * BLOCK_BYTES, 0);
                     self.input.read_exact(&mut self.blocks)?;
-                    if cluster.is_some() && mask != 0 {
-                        return Ok(cluster);
+                    if let Some(cluster) = cluster.filter(|_| mask != 0) {
+                        self.keep_variables(cluster)?;
+                        return Ok(Some(cluster));
                     }
                 }
             }
@@ -159,6 +184,10 @@ impl<R: Read> Clusters for Backup<R> {
             to.extend_from_slice(block.unwrap_or(&[0; BLOCK_BYTES]));
         }
         Ok(())
+    }
+
+    fn efi_disk(&self) -> Option<Vec<u8>> {
+        self.efi_disk.clone()
     }
 
     fn sizes(&self) -> Vec<u64> {

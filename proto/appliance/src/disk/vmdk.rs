@@ -1,4 +1,4 @@
-//! Reads VMware's stream-optimized disks, which OVAs have, and the descriptors of flat ones, which ESXi has.
+//! Reads VMware's stream-optimized disks, which OVAs have.
 //!
 //! Source: VMware's Virtual Disk Format 5.0.
 
@@ -180,44 +180,4 @@ impl<R: Read> Tables<R> {
         }
         Ok(grains)
     }
-}
-
-/// A part of a flat disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Extent {
-    /// The file with its data.
-    pub file: String,
-    /// Where they begin in that file, bytes.
-    pub offset: u64,
-    /// Their length, bytes.
-    pub bytes: u64,
-}
-
-/// The extents in a descriptor: lines such as `RW 8388608 VMFS "web-flat.vmdk"`. None unless the disk is flat and builds on no other.
-#[must_use]
-pub fn flat_extents(descriptor: &[u8]) -> Option<Vec<Extent>> {
-    let text = crate::text::decode(descriptor)
-        .ok()
-        .filter(|text| !text.to_lowercase().contains("parentfilenamehint"))?;
-    let is_extent =
-        |line: &&str| matches!(line.split_whitespace().next(), Some("RW" | "RDONLY" | "NOACCESS"));
-    let extent = |line: &str| {
-        let [before, file, after] = line.split('"').collect::<Vec<_>>()[..] else { return None };
-        let [_, sectors, "FLAT" | "VMFS"] = before.split_whitespace().collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let bytes = |sectors: &str| {
-            sectors.parse::<u64>().ok()?.checked_mul(SECTOR).filter(|bytes| *bytes <= DISK_BYTES_MAX)
-        };
-        Some(Extent {
-            file: file.to_owned(),
-            offset: after.split_whitespace().next().map_or(Some(0), bytes)?,
-            bytes: bytes(sectors)?,
-        })
-    };
-    text.lines()
-        .filter(is_extent)
-        .map(extent)
-        .collect::<Option<Vec<_>>>()
-        .filter(|extents| !extents.is_empty())
 }

@@ -8,7 +8,8 @@ use dunlin_model::vm::DiskBus;
 use super::disks::Disks;
 use super::element::Element;
 use crate::Loss;
-use crate::machine::{Controller, Machine, SourceNic};
+use crate::machine::{Controller, KEEPS_WRITES, LINK_IS_UP, Machine, NO_NETWORK_BOOT, NO_SHARES, SourceNic};
+use crate::text::is_true;
 
 pub(super) const OTHER: u32 = 1;
 pub(super) const CPU: u32 = 3;
@@ -40,9 +41,10 @@ pub(super) fn read(
     let items = items(section, configuration)?;
     let by_id: BTreeMap<_, _> =
         items.iter().filter_map(|item| Some((item.value("InstanceID")?, *item))).collect();
-    let mut ranked = Vec::new();
+    let (mut ranked, boot_order) = (Vec::new(), boot_order(section, machine));
     for item in items {
         let name = item.value("ElementName").or_else(|| item.value("Caption")).unwrap_or("device");
+        list_losses(item, name, machine);
         match item.number("ResourceType")?.unwrap_or_default() {
             CPU => read_cpus(item, machine)?,
             MEMORY => {
@@ -57,17 +59,39 @@ pub(super) fn read(
             DISK | LOGICAL_DISK => {
                 let parent = item.value("Parent").and_then(|id| by_id.get(id)).copied();
                 let (disk, boots) = disks.disk(item, name, controller(item, parent))?;
-                ranked.push((!boots, disk));
+                let place = boot_order.iter().position(|id| Some(*id) == item.value("InstanceID"));
+                ranked.push(((place.unwrap_or(usize::MAX), !boots), disk));
             }
             kind => read_other(item, kind, name, machine),
         }
     }
-    ranked.sort_by_key(|(is_later, _)| *is_later);
+    ranked.sort_by_key(|(rank, _)| *rank);
     machine.disks = ranked.into_iter().map(|(_, disk)| disk).collect();
     if machine.spec.mem_mib == 0 {
         return Err(section.invalid("has no memory", "an <Item> with the ResourceType 4"));
     }
     Ok(())
+}
+
+/// The ids of the items in VMware's boot order.
+fn boot_order<'a>(section: Element<'a>, machine: &mut Machine) -> Vec<&'a str> {
+    let devices = || section.parent().into_iter().flat_map(|system| system.all("BootOrderSection"));
+    let kinds = devices().filter_map(|device| device.attribute("type")).map(str::to_lowercase);
+    if kinds.take_while(|kind| kind != "disk").any(|kind| kind.contains("net")) {
+        machine.remark(Loss::Part, "BootOrderSection", NO_NETWORK_BOOT);
+    }
+    devices().filter_map(|device| device.attribute("instanceId")).collect()
+}
+
+fn list_losses(item: Element<'_>, name: &str, machine: &mut Machine) {
+    if item.config("backing.diskMode").is_some_and(|mode| mode.to_lowercase().ends_with("nonpersistent")) {
+        machine.remark(Loss::Change, name, KEEPS_WRITES);
+    }
+    if ["Limit", "Reservation"].iter().any(|bound| matches!(item.number::<u64>(bound), Ok(Some(1..))))
+        && matches!(item.number("ResourceType"), Ok(Some(CPU | MEMORY)))
+    {
+        machine.remark(Loss::Detail, name, NO_SHARES);
+    }
 }
 
 /// The items of a deployment option. One for that option replaces an earlier one with its id and type; bounds of a range do not count.
@@ -129,6 +153,12 @@ fn read_nic(item: Element<'_>, name: &str, machine: &mut Machine) -> Result<(), 
         vlan: vlan.or(item.number("DefaultPortVID")?).filter(|vlan| *vlan > 0),
         trunk: item.config("dunlin.trunk").and_then(|trunk| trunk.parse().ok()).unwrap_or_default(),
     };
+    if ["AutomaticAllocation", "Linked"]
+        .iter()
+        .any(|switch| item.value(switch).is_some_and(|on| !is_true(on)))
+    {
+        machine.remark(Loss::Change, &format!("link of {name}"), LINK_IS_UP);
+    }
     machine.nics.push(nic);
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! What OVF has no standard for, such as the firmware, in the extensions of VMware, VirtualBox, oVirt and Dunlin.
 
-use dunlin_model::vm::{Clock, GuestAgent, MachineType, Uefi};
+use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 
 use super::element::Element;
 use crate::Loss;
-use crate::machine::Machine;
+use crate::machine::{LINK_IS_UP, Machine, NESTED, NO_DISK_IDS, NO_NETWORK_BOOT, NO_SMBIOS};
 use crate::text::{self, is_true};
 
 pub(super) fn read(system: Element<'_>, hardware: Element<'_>, machine: &mut Machine) {
@@ -27,12 +27,12 @@ fn vmware(hardware: Element<'_>, machine: &mut Machine) {
             uefi(is_on("bootOptions.efiSecureBootEnabled") || is_on("uefi.secureBoot.enabled"));
     }
     machine.spec.uuid = hardware.config("uuid").and_then(text::uuid);
-    if is_on("nestedHVEnabled") {
-        machine.remark(
-            Loss::Part,
-            "nestedHVEnabled",
-            "the guest can run VMs only if its CPU model and its host allow it",
-        );
+    for (key, why) in
+        [("nestedHVEnabled", NESTED), ("disk.EnableUUID", NO_DISK_IDS), ("SMBIOS.reflectHost", NO_SMBIOS)]
+    {
+        if is_on(key) {
+            machine.remark(Loss::Part, key, why);
+        }
     }
 }
 
@@ -61,12 +61,18 @@ fn virtualbox(settings: Element<'_>, machine: &mut Machine) {
     machine.spec.clock = if is("RTC", "localOrUTC", "utc") { Clock::Utc } else { Clock::Local };
     machine.spec.uuid =
         attribute("Hardware", "uuid").or_else(|| settings.attribute("uuid")).and_then(text::uuid);
+    if is("Order", "device", "network") {
+        machine.remark(Loss::Part, "boot order", NO_NETWORK_BOOT);
+    }
     let adapters = settings.descendants().filter(|element| element.is("Adapter"));
     let enabled = adapters.filter(|adapter| adapter.attribute("enabled").is_some_and(is_true));
     for (index, adapter) in enabled.take(machine.nics.len()).enumerate() {
         let key = machine.nics[index].key.clone();
         machine.nics[index].mac =
             machine.mac(&key, adapter.attribute("MACAddress")).or(machine.nics[index].mac);
+        if adapter.attribute("cable").is_some_and(|cable| !is_true(cable)) {
+            machine.remark(Loss::Change, &format!("cable of {key}"), LINK_IS_UP);
+        }
         if adapter.attribute("type").is_some_and(|model| model.eq_ignore_ascii_case("virtio")) {
             machine.nics[index].model = dunlin_model::vm::NicModel::Virtio;
             machine.remarks.retain(|remark| remark.subject != key);
@@ -85,4 +91,13 @@ fn dunlin(hardware: Element<'_>, machine: &mut Machine) {
     spec.generation_id = is_on("dunlin.generation_id");
     spec.cpu_model = hardware.config("dunlin.cpu_model").unwrap_or_default().to_owned();
     spec.title = hardware.config("dunlin.title").unwrap_or_default().to_owned();
+    (spec.autostart, spec.protected) = (is_on("dunlin.autostart"), is_on("dunlin.protected"));
+    let number = |key| hardware.config(key)?.parse().ok();
+    let order = number("dunlin.start_order").zip(number("dunlin.start_delay_s"));
+    spec.start_order = order.map(|(order, delay_s)| StartOrder { order, delay_s }).or(spec.start_order);
+    let label = |config: Element<'_>| {
+        let key = config.attribute("key")?.strip_prefix("dunlin.label.")?;
+        Some((key.to_owned(), config.attribute("value").unwrap_or_default().to_owned()))
+    };
+    machine.labels = hardware.all("Config").filter_map(label).collect();
 }

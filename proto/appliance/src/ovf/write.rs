@@ -13,6 +13,7 @@ const ENVELOPE: &str = r#"<?xml version="1.0" encoding="UTF-8"?>
 <Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1"
     xmlns:rasd="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData"
     xmlns:vssd="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_VirtualSystemSettingData"
+    xmlns:vbox="http://www.virtualbox.org/ovf/machine"
     xmlns:vmw="http://www.vmware.com/schema/ovf" xmlns:dunlin="https://dunlin.dev/xmlns/ovf/1">
 "#;
 const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
@@ -33,8 +34,6 @@ pub struct ExportedDisk {
 #[must_use]
 pub fn write(vm: &Vm, disks: &[ExportedDisk]) -> String {
     let (name, spec) = (&vm.metadata.name, &*vm.spec);
-    let (os_id, os_type) =
-        if spec.os == GuestOs::Windows { (1, "windows9Server64Guest") } else { (102, "otherGuest64") };
     let mut xml = Xml { text: ENVELOPE.to_owned(), items: 0 };
     xml.disk_sections(disks);
     xml.line(1, "<NetworkSection><Info>Networks</Info>");
@@ -49,7 +48,7 @@ pub fn write(vm: &Vm, disks: &[ExportedDisk]) -> String {
         1,
         format_args!(r#"<VirtualSystem ovf:id="{name}"><Info>A virtual machine</Info><Name>{name}</Name>"#),
     );
-    xml.line(2, format_args!(r#"<OperatingSystemSection ovf:id="{os_id}" vmw:osType="{os_type}"><Info>Guest</Info></OperatingSystemSection>"#));
+    xml.operating_system(spec.os);
     xml.line(2, "<VirtualHardwareSection><Info>Hardware</Info>");
     xml.line(3, "<System><vssd:ElementName>Virtual Hardware Family</vssd:ElementName><vssd:InstanceID>0</vssd:InstanceID>");
     xml.line(4, format_args!("<vssd:VirtualSystemIdentifier>{name}</vssd:VirtualSystemIdentifier>"));
@@ -79,7 +78,7 @@ fn network_of(nic: &Nic) -> &str {
 
 /// An optional setting of a vendor.
 fn config(vendor: &str, key: &str, value: impl Display) -> String {
-    let value = escaped_note(&value.to_string()).replace('"', "&quot;");
+    let [key, value] = [key, &value.to_string()].map(|text| escaped_note(text).replace('"', "&quot;"));
     format!(r#"<{vendor}:Config ovf:required="false" {vendor}:key="{key}" {vendor}:value="{value}"/>"#)
 }
 
@@ -152,6 +151,18 @@ impl Xml {
             self.line(2, format_args!(r#"<Disk ovf:diskId="disk{number}" ovf:capacity="{capacity_bytes}"{file} ovf:format="{format}"/>"#));
         }
         self.line(1, "</DiskSection>");
+    }
+
+    /// CIM has no number for a 64-bit Windows in general. 103 is Server 2008 R2, which old readers know too.
+    fn operating_system(&mut self, os: GuestOs) {
+        let (id, vmware, vbox, name) = match os {
+            GuestOs::Windows => (103, "windows9Server64Guest", "Windows2016_64", "Microsoft Windows"),
+            GuestOs::Other => (102, "otherGuest64", "Other_64", "Other"),
+        };
+        self.line(2, format_args!(r#"<OperatingSystemSection ovf:id="{id}" vmw:osType="{vmware}">"#));
+        self.line(3, format_args!("<Info>Guest</Info><Description>{name} (64-bit)</Description>"));
+        self.line(3, format_args!(r#"<vbox:OSType ovf:required="false">{vbox}</vbox:OSType>"#));
+        self.line(2, "</OperatingSystemSection>");
     }
 
     fn cpus_and_memory(&mut self, spec: &VmSpec) {
@@ -246,8 +257,17 @@ impl Xml {
             config("dunlin", "dunlin.rng", spec.rng),
             config("dunlin", "dunlin.watchdog", spec.watchdog),
             config("dunlin", "dunlin.title", &spec.title),
+            config("dunlin", "dunlin.autostart", spec.autostart),
+            config("dunlin", "dunlin.protected", spec.protected),
         ] {
             self.line(3, setting);
+        }
+        if let Some(start) = spec.start_order {
+            self.line(3, config("dunlin", "dunlin.start_order", start.order));
+            self.line(3, config("dunlin", "dunlin.start_delay_s", start.delay_s));
+        }
+        for (key, value) in &vm.metadata.labels {
+            self.line(3, config("dunlin", &format!("dunlin.label.{key}"), value));
         }
     }
 }

@@ -41,14 +41,7 @@ pub(super) fn plan(machine: &mut Machine, vm: &Name, options: &Options) -> Resul
             .and_then(|storage| options.mapped(storage))
             .or(options.pool.as_ref())
             .cloned();
-        let size_mib = source.size_bytes.unwrap_or_default().div_ceil(1 << 20).max(*DISK_MIB.start());
-        if size_mib > *DISK_MIB.end() {
-            return Err(Invalid::new(
-                source.key,
-                format!("has {size_mib} MiB"),
-                format!("at most {} TiB", DISK_MIB.end() >> 20),
-            ));
-        }
+        let size_mib = size_mib(&source)?;
         let disk = match source.data {
             Some(data) => {
                 let volume = Name::with_tail(vm.as_str(), name.as_str())?;
@@ -65,14 +58,26 @@ pub(super) fn plan(machine: &mut Machine, vm: &Name, options: &Options) -> Resul
                 ..Disk::new(name, DiskSource::EmptyMib(size_mib))
             },
         };
-        machine.spec.disks.push(Disk {
-            bus,
-            read_only: source.read_only && !matches!(bus, DiskBus::Sata | DiskBus::Ide),
-            ..disk
-        });
+        let read_only = source.read_only && !matches!(bus, DiskBus::Sata | DiskBus::Ide);
+        if read_only != source.read_only {
+            machine.remark(Loss::Change, &source.key, format!("a disk on {bus} cannot be read-only"));
+        }
+        machine.spec.disks.push(Disk { bus, read_only, ..disk });
     }
     add_cdroms(machine);
     Ok(planned)
+}
+
+fn size_mib(source: &SourceDisk) -> Result<u64, Invalid> {
+    let size_mib = source.size_bytes.unwrap_or_default().div_ceil(1 << 20).max(*DISK_MIB.start());
+    if size_mib > *DISK_MIB.end() {
+        return Err(Invalid::new(
+            &source.key,
+            format!("has {size_mib} MiB"),
+            format!("at most {} TiB", DISK_MIB.end() >> 20),
+        ));
+    }
+    Ok(size_mib)
 }
 
 /// Sets the machine type too: only `pc` has IDE, and only `q35` has SATA and secure boot.

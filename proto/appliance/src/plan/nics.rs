@@ -42,7 +42,10 @@ fn connect(source: &SourceNic, options: &Options, networks: &[&Network], machine
             (Some(name.clone()), networks.iter().copied().find(|network| network.metadata.name == *name))
         }
         None => {
-            let similar = similar_name(old);
+            // Release 0.4 has asked for networks whose names lack all letters beyond ASCII.
+            let similar = similar_name(old)
+                .filter(|name| named(name.as_str()).is_some())
+                .or_else(|| crate::text::name(old));
             let found = on_bridge(source, networks).or_else(|| named(similar.as_ref()?.as_str()));
             // No other network can stand in for a VLAN.
             let kept = similar.filter(|_| vlan.is_some() || !trunk.is_empty());

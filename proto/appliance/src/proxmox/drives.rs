@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_model::Invalid;
 use dunlin_model::vm::{DiskBus, DiskFormat, MachineType};
 
+use super::losses;
 use super::settings::{Properties, Settings};
 use crate::Loss;
 use crate::machine::{Controller, DiskData, Machine, SourceDisk};
@@ -29,7 +30,20 @@ pub(super) fn read(settings: &Settings, machine: &mut Machine) -> Result<(), Inv
     let order = boot.get("order").or_else(|| settings.get("bootdisk")).unwrap_or_default().to_lowercase();
     let ranks: BTreeMap<&str, usize> = order.split(';').map(str::trim).zip(0..).collect();
     machine.disks.sort_by_key(|disk| ranks.get(disk.key.as_str()).copied().unwrap_or(usize::MAX));
+    if machine.spec.uefi.is_some() {
+        let drive = settings.properties("efidisk0", "file");
+        let id = drive.get("file").or_else(|| drive.get("volume"));
+        machine.efi_disk = id.map_or(Ok(None), |id| data(settings, "efidisk0", id, &drive))?;
+    }
     Ok(())
+}
+
+/// None: the configuration is that of a backup without this disk.
+fn data(settings: &Settings, key: &str, id: &str, drive: &Properties) -> Result<Option<DiskData>, Invalid> {
+    if settings.devices.is_empty() {
+        return Ok(Some(DiskData::Volume { id: id.to_owned(), format: format(key, id, drive)? }));
+    }
+    Ok(settings.devices.get(key).cloned().map(DiskData::Device))
 }
 
 fn read_drive(
@@ -52,19 +66,11 @@ fn read_drive(
         machine.add_cdrom(key, Some(id).filter(|id| id.contains(':')));
         return Ok(());
     }
-    let data = match settings.devices.get(key) {
-        Some(device) => DiskData::Device(device.clone()),
-        None if settings.devices.is_empty() => {
-            DiskData::Volume { id: id.to_owned(), format: format(key, id, drive)? }
-        }
-        None => {
-            machine.remark(Loss::Disk, key, format!("{id} is not in the backup"));
-            return Ok(());
-        }
+    let Some(data) = data(settings, key, id, drive)? else {
+        machine.remark(Loss::Disk, key, format!("{id} is not in the backup"));
+        return Ok(());
     };
-    if drive.iter().any(|(name, _)| ["mbps", "iops", "bps"].iter().any(|limit| name.starts_with(limit))) {
-        machine.remark(Loss::Detail, key, "its throughput is not limited");
-    }
+    losses::of_disk(key, drive, machine);
     machine.disks.push(SourceDisk {
         size_bytes: drive.get("size").map(|size| size_bytes(key, size)).transpose()?,
         storage: id.split_once(':').filter(|_| !id.starts_with('/')).map(|(storage, _)| storage.to_owned()),

@@ -89,7 +89,10 @@ async fn locate(
 }
 
 /// Begins work that blocks. Its thread is not one of the runtime, which would wait for it at the exit.
-fn on_thread<T: Send + 'static, F: FnOnce(&ReadPercent) -> Result<T, ImportError> + Send + 'static>(
+pub(super) fn on_thread<
+    T: Send + 'static,
+    F: FnOnce(&ReadPercent) -> Result<T, ImportError> + Send + 'static,
+>(
     percent: &ReadPercent,
     work: F,
 ) -> impl Future<Output = Result<T, Failure>> + use<T, F> {
@@ -98,7 +101,7 @@ fn on_thread<T: Send + 'static, F: FnOnce(&ReadPercent) -> Result<T, ImportError
     async { Ok(receiver.await.map_err(|_| Failure::Local("reading the file has failed".to_owned()))??) }
 }
 
-async fn showing<T>(
+pub(super) async fn showing<T>(
     progress: &mut Progress,
     state: impl Fn() -> (u64, String),
     work: impl Future<Output = T>,
@@ -118,7 +121,7 @@ async fn showing<T>(
 
 /// What the hosts have reported.
 #[derive(Default)]
-struct Reported {
+pub(super) struct Reported {
     has_received: bool,
     /// The progress of a host that has all of a file, and works on it.
     work: Option<(u64, String)>,
@@ -156,32 +159,36 @@ async fn attempt(
         // A call without data asks how much the host has.
         let (responses, _) = open(session, volume, 0).await?;
         let Some(offset) = follow(responses, u64::MAX, reported).await? else { continue };
-        let (responses, requests) = open(session, volume, offset).await?;
-        let take = move |data| {
-            requests.blocking_send(v1::UploadVolumeRequest { data, ..Default::default() }).is_ok()
-        };
-        sinks[*file] = Some(Sink { offset, take: Box::new(take) });
+        let (responses, sink) = open(session, volume, offset).await?;
+        sinks[*file] = Some(sink);
         calls.push(follow(responses, offset, reported));
     }
     if calls.is_empty() {
         return Ok(());
     }
     let survey = Arc::clone(&source.survey);
-    let (produced, incomplete) =
-        tokio::join!(on_thread(percent, move |percent| survey.produce(sinks, percent)), try_join_all(calls));
-    produced?;
+    complete(on_thread(percent, move |percent| survey.produce(sinks, percent)), calls).await
+}
+
+/// Waits until the data are produced, and each call has completed its volume.
+pub(super) async fn complete<T>(
+    produce: impl Future<Output = Result<T, Failure>>,
+    calls: Vec<impl Future<Output = Result<Option<u64>, Failure>>>,
+) -> Result<T, Failure> {
+    let (produced, incomplete) = tokio::join!(produce, try_join_all(calls));
+    let produced = produced?;
     if incomplete?.iter().any(Option::is_some) {
         return Err(Fault::new(ErrorCode::Unavailable, "the connection ended too early").into());
     }
-    Ok(())
+    Ok(produced)
 }
 
-/// Begins a call whose data start at `offset`. They end when the sender is dropped.
-async fn open(
+/// Begins a call whose data start at `offset`. They end when the sink is dropped.
+pub(super) async fn open(
     session: &Session,
     volume: &Volume,
     offset: u64,
-) -> Result<(Streaming<v1::UploadVolumeResponse>, mpsc::Sender<v1::UploadVolumeRequest>), Fault> {
+) -> Result<(Streaming<v1::UploadVolumeResponse>, Sink<'static>), Fault> {
     let first =
         v1::UploadVolumeRequest { volume: volume.metadata.uid.to_string(), offset, ..Default::default() };
     let call = async |mut client: v1::fleet_client::FleetClient<_>| {
@@ -190,11 +197,14 @@ async fn open(
             tokio_stream::StreamExt::chain(tokio_stream::once(first.clone()), ReceiverStream::new(receiver));
         Ok(client.upload_volume(requests).await?.map(|responses| (responses, sender)))
     };
-    session.fleet.call(call).await
+    let (responses, requests) = session.fleet.call(call).await?;
+    let take =
+        move |data| requests.blocking_send(v1::UploadVolumeRequest { data, ..Default::default() }).is_ok();
+    Ok((responses, Sink { offset, take: Box::new(take) }))
 }
 
 /// Reads a call to its end. Returns how many bytes the host has. None: the volume is complete.
-async fn follow(
+pub(super) async fn follow(
     mut responses: Streaming<v1::UploadVolumeResponse>,
     offset: u64,
     reported: &RefCell<Reported>,

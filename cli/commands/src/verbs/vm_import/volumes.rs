@@ -30,7 +30,11 @@ pub(super) async fn upload(
 ) -> Result<Vec<Volume>, Failure> {
     let mut volumes = Vec::new();
     let uploaded = async {
-        create_all(session, plan, storage, sources, &mut volumes).await?;
+        for source in sources {
+            for (disk, file) in &source.disks {
+                volumes.push(create(session, (plan, disk), storage, file_of(source, *file), &volumes).await?);
+            }
+        }
         let mut rest = &volumes[..];
         for source in sources {
             let (own, others) = rest.split_at(source.disks.len());
@@ -44,13 +48,7 @@ pub(super) async fn upload(
         .map(Some)
         .contains(&failure.code());
     if is_final {
-        for volume in &volumes {
-            // The cluster deletes the one whose file a host has refused.
-            let _ = session
-                .fleet
-                .delete(Kind::Volume, &volume.metadata.uid.to_string(), false, &idempotency_key())
-                .await;
-        }
+        delete(session, &volumes).await;
     } else if !volumes.is_empty() {
         output::remark(&format!(
             "the same command continues the import; `dunlin volume list -l {LABEL}={}` shows what is there",
@@ -60,47 +58,73 @@ pub(super) async fn upload(
     Err(failure)
 }
 
-/// Adds a volume for each disk of each source, in their order.
-async fn create_all(
-    session: &Session,
-    plan: &Plan,
-    storage: &Storage,
-    sources: &[Surveyed],
-    volumes: &mut Vec<Volume>,
-) -> Result<(), Failure> {
-    let labels = Labels::from([(LABEL.to_owned(), plan.name.to_string())]);
-    for source in sources {
-        for (disk, file) in &source.disks {
-            let pool =
-                disk.pool.clone().ok_or_else(|| Invalid::new("--pool", "is missing", "a storage pool"))?;
-            let existing = match session.fleet.get(Kind::Volume, &format!("{pool}/{}", disk.volume)).await {
-                Ok(Object::Volume(existing)) => Some(existing),
-                Err(fault) if fault.code != ErrorCode::NotFound => return Err(fault.into()),
-                _ => None,
-            };
-            let earlier_host = volumes.iter().chain(&existing).find_map(|volume| volume.spec.host.as_ref());
-            let host = storage.local_host(earlier_host).filter(|_| is_local(&pool));
-            let spec = spec_of(source, *file, plan.spec.project.clone(), pool, host);
-            volumes.push(match existing {
-                Some(existing) if existing.metadata.labels == labels && is_for(&existing.spec, &spec) => {
-                    existing
-                }
-                Some(existing) => return Err(taken(disk, &existing)),
-                None => match session
-                    .fleet
-                    .create(new_volume(disk.volume.clone(), labels.clone(), spec), &idempotency_key())
-                    .await?
-                {
-                    Object::Volume(created) => created,
-                    _ => return Err(Fault::new(ErrorCode::Internal, "the new object is not a volume").into()),
-                },
-            });
-        }
+/// Deletes the volumes of an import that has failed.
+pub(super) async fn delete(session: &Session, volumes: &[Volume]) {
+    for volume in volumes {
+        // The cluster deletes the one whose file a host has refused.
+        let _ = session
+            .fleet
+            .delete(Kind::Volume, &volume.metadata.uid.to_string(), false, &idempotency_key())
+            .await;
     }
-    Ok(())
 }
 
-fn spec_of(source: &Surveyed, file: usize, project: Name, pool: Name, host: Option<Name>) -> VolumeSpec {
+/// Fails if volumes have the names of the new ones, unless an interrupted import has left them.
+pub(super) async fn refuse_taken(session: &Session, plan: &Plan) -> Result<(), Failure> {
+    let mut others = Vec::new();
+    for disk in &plan.disks {
+        others.extend(existing(session, disk).await?.filter(|volume| volume.metadata.labels != labels(plan)));
+    }
+    if others.is_empty() { Ok(()) } else { Err(taken(&others)) }
+}
+
+fn labels(plan: &Plan) -> Labels {
+    Labels::from([(LABEL.to_owned(), plan.name.to_string())])
+}
+
+async fn existing(session: &Session, disk: &PlannedDisk) -> Result<Option<Volume>, Fault> {
+    let Some(pool) = &disk.pool else { return Ok(None) };
+    match session.fleet.get(Kind::Volume, &format!("{pool}/{}", disk.volume)).await {
+        Ok(Object::Volume(existing)) => Ok(Some(existing)),
+        Err(fault) if fault.code != ErrorCode::NotFound => Err(fault),
+        _ => Ok(None),
+    }
+}
+
+/// The volume for a disk with this file and size. `earlier` are those of the VM's other disks.
+pub(super) async fn create(
+    session: &Session,
+    (plan, disk): (&Plan, &PlannedDisk),
+    storage: &Storage,
+    file: (VolumeUpload, u64),
+    earlier: &[Volume],
+) -> Result<Volume, Failure> {
+    let pool = disk.pool.clone().ok_or_else(|| Invalid::new("--pool", "is missing", "a storage pool"))?;
+    let existing = existing(session, disk).await?;
+    let earlier_host = earlier.iter().chain(&existing).find_map(|volume| volume.spec.host.as_ref());
+    let host = storage.local_host(earlier_host).filter(|_| is_local(&pool));
+    let spec = spec_of(file, plan.spec.project.clone(), pool, host);
+    if let Some(existing) = existing {
+        let is_left = existing.metadata.labels == labels(plan) && existing.spec.project == spec.project;
+        match existing.spec.upload.as_ref().is_some_and(VolumeUpload::is_streamed) {
+            // Nothing can continue a stream.
+            true if is_left => delete(session, &[existing]).await,
+            false if is_left && is_for(&existing.spec, &spec) => return Ok(existing),
+            _ => return Err(taken(&[existing])),
+        }
+    }
+    match session
+        .fleet
+        .create(new_volume(disk.volume.clone(), labels(plan), spec), &idempotency_key())
+        .await?
+    {
+        Object::Volume(created) => Ok(created),
+        _ => Err(Fault::new(ErrorCode::Internal, "the new object is not a volume").into()),
+    }
+}
+
+/// One of the files that a source gives, and the size of its disk.
+fn file_of(source: &Surveyed, file: usize) -> (VolumeUpload, u64) {
     let (survey, file) = (&source.survey, &source.survey.files[file]);
     let upload = VolumeUpload {
         // The file is produced while it is sent, so its hash is not known beforehand.
@@ -109,12 +133,21 @@ fn spec_of(source: &Surveyed, file: usize, project: Name, pool: Name, host: Opti
         format: file.format.into(),
         source: format!("{} CRC-32:{:08x}", shortened(survey.name(), NAME_BYTES_MAX), survey.crc),
     };
+    (upload, file.disk_bytes)
+}
+
+fn spec_of(
+    (upload, disk_bytes): (VolumeUpload, u64),
+    project: Name,
+    pool: Name,
+    host: Option<Name>,
+) -> VolumeSpec {
     VolumeSpec {
         project,
         description: String::new(),
         pool,
         host,
-        size_mib: file.disk_bytes.div_ceil(1 << 20),
+        size_mib: disk_bytes.div_ceil(1 << 20),
         format: DiskFormat::Qcow2,
         image: None,
         lun: None,
@@ -132,16 +165,20 @@ fn is_for(existing: &VolumeSpec, wanted: &VolumeSpec) -> bool {
             .upload
             .as_ref()
             .map(|upload| (upload.size_bytes, upload.source.rsplit(' ').next().map(str::to_owned)));
-        (file, spec.size_mib, spec.project.clone(), spec.host.clone())
+        (file, spec.size_mib, spec.host.clone())
     };
     identity(existing) == identity(wanted)
 }
 
-fn taken(disk: &PlannedDisk, existing: &Volume) -> Failure {
-    let (name, pool) = (&disk.volume, &existing.spec.pool);
-    let message = format!(
-        "pool {pool} has a volume called {name} with other data; delete it, or give the VM another --name"
-    );
+fn taken(volumes: &[Volume]) -> Failure {
+    let describe = |volume: &Volume| {
+        let (name, pool) = (volume.called(), &volume.spec.pool);
+        format!(
+            "pool {pool} has a volume called {name}, which `dunlin volume delete {pool}/{name}` deletes; "
+        )
+    };
+    let each: String = volumes.iter().map(describe).collect();
+    let message = format!("{each}or give the VM another --name");
     Fault::new(ErrorCode::AlreadyExists, message).into()
 }
 

@@ -1,0 +1,102 @@
+//! Lists the settings of a configuration that its VM does not get, also those that are unknown.
+
+use super::settings::{Properties, Settings};
+use crate::Loss;
+use crate::machine::{KEEPS_WRITES, LINK_IS_UP, Machine, NO_DISK_IDS, NO_NETWORK_BOOT, NO_SMBIOS};
+use crate::text::is_true;
+
+/// Settings that are left out, by their keys without a number.
+const LEFT_OUT: [(&str, Loss, &str); 17] = [
+    ("hostpci", Loss::Part, "devices of a host cannot be passed through"),
+    ("virtiofs", Loss::Part, "folders of a host cannot be shared"),
+    ("args", Loss::Part, "VMs take no arguments for QEMU"),
+    ("hookscript", Loss::Part, "hosts run no scripts for VMs"),
+    ("ivshmem", Loss::Part, "VMs share no memory with their host"),
+    ("amd-sev", Loss::Part, "memory is not encrypted"),
+    ("vmstate", Loss::Part, "the VM is hibernated, and will boot as after a power cut"),
+    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
+    ("audio", Loss::Detail, "VMs have no sound card"),
+    ("parallel", Loss::Detail, "VMs have no parallel ports"),
+    ("unused", Loss::Detail, "the disk is not attached; `dunlin volume upload` takes it"),
+    ("cpulimit", Loss::Detail, "the CPU time of VMs is not limited"),
+    ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts"),
+    ("hugepages", Loss::Detail, "the VM has ordinary pages"),
+    ("parent", Loss::Detail, "snapshots are not imported: the VM is as it is now"),
+    ("template", Loss::Detail, "it becomes a VM; `dunlin template create` makes a template of that"),
+    ("vcpus", Loss::Detail, "the VM starts with all its vCPUs"),
+];
+/// Settings that the VM gets, or that say nothing about it.
+const TAKEN: &str = "agent arch bios boot bootdisk cores cpu description digest efidisk ide localtime machine memory meta name net onboot \
+    ostype protection rng sata scsi scsihw smbios sockets startup tags tpmstate virtio vmgenid watchdog";
+
+pub(super) fn of_machine(settings: &Settings, machine: &mut Machine) {
+    let mut others = Vec::new();
+    for key in settings.keys() {
+        let kind = key.trim_end_matches(|c: char| c.is_ascii_digit());
+        let is_same =
+            matches!((key, settings.get(key)), ("numa", Some("0")) | ("serial0", Some("socket")) | (_, None));
+        match LEFT_OUT.iter().find(|(known, ..)| kind == *known) {
+            Some((_, loss, why)) => machine.remark(*loss, key, why),
+            None if is_same || TAKEN.split(' ').any(|known| kind == known) => {}
+            None => others.push(key),
+        }
+    }
+    list_others("other settings", &others, machine);
+    if settings.properties("smbios1", "").iter().any(|(name, _)| !["uuid", "base64"].contains(&name)) {
+        machine.remark(Loss::Part, "smbios1", NO_SMBIOS);
+    }
+    if boots_from_network(settings, machine) {
+        machine.remark(Loss::Part, "boot", NO_NETWORK_BOOT);
+    }
+    if machine.disks.iter().any(|disk| disk.key.starts_with("scsi")) {
+        machine.remark(Loss::Change, "SCSI disks", "they have other names in /dev/disk/by-id");
+    }
+}
+
+/// Does a card come before all disks? The old notation has `n` for the network and `c` for the disk.
+fn boots_from_network(settings: &Settings, machine: &Machine) -> bool {
+    let boot = settings.properties("boot", "legacy");
+    let [order, legacy] = ["order", "legacy"].map(|name| boot.get(name).unwrap_or_default().to_lowercase());
+    let disks: std::collections::BTreeSet<&str> =
+        machine.disks.iter().map(|disk| disk.key.as_str()).collect();
+    order.split(';').map(str::trim).take_while(|key| !disks.contains(key)).any(|key| key.starts_with("net"))
+        || legacy.chars().take_while(|kind| *kind != 'c').any(|kind| kind == 'n')
+}
+
+pub(super) fn of_disk(key: &str, drive: &Properties, machine: &mut Machine) {
+    let mut others = Vec::new();
+    for (name, value) in drive.iter() {
+        match name {
+            "serial" | "wwn" => machine.remark(Loss::Part, &format!("{name} of {key}"), NO_DISK_IDS),
+            "snapshot" if is_true(value) => machine.remark(Loss::Change, key, KEEPS_WRITES),
+            "file" | "volume" | "format" | "size" | "media" | "ro" | "discard" | "snapshot" => {}
+            _ => others.push(name),
+        }
+    }
+    list_others(&format!("options of {key}"), &others, machine);
+}
+
+pub(super) fn of_nic(key: &str, card: &Properties, machine: &mut Machine) {
+    let mut others = Vec::new();
+    for (name, value) in card.iter().filter(|(_, value)| !value.contains(':')) {
+        match name {
+            "firewall" if is_true(value) => {
+                machine.remark(
+                    Loss::Part,
+                    key,
+                    "the rules of its firewall; `dunlin security-group` has such rules",
+                );
+            }
+            "link_down" if is_true(value) => machine.remark(Loss::Change, key, LINK_IS_UP),
+            "model" | "macaddr" | "bridge" | "tag" | "trunks" | "firewall" | "link_down" => {}
+            _ => others.push(name),
+        }
+    }
+    list_others(&format!("options of {key}"), &others, machine);
+}
+
+fn list_others(subject: &str, names: &[&str], machine: &mut Machine) {
+    if !names.is_empty() {
+        machine.remark(Loss::Detail, subject, names.join(", "));
+    }
+}
