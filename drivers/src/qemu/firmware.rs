@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, fchown, lchown};
 use std::os::unix::net::UnixStream;
@@ -24,7 +24,7 @@ use super::boot_file::{self, BootFile};
 use super::confinement::{Confinement, Grant};
 use super::fault::Fault;
 use super::process::Process;
-use super::{firmware_state, program};
+use super::{firmware_state, first_variables, program};
 use crate::files::{ThisMachine, rename_durably};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::RunDir;
@@ -114,7 +114,8 @@ pub(super) fn flash(dir: &RunDir, launch: &Launch) -> Result<Option<(PathBuf, Pa
     let firmware = find(launch.spec.machine, uefi.secure_boot).ok_or_else(none)?;
     let vars = vars_file(dir, &uefi.vars);
     let failed = |source| Fault::File { verb: "cannot make", path: vars.clone(), source };
-    make_vars(&firmware.template, &vars).map_err(failed)?;
+    make_vars(&vars, || first_variables::of(launch, uefi, &firmware.template, &dir.file("")))
+        .map_err(failed)?;
     if !is_as_long(&firmware.template, &vars).map_err(failed)? {
         let why = "was written by other UEFI firmware than this host has, which cannot read it";
         let cure = "name another file in spec.uefi.vars, or none";
@@ -143,10 +144,11 @@ pub(super) fn files(spec: &VmSpec) -> io::Result<Vec<(String, BootFile)>> {
 }
 
 /// Creates the UEFI variables of a VM if there are none. A crash leaves no incomplete file.
-fn make_vars(template: &Path, to: &Path) -> io::Result<()> {
+fn make_vars(to: &Path, content: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<()> {
     if to.exists() {
         return Ok(());
     }
+    let content = content()?;
     if let Some(folder) = to.parent() {
         fs::create_dir_all(folder)?;
     }
@@ -154,7 +156,7 @@ fn make_vars(template: &Path, to: &Path) -> io::Result<()> {
     name.push(".new");
     let fresh = PathBuf::from(name);
     let mut file = File::options().create(true).write(true).truncate(true).mode(0o600).open(&fresh)?;
-    io::copy(&mut File::open(template)?, &mut file)?;
+    file.write_all(&content)?;
     rename_durably(&ThisMachine, &fresh, to)
 }
 
@@ -278,7 +280,7 @@ mod tests {
         // An empty file disables a description of the distribution.
         fs::write(etc.join("60-plain.json"), "").expect("write");
         assert_eq!(found(), None);
-        make_vars(&vars, &dir.path().join("a/b.fd")).expect("made");
+        make_vars(&dir.path().join("a/b.fd"), || fs::read(&vars)).expect("made");
         assert_eq!(fs::read(dir.path().join("a/b.fd")).expect("read"), b"x");
         fs::write(dir.path().join("long.fd"), "of another build").expect("write");
         let fits = ["a/b.fd", "long.fd"].map(|name| is_as_long(&vars, &dir.path().join(name)).expect("both"));

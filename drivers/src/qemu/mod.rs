@@ -38,6 +38,7 @@ mod fault;
 mod fd_sets;
 mod firmware;
 mod firmware_state;
+mod first_variables;
 mod floppy;
 mod foreign;
 mod fork;

@@ -1,0 +1,53 @@
+//! The UEFI variables with which a VM starts for the first time.
+//!
+//! A disk that was installed elsewhere, as that of an import or a clone, may have its boot loader where firmware without a boot entry does
+//! not look. Debian installs it that way.
+
+use std::io;
+use std::path::Path;
+
+use dunlin_appliance::uefi::{DEFAULT_LOADER, Variables, find_loader};
+use dunlin_model::vm::{Boot, DiskSource, Uefi};
+use serde_json::json;
+
+use crate::hypervisor::{Launch, LaunchDisk, LaunchMode};
+use crate::nbd;
+
+/// Most disks that are searched. Each takes a process, and the boot disk is nearly always the first.
+const DISKS_MAX: usize = 4;
+
+/// The content of the file of variables. `folder` is for a socket.
+pub(super) fn of(launch: &Launch, uefi: &Uefi, template: &Path, folder: &Path) -> io::Result<Vec<u8>> {
+    let mut variables = Variables::from_spec(&uefi.initial_variables);
+    let boots_from_disk = launch.mode == LaunchMode::Boot && !matches!(launch.spec.boot, Boot::Kernel { .. });
+    if boots_from_disk
+        && !variables.has_boot_order()
+        && let Some(loader) = loader(launch, folder).filter(|loader| loader != DEFAULT_LOADER)
+    {
+        variables.boot_from(&loader);
+    }
+    let template = std::fs::read(template)?;
+    let file = variables.added_to(&template).or(uefi.initial_variables.is_empty().then_some(template));
+    file.ok_or_else(|| io::Error::other("spec.uefi.initial_variables do not fit this host's firmware"))
+}
+
+/// Disks that a spec names by a path or URL are not searched: only the confined QEMU opens those.
+fn loader(launch: &Launch, folder: &Path) -> Option<String> {
+    let has_data = |disk: &&LaunchDisk| {
+        launch
+            .spec
+            .disks
+            .iter()
+            .any(|own| own.name == disk.name && !matches!(own.source, DiskSource::EmptyMib(_)))
+    };
+    let disks = launch.disks.iter().filter(|disk| !disk.is_external && disk.network.is_none());
+    disks.filter(has_data).take(DISKS_MAX).find_map(|disk| {
+        let image = json!({"driver": disk.format.as_str(), "file": {"driver": "file", "filename": std::path::absolute(&disk.path).ok()?.to_str()?}});
+        let warn = |error: &io::Error| tracing::warn!(disk = %disk.path.display(), %error, "could not look for a boot loader");
+        let mut served = nbd::serve_image(&image, None, folder).inspect_err(warn).ok()?;
+        find_loader(disk.sector_bytes.unwrap_or(512), |offset, bytes| {
+            let length = u32::try_from(bytes).ok().filter(|_| offset + bytes as u64 <= served.size_bytes())?;
+            Some(served.read(offset, length).ok()?.unwrap_or_else(|| vec![0; bytes]))
+        })
+    })
+}
