@@ -12,7 +12,7 @@ use dunlin_drivers::disk_file::{HEADER_BYTES, disk_bytes_of};
 use dunlin_drivers::import::to_streamed_vmdk;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
-use dunlin_model::vm::{Boot, Disk, DiskFormat, DiskSource, Vm, VmPhase};
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
 use dunlin_proto::v1;
 
@@ -55,12 +55,14 @@ pub async fn run(session: &Session, args: &VmExportArgs) -> Result<(), Failure> 
         )
         .into());
     }
-    if matches!(vm.spec.boot, Boot::Kernel { .. }) {
-        output::remark(
-            "left out: the kernel that the VM boots from; elsewhere it needs a boot loader on its disk",
-        );
-    }
+    ovf::left_out(&vm.spec).iter().for_each(|remark| output::remark(&remark.to_string()));
     let file = args.file.clone().unwrap_or_else(|| format!("{}.ova", vm.metadata.name).into());
+    if file.exists() {
+        output::remark(&format!(
+            "warning: {} exists, and is replaced when the export is complete",
+            file.display()
+        ));
+    }
     let mut snapshot = SourceSnapshot::new(session, args.quiesce).await;
     let downloaded = tokio::select! {
         downloaded = Box::pin(download_anew(session, vm, args, &file, &mut snapshot)) => downloaded,
