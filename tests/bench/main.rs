@@ -49,7 +49,7 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 31] = [
+    let all: [(&str, Bench); 32] = [
         ("start", start::run),
         ("migration", migration::run),
         ("virsh", virsh::run),
@@ -70,6 +70,7 @@ fn main() -> anyhow::Result<()> {
         ("api-console", api::console::run),
         ("full-clone", storage::full_clone::run),
         ("import", storage::import::run),
+        ("sparse-import", storage::import::sparse),
         ("hosts", hosts::run),
         ("scale", hosts::scale::run),
         ("network-throughput", network::throughput::run),

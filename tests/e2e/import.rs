@@ -1,6 +1,8 @@
 //! Tests `vm import` and `vm export`. Each format boots a real guest here; [`files`] has the variants and faults of the files.
 
 mod files;
+mod sources;
+mod uefi;
 
 use std::fs;
 use std::path::Path;
@@ -39,12 +41,13 @@ fn has_data_and_mac(fleet: &Fleet, vm: &str, boot: u32, mark: &str, mac: &str) -
     console(fleet, vm, &line, &format!("has {mark} {mac}"), ANSWER_LIMIT)
 }
 
-/// A guest with two disks and UEFI is exported while it runs, deleted, and imported again.
+/// A guest with two disks and UEFI is exported while it runs, deleted, and imported again. Its boot loader is where Debian has it.
 #[test]
 fn real_qemu_guest_goes_through_an_ova() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     pool::share(&fleet, "share", 1)?;
-    fleet.line(&format!("image import boot {}", guest_dir()?.join("uefi/boot.raw").display()))?;
+    let disk = uefi::disk_with_loader_at(fleet.scratch(), "debian", "grubx64.efi")?;
+    fleet.line(&format!("image import boot {}", disk.display()))?;
     let devices =
         "--disk image=boot,format=qcow2 --disk empty=8,format=qcow2 --nic user,mac=52:54:00:0a:0b:0c";
     fleet.line(&format!("vm create web --memory 256 --uefi {devices} --notes <&>shop --start"))?;

@@ -1,5 +1,5 @@
 //! An OVA of 2 GiB until its VM runs, compared with `tar` and `qemu-img convert`. Both end with their data on disk, and neither has a
-//! manifest to check.
+//! manifest to check. Also a thin disk of 2 TiB until its VM exists.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -17,6 +17,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Text that compresses to three quarters, in a disk of 4 GiB.
 const MAKE_OVA: &str = "base64 -w0 /dev/urandom | head -c 2700M >disk.raw; truncate -s 4G disk.raw
     qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw disk.vmdk; tar -cf web.ova web.ovf disk.vmdk; rm disk.raw disk.vmdk";
+/// 256 MiB of data in 64 places.
+const MAKE_SPARSE: &str = "for at in $(seq 0 8192 516096); do dd if=/dev/urandom of=disk.raw bs=4M count=1 seek=$at status=none; done
+    truncate -s 2T disk.raw; sync disk.raw; printf 'memory: 64\nsata0: a:1/disk.raw' >web.conf";
 const BY_HAND: &str = "tar -xf web.ova; qemu-img convert -O qcow2 disk.vmdk disk.qcow2; sync disk.qcow2";
 const DESCRIPTOR: &str = "<Envelope><References><File id='f' href='disk.vmdk'/></References>
     <DiskSection><Disk diskId='d' fileRef='f' capacity='4294967296'/></DiskSection><VirtualSystem id='web'><VirtualHardwareSection>
@@ -71,5 +74,24 @@ pub(crate) fn run() -> anyhow::Result<()> {
         println!("| {what} | {median:.1} | {worst:.1} | {:.2} |", median / times[0].0);
     }
     println!("\nMemory of the command: {} MiB", most_kib >> 10);
+    Ok(())
+}
+
+pub(crate) fn sparse() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    pool::share(&fleet, "share", 1)?;
+    let (folder, mut times) = (fleet.scratch(), [const { Vec::new() }; 2]);
+    shell(folder, MAKE_SPARSE)?;
+    for round in 0..ROUNDS {
+        let convert = format!("qemu-img convert -O qcow2 disk.raw {round}.qcow2; sync {round}.qcow2");
+        let import = format!("vm import {}/web.conf --name web-{round}", folder.display());
+        times[0].push(seconds(|| shell(folder, &convert))?);
+        times[1].push(seconds(|| fleet.line(&import).map(drop))?);
+    }
+    let times = times.map(median_and_worst);
+    println!("| 2 TiB with 256 MiB of data | median s | worst s | ratio |\n| --- | --- | --- | --- |");
+    for (what, (median, worst)) in ["`qemu-img convert`", "`vm import`"].iter().zip(times) {
+        println!("| {what} | {median:.2} | {worst:.2} | {:.2} |", median / times[0].0);
+    }
     Ok(())
 }

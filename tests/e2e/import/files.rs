@@ -10,7 +10,7 @@ use dunlin_tests::{Fleet, FleetOptions, pool, vzdump};
 use super::{MIB, shell};
 
 /// A cluster with the pool `share`, and a file `disk.raw` of 8 MiB that has data, zeros and data again.
-fn start() -> anyhow::Result<(Fleet, PathBuf)> {
+pub(super) fn start() -> anyhow::Result<(Fleet, PathBuf)> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
     let share = pool::share(&fleet, "share", 1)?;
     let mut disk = vec![0; 8 * MIB];
@@ -42,7 +42,7 @@ fn describe(fleet: &Fleet, name: &str, capacity_mib: u64, files: &[&str]) -> any
     Ok(fs::write(fleet.scratch().join(format!("{name}.ovf")), descriptor)?)
 }
 
-fn import(fleet: &Fleet, words: &[&str]) -> anyhow::Result<(i32, String, String)> {
+pub(super) fn import(fleet: &Fleet, words: &[&str]) -> anyhow::Result<(i32, String, String)> {
     let output =
         fleet.command(&[&["vm", "import"], words].concat())?.current_dir(fleet.scratch()).output()?;
     Ok((
@@ -52,13 +52,13 @@ fn import(fleet: &Fleet, words: &[&str]) -> anyhow::Result<(i32, String, String)
     ))
 }
 
-fn folder_of(fleet: &Fleet, share: &std::path::Path, volume: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn folder_of(fleet: &Fleet, share: &std::path::Path, volume: &str) -> anyhow::Result<PathBuf> {
     let volume = fleet.json(&["volume", "show", volume])?;
     Ok(share.join("volumes").join(volume["metadata"]["uid"].as_str().context("it has no uid")?))
 }
 
 /// Checks that a volume is a sound qcow2 file with the data of `disk.raw`.
-fn has_the_disk(fleet: &Fleet, share: &std::path::Path, volume: &str) -> anyhow::Result<()> {
+pub(super) fn has_the_disk(fleet: &Fleet, share: &std::path::Path, volume: &str) -> anyhow::Result<()> {
     let file = folder_of(fleet, share, volume)?.join("volume.qcow2").display().to_string();
     shell(
         fleet.scratch(),
@@ -80,7 +80,7 @@ fn every_form_of_a_disk_gives_its_data() -> anyhow::Result<()> {
             "mkdir ova; cd ova; ln -s ../disk.raw; mv ../shop.ovf .; {STREAMED} 'Plain One.vmdk'
              split -b 600000 -d -a 9 Plain* chunks.vmdk.; gzip <Plain\\ One.vmdk >packed.vmdk.gz; qemu-img convert -O qcow2 disk.raw ovirt
              qemu-img convert -O vpc -o force_size disk.raw xen.vhd; qemu-img convert -O vmdk -o subformat=monolithicFlat disk.raw flat.vmdk
-             cp disk.raw raw.img; rm disk.raw; {{ sha1sum --tag shop.ovf; sha256sum --tag chunks* Plain*; sha512sum --tag ovirt; }} >shop.mf
+             cp disk.raw raw.img; rm disk.raw; {{ sha1sum --tag shop.ovf; sha256sum --tag chunks* Plain*; sha512sum --tag ovirt shop.mf; }} >shop.mf
              tar -cf ../shop.ova *"
         ),
     )?;
@@ -92,9 +92,11 @@ fn every_form_of_a_disk_gives_its_data() -> anyhow::Result<()> {
 
     // A guest may have written to the volumes of a VM that was deleted.
     fleet.line("vm delete folder --wait")?;
-    let (status, _, stderr) = import(&fleet, &["shop.ova", "--name", "folder"])?;
-    ensure!(status != 0 && stderr.contains("volume called folder-sda"), "{stderr}");
+    describe(&fleet, "folder", 8, &["never-read.vmdk"])?;
+    let (status, _, stderr) = import(&fleet, &["folder.ovf"])?;
+    ensure!(status != 0 && stderr.contains("`dunlin volume delete share/folder-sda`"), "{stderr}");
     has_the_disk(&fleet, &share, "folder-sda")?;
+    fleet.line("volume delete share/folder-sda")?;
 
     // A VM that has never run goes out again, and its OVA is an image's too.
     describe(&fleet, "one", 8, &["ova/chunks.vmdk"])?;
@@ -102,7 +104,7 @@ fn every_form_of_a_disk_gives_its_data() -> anyhow::Result<()> {
     let ova = fleet.scratch().join("one.ova").display().to_string();
     fleet.line(&format!("vm export one {ova} --format qcow2"))?;
     ensure!(import(&fleet, &["one.ova", "--name", "two"])?.2.contains("--new-identity"));
-    ensure!(import(&fleet, &["one.ova", "--name", "two", "--new-identity"])?.0 == 0);
+    ensure!(import(&fleet, &["one.ova", "--name", "two", "--new-uuid"])?.0 == 0);
     has_the_disk(&fleet, &share, "two-sda")?;
     ensure!(fleet.run(&["image", "import", "one", &ova])?.stderr.contains("dunlin vm import"));
     Ok(())
