@@ -65,6 +65,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         labels: Default::default(),
         firmware: None,
         generation_id: None,
+        made_disks: Default::default(),
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

@@ -115,7 +115,7 @@ impl Host {
         spec: &VmSpec,
         name: &Name,
     ) -> Result<(), Trouble> {
-        let disk = Box::pin(self.make_disk(vm, look, spec, name)).await?;
+        let disk = Box::pin(self.make_disk(look, spec, name)).await?;
         self.note_plugging(vm, spec, name).await?;
         driver.plug(vm, disk).await?;
         if let Some(limits) = limits_of(spec, name).filter(|limits| !limits.is_none()) {
@@ -125,39 +125,11 @@ impl Host {
     }
 
     /// Makes the disk's file, and returns the disk as the driver needs it.
-    async fn make_disk(&self, vm: VmId, look: &Look, spec: &VmSpec, name: &Name) -> Result<Device, Trouble> {
+    async fn make_disk(&self, look: &Look, spec: &VmSpec, name: &Name) -> Result<Device, Trouble> {
         let missing = || Trouble::NotYet(format!("disk {name} is no longer in the VM's spec"));
         let wanted = spec.disks.iter().find(|disk| disk.name == *name).cloned().ok_or_else(missing)?;
-        let only = VmSpec {
-            disks: vec![wanted],
-            cdroms: Vec::new(),
-            floppy: None,
-            boot: dunlin_model::vm::Boot::Disk,
-            cloud_init: None,
-            ..spec.clone()
-        };
-        let (catalog, none, given_up) = (self.vms.images(), BTreeMap::new(), CancellationToken::new());
-        let (made, nothing) = (&look.record.volumes, BTreeSet::new());
-        let need = Need {
-            vm,
-            name: &look.record.name,
-            spec: &only,
-            receiving: false,
-            made,
-            pooled: &look.record.pooled,
-            pools: &self.pools,
-            sizes: &none,
-            catalog: &catalog,
-            disk_copies: &BTreeMap::new(),
-            restored: look.desired.as_ref().map_or(&nothing, |desired| &desired.restored_disks),
-            unsure: look.desired.as_ref().map_or(&nothing, |desired| &desired.unsure_disks),
-            driver: None,
-            given_up: &given_up,
-        };
-        let tell = |_: String| {};
-        let ready = self.volumes.prepare(need, &self.images, &tell).await?;
-        self.note_disks(vm, &ready).await?;
-        ready.disks.into_iter().next().map(Device::Disk).ok_or_else(missing)
+        let made = self.make_disks(look, vec![wanted], &CancellationToken::new()).await?;
+        made.into_iter().next().map(Device::Disk).ok_or_else(missing)
     }
 
     /// The CD drive with the file of its medium.

@@ -8,6 +8,7 @@ pub(crate) mod act;
 mod disk_copy;
 mod disk_move;
 mod disk_places;
+mod disks;
 pub(crate) mod execute;
 mod firmware;
 mod force_off;

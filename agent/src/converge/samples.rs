@@ -34,6 +34,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         labels: Default::default(),
         firmware: None,
         generation_id: None,
+        made_disks: Default::default(),
     }
 }
 

@@ -14,14 +14,16 @@ use dunlin_model::desired::{ActOrder, Assignment, Role, SnapshotOrder};
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Built, Disk, DiskFormat, DiskSource};
-use dunlin_model::{SnapshotId, VmId};
+use dunlin_model::{Level, SnapshotId, VmId};
 use dunlin_storage::backups::log_of;
 use dunlin_storage::durable;
 use dunlin_storage::pools::pool_record::kept_firmware;
 use dunlin_storage::volumes::{SnapshotMethod, detected};
+use tokio_util::sync::CancellationToken;
 
 use super::execute::{Trouble, begun, is_transient};
 use super::plan::Start;
+use super::start::may_pass;
 use crate::host::Host;
 use crate::journal::{Record, Saved};
 use crate::vm_table::Look;
@@ -54,7 +56,7 @@ impl Host {
         let driver = self.drivers.get(&snapshot.driver).ok_or_else(missing)?;
         let act = SnapshotAct { host: self, vm, look, order, snapshot, driver, tries };
         let done = match order.act {
-            Act::Snapshot { .. } => act.take().await,
+            Act::Snapshot { .. } => Box::pin(act.prepare_and_take()).await,
             Act::Revert { .. } => act.revert().await,
             _ => act.remove().await,
         };
@@ -111,15 +113,50 @@ struct SnapshotAct<'a> {
 }
 
 impl SnapshotAct<'_> {
-    async fn take(&self) -> Result<(), Trouble> {
-        let (parts, missing) = self.parts().await;
-        if let Some(missing) = missing {
-            return self.end(TaskPhase::Failed, missing).await;
-        }
+    async fn prepare_and_take(&self) -> Result<(), Trouble> {
+        // Before the disks: one that comes from a backup brings the firmware state of then, which takes precedence.
         match self.fetch_firmware().await {
             Err(trouble) if self.tries < TAKE_TRIES_MAX => return Err(trouble),
             Err(trouble) => return self.end(TaskPhase::Failed, trouble.to_string()).await,
             Ok(()) => {}
+        }
+        if let Err((phase, why)) = self.make_disks().await? {
+            return self.end(phase, why).await;
+        }
+        let record =
+            self.host.vms.look(self.vm).map_or_else(|| Arc::clone(&self.look.record), |now| now.record);
+        SnapshotAct { look: &Look { record, ..self.look.clone() }, ..*self }.take().await
+    }
+
+    /// Gives a VM that is off the disks that its next start would, unless that is called off. The outer error means that another try may work.
+    async fn make_disks(&self) -> Result<Result<(), NotTaken>, Trouble> {
+        let Self { host, look, snapshot, .. } = *self;
+        let is_off = look.guest.is_none() && look.record.saved.is_none() && !is_leaving(look);
+        if !is_off || *host.level.borrow() < Level::MADE_DISKS {
+            return Ok(Ok(()));
+        }
+        let given_up = CancellationToken::new();
+        let mut making = Box::pin(host.make_disks(look, snapshot.disks.clone(), &given_up));
+        tokio::select! {
+            // Without `biased` the order is random, and a simulation must be repeatable.
+            biased;
+            made = &mut making => match made {
+                Err(trouble) if may_pass(&trouble) && self.tries < TAKE_TRIES_MAX => Err(trouble),
+                made => Ok(made.map(drop).map_err(|trouble| (TaskPhase::Failed, trouble.to_string()))),
+            },
+            why = self.called_off() => {
+                given_up.cancel();
+                // It removes what it has begun, and has no other result.
+                let _ = making.await;
+                Ok(Err(why))
+            }
+        }
+    }
+
+    async fn take(&self) -> Result<(), Trouble> {
+        let (parts, missing) = self.parts().await;
+        if let Some(missing) = missing {
+            return self.end(TaskPhase::Failed, missing).await;
         }
         match self.take_unless_called_off(&parts).await? {
             Ok(size) => {

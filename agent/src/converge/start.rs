@@ -163,7 +163,7 @@ impl Starting<'_> {
             spec,
             receiving,
             made: &look.record.volumes,
-            pooled: &look.record.pooled,
+            pooled: &host.made_in_pools(look),
             pools: &host.pools,
             sizes,
             catalog: &catalog,
@@ -356,7 +356,7 @@ fn built_like(desired: &Assignment, look: &Look, mode: &Start) -> Option<Built> 
 }
 
 /// Will it work when tried again later, without anybody changing anything?
-fn may_pass(trouble: &Trouble) -> bool {
+pub(super) fn may_pass(trouble: &Trouble) -> bool {
     match trouble {
         Trouble::Volume(error) => error.is_transient(),
         Trouble::Journal(_) | Trouble::NotYet(_) => true,

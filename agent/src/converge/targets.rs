@@ -109,8 +109,9 @@ impl Host {
     pub(super) async fn keep_detached(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
         let goes_on =
             |desired: &&Assignment| matches!(desired.role, Role::Discard { elsewhere: true } | Role::Release);
-        let desired = look.desired.as_deref().filter(goes_on);
-        let Some((built, _)) = look.record.built.as_ref().zip(desired) else { return Ok(()) };
+        if look.desired.as_deref().filter(goes_on).is_none() {
+            return Ok(());
+        }
         // The last assignment says whether the disks have moved, because an order to let go of the VM does not.
         let record = &look.record;
         let moves = |last: &Assignment| matches!(last.role, Role::Send { .. } | Role::Receive { .. });
@@ -120,7 +121,8 @@ impl Host {
         let moved = passed || record.assignment.as_ref().is_some_and(moves);
         let went = |name: &Name| {
             let has = |disk: &Disk| disk.name == *name && !disk.is_shared();
-            name.as_str() == SEED_DISK || moved && built.disks.iter().any(has)
+            name.as_str() == SEED_DISK
+                || moved && record.built.as_ref().is_none_or(|built| built.disks.iter().any(has))
         };
         let others = links::follow(self.named_by_others(vm, look)).await;
         for (disk, path) in look.record.volumes.iter().filter(|(name, _)| !went(name)) {

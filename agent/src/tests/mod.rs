@@ -166,6 +166,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         labels: Default::default(),
         firmware: None,
         generation_id: None,
+        made_disks: Default::default(),
     }
 }
 

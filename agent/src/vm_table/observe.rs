@@ -1,6 +1,6 @@
 //! What is reported of one VM: the guest as its driver sees it, and beside it what only the journal knows. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_drivers::hypervisor::{DiskMoveState, Guest, Run, Send};
 use dunlin_model::desired::{Assignment, Role, SendStep};
@@ -8,7 +8,7 @@ use dunlin_model::observed::{ActReport, ObservedVm, Process, ReceiveState, Saved
 use dunlin_model::task::TaskPhase;
 use dunlin_model::vm::built::NOTE_MAX;
 use dunlin_model::vm::{Built, Power};
-use dunlin_model::{MigrationId, Shared, TaskId};
+use dunlin_model::{Incarnation, MigrationId, Name, Shared, TaskId};
 
 use crate::device_change::{self, Change};
 use crate::journal::{ActRecord, Ended, Record};
@@ -60,7 +60,20 @@ pub(crate) fn observe(
         firmware: None,
         receive: receive_of(record, guest).filter(|_| away.is_none()),
         send: guest.filter(|_| away.is_none()).and_then(|guest| send_of(record, guest)),
+        unmade_disks: desired.map(|desired| unmade_disks(record, desired)).unwrap_or_default(),
     })
+}
+
+/// The disks that the leader takes for made, and that the VM has never had. Only a host knows that on which the VM has run, or failed its
+/// only start.
+fn unmade_disks(record: &Record, desired: &Assignment) -> BTreeSet<Name> {
+    let knows = record.ran.is_some() || desired.role == Role::Hold && desired.incarnation == Incarnation(1);
+    let had = |name: &Name| {
+        let mut files = record.pooled.iter().filter_map(|file| file.file_stem()?.to_str()?.split('+').next());
+        record.built.iter().flat_map(|built| &built.disks).any(|disk| disk.name == *name)
+            || files.any(|disk| disk == name.as_str())
+    };
+    desired.made_disks.iter().filter(|name| knows && !had(name)).cloned().collect()
 }
 
 /// The report on a VM whose record cannot be read: nobody knows whether it may run here, whatever was ordered and its driver says.
@@ -93,6 +106,7 @@ pub(super) fn unread(
         firmware: None,
         receive: None,
         send: None,
+        unmade_disks: Default::default(),
     }
 }
 

@@ -52,6 +52,7 @@ pub(super) fn runs(number: u64, incarnation: u64) -> ObservedVm {
         firmware: None,
         receive: None,
         send: None,
+        unmade_disks: Default::default(),
     }
 }
 

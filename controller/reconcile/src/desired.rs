@@ -30,9 +30,9 @@ use super::{backup, catalog, disk_move, reboot, snapshot, volume_names};
 #[must_use]
 pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timestamp) -> Option<DesiredSet> {
     let Sight::Seen(view) = observed.sight(state, host) else { return None };
-    let mut assignments = assignments(state, view, host, now);
-    let images = images(state, &assignments);
     let (mut acts, pools) = (acts(state, host), pools(state, host));
+    let mut assignments = assignments(state, view, host, &acts, now);
+    let images = images(state, host, &assignments);
     let volumes = volumes(state, &assignments, &acts);
     let volumes = volume_names::use_host_names(state, (&mut assignments, &mut acts), volumes);
     let (generation, backups) = (state.revision(), backup::places(state, &assignments));
@@ -85,12 +85,19 @@ pub fn is_news(state: &State, sent: &DesiredSet, new: &DesiredSet) -> bool {
         || new.assignments.iter().any(|one| written(one.vm))
 }
 
-fn assignments(state: &State, view: &HostView, host: HostId, now: Timestamp) -> Vec<Assignment> {
+fn assignments(
+    state: &State,
+    view: &HostView,
+    host: HostId,
+    acts: &[ActOrder],
+    now: Timestamp,
+) -> Vec<Assignment> {
     let touching = state.vms_touching(host).map(|vm| vm.metadata.uid);
     let moving = state.host_migrations(host).map(|m| m.spec.vm);
     let stands_in = state.all_stand_ins().filter(|(by, _)| *by == host).map(|(_, vm)| vm.metadata.uid);
+    let making = acts.iter().map(|act| act.vm).filter(|vm| makes_disks(state, *vm, host));
     let all: BTreeSet<VmId> =
-        touching.chain(moving).chain(stands_in).chain(view.vms.keys().copied()).collect();
+        touching.chain(moving).chain(stands_in).chain(making).chain(view.vms.keys().copied()).collect();
     let paths = OnceCell::new();
     let named = |assignment: Assignment| match assignment.role {
         Role::Discard { .. } => {
@@ -145,6 +152,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         firmware: None,
         generation_id: None,
         ha: HaOrder::default(),
+        made_disks: Default::default(),
     }
 }
 
@@ -162,7 +170,7 @@ fn known(
 ) -> Option<Assignment> {
     let highest = state.fence(vm.metadata.uid).highest;
     let own = vm.status.host == Some(host);
-    let copies = &vm.status.disk_copies;
+    let makes_disks = makes_disks(state, vm.metadata.uid, host);
     let (incarnation, role) = if vm.status.phase == VmPhase::Deleting {
         // A released VM that does not run is on no host, but its disks still belong to somebody else.
         let leaves = vm.status.adoption == Some(Adoption::Leaving) && (own || vm.status.host.is_none());
@@ -171,7 +179,7 @@ fn known(
         part
     } else if own {
         (vm.status.incarnation, own_role(vm, seen, host))
-    } else if works_on_snapshots(state, vm, host) {
+    } else if makes_disks || works_on_snapshots(state, vm, host) {
         (highest, Role::Hold)
     } else {
         seen?;
@@ -179,6 +187,7 @@ fn known(
         let elsewhere = elsewhere.is_some_and(|on| on != host);
         (highest, if keeps_files(vm, seen, host) { Role::Hold } else { Role::Discard { elsewhere } })
     };
+    let copies = (makes_disks || matches!(role, Role::Run { .. })).then(|| vm.status.disk_copies.clone());
     let is_pooled = vm.spec.disks.iter().any(|disk| disk.pool.is_some());
     let is_behind = matches!(role, Role::Run { .. } | Role::Hold) && vm.status.last_host != Some(host);
     Some(Assignment {
@@ -189,7 +198,7 @@ fn known(
         spec: if matches!(role, Role::Discard { .. }) { no_spec() } else { vm.told() },
         built: vm.status.built.clone().filter(|_| matches!(role, Role::Receive { .. })),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
-        disk_copies: if matches!(role, Role::Run { .. }) { copies.clone() } else { BTreeMap::new() },
+        disk_copies: copies.unwrap_or_default(),
         restored_disks: vm
             .status
             .restored_disks
@@ -204,7 +213,15 @@ fn known(
         ha: ha_order(state, vm, &role),
         role,
         named: Vec::new(),
+        made_disks: state.made_in_pools(vm),
     })
+}
+
+/// Does the host take a snapshot of a VM that is off? It makes the missing disks first.
+fn makes_disks(state: &State, vm: VmId, host: HostId) -> bool {
+    let vm = state.vm(vm).filter(|vm| vm.status.host.is_none() && state.level() >= Level::MADE_DISKS);
+    let task = vm.filter(|vm| !state.is_reverting(vm)).and_then(|vm| state.snapshot_task(vm));
+    task.and_then(|task| state.order_of(task.metadata.uid)).is_some_and(|order| order.host == host)
 }
 
 /// Does the host work on snapshots of a VM that is off, in place of its last host? A revert makes it the last host before it has the VM.
@@ -367,8 +384,14 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
     state.active_tasks().filter_map(order).chain(snapshot::removals(state, host)).collect()
 }
 
-fn images(state: &State, assignments: &[Assignment]) -> BTreeMap<Name, dunlin_model::image::ImageSpec> {
-    let needed = assignments.iter().filter(|one| matches!(one.role, Role::Run { .. } | Role::Receive { .. }));
+fn images(
+    state: &State,
+    host: HostId,
+    assignments: &[Assignment],
+) -> BTreeMap<Name, dunlin_model::image::ImageSpec> {
+    let needed = assignments.iter().filter(|one| {
+        matches!(one.role, Role::Run { .. } | Role::Receive { .. }) || makes_disks(state, one.vm, host)
+    });
     let names = needed.flat_map(|one| {
         // A process may have other devices than its spec says.
         let built = state.vm(one.vm).and_then(|vm| vm.status.built.as_ref());

@@ -17,6 +17,7 @@ use super::volume_names;
 pub(super) fn step(state: &State, observed: &Observed, vms: &BTreeSet<VmId>, commands: &mut Vec<Command>) {
     for vm in vms.iter().filter_map(|uid| state.vm(*uid)) {
         commands.extend(firmware_copied(state, observed, vm));
+        commands.extend(disks_unmade(state, observed, vm));
         match vm.status.phase {
             // While a VM is being reverted, its host ends the process itself.
             _ if vm.status.phase != VmPhase::Deleting && state.is_reverting(vm) => {}
@@ -31,6 +32,13 @@ pub(super) fn step(state: &State, observed: &Observed, vms: &BTreeSet<VmId>, com
             _ => {}
         }
     }
+}
+
+/// Reports the disks that count as made, and that the host which had the VM last has never seen.
+fn disks_unmade(state: &State, observed: &Observed, vm: &Vm) -> Option<Command> {
+    let seen = observed.sight(state, vm.status.place()?).vm(vm.metadata.uid)?;
+    let disks = (!seen.unmade_disks.is_empty()).then(|| &state.made_in_pools(vm) & &seen.unmade_disks)?;
+    (!disks.is_empty()).then_some(Command::DisksUnmade { vm: vm.metadata.uid, disks })
 }
 
 /// Reports that the last host of a VM that is off has copied its UEFI variables and TPM data, if that is news. Copies from

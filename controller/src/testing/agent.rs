@@ -284,6 +284,7 @@ fn outcome(desired: &DesiredSet, before: &BTreeMap<VmId, ObservedVm>) -> BTreeMa
             firmware: None,
             receive: None,
             send: None,
+            unmade_disks: Default::default(),
         };
         now.insert(assignment.vm, vm);
     }

@@ -88,8 +88,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
             host::join(draft, token_sha256, *uid, name, labels, ask)
         }
         Command::Trust(change) => change_trust(draft, change),
-        Command::OpenSession { host, session, agent_version, capabilities } => {
-            host::open_session(draft, *host, *session, agent_version, capabilities)
+        Command::OpenSession { host, session, agent_version: version, capabilities } => {
+            host::open_session(draft, *host, *session, version, capabilities)
                 .map(|()| note_pools(draft, *host))
         }
         Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
@@ -107,6 +107,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::Observe { vm, host, incarnation: of, seen } => vm::observe(draft, *vm, *host, *of, seen),
         Command::FirmwareCopied(copied) => vm::firmware_copied(draft, copied),
+        Command::DisksUnmade { vm, disks } => vm::storage::note_unmade(draft, *vm, disks),
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
         Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),

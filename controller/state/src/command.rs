@@ -100,6 +100,8 @@ pub enum Command {
     Observe { vm: VmId, host: HostId, incarnation: Incarnation, seen: Seen },
     /// The UEFI variables and TPM data of a VM were copied to storage pools: they no longer tie it to its last host.
     FirmwareCopied(FirmwareCopied),
+    /// The host of a VM has never made these disks, which an older release has added to it.
+    DisksUnmade { vm: VmId, disks: BTreeSet<Name> },
     /// Removes a Deleting VM of which no host has anything left.
     ForgetVm { vm: VmId },
     /// A step of a migration. [`crate::migration::next`] has the table of allowed steps.
@@ -549,6 +551,7 @@ impl Command {
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
+            Self::DisksUnmade { .. } => Level::MADE_DISKS,
             Self::WorkflowFailed { .. } => Level::WORKFLOWS,
             Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,
             Self::Ha(change) => change.level(),

@@ -6,6 +6,7 @@ mod hostless;
 pub(crate) mod in_process;
 pub(crate) mod kept;
 pub(crate) mod lost;
+pub(crate) mod made;
 pub(crate) mod network_disk;
 pub(crate) mod replaced;
 pub(crate) mod sector;
@@ -20,7 +21,7 @@ use dunlin_model::{Incarnation, Level};
 
 use crate::State;
 
-/// Was the VM ever bound to a host? If not, none of its disks has been made.
+/// Has a host ever had the VM, to run it or to work on its disks? If not, none of its disks has been made.
 pub(crate) fn had_host(vm: &Vm) -> bool {
     vm.status.incarnation != Incarnation::default()
 }

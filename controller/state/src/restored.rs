@@ -37,7 +37,8 @@ fn made_disks(vm: &Vm) -> BTreeSet<Name> {
     let is_made = |disk: &&Disk| {
         let is_there = if disk.is_shared() { had_host } else { status.volumes_on.is_some() };
         let is_file = disk.path().is_none() && disk.network().is_none();
-        let is_new = status.disk_copies.contains_key(&disk.name)
+        let is_new = status.unmade_disks.contains(&disk.name)
+            || status.disk_copies.contains_key(&disk.name)
             || disk.backup().is_some_and(|from| status.restoring.contains(&from.name));
         let built = status.built.as_ref();
         let has_it = built.is_none_or(|built| built.disks.iter().any(|has| has.name == disk.name));

@@ -10,6 +10,7 @@ pub(crate) mod reboot;
 mod restore;
 mod retry;
 pub(crate) mod snapshot;
+pub(crate) mod storage;
 mod write;
 
 pub(crate) use adopt::{adopt, release};

@@ -213,6 +213,9 @@ pub struct Assignment {
     /// The generation id that the guest sees. None: it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation_id: Option<Uuid>,
+    /// The VM's own disks in storage pools that have data. The host does not make a new disk for one that is missing.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub made_disks: BTreeSet<Name>,
 }
 
 /// What a host does for the high availability of a VM.

@@ -16,7 +16,8 @@
 //!   libvirt's clients expect of VMs, the devices of VMs from other hypervisors, protection from deletion, start orders, and renames.
 //! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement,
 //!   the user and SSH keys of guests, controllers that are down, assessments of protection, repeated restarts, careful fencing,
-//!   shutdowns for maintenance, formats and headers of webhooks, certificates of mail servers, and operators of BMCs.
+//!   shutdowns for maintenance, formats and headers of webhooks, certificates of mail servers, operators of BMCs, disks that
+//!   have no data yet, migration of local volumes and of VMs that are off, and memory files in storage pools.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -228,6 +229,8 @@ impl Level {
     pub const BACKUP_ROTATION: Self = Self(5);
     /// The user of a BMC can be an operator.
     pub const BMC_PRIVILEGE: Self = Self(5);
+    /// VMs store which disks have no data yet. A snapshot of a VM that is off makes those first, even before its first start.
+    pub const MADE_DISKS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -74,6 +74,9 @@ pub struct ObservedVm {
     pub receive: Option<(MigrationId, ReceiveState)>,
     /// State of this host as the source of a migration.
     pub send: Option<(MigrationId, SendState)>,
+    /// Those `made_disks` of the assignment that the VM has never had, according to this host's journal.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmade_disks: BTreeSet<Name>,
 }
 
 /// A guest on one of the cluster's hosts that the cluster does not manage.

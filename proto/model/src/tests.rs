@@ -169,6 +169,7 @@ fn secrets_do_not_show() {
         labels: Default::default(),
         firmware: None,
         generation_id: None,
+        made_disks: Default::default(),
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

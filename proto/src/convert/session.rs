@@ -55,6 +55,7 @@ records!(Assignment {
     firmware,
     generation_id,
     ha,
+    made_disks,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {
@@ -123,7 +124,8 @@ mod observed {
         built,
         guest,
         halt,
-        firmware
+        firmware,
+        unmade_disks,
     });
 
     records!(CopiedFirmware { incarnation, pools, ran });

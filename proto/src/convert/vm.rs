@@ -180,6 +180,7 @@ records!([default] VmStatus {
     missing_networks,
     rolled_back as rolled_back_ms,
     id,
+    unmade_disks,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

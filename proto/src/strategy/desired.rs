@@ -171,6 +171,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 labels,
                 firmware,
                 generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
+                made_disks: Default::default(),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -114,6 +114,7 @@ pub(crate) fn observed() -> BoxedStrategy<ObservedVm> {
                 firmware,
                 receive,
                 send,
+                unmade_disks: Default::default(),
             }
         })
         .boxed()

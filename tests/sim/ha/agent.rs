@@ -269,5 +269,6 @@ fn observed(vm: VmId, name: &Name, incarnation: Incarnation, process: Process) -
         firmware: None,
         receive: None,
         send: None,
+        unmade_disks: Default::default(),
     }
 }

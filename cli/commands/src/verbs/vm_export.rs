@@ -141,12 +141,6 @@ enum Origin {
 }
 
 async fn origin(session: &Session, vm: &Vm, disk: &Disk) -> Result<Origin, Failure> {
-    let unstarted = || {
-        Fault::new(
-            ErrorCode::WrongState,
-            format!("disk {} has no data before the VM has started once", disk.name),
-        )
-    };
     match &disk.source {
         DiskSource::Volume(name) if vm.status.phase == VmPhase::Stopped => {
             match session.fleet.get(Kind::Volume, name.as_str()).await? {
@@ -156,11 +150,14 @@ async fn origin(session: &Session, vm: &Vm, disk: &Disk) -> Result<Origin, Failu
                 Object::Volume(volume) if volume.spec.image.is_none() && volume.spec.lun.is_none() => {
                     Ok(Origin::Empty(volume.spec.size_mib))
                 }
-                _ => Err(unstarted().into()),
+                _ => Ok(Origin::Snapshot),
             }
         }
-        DiskSource::EmptyMib(mib) if vm.status.is_new() => Ok(Origin::Empty(*mib)),
-        _ if vm.status.is_new() => Err(unstarted().into()),
+        DiskSource::EmptyMib(mib)
+            if vm.status.is_new() && !vm.status.disk_copies.contains_key(&disk.name) =>
+        {
+            Ok(Origin::Empty(*mib))
+        }
         _ => Ok(Origin::Snapshot),
     }
 }

@@ -53,6 +53,7 @@ impl Host {
             firmware: None,
             receive,
             send,
+            unmade_disks: Default::default(),
         }
     }
 

@@ -339,7 +339,11 @@ fn host_of_vm(
     if bound.or(only).is_none() && state.is_hostless(vm) {
         return any_host(state, moved, to, place);
     }
-    match bound.or(only).or(place.filter(|_| is_to_host)) {
+    let chosen = || {
+        let is_able = |host: &Host| able(state, moved, to, host.metadata.uid).is_ok();
+        disks::made::needs_host(state, vm).then(|| disks::made::choose_host(state, vm, is_able))?
+    };
+    match bound.or(only).or(place.or_else(chosen).filter(|_| is_to_host)) {
         Some(host) => able(state, moved, to, host),
         None if is_to_host && vm.status.place().is_none() => Err(no_host(moved)),
         None if is_to_host => {

@@ -57,14 +57,15 @@ impl State {
         if let Some(order) = self.snapshot_task(vm).and_then(|task| self.order_of(task.metadata.uid)) {
             return Some(order.host);
         }
-        let pools = vm.spec.pools();
-        let is_able = |host: &Host| {
-            let driver = host.status.capabilities.driver(vm.spec.driver);
-            host.status.phase == HostPhase::Up
-                && driver.is_some_and(|driver| !driver.lacks(DriverPower::Snapshot))
-                && pools.iter().copied().chain(also).all(|pool| self.has_pool(host, pool))
-        };
-        self.able_host(place, is_able).or(place)
+        self.able_host(place, |host| self.can_snapshot(host, vm, also)).or(place)
+    }
+
+    /// Has the host the driver and the storage pools for a snapshot of the VM, and the pool `also`?
+    pub(crate) fn can_snapshot(&self, host: &Host, vm: &Vm, also: Option<&Name>) -> bool {
+        let driver = host.status.capabilities.driver(vm.spec.driver);
+        host.status.phase == HostPhase::Up
+            && driver.is_some_and(|driver| !driver.lacks(DriverPower::Snapshot))
+            && vm.spec.pools().into_iter().chain(also).all(|pool| self.has_pool(host, pool))
     }
 
     /// The hosts that stand in for the last host of this VM, because it has snapshots. They have to know the VM.

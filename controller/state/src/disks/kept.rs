@@ -57,6 +57,7 @@ pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
         kept_disks: made(state, vm),
         kept_in_pools: made_in_pools(state, vm),
         disk_sizes_mib: sizes::after(state, vm, spec),
+        unmade_disks: super::made::unmade_after(state, vm, spec),
         ..vm.status.clone()
     };
     status.kept_disks.retain(|name, _| !names(&spec.disks, name));

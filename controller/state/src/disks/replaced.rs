@@ -28,7 +28,7 @@ pub(crate) fn keep_restored(state: &State, vm: &Vm, spec: &mut VmSpec) {
 }
 
 /// Is the disk yet to get data from a backup, or from the original of a clone?
-fn awaits_data(vm: &Vm, disk: &Disk) -> bool {
+pub(super) fn awaits_data(vm: &Vm, disk: &Disk) -> bool {
     vm.status.disk_copies.contains_key(&disk.name)
         || disk.backup().is_some_and(|from| vm.status.restoring.contains(&from.name))
 }

@@ -5,15 +5,14 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::MigrationPhase;
 use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartPolicy, Vm, VmPhase};
-use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Level, VmId};
 
 use super::{
     RESTARTS_MAX, START_ORDER, STARTS_AFTER, STEADY_RUN_MS, VmEvent, enter, fresh_incarnation, kept, reboot,
-    retry, unbind,
+    retry, storage, unbind,
 };
 use crate::command::{FirmwareCopied, Seen};
-use crate::disks::{firmware, untie, volume};
+use crate::disks::{firmware, made, untie, volume};
 use crate::draft::Draft;
 use crate::reserve::{check_room, held};
 use crate::{Rejected, rules, volume_names};
@@ -54,6 +53,7 @@ pub(crate) fn bind(
     enter(draft, &mut vm, VmEvent::Bind)?;
     vm.status.host = Some(host.metadata.uid);
     vm.status.host_name = Some(host.metadata.name.clone());
+    made::begin(draft.state, &mut vm);
     vm.status.incarnation = fresh_incarnation(draft, uid);
     vm.status.continues = None;
     vm.status.chosen = why.cloned().map(Into::into);
@@ -213,7 +213,7 @@ fn is_built(draft: &mut Draft, vm: &mut Vm, told: Option<&Built>) -> Result<(), 
     if vm.status.pending.is_empty() {
         vm.status.restoring.clear();
     }
-    note_volumes(draft, vm);
+    note_disks(draft, vm);
     untie(draft.state, vm);
     let message = match built {
         Some(built) if !vm.status.pending.is_empty() => {
@@ -232,15 +232,11 @@ fn is_built(draft: &mut Draft, vm: &mut Vm, told: Option<&Built>) -> Result<(), 
     Ok(())
 }
 
-/// Marks the volumes of a guest as made, after its host has reported that it has them.
-fn note_volumes(draft: &mut Draft, vm: &Vm) {
-    for name in volume::with_guest(vm) {
-        let is_news = |volume: &&Volume| volume.spec.lun.is_none() && !volume.status.made;
-        if let Some(mut volume) = draft.state.volume_named(name).filter(is_news).cloned() {
-            volume.status.made = true;
-            draft.put(volume);
-        }
-    }
+/// Marks the disks of a guest as made, after its host has reported that it has them.
+fn note_disks(draft: &mut Draft, vm: &mut Vm) {
+    storage::note_volumes(draft, volume::with_guest(vm));
+    let disks = vm.status.built.as_ref().map_or(&vm.spec.disks, |built| &built.disks);
+    vm.status.unmade_disks.retain(|name| disks.iter().all(|disk| disk.name != *name));
 }
 
 /// Ties a VM to its host if only that host has something of it: disks, firmware data, or the definition of an adopted guest.
@@ -286,7 +282,7 @@ fn runs(
     keep_disks_here(vm);
     kept::settle(draft, vm);
     if before == VmPhase::Starting {
-        note_volumes(draft, vm);
+        note_disks(draft, vm);
     }
     let adopted = vm.status.adoption == Some(Adoption::Asked);
     if adopted {

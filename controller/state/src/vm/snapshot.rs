@@ -16,14 +16,14 @@ use dunlin_model::snapshot::{
     SNAPSHOTS_MAX, Snapshot, SnapshotPhase, SnapshotSize, SnapshotSpec, SnapshotStatus,
 };
 use dunlin_model::task::{Act, Task, TaskSpec};
-use dunlin_model::vm::{Power, SavedState, Vm, VmPhase};
+use dunlin_model::vm::{Disk, Power, SavedState, Vm, VmPhase};
 use dunlin_model::{
     ErrorCode, HostId, Invalid, Kind, Labels, Level, Name, Revision, SnapshotId, TaskId, VmId, meta,
 };
 
 use super::write::check_spec;
-use super::{VmEvent, enter, unbind};
-use crate::disks::{kept, volume};
+use super::{VmEvent, enter, storage, unbind};
+use crate::disks::{kept, made, volume};
 use crate::draft::{Draft, refuse_stale};
 use crate::state::OrderFor;
 use crate::{Rejected, State, disks, own_names, quota, task};
@@ -35,10 +35,14 @@ fn wrong(vm: &Vm, why: impl std::fmt::Display) -> Rejected {
 /// The host that is to take the snapshot, or to revert the VM. Refused if it cannot do that now. `backup_pool`: the storage pool of the
 /// backup that the snapshot is for.
 fn worker(state: &State, vm: &Vm, verb: &str, backup_pool: Option<&Name>) -> Result<Host, Rejected> {
-    // Volumes may tie a VM to a host before it has run there.
-    let place = state.disk_host(vm, backup_pool).filter(|_| disks::had_host(vm));
+    let needs_host = made::needs_host(state, vm);
+    let place = match needs_host {
+        true => made::choose_host(state, vm, |host| state.can_snapshot(host, vm, backup_pool)),
+        false => state.disk_host(vm, backup_pool),
+    };
+    let place = place.filter(|_| disks::had_host(vm) || state.level() >= Level::MADE_DISKS);
     let host = place.and_then(|host| state.host(host));
-    if state.is_hostless(vm) && host.is_none_or(|host| host.status.phase != HostPhase::Up) {
+    if (needs_host || state.is_hostless(vm)) && host.is_none_or(|host| host.status.phase != HostPhase::Up) {
         let pools: String = vm
             .spec
             .pools()
@@ -122,6 +126,7 @@ pub(crate) fn create(
     make_room(draft, &vm, name)?;
     let backup_pool = backup.and_then(|name| draft.state.backup_named(name)).map(|backup| &backup.spec.pool);
     let host = worker(draft.state, &vm, "snapshot", backup_pool)?;
+    storage::assign_first_host(draft, &mut vm, host.metadata.uid)?;
     let stays = spec.memory || kept.has_local_disks();
     let in_cluster = own_names::of_snapshot(draft.state, &vm, name, uid)?;
     let metadata = draft.new_metadata::<Snapshot, _>(uid, uid.0, &in_cluster, labels)?;
@@ -303,6 +308,12 @@ pub(crate) fn taken(draft: &mut Draft, uid: TaskId, size: SnapshotSize) -> Resul
             vm.status.snapshot = Some(snapshot.metadata.name.clone());
             // Without local disks the VM could start on any host, away from the memory in this snapshot.
             vm.status.volumes_on = vm.status.volumes_on.or(snapshot.status.host);
+            if let Some(then) = &snapshot.status.vm_spec
+                && draft.state.level() >= Level::MADE_DISKS
+            {
+                made::note(&mut vm, &then.disks);
+                storage::note_volumes(draft, then.disks.iter().filter_map(Disk::volume));
+            }
             draft.put(vm);
         }
         draft.put(snapshot);

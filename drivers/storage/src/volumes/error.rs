@@ -60,7 +60,7 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// A disk was made here before and is gone. A new one in its place would be an empty one.
-    #[error("disk {disk} was made on this host, but {path} is gone; it is not replaced by an empty disk")]
+    #[error("disk {disk} was made before, but {path} is gone; it is not replaced by an empty disk")]
     Lost {
         /// The disk.
         disk: Name,

@@ -254,6 +254,10 @@ pub struct VmStatus {
     /// When a VM with a generation id was last reverted to a snapshot or restored from a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<Timestamp>,
+    /// Disks of its own that no host is known to have made yet. Empty before it first gets a host, when that is true of all. If the file
+    /// of another disk is missing, the VM does not start.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmade_disks: BTreeSet<Name>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

@@ -35,23 +35,20 @@ export function otherActions(vm: Vm, can: Can): Actions {
   const project = projectOf(vm);
   const open = (dialog: ReactNode) => () => openDialog(dialog);
   const mayCopy = can("update", "Vm", project) && can("create", "Image", project);
-  const obstacle = vm.status.incarnation === 0 && vm.spec.disks?.length ? "was never started" : undefined;
   return [
     can("operate", "Vm", project) && { ...actionOf(MIGRATE, vm), run: open(<MigrateDialog vm={vm} />) },
     can("create", "Snapshot", project) && {
       label: "Take snapshot",
       icon: Camera,
-      obstacle,
       run: open(<SnapshotDialog vm={vm} />),
     },
     can("create", "Backup", project) && {
       label: "Back up",
       icon: Archive,
-      obstacle,
       run: open(<BackupDialog vm={vm} />),
     },
     mayCopy && can("create", "Vm", ANYWHERE) && { label: "Clone", icon: Copy, run: open(<CloneDialog vm={vm} />) },
-    mayCopy && { label: "Make template", icon: LayoutTemplate, obstacle, run: open(<TemplateDialog vm={vm} />) },
+    mayCopy && { label: "Make template", icon: LayoutTemplate, run: open(<TemplateDialog vm={vm} />) },
     can("update", "Vm", project) && { label: "Rename", icon: TextCursorInput, run: open(<RenameDialog vm={vm} />) },
     can("delete", "Vm", project) && {
       ...deletion(vm, <Losses vms={[vm]} />),

@@ -18,8 +18,12 @@ use crate::calls::writes::Ask;
 
 /// Whether any disk has data that have to be copied.
 fn copies_data(original: &Vm, clone: &VmClone) -> bool {
-    let is_copied = |disk: &Disk| !clone.without_disks.contains(&disk.name);
-    !original.status.is_unstarted() && (clone.snapshot.is_some() || original.spec.disks.iter().any(is_copied))
+    let mut copied = original.spec.disks.iter().filter(|disk| !clone.without_disks.contains(&disk.name));
+    match original.status.is_unstarted() {
+        // The clone can make the others from the same sources.
+        true => copied.any(|disk| disk.volume().is_some() || disk.path().is_some()),
+        false => clone.snapshot.is_some() || copied.next().is_some(),
+    }
 }
 
 pub(super) async fn rehearse(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_model::template::{Template, TemplateSpec, TemplateVersion, VERSIONS_MAX};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmClone, VmSpec};
 use dunlin_model::workflow::NewTemplate;
-use dunlin_model::{ErrorCode, Fault, Invalid, Labels, Metadata, Name, Object, TemplateId};
+use dunlin_model::{ErrorCode, Fault, Invalid, Labels, Level, Metadata, Name, Object, TemplateId};
 use uuid::Uuid;
 
 use super::steps::{DiskImage, Rehearsal, Steps, Stop, new_object};
@@ -60,7 +60,7 @@ pub(super) async fn rehearse(
     new: &NewTemplate,
 ) -> Result<(), Fault> {
     if original.spec.disks.iter().any(|disk| !new.without_disks.contains(&disk.name)) {
-        if original.status.is_new() {
+        if original.status.is_new() && rehearsal.node.replica.read().level() < Level::MADE_DISKS {
             let problem = format!("VM {} was never started, and has no disks yet", original.metadata.name);
             return Err(Invalid::new("vm", problem, "a VM that was started once").into());
         }

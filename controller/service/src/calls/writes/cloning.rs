@@ -116,7 +116,7 @@ fn disk_copies(
                 Some(image.spec.clone())
             }
             (None, None) if never_started => original.status.disk_copies.get(name).cloned(),
-            (None, Some(data)) if never_started => {
+            (None, Some(data)) if never_started && state.level() < Level::MADE_DISKS => {
                 let problem = format!("is {data}, which is not copied before the VM has run");
                 let allowed =
                     format!("a VM that was started once, or a copy without this disk: --without-disk {name}");
