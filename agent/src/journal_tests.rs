@@ -66,6 +66,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         firmware: None,
         generation_id: None,
         made_disks: Default::default(),
+        carried_volumes: Default::default(),
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

@@ -155,8 +155,14 @@ impl Slot {
         let built = self.record.built.iter().flat_map(|built| &built.disks);
         let assigned = self.record.assignment.iter().flat_map(|one| &one.spec.disks);
         let disks: Vec<&Disk> = built.chain(assigned).collect();
-        let at_path = |name: &Name| disks.iter().find(|disk| disk.name == *name)?.path().map(PathBuf::from);
-        let file = |name: &Name| self.record.volumes.get(name).cloned().or_else(|| at_path(name));
+        let elsewhere = |name: &Name| {
+            let disk = disks.iter().find(|disk| disk.name == *name)?;
+            let Some(volume) = disk.volume() else { return disk.path().map(PathBuf::from) };
+            let is_its =
+                |file: &&PathBuf| file.parent().is_some_and(|folder| folder.ends_with(volume.as_str()));
+            self.record.pooled.iter().find(is_its).cloned()
+        };
+        let file = |name: &Name| self.record.volumes.get(name).cloned().or_else(|| elsewhere(name));
         self.guest.iter().flat_map(|guest| guest.disk_bytes.keys()).filter_map(file).collect()
     }
 

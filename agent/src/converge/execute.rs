@@ -321,6 +321,7 @@ impl Host {
             driver.erase(vm).await?;
         }
         self.drop_targets(vm, look).await?;
+        self.drop_carried_volumes(look).await?;
         self.keep_detached(vm, look).await?;
         self.volumes.remove(vm, self.named_by_others(vm, look)).await?;
         // In the pool `local` no keeper does that.

@@ -35,6 +35,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         firmware: None,
         generation_id: None,
         made_disks: Default::default(),
+        carried_volumes: Default::default(),
     }
 }
 

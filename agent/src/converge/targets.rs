@@ -125,24 +125,29 @@ impl Host {
                 || moved && record.built.as_ref().is_none_or(|built| built.disks.iter().any(has))
         };
         let others = links::follow(self.named_by_others(vm, look)).await;
-        for (disk, path) in look.record.volumes.iter().filter(|(name, _)| !went(name)) {
+        for (_, path) in look.record.volumes.iter().filter(|(name, _)| !went(name)) {
             if links::target(path).await.is_ok_and(|file| others.values().any(|other| *other == file)) {
                 continue;
             }
-            let folder = self.config.data_dir.join(SET_ASIDE);
-            let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let to = folder.join(format!("{}-{}-{file}", look.record.name, look.record.incarnation));
-            let from = path.clone();
-            let moved = off_thread(move || {
-                std::fs::create_dir_all(&folder)?;
-                targets::set_aside(&from, &to)
-            });
-            let aside = moved.await.map_err(|source| VolumeError::Io { disk: disk.to_string(), source })?;
-            if let Some(to) = aside {
-                tracing::warn!(%vm, %disk, to = %to.display(), "the VM moved to another host without this disk; its file was set aside");
-                // The host's capabilities list what was set aside: they are to be looked at again.
-                self.probes.send_modify(|_| {});
-            }
+            self.set_file_aside(record, path).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves a file, if it exists, to the folder of disks that were set aside.
+    pub(super) async fn set_file_aside(&self, record: &Record, path: &Path) -> Result<(), Trouble> {
+        let folder = self.config.data_dir.join(SET_ASIDE);
+        let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let to = folder.join(format!("{}-{}-{file}", record.name, record.incarnation));
+        let from = path.to_owned();
+        let moved = off_thread(move || {
+            std::fs::create_dir_all(&folder)?;
+            targets::set_aside(&from, &to)
+        });
+        if let Some(to) = moved.await.map_err(|source| VolumeError::Io { disk: file, source })? {
+            tracing::warn!(vm = %record.vm, to = %to.display(), "the VM goes on without this disk; its file was set aside");
+            // The host's capabilities list what was set aside: they are to be looked at again.
+            self.probes.send_modify(|_| {});
         }
         Ok(())
     }

@@ -167,6 +167,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         firmware: None,
         generation_id: None,
         made_disks: Default::default(),
+        carried_volumes: Default::default(),
     }
 }
 

@@ -16,7 +16,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Adoption, Disk, Power, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Incarnation, Labels, Level, Name, Shared, Timestamp, VmId};
+use dunlin_model::{HostId, Incarnation, Labels, Level, Name, Shared, Timestamp, VmId, VolumeId};
 use dunlin_state::State;
 use dunlin_state::migration::handed_over;
 
@@ -153,6 +153,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         generation_id: None,
         ha: HaOrder::default(),
         made_disks: Default::default(),
+        carried_volumes: Default::default(),
     }
 }
 
@@ -211,10 +212,21 @@ fn known(
         firmware: vm.status.firmware_incarnation.filter(|_| is_behind),
         generation_id: vm.generation_id(),
         ha: ha_order(state, vm, &role),
+        carried_volumes: carried_volumes(state, vm, host, &role),
         role,
         named: Vec::new(),
         made_disks: state.made_in_pools(vm),
     })
+}
+
+/// The local volumes that a host sends or receives with a VM, or whose files it may delete with the VM's.
+fn carried_volumes(state: &State, vm: &Vm, host: HostId, role: &Role) -> BTreeSet<VolumeId> {
+    let is_discard = matches!(role, Role::Discard { .. });
+    if !is_discard && vm.status.migration.is_none() {
+        return BTreeSet::new();
+    }
+    let volumes = state.local_volumes(vm).filter(|volume| !is_discard || volume.status.host != Some(host));
+    volumes.map(|volume| volume.metadata.uid).collect()
 }
 
 /// Does the host take a snapshot of a VM that is off? It makes the missing disks first.

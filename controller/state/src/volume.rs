@@ -1,5 +1,6 @@
 //! Users' writes of volumes. Which VMs have a volume is decided when VMs are written.
 
+mod host;
 pub(crate) mod names;
 mod upload;
 
@@ -22,8 +23,11 @@ impl Plain for Volume {
     /// Several for each VM of a large cluster. Only their number is counted one by one.
     const COUNT_MAX: usize = 50_000;
 
-    /// Fills in size and sector size. Those of a LUN come from its target.
+    /// Fills in host, size and sector size. Those of a LUN come from its target.
     fn complete(&mut self, state: &State, stored: Option<&Self>) -> Result<(), Rejected> {
+        if let Some(stored) = stored {
+            host::keep(state, &mut self.spec, stored);
+        }
         let Some(number) = self.spec.lun else {
             let sector_bytes =
                 stored.map_or_else(|| self.spec.usual_sector_bytes(), |stored| stored.spec.sector_bytes);
@@ -49,6 +53,7 @@ impl Plain for Volume {
     }
 
     fn check(&self, state: &State) -> Result<(), Rejected> {
+        host::default(state, &self.spec)?;
         self.spec.validate()?;
         let stored =
             state.volume(self.metadata.uid).filter(|stored| stored.metadata.name == self.metadata.name);
@@ -85,7 +90,10 @@ impl Plain for Volume {
     /// Stores the uid of the host, because another host may get its name later.
     fn created(&self, draft: &mut Draft<'_>, asked: &Name) -> Result<(), Rejected> {
         let mut made = names::under(self, asked, self.metadata.name.clone());
-        if let Some(host) = &self.spec.host {
+        if let Some(host) = host::default(draft.state, &self.spec)? {
+            (made.spec.host, made.status.unbound) = (Some(host.clone()), self.spec.upload.is_none());
+        }
+        if let Some(host) = &made.spec.host {
             made.status.host = Some(draft.state.find::<Host>(host)?.metadata.uid);
         }
         draft.put(made.clone());

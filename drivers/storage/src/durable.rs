@@ -83,7 +83,7 @@ pub fn remove_in(files: &dyn Files, path: &Path) -> io::Result<()> {
 
 /// Removes a folder with its content, durably. If it is missing, the folder around it is synced all the same: an earlier try may have been
 /// interrupted before that.
-pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
+pub fn remove_folder(path: &Path) -> io::Result<()> {
     let missing_is_fine = |done: io::Result<()>| match done {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
         _ => Ok(()),

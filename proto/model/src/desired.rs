@@ -216,6 +216,9 @@ pub struct Assignment {
     /// The VM's own disks in storage pools that have data. The host does not make a new disk for one that is missing.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub made_disks: BTreeSet<Name>,
+    /// Local volumes that migrate with the VM. When it is discarded: those of them that belong to another host now.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub carried_volumes: BTreeSet<VolumeId>,
 }
 
 /// What a host does for the high availability of a VM.

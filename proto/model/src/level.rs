@@ -231,6 +231,8 @@ impl Level {
     pub const BMC_PRIVILEGE: Self = Self(5);
     /// VMs store which disks have no data yet. A snapshot of a VM that is off makes those first, even before its first start.
     pub const MADE_DISKS: Self = Self(5);
+    /// Local volumes migrate with their VM, and can be deleted with it. One that is created without a host gets that of its first VM.
+    pub const MOBILE_VOLUMES: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -170,6 +170,7 @@ fn secrets_do_not_show() {
         firmware: None,
         generation_id: None,
         made_disks: Default::default(),
+        carried_volumes: Default::default(),
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

@@ -36,7 +36,7 @@ pub struct VolumeSpec {
     pub description: String,
     /// Storage pool that the volume is in.
     pub pool: Name,
-    /// Host that has the volume, in the pool `local`. None: every host that has the pool.
+    /// Host that has the volume, in the pool `local`. If a new one names none, it goes to the host of its first VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<Name>,
     /// Size, MiB. It can only grow. A LUN has that of the target.
@@ -89,6 +89,12 @@ pub struct VolumeStatus {
     /// that and get no empty volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub made: bool,
+    /// The volume was created in the pool `local` without a host, and has no data yet: it goes to the host of its first VM.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unbound: bool,
+    /// The host that it had before it first went to another one with its VM. A document may go on naming that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_host: Option<Name>,
 }
 
 impl Volume {
@@ -118,16 +124,12 @@ impl VolumeSpec {
         }
     }
 
-    /// Refuses a host for a volume outside of the pool `local`, and a volume in that pool without one.
+    /// Refuses a host for a volume outside of the pool `local`.
     fn validate_host(&self) -> Result<(), Invalid> {
-        let refuse = |problem, allowed| Err(Invalid::new("spec.host", problem, allowed));
-        match (is_local(&self.pool), &self.host) {
-            (true, None) => {
-                refuse("is missing: a volume in the pool local is on one host", "the name of a host")
-            }
-            (false, Some(_)) => refuse("only a volume in the pool local is on one host", "none"),
-            _ => Ok(()),
+        if self.host.is_some() && !is_local(&self.pool) {
+            return Err(Invalid::new("spec.host", "only a volume in the pool local is on one host", "none"));
         }
+        Ok(())
     }
 
     /// Refuses a linked volume without an image to build on.
@@ -255,7 +257,7 @@ mod tests {
             spec.host = Some("h1".parse().unwrap());
         };
         check(elsewhere, "", "spec.pool");
-        check(|spec| spec.pool = "local".parse().unwrap(), "spec.host", "spec.pool");
+        check(|spec| spec.pool = "local".parse().unwrap(), "", "spec.pool");
         check(|spec| spec.host = Some("h1".parse().unwrap()), "spec.host", "spec.host");
         check(|spec| spec.upload = Some(upload(8 << 20)), "", "spec.upload");
         check(|spec| spec.sector_bytes = Some(512), "", "");

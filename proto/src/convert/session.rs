@@ -56,6 +56,7 @@ records!(Assignment {
     generation_id,
     ha,
     made_disks,
+    carried_volumes,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {

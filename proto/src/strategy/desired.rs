@@ -172,6 +172,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 firmware,
                 generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
                 made_disks: Default::default(),
+                carried_volumes: Default::default(),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -108,7 +108,7 @@ pub struct VolumeCreateArgs {
     /// Storage pool of the volume
     #[arg(long)]
     pool: Name,
-    /// Host that is to have the volume, in the pool local
+    /// Host that is to have the volume, in the pool local [default: the host of its first VM]
     #[arg(long)]
     host: Option<Name>,
     /// Size, as in 20G; a number alone is in MiB

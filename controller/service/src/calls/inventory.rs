@@ -139,21 +139,10 @@ impl Inventory {
         summary
     }
 
-    /// A host for a new volume in the pool `local`. If the project's last one has no VM yet, both may be for the same VM, and so get
-    /// the same host. Otherwise it is the host with the most free memory.
-    pub fn host_for_volume(&self, project: &Name) -> Option<&Name> {
-        let own = self
-            .view
-            .volumes()
-            .filter(|volume| volume.spec.project == *project && volume.status.host.is_some());
-        let last =
-            own.max_by_key(|volume| volume.metadata.created).filter(|volume| volume.status.vms.is_empty());
-        let rank = |host: &&Host| {
-            let free_mib = host.status.capabilities.mem_mib.saturating_sub(host.status.reserved.mem_mib);
-            (last.is_some_and(|last| last.status.host == Some(host.metadata.uid)), free_mib)
-        };
-        let open = self.hosts_up().filter(|host| !host.spec.cordoned && host.spec.taints.is_empty());
-        open.max_by_key(rank).map(|host| &host.metadata.name)
+    /// The host that a new volume in the pool `local` has to name. None if the cluster chooses it.
+    pub fn host_for_volume(&self, project: &Name, is_copy: bool) -> Option<&Name> {
+        let is_needed = is_copy || self.view.level() < Level::MOBILE_VOLUMES;
+        self.view.host_for_volume(project).filter(|_| is_needed)
     }
 }
 

@@ -38,6 +38,7 @@ pub(super) fn shift(draft: &mut Draft, spec: &TaskSpec, shift: &Shift) -> Result
         (volume.spec.host, volume.status.host) =
             host.map(|host| (host.metadata.name.clone(), host.metadata.uid)).unzip();
         volume.spec.linked = shift.to.linked;
+        volume.status.unbound = false;
         volume.metadata.generation = volume.metadata.generation.next();
         draft.put(volume);
     }

@@ -72,10 +72,8 @@ impl State {
     }
 
     fn held_by(&self, vm: VmId, counts: fn(&Snapshot) -> bool) -> Option<String> {
-        if let Some(volume) = self.vm(vm).and_then(volume::on_its_host) {
-            return Some(format!(
-                "volume {volume} is on its host alone; to move it where other hosts reach it: dunlin volume move {volume} --pool POOL"
-            ));
+        if let Some(why) = self.vm(vm).and_then(|vm| volume::why_one_stays(self, vm)) {
+            return Some(why);
         }
         let is_in_process = |s: &Snapshot| {
             s.status.backup.is_some() && s.status.vm_spec.as_ref().is_some_and(|then| then.needs_asides())

@@ -89,7 +89,9 @@ pub(crate) fn disk_of(volume: &Volume) -> Disk {
 /// The host of the local volumes among these disks. None if every host can reach all of them.
 fn host_of<'a>(state: &State, disks: impl IntoIterator<Item = &'a Disk>) -> Option<HostId> {
     let mut local = disks.into_iter().filter(|disk| disk.is_local_volume());
-    local.find_map(|disk| state.volume_named(disk.volume()?)?.status.host)
+    local.find_map(|disk| {
+        state.volume_named(disk.volume()?).filter(|volume| !volume.status.unbound)?.status.host
+    })
 }
 
 /// Has this host all local volumes of the VM? It would make missing ones anew.
@@ -97,9 +99,35 @@ pub(crate) fn are_on(state: &State, vm: &Vm, host: HostId) -> bool {
     vm.spec.disks.iter().all(|disk| host_of(state, [disk]).is_none_or(|on| on == host))
 }
 
-/// A volume that only the VM's host has, in the VM's spec or still in its process.
-pub(crate) fn on_its_host(vm: &Vm) -> Option<&Name> {
-    disks(vm).find(|disk| disk.is_local_volume())?.volume()
+impl State {
+    /// The volumes in the pool `local` that a VM has: in its spec, its process or its snapshots. One may be listed several times.
+    pub fn local_volumes<'a>(&'a self, vm: &'a Vm) -> impl Iterator<Item = &'a Volume> {
+        let kept = self.snapshots_of(vm.metadata.uid).filter(|snapshot| is_kept(snapshot)).flat_map(then);
+        let local = disks(vm).chain(kept).filter(|disk| disk.is_local_volume());
+        local.filter_map(|disk| self.volume_named(disk.volume()?))
+    }
+}
+
+/// Why a local volume of the VM cannot migrate with it. None if all can.
+pub(crate) fn why_one_stays(state: &State, vm: &Vm) -> Option<String> {
+    if state.level() < Level::MOBILE_VOLUMES {
+        let volume = disks(vm).find(|disk| disk.is_local_volume())?.volume()?;
+        return Some(format!(
+            "volume {volume} is on its host alone; to move it where other hosts reach it: dunlin volume move {volume} --pool POOL"
+        ));
+    }
+    state.local_volumes(vm).find_map(|volume| {
+        let name = &volume.metadata.name;
+        if let Some(other) = volume.status.vms.iter().find(|other| **other != vm.metadata.name) {
+            return Some(format!("volume {name} is on its host alone, and VM {other} has it too"));
+        }
+        let is_in = |disks: &[Disk]| disks.iter().any(|disk| disk.volume() == Some(name));
+        // Only the disks of the process are copied, and only those of the spec are sure to be in it.
+        let built = vm.status.built.as_ref().filter(|_| vm.status.host.is_some());
+        let is_pending = built.is_some_and(|built| is_in(&built.disks) != is_in(&vm.spec.disks));
+        is_pending
+            .then(|| format!("volume {name} is still being attached or detached; wait, or restart the VM"))
+    })
 }
 
 /// The host to which a VM with this spec is tied apart from its volumes: by its process, by saved memory, or by data that
@@ -139,6 +167,9 @@ pub(crate) fn refuse_elsewhere(state: &State, vm: Option<&Vm>, spec: &VmSpec) ->
     let mut place = place.or_else(|| host_of(state, had));
     for disk in new {
         let Some(volume) = disk.volume().and_then(|name| state.volume_named(name)) else { continue };
+        if volume.status.unbound {
+            continue;
+        }
         let (name, on) = (&volume.metadata.name, volume.status.host);
         let refuse = |problem: String, allowed: String| -> Result<(), Rejected> {
             Err(Invalid::new(format!("spec.disks[{}].source.volume", disk.name), problem, allowed).into())
@@ -171,6 +202,15 @@ pub(crate) fn moved_by<'a>(state: &'a State, volume: &Volume) -> Option<&'a Task
 
 /// Refuses to give a volume to another VM while it is being moved.
 fn refuse_moving(state: &State, volume: &Volume, vm: &Name) -> Result<(), Rejected> {
+    let mut others =
+        volume.status.vms.iter().filter(|other| *other != vm).filter_map(|other| state.vm_named(other));
+    if is_local(&volume.spec.pool)
+        && let Some(other) = others.find(|other| other.status.migration.is_some())
+    {
+        let (name, other) = (&volume.metadata.name, &other.metadata.name);
+        let message = format!("VM {vm} cannot have volume {name} yet: it is being migrated with VM {other}");
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
     let task = moved_by(state, volume).filter(|_| !volume.status.vms.contains(vm));
     let Some(task) = task else { return Ok(()) };
     let (name, task) = (&volume.metadata.name, &task.metadata.name);

@@ -31,7 +31,7 @@ pub(super) fn of(state: &State, host: &Host) -> Vec<String> {
         let snapshots = snapshots.get(&vm.metadata.uid).map(Vec::as_slice).unwrap_or_default();
         format!("VM {name} ({})", parts(vm, id, snapshots).join(", "))
     };
-    let volumes = state.volumes().filter(|volume| volume.status.host == Some(id));
+    let volumes = state.volumes().filter(|volume| volume.status.host == Some(id) && !volume.status.unbound);
     let volumes =
         volumes.map(|volume| format!("volume {} ({} MiB)", volume.metadata.name, volume.spec.size_mib));
     let set_aside = host.status.capabilities.set_aside.iter();

@@ -12,7 +12,7 @@ use super::{Illegal, name, next};
 use crate::command::MigrationEvent;
 use crate::draft::Draft;
 use crate::reserve::{check_room, held};
-use crate::vm::{fresh_incarnation, keep_disks_here, kept, lost, refuse_moved, restarted, taker};
+use crate::vm::{fresh_incarnation, keep_disks_here, kept, lost, refuse_moved, restarted, storage, taker};
 use crate::{Rejected, State, rules};
 
 pub(crate) fn step(draft: &mut Draft, id: MigrationId, event: &MigrationEvent) -> Result<(), Rejected> {
@@ -187,7 +187,7 @@ fn over_tls(state: &State, vm: &Vm) -> bool {
 
 /// The hand-over: from here on only the destination may run the guest.
 fn hand_over(
-    draft: &Draft,
+    draft: &mut Draft,
     migration: &mut Migration,
     vm: &mut Vm,
     figures: MigrationFigures,
@@ -204,6 +204,7 @@ fn hand_over(
     vm.status.pid = None;
     vm.status.vnc = None;
     keep_disks_here(vm);
+    storage::carry_volumes(draft, vm);
     Ok(())
 }
 
@@ -217,6 +218,7 @@ fn hand_back(draft: &mut Draft, migration: &mut Migration, vm: &mut Vm) {
     vm.status.pid = None;
     vm.status.vnc = None;
     keep_disks_here(vm);
+    storage::carry_volumes(draft, vm);
     if migration.status.from.is_none_or(|from| draft.state.host(from).is_none()) {
         let from = migration.status.from_name.as_ref().map_or("", |name| name.as_str());
         lost::lose(draft, vm, from);

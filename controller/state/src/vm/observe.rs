@@ -53,6 +53,7 @@ pub(crate) fn bind(
     enter(draft, &mut vm, VmEvent::Bind)?;
     vm.status.host = Some(host.metadata.uid);
     vm.status.host_name = Some(host.metadata.name.clone());
+    storage::bind_volumes(draft, &mut vm, Some(on));
     made::begin(draft.state, &mut vm);
     vm.status.incarnation = fresh_incarnation(draft, uid);
     vm.status.continues = None;
@@ -283,6 +284,10 @@ fn runs(
     kept::settle(draft, vm);
     if before == VmPhase::Starting {
         note_disks(draft, vm);
+        if draft.state.restored_at() > Incarnation::default() {
+            // The backup of the cluster may be older than the last migration.
+            storage::carry_volumes(draft, vm);
+        }
     }
     let adopted = vm.status.adoption == Some(Adoption::Asked);
     if adopted {

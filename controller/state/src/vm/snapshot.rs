@@ -127,6 +127,7 @@ pub(crate) fn create(
     let backup_pool = backup.and_then(|name| draft.state.backup_named(name)).map(|backup| &backup.spec.pool);
     let host = worker(draft.state, &vm, "snapshot", backup_pool)?;
     storage::assign_first_host(draft, &mut vm, host.metadata.uid)?;
+    storage::bind_volumes(draft, &mut vm, Some(host.metadata.uid));
     let stays = spec.memory || kept.has_local_disks();
     let in_cluster = own_names::of_snapshot(draft.state, &vm, name, uid)?;
     let metadata = draft.new_metadata::<Snapshot, _>(uid, uid.0, &in_cluster, labels)?;

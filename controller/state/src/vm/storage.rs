@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::vm::Vm;
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Name, VmId};
+use dunlin_model::{HostId, Level, Name, VmId};
 
 use super::fresh_incarnation;
 use crate::Rejected;
@@ -41,4 +41,43 @@ pub(crate) fn note_unmade(draft: &mut Draft, uid: VmId, disks: &BTreeSet<Name>) 
     vm.status.unmade_disks.extend(made.intersection(disks).cloned());
     draft.put(vm);
     Ok(())
+}
+
+/// Gives the unbound volumes of a VM to a host, and so ties the VM to it, and others that have them.
+pub(super) fn bind_volumes(draft: &mut Draft, vm: &mut Vm, host: Option<HostId>) {
+    let Some(host) = host.filter(|host| draft.state.host(*host).is_some()) else { return };
+    let unbound = draft.state.local_volumes(vm).filter(|volume| volume.status.unbound);
+    for volume in unbound.cloned().collect::<Vec<_>>() {
+        let others = volume.status.vms.iter().filter(|other| **other != vm.metadata.name);
+        let others: Vec<Vm> = others.filter_map(|other| draft.state.vm_named(other)).cloned().collect();
+        put_on(draft, volume, host);
+        vm.status.volumes_on = Some(host);
+        for mut other in others {
+            bind_volumes(draft, &mut other, Some(host));
+            other.status.volumes_on = Some(host);
+            draft.put(other);
+        }
+    }
+}
+
+/// Notes that the local volumes of a VM have come with it to the host that has its disks.
+pub(crate) fn carry_volumes(draft: &mut Draft, vm: &Vm) {
+    let Some(host) = vm.status.volumes_on.filter(|_| draft.state.level() >= Level::MOBILE_VOLUMES) else {
+        return;
+    };
+    for volume in draft.state.local_volumes(vm).cloned().collect::<Vec<_>>() {
+        put_on(draft, volume, host);
+    }
+}
+
+fn put_on(draft: &mut Draft, mut volume: Volume, host: HostId) {
+    volume.status.unbound = false;
+    if volume.status.host.replace(host) != Some(host)
+        && let Some(host) = draft.state.host(host)
+    {
+        let before = volume.spec.host.replace(host.metadata.name.clone());
+        volume.status.first_host = volume.status.first_host.or(before);
+        volume.metadata.generation = volume.metadata.generation.next();
+    }
+    draft.put(volume);
 }

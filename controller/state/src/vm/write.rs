@@ -13,7 +13,7 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{ErrorCode, Invalid, Kind, Labels, Level, Name, Revision, Secret, VmId, meta};
 
-use super::{VmEvent, enter, lost, protected};
+use super::{VmEvent, enter, lost, protected, storage};
 use crate::command::NewVm;
 use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
@@ -60,7 +60,7 @@ pub(crate) fn create(
     let mut vm = Vm { metadata, spec: spec.into(), status };
     keep_secrets(&mut vm.spec, None)?;
     ports::admit(draft.state, &vm)?;
-    volume::tie(draft.state, &mut vm);
+    tie(draft, &mut vm);
     if vm.spec.power != Power::Stopped {
         enter(draft, &mut vm, VmEvent::Start)?;
     }
@@ -68,6 +68,12 @@ pub(crate) fn create(
     draft.event(EventLevel::Normal, "VmCreated", &vm, message);
     draft.put(vm);
     Ok(())
+}
+
+/// Ties a VM to the host of its local volumes, and those without data to the host of the VM.
+fn tie(draft: &mut Draft, vm: &mut Vm) {
+    volume::tie(draft.state, vm);
+    storage::bind_volumes(draft, vm, vm.status.host.or(vm.status.volumes_on));
 }
 
 /// Creates all VMs, or none if one is refused. The error says which.
@@ -248,7 +254,7 @@ pub(super) fn change(
     if draft.state.level() >= Level::REBUILDING {
         disks::untie(draft.state, &mut vm);
     }
-    volume::tie(draft.state, &mut vm);
+    tie(draft, &mut vm);
     if draft.state.vm(uid).is_some_and(|stored| stored.spec != vm.spec) {
         vm.metadata.generation = vm.metadata.generation.next();
     }

@@ -126,7 +126,9 @@ fn spec(view: &View<'_>, pool: Name, new: &NewVolume, original: Option<&Item<'_>
                 .host
                 .as_ref()
                 .or(beside)
-                .or_else(|| view.inventory.host_for_volume(&project))
+                .or_else(|| {
+                    view.inventory.host_for_volume(&project, matches!(original, Some(Item::Volume(_))))
+                })
                 .cloned()
         })
         .flatten();
