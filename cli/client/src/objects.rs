@@ -154,6 +154,18 @@ impl Fleet {
         self.object(async |mut client| client.delete(request.clone()).await).await
     }
 
+    /// Deletes a VM, and the volumes that it alone has and writes to.
+    pub async fn delete_vm_with_volumes(&self, name: &str, key: &str) -> Result<Object, Fault> {
+        let request = v1::DeleteRequest {
+            idempotency_key: key.to_owned(),
+            kind: v1::Kind::Vm.into(),
+            name: name.to_owned(),
+            volumes: true,
+            ..v1::DeleteRequest::default()
+        };
+        self.object(async |mut client| client.delete(request.clone()).await).await
+    }
+
     /// Starts, stops, pauses or resumes a VM. Returns it with its new spec. Its host acts on that later.
     pub async fn set_power(&self, vm: &str, power: Power, key: &str) -> Result<Object, Fault> {
         let request = v1::SetPowerRequest {

@@ -84,7 +84,8 @@ fn about(write: &Write) -> Vec<Uuid> {
         Write::CreateVm { uid, .. }
         | Write::UpdateVm { uid, .. }
         | Write::SetPower { uid, .. }
-        | Write::DeleteVm { uid } => vm(uid),
+        | Write::DeleteVm { uid }
+        | Write::DeleteVmWithVolumes { uid } => vm(uid),
         Write::CreateVms { vms } => vms.iter().map(|new| new.uid.0).collect(),
         Write::CloneVm { new, .. } => vm(&new.uid),
         Write::CreateMigration { uid, .. } | Write::CancelMigration { uid } => vec![uid.0],

@@ -89,6 +89,7 @@ fn lets_go(write: &Write) -> bool {
     matches!(
         write.inner(),
         Write::DeleteVm { .. }
+            | Write::DeleteVmWithVolumes { .. }
             | Write::ReleaseVm { .. }
             | Write::DeleteImage { .. }
             | Write::RemoveHost { .. }

@@ -171,7 +171,9 @@ fn close_session(draft: &mut Draft, host: HostId, session: u64, message: &str) -
 fn forget_vm(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
     let gone = draft.state.vm(uid);
     let pools = gone.map(|vm| pool::emptied_of(draft.state, vm)).unwrap_or_default();
+    let spec = gone.filter(|vm| vm.status.deletes_volumes).map(|vm| vm.spec.clone());
     vm::forget(draft, uid)?;
+    spec.iter().try_for_each(|spec| volume::delete_left(draft, spec))?;
     pool::discard(draft, uid.0, &pools);
     Ok(())
 }
@@ -224,6 +226,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         }
         Write::SetPower { uid, power } => set_power(draft, *uid, *power),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
+        Write::DeleteVmWithVolumes { uid } => volume::delete_vm(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {
             pool::refuse_discarded(draft.state, *uid)?;
             vm::adopt(draft, (*uid, name), spec, *host, *continues)

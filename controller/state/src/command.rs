@@ -202,6 +202,10 @@ pub enum Write {
     DeleteVm {
         uid: VmId,
     },
+    /// The same, and deletes the volumes that the VM alone has and writes to.
+    DeleteVmWithVolumes {
+        uid: VmId,
+    },
     /// Makes a VM of an unmanaged guest, which goes on running on its host. Repeated with the same uid, it changes nothing.
     AdoptVm {
         uid: VmId,
@@ -389,6 +393,7 @@ impl Write {
             Self::UpdateImage { spec, .. } if spec.project.is_some() => spec.level(),
             Self::AdoptVm { spec, .. } => spec.level().max(Level::ADOPTION),
             Self::ReleaseVm { .. } => Level::ADOPTION,
+            Self::DeleteVmWithVolumes { .. } => Level::MOBILE_VOLUMES,
             Self::RenameVm { .. } => Level::RENAMES,
             Self::CreateSnapshot { spec, .. } | Self::UpdateSnapshot { spec, .. }
                 if spec.copy_before_write =>

@@ -9,13 +9,14 @@ use dunlin_model::host::Host;
 use dunlin_model::image::{Image, ImageFormat};
 use dunlin_model::pool::Pool;
 use dunlin_model::vm::sector::SECTOR_BYTES;
-use dunlin_model::vm::{DiskFormat, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Disk, DiskFormat, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Invalid, Kind, Name, VolumeId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, VmId, VolumeId};
 use uuid::Uuid;
 
+use crate::command::ObjectWrite;
 use crate::draft::Draft;
-use crate::plain::Plain;
+use crate::plain::{self, Plain};
 use crate::{Rejected, State, disks, own_names, pool, quota, vm};
 pub(crate) use upload::end as end_upload;
 
@@ -134,6 +135,28 @@ impl Plain for Volume {
             None => pool::discard(draft, self.metadata.uid.0, &[self.spec.pool.clone()].into()),
         }
     }
+}
+
+/// Deletes a VM, and its volumes once it is gone.
+pub(crate) fn delete_vm(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
+    vm::delete(draft, uid)?;
+    let mut vm = draft.take::<Vm>(uid)?;
+    vm.status.deletes_volumes = true;
+    draft.put(vm);
+    Ok(())
+}
+
+/// Deletes the volumes that a deleted VM wrote to, except for those that are still in use.
+pub(crate) fn delete_left(draft: &mut Draft, spec: &VmSpec) -> Result<(), Rejected> {
+    for name in spec.disks.iter().filter(|disk| !disk.read_only).filter_map(Disk::volume) {
+        if let Some(volume) =
+            draft.state.volume_named(name).filter(|volume| volume.may_go(draft.state).is_ok())
+        {
+            let uid = volume.metadata.uid.0;
+            plain::write(draft, &ObjectWrite::Delete { kind: Kind::Volume, uid })?;
+        }
+    }
+    Ok(())
 }
 
 /// The LUN that a volume is to be, as a host reports it.

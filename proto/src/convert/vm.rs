@@ -181,6 +181,7 @@ records!([default] VmStatus {
     rolled_back as rolled_back_ms,
     id,
     unmade_disks,
+    deletes_volumes,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

@@ -33,7 +33,7 @@ export async function create<K extends Kind>(kind: K, object: Request<K>, dry_ru
 export async function remove(
   kind: Kind,
   name: string,
-  query: { force?: boolean; images?: boolean } = {},
+  query: { force?: boolean; images?: boolean; volumes?: boolean } = {},
 ): Promise<void> {
   await result(api.DELETE(member(kind), { params: { path: { name }, query } }));
 }

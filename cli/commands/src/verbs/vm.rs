@@ -132,7 +132,13 @@ pub enum VmVerb {
     Release(VmActArgs),
     /// Stop VMs and delete them with their disks; their volumes stay
     #[command(visible_alias = "rm")]
-    Delete(VmEndChoice),
+    Delete {
+        #[command(flatten)]
+        vms: VmEndChoice,
+        /// Also delete the volumes that a VM alone has and writes to, such as those of an import
+        #[arg(long)]
+        with_volumes: bool,
+    },
     /// Connect to the serial console of a VM; exit with Ctrl-]
     Console { name: String },
     /// Open the display of a VM on a local port, and start a VNC viewer if there is one
@@ -248,9 +254,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         }
         VmVerb::Migrate(args) if args.pool.is_some() => disk_move::run(session, &args).await,
         VmVerb::Migrate(args) => vm_migrate::run(session, &args).await,
-        VmVerb::Delete(vms) => {
-            delete(session, &vms.find(session, "delete with all disks", |_| true).await?).await
-        }
+        VmVerb::Delete { vms, with_volumes } => delete(session, vms, with_volumes).await,
         VmVerb::Console { name } => console::interactive(session, name).await,
         VmVerb::Display(args) => vm_display::run(session, &args).await,
         VmVerb::Ip(args) => vm_ssh::ip(session, &args).await,
@@ -420,9 +424,14 @@ async fn act(
     .await
 }
 
-async fn delete(session: &Session, args: &VmActArgs) -> Result<(), Failure> {
-    let begin = async |name: &str| host::delete(session, Kind::Vm, name, false).await;
-    each_followed(session, args, begin, async |vm: Object, wait: WaitArgs| {
+async fn delete(session: &Session, vms: VmEndChoice, volumes: bool) -> Result<(), Failure> {
+    let what = if volumes { "delete with all disks and volumes" } else { "delete with all disks" };
+    let args = vms.find(session, what, |_| true).await?;
+    let begin = async |name: &str| match volumes {
+        true => Ok(session.fleet.delete_vm_with_volumes(name, &idempotency_key()).await?),
+        false => host::delete(session, Kind::Vm, name, false).await,
+    };
+    each_followed(session, &args, begin, async |vm: Object, wait: WaitArgs| {
         if !wait.wait {
             return output::done(session.format, "will be deleted", &vm);
         }

@@ -113,6 +113,7 @@ writes! {
             force: asked.force,
             revision: Revision(asked.revision),
             images: asked.images,
+            volumes: asked.volumes,
             version: asked.version,
         })
     }
@@ -187,10 +188,18 @@ pub(super) async fn send(
             let (kind, document, revision) = (kind.to_wire(), document.to_string(), revision.0);
             sent!(apply, ApplyRequest { kind, name, document, field_manager, force, revision })
         }
-        Ask::Delete(Deletion { kind, name, force, revision, images, version }) => {
+        Ask::Delete(Deletion { kind, name, force, revision, images, version, volumes }) => {
             sent!(
                 delete,
-                DeleteRequest { kind: kind.to_wire(), name, force, revision: revision.0, images, version }
+                DeleteRequest {
+                    kind: kind.to_wire(),
+                    name,
+                    force,
+                    revision: revision.0,
+                    images,
+                    version,
+                    volumes
+                }
             )
         }
         Ask::SetPower { vm, power, revision } => {

@@ -13,7 +13,7 @@ use super::condition::at_one_of;
 use super::incoming::{Incoming, unsupported};
 use super::param::{
     CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, IMAGES, LABEL_SELECTOR, LIMIT,
-    PAGE_TOKEN, PHASE, PROJECT, SEARCH, SKIP, SORT, TOTALS, VERSION,
+    PAGE_TOKEN, PHASE, PROJECT, SEARCH, SKIP, SORT, TOTALS, VERSION, VOLUMES,
 };
 use super::problem::Refused;
 use super::{Rest, Served, json as answer, place};
@@ -189,9 +189,11 @@ pub(super) fn delete(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let (kind, name) = (incoming.kind(), incoming.name());
         let (force, dry_run) = (incoming.flag(&FORCE)?, incoming.flag(&DRY_RUN)?);
+        let volumes = incoming.flag(&VOLUMES)?;
         let (images, version) = (incoming.flag(&IMAGES)?, incoming.number(&VERSION)?);
         let written = at_one_of(incoming.if_match()?, |revision| {
-            let ask = Ask::Delete(Deletion { kind, name: name.clone(), force, revision, images, version });
+            let ask =
+                Ask::Delete(Deletion { kind, name: name.clone(), force, revision, images, version, volumes });
             writing(rest, &mut incoming, dry_run, ask)
         });
         shown(written.await?)

@@ -156,6 +156,8 @@ pub(super) const SPAN: Param =
     query("span_s", "integer", "How many seconds to go back. The default is an hour.");
 pub(super) const IMAGES: Param =
     query("images", "boolean", "Delete its images too, as far as nothing uses them and the caller may.");
+pub(super) const VOLUMES: Param =
+    query("volumes", "boolean", "Delete the volumes too that it alone has and writes to.");
 pub(super) const VERSION: Param = query("version", "integer", "Delete only this version.");
 pub(super) const UPLOAD: Param =
     query("upload", "string", "A name that the caller chooses for the upload, by which it is continued.");

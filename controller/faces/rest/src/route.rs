@@ -15,7 +15,7 @@ use super::incoming::Incoming;
 use super::param::{
     AFTER_REVISION, CONSISTENCY, DRY_RUN, FIELD_MANAGER, FIELD_SELECTOR, FIELDS, FORCE, IDEMPOTENCY_KEY,
     IF_MATCH, IF_NONE_MATCH, IMAGES, KINDS, LABEL_SELECTOR, LAST_EVENT_ID, LIMIT, NAME, PAGE_TOKEN, PHASE,
-    PROJECT, Param, SEARCH, SKIP, SORT, SUMMARY, TIMEOUT, TOTALS, VERSION,
+    PROJECT, Param, SEARCH, SKIP, SORT, SUMMARY, TIMEOUT, TOTALS, VERSION, VOLUMES,
 };
 use super::{Rest, Served, objects, place};
 
@@ -90,6 +90,7 @@ const WRITE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY];
 const CHANGE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH];
 const PART: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FIELD_MANAGER, &FORCE];
 const REMOVE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FORCE];
+const REMOVE_VM: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FORCE, &VOLUMES];
 const REMOVE_TEMPLATE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH, &FORCE, &IMAGES, &VERSION];
 const READ: &[&Param] = &[&CONSISTENCY, &FIELDS, &IF_NONE_MATCH];
 const LIST: &[&Param] = &[
@@ -170,7 +171,11 @@ fn writes_of(kind: Kind) -> Vec<Route> {
     }
     if kind.takes(Verb::Delete) {
         let (to, summary) = ((Method::DELETE, path.as_str()), format!("Delete one {noun}"));
-        let params = if kind == Kind::Template { REMOVE_TEMPLATE } else { REMOVE };
+        let params = match kind {
+            Kind::Template => REMOVE_TEMPLATE,
+            Kind::Vm => REMOVE_VM,
+            _ => REMOVE,
+        };
         rows.push(row(kind, to, ("delete", &summary), params, Takes::Nothing, objects::delete));
     }
     rows

@@ -65,6 +65,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         | Write::UpdateSnapshot { .. }
         | Write::Rights(RightsWrite::Update { .. })
         | Write::Object(ObjectWrite::Update { .. }) => act("update"),
+        Write::DeleteVmWithVolumes { .. } => with("delete", "with its volumes".to_owned()),
         Write::DeleteVm { .. }
         | Write::DeleteImage { .. }
         | Write::DeleteSnapshot { .. }
@@ -82,6 +83,7 @@ pub(super) fn vm_of(state: &State, write: &Write) -> Option<VmId> {
         | Write::RenameVm { uid, .. }
         | Write::SetPower { uid, .. }
         | Write::DeleteVm { uid }
+        | Write::DeleteVmWithVolumes { uid }
         | Write::AdoptVm { uid, .. }
         | Write::ReleaseVm { uid } => Some(*uid),
         Write::CloneVm { new, .. } => Some(new.uid),

@@ -135,12 +135,14 @@ pub struct Deletion {
     pub images: bool,
     /// For a template: delete only this version.
     pub version: Option<u32>,
+    /// For a VM: delete the volumes too that it alone has and writes to.
+    pub volumes: bool,
 }
 
 impl Deletion {
     /// The deletion of an object, without options.
     pub const fn of(kind: Kind, name: String) -> Self {
-        Self { kind, name, force: false, revision: Revision(0), images: false, version: None }
+        Self { kind, name, force: false, revision: Revision(0), images: false, version: None, volumes: false }
     }
 
     const fn is_of_template(&self) -> bool {
@@ -325,6 +327,12 @@ fn delete(asked: &Deletion, key: &str, state: &State) -> Result<Write, Fault> {
         },
     };
     let write = match kind {
+        Kind::Vm if asked.volumes => Write::DeleteVmWithVolumes { uid: VmId(uid) },
+        _ if asked.volumes => {
+            return Err(
+                Invalid::new("volumes", format!("does not apply to a {kind}"), "only for a Vm").into()
+            );
+        }
         Kind::Vm => Write::DeleteVm { uid: VmId(uid) },
         Kind::Image => Write::DeleteImage { uid: ImageId(uid) },
         Kind::Host => Write::RemoveHost { uid: HostId(uid), force },

@@ -238,6 +238,11 @@ fn who(grants: &Grants) -> String {
 }
 
 impl State {
+    fn asked_of_deletion_with_volumes(&self, vm: VmId) -> Asked<'_> {
+        let more = vec![Need { verb: Verb::Delete, kind: Kind::Volume, scope: self.scope_of_vm(vm) }];
+        Asked { more, ..Asked::about(Verb::Delete, self, Kind::Vm, vm.0) }
+    }
+
     /// The rights that a write needs.
     #[must_use]
     pub fn asked<'a>(&'a self, write: &'a Write) -> Asked<'a> {
@@ -258,6 +263,7 @@ impl State {
             Write::CloneVm { from, new, .. } => self.asked_of_clone(*from, new),
             Write::ReleaseVm { uid } => Asked::about(Verb::Delete, self, Kind::Vm, uid.0),
             Write::DeleteVm { uid } => Asked::about(Verb::Delete, self, Kind::Vm, uid.0),
+            Write::DeleteVmWithVolumes { uid } => self.asked_of_deletion_with_volumes(*uid),
             Write::UpdateHost { uid, .. } => Asked::about(Verb::Update, self, Kind::Host, uid.0),
             Write::RemoveHost { uid, .. } => Asked::about(Verb::Delete, self, Kind::Host, uid.0),
             Write::CreateImage { name, spec, .. } => {

@@ -11,7 +11,9 @@ use crate::{Rejected, State};
 
 pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
     let (uid, what) = match write {
-        Write::DeleteVm { uid } => (*uid, "it cannot be deleted".to_owned()),
+        Write::DeleteVm { uid } | Write::DeleteVmWithVolumes { uid } => {
+            (*uid, "it cannot be deleted".to_owned())
+        }
         Write::ReleaseVm { uid } => (*uid, "it cannot be released".to_owned()),
         Write::CreateTask { spec: TaskSpec { act: Act::DiscardDisk { disk }, uid, .. }, .. } => {
             (VmId(*uid), format!("its disk {disk} cannot be discarded"))

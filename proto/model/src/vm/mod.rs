@@ -258,6 +258,9 @@ pub struct VmStatus {
     /// of another disk is missing, the VM does not start.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmade_disks: BTreeSet<Name>,
+    /// It is being deleted together with the volumes that it alone has and writes to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_volumes: bool,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

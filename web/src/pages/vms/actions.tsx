@@ -9,7 +9,7 @@ import { openDialog } from "../../ui/Dialog";
 import type { Action, Actions } from "../../ui/Menu";
 import { perform } from "../../ui/Toasts";
 import { BackupDialog, CloneDialog, MigrateDialog, RenameDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
-import { describeDisk, isOwned, projectOf } from "./facts";
+import { describeDisk, isOwned, isWrittenVolume, projectOf } from "./facts";
 import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
 
 export function actionOf(operation: Operation, vm: Vm): Action {
@@ -54,16 +54,23 @@ export function otherActions(vm: Vm, can: Can): Actions {
       ...deletion(vm, <Losses vms={[vm]} />),
       obstacle: vm.spec.protected ? "is protected" : undefined,
     },
+    can("delete", "Vm", project) &&
+      can("delete", "Volume", project) &&
+      (vm.spec.disks ?? []).some(isWrittenVolume) && {
+        ...deletion(vm, <Losses vms={[vm]} withVolumes />, { volumes: true }),
+        label: "Delete with volumes",
+        obstacle: vm.spec.protected ? "is protected" : undefined,
+      },
   ];
 }
 
 export const actionsOf = (vm: Vm, can: Can): Actions => [...powerActions(vm, can), ...otherActions(vm, can)];
 
 /** What deleting these VMs destroys. */
-export function Losses({ vms }: { vms: Vm[] }): ReactNode {
+export function Losses({ vms, withVolumes = false }: { vms: Vm[]; withVolumes?: boolean }): ReactNode {
   const loss = (vm: Vm): string => {
     const disks = [
-      ...(vm.spec.disks ?? []).filter(isOwned).map((disk) => describeDisk(vm, disk)),
+      ...(vm.spec.disks ?? []).filter((disk) => isOwned(disk) || (withVolumes && isWrittenVolume(disk))).map((disk) => describeDisk(vm, disk)),
       ...Object.keys({ ...vm.status.kept_disks, ...vm.status.kept_in_pools }),
     ];
     const data = disks.length > 0 ? `all data on ${disks.join(", ")}, and its snapshots` : "its configuration";
@@ -79,7 +86,7 @@ export function Losses({ vms }: { vms: Vm[] }): ReactNode {
           </li>
         ))}
       </ul>
-      <p className="muted">Backups, volumes and files on hosts stay.</p>
+      <p className="muted">Backups, volumes{withVolumes && " that other VMs have"} and files on hosts stay.</p>
     </>
   );
 }

@@ -57,3 +57,5 @@ export function describeDisk(vm: Vm, disk: Schema["Disk"]): string {
   const size = sizeMibOf(vm, disk);
   return size ? `${disk.name} (${mib(size)})` : disk.name;
 }
+
+export const isWrittenVolume = (disk: Schema["Disk"]): boolean => "volume" in disk.source && !disk.read_only;
