@@ -105,13 +105,14 @@ async fn chosen(session: &Session, args: &VmMigrateArgs, pool: Option<&Name>) ->
     })
 }
 
-/// The disks that are not in the new storage yet, or that build on an image there. A volume is moved to a host only if it is named, because
-/// its VM could not be migrated afterwards.
+/// The disks that are not in the new storage yet, or that build on an image there. Beside disks of the VM's own, a volume is moved to a
+/// host only if it is named: VMs on other hosts may need it later.
 async fn movable(session: &Session, vm: &Vm, pool: Option<&Name>) -> Vec<Name> {
     let mut names = Vec::new();
+    let moves_volumes = pool.is_some() || !vm.spec.disks.iter().any(Disk::is_own);
     for disk in &vm.spec.disks {
         let has_file = disk.path().is_none() && disk.network().is_none();
-        let can_move = has_file && !is_there(disk, pool) && (pool.is_some() || disk.volume().is_none());
+        let can_move = has_file && !is_there(disk, pool) && (moves_volumes || disk.volume().is_none());
         if can_move && !is_lun(session, disk).await {
             names.push(disk.name.clone());
         }

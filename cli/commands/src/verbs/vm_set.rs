@@ -122,7 +122,12 @@ async fn change(
     refuse_absent(&before, args)?;
     change_nics(&mut before.spec.nics.clone(), args, &added)?;
     for (name, growth) in &args.disk_sizes {
-        added.disk_sizes_mib.push((name.clone(), grown_mib(session, &before, name, *growth).await?));
+        let size_mib = grown_mib(session, &before, name, *growth).await?;
+        let disk = before.spec.disks.iter().find(|disk| disk.name == *name);
+        match disk.and_then(Disk::volume).filter(|_| !args.next) {
+            Some(volume) => grow_volume(session, volume, size_mib).await?,
+            None => added.disk_sizes_mib.push((name.clone(), size_mib)),
+        }
     }
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
@@ -136,6 +141,16 @@ async fn change(
         }
     };
     Ok(session.fleet.update(Kind::Vm, name, edit).await?)
+}
+
+/// The disks that are this volume follow its size.
+async fn grow_volume(session: &Session, name: &Name, size_mib: u64) -> Result<(), Failure> {
+    let edit = |object: &mut Object| {
+        if let Object::Volume(volume) = object {
+            volume.spec.size_mib = size_mib;
+        }
+    };
+    Ok(session.fleet.update(Kind::Volume, name.as_str(), edit).await.map(drop)?)
 }
 
 async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> Result<u64, Failure> {

@@ -17,8 +17,8 @@ import { Empty } from "../../ui/states";
 import { Table, type Column } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
 import { useNetworks } from "../create/network";
-import { isOwned, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
-import { AddDisk, AddNic, changeMedium, EditMachine, EditNic, GrowDisk, InsertMedium, MoveDisk } from "./hardwareForms";
+import { isOwned, isWrittenVolume, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
+import { AddDisk, AddNic, changeMedium, EditMachine, EditNic, GrowDisk, GrowVolume, InsertMedium, MoveDisk } from "./hardwareForms";
 
 interface Props {
   vm: Vm;
@@ -82,7 +82,8 @@ function Disks({ vm, mayEdit }: Props): ReactNode {
     });
   const actionsOf = (disk: Schema["Disk"]): Actions => [
     isOwned(disk) && { label: "Grow", icon: Maximize2, run: () => openDialog(<GrowDisk vm={vm} disk={disk} />) },
-    isOwned(disk) && {
+    isWrittenVolume(disk) && { label: "Grow", icon: Maximize2, run: () => openDialog(<GrowVolume disk={disk} />) },
+    (isOwned(disk) || "volume" in disk.source) && {
       label: "Move to a pool",
       icon: MoveRight,
       run: () => openDialog(<MoveDisk vm={vm} disk={disk} />),

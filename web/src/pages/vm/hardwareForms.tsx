@@ -1,6 +1,6 @@
 import type { ReactNode } from "react";
 import { append, saveEdit, type Fields } from "../../api/edit";
-import { startTask } from "../../api/objects";
+import { startTask, useObject } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
 import { exactMib } from "../../format";
 import { EditDialog } from "../../ui/EditDialog";
@@ -144,6 +144,30 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
   );
 }
 
+const NewSize = ({ size }: { size: number | undefined }): ReactNode => (
+      <Input
+        name="size_mib"
+        paths="size_mib empty_mib"
+        label="New size"
+        hint="A disk cannot shrink again. Grow its file system in the guest."
+        defaultValue={size && exactMib(size)}
+        required
+      />
+);
+
+/** A disk that is a volume follows the size of that. */
+export function GrowVolume({ disk: { name, source } }: { disk: Schema["Disk"] }): ReactNode {
+  const volume = useObject("Volume", "volume" in source ? source.volume : "").data;
+  const read = (values: Values): Fields<Schema["Volume"]> => ({ spec: { size_mib: values.mib("size_mib") } });
+  return (
+    volume && (
+      <EditDialog shape="box" title={`Grow disk ${name}`} submit="Grow" object={volume} read={read}>
+        <NewSize size={volume.spec.size_mib} />
+      </EditDialog>
+    )
+  );
+}
+
 export function GrowDisk({ vm, disk }: { vm: Vm; disk: Schema["Disk"] }): ReactNode {
   const size = sizeMibOf(vm, disk);
   const read = (values: Values): Fields<Vm> => {
@@ -153,14 +177,7 @@ export function GrowDisk({ vm, disk }: { vm: Vm; disk: Schema["Disk"] }): ReactN
   };
   return (
     <EditDialog shape="box" title={`Grow disk ${disk.name}`} submit="Grow" object={vm} read={read}>
-      <Input
-        name="size_mib"
-        paths="size_mib empty_mib"
-        label="New size"
-        hint="A disk cannot shrink again. Grow its file system in the guest."
-        defaultValue={size && exactMib(size)}
-        required
-      />
+      <NewSize size={size} />
     </EditDialog>
   );
 }
