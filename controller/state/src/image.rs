@@ -12,11 +12,11 @@ use dunlin_model::image::{Image, ImageSpec, ImageStatus, MEDIUM_LABEL};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::Snapshot;
-use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Labels, Name, Revision, Timestamp, meta};
+use dunlin_model::vm::{Disk, Vm, VmSpec};
+use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Labels, Level, Name, Revision, Timestamp, meta};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, State, quota};
+use crate::{Rejected, State, quota, usage};
 
 /// Number of users of an image named in a refusal; the rest are counted.
 const NAMED_MAX: usize = 3;
@@ -45,6 +45,10 @@ pub(crate) fn create(
     let message = format!("{} bytes, {}", spec.size_bytes, spec.format.as_str());
     draft.event(EventLevel::Normal, "ImageImported", &image, message);
     draft.put(image);
+    // These disks were made from a deleted image of the same name.
+    if draft.state.vms().flat_map(|vm| &vm.spec.disks).any(|disk| disk.source.image() == Some(name)) {
+        usage::count_anew(draft.state);
+    }
     Ok(())
 }
 
@@ -96,7 +100,21 @@ pub(crate) fn delete(draft: &mut Draft, uid: ImageId) -> Result<(), Rejected> {
     Ok(())
 }
 
+/// Stores the size of the image for the disks that were made from it, and that count with that size.
+fn pass_size_on(draft: &mut Draft, image: &Image) {
+    let is_copy = |disk: &&Disk| disk.source.image() == Some(&image.metadata.name);
+    let vms = draft.state.vms().filter(|vm| vm.spec.disks.iter().any(|disk| is_copy(&disk)));
+    for mut vm in vms.cloned().collect::<Vec<_>>() {
+        for disk in vm.spec.disks.iter().filter(is_copy) {
+            let size_mib = usage::held_mib(draft.state, &vm.status, disk);
+            vm.status.disk_sizes_mib.insert(disk.name.clone(), size_mib);
+        }
+        draft.put(vm);
+    }
+}
+
 fn remove(draft: &mut Draft, image: &Image) {
+    pass_size_on(draft, image);
     let message = draft.worded("it was deleted", "the name was given up");
     draft.event(EventLevel::Normal, "ImageDeleted", image, message);
     draft.remove(Kind::Image, image.metadata.uid.0);
@@ -114,12 +132,18 @@ pub(crate) fn delete_unused(draft: &mut Draft, uids: &[ImageId]) {
 }
 
 /// What needs an image, in words. Disks that were made from it long ago count too: quotas take their size from the image,
-/// and a cluster that is restored elsewhere makes them anew.
+/// and a cluster that is restored elsewhere makes them anew. In a storage pool full disks do not, or it could never be retired.
 fn users(state: &State, image: &Image) -> Vec<String> {
     let name = &image.metadata.name;
+    let counts_full = image.spec.pool.is_none() || state.level() < Level::SPENT_SOURCES;
+    let needs = |spec: &VmSpec, is_made: &dyn Fn(&Disk) -> bool| {
+        let mut disks = spec.disks.iter().filter(|disk| disk.source.image() == Some(name));
+        disks.any(|disk| counts_full || disk.linked || !is_made(disk))
+            || spec.images_in_use().any(|one| one == name)
+    };
     // A medium that the guest does not eject stays in its drive, whatever the spec says by now.
     let built =
-        |vm: &&Vm| vm.status.built.as_ref().is_some_and(|built| built.images().any(|one| one == name));
+        |vm: &&Vm| vm.status.built.as_ref().is_some_and(|built| needs(&built.onto(&vm.spec), &|_| true));
     // Data in a storage pool exist only while an image names them, and a copy of a disk may still have to be made from them.
     let copied = |vm: &&Vm| {
         let mut copies = vm.status.disk_copies.values();
@@ -129,7 +153,9 @@ fn users(state: &State, image: &Image) -> Vec<String> {
         image.spec.is_open_to(Some(&vm.spec.project))
             && vm.spec.next.as_ref().is_some_and(|next| next.images().contains(name))
     };
-    let vms = state.vms().filter(|vm| vm.spec.images().contains(name) || built(vm) || copied(vm) || next(vm));
+    let vms = state
+        .vms()
+        .filter(|vm| needs(&vm.spec, &|disk| state.is_made(vm, disk)) || built(vm) || copied(vm) || next(vm));
     // A VM keeps its images when it moves to another project, whose objects the owners of the image must not learn of.
     let is_own = |vm: &Vm| image.spec.is_open_to(Some(&vm.spec.project));
     let vms =
@@ -137,15 +163,15 @@ fn users(state: &State, image: &Image) -> Vec<String> {
             |vm| if is_own(vm) { vm.metadata.name.to_string() } else { "a VM of another project".to_owned() },
         );
     // To revert to the snapshot, the image is needed again.
-    let then = |snapshot: &&Snapshot| {
-        snapshot.status.vm_spec.as_ref().is_some_and(|then| then.images().contains(name))
-    };
+    let then =
+        |snapshot: &&Snapshot| snapshot.status.vm_spec.as_ref().is_some_and(|then| needs(then, &|_| true));
     let kept = state.snapshots().filter(then).map(|kept| match state.vm(kept.spec.vm).is_none_or(is_own) {
         true => format!("snapshot {}", kept.metadata.name),
         false => "a snapshot of another project".to_owned(),
     });
     // A volume is made from its image when it is first used.
     let volumes = state.volumes().filter(|volume| volume.spec.image.as_ref() == Some(name));
+    let volumes = volumes.filter(|volume| counts_full || volume.spec.linked || !volume.status.made);
     let volumes = volumes.map(|volume| match image.spec.is_open_to(Some(&volume.spec.project)) {
         true => format!("volume {}", volume.metadata.name),
         false => "a volume of another project".to_owned(),

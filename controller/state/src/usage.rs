@@ -15,7 +15,7 @@ use imbl::OrdMap;
 use crate::State;
 
 /// What a disk counts by its spec, MiB. Nothing for files that Dunlin did not make, and for volumes, which count by themselves.
-/// An image cannot be deleted while a VM names it, and when its size becomes known everything is counted anew, so the sum stays right.
+/// A deleted image leaves its size with the VM, and when the size of one becomes known everything is counted anew, so the sum stays right.
 pub(crate) fn disk_mib(state: &State, disk: &Disk) -> u64 {
     let image = |name: &Name| state.image_named(name).map_or(0, Image::disk_mib);
     match &disk.source {

@@ -233,6 +233,8 @@ impl Level {
     pub const MADE_DISKS: Self = Self(5);
     /// Local volumes migrate with their VM, and can be deleted with it. One that is created without a host gets that of its first VM.
     pub const MOBILE_VOLUMES: Self = Self(5);
+    /// An image in a storage pool can be deleted once the disks that name it have all of their data.
+    pub const SPENT_SOURCES: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

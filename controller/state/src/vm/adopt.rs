@@ -75,7 +75,7 @@ fn checked_spec(
     let mut spec = spec.clone();
     volume::refresh(state, &mut spec);
     volume::fill(state, behind.map_or(name, |vm| &vm.metadata.name), &mut spec)?;
-    check_spec(state, &spec)?;
+    check_spec(state, &spec, &[])?;
     network_disk::refuse_taken(state, uid, &spec)?;
     quota::admit(state, behind, &spec)?;
     Ok(spec)

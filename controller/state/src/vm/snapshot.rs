@@ -250,7 +250,7 @@ pub(crate) fn revert(
         };
         volume::refresh(draft.state, &mut then);
         volume::fill(draft.state, &vm.metadata.name, &mut then).map_err(before)?;
-        check_spec(draft.state, &then).map_err(before)?;
+        check_spec(draft.state, &then, &then.disks).map_err(before)?;
         quota::admit(draft.state, Some(&vm), &then).map_err(before)?;
     }
     let host = worker(draft.state, &vm, "revert", None)?;

@@ -42,7 +42,7 @@ pub(crate) fn create(
     protected::refuse_transient(name, spec)?;
     let mut spec = spec.clone();
     volume::fill(draft.state, name, &mut spec)?;
-    check_spec(draft.state, &spec)?;
+    check_spec(draft.state, &spec, &[])?;
     backup_disk::pin(draft.state, &mut spec, None);
     let restoring = backup_disk::sources(draft.state, &spec, None)?;
     network_disk::refuse_taken(draft.state, uid, &spec)?;
@@ -131,9 +131,12 @@ fn is_same_disk(before: &VmSpec, now: &VmSpec, name: &Name) -> bool {
     }
 }
 
-pub(super) fn check_spec(state: &State, spec: &VmSpec) -> Result<(), Rejected> {
+/// `had`: disks that the VM has already, whose images may have been deleted since they were made.
+pub(super) fn check_spec(state: &State, spec: &VmSpec, had: &[Disk]) -> Result<(), Rejected> {
     spec.validate()?;
-    for image in spec.images() {
+    let is_new = |disk: &&Disk| !had.iter().any(|had| had.name == disk.name && had.source == disk.source);
+    let sources = spec.disks.iter().filter(is_new).filter_map(|disk| disk.source.image());
+    for image in sources.chain(spec.images_in_use()).collect::<BTreeSet<_>>() {
         state.find::<Image>(image)?;
     }
     sector::refuse_cut(state, spec)?;
@@ -268,7 +271,7 @@ fn follow_spec(draft: &mut Draft, vm: &mut Vm, spec: &VmSpec) -> Result<(), Reje
     refuse_reverting(draft.state, vm)?;
     refuse_moving(draft.state, vm, spec)?;
     unknown_guests::refuse(draft.state, vm, spec)?;
-    check_spec(draft.state, spec)?;
+    check_spec(draft.state, spec, &vm.spec.disks)?;
     let restoring = backup_disk::sources(draft.state, spec, Some(&vm.spec))?;
     network_disk::refuse_taken(draft.state, vm.metadata.uid, spec)?;
     if draft.state.level() >= Level::MACHINE {

@@ -62,7 +62,8 @@ pub(super) fn write(vm: &str, clone: &VmClone, dry_run: bool, state: &State) -> 
         Some(name) => at_snapshot(state, original, name)?,
         None => original.spec.clone().into_inner(),
     };
-    let spec = from.cloned(clone)?;
+    let mut spec = from.cloned(clone)?;
+    replace_deleted_images(state, original, &mut spec);
     let disk_copies = disk_copies(state, original, &from, (clone, dry_run))?;
     let mut labels = original.metadata.labels.clone();
     labels.extend(clone.labels.clone());
@@ -76,6 +77,16 @@ pub(super) fn write(vm: &str, clone: &VmClone, dry_run: bool, state: &State) -> 
     };
     let new = new_vm(Vm { metadata, spec: spec.into(), status: VmStatus::default() }, state)?;
     Ok(Write::CloneVm { from: original.metadata.uid, new, disk_copies })
+}
+
+/// A disk of the original may have outlived its image. That of the clone gets its data from a copy anyway.
+fn replace_deleted_images(state: &State, original: &Vm, spec: &mut VmSpec) {
+    let is_deleted =
+        |image: &Name| original.spec.images().contains(image) && state.image_named(image).is_none();
+    for disk in spec.disks.iter_mut().filter(|disk| disk.source.image().is_some_and(is_deleted)) {
+        let size_mib = disk.size_mib.take().max(original.status.disk_sizes_mib.get(&disk.name).copied());
+        (disk.source, disk.linked) = (DiskSource::EmptyMib(size_mib.unwrap_or(1)), false);
+    }
 }
 
 /// The spec that the original had in a snapshot, with the project and placement that it has now.
