@@ -327,6 +327,12 @@ impl VmTable {
         })
     }
 
+    /// `look` with what has been journaled since.
+    pub(crate) fn with_current_record(&self, look: &Look) -> Look {
+        let record = self.look(look.record.vm).map_or_else(|| Arc::clone(&look.record), |now| now.record);
+        Look { record, ..look.clone() }
+    }
+
     /// Notes that the leader has just sent something, or that its session has ended.
     pub(crate) fn hear_leader(&self, is_there: bool) {
         self.lock().leader_heard = is_there.then(Instant::now);

@@ -107,7 +107,10 @@ impl Host {
             (Volume::file(&moving.disk, from.to_owned()), Volume::file(&moving.disk, beside.clone()));
         let tell = |percent: u64| self.vms.copied(vm, u32::try_from(percent).unwrap_or(100));
         let target = self.volumes.pool(&self.pools, moving.to.as_ref());
-        let copying = target.copy(&source, &draft, order.act.bandwidth_mib_s(), &tell);
+        let copying = async {
+            Box::pin(self.carry_memory(vm, moving, order.act.bandwidth_mib_s())).await?;
+            Ok::<_, Trouble>(target.copy(&source, &draft, order.act.bandwidth_mib_s(), &tell).await?)
+        };
         tokio::select! {
             // Without `biased` the order is random, and a simulation must be repeatable.
             biased;
@@ -140,7 +143,7 @@ impl Host {
     }
 
     /// Makes the folder for a new disk, and removes what an earlier try has left. Returns the path to write the disk to.
-    async fn make_room_for(&self, disk: &Path) -> io::Result<PathBuf> {
+    pub(super) async fn make_room_for(&self, disk: &Path) -> io::Result<PathBuf> {
         let beside = durable::half_made(disk);
         let left = beside.clone();
         let make = move || {

@@ -169,6 +169,7 @@ impl Host {
                 Ok(()) => {}
             }
         }
+        self.leave_memory(vm, moving, true).await;
         self.leave_firmware(vm, moving, true).await;
         self.end_act(vm, look, order, TaskPhase::Succeeded, message).await
     }
@@ -199,6 +200,7 @@ impl Host {
             Ok(()) => {}
         }
         if let Some(moving) = &order.disk_move {
+            self.leave_memory(vm, moving, false).await;
             self.leave_firmware(vm, moving, false).await;
         }
         self.end_act(vm, look, order, phase, message).await

@@ -61,7 +61,7 @@ pub(crate) enum Trouble {
     Volume(#[from] VolumeError),
     #[error("{0}")]
     NotYet(String),
-    #[error("saved memory could not be removed: {0}")]
+    #[error("cannot access the file with its memory: {0}")]
     Saved(#[source] std::io::Error),
 }
 
@@ -305,8 +305,13 @@ impl Host {
     }
 
     pub(super) async fn drop_saved(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
-        if let Some(saved) = look.record.saved.clone() {
-            durable::off_thread(move || durable::remove(&saved.file)).await.map_err(Trouble::Saved)?;
+        // The VM's next host may be about to continue from a file in a storage pool.
+        let goes_on =
+            look.desired.as_ref().is_some_and(|desired| desired.role == Role::Discard { elsewhere: true });
+        if let Some(saved) =
+            look.record.saved.as_ref().filter(|saved| !goes_on || saved.file.starts_with(&self.saves))
+        {
+            self.remove_memory(&saved.file).await?;
         }
         self.amend(vm, |record| record.saved = None).await
     }

@@ -153,7 +153,7 @@ impl Host {
         shared.filter_map(|pool| self.copy_folder(vm, pool).ok()).collect()
     }
 
-    fn copy_folder(&self, vm: VmId, pool: &Name) -> Result<PathBuf, VolumeError> {
+    pub(super) fn copy_folder(&self, vm: VmId, pool: &Name) -> Result<PathBuf, VolumeError> {
         let away = |why| VolumeError::Pool { pool: pool.clone(), why };
         Ok(self.pools.directory(pool).map_err(away)?.join(VOLUMES).join(vm.to_string()))
     }

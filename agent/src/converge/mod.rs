@@ -16,6 +16,7 @@ mod force_off;
 mod foreign;
 mod halted;
 mod hotplug;
+mod memory;
 mod move_plan;
 mod named;
 mod outdated_file;

@@ -147,7 +147,12 @@ mod tests {
 
     fn order(handed_over: bool, cancel: bool) -> ActOrder {
         let disk = Disk::new("vda".parse().unwrap(), DiskSource::EmptyMib(1));
-        let moving = DiskMoveOrder { disk, to: Some("fast".parse().unwrap()), handed_over };
+        let moving = DiskMoveOrder {
+            disk,
+            to: Some("fast".parse().unwrap()),
+            handed_over,
+            memory: Default::default(),
+        };
         ActOrder {
             task: TaskId(Uuid::from_u128(3)),
             vm: VM,

@@ -13,15 +13,16 @@ use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::desired::{ActOrder, Assignment, Role, SnapshotOrder};
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
-use dunlin_model::vm::{Built, Disk, DiskFormat, DiskSource};
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
 use dunlin_model::{Level, SnapshotId, VmId};
 use dunlin_storage::backups::log_of;
-use dunlin_storage::durable;
 use dunlin_storage::pools::pool_record::kept_firmware;
 use dunlin_storage::volumes::{SnapshotMethod, detected};
+use dunlin_storage::{durable, memory_file};
 use tokio_util::sync::CancellationToken;
 
 use super::execute::{Trouble, begun, is_transient};
+use super::memory::machine_of;
 use super::plan::Start;
 use super::start::may_pass;
 use crate::host::Host;
@@ -123,9 +124,7 @@ impl SnapshotAct<'_> {
         if let Err((phase, why)) = self.make_disks().await? {
             return self.end(phase, why).await;
         }
-        let record =
-            self.host.vms.look(self.vm).map_or_else(|| Arc::clone(&self.look.record), |now| now.record);
-        SnapshotAct { look: &Look { record, ..self.look.clone() }, ..*self }.take().await
+        SnapshotAct { look: &self.host.vms.with_current_record(self.look), ..*self }.take().await
     }
 
     /// Gives a VM that is off the disks that its next start would, unless that is called off. The outer error means that another try may work.
@@ -157,6 +156,12 @@ impl SnapshotAct<'_> {
         let (parts, missing) = self.parts().await;
         if let Some(missing) = missing {
             return self.end(TaskPhase::Failed, missing).await;
+        }
+        if let Some(memory) = &parts.memory
+            && let Err(trouble) =
+                self.host.describe_memory(memory, self.order.incarnation, machine_of(self.look)).await
+        {
+            return self.end(TaskPhase::Failed, trouble.to_string()).await;
         }
         match self.take_unless_called_off(&parts).await? {
             Ok(size) => {
@@ -258,11 +263,10 @@ impl SnapshotAct<'_> {
     async fn note_taken(&self, size: SnapshotSize) -> Result<(), Trouble> {
         let Self { vm, look, order, snapshot, .. } = *self;
         tracing::info!(%vm, snapshot = %snapshot.uid, ?size, "took a snapshot");
-        let layout = look.guest.as_ref().and_then(|guest| guest.layout.clone()).unwrap_or_default();
-        let built = look.record.built.clone().filter(|_| snapshot.memory);
+        let built = machine_of(look).filter(|_| snapshot.memory && snapshot.memory_pool.is_none());
         self.host
             .amend(vm, |record| {
-                record.machines.extend(built.map(|built| (snapshot.uid, Built { layout, ..built })));
+                record.machines.extend(built.map(|built| (snapshot.uid, built)));
                 record.acts.entry(order.task).and_modify(|act| {
                     act.size = Some(size);
                     act.ended = Some((TaskPhase::Succeeded, "taken".to_owned()));
@@ -312,14 +316,22 @@ impl SnapshotAct<'_> {
 
     /// Makes the memory of the snapshot the saved memory of the VM, from which it starts next. The snapshot keeps its own.
     async fn save_memory(&self, memory: PathBuf) -> Result<Saved, Trouble> {
-        let file = self.host.saves.join(format!("{}-{}.memory", self.vm, self.order.task));
+        let file = memory.with_file_name(format!("{}-{}.memory", self.vm, self.order.task));
         let link = file.clone();
-        let size_bytes = durable::off_thread(move || {
+        let linked = durable::in_time(move || {
             durable::link(&memory, &link)?;
-            Ok(std::fs::metadata(&link)?.len())
+            Ok((std::fs::metadata(&link)?.len(), memory_file::description(&memory)?))
         });
-        let size_bytes = size_bytes.await.map_err(Trouble::Saved)?;
-        let built = self.look.record.machines.get(&self.snapshot.uid).cloned();
+        let (size_bytes, description) = linked.await.map_err(Trouble::Saved)?;
+        let mut built = description.and_then(|description| description.built);
+        for disk in built.iter_mut().flat_map(|built| &mut built.disks) {
+            // It may have moved since the description was written.
+            if let Some(now) = self.snapshot.disks.iter().find(|now| now.name == disk.name) {
+                disk.clone_from(now);
+            }
+        }
+        let built = built.or_else(|| self.look.record.machines.get(&self.snapshot.uid).cloned());
+        self.host.describe_memory(&file, self.order.incarnation, built.clone()).await?;
         Ok(Saved { file, size_bytes, incarnation: self.order.incarnation, built })
     }
 
@@ -339,8 +351,12 @@ impl SnapshotAct<'_> {
     }
 
     /// Removes all parts of the snapshot.
-    async fn clear(&self, parts: SnapshotParts) -> Result<(), DriverError> {
+    async fn clear(&self, parts: SnapshotParts) -> Result<(), Trouble> {
+        let memory = parts.memory.clone();
         self.driver.drop_snapshot(self.vm, parts).await?;
+        if let Some(memory) = memory {
+            self.host.remove_memory(&memory).await?;
+        }
         self.host.drop_kept_firmware(self.vm, self.snapshot.uid).await;
         Ok(())
     }
@@ -352,14 +368,15 @@ impl SnapshotAct<'_> {
     /// The parts of the snapshot, and why the first disk that is missing here cannot be found.
     async fn parts(&self) -> (SnapshotParts, Option<String>) {
         let Self { host, vm, look, snapshot, .. } = *self;
-        let memory = host.saves.join(format!("{vm}-{}.snapshot", snapshot.uid));
+        // If its pool is away, so is one of the disks.
+        let memory = host.snapshot_memory(vm, snapshot.uid, snapshot.memory_pool.as_ref()).ok();
         let vars = look.desired.as_ref().map(|desired| desired.spec.uefi_vars().to_owned());
         let file = host.firmware_file(vm, snapshot.uid);
         let mut parts = SnapshotParts {
             tag: snapshot.uid.to_string(),
             disks: Default::default(),
             copy_before_write: Default::default(),
-            memory: snapshot.memory.then_some(memory),
+            memory: memory.filter(|_| snapshot.memory),
             change_log: snapshot.backup.as_ref().map(log_of),
             firmware: Some(SnapshotFirmware { file, vars: vars.unwrap_or_default() }),
         };

@@ -11,6 +11,7 @@ use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::observed::EndCause;
 use dunlin_model::vm::{Built, Nic, Power, VmSpec};
 use dunlin_model::{MigrationId, Name, Shared, VmId};
+use dunlin_storage::durable;
 use dunlin_storage::volumes::{Need, Ready, VolumeError, without_missing_media};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,12 @@ impl Host {
     pub(super) async fn start(&self, vm: VmId, look: &Look, mode: &Start, tries: u32) -> Result<(), Trouble> {
         let Some(desired) = &look.desired else { return Ok(()) };
         let starting = Starting { host: self, vm, desired, look, mode, tries };
-        Box::pin(starting.run()).await
+        let Start::Restore(file) = mode else { return Box::pin(starting.run()).await };
+        match Box::pin(self.adopt_memory(look, &desired.spec, file.as_ref())).await {
+            Err(trouble) if !may_pass(&trouble) => return starting.refuse(trouble.to_string()).await,
+            adopted => adopted?,
+        }
+        Box::pin(Starting { look: &self.vms.with_current_record(look), ..starting }.run()).await
     }
 
     /// Journals which disks the VM has.
@@ -250,7 +256,8 @@ impl Starting<'_> {
         Ok(match (self.mode, &self.desired.role) {
             (Start::Restore(file), _) => {
                 let path = PathBuf::from(file);
-                if !path.exists() {
+                let memory = path.clone();
+                if !durable::in_time(move || memory.try_exists()).await.map_err(Trouble::Saved)? {
                     return Err(VolumeError::NoMemory { path }.into());
                 }
                 LaunchMode::Restore(path)

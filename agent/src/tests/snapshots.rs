@@ -22,6 +22,7 @@ fn order(task: u128, incarnation: u64, act: fn(dunlin_model::Name) -> Act) -> Ac
         copy_before_write: false,
         disks: vec![disk()],
         backup: None,
+        memory_pool: None,
     };
     ActOrder {
         task: TaskId(Uuid::from_u128(task)),

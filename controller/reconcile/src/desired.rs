@@ -390,7 +390,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
             snapshot: of_backup.flatten().or_else(|| snapshot::order(state, act)),
             backup,
             disk_move: disk_move::order(state, task),
-            pool: snapshot::discard_pool(state, task).cloned(),
+            pool: snapshot::discard_pool(state, task).or_else(|| snapshot::save_pool(state, task)).cloned(),
         })
     };
     state.active_tasks().filter_map(order).chain(snapshot::removals(state, host)).collect()

@@ -5,7 +5,7 @@
 
 use dunlin_model::desired::DiskMoveOrder;
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::vm::VmPhase;
+use dunlin_model::vm::{Disk, VmPhase};
 use dunlin_state::{Command, State};
 
 use super::observed::{Observed, Sight};
@@ -15,7 +15,14 @@ use super::progress::progress;
 pub(super) fn order(state: &State, task: &Task) -> Option<DiskMoveOrder> {
     let Act::MoveDisk { pool, .. } = &task.spec.act else { return None };
     let disk = state.moving_disk(task)?;
-    Some(DiskMoveOrder { disk, to: pool.clone(), handed_over: is_handed_over(task) })
+    let is_it = |other: &Disk| {
+        other.volume() == disk.volume() && (disk.volume().is_some() || other.name == disk.name)
+    };
+    let snapshots =
+        state.order_of(task.metadata.uid).into_iter().flat_map(|order| state.snapshots_of(order.vm));
+    let snapshots = snapshots.filter(|one| one.status.disk_with_memory().is_some_and(is_it));
+    let memory = snapshots.map(|one| one.metadata.uid).collect();
+    Some(DiskMoveOrder { disk, to: pool.clone(), handed_over: is_handed_over(task), memory })
 }
 
 fn is_handed_over(task: &Task) -> bool {

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use dunlin_model::host::Host;
+use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase, MigrationStatus};
 use dunlin_model::observed::{ObservedVm, SendProgress, SendState};
 use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::{Level, Name, Timestamp, VmId};
-use dunlin_scheduler::Snapshot;
 use dunlin_scheduler::snapshot::{HostEntry, HostState};
+use dunlin_scheduler::{Request, Snapshot};
 use dunlin_state::State;
 
 use super::Observed;
@@ -70,8 +70,15 @@ pub(crate) fn set_up(snapshot: &mut Snapshot, host: &Host, is_up: bool) {
 }
 
 /// A VM as it is to be placed. The data of some images are only in a storage pool: until its disks are made, the VM needs
-/// that pool as if it had a disk there.
+/// that pool as if it had a disk there. Memory in a storage pool does not keep it waiting for the host that has saved it.
 pub(crate) fn to_be_started<'a>(state: &State, vm: &'a Vm) -> Cow<'a, Vm> {
+    let is_open = |host: &Host| host.status.phase == HostPhase::Up && !host.spec.cordoned;
+    if state.is_saved_in_pool(vm) && !vm.status.place().and_then(|host| state.host(host)).is_some_and(is_open)
+    {
+        let mut vm = vm.clone();
+        vm.status.saved = None;
+        return Cow::Owned(vm);
+    }
     if !vm.status.is_new() {
         return Cow::Borrowed(vm);
     }
@@ -89,6 +96,16 @@ pub(crate) fn to_be_started<'a>(state: &State, vm: &'a Vm) -> Cow<'a, Vm> {
     let disk = |pool: Name| Disk { pool: Some(pool.clone()), ..Disk::new(pool, DiskSource::EmptyMib(1)) };
     vm.spec.disks.extend(pools.into_iter().map(disk));
     Cow::Owned(vm)
+}
+
+/// Closes the hosts whose CPU lacks what the saved memory of the VM may need.
+pub(crate) fn close_other_cpus(state: &State, snapshot: &Snapshot, vm: &Vm, request: &mut Request) {
+    if vm.status.saved.is_some() {
+        let others = state.hosts().filter(|host| !state.can_resume(vm, host));
+        request.closed.extend(others.filter_map(|host| snapshot.find_host(host.metadata.uid)));
+        request.closed.sort_unstable();
+        request.closed.dedup();
+    }
 }
 
 /// Hosts report their images by hash, and VMs need them by name.

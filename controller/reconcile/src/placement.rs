@@ -237,6 +237,7 @@ impl Places {
     fn bind(&mut self, state: &State, vm: &Vm, commands: &mut Vec<Command>) -> Option<&Refusal> {
         let mut request = self.snapshot.start(&mirror::to_be_started(state, vm));
         (request.closed, request.closed_for) = (self.unheard.clone(), Reason::Unheard);
+        mirror::close_other_cpus(state, &self.snapshot, vm, &mut request);
         self.avoid_failed_hosts(state, vm, &mut request);
         let anybody = Request { vm: None, ..request.clone() };
         let known = self.refusals.iter().position(|(refused, ..)| *refused == anybody);

@@ -32,6 +32,12 @@ pub(super) fn discard_pool<'a>(state: &'a State, task: &Task) -> Option<&'a Name
     Some(&state.vm(VmId(task.spec.uid))?.status.kept_in_pools.get(disk)?.pool)
 }
 
+/// The storage pool to which the task saves the memory of its VM. None if it does something else, or the host keeps the memory.
+pub(super) fn save_pool<'a>(state: &'a State, task: &Task) -> Option<&'a Name> {
+    let vm = state.vm(VmId(task.spec.uid)).filter(|_| task.spec.act == Act::Save)?;
+    state.memory_disk(&vm.spec)?.pool.as_ref()
+}
+
 /// The snapshots that a host is to remove.
 pub(super) fn removals(state: &State, host: HostId) -> impl Iterator<Item = ActOrder> {
     let here = state.doomed_snapshots().filter(move |snapshot| state.snapshot_host(snapshot) == Some(host));

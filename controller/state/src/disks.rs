@@ -7,6 +7,7 @@ pub(crate) mod in_process;
 pub(crate) mod kept;
 pub(crate) mod lost;
 pub(crate) mod made;
+mod memory;
 pub(crate) mod network_disk;
 pub(crate) mod replaced;
 pub(crate) mod sector;

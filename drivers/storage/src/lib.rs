@@ -3,6 +3,7 @@
 //! - [`durable`], [`environment`]: writes that survive a crash, and what a simulation replaces
 //! - [`zeros`]: which data need not be written
 //! - [`disks`]: files that are disks, whoever made them
+//! - [`memory_file`]: the memory of snapshots and of saved VMs
 //! - [`limits`]: how much work on storage goes on at a time
 //! - [`backups`]: backups in storage pools
 //! - [`pools`]: storage pools, and what they keep beside disks and backups
@@ -23,6 +24,7 @@ pub mod environment;
 pub mod fixtures;
 pub mod images;
 pub mod limits;
+pub mod memory_file;
 pub mod pool_kinds;
 pub mod pool_search;
 pub mod pools;

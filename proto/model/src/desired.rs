@@ -343,7 +343,7 @@ pub struct ActOrder {
     /// The disk that the task moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_move: Option<DiskMoveOrder>,
-    /// The storage pool with the disk that the task discards. None: the disk is on this host.
+    /// The storage pool with the disk that the task discards, or for the memory that it saves. None: the storage of this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
 }
@@ -359,6 +359,9 @@ pub struct DiskMoveOrder {
     /// The hand-over is committed: from now on the copy is the disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub handed_over: bool,
+    /// Snapshots whose memory moves with the disk.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub memory: BTreeSet<SnapshotId>,
 }
 
 /// What a host has to know about a snapshot.
@@ -384,6 +387,9 @@ pub struct SnapshotOrder {
     /// The backup that will be made from the snapshot. The disks log from then on where they are written to, for the next backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupPlace>,
+    /// The storage pool with the memory. None: this host has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_pool: Option<Name>,
 }
 
 impl SnapshotOrder {
@@ -400,6 +406,7 @@ impl SnapshotOrder {
             copy_before_write: snapshot.spec.copy_before_write,
             disks: spec.map(|spec| spec.disks.clone()).unwrap_or_default(),
             backup: None,
+            memory_pool: snapshot.status.disk_with_memory().and_then(|disk| disk.pool.clone()),
         }
     }
 }

@@ -235,6 +235,8 @@ impl Level {
     pub const MOBILE_VOLUMES: Self = Self(5);
     /// An image in a storage pool can be deleted once the disks that name it have all of their data.
     pub const SPENT_SOURCES: Self = Self(5);
+    /// The memory of snapshots and of saved VMs is kept in a shared storage pool of the VM.
+    pub const POOLED_MEMORY: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

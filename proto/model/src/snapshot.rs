@@ -110,6 +110,17 @@ pub struct SnapshotStatus {
     /// Why it is in this phase; empty if there is no problem.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The disk in whose storage the memory is kept, and with which it moves. None: any memory is on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_disk: Option<Name>,
+}
+
+impl SnapshotStatus {
+    /// The disk that `memory_disk` names.
+    #[must_use]
+    pub fn disk_with_memory(&self) -> Option<&Disk> {
+        self.vm_spec.as_ref()?.disks.iter().find(|disk| Some(&disk.name) == self.memory_disk.as_ref())
+    }
 }
 
 /// Size of a snapshot.

@@ -99,9 +99,9 @@ choices!(SendStep { Copy, Switch, Cancel });
 
 records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_move, pool });
 
-records!(DiskMoveOrder { disk, to, handed_over });
+records!(DiskMoveOrder { disk, to, handed_over, memory });
 
-records!(SnapshotOrder { uid, driver, memory, disks, quiesce, quiesce_optional, copy_before_write, backup });
+records!(SnapshotOrder { uid, driver, memory, disks, quiesce, quiesce_optional, copy_before_write, backup, memory_pool });
 
 mod observed {
     use dunlin_model::observed as model;

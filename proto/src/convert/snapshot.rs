@@ -21,6 +21,7 @@ records!([default] SnapshotStatus {
     message,
     backup,
     name_in_vm,
+    memory_disk,
 });
 
 records!([default] SnapshotSize { disk_bytes, memory_bytes });

@@ -144,6 +144,7 @@ fn disk_move() -> impl Strategy<Value = DiskMoveOrder> {
         disk,
         to,
         handed_over,
+        memory: Default::default(),
     })
 }
 

@@ -45,6 +45,7 @@ pub(crate) fn snapshot() -> BoxedStrategy<Snapshot> {
                 task: task.map(TaskId),
                 backup,
                 message,
+                memory_disk: None,
             }
         },
     );
@@ -63,6 +64,7 @@ pub(super) fn order() -> impl Strategy<Value = SnapshotOrder> {
             copy_before_write,
             disks,
             backup,
+            memory_pool: None,
         },
     )
 }

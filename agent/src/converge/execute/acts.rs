@@ -3,17 +3,19 @@
 
 mod pool_discard;
 
+use std::path::PathBuf;
+
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::Guest;
 use dunlin_model::desired::ActOrder;
 use dunlin_model::task::{Act, TaskPhase};
-use dunlin_model::vm::Built;
 use dunlin_model::{Name, TaskId, VmId};
 use dunlin_storage::durable;
 use dunlin_storage::volumes::VolumeError;
 
 use super::{Trouble, begun};
 use crate::converge::act::ActStep;
+use crate::converge::memory::machine_of;
 use crate::converge::named::Followed;
 use crate::host::Host;
 use crate::journal::Saved;
@@ -157,12 +159,29 @@ impl Host {
         self.amend(vm, |record| record.acts.retain(|task, _| !tasks.contains(task))).await
     }
 
+    /// The file to which the VM is saved. `has_ended`: an earlier try has prepared it.
+    async fn prepare_save(&self, look: &Look, order: &ActOrder, has_ended: bool) -> Result<PathBuf, Trouble> {
+        let ActOrder { vm, incarnation, pool, .. } = order;
+        let file = self.memory_folder(*vm, pool.as_ref())?.join(format!("{vm}-{incarnation}.memory"));
+        if !has_ended {
+            self.describe_memory(&file, *incarnation, machine_of(look)).await?;
+        }
+        Ok(file)
+    }
+
     async fn save(&self, vm: VmId, look: &Look, order: &ActOrder) -> Result<(), Trouble> {
-        let file = self.saves.join(format!("{vm}-{}.memory", order.incarnation));
         let ended = look.guest.as_ref().is_some_and(Guest::has_ended);
+        let file = match self.prepare_save(look, order, ended).await {
+            Err(trouble) if !ended => {
+                return self.end_act(vm, look, order, TaskPhase::Failed, trouble.to_string()).await;
+            }
+            file => file?,
+        };
         let saved = if ended {
             // The process ended because it was saved, so the file is complete if it exists.
-            std::fs::metadata(&file).map(|meta| meta.len()).map_err(|e| format!("{}: {e}", file.display()))
+            let memory = file.clone();
+            let found = durable::in_time(move || Ok(memory.metadata())).await.map_err(Trouble::Saved)?;
+            found.map(|meta| meta.len()).map_err(|e| format!("{}: {e}", file.display()))
         } else {
             let saved = self.driver_of(look)?.save(vm, file.clone()).await;
             self.refresh(vm, look).await?;
@@ -176,9 +195,8 @@ impl Host {
             Err(why) => self.end_act(vm, look, order, TaskPhase::Failed, why).await,
             Ok(size_bytes) => {
                 let now_ms = self.now_ms();
-                let layout = look.guest.as_ref().and_then(|guest| guest.layout.clone()).unwrap_or_default();
-                let built = look.record.built.clone().map(|built| Built { layout, ..built });
-                let saved = Saved { file, size_bytes, incarnation: order.incarnation, built };
+                let saved =
+                    Saved { file, size_bytes, incarnation: order.incarnation, built: machine_of(look) };
                 self.amend(vm, |record| {
                     let act = record.acts.entry(order.task).or_insert_with(|| begun(order, 0, now_ms));
                     act.ended = Some((TaskPhase::Succeeded, format!("{size_bytes} bytes saved")));

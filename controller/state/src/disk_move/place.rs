@@ -79,7 +79,7 @@ fn shift_in_vm(draft: &mut Draft, uid: VmId, disk: &Disk, shift: &Shift) {
     let host = shift.host.and_then(|host| draft.state.host(host));
     let host = host.map(|host| (host.metadata.uid, host.metadata.name.clone()));
     for mut snapshot in snapshots {
-        let memory = snapshot.spec.memory;
+        let memory = snapshot.spec.memory && snapshot.status.memory_disk.is_none();
         let Some(then) = &mut snapshot.status.vm_spec else { continue };
         shift.apply(disk, &mut then.disks);
         let stays = memory || then.has_local_disks();

@@ -29,7 +29,7 @@ pub(super) fn of(state: &State, host: &Host) -> Vec<String> {
         state.vms_touching(id).chain(with_snapshots).map(|vm| (&vm.metadata.name, vm)).collect();
     let of_vm = |(name, vm): (&&Name, &&Vm)| {
         let snapshots = snapshots.get(&vm.metadata.uid).map(Vec::as_slice).unwrap_or_default();
-        format!("VM {name} ({})", parts(vm, id, snapshots).join(", "))
+        format!("VM {name} ({})", parts(state, vm, id, snapshots).join(", "))
     };
     let volumes = state.volumes().filter(|volume| volume.status.host == Some(id) && !volume.status.unbound);
     let volumes =
@@ -45,7 +45,7 @@ pub(super) fn of(state: &State, host: &Host) -> Vec<String> {
     vms.iter().map(of_vm).chain(volumes).chain(set_aside).chain(unknown).chain(unheard).collect()
 }
 
-fn parts(vm: &Vm, host: HostId, snapshots: &[&Name]) -> Vec<String> {
+fn parts(state: &State, vm: &Vm, host: HostId, snapshots: &[&Name]) -> Vec<String> {
     let status = &vm.status;
     let mut parts = Vec::new();
     let mut part = |is_there: bool, what: &str| parts.extend(is_there.then(|| what.to_owned()));
@@ -56,7 +56,10 @@ fn parts(vm: &Vm, host: HostId, snapshots: &[&Name]) -> Vec<String> {
     let is_firmware = vm.spec.has_local_firmware() && !vm.spec.has_local_disks();
     let what = if is_firmware { "the last UEFI variables or TPM data" } else { "its disks" };
     part(status.volumes_on == Some(host), what);
-    part(status.saved.as_ref().is_some_and(|saved| saved.host == host), "its saved memory");
+    part(
+        status.saved.as_ref().is_some_and(|saved| saved.host == host) && !state.is_saved_in_pool(vm),
+        "its saved memory",
+    );
     let taken_out = status.kept_disks.iter().filter(|(_, disk)| disk.host == host);
     parts.extend(taken_out.map(|(name, _)| format!("disk {name}, taken out of it")));
     parts.extend(snapshots.iter().map(|name| format!("snapshot {name}")));

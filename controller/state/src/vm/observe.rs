@@ -36,9 +36,15 @@ pub(crate) fn bind(
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
     let host = taker(draft, host)?;
+    let on = host.metadata.uid;
+    if draft.state.is_saved_in_pool(&vm)
+        && vm.status.volumes_on.is_none()
+        && let Some(saved) = &mut vm.status.saved
+    {
+        saved.host = on;
+    }
     let pinned = vm.status.saved.as_ref().map(|saved| saved.host).or(vm.status.volumes_on);
     let pinned = pinned.or_else(|| vm.status.copies_on());
-    let on = host.metadata.uid;
     if pinned.is_some_and(|pinned| pinned != on) || !volume::are_on(draft.state, &vm, on) {
         let message = format!("the disks of VM {} are not on host {}", vm.metadata.name, host.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));

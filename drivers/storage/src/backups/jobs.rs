@@ -200,6 +200,7 @@ mod tests {
             copy_before_write: false,
             disks: Vec::new(),
             backup: None,
+            memory_pool: None,
         };
         let order = ActOrder { snapshot: Some(snapshot), ..order(None) };
         let (jobs, task) = (Jobs::default(), order.task);
