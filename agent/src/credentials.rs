@@ -31,7 +31,7 @@ impl Host {
         Ok(Terms { limits: limits.clone(), tls })
     }
 
-    async fn credentials(&self, migration: MigrationId) -> Result<Credentials, Trouble> {
+    pub(crate) async fn credentials(&self, migration: MigrationId) -> Result<Credentials, Trouble> {
         let mut last = Fault::new(ErrorCode::Unavailable, "no controller is known");
         // The guest waits for this, and the open connection needs no handshake.
         if let Some(open) = self.controllers.session() {

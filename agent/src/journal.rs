@@ -26,7 +26,7 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::files::{self, Files};
-pub(crate) use record::{ActRecord, DiskCopy, Ended, LeftDisk, Record, Saved, Sending, Started};
+pub(crate) use record::{ActRecord, DiskCopy, Ended, LeftDisk, Record, Saved, Sending, Started, Transfer};
 
 /// Layout of the record files. Raised when a record of an older agent cannot be read as it stands.
 const VERSION: u32 = 1;

@@ -18,7 +18,7 @@ use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::{ActOrder, Assignment, DesiredSet, Role};
 use dunlin_model::guest::GuestFacts;
 use dunlin_model::image::ImageSpec;
-use dunlin_model::observed::ObservedVm;
+use dunlin_model::observed::{ObservedVm, SendProgress};
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Power};
 use dunlin_model::{Incarnation, Name, Revision, Shared, VmId};
@@ -77,6 +77,8 @@ struct Slot {
     doing: Option<String>,
     /// Progress of the copy of a disk that moves while no guest uses it, percent.
     copied_percent: u32,
+    /// Progress of an offline migration from this host.
+    sent: SendProgress,
     working: bool,
     awake: bool,
     woken: Arc<Notify>,
@@ -130,6 +132,7 @@ impl Slot {
             unsaved: None,
             doing: None,
             copied_percent: 0,
+            sent: SendProgress::default(),
             working: false,
             awake: false,
             woken: Arc::default(),
@@ -172,6 +175,7 @@ impl Slot {
             return Some(observe::unread(&self.record, desired, guest, why));
         }
         let seen = observe::observe(&self.record, desired, guest, self.doing.as_deref(), away)?;
+        let seen = observe::with_transfer(seen, &self.record, self.sent);
         // A VM whose disks have all moved to storage pools has none to copy, and the last measurement is out of date.
         let taken_mib = self.taken_mib.filter(|_| !seen.disk_bytes.is_empty());
         let firmware = self.copied_firmware().filter(|_| away.is_none());
@@ -422,6 +426,17 @@ impl VmTable {
         let mut inner = self.lock();
         if let Some(slot) = inner.slots.get_mut(&vm) {
             slot.copied_percent = percent;
+            inner.dirty.insert(vm);
+        }
+        drop(inner);
+        self.changed.notify_one();
+    }
+
+    /// Notes how much of the files of a VM that is off was sent.
+    pub(crate) fn sent(&self, vm: VmId, progress: SendProgress) {
+        let mut inner = self.lock();
+        if let Some(slot) = inner.slots.get_mut(&vm) {
+            slot.sent = progress;
             inner.dirty.insert(vm);
         }
         drop(inner);

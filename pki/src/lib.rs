@@ -40,7 +40,7 @@ pub use outside::OutsideTrust;
 pub use public::{PublicCertificate, PublicFiles};
 pub use rustls::pki_types::CertificateDer;
 pub use sha256::Sha256;
-pub use stream::{End, sign_end};
+pub use stream::{End, EndTls, sign_end};
 pub use tls::{Judge, Trust, acceptor};
 pub use token::JoinToken;
 pub use verify::{Refusal, Usage, Verified, fingerprint, pem_certificates, to_pem, verify};

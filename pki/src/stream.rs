@@ -3,12 +3,15 @@
 //! The hypervisors check them, by authority and name. So neither a host that takes no part nor one that was revoked can receive the guest,
 //! or send another one. Controllers let nobody in with such a certificate, because it has no identity.
 
+mod tls;
+
 use dunlin_model::identity::Authority;
 use dunlin_model::{MigrationId, Timestamp};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType, SerialNumber};
 
 use crate::authority::{BACKDATED_MS, calendar, issuer, named};
 use crate::{PkiError, PublicKey};
+pub use tls::EndTls;
 
 /// Random bytes of a serial number: more than the numbers in the log have, so that it is never taken for one of them.
 const SERIAL_BYTES: usize = 16;

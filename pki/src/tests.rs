@@ -297,3 +297,29 @@ proptest! {
         prop_assert!(matches!(found, Err(Refusal::Unreadable(_))), "{found:?}");
     }
 }
+
+/// The destination of a migration accepts its source, and not that of another migration. The source checks its peer too.
+#[tokio::test]
+async fn only_the_ends_of_one_migration_connect() {
+    let now = Clock::system().now();
+    let authority = make(now).unwrap();
+    let tls = |end: End, own: u128, peers: u128| {
+        let [own, peers] =
+            [own, peers].map(|number| dunlin_model::MigrationId(uuid::Uuid::from_u128(number)));
+        let key = KeyPair::generate().unwrap();
+        let certificate =
+            sign_end(&authority, &key.public(), (end, own), (now, Timestamp(now.0 + DAY))).unwrap();
+        EndTls {
+            authorities: authority.certificate.clone(),
+            certificate,
+            key: key.to_pem(),
+            peer: end.peer().name(peers),
+        }
+    };
+    for (source, destination, connects) in [(1, 1, true), (2, 1, false), (1, 2, false)] {
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let (source, destination) = (tls(End::Source, source, 1), tls(End::Destination, destination, 1));
+        let (connected, accepted) = tokio::join!(source.connect(client), destination.accept(server));
+        assert_eq!(connected.is_ok() && accepted.is_ok(), connects);
+    }
+}

@@ -162,6 +162,7 @@ impl Host {
             Step::DropAll => self.drop_all(vm, look).await,
             Step::DropSaved => self.drop_saved(vm, look).await,
             Step::MigrateOut(migration) => self.migrate_out(vm, look, *migration, tries).await,
+            Step::TransferFiles(migration) => Box::pin(self.transfer_files(look, *migration)).await,
             Step::ChangeDevice(change) => self.change_device(vm, look, change, tries).await,
             Step::Continue(incarnation) => self.continue_as(vm, look, *incarnation).await,
             Step::Forget => {
@@ -320,7 +321,10 @@ impl Host {
         tracing::info!(%vm, name = %look.record.name, "removing the VM's files from this host");
         self.drop_saved(vm, look).await?;
         let (saves, needed) = (self.saves.clone(), self.backups.needed());
-        durable::off_thread(move || drop_leftovers(&saves, vm, &needed)).await.map_err(Trouble::Saved)?;
+        let are_copies = look.record.has_only_copies();
+        durable::off_thread(move || drop_leftovers(&saves, vm, &needed, are_copies))
+            .await
+            .map_err(Trouble::Saved)?;
         self.unplug(vm, look).await?;
         if let Ok(driver) = self.driver_of(look) {
             driver.erase(vm).await?;
@@ -345,7 +349,13 @@ impl Host {
 
 /// Removes files that no record of the VM names: saved memory whose agent died before it wrote the record, and the firmware state of
 /// snapshots that the VM's next host deletes, because their disks are in a storage pool. What is `needed` for a backup stays.
-fn drop_leftovers(saves: &Path, vm: VmId, needed: &BTreeSet<SnapshotId>) -> std::io::Result<()> {
+/// `are_copies`: another host has the memory of its snapshots too.
+fn drop_leftovers(
+    saves: &Path,
+    vm: VmId,
+    needed: &BTreeSet<SnapshotId>,
+    are_copies: bool,
+) -> std::io::Result<()> {
     let ours = format!("{vm}-");
     for entry in std::fs::read_dir(saves)? {
         let entry = entry?;
@@ -356,7 +366,7 @@ fn drop_leftovers(saves: &Path, vm: VmId, needed: &BTreeSet<SnapshotId>) -> std:
             Some((snapshot, _)) => {
                 !snapshot.parse::<SnapshotId>().is_ok_and(|snapshot| needed.contains(&snapshot))
             }
-            None => name.contains(".memory"),
+            None => are_copies || name.contains(".memory"),
         };
         if is_left {
             durable::remove(&entry.path())?;

@@ -19,6 +19,7 @@ mod hotplug;
 mod memory;
 mod move_plan;
 mod named;
+mod offline;
 mod outdated_file;
 pub(crate) mod plan;
 #[cfg(test)]

@@ -15,6 +15,7 @@
 //!   Send Copy    | note end    | destroy    | begin to send  | rest     | rest     | rest           | rest
 //!   Send Switch  | note end    | destroy    | pause          | rest     | rest     | switch         | rest
 //!   Send Cancel  | note end    | destroy    | call off, power| rest     | rest     | call off       | rest
+//!   ...Files     | transfer    | destroy    | destroy        | destroy  | destroy  | destroy        | forget
 //!   Discard      | drop files  | destroy    | destroy        | destroy  | destroy  | destroy        | forget
 //!   (not named)  | rest        | rest       | rest           | rest     | rest     | rest           | rest
 //! ```
@@ -28,7 +29,7 @@ use dunlin_model::{Incarnation, MigrationId};
 
 use super::halted::{self, Retry};
 use crate::device_change::{self, Change};
-use crate::journal::{Ended, Record, Started};
+use crate::journal::{Ended, Record, Started, Transfer};
 
 /// One step for a VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub(crate) enum Step {
     Continue(Incarnation),
     /// Begin to send the guest to another host.
     MigrateOut(MigrationId),
+    /// Send or receive the files of a VM that is off.
+    TransferFiles(MigrationId),
     /// Let the migration pass the switch-over.
     Switch,
     /// Cancel the migration on its source.
@@ -109,6 +112,10 @@ pub(crate) fn plan(record: &Record, desired: Option<&Assignment>, guest: Option<
     }
     match &desired.role {
         Role::Hold => hold(record, desired, guest),
+        Role::ReceiveFiles { migration } | Role::SendFiles { migration, .. } => match record.transfer() {
+            Some(Transfer::Received | Transfer::Sent(_) | Transfer::Failed(_)) => Step::Rest,
+            _ => empty(guest, Step::TransferFiles(*migration)),
+        },
         Role::Discard { .. } if record.is_tombstone() => empty(guest, Step::Rest),
         Role::Discard { .. } => empty(guest, Step::DropAll),
         Role::Release => match guest {
@@ -158,7 +165,11 @@ fn live(record: &Record, desired: &Assignment, guest: Option<&Guest>) -> Step {
             // An adopted process is not ours to end, whatever it looks like.
             Role::Adopt { .. } if matches!(guest.run, Run::Incoming | Run::Arrived) => Step::Rest,
             Role::Adopt { power } => run(record, desired, guest, *power, false),
-            Role::Hold | Role::Discard { .. } | Role::Release => Step::Rest,
+            Role::Hold
+            | Role::Discard { .. }
+            | Role::Release
+            | Role::ReceiveFiles { .. }
+            | Role::SendFiles { .. } => Step::Rest,
         },
         None => no_process(record, desired),
     }
@@ -190,7 +201,9 @@ fn no_process(record: &Record, desired: &Assignment) -> Step {
             run_without_process(record, desired, restore_from.as_deref(), *received)
         }
         Role::Receive { migration, .. } => receive_without_process(record, desired, *migration),
-        Role::Discard { .. } | Role::Release => Step::Rest,
+        Role::Discard { .. } | Role::Release | Role::ReceiveFiles { .. } | Role::SendFiles { .. } => {
+            Step::Rest
+        }
         Role::Adopt { .. } | Role::Send { .. } | Role::Hold if has_ended => Step::Rest,
         Role::Adopt { .. } | Role::Hold if has_vanished => died(ran),
         Role::Adopt { .. } => Step::Adopt,

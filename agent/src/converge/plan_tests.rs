@@ -85,6 +85,7 @@ fn word(step: &Step) -> &'static str {
         Step::NoteEnd(_) => "note",
         Step::DropSaved => "unsave",
         Step::ChangeDevice(_) => "change",
+        Step::TransferFiles(_) => "files",
         Step::DropAll => "drop",
     }
 }

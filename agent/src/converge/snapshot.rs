@@ -393,7 +393,7 @@ impl SnapshotAct<'_> {
             };
             match found {
                 Ok(found) if host.keeps_snapshots(disk, &found) && !snapshot.copy_before_write => {
-                    drop(parts.disks.insert(found.name, found.path))
+                    parts.disks.insert(found.name, found.path);
                 }
                 Ok(found) => drop(parts.copy_before_write.insert(found.name, found.path)),
                 Err(why) => {

@@ -37,7 +37,11 @@ pub(super) fn note_leaving(record: &mut Record, desired: &Assignment) {
         }
         // The guest is here: it was handed back, or never sent.
         Role::Run { .. } | Role::Adopt { .. } | Role::Hold => record.left.clear(),
-        Role::Receive { .. } | Role::Discard { .. } | Role::Release => {}
+        Role::Receive { .. }
+        | Role::Discard { .. }
+        | Role::Release
+        | Role::ReceiveFiles { .. }
+        | Role::SendFiles { .. } => {}
     }
 }
 
@@ -109,7 +113,7 @@ impl Host {
     pub(super) async fn keep_detached(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
         let goes_on =
             |desired: &&Assignment| matches!(desired.role, Role::Discard { elsewhere: true } | Role::Release);
-        if look.desired.as_deref().filter(goes_on).is_none() {
+        if look.desired.as_deref().filter(goes_on).is_none() || look.record.has_only_copies() {
             return Ok(());
         }
         // The last assignment says whether the disks have moved, because an order to let go of the VM does not.

@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use dunlin_model::desired::Assignment;
+use dunlin_model::desired::{Assignment, Role};
+use dunlin_model::migration::MigrationFigures;
 use dunlin_model::observed::EndCause;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
@@ -57,6 +58,9 @@ pub(crate) struct Record {
     pub(crate) host_shutdown: Option<Incarnation>,
     /// The last migration in which this host was the source.
     pub(crate) sending: Option<Sending>,
+    /// The last offline migration in which this host took part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) transfer: Option<(MigrationId, Transfer)>,
     /// Files of disks that were made on this host, by the disk's name.
     pub(crate) volumes: BTreeMap<Name, PathBuf>,
     /// Files of its disks in storage pools, made here or found.
@@ -125,6 +129,19 @@ pub(crate) struct Sending {
     pub(crate) begun: bool,
     /// Why it could not even begin.
     pub(crate) failed: Option<String>,
+}
+
+/// How far this host has come with the files of a VM that is off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Transfer {
+    /// It listens at this address, or receives.
+    Receiving(String),
+    Received,
+    Sending,
+    /// The destination has confirmed that it has them all.
+    Sent(MigrationFigures),
+    Failed(String),
 }
 
 /// The saved memory of a VM.
@@ -209,6 +226,7 @@ impl Record {
             ended: None,
             host_shutdown: None,
             sending: None,
+            transfer: None,
             volumes: BTreeMap::new(),
             pooled: BTreeSet::new(),
             targets: BTreeMap::new(),
@@ -232,6 +250,22 @@ impl Record {
         let mut built = built.clone();
         built.disks.extend(self.plugging.values().filter(|disk| !named(disk)).cloned());
         Some(Cow::Owned(built))
+    }
+
+    /// The state of the offline migration that its assignment is about. None: there is none, or it has not begun.
+    pub(crate) fn transfer(&self) -> Option<&Transfer> {
+        let (Role::ReceiveFiles { migration } | Role::SendFiles { migration, .. }) =
+            &self.assignment.as_ref()?.role
+        else {
+            return None;
+        };
+        self.transfer.as_ref().filter(|(of, _)| of == migration).map(|(_, transfer)| transfer)
+    }
+
+    /// Is everything that this host has of the VM also on the other host of an offline migration?
+    pub(crate) fn has_only_copies(&self) -> bool {
+        matches!(self.transfer(), Some(Transfer::Sent(_)))
+            || self.assignment.as_ref().is_some_and(|last| matches!(last.role, Role::ReceiveFiles { .. }))
     }
 
     /// The incarnation that has left the firmware state on this host.

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_drivers::hypervisor::{DiskMoveState, Guest, Run, Send};
 use dunlin_model::desired::{Assignment, Role, SendStep};
-use dunlin_model::observed::{ActReport, ObservedVm, Process, ReceiveState, SavedFile, SendState};
+use dunlin_model::migration::Endpoint;
+use dunlin_model::observed::{
+    ActReport, ObservedVm, Process, ReceiveState, SavedFile, SendProgress, SendState,
+};
 use dunlin_model::task::TaskPhase;
 use dunlin_model::vm::built::NOTE_MAX;
 use dunlin_model::vm::{Built, Power};
 use dunlin_model::{Incarnation, MigrationId, Name, Shared, TaskId};
 
 use crate::device_change::{self, Change};
-use crate::journal::{ActRecord, Ended, Record};
+use crate::journal::{ActRecord, Ended, Record, Transfer};
 
 /// The report on one VM. None: nothing of it is here, and it is not assigned to this host. `doing`: what the agent is doing to start it;
 /// `away`: why its driver cannot be asked.
@@ -229,6 +232,32 @@ fn send_of(record: &Record, guest: &Guest) -> Option<(MigrationId, SendState)> {
         (Send::Sent(_) | Send::Cancelled(_) | Send::Holding(_), None) => return None,
     };
     Some((sending.migration, state))
+}
+
+/// Adds the state of an offline migration to a report.
+pub(super) fn with_transfer(seen: ObservedVm, record: &Record, progress: SendProgress) -> ObservedVm {
+    match record.assignment.as_ref().map(|last| &last.role) {
+        Some(Role::ReceiveFiles { migration }) => {
+            let state = match record.transfer() {
+                Some(Transfer::Receiving(address)) => {
+                    ReceiveState::Ready(Endpoint { memory: String::new(), disks: address.clone() })
+                }
+                Some(Transfer::Received) => ReceiveState::Arrived,
+                Some(Transfer::Failed(why)) => ReceiveState::Failed(why.clone()),
+                _ => ReceiveState::Preparing,
+            };
+            ObservedVm { receive: Some((*migration, state)), ..seen }
+        }
+        Some(Role::SendFiles { migration, .. }) => {
+            let state = record.transfer().map(|transfer| match transfer {
+                Transfer::Sent(figures) => SendState::Sent(*figures),
+                Transfer::Failed(why) => SendState::Cancelled(why.clone()),
+                _ => SendState::Copying(progress),
+            });
+            ObservedVm { send: state.map(|state| (*migration, state)), ..seen }
+        }
+        _ => seen,
+    }
 }
 
 /// How much of the disk that an act moves is copied, percent. 100 means that the host waits for the leader to hand the disk over. `copied`:

@@ -304,9 +304,18 @@ fn in_migration(
     let status = &migration.status;
     let (source, destination) = (status.from == Some(host), status.to == Some(host));
     let runs = matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
+    let uid = migration.metadata.uid;
     match status.phase {
+        phase if status.offline && destination && phase.is_before_hand_over() => {
+            Some((status.incarnation, Role::ReceiveFiles { migration: uid }))
+        }
+        phase if status.offline && source && phase.is_before_hand_over() => {
+            let (address, bandwidth_mib_s) =
+                (status.endpoint.as_ref()?.disks.clone(), migration.spec.limits.bandwidth_mib_s);
+            Some((status.incarnation, Role::SendFiles { migration: uid, address, bandwidth_mib_s }))
+        }
         MigrationPhase::Reserved | MigrationPhase::Prepared | MigrationPhase::Copying if destination => {
-            let (migration, limits) = (migration.metadata.uid, migration.spec.limits.clone());
+            let (migration, limits) = (uid, migration.spec.limits.clone());
             let (disks, tls) = (status.disk_bytes.clone(), status.tls);
             let role = Role::Receive { migration, limits, disks, tls };
             Some((status.incarnation, role))

@@ -1,5 +1,6 @@
 //! The next step of each migration, from the reports of both hosts. docs/life-cycle.md has the table.
 
+mod offline;
 mod switching;
 
 use dunlin_model::host::HostPhase;
@@ -69,6 +70,7 @@ impl<'a> Moment<'a> {
                 self.abort().or_else(|| self.forward())
             }
             MigrationPhase::Switching => self.switching(),
+            MigrationPhase::Aborting if self.migration.status.offline => self.aborting_offline(),
             MigrationPhase::Aborting => self.aborting(),
             MigrationPhase::Done | MigrationPhase::Aborted => None,
         }
@@ -107,7 +109,7 @@ impl<'a> Moment<'a> {
         if self.migration.status.cancel {
             return Some(("Cancelled", self.migration.status.message.clone()));
         }
-        if !self.runs() || self.vm.spec.power == Power::Stopped {
+        if !self.migration.status.offline && (!self.runs() || self.vm.spec.power == Power::Stopped) {
             return Some(("VmGone", format!("the VM is {} now", self.vm.status.phase)));
         }
         None
@@ -167,6 +169,7 @@ impl<'a> Moment<'a> {
             return Some(("DestinationFailed", message.clone()));
         }
         match &seen.process {
+            _ if status.offline => None,
             Process::Ended { message, .. } => Some(("DestinationFailed", message.clone())),
             Process::None if status.phase != MigrationPhase::Reserved => {
                 Some(("DestinationFailed", "the VM's process on the destination is gone".to_owned()))
@@ -209,6 +212,8 @@ impl<'a> Moment<'a> {
         let (max_ms, what) = match self.migration.status.phase {
             MigrationPhase::Reserved => (reserved_max_ms, "the destination was not ready"),
             MigrationPhase::Prepared => (PREPARED_MAX_MS, "the source did not start to send"),
+            // It takes as long as the files are large. The hosts give up a connection that is silent.
+            _ if self.migration.status.offline => return None,
             _ => (copy_max_ms, "the copy did not finish"),
         };
         (in_phase_ms > max_ms.saturating_add(grace_ms)).then(|| {
@@ -237,6 +242,7 @@ impl<'a> Moment<'a> {
             (MigrationPhase::Prepared, _, Some(SendState::Copying(_) | SendState::AtSwitchover(_))) => {
                 Some(MigrationEvent::Started)
             }
+            _ if self.migration.status.offline => self.files_sent(arriving?),
             // Only with a destination that is known to be there: the guest is stopped, and would have to be handed back.
             (MigrationPhase::Copying, Some(_), Some(SendState::AtSwitchover(progress)))
                 if arriving.is_some_and(|seen| seen.process == Process::Incoming) =>

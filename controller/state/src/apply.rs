@@ -11,6 +11,7 @@ use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Rev
 
 use crate::command::{Command, Stamp, TrustChange, Write};
 use crate::draft::Draft;
+use crate::host::note_unknown_guests;
 use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
@@ -96,9 +97,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::SetCapabilities { host, session, capabilities } => {
             host::set_capabilities(draft, *host, *session, capabilities).map(|()| note_pools(draft, *host))
         }
-        Command::Strangers { host, session, found } => {
-            host::note_unknown_guests(draft, *host, *session, found)
-        }
+        Command::Strangers { host, session, found } => note_unknown_guests(draft, *host, *session, found),
         Command::BindVm { vm, generation, incarnation, host, why } => {
             vm::bind(draft, *vm, *generation, *incarnation, *host, why.as_deref())
         }
@@ -201,10 +200,15 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
     }
 }
 
+/// The refusals that apply to several kinds of writes.
+fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
+    image::project::refuse_foreign(state, write)?;
+    ha::refuse(state, write)?;
+    vm::protected::refuse(state, write)
+}
+
 fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
-    image::project::refuse_foreign(draft.state, write)?;
-    ha::refuse(draft.state, write)?;
-    vm::protected::refuse(draft.state, write)?;
+    refuse_write(draft.state, write)?;
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
             pool::refuse_discarded(draft.state, *uid)?;

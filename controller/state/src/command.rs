@@ -516,6 +516,8 @@ pub enum MigrationEvent {
     HandBack { reason: String, message: String },
     /// Switching -> Done: the guest runs at the destination. `figures` come from both hypervisors.
     Arrived { figures: MigrationFigures, outcome: MigrationOutcome },
+    /// Copying -> Done, for a VM that is off: the destination has all of its files. `saved`: its memory there.
+    FilesArrived { figures: MigrationFigures, saved: Option<SavedState> },
     /// Planned..Copying -> Aborting.
     Abort { reason: String, message: String },
     /// Aborting -> Aborted: both hosts have cleaned up.
@@ -556,6 +558,7 @@ impl Command {
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
+            Self::Migrate { event: MigrationEvent::FilesArrived { .. }, .. } => Level::OFFLINE_MIGRATION,
             Self::DisksUnmade { .. } => Level::MADE_DISKS,
             Self::WorkflowFailed { .. } => Level::WORKFLOWS,
             Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,

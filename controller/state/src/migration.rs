@@ -1,5 +1,6 @@
 //! Live migrations: the table of phases. `steps` has what each step changes.
 
+mod offline;
 mod steps;
 mod write;
 
@@ -35,7 +36,7 @@ pub const fn next(phase: MigrationPhase, event: &MigrationEvent) -> Result<Migra
         (P::Prepared, E::Started) => Ok(P::Copying),
         (P::Copying, E::HandOver { .. }) => Ok(P::Switching),
         (P::Switching, E::HandBack { .. }) => Ok(P::Aborting),
-        (P::Switching, E::Arrived { .. }) => Ok(P::Done),
+        (P::Switching, E::Arrived { .. }) | (P::Copying, E::FilesArrived { .. }) => Ok(P::Done),
         (P::Planned | P::Reserved | P::Prepared | P::Copying, E::Abort { .. }) => Ok(P::Aborting),
         (P::Aborting, E::Cleaned { .. }) => Ok(P::Aborted),
         _ => Err(Illegal { phase, event: name(event) }),
@@ -53,6 +54,7 @@ pub const fn name(event: &MigrationEvent) -> &'static str {
         MigrationEvent::HandOver { .. } => "hand-over",
         MigrationEvent::HandBack { .. } => "hand-back",
         MigrationEvent::Arrived { .. } => "arrived",
+        MigrationEvent::FilesArrived { .. } => "files-arrived",
         MigrationEvent::Abort { .. } => "abort",
         MigrationEvent::Cleaned { .. } => "cleaned",
     }

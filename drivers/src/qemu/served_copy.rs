@@ -49,10 +49,7 @@ impl Qemu {
 }
 
 /// Any failure counts as the loss of the snapshot: to its reader that is an I/O error like any other.
-fn lost(error: DriverError) -> DriverError {
-    DriverError {
-        kind: NotFound,
-        message: format!("the snapshot cannot be read any more: {}", error.message),
-        ..error
-    }
+fn lost(mut error: DriverError) -> DriverError {
+    error.message.insert_str(0, "the snapshot cannot be read any more: ");
+    DriverError { kind: NotFound, ..error }
 }

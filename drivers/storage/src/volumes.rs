@@ -49,6 +49,7 @@ use crate::durable;
 use crate::images::{Images, Tell};
 use crate::pools::Pools;
 pub use copied::copy;
+pub(crate) use copied::next_data;
 pub use disk_size::bytes_of;
 pub use error::VolumeError;
 pub(crate) use files::Files;

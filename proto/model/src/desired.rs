@@ -301,6 +301,20 @@ pub enum Role {
         #[serde(default)]
         tls: bool,
     },
+    /// Receive the files of a VM that is off.
+    ReceiveFiles {
+        /// UID of the migration.
+        migration: MigrationId,
+    },
+    /// Send the files of a VM that is off, and keep them.
+    SendFiles {
+        /// UID of the migration.
+        migration: MigrationId,
+        /// Where the destination listens: `ADDRESS:PORT`.
+        address: String,
+        /// Maximum speed, MiB/s; 0 for no limit.
+        bandwidth_mib_s: u64,
+    },
     /// End the VM's process, and delete the disks and files that were made for it on this host.
     Discard {
         /// The VM's disks are on another host now, so the ones here are out of date.

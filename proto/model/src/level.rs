@@ -237,6 +237,8 @@ impl Level {
     pub const SPENT_SOURCES: Self = Self(5);
     /// The memory of snapshots and of saved VMs is kept in a shared storage pool of the VM.
     pub const POOLED_MEMORY: Self = Self(5);
+    /// A VM that is off can be migrated, with its snapshots and its saved memory.
+    pub const OFFLINE_MIGRATION: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

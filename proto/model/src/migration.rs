@@ -210,6 +210,9 @@ pub struct MigrationStatus {
     pub effect: Option<Effect>,
     /// When each phase began, in order.
     pub history: Vec<(MigrationPhase, Timestamp)>,
+    /// The VM is off: its files are copied as they are, and it cannot start meanwhile. There is no phase Switching, and no timeout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offline: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -273,7 +276,7 @@ impl MigrationFigures {
 pub struct Endpoint {
     /// For memory: `tcp:ADDRESS:PORT`.
     pub memory: String,
-    /// For disks that are not shared: `ADDRESS:PORT` of the NBD server; empty when there are none.
+    /// For disks that are not shared: `ADDRESS:PORT` of the NBD server, or of the agent if the VM is off; empty when there are none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub disks: String,
 }

@@ -39,6 +39,7 @@ records!([default] MigrationStatus {
     effect,
     disk_bytes,
     tls,
+    offline,
 });
 
 choices!([default] MigrationPhase {

@@ -73,6 +73,7 @@ records!(Assignment {
         | model::Role::Adopt { .. }
         | model::Role::Release
         | model::Role::Hold
+| model::Role::ReceiveFiles { .. } | model::Role::SendFiles { .. }
         | model::Role::Discard { .. } => Ok(()),
     }
 });
@@ -93,6 +94,8 @@ oneofs!(Role in role {
     Discard "discard" { elsewhere } as Discard,
     Adopt "adopt" { power } as Adopt,
     Release "release",
+    ReceiveFiles "receive_files" { migration } as ReceiveFiles,
+    SendFiles "send_files" { migration, address, bandwidth_mib_s } as SendFiles,
 });
 
 choices!(SendStep { Copy, Switch, Cancel });

@@ -103,6 +103,7 @@ pub(crate) fn migration() -> BoxedStrategy<Migration> {
                     history,
                     disk_bytes,
                     tls,
+                    offline: false,
                 }
             },
         );

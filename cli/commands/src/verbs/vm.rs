@@ -124,7 +124,7 @@ pub enum VmVerb {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Migrate a running VM to another host, or the disks of a VM to other storage
+    /// Migrate a VM to another host, running or not, or its disks to other storage
     Migrate(VmMigrateArgs),
     /// Start managing a guest that already runs on a host; it keeps running
     Adopt(VmAdoptArgs),

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dunlin_client::idempotency_key;
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::migration::{Migration, MigrationCause, MigrationLimits, MigrationSpec, MigrationStatus};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Metadata, MigrationId, Object, Resource};
@@ -29,7 +30,7 @@ pub struct VmMigrateArgs {
     pub downtime_ms: u64,
     #[command(flatten)]
     pub speed: SpeedArgs,
-    /// Give up if the migration takes longer than this many seconds, 1 to 86400
+    /// Give up if a live migration takes longer than this many seconds, 1 to 86400
     #[arg(long, default_value_t = 600, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
     pub timeout_s: u64,
     /// What to do if the guest writes memory faster than it can be sent: throttle slows the guest down, give-up leaves it on its
@@ -61,7 +62,7 @@ pub(super) async fn run(session: &Session, args: &VmMigrateArgs) -> Result<(), F
 /// What depends on the address of the VM's host, and so does not survive a migration.
 async fn losses(session: &Session, vm: &Vm) -> Vec<String> {
     let (name, mut losses) = (&vm.metadata.name, Vec::new());
-    for port in &vm.status.ports {
+    for port in vm.status.ports.iter().filter(|_| vm.status.host.is_some()) {
         let Ok(Object::Network(network)) = session.fleet.get(Kind::Network, port.network.as_str()).await
         else {
             continue;
@@ -84,10 +85,10 @@ async fn losses(session: &Session, vm: &Vm) -> Vec<String> {
     losses
 }
 
-/// Refuses a VM that is off, and says how it comes to another host.
+/// Refuses a VM that is off and whose driver migrates only running ones, and says how it comes to another host.
 fn refuse_off(vm: &Vm) -> Result<(), Fault> {
     let (name, phase) = (&vm.metadata.name, vm.status.phase);
-    if !matches!(phase, VmPhase::Stopped | VmPhase::Failed) {
+    if !matches!(phase, VmPhase::Stopped | VmPhase::Failed) || vm.spec.driver == DriverName::Qemu {
         return Ok(());
     }
     let how = match vm.status.volumes_on {
@@ -135,6 +136,12 @@ fn summary(ended: &Object) -> Result<String, Failure> {
     };
     let figures = status.figures.unwrap_or_default();
     let to = status.to_name.as_ref().map_or_else(|| "its destination".to_owned(), ToString::to_string);
+    if status.offline {
+        return Ok(format!(
+            "done: the files of {} are on {to}; total time {} ms",
+            spec.vm_name, figures.total_ms
+        ));
+    }
     Ok(format!(
         "done: {} runs on {to}; downtime {} ms, total time {} ms",
         spec.vm_name, figures.downtime_ms, figures.total_ms
@@ -154,7 +161,7 @@ mod tests {
     fn a_vm_that_is_off_is_not_migrated() {
         let check = |phase: VmPhase, tied: bool, expected: &str| {
             let mut vm = example("web", Labels::new(), VmSpec::new(64)).unwrap();
-            vm.status.phase = phase;
+            (vm.spec.driver, vm.status.phase) = (DriverName::Lxc, phase);
             vm.status.volumes_on = tied.then(|| HostId(uuid::Uuid::from_u128(1)));
             let refused = refuse_off(&vm).map_err(|fault| fault.message).err().unwrap_or_default();
             assert_eq!(refused.is_empty(), expected.is_empty(), "{refused}");

@@ -10,7 +10,7 @@ use dunlin_scheduler::{HostIdx, Reason, Request, Snapshot, place};
 use dunlin_state::{Command, MigrationEvent, State};
 
 use crate::observed::{Observed, Sight};
-use crate::{record, volume_names};
+use crate::{mirror, record, volume_names};
 
 /// Why a migration waits: reason and message.
 type Wait = (String, String);
@@ -29,9 +29,9 @@ pub(super) fn reserve_all(
     let mut destinations = Destinations { state, observed, unheard, snapshot, budget, begun };
     for migration in planned {
         let Some(vm) = state.vm(migration.spec.vm) else { continue };
-        let Some(from) = vm.status.host else { continue };
+        let Some(from) = vm.status.host.or(migration.status.from) else { continue };
         let runs = matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
-        if !runs || vm.spec.power == Power::Stopped {
+        if !migration.status.offline && (!runs || vm.spec.power == Power::Stopped) {
             continue;
         }
         let event = match destinations.reserve(migration, vm, from) {
@@ -75,9 +75,10 @@ impl<'a> Destinations<'a> {
         let is_closed = |host: HostIdx, uid: HostId| self.unheard.contains(&host) || !self.is_free(uid);
         let closed = self.snapshot.hosts().filter(|(host, row)| is_closed(*host, row.uid));
         request.closed = closed.map(|(host, _)| host).collect();
+        mirror::close_other_cpus(self.state, self.snapshot, vm, &mut request);
         let decision = place(self.snapshot, &request);
         let Some((host, location)) = decision.host().zip(decision.location()) else {
-            return Err(self.no_destination(request));
+            return Err(self.no_destination(vm, request));
         };
         self.snapshot.accept(&request, location);
         *self.begun.entry(from).or_default() += 1;
@@ -107,7 +108,7 @@ impl<'a> Destinations<'a> {
         if self.state.doomed_snapshots().any(|snapshot| snapshot.spec.vm == vm.metadata.uid) {
             return wait("Settling", "the snapshot of its last backup is being removed".to_owned());
         }
-        let seen = source.vm(vm.metadata.uid);
+        let seen = source.vm(vm.metadata.uid).filter(|_| vm.status.host.is_some());
         if seen.is_some_and(|seen| volume_names::built(self.state, seen) != vm.status.built) {
             return wait("Settling", "its devices are being changed".to_owned());
         }
@@ -121,8 +122,9 @@ impl<'a> Destinations<'a> {
     }
 
     /// Why there is no destination. Suitable hosts may only be busy.
-    fn no_destination(&self, mut request: Request) -> Wait {
+    fn no_destination(&self, vm: &Vm, mut request: Request) -> Wait {
         (request.closed, request.closed_for) = (self.unheard.to_vec(), Reason::Unheard);
+        mirror::close_other_cpus(self.state, self.snapshot, vm, &mut request);
         let decision = place(self.snapshot, &request);
         if decision.host().is_some() {
             let message = format!("every suitable host is already in {} migrations", self.budget);

@@ -259,6 +259,9 @@ impl Host {
             Role::Send { migration, step, power, .. } => self.send(one, *migration, *step, *power, rng, now),
             Role::Adopt { power } => self.run(one, *power, None, true, rng, now),
             Role::Discard { .. } | Role::Release => {}
+            Role::ReceiveFiles { .. } | Role::SendFiles { .. } => {
+                unreachable!("only VMs of QEMU migrate offline")
+            }
         }
     }
 

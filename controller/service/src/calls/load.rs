@@ -110,7 +110,7 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
 }
 
 fn progress(observed: &Observed, vm: &Vm) -> Option<SendProgress> {
-    match observed.host(vm.status.host?)?.vm(vm.metadata.uid)?.send.as_ref()? {
+    match observed.host(vm.status.place()?)?.vm(vm.metadata.uid)?.send.as_ref()? {
         (id, SendState::Copying(progress) | SendState::AtSwitchover(progress))
             if Some(*id) == vm.status.migration =>
         {

@@ -90,5 +90,6 @@ pub(crate) fn choose_host(state: &State, vm: &Vm, is_able: impl Fn(&Host) -> boo
     };
     let hosts =
         state.hosts().filter(|host| is_able(host) && (is_allowed(host) || !vm.spec.has_local_disks()));
-    hosts.min_by_key(cost).map(|host| host.metadata.uid)
+    let has_copies = |host: &&Host| vm.status.copies_on().is_none_or(|on| on == host.metadata.uid);
+    hosts.filter(has_copies).min_by_key(cost).map(|host| host.metadata.uid)
 }

@@ -4,7 +4,7 @@ use dunlin_model::host::HostPhase;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::Vm;
-use dunlin_model::{HostId, Kind, SnapshotId, VmId};
+use dunlin_model::{HostId, Kind, Level, SnapshotId, VmId};
 use uuid::Uuid;
 
 use super::volume;
@@ -87,6 +87,11 @@ impl State {
             return Some(format!("it is being backed up ({backup})"));
         }
         Some(match &first.status.host_name {
+            Some(host) if self.level() >= Level::OFFLINE_MIGRATION => {
+                format!(
+                    "its snapshots are on {host} ({name}), and would be lost; delete them first, or save or stop the VM and migrate it then"
+                )
+            }
             Some(host) => {
                 format!("its snapshots are on {host} ({name}), and would be lost; delete them first")
             }

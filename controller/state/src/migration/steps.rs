@@ -8,7 +8,7 @@ use dunlin_model::migration::{Migration, MigrationFigures, MigrationOutcome, Mig
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase};
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Kind, Level, MigrationId, VmId};
 
-use super::{Illegal, name, next};
+use super::{Illegal, name, next, offline};
 use crate::command::MigrationEvent;
 use crate::draft::Draft;
 use crate::reserve::{check_room, held};
@@ -42,6 +42,11 @@ pub(crate) fn step(draft: &mut Draft, id: MigrationId, event: &MigrationEvent) -
             say(m, reason, message);
         }
         MigrationEvent::Arrived { figures, outcome } => arrived(draft, m, &mut vm, *figures, *outcome)?,
+        MigrationEvent::FilesArrived { figures, saved } => {
+            refuse_halted(m, &vm)?;
+            m.status.figures = Some(*figures);
+            offline::hand_over(draft, m, &mut vm, saved.as_ref());
+        }
         // A cancelled migration keeps the reason of its cancellation.
         MigrationEvent::Abort { reason, message } if !m.status.cancel => say(m, reason, message),
         MigrationEvent::Abort { .. } => {}
@@ -72,6 +77,11 @@ fn next_phase(
         (MigrationPhase::Switching, MigrationEvent::Wait { .. }) if state.level() < Level::UNSEEN_MOVES => {
             Err(Illegal { phase: before, event: name(event) })
         }
+        (_, MigrationEvent::HandOver { .. } | MigrationEvent::FilesArrived { .. })
+            if migration.status.offline == matches!(event, MigrationEvent::HandOver { .. }) =>
+        {
+            Err(Illegal { phase: before, event: name(event) })
+        }
         _ => Ok(phase),
     });
     next.map_err(|illegal| refuse(migration, &illegal.to_string()))
@@ -97,13 +107,13 @@ fn refuse(migration: &Migration, why: &str) -> Rejected {
     Rejected::new(ErrorCode::WrongState, format!("migration {}: {why}", migration.metadata.name))
 }
 
-/// Refuses if the guest does not run or is to stop, or if the migration is cancelled.
+/// Refuses if the guest of a live migration does not run or is to stop, or if the migration is cancelled.
 fn refuse_halted(migration: &Migration, vm: &Vm) -> Result<(), Rejected> {
     if migration.status.cancel {
         return Err(refuse(migration, "it is being cancelled"));
     }
     let runs = matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
-    if runs && vm.spec.power != Power::Stopped {
+    if runs && vm.spec.power != Power::Stopped || migration.status.offline {
         return Ok(());
     }
     Err(refuse(migration, "its VM is not running, or is being stopped"))
@@ -148,7 +158,8 @@ fn reserve(
     refuse_halted(migration, vm)?;
     refuse_moved(vm, generation, incarnation)?;
     let host = taker(draft, to)?;
-    let from = vm.status.host.ok_or_else(|| refuse(migration, "its VM has no host"))?;
+    let from =
+        vm.status.host.or(migration.status.from).ok_or_else(|| refuse(migration, "its VM has no host"))?;
     if from == to {
         return Err(refuse(migration, "its VM is on that host already"));
     }
@@ -169,7 +180,7 @@ fn reserve(
     check_room(draft.state, &host, held(vm), &vm.spec.placement.resources)?;
     migration.status.to = Some(to);
     migration.status.to_name = Some(host.metadata.name.clone());
-    migration.status.tls = over_tls(draft.state, vm);
+    migration.status.tls = migration.status.offline || over_tls(draft.state, vm);
     migration.status.incarnation = fresh_incarnation(draft, vm.metadata.uid);
     let mut fence = draft.state.fence(vm.metadata.uid);
     fence.source = vm.status.incarnation;
@@ -287,6 +298,11 @@ fn announce(draft: &mut Draft, migration: &Migration, moved: &Vm) {
             (EventLevel::Normal, "MigrationHandedOver", format!("VM {vm} now belongs to host {to}"))
         }
         MigrationPhase::Done => match status.outcome {
+            Some(MigrationOutcome::Moved) if status.offline => (
+                EventLevel::Normal,
+                "MigrationDone",
+                format!("the files of VM {vm} moved from {from} to {to}"),
+            ),
             Some(MigrationOutcome::Moved) => {
                 let ms = status.figures.unwrap_or_default().downtime_ms;
                 let old = left_behind(draft.state, moved, &from);

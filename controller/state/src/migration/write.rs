@@ -9,7 +9,7 @@ use dunlin_model::migration::{
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{ErrorCode, HostId, Kind, Labels, Level, MigrationId, Name};
 
-use super::{may_have_gone_on, steps};
+use super::{may_have_gone_on, offline, steps};
 use crate::command::MigrationEvent;
 use crate::draft::Draft;
 use crate::{Rejected, State, task};
@@ -70,7 +70,11 @@ pub(crate) fn create(
     // The snapshot of a backup that has just ended is gone in a moment: the migration waits for that.
     let waits = draft.state.level() >= Level::BACKUP_SCHEDULES;
     let held = if waits { draft.state.held_beyond_cleanup(spec.vm) } else { draft.state.held(spec.vm) };
-    let from = draft.state.check_movable_unless(&vm, held)?.clone();
+    let offline = offline::applies(draft.state, &vm, spec);
+    let from = match offline {
+        true => offline::source(draft.state, &vm, spec.to.as_ref())?.clone(),
+        false => draft.state.check_movable_unless(&vm, held)?.clone(),
+    };
     let driver = from.status.capabilities.driver(vm.spec.driver);
     if spec.limits.when_stuck == WhenStuck::PostCopy
         && driver.is_none_or(|driver| driver.lacks(DriverPower::PostCopy))
@@ -90,6 +94,7 @@ pub(crate) fn create(
         from: Some(from.metadata.uid),
         from_name: Some(from.metadata.name.clone()),
         history: vec![(MigrationPhase::Planned, draft.now())],
+        offline,
         ..MigrationStatus::default()
     };
     let spec = MigrationSpec { vm_name: vm.metadata.name.clone(), ..spec.clone() };

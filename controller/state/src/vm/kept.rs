@@ -50,6 +50,9 @@ pub(crate) fn discard(
     if let Some(what) = task::hold(draft.state, &vm) {
         return Err(wrong(what));
     }
+    if let Some(migration) = draft.state.migration_of(&vm).filter(|migration| migration.status.offline) {
+        return Err(wrong(format!("is being migrated (migration {})", migration.metadata.name)));
+    }
     if vm.status.built.as_ref().is_some_and(|built| names(&built.disks, disk)) {
         return Err(wrong(format!("still uses disk {disk}; wait, or stop the VM")));
     }

@@ -353,6 +353,11 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
     if !built || same == *spec {
         return Ok(());
     }
+    if let Some(migration) = state.migration_of(vm).filter(|migration| migration.status.offline) {
+        let message =
+            format!("VM {} is being migrated (migration {})", vm.metadata.name, migration.metadata.name);
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    }
     let mut message =
         format!("VM {} is {}: only {may} can change now; stop it first", vm.metadata.name, vm.status.phase);
     if state.level() < Level::REBUILDING && may_follow(vm) && follow(&same) == *spec {
@@ -496,7 +501,7 @@ fn want(draft: &mut Draft, vm: &mut Vm, power: Power) -> Result<(), Rejected> {
         }
         _ => {}
     }
-    if !on {
+    if !on && draft.state.migration_of(vm).is_none_or(|migration| !migration.status.offline) {
         call_off_migration(draft, vm, "the VM is to be stopped");
     }
     Ok(())

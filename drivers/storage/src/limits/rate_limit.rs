@@ -35,6 +35,14 @@ impl RateLimit {
         }
     }
 
+    /// The same for a copy that has no thread of its own.
+    pub(crate) async fn pace_async(&mut self, bytes: u64) {
+        let pause = self.pause(bytes, self.began.elapsed());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// How long the next piece has to wait. `now` counts from the beginning.
     fn pause(&mut self, bytes: u64, now: Duration) -> Duration {
         if self.bytes_per_s == 0 {

@@ -2,4 +2,5 @@
 
 pub mod disk_copies;
 pub mod fetch;
+pub mod file_stream;
 pub mod uploads;

@@ -16,7 +16,7 @@ use crate::zeros::are_zeros;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The offset of the next data. None: only a hole is left. A file system without holes has data everywhere.
-fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
+pub(crate) fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
     match seek(file, SeekFrom::Data(from)) {
         Ok(at) => Ok(Some(at)),
         Err(Errno::NXIO) => Ok(None),

@@ -18,7 +18,17 @@ import { Table, type Column } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
 import { useNetworks } from "../create/network";
 import { isOwned, isWrittenVolume, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
-import { AddDisk, AddNic, changeMedium, EditMachine, EditNic, GrowDisk, GrowVolume, InsertMedium, MoveDisk } from "./hardwareForms";
+import {
+  AddDisk,
+  AddNic,
+  changeMedium,
+  EditMachine,
+  EditNic,
+  GrowDisk,
+  GrowVolume,
+  InsertMedium,
+  MoveDisk,
+} from "./hardwareForms";
 
 interface Props {
   vm: Vm;

@@ -145,14 +145,14 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
 }
 
 const NewSize = ({ size }: { size: number | undefined }): ReactNode => (
-      <Input
-        name="size_mib"
-        paths="size_mib empty_mib"
-        label="New size"
-        hint="A disk cannot shrink again. Grow its file system in the guest."
-        defaultValue={size && exactMib(size)}
-        required
-      />
+  <Input
+    name="size_mib"
+    paths="size_mib empty_mib"
+    label="New size"
+    hint="A disk cannot shrink again. Grow its file system in the guest."
+    defaultValue={size && exactMib(size)}
+    required
+  />
 );
 
 /** A disk that is a volume follows the size of that. */

@@ -9,7 +9,7 @@ import { openDialog } from "../../ui/Dialog";
 import type { Action, Actions } from "../../ui/Menu";
 import { perform } from "../../ui/Toasts";
 import { BackupDialog, CloneDialog, MigrateDialog, RenameDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
-import { describeDisk, isOwned, isWrittenVolume, projectOf } from "./facts";
+import { describeDisk, isOwned, isWrittenVolume, migratesOffline, projectOf } from "./facts";
 import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
 
 export function actionOf(operation: Operation, vm: Vm): Action {
@@ -36,7 +36,11 @@ export function otherActions(vm: Vm, can: Can): Actions {
   const open = (dialog: ReactNode) => () => openDialog(dialog);
   const mayCopy = can("update", "Vm", project) && can("create", "Image", project);
   return [
-    can("operate", "Vm", project) && { ...actionOf(MIGRATE, vm), run: open(<MigrateDialog vm={vm} />) },
+    can("operate", "Vm", project) && {
+      ...actionOf(MIGRATE, vm),
+      ...(migratesOffline(vm) && { obstacle: undefined }),
+      run: open(<MigrateDialog vm={vm} />),
+    },
     can("create", "Snapshot", project) && {
       label: "Take snapshot",
       icon: Camera,
@@ -70,7 +74,9 @@ export const actionsOf = (vm: Vm, can: Can): Actions => [...powerActions(vm, can
 export function Losses({ vms, withVolumes = false }: { vms: Vm[]; withVolumes?: boolean }): ReactNode {
   const loss = (vm: Vm): string => {
     const disks = [
-      ...(vm.spec.disks ?? []).filter((disk) => isOwned(disk) || (withVolumes && isWrittenVolume(disk))).map((disk) => describeDisk(vm, disk)),
+      ...(vm.spec.disks ?? [])
+        .filter((disk) => isOwned(disk) || (withVolumes && isWrittenVolume(disk)))
+        .map((disk) => describeDisk(vm, disk)),
       ...Object.keys({ ...vm.status.kept_disks, ...vm.status.kept_in_pools }),
     ];
     const data = disks.length > 0 ? `all data on ${disks.join(", ")}, and its snapshots` : "its configuration";

@@ -28,9 +28,14 @@ export function MigrateDialog({
     status,
   },
 }: Props): ReactNode {
+  const seesHosts = useCan()("read", "Host");
   const hosts =
     useHostSummaries().data?.filter(
-      (host) => host.status.phase === "Up" && !host.spec?.cordoned && host.metadata.name !== status.host_name,
+      (host) =>
+        host.status.phase === "Up" &&
+        !host.spec?.cordoned &&
+        host.metadata.name !== status.host_name &&
+        host.metadata.uid !== status.volumes_on,
     ) ?? [];
   const options: Option[] = [
     ["", "The best one, chosen by the scheduler"],
@@ -40,7 +45,11 @@ export function MigrateDialog({
     create("Migration", { spec: { vm_name: name, to: values.optional("to") } }).then(() => `Migrating ${name}`);
   return (
     <FormDialog shape="box" title={`Migrate ${name}`} submit="Migrate" onSubmit={start}>
-      <p>The VM keeps running while it moves{useCan()("read", "Host") && ` away from ${status.host_name}`}.</p>
+      {["Running", "Paused"].includes(status.phase) ? (
+        <p>The VM keeps running while it moves{seesHosts && ` away from ${status.host_name}`}.</p>
+      ) : (
+        <p>Its local disks move with their snapshots. The VM cannot start until they have arrived.</p>
+      )}
       <Select name="to" label="To host" options={options} />
     </FormDialog>
   );

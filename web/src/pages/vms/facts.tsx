@@ -59,3 +59,9 @@ export function describeDisk(vm: Vm, disk: Schema["Disk"]): string {
 }
 
 export const isWrittenVolume = (disk: Schema["Disk"]): boolean => "volume" in disk.source && !disk.read_only;
+
+/** Is the VM off, with files on a host that can move to another one? */
+export const migratesOffline = ({ spec, status }: Vm): boolean =>
+  (spec.driver ?? "qemu") === "qemu" &&
+  ["Stopped", "Saved", "Failed"].includes(status.phase) &&
+  Boolean(status.volumes_on ?? status.saved);
