@@ -18,6 +18,7 @@ mod confinement;
 mod debian;
 mod declare;
 mod devices;
+mod disk_matrix;
 mod disk_move;
 mod display;
 mod domain;
