@@ -57,7 +57,7 @@ fn booted(fleet: &Fleet, vm: &str) -> anyhow::Result<String> {
     })
 }
 
-/// If a VM cannot be cloned, the error has the reason, and nothing is left. A VM that never started has nothing to copy.
+/// If a VM cannot be cloned, the error has the reason, and nothing is left. A VM that never started has only its volumes to copy.
 #[test]
 fn what_cannot_be_cloned() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
@@ -87,19 +87,21 @@ fn what_cannot_be_cloned() -> anyhow::Result<()> {
 
     fleet.ok(&["volume", "create", "data", "--pool", "local", "--host", "host-1", "--size", "8"])?;
     fleet.ok(&["vm", "create", "new", "--driver", "test", "--mem-mib", "64", "--disk", "volume=data"])?;
-    refused(&["new", "x"], "is volume data, which is not copied before the VM has run")?;
+    refused(&["new", "x"], "the driver test cannot copy disks of snapshots")?;
+    nothing_is_left(&fleet, &[])?;
     fleet.ok(&["vm", "clone", "new", "new-2", "--without-disk", "vda"]).map(drop)
 }
 
-/// Checks that there are no snapshots, and only these images.
+/// Waits until there are no snapshots, and only these images.
 fn nothing_is_left(fleet: &Fleet, images: &[&str]) -> anyhow::Result<()> {
     eventually("no snapshot is left", REMOVAL_LIMIT, || {
         let names = names(fleet, "snapshot").map_err(|e| e.to_string())?;
         if names.is_empty() { Ok(()) } else { Err(names.join(", ")) }
     })?;
-    let left = names(fleet, "image")?;
-    ensure!(left == images, "{left:?}");
-    Ok(())
+    eventually("no temporary image is left", REMOVAL_LIMIT, || match names(fleet, "image") {
+        Ok(left) if left == images => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
 }
 
 /// The names of all objects of a kind.

@@ -1,4 +1,4 @@
-//! Tests the pool `local` on the hosts. A volume in it ties its VM to its host until it is moved to shared storage.
+//! Tests the pool `local` on the hosts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,10 +30,10 @@ fn goes_on(fleet: &Fleet, file: &Path, after: u64) -> anyhow::Result<u64> {
     Ok(ring.last_seq)
 }
 
-/// A guest with a volume on its host cannot be migrated. After the volume was moved to a share, the VM is migrated, and the volume moved to
+/// A guest with a volume on its host takes it along and back. After the volume was moved to a share, the VM is migrated, and the volume moved to
 /// its new host. The volume is kept when the VM is deleted, is named when its host would be removed, and is deleted with its file.
 #[test]
-fn real_qemu_a_volume_on_a_host_keeps_its_vm() -> anyhow::Result<()> {
+fn real_qemu_a_volume_on_a_host_goes_with_its_vm() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest()?;
     let share = fleet.scratch().join("share");
@@ -42,11 +42,6 @@ fn real_qemu_a_volume_on_a_host_keeps_its_vm() -> anyhow::Result<()> {
     for name in ["local", "share"] {
         pool::ready_on(&fleet, name, 2)?;
     }
-    refused(
-        &fleet,
-        &["volume", "create", "data", "--pool", "local", "--size", "64"],
-        "spec.host: is missing",
-    )?;
     let made = ["--pool", "local", "--host", "host-2", "--size", "64", "--image", "disk", "--format", "raw"];
     fleet.ok(&[&["volume", "create", "data"], &made[..]].concat())?;
     let volume = fleet.json(&["volume", "show", "data"])?;
@@ -56,10 +51,11 @@ fn real_qemu_a_volume_on_a_host_keeps_its_vm() -> anyhow::Result<()> {
 
     fleet.create_ticking("web", "volume=data", &[])?;
     assert_eq!(host_of(&fleet, "web")?, "host-2");
-    let first = fleet.ticks_beyond(&on_host("host-2"), None, BOOT_LIMIT)?.last_seq;
-    refused(&fleet, &["vm", "migrate", "web"], "dunlin volume move data --pool")?;
-    let why = fleet.ok(&["explain", "vm", "web"])?;
-    ensure!(why.contains("volume data is on its host alone"), "{why}");
+    let mut first = fleet.ticks_beyond(&on_host("host-2"), None, BOOT_LIMIT)?.last_seq;
+    for host in ["host-1", "host-2"] {
+        fleet.ok(&["vm", "migrate", "web", "--wait"])?;
+        first = goes_on(&fleet, &on_host(host), first)?;
+    }
 
     fleet.ok(&["volume", "move", "data", "--pool", "share", "--wait"])?;
     let shared = goes_on(&fleet, &in_pool(share.clone()), first)?;

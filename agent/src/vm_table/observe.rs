@@ -307,8 +307,20 @@ mod tests {
     use dunlin_model::task::Act;
 
     use super::*;
-    use crate::converge::samples::guest;
+    use crate::converge::samples::{assignment, guest};
     use crate::journal::DiskCopy;
+
+    /// A host says that a disk was never made only if the VM has run there without it: a failed start proves nothing.
+    #[test]
+    fn only_a_host_that_ran_the_vm_knows_its_disks() {
+        let [old, new] = ["vda", "vdb"].map(|name| name.parse::<Name>().unwrap());
+        let desired = Assignment { made_disks: [old, new.clone()].into(), ..assignment(Role::Hold) };
+        let mut record = Record::new(desired.vm, desired.name.clone());
+        record.pooled.insert("/share/vda+linked.qcow2".into());
+        assert!(unmade_disks(&record, &desired).is_empty());
+        record.ran = Some(desired.incarnation);
+        assert_eq!(unmade_disks(&record, &desired), [new].into());
+    }
 
     /// The progress of a disk move does not fall below 99 any more, and is 100 only while the guest stands still and its host waits for an
     /// answer.

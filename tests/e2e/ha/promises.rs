@@ -88,7 +88,7 @@ mod long {
         let host = site.host()?;
         site.cut_power(&host)?;
         site.await_other_host(&host)?;
-        assert_eq!(site.events("SnapshotMemoryLost")?, 1);
+        assert_eq!(site.events("SnapshotMemoryLost")?, 0, "the memory is in the pool");
         Ok(())
     }
 

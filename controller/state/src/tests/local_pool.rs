@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::snapshots::task_id;
 use super::volumes::{name, written};
-use super::{Fleet, host_id, vm_id};
-use crate::command::{Command, ObjectWrite, Seen, Write};
+use super::{Fleet, host_id, migration_id, vm_id};
+use crate::command::{Command, MigrationEvent, ObjectWrite, Seen, Write};
 
 fn local(fleet: &Fleet) -> &Pool {
     fleet.state.pool_named(&local_pool()).expect("every cluster has it")
@@ -124,7 +124,11 @@ fn report(fleet: &mut Fleet, host: u64, discarded: &[VolumeId]) {
 
 /// Two hosts with a pool that both reach, and a volume on the second host.
 fn with_volume() -> Fleet {
-    let mut fleet = Fleet::new(2);
+    with_volume_on(Level::NEWEST, Some("h1"))
+}
+
+fn with_volume_on(level: Level, host: Option<&str>) -> Fleet {
+    let mut fleet = Fleet::at(level, 2);
     let share = PoolSpec { path: "/srv/vms".to_owned(), ..PoolSpec::default() };
     let share: Pool = written::<_, _, PoolStatus>("share", PoolId(Uuid::nil()), Revision(0), share);
     let volume = VolumeSpec {
@@ -135,7 +139,7 @@ fn with_volume() -> Fleet {
         project: default_project(),
         description: String::new(),
         pool: local_pool(),
-        host: Some(name("h1")),
+        host: host.map(name),
         size_mib: 8,
         format: Default::default(),
         image: None,
@@ -161,10 +165,10 @@ fn tied_to(fleet: &Fleet) -> Option<HostId> {
     fleet.state.vm(vm_id(1)).unwrap().status.volumes_on
 }
 
-/// A VM runs only where its volume is. Without the volume it is as free as before.
+/// A VM starts only where its volume is, and at level 4 stays there. Without the volume it is as free as before.
 #[test]
 fn a_volume_on_a_host_keeps_its_vm_there() {
-    let mut fleet = with_volume();
+    let mut fleet = with_volume_on(Level(4), Some("h1"));
     fleet.create(1, and_volume());
     assert_eq!(tied_to(&fleet), Some(host_id(1)));
     let without = set(&fleet, with(None));
@@ -178,6 +182,82 @@ fn a_volume_on_a_host_keeps_its_vm_there() {
     let moved = fleet.write_refused(Fleet::migration(1, 1, None));
     assert!(moved.message.contains("volume data is on its host alone"), "{moved}");
     assert!(moved.message.contains("dunlin volume move data --pool POOL"), "{moved}");
+}
+
+fn host_of_volume(fleet: &Fleet) -> Option<HostId> {
+    fleet.state.volume(VOLUME).unwrap().status.host
+}
+
+/// The hand-over gives a volume to the destination, and the hand-back to the source. A document with its first host still applies.
+#[test]
+fn a_volume_migrates_with_its_vm() {
+    let mut fleet = with_volume();
+    fleet.create(1, and_volume());
+    fleet.bind(1, 1).unwrap();
+    fleet.observe(1, Seen::Running { pid: Some(7), vnc: None }).unwrap();
+    fleet.write_ok(Fleet::migration(1, 1, None));
+    let vm = fleet.state.vm(vm_id(1)).unwrap();
+    let (vm_generation, vm_incarnation) = (vm.metadata.generation, vm.status.incarnation);
+    let step = |event| Command::Migrate { migration: migration_id(1), event };
+    for event in [
+        MigrationEvent::Reserve {
+            host: host_id(0),
+            vm_generation,
+            vm_incarnation,
+            why: None,
+            disk_bytes: [].into(),
+        },
+        MigrationEvent::Ready { endpoint: Default::default() },
+        MigrationEvent::Started,
+        MigrationEvent::HandOver { figures: Default::default() },
+    ] {
+        assert_eq!(host_of_volume(&fleet), Some(host_id(1)));
+        fleet.ok(&step(event));
+    }
+    let mut document = fleet.state.volume(VOLUME).unwrap().clone();
+    assert_eq!(document.spec.host.replace(name("h1")), Some(name("h0")));
+    fleet.write_ok(Write::Object(ObjectWrite::Update { uid: VOLUME.0, object: Box::new(document.into()) }));
+    assert_eq!(host_of_volume(&fleet), Some(host_id(0)));
+    fleet.ok(&step(MigrationEvent::HandBack { reason: String::new(), message: String::new() }));
+    assert_eq!(host_of_volume(&fleet), Some(host_id(1)));
+}
+
+/// A volume without a host goes where its first VM starts. Another VM that reads it follows, and then neither can take it away.
+#[test]
+fn an_unbound_volume_goes_to_its_first_vm() {
+    for host in [0, 1] {
+        let (mut fleet, mut spec) = (with_volume_on(Level::NEWEST, None), and_volume());
+        spec.disks[1].read_only = true;
+        fleet.create(1, spec.clone());
+        fleet.create(2, spec);
+        assert_eq!(tied_to(&fleet), None);
+        fleet.bind(2, host).unwrap();
+        assert_eq!([tied_to(&fleet), host_of_volume(&fleet)], [Some(host_id(host)); 2]);
+        fleet.observe(2, Seen::Running { pid: Some(7), vnc: None }).unwrap();
+        assert!(fleet.write_refused(Fleet::migration(1, 2, None)).message.contains("VM vm1 has it too"));
+    }
+}
+
+/// After an upgrade a disk counts as made until its host says otherwise. One that is added then does not, even if it was taken out between.
+#[test]
+fn disks_of_an_older_release_count_as_made() {
+    let (mut fleet, mut spec) = (with_volume_on(Level(4), Some("h1")), with(Some(name("share"))));
+    fleet.create(1, spec.clone());
+    fleet.bind(1, 0).unwrap();
+    fleet.observe(1, Seen::PoweredOff).unwrap();
+    fleet.ok(&Command::RaiseLevel { to: Level::MADE_DISKS });
+    let (made, first) =
+        (|fleet: &Fleet| fleet.state.made_in_pools(fleet.state.vm(vm_id(1)).unwrap()), spec.clone());
+    spec.disks.push(Disk { name: name("vdb"), ..spec.disks[0].clone() });
+    for spec in [spec.clone(), first, spec] {
+        fleet.write_ok(set(&fleet, spec));
+        assert_eq!(made(&fleet), [name("vda")].into());
+    }
+    fleet.ok(&Command::DisksUnmade { vm: vm_id(1), disks: made(&fleet) });
+    assert!(made(&fleet).is_empty());
+    fleet.bind(1, 1).unwrap();
+    fleet.observe(1, Seen::Running { pid: Some(7), vnc: None }).unwrap();
+    assert_eq!(made(&fleet).len(), 2);
 }
 
 /// A VM that is on another host, or is to be there, cannot have the volume.

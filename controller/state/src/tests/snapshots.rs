@@ -95,7 +95,7 @@ fn taking_one() {
     assert_eq!(second.status.host, Some(host_id(0)));
     let refused = fleet.write_refused(Fleet::migration(1, 1, None)).message;
     assert!(
-        refused.ends_with("its snapshots are on h0 (s1), and would be lost; delete them first"),
+        refused.contains("its snapshots are on h0 (s1), and would be lost; delete them first, or save"),
         "{refused}"
     );
 }
@@ -104,18 +104,9 @@ fn taking_one() {
 #[test]
 fn what_cannot_be_taken() {
     let mut fleet = fleet();
-    let cases = [
-        (
-            VmSpec { disks: vec![disk(DiskFormat::Raw)], ..VmSpec::new(64) },
-            "vda is raw, and cannot keep a snapshot",
-        ),
-        (VmSpec { disks: vec![disk(DiskFormat::Qcow2)], ..VmSpec::new(64) }, "was never started"),
-    ];
-    for (number, (spec, why)) in (2..).zip(cases) {
-        fleet.create(number, spec);
-        let refused = fleet.write_refused(create(number, number, false)).message;
-        assert!(refused.contains(why), "{refused}");
-    }
+    fleet.create(2, VmSpec { disks: vec![disk(DiskFormat::Raw)], ..VmSpec::new(64) });
+    let refused = fleet.write_refused(create(2, 2, false)).message;
+    assert!(refused.contains("vda is raw, and cannot keep a snapshot"), "{refused}");
     fleet.write_ok(create(1, 1, false));
     let failed = |phase| Command::Progress {
         task: task_id(1),
