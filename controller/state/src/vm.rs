@@ -9,6 +9,7 @@ pub(crate) mod protected;
 pub(crate) mod reboot;
 mod restore;
 mod retry;
+mod reverted;
 pub(crate) mod snapshot;
 pub(crate) mod storage;
 mod write;

@@ -196,7 +196,8 @@ impl Plan<'_> {
                 vm.metadata.name
             ));
         }
-        let mut spec = VmSpec { disks: self.replacing_disks(vm), ..vm.spec.reverted_to(self.then) };
+        let mut spec =
+            VmSpec { disks: self.replacing_disks(vm), ..self.state.reverted_spec(&vm.spec, self.then) };
         self.fit(&mut spec);
         address_nics(&mut spec, None, self.state);
         Write::UpdateVm { uid, revision, labels: self.labelled(&vm.metadata.labels), spec }

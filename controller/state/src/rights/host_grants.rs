@@ -39,7 +39,7 @@ impl State {
         let now = &self.vm(vm)?.spec;
         let snapshot = self.snapshot_of_vm(vm, snapshot).or_else(|| self.snapshot_named(snapshot));
         let then = snapshot.filter(|snapshot| snapshot.spec.vm == vm)?.status.vm_spec.as_ref()?;
-        self.ungranted(&now.reverted_to(then)).difference(&self.ungranted(now)).next().cloned()
+        self.ungranted(&self.reverted_spec(now, then)).difference(&self.ungranted(now)).next().cloned()
     }
 
     fn host_grants(&self, spec: &VmSpec) -> HostGrants {

@@ -1,7 +1,7 @@
 //! Tests of the protection from deletion.
 
 use dunlin_model::task::Act;
-use dunlin_model::vm::{VmPhase, VmSpec};
+use dunlin_model::vm::{GuestAgent, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Kind, Labels};
 
 use super::disk_moves::task_about;
@@ -51,4 +51,18 @@ fn a_revert_keeps_the_protection_and_the_start_order() {
     let start_order = serde_json::from_str(r#"{"order": 1, "delay_s": 5}"#).unwrap();
     let now = VmSpec { protected: true, start_order, ..VmSpec::new(64) };
     assert_eq!(now.reverted_to(&VmSpec::new(32)), VmSpec { mem_mib: 32, ..now });
+}
+
+#[test]
+fn a_revert_keeps_ha_the_vnc_password_and_the_ban_on_exec() {
+    let spec = |ha, vnc, exec| VmSpec {
+        ha: serde_json::from_str(ha).unwrap(),
+        vnc: serde_json::from_str(vnc).unwrap(),
+        guest_agent: Some(GuestAgent { exec }),
+        ..VmSpec::new(64)
+    };
+    let (open, guarded) = (spec("null", "{}", true), spec("{}", r#"{"password": "secret"}"#, false));
+    let state = Fleet::new(1).state;
+    assert_eq!(state.reverted_spec(&guarded, &open), guarded);
+    assert_eq!(state.reverted_spec(&open, &guarded), VmSpec { vnc: guarded.vnc.clone(), ..open });
 }

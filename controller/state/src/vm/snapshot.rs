@@ -243,7 +243,7 @@ pub(crate) fn revert(
     refuse_unusable(&snapshot, name)?;
     refuse_lost(draft.state, &snapshot)?;
     refuse_unsettled(draft.state, &vm)?;
-    let then = snapshot.status.vm_spec.as_ref().map(|then| vm.spec.reverted_to(then));
+    let then = snapshot.status.vm_spec.as_ref().map(|then| draft.state.reverted_spec(&vm.spec, then));
     if let Some(mut then) = then {
         let before = |refused: Rejected| {
             let message =
@@ -351,7 +351,7 @@ pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState
     {
         let power = if saved.is_some() { then.power } else { vm.spec.power };
         let on = power != Power::Stopped;
-        let mut then_spec = vm.spec.reverted_to(then);
+        let mut then_spec = draft.state.reverted_spec(&vm.spec, then);
         volume::refresh(draft.state, &mut then_spec);
         vm.status = kept::status_after(draft.state, &vm, &then_spec);
         let had_firmware = vm.spec.has_local_firmware();
