@@ -47,7 +47,7 @@ pub fn exposure(
 
 fn gap_at_next_start(state: &State, old: &Vm, vm: &Vm) -> Option<String> {
     let next = vm.spec.next.as_deref().filter(|_| vm.spec.next != old.spec.next)?;
-    let gap = state.gap(&Vm { spec: next.clone().into(), ..vm.clone() })?;
+    let gap = state.gap(&Vm { spec: next.clone().with_policy_of(&vm.spec).into(), ..vm.clone() })?;
     Some(format!("from its next start on, {gap}: {}", gap.advice()))
 }
 
