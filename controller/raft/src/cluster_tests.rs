@@ -431,7 +431,8 @@ async fn stopping_is_told() {
     let error = replica.propose(&Put::new("panic", "please")).await.unwrap_err();
     assert!(error.is_unknown(), "{error}");
     let StopReason::Failed(cause) = replica.stopped().await else { panic!("it was not asked to stop") };
-    assert!(cause.contains("panicked"), "{cause}");
+    // openraft stops on the first error that it sees, which may be that of the next entry for the stopped state machine.
+    assert!(cause.contains("panicked") || cause.ends_with("channel closed"), "{cause}");
     drop(replica);
     cluster.stop_all().await;
 }
