@@ -42,7 +42,7 @@ pub(super) struct Subject<'a> {
     /// What its disk has to contain.
     pub(super) content: Vec<u8>,
     /// The same for each of its snapshots.
-    snapshots: Vec<Vec<u8>>,
+    pub(super) snapshots: Vec<Vec<u8>>,
 }
 
 impl<'a> Subject<'a> {
@@ -56,7 +56,8 @@ impl<'a> Subject<'a> {
         let mut subject = Self { fleet, name: name.to_owned(), content: seed(), snapshots: Vec::new() };
         match origin {
             Origin::Flags => {
-                subject.run(&format!("vm create @ --memory 32 --disk image=seed,format=qcow2,pool={pool}"))?;
+                subject
+                    .run(&format!("vm create @ --memory 32 --disk image=seed,format=qcow2,pool={pool}"))?;
             }
             Origin::Import => subject.import(pool)?,
             Origin::VirtInstall => subject.virt_install(pool)?,

@@ -25,6 +25,10 @@ pub(super) fn check(
         Verb::Grow => {
             subject.run(&format!("vm set @ --disk-size {}=+4M --wait", before.spec.disks[0].name))?;
             subject.content.resize(subject.content.len() + 4 * MIB, 0);
+            // A volume keeps its size through a revert.
+            if before.spec.disks[0].volume().is_some() {
+                subject.snapshots.iter_mut().for_each(|then| then.resize(subject.content.len(), 0));
+            }
         }
         Verb::Move => {
             let was_local = before.spec.has_local_disks();
