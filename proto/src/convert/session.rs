@@ -104,7 +104,17 @@ records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_m
 
 records!(DiskMoveOrder { disk, to, handed_over, memory });
 
-records!(SnapshotOrder { uid, driver, memory, disks, quiesce, quiesce_optional, copy_before_write, backup, memory_pool });
+records!(SnapshotOrder {
+    uid,
+    driver,
+    memory,
+    disks,
+    quiesce,
+    quiesce_optional,
+    copy_before_write,
+    backup,
+    memory_pool
+});
 
 mod observed {
     use dunlin_model::observed as model;
