@@ -77,7 +77,7 @@ async fn measure(dialer: &dunlin_pki::Dialer, endpoint: &str) -> anyhow::Result<
     for _ in 0..WATCHERS.div_ceil(WATCHERS_PER_CONNECTION) {
         channels.push(dial().await?);
     }
-    fan_out(&mut fleet, &channels).await
+    Box::pin(fan_out(&mut fleet, &channels)).await
 }
 
 /// Reads all objects of a kind, page by page. Returns their number and their size in bytes.

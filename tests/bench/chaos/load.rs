@@ -108,7 +108,7 @@ impl Writer {
         while began.elapsed() < LIMIT {
             let mut client = self.channels[at % self.channels.len()].clone();
             at += 1;
-            match tokio::time::timeout(TRY, call.send(&mut client)).await {
+            match tokio::time::timeout(TRY, Box::pin(call.send(&mut client))).await {
                 Ok(Ok(())) => {
                     self.writes.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
