@@ -42,6 +42,8 @@ export const OBJECTS = [
     backups: { every_h: 4, keep: { latest: 3, monthly: 2 }, bandwidth_mib_s: 5 },
     schedules: { weekly: { days: ["sat"], vms: "tier=prod", time_zone: "Europe/Berlin" } },
   }),
+  object("Volume", "data", { pool: "nas", size_mib: 1025 }, LABELS),
+  object("Vm", "files", { driver: "test", mem_mib: 17, disks: [{ name: "vda", source: { volume: "data" } }] }),
   // It is never started, so no host needs its driver.
   object("Vm", "db", { mem_mib: 17, disks: [DISK], ha: { priority: 0, lease_pool: "nas" } }),
   object(
@@ -117,6 +119,14 @@ export const EDITS = {
     colleague: { spec: { disks: [disk("vdb", 9), { ...DISK, limits: { iops: 5 } }, disk("vdc", 8)] } },
     input: { "New size": "2G" },
     result: { spec: { disks: [disk("vdb", 9), { ...disk("vda", 2048), limits: { iops: 5 } }, disk("vdc", 8)] } },
+  },
+  GrowVolume: {
+    object: "volumes/data",
+    path: "/vms/files/hardware",
+    opener: ["Actions for vda", "Grow"],
+    colleague: { metadata: { labels: { tier: "back" } } },
+    input: { "New size": "2G" },
+    result: { spec: { size_mib: 2048 } },
   },
   Yaml: {
     object: "vms/web",
