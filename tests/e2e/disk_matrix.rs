@@ -50,7 +50,7 @@ enum Verb {
 #[derive(Clone, Copy, Debug)]
 struct Cell(Origin, Storage, State, Verb);
 
-/// The cells that docs/disks.md lists as refused, with a part of the message. `verbs` has one more, for linked disks.
+/// The cells that docs/disks.md lists as refused, with a part of the message.
 const fn refusal(storage: Storage, state: State, verb: Verb) -> Option<&'static str> {
     match (storage, state, verb) {
         (Storage::Shared, State::NeverStarted | State::Stopped, Verb::Migrate) => Some("on no host"),

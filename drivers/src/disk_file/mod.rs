@@ -11,6 +11,7 @@ mod qcow2;
 pub mod references;
 mod snapshot;
 pub mod streamed;
+pub mod versions;
 mod vmdk;
 
 use std::fs::File;

@@ -10,14 +10,14 @@ use super::{Flaw, read_at};
 /// Incompatible features, as bits of the header.
 const DAMAGED: u64 = 1 << 1;
 pub(super) const DATA_FILE: u64 = 1 << 2;
-const EXTENDED_L2: u64 = 1 << 4;
+pub(super) const EXTENDED_L2: u64 = 1 << 4;
 /// Bits of a table entry: the offset of its cluster, and whether that is compressed.
-const PLACE: u64 = 0x00ff_ffff_ffff_fe00;
-const COMPRESSED: u64 = 1 << 62;
+pub(super) const PLACE: u64 = 0x00ff_ffff_ffff_fe00;
+pub(super) const COMPRESSED: u64 = 1 << 62;
 /// Valid sizes of clusters, as powers of two.
-const CLUSTER_BITS: std::ops::RangeInclusive<u32> = 9..=21;
+pub(super) const CLUSTER_BITS: std::ops::RangeInclusive<u32> = 9..=21;
 /// Maximum number of entries in an L1 table that QEMU accepts.
-const L1_ENTRIES_MAX: u32 = (32 << 20) / 8;
+pub(super) const L1_ENTRIES_MAX: u32 = (32 << 20) / 8;
 /// Compressed data takes whole sectors of this size, bytes.
 const SECTOR_BYTES: u64 = 512;
 

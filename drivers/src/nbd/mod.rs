@@ -16,8 +16,8 @@ use std::io::{self, Read, Write};
 
 pub use changes::Changes;
 pub(crate) use greeting::{GREETING_BYTES, info_request};
-pub use serve::{Access, NbdDisk, serve};
-pub(crate) use serve::{connect, read_changes, serve_image, serve_named};
+pub use serve::{Access, NbdDisk, serve, serve_named};
+pub(crate) use serve::{connect, read_changes, serve_image};
 use status::Context;
 
 const INIT: u64 = u64::from_be_bytes(*b"NBDMAGIC");
@@ -42,6 +42,7 @@ const READ: u16 = 0;
 const WRITE: u16 = 1;
 const DISCONNECT: u16 = 2;
 const FLUSH: u16 = 3;
+const WRITE_ZEROES: u16 = 6;
 
 /// Flag of the last chunk of an answer.
 const DONE: u16 = 1;
@@ -188,6 +189,11 @@ impl<S: Read + Write> Client<S> {
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let length = u32::try_from(data.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
         self.request((WRITE, 0), offset, length, data)?;
+        self.answer(|_, kind, _| Err(wrong(format_args!("a chunk of type {kind} after a write"))))
+    }
+
+    fn write_zeros(&mut self, offset: u64, length: u32) -> io::Result<()> {
+        self.request((WRITE_ZEROES, 0), offset, length, &[])?;
         self.answer(|_, kind, _| Err(wrong(format_args!("a chunk of type {kind} after a write"))))
     }
 

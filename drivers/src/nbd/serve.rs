@@ -103,7 +103,7 @@ pub(crate) fn serve_image(
 }
 
 /// Starts a server to read a disk in this format, by any name that QEMU takes, such as `rbd:POOL/IMAGE`.
-pub(crate) fn serve_named(format: &str, name: &str, folder: &Path) -> io::Result<NbdDisk> {
+pub fn serve_named(format: &str, name: &str, folder: &Path) -> io::Result<NbdDisk> {
     let words = ["--read-only", "--format", format, "--", name].map(str::to_owned);
     start_server(&words, Stdio::null(), folder, Some(Context::Allocation))
 }
@@ -216,6 +216,11 @@ impl NbdDisk {
     /// Writes to the disk.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.client.write(offset, data)
+    }
+
+    /// Makes a part of the disk read as zeros, without sending or storing them.
+    pub fn write_zeros(&mut self, offset: u64, length: u32) -> io::Result<()> {
+        self.client.write_zeros(offset, length)
     }
 
     /// Waits until everything that was written is in the file, and the server has closed it.

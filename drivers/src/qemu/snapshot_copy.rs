@@ -5,8 +5,6 @@
 //! everything that was read is right: QEMU takes a snapshot off the list before it reuses its space.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
@@ -14,13 +12,11 @@ use tokio::process::Command;
 use super::disk_copy::{COPY_DEADLINE, convert, required_bytes};
 use super::fail;
 use super::snapshot_files::{has_tag, options, qemu_img, run};
+use crate::disk_file::versions::versions;
 use crate::error::DriverErrorKind::{Refused, Transient};
 use crate::hypervisor::{DriverResult, OnPercent, SnapshotDisk};
 use crate::nbd::{self, Access, NbdDisk};
 use crate::on_own_thread;
-
-/// Maximum number of snapshots that are searched in a file. QEMU opens no file with more.
-const SNAPSHOTS_MAX: u32 = 65_536;
 
 /// Maximum size of a copy, bytes: data that cannot be compressed is stored as it is.
 pub(super) async fn measure(disk: &SnapshotDisk) -> DriverResult<u64> {
@@ -88,37 +84,10 @@ fn named(disk: &SnapshotDisk) -> String {
 
 /// The size of the disk now and in the snapshot, bytes. `qemu-img` always reads as much as the disk has now.
 async fn sizes(verb: &'static str, disk: &SnapshotDisk) -> DriverResult<(u64, u64)> {
-    let (path, tag) = (disk.path.clone(), disk.tag.clone());
-    let read = on_own_thread(move || sizes_in(&File::open(path)?, &tag)).await;
-    let told = read.map_err(|e| fail(verb, Transient, format!("{}: {e}", disk.path.display())))?;
-    told.ok_or_else(|| fail(verb, Refused, format!("disk {} has no snapshot {}", disk.name, disk.tag)))
-}
-
-/// Reads both sizes from the file, by QEMU's docs/interop/qcow2.txt, because `qemu-img` does not show the second
-/// one. `None` if there is no such snapshot.
-fn sizes_in(file: &File, tag: &str) -> io::Result<Option<(u64, u64)>> {
-    let eight = |at: u64| {
-        let mut bytes = [0; 8];
-        file.read_exact_at(&mut bytes, at).map(|()| u64::from_be_bytes(bytes))
-    };
-    let (now_bytes, mut at) = (eight(24)?, eight(64)?);
-    let mut count = [0; 4];
-    file.read_exact_at(&mut count, 60)?;
-    for _ in 0..u32::from_be_bytes(count).min(SNAPSHOTS_MAX) {
-        let mut head = [0; 40];
-        file.read_exact_at(&mut head, at)?;
-        let two = |from: usize| u16::from_be_bytes([head[from], head[from + 1]]);
-        let (id_bytes, name_bytes) = (u64::from(two(12)), two(14));
-        let more_bytes = u64::from(u32::from_be_bytes([head[36], head[37], head[38], head[39]]));
-        let name_at = 40 + more_bytes + id_bytes;
-        let mut name = vec![0; usize::from(name_bytes)];
-        file.read_exact_at(&mut name, at.saturating_add(name_at))?;
-        if name == tag.as_bytes() {
-            // Files of the oldest version do not contain the size, but their disks cannot have grown since.
-            let then_bytes = if more_bytes < 16 { now_bytes } else { eight(at.saturating_add(48))? };
-            return Ok(Some((now_bytes, then_bytes)));
-        }
-        at = at.saturating_add((name_at + u64::from(name_bytes)).next_multiple_of(8));
-    }
-    Ok(None)
+    let path = disk.path.clone();
+    let read = on_own_thread(move || versions(&File::open(path)?)).await;
+    let all = read.map_err(|e| fail(verb, Transient, format!("{}: {e}", disk.path.display())))?;
+    let size = |tag: Option<&str>| Some(all.iter().find(|one| one.tag.as_deref() == tag)?.size_bytes);
+    let sizes = size(None).zip(size(Some(&disk.tag)));
+    sizes.ok_or_else(|| fail(verb, Refused, format!("disk {} has no snapshot {}", disk.name, disk.tag)))
 }

@@ -14,6 +14,7 @@ mod disk_size;
 mod error;
 mod files;
 mod firmware;
+mod flatten;
 mod format;
 mod image_file;
 mod linked;

@@ -239,6 +239,8 @@ impl Level {
     pub const POOLED_MEMORY: Self = Self(5);
     /// A VM that is off can be migrated, with its snapshots and its saved memory.
     pub const OFFLINE_MIGRATION: Self = Self(5);
+    /// A linked disk moves with its snapshots.
+    pub const FLATTENED_SNAPSHOTS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -33,11 +33,6 @@ pub(super) fn check(
         Verb::Move => {
             let was_local = before.spec.has_local_disks();
             let line = format!("vm migrate @ --pool {} --wait", if was_local { "share" } else { "local" });
-            if state == State::WithSnapshot && before.spec.disks[0].linked {
-                // The snapshots of a linked disk cannot leave the pool of its image, even while the VM is off.
-                subject.is_refused(&line, "builds on an image")?;
-                return subject.verify();
-            }
             if let Some(why) = refusal {
                 subject.is_refused(&line, why)?;
                 subject.run("vm destroy @ --wait")?;

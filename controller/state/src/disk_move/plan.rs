@@ -11,7 +11,7 @@ use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::task::{Act, Task, TaskSpec};
 use dunlin_model::vm::{Disk, Vm, VmPhase};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Name, TaskId, VmId};
+use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Level, Name, TaskId, VmId};
 use uuid::Uuid;
 
 use crate::state::OrderFor;
@@ -376,9 +376,7 @@ fn refuse_running(state: &State, moved: &Moved<'_>, vm: &Vm) -> Result<(), Rejec
     if kept.is_empty() {
         return Ok(());
     }
-    if disk.linked {
-        return refuse_kept(state, moved, vm);
-    }
+    refuse_kept(state, moved, vm)?;
     let message = format!(
         "{} has snapshots ({}), which only move while the VM is off; stop VM {name}, or delete them",
         moved.name(),
@@ -399,10 +397,10 @@ fn snapshots_with<'a>(state: &'a State, disk: &Disk, vm: &Vm) -> Vec<&'a str> {
     state.snapshots_of(vm.metadata.uid).filter(has_it).map(|one| one.metadata.name.as_str()).collect()
 }
 
-/// Refuses a linked disk with snapshots: the copy has the disk's current data, but none of what it had at the time of the snapshots.
+/// Refuses a linked disk with snapshots as long as some hosts may be unable to copy these.
 fn refuse_kept(state: &State, moved: &Moved<'_>, vm: &Vm) -> Result<(), Rejected> {
     let kept = snapshots_with(state, &moved.disk, vm);
-    if !moved.disk.linked || kept.is_empty() {
+    if !moved.disk.linked || kept.is_empty() || state.level() >= Level::FLATTENED_SNAPSHOTS {
         return Ok(());
     }
     let (name, kept) = (moved.name(), kept.join(", "));

@@ -96,18 +96,16 @@ fn a_disk_that_moves_is_linked_no_more() {
     }
 }
 
-/// A linked disk with snapshots cannot move, because part of their data is in the image.
 #[test]
-fn a_linked_disk_with_snapshots_stays() {
+fn a_linked_disk_with_snapshots_moves_while_its_vm_is_off() {
     let mut fleet = linked();
     fleet.write_ok(snapshot(1, 2, false));
     fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
     let refused = fleet.write_refused(move_disk(2, "slow"));
-    assert!(refused.message.contains("so do its snapshots (s1)"), "{refused}");
+    assert!(refused.message.contains("only move while the VM is off"), "{refused}");
     fleet.write_ok(Write::SetPower { uid: vm_id(2), power: Power::Stopped });
     fleet.observe(2, Seen::Stopped).unwrap();
-    let refused = fleet.write_refused(move_disk(2, "fast"));
-    assert!(refused.message.contains("so do its snapshots (s1)"), "{refused}");
+    fleet.write_ok(move_disk(2, "fast"));
 }
 
 /// A pool with the data of an image cannot be deleted, nor can the image while a disk is still to be made from it.

@@ -149,9 +149,9 @@ pub enum VolumeError {
         /// What the file refers to.
         what: &'static str,
     },
-    /// The disk has snapshots, which it would lose if it were made independent of its image.
+    /// The disk contains a guest's memory, which it would lose if it were made independent of its image.
     #[error(
-        "disk {disk} builds on an image, and {path} has snapshots, which would be lost: delete them first; `qemu-img snapshot -l` also lists those that the cluster does not know"
+        "disk {disk} builds on an image, and {path} has a snapshot with memory from another program, which would be lost: delete it first; `qemu-img snapshot -l` lists it"
     )]
     Snapshots {
         /// The disk.

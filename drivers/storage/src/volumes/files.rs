@@ -12,6 +12,7 @@ use dunlin_model::VmId;
 use dunlin_model::vm::{Disk, DiskFormat};
 use tokio_util::sync::CancellationToken;
 
+use super::flatten::flatten;
 use super::making::{make, qemu_img};
 use super::{
     OnProgress, SnapshotMethod, Source, Volume, VolumeError, VolumeVerbs, bytes_of, copied, linked, place,
@@ -78,7 +79,7 @@ impl VolumeVerbs for Files {
     ) -> Result<(), VolumeError> {
         // Whatever the spec says: a disk that was recovered with its storage pool may be linked all the same.
         if from.disk.format == DiskFormat::Qcow2 && with_file(from, linked::is_linked).await? {
-            return linked::flatten(&from.disk, &from.path, &draft.path, bandwidth_mib_s, progress).await;
+            return flatten(from, &draft.path, bandwidth_mib_s, progress).await;
         }
         let (from, to) = (from.path.clone(), draft.path.clone());
         let work = move |progress: &Progress| copied::copy(&from, &to, bandwidth_mib_s, progress);

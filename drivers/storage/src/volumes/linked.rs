@@ -3,19 +3,14 @@
 //! The first host that needs an image there stores it, from its own copy. From then on a linked disk is made in a moment, however large the
 //! image is. [`bases`] says which files these are, and when they are removed.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::Arc;
 
 use dunlin_drivers::disk_file::{self, Kind};
-use dunlin_drivers::hypervisor::OnPercent;
-use dunlin_drivers::qemu::{DiskFile, make_qcow2};
+use dunlin_drivers::qemu::make_qcow2;
 use dunlin_model::Name;
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::vm::{Disk, DiskFormat};
-use tokio::sync::watch;
 
 use super::{
     Need, Source, Volume, VolumeError, Volumes, bytes_of, image_file, image_of, pooled, unless_given_up,
@@ -136,47 +131,4 @@ pub(super) fn clear_beside(gone: &Path) -> io::Result<()> {
         durable::remove(&gone.with_file_name(VOLUME_FILE))?;
     }
     if has_linked || has_full && is_linked(&full)? { Ok(()) } else { bases::unlink_beside(gone) }
-}
-
-/// Copies a linked disk to a full one: at most so many MiB/s, or as fast as it can (0). Passes the progress to `tell`, percent. A disk with
-/// snapshots is refused, because these are not copied. If this is dropped, the copy is cancelled.
-pub(super) async fn flatten(
-    disk: &Disk,
-    from: &Path,
-    to: &Path,
-    bandwidth_mib_s: u64,
-    tell: &(dyn Fn(u64) + Send + Sync),
-) -> Result<(), VolumeError> {
-    let file = from.to_owned();
-    let counted = durable::in_time(move || count_snapshots(&file)).await;
-    if counted.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source })? > 0 {
-        return Err(VolumeError::Snapshots { disk: disk.name.clone(), path: from.to_owned() });
-    }
-    let from = DiskFile { path: from.to_owned(), format: DiskFormat::Qcow2 };
-    let to = DiskFile { path: to.to_owned(), format: disk.format };
-    let (percent, mut progress) = watch::channel(0_u64);
-    let on_percent = OnPercent(Arc::new(move |now| {
-        percent.send_replace(now);
-    }));
-    let copying = from.copy_paced(&to, bandwidth_mib_s, &on_percent);
-    tokio::pin!(copying);
-    let copied = loop {
-        tokio::select! {
-            copied = &mut copying => break copied,
-            Ok(()) = progress.changed() => {
-                let percent = *progress.borrow_and_update();
-                tell(percent);
-            }
-        }
-    };
-    copied.map_err(|e| VolumeError::QemuImg { disk: disk.name.to_string(), words: e.message })?;
-    tell(100);
-    Ok(())
-}
-
-/// The number of snapshots in a qcow2: QEMU's docs/interop/qcow2.txt.
-fn count_snapshots(file: &Path) -> io::Result<u32> {
-    let mut count = [0; 4];
-    File::open(file)?.read_exact_at(&mut count, 60)?;
-    Ok(u32::from_be_bytes(count))
 }

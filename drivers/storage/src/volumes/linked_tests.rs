@@ -5,7 +5,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::volumes::linked::{clear_beside, flatten, is_linked};
+use crate::volumes::Volume;
+use crate::volumes::flatten::flatten;
+use crate::volumes::linked::{clear_beside, is_linked};
 
 /// A host with the pool `share`, and the image `golden`.
 fn host(content: &[u8]) -> (TestHost, PathBuf) {
@@ -55,7 +57,7 @@ async fn disks_share_an_image() {
     assert!(is_linked(&ready.disks[0].path).unwrap());
     let last = AtomicU64::new(0);
     let tell = |percent| last.store(percent, Relaxed);
-    flatten(&host.spec.disks[0], &ready.disks[0].path, &whole, 0, &tell).await.unwrap();
+    flatten(&Volume::file(&host.spec.disks[0], ready.disks[0].path.clone()), &whole, 0, &tell).await.unwrap();
     assert_eq!(last.into_inner(), 100);
     assert!(!is_linked(&whole).unwrap());
     let whole = LaunchDisk { path: whole, ..ready.disks[0].clone() };
@@ -107,7 +109,7 @@ async fn a_linked_disk_comes_back() {
 }
 
 /// What is stored beside a volume stays as long as one of its files needs it. There are two files while the volume is made independent of
-/// its image, which may be cancelled, and is refused if snapshots would be lost.
+/// its image, which may be cancelled.
 #[tokio::test]
 async fn a_volume_has_two_files() {
     let (mut host, _) = host(&[7; 1 << 20]);
@@ -119,16 +121,7 @@ async fn a_volume_has_two_files() {
     clear_beside(&full).unwrap();
     assert_eq!(left(), 3, "the copy was called off");
 
-    let snapshot = |what: &str| {
-        assert!(
-            Command::new("qemu-img").args(["snapshot", what, "one"]).arg(&linked).status().unwrap().success()
-        );
-    };
-    snapshot("-c");
-    let refused = flatten(&host.spec.disks[0], &linked, &full, 0, &|_| ()).await.unwrap_err().to_string();
-    assert!(refused.contains("has snapshots") && !full.exists(), "{refused}");
-    snapshot("-d");
-    flatten(&host.spec.disks[0], &linked, &full, 0, &|_| ()).await.unwrap();
+    flatten(&Volume::file(&host.spec.disks[0], linked.clone()), &full, 0, &|_| ()).await.unwrap();
     fs::remove_file(&linked).unwrap();
     clear_beside(&linked).unwrap();
     assert_eq!(left(), 2, "the image is not needed any more");
