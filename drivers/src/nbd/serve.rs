@@ -66,7 +66,7 @@ impl Drop for Server {
 /// Starts a server for a qcow2 file. Its socket is in `folder`, and is removed afterwards.
 pub fn serve(file: &Path, access: Access<'_>, folder: &Path) -> io::Result<NbdDisk> {
     let path = std::path::absolute(file)?.display().to_string().replace(',', ",,");
-    let mut options = format!("driver=qcow2,file.driver=file,file.filename={path}");
+    let mut options = format!("driver=qcow2,file.filename={path}");
     let asked = match access {
         Access::Snapshot(tag) => Some(("--load-snapshot", format!("snapshot.name={tag}"))),
         Access::Bitmap(name) => Some(("--bitmap", name.to_owned())),

@@ -72,7 +72,7 @@ impl DiskFile {
     /// programs on this host would be in its way, and its own would delay the start of a guest.
     fn options(&self) -> String {
         let name = self.path.display().to_string().replace(',', ",,");
-        format!("driver={},file.driver=file,file.locking=off,file.filename={name}", self.format.as_str())
+        format!("driver={},file.locking=off,file.filename={name}", self.format.as_str())
     }
 }
 

@@ -132,14 +132,35 @@ pub(super) async fn run_with(
     }
 }
 
-/// The qcow2 file as a value for `--image-opts`, with its name escaped and its format given.
+/// The qcow2 file as a value for `--image-opts`, with its name escaped and its format given. QEMU finds out whether it is a block
+/// device, and reads no protocol into a name that is given this way.
 pub(super) fn options(path: &Path) -> String {
     let name = path.display().to_string().replace(',', ",,");
-    format!("driver=qcow2,file.driver=file,file.filename={name}")
+    format!("driver=qcow2,file.filename={name}")
 }
 
 /// The error message of `qemu-img`.
 pub(super) fn words_of(stderr: &[u8]) -> String {
     let words = String::from_utf8_lossy(stderr);
     words.trim().trim_start_matches("qemu-img: ").to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The snapshot of a backup is looked for in every disk whose format is detected, before it counts as deleted.
+    #[tokio::test]
+    async fn a_block_device_is_searched_for_snapshots() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("nbd:a,b");
+        std::fs::write(&file, [0; 4096]).unwrap();
+        assert!(!has_tag("test", &file, "one").await.unwrap());
+        let attached = Command::new("losetup").args(["--find", "--show"]).arg(&file).output().await.unwrap();
+        assert!(attached.status.success(), "{attached:?}");
+        let device = PathBuf::from(String::from_utf8_lossy(&attached.stdout).trim());
+        let found = has_tag("test", &device, "one").await;
+        Command::new("losetup").arg("--detach").arg(&device).status().await.unwrap();
+        assert!(!found.unwrap());
+    }
 }
