@@ -6,6 +6,7 @@ use std::io::Write as _;
 use dunlin_commands::text::yaml;
 use dunlin_domain_xml as domain_xml;
 use dunlin_drivers::disk_file::references::references;
+use dunlin_drivers::disk_file::versions::{Version, differences, versions};
 use dunlin_drivers::disk_file::{self, Kind};
 use dunlin_drivers::guest_agent::wire as guest;
 use dunlin_drivers::libvirt::wire::events::{EVENTS, Event};
@@ -89,6 +90,14 @@ pub(crate) const DISK_FILE: Target = Target {
         file.write_all(bytes).expect("it takes some bytes");
         let kind = Kind::of(&file).expect("it can be read");
         let flaw = disk_file::flaw(&file, kind).expect("it can be read");
+        for version in
+            versions(&file).unwrap_or_default().iter().filter(|one| one.size_bytes < 1 << 30).take(2)
+        {
+            let _ = differences(&file, (&Version::default(), version), |range, _| {
+                assert!(!range.is_empty() && range.end <= version.size_bytes);
+                Ok(())
+            });
+        }
         for format in ["qcow2", "vmdk"] {
             let found = references(&file, format).expect("it can be read");
             let renamed = found.descriptor.map(|text| text.with_extents(|_| Ok::<_, ()>(String::new())));
