@@ -130,7 +130,7 @@ fn task(fleet: &Fleet, b: u8, vm: u64, host: HostId) -> Write {
     let snapshot = fleet.state.snapshots().next().filter(|_| b % 4 > 1);
     let keeps = fleet.state.vms().find(|vm| !vm.status.kept_disks.is_empty());
     let (act, vm) = match snapshot {
-        _ if let Some(vm) = keeps.filter(|_| b % 8 == 1) => {
+        _ if let Some(vm) = keeps.filter(|_| b % 2 == 1) => {
             (Act::DiscardDisk { disk: "vda".parse().unwrap() }, vm.metadata.uid.0.as_u64_pair().1)
         }
         Some(snapshot) if b > 230 => {
@@ -175,7 +175,11 @@ fn plain_write(fleet: &Fleet, (_, a, b): Draw, pick: u8) -> Write {
         }
         5 => {
             let revision = fleet.state.vm(vm_id(vm)).map(|vm| vm.metadata.revision).unwrap_or_default();
-            Write::UpdateVm { uid: vm_id(vm), revision, labels: labels(b), spec: spec(b) }
+            // Mostly its disks are removed, so that some are kept.
+            let stored = fleet.state.vm(vm_id(vm)).filter(|vm| b > 99 && !vm.status.is_unstarted());
+            let spec =
+                stored.map_or_else(|| spec(b), |vm| VmSpec { disks: Vec::new(), ..VmSpec::clone(&vm.spec) });
+            Write::UpdateVm { uid: vm_id(vm), revision, labels: labels(b), spec }
         }
         // Removed hosts join again with a token, or soon there would be none.
         6 if fleet.state.host(host).is_none() || b > 40 => Write::CreateToken {
@@ -217,6 +221,10 @@ pub(super) fn command(fleet: &Fleet, draw: Draw) -> Command {
         let id = migration.metadata.uid;
         let event = event(&fleet.state, id.0.as_u64_pair().1, a, b);
         return Command::Migrate { migration: id, event };
+    }
+    if pick > 200 && fleet.state.vms().any(|vm| !vm.status.kept_disks.is_empty()) {
+        let discard = || Command::Write { key: format!("k{}", fleet.index), write: task(fleet, 1, 0, host) };
+        return fleet.state.active_tasks().find_map(done).unwrap_or_else(discard);
     }
     match pick % 32 {
         pick @ 0..=8 => Command::Write { key: format!("k{}", fleet.index), write: write(fleet, draw, pick) },
