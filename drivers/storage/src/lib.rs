@@ -31,7 +31,8 @@ pub mod pools;
 mod storage_clock;
 pub mod transfers;
 pub mod volumes;
-pub mod zeros;
+pub mod writeback;
+mod zeros;
 
 pub use dir_lock::DirLock;
 

@@ -39,6 +39,7 @@ use crate::durable;
 use crate::images::hash;
 use crate::limits::queues::Queues;
 use crate::pools::{MARKER, bases};
+use crate::writeback;
 pub use source::{FileVersion, Source};
 
 /// Copies made at the same time in one place. One compresses on several CPUs; a second would take the room that the first was promised.
@@ -253,13 +254,18 @@ impl DiskCopies {
         let copy = Arc::clone(&begun.copy);
         let tell = OnPercent(Arc::new(move |percent| copy.set(CopyState::Copying(percent))));
         begun.copy.set(CopyState::Copying(0));
-        tokio::select! {
+        let unhashed = matches!(source, Source::Snapshot { unhashed: true, .. });
+        let copying = async {
             // A copy in a pool is not compressed: guests read from it, and decompressing would slow them down.
-            copied = source.copy(unfinished.0.clone(), pool.is_none(), tell) => copied?,
+            let copying = Box::pin(source.copy(unfinished.0.clone(), pool.is_none(), tell));
+            // One that is hashed next is better left in the page cache.
+            if unhashed { writeback::during(&unfinished.0, copying).await } else { copying.await }
+        };
+        tokio::select! {
+            copied = copying => copied?,
             room = runs_short(&folder) => return Err(no_room(room)),
         }
         begun.copy.set(CopyState::Checking);
-        let unhashed = matches!(source, Source::Snapshot { unhashed: true, .. });
         let format = source.format();
         let open = move || {
             let whole = unfinished.open(unhashed, format)?;

@@ -42,6 +42,7 @@ use crate::pools::bases;
 use crate::pools::pool_record::{self, PoolRecord};
 use crate::transfers::disk_copies::FileVersion;
 use crate::volumes;
+use crate::writeback;
 use crate::zeros::are_zeros;
 use locked_file::LockedFile;
 
@@ -402,7 +403,7 @@ impl Upload {
         let tell = OnPercent(Arc::new(move |percent| {
             stage.send_replace((percent, doing));
         }));
-        from.copy(&to, false, &tell).await?;
+        writeback::during(&to.path, Box::pin(from.copy(&to, false, &tell))).await?;
         Ok(to.path)
     }
 }
@@ -443,7 +444,10 @@ impl Writing {
         // it.
         let add = move || match are_zeros(&data) {
             true => Ok(()),
-            false => file.file()?.write_all_at(&data, at),
+            false => {
+                let file = file.file()?;
+                file.write_all_at(&data, at).map(|()| writeback::start(file, at, end - at))
+            }
         };
         durable::on_own_thread(add).await?;
         self.bytes = end;
