@@ -9,13 +9,13 @@ use super::partial::Put;
 use super::piece::PIECE_BYTES;
 use super::reading::{Data, Reading};
 use super::thread::{at_once, meanwhile};
+use super::unsynced::Unsynced;
 use super::{BackupError, EarlierDisk, Store, StoredDisk};
 
 /// Pieces that are read from the pool at the same time: one CPU decompresses more slowly than the storage delivers. More would slow guests
 /// down.
 pub(super) const PIECES_AT_ONCE: usize = 4;
-/// Pieces that are stored at the same time. The storage confirms each only when it is durable, and syncs those that wait for that together.
-/// Whatever their number, together they have one batch of what was read.
+/// Pieces that are stored at the same time: on a share, creating a file waits for the server. Together they have one batch of what was read.
 const STORED_AT_ONCE: usize = 8;
 
 /// The figures of a disk that was stored.
@@ -73,9 +73,9 @@ impl Store {
         reading.announce(unread);
         let (mut stored_bytes, mut incomplete) = (0, Vec::new());
         let before = before.map(|before| &before.disk);
-        let mut pieces = reading.next(&mut unread)?;
+        let (mut pieces, mut unsynced) = (reading.next(&mut unread)?, Unsynced::default());
         while !pieces.is_empty() {
-            let store = || at_once(STORED_AT_ONCE, &pieces, |piece| self.put_read(piece, before));
+            let store = || at_once(STORED_AT_ONCE, &pieces, |piece| self.put_read(piece, before, &unsynced));
             let (stored, next) = meanwhile(store, || reading.next(&mut unread));
             for (stored, piece) in stored.into_iter().zip(&pieces) {
                 match stored? {
@@ -86,6 +86,10 @@ impl Store {
                     }
                     Put::Incomplete => incomplete.push(piece.number),
                 }
+            }
+            // Also before a failure, so that the next attempt finds these pieces.
+            if unsynced.is_full() || !next.as_ref().is_ok_and(|next| !next.is_empty()) {
+                std::mem::take(&mut unsynced).settle()?;
             }
             pieces = next?;
         }

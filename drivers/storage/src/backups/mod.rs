@@ -34,6 +34,7 @@ mod reclaim_tests;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod unsynced;
 
 use std::collections::BTreeMap;
 use std::fs::File;

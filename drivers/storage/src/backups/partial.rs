@@ -5,9 +5,12 @@
 //! files. If more blocks change, they are stored anew together with those that had changed before. These are taken from the pool, because
 //! reading the disk would slow the guest down. Once more than half of the piece has changed, it is stored as a whole.
 
+use std::borrow::Cow;
+
 use super::blocks::Blocks;
 use super::piece::Digest;
 use super::reading::ReadPiece;
+use super::unsynced::Unsynced;
 use super::{BackupError, Store, StoredDisk};
 use crate::zeros::are_zeros;
 
@@ -31,40 +34,48 @@ pub(super) enum Put {
 }
 
 /// A piece as it is to be stored.
-struct Merged {
-    content: Vec<u8>,
+struct Merged<'a> {
+    content: Cow<'a, [u8]>,
     /// The whole piece on which `content` builds, and which blocks that has. None: it is a whole piece itself.
     on: Option<(Digest, Blocks)>,
 }
 
 impl Store {
     /// Stores a piece of which some blocks were read. An earlier backup may have the rest.
-    pub(super) fn put_read(&self, read: &ReadPiece, before: Option<&StoredDisk>) -> Result<Put, BackupError> {
+    pub(super) fn put_read(
+        &self,
+        read: &ReadPiece,
+        before: Option<&StoredDisk>,
+        unsynced: &Unsynced,
+    ) -> Result<Put, BackupError> {
         if read.is_whole() {
-            return self.put_whole(&read.data);
+            return self.put_whole(&read.data, unsynced);
         }
         // If the files in the pool cannot be used, the data is still on the disk.
         let merged = before.and_then(|before| self.merge(read, before));
         let Some(Merged { content, on }) = merged else { return Ok(Put::Incomplete) };
-        let Some((digest, blocks)) = on else { return self.put_whole(&content) };
-        let (changed, added_bytes) = self.put(&content)?;
+        let Some((digest, blocks)) = on else { return self.put_whole(&content, unsynced) };
+        let (changed, added_bytes) = self.put_unsynced(&content, unsynced)?;
         Ok(Put::Stored { digest, partial: Some(Partial { blocks, digest: changed }), added_bytes })
     }
 
-    fn put_whole(&self, piece: &[u8]) -> Result<Put, BackupError> {
+    fn put_whole(&self, piece: &[u8], unsynced: &Unsynced) -> Result<Put, BackupError> {
         if are_zeros(piece) {
             return Ok(Put::Empty);
         }
-        let (digest, added_bytes) = self.put(piece)?;
+        let (digest, added_bytes) = self.put_unsynced(piece, unsynced)?;
         Ok(Put::Stored { digest, partial: None, added_bytes })
     }
 
     /// Adds the rest from an earlier backup to the blocks that were read. None: that cannot be used.
-    fn merge(&self, read: &ReadPiece, before: &StoredDisk) -> Option<Merged> {
+    fn merge<'a>(&self, read: &'a ReadPiece, before: &StoredDisk) -> Option<Merged<'a>> {
         let (whole, earlier) = (before.piece(read.number), before.partial.get(&read.number));
         let changed = earlier.map_or(read.blocks, |earlier| read.blocks.with(earlier.blocks));
         let is_small = 2 * changed.count() <= Blocks::all(read.length).count();
         let on = whole.filter(|_| is_small);
+        if let Some(whole) = on.filter(|_| changed == read.blocks) {
+            return Some(Merged { content: Cow::Borrowed(&read.data), on: Some((*whole, changed)) });
+        }
         let mut piece = match whole {
             Some(whole) if !is_small => self.fetch(whole).ok()?,
             // It was empty, or what has not changed is not needed.
@@ -75,8 +86,8 @@ impl Store {
         }
         read.blocks.put_into(&mut piece, &read.data)?;
         Some(match on {
-            Some(whole) => Merged { content: changed.take_from(&piece), on: Some((*whole, changed)) },
-            None => Merged { content: piece, on: None },
+            Some(whole) => Merged { content: changed.take_from(&piece).into(), on: Some((*whole, changed)) },
+            None => Merged { content: piece.into(), on: None },
         })
     }
 

@@ -14,11 +14,11 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use rustix::io::Errno;
-use uuid::Uuid;
 
 use super::collect::doomed;
+use super::unsynced::Unsynced;
 use super::{BackupError, Store, make_folder};
-use crate::durable::{self, HALF_MADE};
+use crate::durable;
 
 /// Size of a piece. Each costs a file, and 36 bytes in every backup; larger ones would less often be the same on other disks.
 pub(super) const PIECE_BYTES: u64 = 1 << 20;
@@ -60,10 +60,21 @@ impl Store {
 
     /// Stores a piece, unless it is there. Returns how many bytes that added to the pool.
     pub(super) fn put(&self, data: &[u8]) -> Result<(Digest, u64), BackupError> {
+        let unsynced = Unsynced::default();
+        let stored = self.put_unsynced(data, &unsynced)?;
+        unsynced.settle().map(|()| stored)
+    }
+
+    /// The same for a piece that is in the pool once `unsynced` is settled.
+    pub(super) fn put_unsynced(
+        &self,
+        data: &[u8],
+        unsynced: &Unsynced,
+    ) -> Result<(Digest, u64), BackupError> {
         let digest = digest(data);
         let path = self.piece(&digest);
         self.vet(&digest)?;
-        let stored = store(&path, data).map_err(BackupError::at(&path))?;
+        let stored = store(&path, data, unsynced).map_err(BackupError::at(&path))?;
         Ok((digest, stored))
     }
 
@@ -126,21 +137,12 @@ fn load(path: &Path) -> io::Result<Vec<u8>> {
     Ok(stored)
 }
 
-fn store(path: &Path, data: &[u8]) -> io::Result<u64> {
-    if is_kept(path)? {
+fn store(path: &Path, data: &[u8], unsynced: &Unsynced) -> io::Result<u64> {
+    if unsynced.has(path) || is_kept(path)? {
         return Ok(0);
     }
-    let folder = path.parent().unwrap_or(path);
-    make_folder(folder)?;
-    let packed = pack(data)?;
-    let beside = folder.join(format!("{}.{HALF_MADE}", Uuid::new_v4().simple()));
-    // Another host may have stored the same meanwhile: both files are complete, whichever stays.
-    let done = write_new(&beside, &packed).and_then(|()| std::fs::rename(&beside, path));
-    if done.is_err() {
-        // What could not be finished must not keep a full pool full.
-        let _ = std::fs::remove_file(&beside);
-    }
-    done.map(|()| packed.len() as u64)
+    make_folder(path.parent().unwrap_or(path))?;
+    unsynced.add(path, &pack(data)?)
 }
 
 /// Is the file there? If so, it gets the present time: only old pieces that no backup names are removed.
@@ -155,9 +157,13 @@ pub(super) fn is_kept(path: &Path) -> io::Result<bool> {
 
 /// Writes a new file, durably.
 pub(super) fn write_new(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
+    let mut file = create_private(path)?;
     file.write_all(content)?;
     file.sync_all()
+}
+
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)
 }
 
 fn pack(data: &[u8]) -> io::Result<Vec<u8>> {
