@@ -124,6 +124,13 @@ impl Host {
             };
             durable::on_own_thread(settle).await.map_err(Trouble::Saved)?;
         }
+        // Other hosts cannot read this one's journal.
+        let machines = self.vms.look(vm).map(|look| look.record.machines.clone()).unwrap_or_default();
+        for (snapshot, built) in machines.into_iter().filter(|(snapshot, _)| moving.memory.contains(snapshot))
+        {
+            let file = self.snapshot_memory(vm, snapshot, moving.to.as_ref())?;
+            self.describe_memory(&file, Incarnation::default(), Some(built)).await?;
+        }
         Ok(())
     }
 

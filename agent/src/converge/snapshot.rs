@@ -11,6 +11,7 @@ use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{LaunchDisk, SnapshotFirmware, SnapshotParts};
 use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::desired::{ActOrder, Assignment, Role, SnapshotOrder};
+use dunlin_model::local_pool::is_local;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
@@ -263,7 +264,8 @@ impl SnapshotAct<'_> {
     async fn note_taken(&self, size: SnapshotSize) -> Result<(), Trouble> {
         let Self { vm, look, order, snapshot, .. } = *self;
         tracing::info!(%vm, snapshot = %snapshot.uid, ?size, "took a snapshot");
-        let built = machine_of(look).filter(|_| snapshot.memory && snapshot.memory_pool.is_none());
+        let built = machine_of(look)
+            .filter(|_| snapshot.memory && snapshot.memory_pool.as_ref().is_none_or(is_local));
         self.host
             .amend(vm, |record| {
                 record.machines.extend(built.map(|built| (snapshot.uid, built)));

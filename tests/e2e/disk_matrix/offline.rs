@@ -77,6 +77,24 @@ mod long {
         subject.verify()
     }
 
+    /// The memory of a snapshot that was taken on local disks moves with them, and another host continues from it.
+    #[test]
+    fn real_qemu_memory_moves_into_a_pool() -> anyhow::Result<()> {
+        let fleet = cluster()?;
+        for (name, origin) in [("own", Origin::Flags), ("volume", Origin::Import)] {
+            let mut subject = Subject::create(&fleet, name, origin, Storage::Local)?;
+            subject.run("vm start @ --wait")?;
+            subject.snapshot("--memory")?;
+            let [from, to] = hosts(&subject)?;
+            subject
+                .run(&format!("vm destroy @ --wait; vm migrate @ --pool share --wait; host cordon {from}"))?;
+            subject.run(&format!("snapshot revert @-0 --wait; vm start @ --wait; host uncordon {from}"))?;
+            assert_eq!(hosts(&subject)?[0], to);
+            subject.verify()?;
+        }
+        Ok(())
+    }
+
     /// The TPM and a detached disk come along.
     #[test]
     fn real_qemu_nothing_stays_behind() -> anyhow::Result<()> {

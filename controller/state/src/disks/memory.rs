@@ -23,6 +23,13 @@ impl State {
             .filter(|_| spec.driver == DriverName::Qemu && self.level() >= Level::POOLED_MEMORY)
     }
 
+    /// The disk with which the memory of a new snapshot moves: that one, or else the first that could move to a pool later.
+    pub(crate) fn snapshot_memory_disk<'a>(&self, spec: &'a VmSpec) -> Option<&'a Disk> {
+        let local = spec.disks.iter().find(|disk| !disk.is_shared() && disk.path().is_none());
+        self.memory_disk(spec)
+            .or(local.filter(|_| spec.driver == DriverName::Qemu && self.level() >= Level::POOLED_MEMORY))
+    }
+
     /// Has the VM saved memory in a storage pool?
     #[must_use]
     pub fn is_saved_in_pool(&self, vm: &Vm) -> bool {

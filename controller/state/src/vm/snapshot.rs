@@ -128,7 +128,8 @@ pub(crate) fn create(
     let host = worker(draft.state, &vm, "snapshot", backup_pool)?;
     storage::assign_first_host(draft, &mut vm, host.metadata.uid)?;
     storage::bind_volumes(draft, &mut vm, Some(host.metadata.uid));
-    let memory_disk = draft.state.memory_disk(&kept).filter(|_| spec.memory).map(|disk| disk.name.clone());
+    let memory_disk =
+        draft.state.snapshot_memory_disk(&kept).filter(|_| spec.memory).map(|disk| disk.name.clone());
     let stays = spec.memory && memory_disk.is_none() || kept.has_local_disks();
     let in_cluster = own_names::of_snapshot(draft.state, &vm, name, uid)?;
     let metadata = draft.new_metadata::<Snapshot, _>(uid, uid.0, &in_cluster, labels)?;
