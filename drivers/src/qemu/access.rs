@@ -21,11 +21,18 @@ use crate::on_own_thread;
 
 /// How long a file may take to answer. A healthy server needs milliseconds, and a busy one a second.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
+/// The largest alignment that direct I/O needs.
+const BLOCK_BYTES: u64 = 4096;
 
 /// Whether a shared disk can bypass the host's cache, which another host's writes would make stale. Found out by trying it.
 fn is_direct(disk: &LaunchDisk) -> bool {
     let direct = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-    disk.shared && rustix::fs::open(&disk.path, direct, Mode::empty()).is_ok()
+    // QEMU refuses to write directly to a file that it may not grow, and that ends within a block.
+    let is_cut = || {
+        disk.format == DiskFormat::Raw
+            && disk.path.metadata().is_ok_and(|meta| !meta.len().is_multiple_of(BLOCK_BYTES))
+    };
+    disk.shared && !is_cut() && rustix::fs::open(&disk.path, direct, Mode::empty()).is_ok()
 }
 
 /// How a program opens this disk by its path.
@@ -105,6 +112,16 @@ mod tests {
     use rustix::fs::{CWD, mkfifoat};
 
     use super::*;
+
+    #[test]
+    fn a_raw_disk_that_ends_within_a_block_is_cached() {
+        let file = tempfile::NamedTempFile::new_in("/var/tmp").expect("a file");
+        let disk = LaunchDisk { shared: true, ..medium(file.path()) };
+        for (bytes, expected) in [(8192, true), (8704, false)] {
+            file.as_file().set_len(bytes).expect("it grows");
+            assert_eq!(is_direct(&disk), expected);
+        }
+    }
 
     /// A file that cannot be opened does not block the caller.
     #[tokio::test]
