@@ -318,7 +318,8 @@ impl World {
                 }
                 if let Up::Report(bytes) = message {
                     let report = v1::Report::decode(bytes.as_slice()).expect("it was encoded");
-                    self.controllers[c].observed.take_in(id, session, read_report(report));
+                    let clock = self.controllers[c].clock.now();
+                    self.controllers[c].observed.take_in_at(id, session, read_report(report), clock);
                 }
             }
         }

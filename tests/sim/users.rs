@@ -129,7 +129,7 @@ impl World {
 
     pub(crate) fn migrate(&mut self, vm: VmId) {
         let Some(vm_name) = self.view().vm(vm).map(|vm| vm.metadata.name.clone()) else { return };
-        let limits = MigrationLimits { timeout_s: 20, ..MigrationLimits::default() };
+        let limits = MigrationLimits { timeout_s: Some(20), ..MigrationLimits::default() };
         let spec =
             MigrationSpec { vm, vm_name, to: None, cause: MigrationCause::User, limits, grounds: None };
         let name = format!("m{}", self.requests.len()).parse().expect("a name");

@@ -1,6 +1,7 @@
 //! The next step of each migration, from the reports of both hosts. docs/life-cycle.md has the table.
 
 mod offline;
+pub(crate) mod progress;
 mod switching;
 
 use dunlin_model::host::HostPhase;
@@ -18,6 +19,10 @@ use super::vm::has_process;
 /// How long a destination may take until it listens, ms. It makes disks and starts a process. One that may have to fetch
 /// an image, which can be a whole DVD, has as long as the copy has.
 pub(super) const RESERVED_MAX_MS: u64 = 120_000;
+/// A migration without a timeout is given up if what remains has not shrunk for this long, ms. That outlasts a burst of writes.
+pub(super) const STALLED_MAX_MS: u64 = 600_000;
+/// How long a destination may fetch images for such a migration, s. It gives up a silent download by itself.
+const FETCH_MAX_S: u64 = 6 * 3_600;
 /// How long a source may take until it begins to send, ms.
 pub(super) const PREPARED_MAX_MS: u64 = 60_000;
 /// How long a destination may be Down before a copy to it is given up, ms: long enough for a restart of its agent.
@@ -205,7 +210,8 @@ impl<'a> Moment<'a> {
 
     fn too_long(&self, grace_ms: u64) -> Option<(&'static str, String)> {
         let in_phase_ms = self.now.millis_since(since(self.migration));
-        let copy_max_ms = self.migration.spec.limits.timeout_s.saturating_mul(1_000);
+        let timeout_s = self.migration.spec.limits.timeout_s;
+        let copy_max_ms = timeout_s.unwrap_or(FETCH_MAX_S).saturating_mul(1_000);
         let doing = self.destination_doing();
         let may_fetch = doing.is_some() && self.vm.spec.images_in_use().next().is_some();
         let reserved_max_ms = if may_fetch { RESERVED_MAX_MS.max(copy_max_ms) } else { RESERVED_MAX_MS };
@@ -214,11 +220,26 @@ impl<'a> Moment<'a> {
             MigrationPhase::Prepared => (PREPARED_MAX_MS, "the source did not start to send"),
             // It takes as long as the files are large. The hosts give up a connection that is silent.
             _ if self.migration.status.offline => return None,
+            _ if timeout_s.is_none() => return self.stalled(grace_ms),
             _ => (copy_max_ms, "the copy did not finish"),
         };
         (in_phase_ms > max_ms.saturating_add(grace_ms)).then(|| {
             let doing = doing.map(|doing| format!(" ({doing})")).unwrap_or_default();
             ("Timeout", format!("{what} within {} s{doing}", max_ms / 1_000))
+        })
+    }
+
+    /// A new leader, and a new session of the source, begin to count anew.
+    fn stalled(&self, grace_ms: u64) -> Option<(&'static str, String)> {
+        let from = self.migration.status.from?;
+        let advanced = match self.observed.host(from) {
+            Some(view) => view.sending.get(&self.vm.metadata.uid).map_or(view.since, |copy| copy.advanced),
+            None => self.observed.lost_at(from),
+        };
+        let is_stalled =
+            self.now.millis_since(advanced.max(since(self.migration))) > STALLED_MAX_MS + grace_ms;
+        is_stalled.then(|| {
+            ("Timeout", format!("what remains to be copied has not shrunk for {} s", STALLED_MAX_MS / 1_000))
         })
     }
 

@@ -225,7 +225,7 @@ fn a_migration_ends_without_its_source() {
     }
 }
 
-/// A destination that may have to fetch an image has as long as the copy has. One that is too late is quoted.
+/// A destination that may have to fetch an image has hours for it. One that is too late is quoted.
 #[test]
 fn a_destination_has_time_to_fetch_an_image() {
     let aborted = |fleet: Fleet, doing: Option<&str>, after_ms: u64| {
@@ -239,12 +239,11 @@ fn a_destination_has_time_to_fetch_an_image() {
             other => panic!("{other:?}"),
         })
     };
-    let (fetching, copy_max_ms) =
-        (Some("fetching image dvd, 40 %"), MigrationLimits::default().timeout_s * 1_000);
+    let (fetching, copy_max_ms) = (Some("fetching image dvd, 40 %"), super::FETCH_MAX_S * 1_000);
     assert_eq!(aborted(Fleet::with_medium(), fetching, copy_max_ms), None);
     assert_eq!(
         aborted(Fleet::with_medium(), fetching, copy_max_ms + 1).unwrap(),
-        "the destination was not ready within 600 s (fetching image dvd, 40 %)"
+        "the destination was not ready within 21600 s (fetching image dvd, 40 %)"
     );
     assert_eq!(
         aborted(Fleet::with_medium(), None, RESERVED_MAX_MS + 1).unwrap(),
@@ -254,4 +253,24 @@ fn a_destination_has_time_to_fetch_an_image() {
         aborted(Fleet::new(BalanceMode::Off), Some("preparing"), RESERVED_MAX_MS + 1).unwrap(),
         "the destination was not ready within 120 s (preparing)"
     );
+}
+
+/// A TiB at 17 MiB/s takes 17 hours, and is given up only once nothing gets through any more.
+#[test]
+fn a_copy_goes_on_while_it_makes_progress() {
+    let mut fleet = Fleet::moving(WhenStuck::Throttle, 3);
+    fleet.hear(0, vec![seen(1, Process::Running, None)]);
+    fleet.hear(1, vec![seen(2, Process::Incoming, None)]);
+    let mut after_a_minute = |left_gib: u64| {
+        fleet.now += 60_000;
+        let progress = SendProgress { remaining_bytes: left_gib << 30, passes: 1, ..SendProgress::default() };
+        let report = Report {
+            vms: vec![seen(1, Process::Running, Some(SendState::Copying(progress)))],
+            ..Report::default()
+        };
+        fleet.observed.take_in_at(host(0), 1, report, Timestamp(fleet.now));
+        fleet.next()
+    };
+    assert_eq!((1..=1024).rev().chain([1; 10]).find_map(&mut after_a_minute), None);
+    assert!(matches!(after_a_minute(1), Some(MigrationEvent::Abort { reason, .. }) if reason == "Timeout"));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::host::HostPhase;
-use dunlin_model::observed::{ActReport, ObservedVm, Report, UnmanagedVm};
+use dunlin_model::observed::{ActReport, ObservedVm, Report, SendState, UnmanagedVm};
 use dunlin_model::{ControllerId, HostId, Revision, TaskId, Timestamp, VmId};
 use dunlin_state::State;
 use imbl::ordmap::DiffItem;
@@ -15,6 +15,7 @@ use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
 
 use super::{Loads, Measured};
+use crate::migration::progress::Convergence;
 
 /// The hosts' reports. A copy costs almost nothing, and shares whatever does not change afterwards.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,8 @@ pub struct HostView {
     pub unmanaged: Arc<Vec<UnmanagedVm>>,
     /// Its last report about its lease daemon.
     pub lease: Option<Arc<LeaseReport>>,
+    /// The progress of the migrations that it sends.
+    pub(crate) sending: BTreeMap<VmId, Convergence>,
     /// Its reports about tasks.
     pub acts: BTreeMap<TaskId, ActReport>,
     /// Generation of the last desired set that it has taken in.
@@ -116,6 +119,7 @@ impl Observed {
             vms: BTreeMap::new(),
             unmanaged: Arc::default(),
             lease: None,
+            sending: BTreeMap::new(),
             acts: BTreeMap::new(),
             taken: Revision(0),
             taken_before: Revision(0),
@@ -139,6 +143,23 @@ impl Observed {
         for vm in before.into_iter().flat_map(|view| view.vms.keys()) {
             self.reporters.remove(&(*vm, host));
         }
+    }
+
+    /// Stores a report that has arrived at `now`, and notes which of its migrations have made progress.
+    pub fn take_in_at(&mut self, host: HostId, session: u64, report: Report, now: Timestamp) -> News {
+        if let Some(view) = self.hosts.get_mut(&host).filter(|view| view.session == session) {
+            let HostView { sending, vms, .. } = Arc::make_mut(view);
+            sending.retain(|vm, _| vms.get(vm).is_some_and(|seen| seen.send.is_some()));
+            for seen in &report.vms {
+                let Some((migration, SendState::Copying(progress))) = seen.send else { continue };
+                let known = sending.remove(&seen.vm).filter(|copy| copy.migration == migration);
+                sending
+                    .entry(seen.vm)
+                    .or_insert(known.unwrap_or_else(|| Convergence::new(migration, now)))
+                    .update(progress, now);
+            }
+        }
+        self.take_in(host, session, report)
     }
 
     /// Stores a report. One from another session changes nothing.

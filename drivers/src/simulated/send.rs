@@ -348,10 +348,10 @@ impl Sender {
             let progress = self.progress(|progress| count(progress, sent));
             let memory_bytes = progress.transferred_bytes;
             self.write(&Frame::Progress { memory_bytes, disk_bytes: progress.disk_bytes }).await?;
-            if now_ms().saturating_sub(self.started_ms) > self.terms.limits.timeout_s * 1000 {
+            if now_ms().saturating_sub(self.started_ms) > self.terms.limits.longest_s() * 1000 {
                 return Err(format!(
                     "given up after {} s: the guest writes memory too fast",
-                    self.terms.limits.timeout_s
+                    self.terms.limits.longest_s()
                 ));
             }
         }

@@ -213,7 +213,8 @@ async fn copied(dirty_mib_s: u64, when_stuck: WhenStuck) -> Copied {
         launch
     };
     source.start(prepared(1, LaunchMode::Boot)).await.unwrap();
-    let limits = MigrationLimits { bandwidth_mib_s: 100, timeout_s: 120, when_stuck, ..Default::default() };
+    let limits =
+        MigrationLimits { bandwidth_mib_s: 100, timeout_s: Some(120), when_stuck, ..Default::default() };
     let mode = LaunchMode::Incoming { listen: String::new(), terms: limits.clone().into() };
     let endpoint = destination.start(prepared(2, mode)).await.unwrap().endpoint.unwrap();
     let began = tokio::time::Instant::now();

@@ -241,6 +241,8 @@ impl Level {
     pub const OFFLINE_MIGRATION: Self = Self(5);
     /// A linked disk moves with its snapshots.
     pub const FLATTENED_SNAPSHOTS: Self = Self(5);
+    /// A migration needs no timeout, and the cluster has settings for those of drains and the balancer.
+    pub const LONG_MIGRATIONS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -61,6 +61,10 @@ pub enum MigrationCause {
     Balance,
 }
 
+/// The timeout of a migration that names none, below [`Level::LONG_MIGRATIONS`], s.
+pub const OLDER_TIMEOUT_S: u64 = 600;
+/// What stands for "no timeout" where a time is required, s: the largest disk takes 8 days at 1 Gbit/s.
+const UNLIMITED_S: u64 = 90 * 86_400;
 /// Most connections of one migration. Each of them is a thread on both hosts.
 const STREAMS_MAX: u64 = 16;
 
@@ -74,9 +78,9 @@ pub struct MigrationLimits {
     /// Maximum copy speed, MiB/s; 0 for no limit.
     #[serde(default)]
     pub bandwidth_mib_s: u64,
-    /// The migration is given up if copying takes longer, s.
-    #[serde(default = "default_timeout_s")]
-    pub timeout_s: u64,
+    /// The migration is given up if copying takes longer, s. None: only when what remains has stopped shrinking.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u64>,
     /// What to do if the guest writes memory faster than it can be sent.
     #[serde(default, skip_serializing_if = "WhenStuck::is_default")]
     pub when_stuck: WhenStuck,
@@ -111,10 +115,6 @@ const fn default_downtime_ms() -> u64 {
     300
 }
 
-const fn default_timeout_s() -> u64 {
-    600
-}
-
 const fn default_streams() -> u32 {
     1
 }
@@ -129,7 +129,7 @@ impl Default for MigrationLimits {
         Self {
             downtime_ms: default_downtime_ms(),
             bandwidth_mib_s: 0,
-            timeout_s: default_timeout_s(),
+            timeout_s: None,
             when_stuck: WhenStuck::default(),
             streams: default_streams(),
         }
@@ -137,11 +137,17 @@ impl Default for MigrationLimits {
 }
 
 impl MigrationLimits {
+    /// How long the copy may take at most, s.
+    #[must_use]
+    pub fn longest_s(&self) -> u64 {
+        self.timeout_s.unwrap_or(UNLIMITED_S)
+    }
+
     /// Refuses values out of range.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("spec.limits.downtime_ms", self.downtime_ms, 1..=60_000)?;
         bandwidth::validate("spec.limits.bandwidth_mib_s", self.bandwidth_mib_s)?;
-        in_range("spec.limits.timeout_s", self.timeout_s, 1..=86_400)?;
+        in_range("spec.limits.timeout_s", self.timeout_s.unwrap_or(1), 1..=86_400)?;
         in_range("spec.limits.streams", self.streams.into(), 1..=STREAMS_MAX)?;
         if self.when_stuck == WhenStuck::PostCopy && self.streams > 1 {
             let problem = "post-copy uses a single connection";

@@ -16,7 +16,7 @@ choices!([default] WhenStuck { Throttle, GiveUp, PostCopy });
 records!([default] MigrationLimits {
     downtime_ms or MigrationLimits::default().downtime_ms,
     bandwidth_mib_s,
-    timeout_s or MigrationLimits::default().timeout_s,
+    timeout_s,
     when_stuck,
     streams or MigrationLimits::default().streams,
 });

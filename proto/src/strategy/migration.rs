@@ -15,7 +15,7 @@ use super::{incarnation, name, resource, sizes, time, uuid, words};
 
 pub(super) fn limits() -> impl Strategy<Value = MigrationLimits> {
     let ways = [(WhenStuck::Throttle, 16), (WhenStuck::GiveUp, 1), (WhenStuck::PostCopy, 1)];
-    (1u64..=60_000, 0u64..=1 << 20, 1u64..=86_400, select(ways.to_vec())).prop_map(
+    (1u64..=60_000, 0u64..=1 << 20, proptest::option::of(1u64..=86_400), select(ways.to_vec())).prop_map(
         |(downtime_ms, bandwidth_mib_s, timeout_s, (when_stuck, streams))| MigrationLimits {
             downtime_ms,
             bandwidth_mib_s,

@@ -123,7 +123,7 @@ impl Leader {
                 }
             }
             _ => {
-                let limits = MigrationLimits { timeout_s: 60, ..MigrationLimits::default() };
+                let limits = MigrationLimits { timeout_s: Some(60), ..MigrationLimits::default() };
                 let spec = MigrationSpec {
                     vm,
                     vm_name,

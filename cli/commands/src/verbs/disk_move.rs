@@ -47,7 +47,7 @@ async fn with_host(session: &Session, args: &VmMigrateArgs, to: &Name) -> Result
         vm.status.host_name.as_ref().is_some_and(has_it)
     };
     let copies = !disks_first || args.disk.is_some();
-    let timeout_s = if copies { COPY_MAX_S } else { args.timeout_s };
+    let timeout_s = if copies { Some(COPY_MAX_S) } else { args.timeout_s };
     let wait = WaitArgs { wait: true, wait_s: FIRST_MAX_S, since: None };
     let first = VmMigrateArgs { wait, timeout_s, ..args.clone() };
     if vm.status.host_name.as_ref() == Some(to) {

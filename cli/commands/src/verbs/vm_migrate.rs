@@ -30,9 +30,9 @@ pub struct VmMigrateArgs {
     pub downtime_ms: u64,
     #[command(flatten)]
     pub speed: SpeedArgs,
-    /// Give up if a live migration takes longer than this many seconds, 1 to 86400
-    #[arg(long, default_value_t = 600, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
-    pub timeout_s: u64,
+    /// Give up if a live migration takes longer than this many seconds, 1 to 86400 [default: when it makes no more progress]
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
+    pub timeout_s: Option<u64>,
     /// What to do if the guest writes memory faster than it can be sent: throttle slows the guest down, give-up leaves it on its
     /// host, post-copy moves it anyway and fetches the rest afterwards
     #[arg(long, default_value = "throttle")]

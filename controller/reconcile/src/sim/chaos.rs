@@ -69,7 +69,7 @@ impl World {
 
     pub(super) fn migrate(&mut self, vm: VmId) {
         let vm_name = self.state.vm(vm).unwrap().metadata.name.clone();
-        let limits = MigrationLimits { timeout_s: 20, ..MigrationLimits::default() };
+        let limits = MigrationLimits { timeout_s: Some(20), ..MigrationLimits::default() };
         let spec =
             MigrationSpec { vm, vm_name, to: None, cause: MigrationCause::User, limits, grounds: None };
         let name = format!("m{}", self.index).parse().unwrap();

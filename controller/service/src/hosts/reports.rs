@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::observed::{Report, UnmanagedVm};
-use dunlin_model::{ControllerId, HostId};
+use dunlin_model::{ControllerId, HostId, Timestamp};
 use dunlin_state::State;
 use tokio::sync::watch;
 
@@ -64,8 +64,8 @@ impl HostReports {
     }
 
     /// Takes in a report. Returns what may have changed with it.
-    pub fn take_in(&self, host: HostId, session: u64, report: Report) -> News {
-        self.change(|observed| observed.take_in(host, session, report))
+    pub fn take_in(&self, host: HostId, session: u64, report: Report, now: Timestamp) -> News {
+        self.change(|observed| observed.take_in_at(host, session, report, now))
     }
 
     /// Takes in the unmanaged guests of a host. That wakes nobody, since nothing is done about them until somebody asks.

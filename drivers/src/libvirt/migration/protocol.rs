@@ -172,7 +172,7 @@ impl Daemons {
             cookie: self.cookie.clone(),
             flags: self.flags,
         };
-        let limit = Duration::from_secs(plan.limits.timeout_s);
+        let limit = Duration::from_secs(plan.limits.longest_s());
         let performed = self.source.call_long(&perform, limit);
         tokio::pin!(performed);
         loop {

@@ -32,7 +32,7 @@ pub struct EndCertificate {
     pub name: String,
 }
 
-/// Signs a certificate for a host that takes part in a migration. It is not recorded in the log, because it expires soon, and a migration
+/// Signs a certificate for a host that takes part in a migration. It is not recorded in the log, because it is of no use for any other, and one
 /// whose host was revoked ends.
 pub fn certify_migration(
     node: &Node,
@@ -55,7 +55,7 @@ pub fn certify_migration(
     let founding = || Fault::new(ErrorCode::Unavailable, "the cluster is still being created");
     let authority = view.trust().signer().ok_or_else(founding)?;
     let now = signing_time(node);
-    let expires = Timestamp(now.0 + limits.timeout_s.saturating_mul(1000) + SPARE_MS);
+    let expires = Timestamp(now.0 + limits.longest_s().saturating_mul(1000) + SPARE_MS);
     let certificate = sign_end(authority, &key, (end, id), (now, expires))
         .map_err(|error| Fault::new(ErrorCode::Internal, error.to_string()))?;
     tracing::debug!(migration = %id, ?end, "certified an end of a migration");

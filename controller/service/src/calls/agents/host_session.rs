@@ -128,7 +128,7 @@ impl<'a> HostSession<'a> {
 
     /// Takes in a report. Returns whether the host's desired set may have changed with it.
     pub fn take_report(&self, report: Report) -> bool {
-        self.node.reports.take_in(self.opened.host, self.opened.session, report).desired
+        self.node.reports.take_in(self.opened.host, self.opened.session, report, self.node.time.now()).desired
     }
 
     /// Takes in measurements of the host and its VMs.
