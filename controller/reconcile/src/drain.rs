@@ -13,6 +13,7 @@ use std::cell::LazyCell;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::migration::{Migration, MigrationCause, MigrationLimits, MigrationPhase, MigrationSpec};
 use dunlin_model::numbers::plural;
+use dunlin_model::observed::SendState;
 use dunlin_model::task::{DrainProgress, Task, TaskPhase};
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{HostId, MigrationId, Name, TaskId, Timestamp, VmId};
@@ -21,6 +22,8 @@ use dunlin_scheduler::waves::{Step, location};
 use dunlin_state::{Command, State, Write};
 use uuid::Uuid;
 
+use super::migration::progress::percent;
+use super::migration::sending;
 use super::{Observed, levelling, mirror};
 
 /// Migrations tried for one VM before a drain gives up.
@@ -30,6 +33,8 @@ pub(super) const DRAIN_TRIES_MAX: usize = 3;
 const WAITS: &[&str] = &["", "Budget", "SourceDown"];
 /// A migration that has found no room for this long is cancelled, ms: the plan that it came from is out of date.
 const PLANNED_MAX_MS: u64 = 10_000;
+/// The progress within a migration counts once that is this old, ms: each percent of a drain is a write to the log.
+const SHOWN_AFTER_MS: u64 = 5_000;
 
 /// What is left on a host that is being drained.
 #[derive(Debug, Default)]
@@ -66,7 +71,7 @@ pub(super) fn step(
         Plan::new(state, observed, now, open.map(|task| HostId(task.spec.uid)))
     });
     for task in drains {
-        drain_host(state, now, task, &plan, commands);
+        drain_host(state, observed, now, task, &plan, commands);
     }
 }
 
@@ -114,6 +119,7 @@ impl Plan {
 /// Continues the drain of one host by one step.
 fn drain_host(
     state: &State,
+    observed: &Observed,
     time: Timestamp,
     task: &Task,
     plan: &LazyCell<Plan, impl FnOnce() -> Plan>,
@@ -148,7 +154,19 @@ fn drain_host(
     let mut progress = progress(state, task, host, &left, begun, misfits.len());
     // Before the first VM has moved, the time is estimated from the sizes of the VMs.
     progress.eta_s = progress.eta_s.or(lasts_s).or(task.status.drain.and_then(|known| known.eta_s));
-    commands.extend(conclude(task, &left, &misfits, progress));
+    let copied =
+        left.going.iter().filter_map(|migration| copied_percent(state, observed, time, migration)).sum();
+    commands.extend(conclude(task, &left, &misfits, (progress, copied)));
+}
+
+/// How far a long migration has come.
+fn copied_percent(state: &State, observed: &Observed, now: Timestamp, migration: &Migration) -> Option<u64> {
+    let (vm, is_long) =
+        (state.vm(migration.spec.vm)?, now.millis_since(migration.metadata.created) > SHOWN_AFTER_MS);
+    match sending(observed.host(migration.status.from?)?.vm(vm.metadata.uid)?, migration.metadata.uid)? {
+        SendState::Copying(progress) if is_long => Some(percent(progress, vm.spec.mem_mib << 20)),
+        _ => None,
+    }
 }
 
 /// Starts as many migrations as the limits allow now, in the order of the plan.
@@ -159,7 +177,12 @@ fn begin(plan: &Plan, task: &Task, left: &Left<'_>, slots: usize) -> Vec<Command
 }
 
 /// What the task reports after a step. It has ended when nothing is left on the host, or only VMs that cannot leave it.
-fn conclude(task: &Task, left: &Left<'_>, misfits: &[&Misfit], progress: DrainProgress) -> Option<Command> {
+fn conclude(
+    task: &Task,
+    left: &Left<'_>,
+    misfits: &[&Misfit],
+    (progress, copied_percent): (DrainProgress, u64),
+) -> Option<Command> {
     if progress.left == 0 {
         let message = match progress.moved {
             1 => "nothing is left on the host; 1 VM was moved".to_owned(),
@@ -167,7 +190,7 @@ fn conclude(task: &Task, left: &Left<'_>, misfits: &[&Misfit], progress: DrainPr
         };
         return report(task, TaskPhase::Succeeded, 100, message, progress);
     }
-    let done = progress.moved * 100 / (progress.moved + progress.left);
+    let done = (progress.moved * 100 + copied_percent) / (progress.moved + progress.left);
     let percent = u32::try_from(done).unwrap_or(100);
     let message = describe(&progress, left, misfits);
     // When only VMs are left that cannot leave, there is nothing to wait for.
@@ -186,6 +209,7 @@ fn report(
 ) -> Option<Command> {
     let known = DrainProgress { eta_s: None, ..task.status.drain.unwrap_or_default() };
     let same = phase == task.status.phase
+        && percent <= task.status.progress_percent
         && message == task.status.message
         && known == DrainProgress { eta_s: None, was_cordoned: known.was_cordoned, ..drain };
     let (task, drain) = (task.metadata.uid, Some(drain));
