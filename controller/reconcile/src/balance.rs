@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::cluster::BalanceMode;
 use dunlin_model::decision::Effect;
-use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationPhase, MigrationSpec};
+use dunlin_model::migration::{MigrationCause, MigrationPhase, MigrationSpec};
 use dunlin_model::recommendation::{Recommendation, RecommendationPhase, RecommendationSpec};
 use dunlin_model::{HostId, MigrationId, Name, RecommendationId, Timestamp, VmId};
 use dunlin_scheduler::Snapshot;
@@ -195,7 +195,7 @@ pub fn migration(state: &State, found: &Grounded) -> (String, Write) {
         vm_name: planned.vm_name.clone(),
         to: Some(planned.to_name.clone()),
         cause: MigrationCause::Balance,
-        limits: MigrationLimits::default(),
+        limits: state.migration_limits(planned.vm),
         grounds: Some(found.grounds.clone()),
     };
     (format!("balance-{uid}"), Write::CreateMigration { uid: MigrationId(uid), name, spec })

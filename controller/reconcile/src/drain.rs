@@ -11,7 +11,7 @@
 use std::cell::LazyCell;
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::migration::{Migration, MigrationCause, MigrationLimits, MigrationPhase, MigrationSpec};
+use dunlin_model::migration::{Migration, MigrationCause, MigrationPhase, MigrationSpec};
 use dunlin_model::numbers::plural;
 use dunlin_model::observed::SendState;
 use dunlin_model::task::{DrainProgress, Task, TaskPhase};
@@ -146,7 +146,7 @@ fn drain_host(
     let (mut begun, mut lasts_s) = (0, None);
     let mut misfits: Vec<&Misfit> = Vec::new();
     if !left.ready.is_empty() {
-        let moves = begin(plan, task, &left, slots);
+        let moves = begin(state, plan, task, &left, slots);
         (begun, lasts_s) = (moves.len(), Some(plan.lasts_s(host)));
         commands.extend(moves);
         misfits.extend(plan.misfits(host).filter(|misfit| left.ready(misfit.vm).is_some()));
@@ -170,10 +170,10 @@ fn copied_percent(state: &State, observed: &Observed, now: Timestamp, migration:
 }
 
 /// Starts as many migrations as the limits allow now, in the order of the plan.
-fn begin(plan: &Plan, task: &Task, left: &Left<'_>, slots: usize) -> Vec<Command> {
+fn begin(state: &State, plan: &Plan, task: &Task, left: &Left<'_>, slots: usize) -> Vec<Command> {
     let moves = plan.moves_from(HostId(task.spec.uid));
     let moves = moves.filter_map(|step| Some((left.ready(step.vm)?, step)));
-    moves.take(slots).map(|(vm, step)| migrate(task.metadata.uid, vm, step.to_name.clone())).collect()
+    moves.take(slots).map(|(vm, step)| migrate(state, task.metadata.uid, vm, step.to_name.clone())).collect()
 }
 
 /// What the task reports after a step. It has ended when nothing is left on the host, or only VMs that cannot leave it.
@@ -345,7 +345,7 @@ fn last_failure(state: &State, task: &Task, vm: &Vm) -> String {
     last.map_or_else(String::new, |m| m.status.message.clone())
 }
 
-fn migrate(task: TaskId, vm: &Vm, to: Name) -> Command {
+fn migrate(state: &State, task: TaskId, vm: &Vm, to: Name) -> Command {
     let uid = derive(task, vm);
     let short: String = vm.metadata.name.as_str().chars().take(40).collect();
     let name: Name = format!("drain-{short}-{:08x}", uid.0.as_fields().0)
@@ -356,7 +356,7 @@ fn migrate(task: TaskId, vm: &Vm, to: Name) -> Command {
         vm_name: vm.metadata.name.clone(),
         to: Some(to),
         cause: MigrationCause::Drain,
-        limits: MigrationLimits::default(),
+        limits: state.migration_limits(vm.metadata.uid),
         grounds: None,
     };
     Command::Write { key: format!("drain-{uid}"), write: Write::CreateMigration { uid, name, spec } }

@@ -407,6 +407,7 @@ impl Write {
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(bmc), .. } => bmc.level(),
             Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if !spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,
             Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,
             Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,

@@ -1,5 +1,6 @@
 //! Live migrations: the table of phases. `steps` has what each step changes.
 
+mod limits;
 mod offline;
 mod steps;
 mod write;

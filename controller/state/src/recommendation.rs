@@ -1,7 +1,7 @@
 //! Recommendations: moves that the balancer suggests, and that users approve or dismiss.
 
 use dunlin_model::event::EventLevel;
-use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
+use dunlin_model::migration::{MigrationCause, MigrationSpec};
 use dunlin_model::recommendation::{
     Recommendation, RecommendationPhase, RecommendationSpec, RecommendationStatus,
 };
@@ -107,7 +107,7 @@ pub(crate) fn decide(
         vm_name: found.spec.vm_name.clone(),
         to: Some(found.spec.to_name.clone()),
         cause: MigrationCause::Balance,
-        limits: MigrationLimits::default(),
+        limits: draft.state.migration_limits(found.spec.vm),
         grounds: Some(found.spec.grounds.clone()),
     };
     migration::create(draft, migration, name, &spec)?;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::ha::{HaSettings, LEASE_S};
 use crate::hours::Hours;
 use crate::isolation::Isolation;
+use crate::migration::MigrationSettings;
 use crate::power_saving::PowerSaving;
 use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, Timestamp, invalid::in_range};
 
@@ -70,6 +71,9 @@ pub struct ClusterSpec {
     /// Restrictions for guests, members and API tokens. An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "Isolation::is_default")]
     pub isolation: Isolation,
+    /// How drains and the balancer migrate VMs. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "MigrationSettings::is_default")]
+    pub migration: MigrationSettings,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -180,6 +184,7 @@ impl Default for ClusterSpec {
             ha: HaSettings::default(),
             power_saving: PowerSaving::default(),
             isolation: Isolation::default(),
+            migration: MigrationSettings::default(),
         }
     }
 }
@@ -200,6 +205,7 @@ impl ClusterSpec {
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         self.power_saving.validate()?;
         self.isolation.validate()?;
+        self.migration.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }
 }

@@ -11,11 +11,14 @@
 //! leaves the guest running on the source. After it only the destination may run the guest, unless a second commit, the hand-back, returns
 //! the VM to the source with a still higher incarnation.
 
+mod settings;
+
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::settings::MigrationSettings;
 use crate::decision::{Decision, Effect, Grounds};
 use crate::invalid::in_range;
 use crate::{

@@ -27,6 +27,7 @@ records!([default] ClusterSpec {
     ha,
     power_saving,
     isolation,
+    migration,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });

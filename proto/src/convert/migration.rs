@@ -71,3 +71,10 @@ impl Wire<v1::PhaseChange> for (MigrationPhase, Timestamp) {
         Ok((read(wire.phase, "phase")?, read(wire.at_ms, "at_ms")?))
     }
 }
+
+records!([default] MigrationSettings {
+    downtime_ms or model::MigrationSettings::default().downtime_ms,
+    bandwidth_mib_s,
+    when_stuck,
+    streams or model::MigrationSettings::default().streams,
+});

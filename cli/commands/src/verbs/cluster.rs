@@ -12,6 +12,7 @@ use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
 use super::isolation_flags::IsolationFlags;
+use super::migration_flags::MigrationFlags;
 use super::new_vm_flags::NewVmFlags;
 use super::vm_flags::{set, word};
 use super::{Session, controller, listing, vm_create};
@@ -103,6 +104,8 @@ pub struct ClusterSetArgs {
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 1000"))]
     ready_hosts: Option<u32>,
     #[command(flatten)]
+    migration: MigrationFlags,
+    #[command(flatten)]
     restrictions: IsolationFlags,
 }
 
@@ -183,8 +186,10 @@ impl ClusterSetArgs {
             }
         });
         let weights = weights.collect::<Result<Vec<_>, _>>()?;
+        let migration = self.migration.change()?;
         let restrict = self.restrictions.change()?;
         Ok(move |spec: &mut ClusterSpec| {
+            migration(&mut spec.migration);
             restrict(&mut spec.isolation);
             set(&mut spec.placement, placement);
             for (name, weight) in &weights {
@@ -255,6 +260,7 @@ impl ClusterSetArgs {
             || words.into_iter().any(Option::is_some)
             || self.host_reserve_mib.is_some()
             || self.without.is_some()
+            || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
             || !self.weights.is_empty();
         if given {

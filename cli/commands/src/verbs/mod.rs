@@ -38,6 +38,7 @@ pub mod libvirt;
 mod lifecycle_flags;
 pub mod listing;
 pub mod load;
+mod migration_flags;
 pub mod network;
 pub mod new_vm_flags;
 pub mod notifier;

@@ -7,8 +7,8 @@ use dunlin_model::migration::{Migration, MigrationCause, MigrationLimits, Migrat
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Metadata, MigrationId, Object, Resource};
 
+use super::Session;
 use super::vm::{derived_name, fetch};
-use super::{Session, vm_flags};
 use crate::args::{SpeedArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
@@ -101,8 +101,7 @@ fn refuse_off(vm: &Vm) -> Result<(), Fault> {
 }
 
 fn limits(args: &VmMigrateArgs) -> Result<MigrationLimits, Invalid> {
-    let when_stuck = args.when_stuck.replace('-', "_");
-    let when_stuck = vm_flags::word("--when-stuck", Some(&when_stuck), "throttle, give-up or post-copy")?;
+    let when_stuck = super::migration_flags::when_stuck("--when-stuck", Some(&args.when_stuck))?;
     let limits = MigrationLimits {
         downtime_ms: args.downtime_ms,
         bandwidth_mib_s: args.speed.bandwidth_mib_s,

@@ -55,8 +55,13 @@ impl Writes for v1::UpdateRequest {
 
     fn omitted(&self) -> Vec<Kept> {
         let kept: &[Kept] = match self.object.as_ref().and_then(|object| object.choice.as_ref()) {
-            Some(Choice::Cluster(new)) if new.spec.as_ref().is_none_or(|spec| spec.isolation.is_none()) => {
-                &[Kept::Isolation]
+            Some(Choice::Cluster(new)) => {
+                let spec = new.spec.clone().unwrap_or_default();
+                let settings = [
+                    (Kept::Isolation, spec.isolation.is_none()),
+                    (Kept::Migration, spec.migration.is_none()),
+                ];
+                return settings.into_iter().filter_map(|(kept, lacks)| lacks.then_some(kept)).collect();
             }
             Some(Choice::Project(new)) if new.spec.as_ref().is_none_or(|spec| spec.grants.is_none()) => {
                 &[Kept::Grants]

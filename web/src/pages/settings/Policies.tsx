@@ -20,6 +20,7 @@ const PLACEMENTS = {
   power_saving: "Empty hosts to save power",
 };
 const MODES = { off: "Off", recommend: "Recommends moves", auto: "Moves VMs by itself" };
+const WHEN_STUCK = { throttle: "Slow it down", give_up: "Leave it where it is", post_copy: "Switch to post-copy" };
 
 type Cluster = Schema["Cluster"];
 
@@ -38,8 +39,29 @@ function policiesOf(values: Values): Fields<Cluster> {
       host_reserve_mib: values.mib("host_reserve_mib"),
       migrations_per_host: values.integer("migrations_per_host"),
       migrations_per_fleet: values.integer("migrations_per_fleet"),
+      migration: {
+        downtime_ms: values.integer("downtime_ms"),
+        bandwidth_mib_s: values.integer("bandwidth_mib_s"),
+        streams: values.integer("streams"),
+        when_stuck: values.text("when_stuck") as Schema["WhenStuck"],
+      },
     },
   };
+}
+
+function MigrationFields({ settings }: { settings: Cluster["spec"]["migration"] }): ReactNode {
+  return (
+    <>
+      <Row>
+        <Input name="bandwidth_mib_s" label="Speed of a migration, MiB/s" inputMode="numeric" hint="In drains and balancing. 0: no limit." defaultValue={settings?.bandwidth_mib_s ?? 0} />
+        <Input name="streams" label="Connections" inputMode="numeric" defaultValue={settings?.streams ?? 4} />
+      </Row>
+      <Row>
+        <Input name="downtime_ms" label="Planned downtime, ms" inputMode="numeric" defaultValue={settings?.downtime_ms ?? 300} />
+        <Select name="when_stuck" label="If a guest writes too fast" options={Object.entries(WHEN_STUCK)} defaultValue={settings?.when_stuck} />
+      </Row>
+    </>
+  );
 }
 
 function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
@@ -113,6 +135,7 @@ function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
           required
         />
       </Row>
+      <MigrationFields settings={spec.migration} />
     </EditDialog>
   );
 }

@@ -14,6 +14,7 @@ use crate::calls::node::Node;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
     Isolation,
+    Migration,
     Grants,
     BmcPrivilege,
     WebhookFormat,
@@ -27,6 +28,7 @@ impl Kept {
     pub fn omitted(kind: Kind, spec: &Value) -> Vec<Self> {
         let settings = [
             (Self::Isolation, Kind::Cluster, "", "isolation"),
+            (Self::Migration, Kind::Cluster, "", "migration"),
             (Self::Grants, Kind::Project, "", "grants"),
             (Self::BmcPrivilege, Kind::Host, "/bmc", "privilege"),
             (Self::WebhookFormat, Kind::Notifier, "/webhook", "format"),
@@ -44,6 +46,9 @@ impl Kept {
         match (self, new, stored) {
             (Self::Isolation, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.isolation.clone_from(&stored.spec.isolation);
+            }
+            (Self::Migration, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.migration = stored.spec.migration;
             }
             (Self::Grants, Object::Project(new), Object::Project(stored)) => {
                 new.spec.grants = stored.spec.grants;
