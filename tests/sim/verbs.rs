@@ -97,7 +97,7 @@ impl Driver {
             LaunchMode::Incoming { .. } => {
                 stage = Stage::Incoming { arrived: false };
                 let memory = format!("tcp:{}:{}", self.host, inner.rng.below(1 << 40));
-                endpoint = Some(Endpoint { memory, disks: String::new() });
+                endpoint = Some(Endpoint { memory, disks: String::new(), blank_disks: Default::default() });
             }
         }
         let process = Process {

@@ -90,7 +90,11 @@ async fn leaves_a_disk(fake: &Fake, host: &TestHost, one: VmId, generation: u64)
     fake.tell(id, generation + 1, &[with(&["vda"], running())], &[]).await;
     let has_one = |seen: &ObservedVm| seen.built.as_ref().is_some_and(|built| built.disks.len() == 1);
     fake.sees("running without it", id, one, has_one).await;
-    let nowhere = Endpoint { memory: "tcp:127.0.0.1:1".to_owned(), disks: String::new() };
+    let nowhere = Endpoint {
+        memory: "tcp:127.0.0.1:1".to_owned(),
+        disks: String::new(),
+        blank_disks: Default::default(),
+    };
     let send = Role::Send {
         migration: MigrationId(Uuid::from_u128(9)),
         endpoint: nowhere,

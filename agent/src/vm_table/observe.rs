@@ -239,9 +239,11 @@ pub(super) fn with_transfer(seen: ObservedVm, record: &Record, progress: SendPro
     match record.assignment.as_ref().map(|last| &last.role) {
         Some(Role::ReceiveFiles { migration }) => {
             let state = match record.transfer() {
-                Some(Transfer::Receiving(address)) => {
-                    ReceiveState::Ready(Endpoint { memory: String::new(), disks: address.clone() })
-                }
+                Some(Transfer::Receiving(address)) => ReceiveState::Ready(Endpoint {
+                    memory: String::new(),
+                    disks: address.clone(),
+                    blank_disks: Default::default(),
+                }),
                 Some(Transfer::Received) => ReceiveState::Arrived,
                 Some(Transfer::Failed(why)) => ReceiveState::Failed(why.clone()),
                 _ => ReceiveState::Preparing,

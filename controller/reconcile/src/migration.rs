@@ -8,7 +8,7 @@ use dunlin_model::host::HostPhase;
 use dunlin_model::migration::{Migration, MigrationFigures, MigrationOutcome, MigrationPhase};
 use dunlin_model::observed::{ObservedVm, Process, ReceiveState, SendProgress, SendState};
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{HostId, MigrationId, Timestamp};
+use dunlin_model::{HostId, Level, MigrationId, Timestamp};
 use dunlin_state::migration::handed_over;
 use dunlin_state::{Command, MigrationEvent, State};
 
@@ -258,7 +258,9 @@ impl<'a> Moment<'a> {
         let receive = arriving.and_then(|seen| receiving(seen, uid));
         match (self.migration.status.phase, receive, self.sending()) {
             (MigrationPhase::Reserved, Some(ReceiveState::Ready(endpoint)), _) => {
-                Some(MigrationEvent::Ready { endpoint: endpoint.clone() })
+                let mut endpoint = endpoint.clone();
+                endpoint.blank_disks.retain(|_| self.state.level() >= Level::LONG_MIGRATIONS);
+                Some(MigrationEvent::Ready { endpoint })
             }
             (MigrationPhase::Prepared, _, Some(SendState::Copying(_) | SendState::AtSwitchover(_))) => {
                 Some(MigrationEvent::Started)

@@ -414,7 +414,11 @@ async fn refuses_to_ask_guest(world: &World<'_>, powers: &BTreeSet<DriverPower>)
 async fn refuses_to_migrate(world: &World<'_>) -> Checked {
     let (host, vm) = (world.host(0), world.vm());
     let limits = MigrationLimits::default();
-    let endpoint = Endpoint { memory: "tcp:127.0.0.1:1".to_owned(), disks: String::new() };
+    let endpoint = Endpoint {
+        memory: "tcp:127.0.0.1:1".to_owned(),
+        disks: String::new(),
+        blank_disks: Default::default(),
+    };
     refused("migrate_out", host.migrate_out(vm, endpoint, limits.clone().into()).await, &[Unsupported])?;
     refused("migrate_switch", host.migrate_switch(vm).await, &[Unsupported])?;
     refused("migrate_cancel", host.migrate_cancel(vm).await, &[Unsupported])?;

@@ -217,6 +217,12 @@ pub fn is_packed(disk: &Path) -> io::Result<bool> {
     qcow2::is_packed(&file, &head(&file)?)
 }
 
+/// Whether a qcow2 file has no data, and builds on no other file.
+pub(crate) fn is_blank(path: &Path) -> io::Result<bool> {
+    let file = File::open(path)?;
+    qcow2::is_blank(&file, &head(&file)?)
+}
+
 /// The end of the last block of a VirtualBox disk.
 fn vdi_end(head: &[u8]) -> Option<u64> {
     let four = |at: usize| Some(u64::from(u32::from_le_bytes(head.get(at..at + 4)?.try_into().ok()?)));

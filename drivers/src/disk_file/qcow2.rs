@@ -49,6 +49,11 @@ pub(super) fn is_packed(file: &File, head: &[u8]) -> io::Result<bool> {
     Ok(!every_cluster(file, head, |cluster| cluster & COMPRESSED == 0)?)
 }
 
+/// Whether a disk has no data at all.
+pub(super) fn is_blank(file: &File, head: &[u8]) -> io::Result<bool> {
+    Ok(named(head).is_none() && every_cluster(file, head, |cluster| cluster == 0)?)
+}
+
 /// Whether all tables exist, and `is_so` is true for each entry of a cluster.
 fn every_cluster(file: &File, head: &[u8], is_so: impl Fn(u64) -> bool) -> io::Result<bool> {
     let (Some(bits), Some(entries), Some(table)) = (four(head, 20), four(head, 36), eight(head, 40)) else {

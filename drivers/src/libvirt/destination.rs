@@ -58,7 +58,7 @@ impl Destination {
     /// The endpoint that is sent to the source.
     pub(super) fn endpoint(&self, peer: &str) -> Endpoint {
         let disks = serde_json::to_string(self).expect("texts and maps of texts serialise");
-        Endpoint { memory: peer.to_owned(), disks }
+        Endpoint { memory: peer.to_owned(), disks, blank_disks: Default::default() }
     }
 
     /// Reads the endpoint of a destination.
@@ -224,7 +224,12 @@ mod tests {
         let endpoint = destination.endpoint("qemu+tls://b/system");
         assert_eq!(Destination::read(&endpoint).map(|(_, destination)| destination), Ok(destination));
         assert!(
-            Destination::read(&Endpoint { memory: "tcp:1.2.3.4:5".into(), disks: String::new() }).is_err()
+            Destination::read(&Endpoint {
+                memory: "tcp:1.2.3.4:5".into(),
+                disks: String::new(),
+                blank_disks: Default::default()
+            })
+            .is_err()
         );
     }
 

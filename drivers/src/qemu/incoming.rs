@@ -1,11 +1,13 @@
 //! The destination of a migration: the addresses on which it listens, the exports of its disks, and what is needed
 //! before the guest may run.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 
 use dunlin_model::Name;
 use dunlin_model::migration::{Endpoint, MigrationLimits, WhenStuck};
 use dunlin_model::observed::EndCause;
+use dunlin_model::vm::DiskFormat;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +17,8 @@ use super::owner::{Owner, RETRY_EVERY};
 use super::qmp::{Qmp, QmpError};
 use super::shared_folder::SharedFolder;
 use super::{confinement, tls};
-use crate::hypervisor::Terms;
+use crate::hypervisor::{LaunchDisk, Terms};
+use crate::{disk_file, on_own_thread};
 
 /// Connections for each exported disk: one for the mirror, and one with which the source tests whether the destination can be reached.
 const CONNECTIONS_PER_DISK: usize = 2;
@@ -70,7 +73,7 @@ pub(super) async fn listen(
     let answer = qmp.run("query-migrate", json!({})).await?;
     let port = answer["socket-address"][0]["port"].as_str();
     let port = port.ok_or_else(|| Fault::Refused(format!("QEMU does not say where it listens: {answer}")))?;
-    Ok(Endpoint { memory: format!("tcp:{host}:{port}"), disks: disks_at })
+    Ok(Endpoint { memory: format!("tcp:{host}:{port}"), disks: disks_at, blank_disks: Default::default() })
 }
 
 /// Exports the disks for the mirrors of the source. The socket is created here, because QEMU does not tell which port it has chosen.
@@ -103,6 +106,18 @@ async fn export(
         qmp.run("block-export-add", export).await?;
     }
     Ok(format!("{}:{port}", bracketed(address)))
+}
+
+/// The disks to be received that are empty qcow2 files. Writing zeros to all of such a file takes minutes for each TiB.
+pub(super) async fn blank(disks: &[LaunchDisk]) -> BTreeSet<Name> {
+    let mut blank = BTreeSet::new();
+    for disk in disks.iter().filter(|disk| !disk.shared && disk.format == DiskFormat::Qcow2) {
+        let path = disk.path.clone();
+        if on_own_thread(move || disk_file::is_blank(&path)).await.unwrap_or(false) {
+            blank.insert(disk.name.clone());
+        }
+    }
+    blank
 }
 
 fn bracketed(address: &str) -> String {

@@ -13,6 +13,8 @@ use super::owner::Owner;
 pub(super) struct Job {
     pub(super) id: String,
     pub(super) is_ready: bool,
+    /// What it has copied, and that together with what it has yet to.
+    pub(super) bytes: (u64, u64),
     /// Set when the job has ended: its error, or `None` inside if the disks are equal.
     pub(super) end: Option<Option<String>>,
 }
@@ -89,11 +91,12 @@ impl Owner {
         let ours = listed.iter().filter(|job| mirrors.iter().any(|id| job["id"] == id.as_str()));
         let (mut jobs, mut done, mut total) = (Vec::new(), 0, 0);
         for job in ours {
-            done += number(&job["current-progress"]);
-            total += number(&job["total-progress"]);
+            let bytes = (number(&job["current-progress"]), number(&job["total-progress"]));
+            (done, total) = (done + bytes.0, total + bytes.1);
             let status = job["status"].as_str().unwrap_or_default();
             jobs.push(Job {
                 id: job["id"].as_str().unwrap_or_default().to_owned(),
+                bytes,
                 is_ready: matches!(status, "ready" | "standby"),
                 end: (status == "concluded").then(|| job["error"].as_str().map(str::to_owned)),
             });

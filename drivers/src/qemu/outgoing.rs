@@ -14,6 +14,7 @@
 
 mod mirrors;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_model::causes::chain;
@@ -22,7 +23,7 @@ use dunlin_model::observed::SendProgress;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use self::mirrors::reach;
+use self::mirrors::{Backlog, reach};
 use super::COMMAND_DEADLINE;
 use super::fault::Fault;
 use super::moved::{Job, Moved};
@@ -42,6 +43,8 @@ pub(super) struct Sending {
     pub(super) progress: SendProgress,
     /// The progress of the copy of memory.
     pub(super) course: Course,
+    /// That of the disks, by their block nodes.
+    backlogs: BTreeMap<String, Backlog>,
     cancelling: Vec<Reply>,
 }
 
@@ -61,7 +64,13 @@ enum Phase {
 
 impl Sending {
     fn new(phase: Phase) -> Self {
-        Self { phase, progress: SendProgress::default(), course: Course::default(), cancelling: Vec::new() }
+        Self {
+            phase,
+            progress: SendProgress::default(),
+            course: Course::default(),
+            backlogs: BTreeMap::new(),
+            cancelling: Vec::new(),
+        }
     }
 
     /// Whether the migration has not ended yet, successfully or not.
@@ -196,6 +205,7 @@ impl Owner {
             return Ok(Phase::Mirroring);
         }
         if !jobs.iter().all(|job| job.is_ready) {
+            self.converge_mirrors(jobs).await?;
             return Ok(Phase::Mirroring);
         }
         let uri = self.record.outgoing.as_ref().map(|outgoing| outgoing.endpoint.memory.clone());

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dunlin_model::capabilities::Accel;
 use dunlin_model::causes::chain;
+use dunlin_model::migration::Endpoint;
 use dunlin_model::vm::{AccelChoice, MachineType, Vnc};
 use dunlin_model::{Incarnation, VmId};
 use serde_json::json;
@@ -317,7 +318,8 @@ impl Owner {
                 let disks = self.record.local_disks.clone();
                 let endpoint =
                     incoming::listen(&self.qmp, &self.shared_folder(), listen, &disks, terms).await?;
-                self.record.endpoint = Some(endpoint);
+                self.record.endpoint =
+                    Some(Endpoint { blank_disks: incoming::blank(&launch.disks).await, ..endpoint });
             }
         }
         let runs = !self.record.incoming && !launch.paused;

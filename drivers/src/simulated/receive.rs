@@ -38,7 +38,8 @@ pub(super) fn bind(host: &Host, listen: &str) -> Result<(TcpListener, SocketAddr
 pub(super) fn await_source(host: &Arc<Host>, entry: &mut Entry, listener: TcpListener, bound: SocketAddr) {
     let record = &entry.record;
     let disks = if record.disks.iter().any(|disk| !disk.shared) { bound.to_string() } else { String::new() };
-    entry.endpoint = Some(Endpoint { memory: format!("tcp:{bound}"), disks });
+    entry.endpoint =
+        Some(Endpoint { memory: format!("tcp:{bound}"), disks, blank_disks: Default::default() });
     entry.task = Some(host.spawn(receive(Arc::clone(host), record.vm, record.incarnation, listener)));
 }
 

@@ -13,7 +13,7 @@
 
 mod settings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -288,6 +288,9 @@ pub struct Endpoint {
     /// For disks that are not shared: `ADDRESS:PORT` of the NBD server, or of the agent if the VM is off; empty when there are none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub disks: String,
+    /// The disks that have only zeros there, so that the source need not send any.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub blank_disks: BTreeSet<Name>,
 }
 
 /// Phase of a migration: Planned, Reserved, Prepared, Copying, Switching and Done, or Aborting and Aborted.

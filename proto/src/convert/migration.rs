@@ -60,7 +60,7 @@ records!(MigrationFigures {
     throttle_percent,
 });
 
-records!(Endpoint { memory, disks });
+records!(Endpoint { memory, disks, blank_disks });
 
 impl Wire<v1::PhaseChange> for (MigrationPhase, Timestamp) {
     fn to_wire(self) -> v1::PhaseChange {

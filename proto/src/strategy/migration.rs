@@ -27,7 +27,7 @@ pub(super) fn limits() -> impl Strategy<Value = MigrationLimits> {
 }
 
 pub(super) fn endpoint() -> impl Strategy<Value = Endpoint> {
-    (words(), words()).prop_map(|(memory, disks)| Endpoint { memory, disks })
+    (words(), words()).prop_map(|(memory, disks)| Endpoint { memory, disks, blank_disks: Default::default() })
 }
 
 pub(super) fn figures() -> impl Strategy<Value = MigrationFigures> {

@@ -32,7 +32,11 @@ mod long {
         let begun = Instant::now();
         a.migrate_out(fleet.vm, endpoint.clone(), Terms::default()).await.expect("begin");
         a.migrate_out(fleet.vm, endpoint, Terms::default()).await.expect("begin again");
-        let other = Endpoint { memory: "tcp:127.0.0.1:1".into(), disks: String::new() };
+        let other = Endpoint {
+            memory: "tcp:127.0.0.1:1".into(),
+            disks: String::new(),
+            blank_disks: Default::default(),
+        };
         let elsewhere = a.migrate_out(fleet.vm, other, Terms::default()).await;
         assert_eq!(elsewhere.expect_err("busy").kind, DriverErrorKind::Busy);
         let guest = fleet.until_at_switchover(&a).await;

@@ -73,7 +73,11 @@ mod long {
         fleet.end(&b).await;
 
         // There is no destination.
-        let nobody = Endpoint { memory: "tcp:127.0.0.1:9".into(), disks: "127.0.0.1:9".into() };
+        let nobody = Endpoint {
+            memory: "tcp:127.0.0.1:9".into(),
+            disks: "127.0.0.1:9".into(),
+            blank_disks: Default::default(),
+        };
         let error = a.migrate_out(fleet.vm, nobody, Terms::default()).await.expect_err("nobody");
         assert!(error.kind == DriverErrorKind::Refused && error.message.contains("refused"), "{error}");
         fleet.assert_goes_on("a").await;
