@@ -9,17 +9,16 @@ use dunlin_model::vm::DiskFormat;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
 
 use super::fail;
 use super::snapshot_files::{run, words_of};
+use super::stall::unless_stalled;
 use crate::error::DriverErrorKind::{Deadline, Refused, Transient};
 use crate::hypervisor::{DriverResult, OnPercent};
 use crate::process::lower_priority;
 
-/// Deadline of a copy. A TiB that is compressed at 30 MiB/s beside busy guests takes ten hours. A copy that takes
-/// more than twice as long hangs.
-pub(super) const COPY_DEADLINE: Duration = Duration::from_secs(24 * 3600);
+/// How long a copy may make no progress. That outlasts an outage of its storage.
+const COPY_DEADLINE: Duration = Duration::from_secs(24 * 3600);
 /// The verb that copies a disk.
 const COPY: &str = "copy_disk";
 /// Maximum length of an error message of `qemu-img`, bytes: a sentence or two.
@@ -47,7 +46,7 @@ impl DiskFile {
     /// the file may be left.
     pub async fn copy(&self, to: &Self, is_compressed: bool, tell: &OnPercent) -> DriverResult<()> {
         let how: &[&str] = if is_compressed { &["-c"] } else { &[] };
-        convert(COPY, self.command(how, to), COPY_DEADLINE, tell).await
+        convert(COPY, self.command(how, to), tell).await
     }
 
     /// The same with a maximum speed, MiB/s; 0 is no limit.
@@ -56,9 +55,8 @@ impl DiskFile {
             return self.copy(to, false, tell).await;
         }
         let bytes_per_s = bandwidth_mib_s.saturating_mul(1 << 20);
-        let slowed = Duration::from_secs(self.measure().await? / bytes_per_s);
         let command = self.command(&["-r", &bytes_per_s.to_string()], to);
-        convert(COPY, command, COPY_DEADLINE + slowed, tell).await
+        convert(COPY, command, tell).await
     }
 
     fn command(&self, how: &[&str], to: &Self) -> Command {
@@ -83,13 +81,8 @@ pub(super) fn required_bytes(verb: &'static str, told: &[u8]) -> DriverResult<u6
 }
 
 /// Runs `qemu-img convert -p` to its end.
-pub(super) async fn convert(
-    verb: &'static str,
-    command: Command,
-    deadline: Duration,
-    tell: &OnPercent,
-) -> DriverResult<()> {
-    convert_from(verb, command, Stdio::null(), deadline, tell).await
+pub(super) async fn convert(verb: &'static str, command: Command, tell: &OnPercent) -> DriverResult<()> {
+    convert_from(verb, command, Stdio::null(), tell).await
 }
 
 /// The same with this standard input.
@@ -97,15 +90,16 @@ pub(super) async fn convert_from(
     verb: &'static str,
     mut command: Command,
     input: Stdio,
-    deadline: Duration,
     tell: &OnPercent,
 ) -> DriverResult<()> {
     command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let failed = |e: io::Error| fail(verb, Transient, format!("qemu-img: {e}"));
     let child = command.spawn().map_err(failed)?;
-    child.id().into_iter().for_each(|pid| lower_priority(Some(pid)));
-    let late = |_| fail(verb, Deadline, format!("not done within {} h", deadline.as_secs() / 3600));
-    let (status, words) = timeout(deadline, follow(child, tell)).await.map_err(late)?.map_err(failed)?;
+    let pid = child.id();
+    pid.into_iter().for_each(|pid| lower_priority(Some(pid)));
+    let late = |_| fail(verb, Deadline, format!("no progress for {} h", COPY_DEADLINE.as_secs() / 3600));
+    let (status, words) =
+        unless_stalled(COPY_DEADLINE, || pid, follow(child, tell)).await.map_err(late)?.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(fail(verb, Refused, words)) }
 }
 

@@ -72,6 +72,7 @@ mod shared_folder;
 mod snapshot;
 mod snapshot_copy;
 mod snapshot_files;
+mod stall;
 mod start;
 mod tap;
 mod tls;
@@ -109,9 +110,9 @@ const COMMAND_DEADLINE: Duration = Duration::from_secs(20);
 const VERB_DEADLINE: Duration = Duration::from_secs(60);
 /// From the fork to the greeting of the monitor it takes 0.1 s on an idle host, and seconds when hundreds of guests start at once.
 const GREETING_DEADLINE: Duration = Duration::from_secs(60);
-/// Deadline of a whole start. A restore reads all memory from disk.
+/// Deadline of a start. It begins anew as long as a restore reads memory.
 const START_DEADLINE: Duration = Duration::from_secs(900);
-/// Deadline of a save, which writes all memory to disk.
+/// How long a caller waits for a save. The save goes on, and the next call waits for it again.
 const SAVE_DEADLINE: Duration = Duration::from_secs(3600);
 /// How long the owner of a guest may take to kill its process. Then the driver kills it directly.
 const KILL_PATIENCE: Duration = Duration::from_secs(2);

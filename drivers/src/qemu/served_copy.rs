@@ -9,7 +9,7 @@ use dunlin_model::VmId;
 use tokio::process::Command;
 
 use super::Qemu;
-use super::disk_copy::{COPY_DEADLINE, convert_from, required_bytes};
+use super::disk_copy::{convert_from, required_bytes};
 use super::snapshot_files::run_with;
 use crate::DriverError;
 use crate::error::DriverErrorKind::NotFound;
@@ -40,7 +40,7 @@ impl Qemu {
         command.args(["convert", "-p", "-O", "qcow2"]).args(packed.then_some("-c"));
         command.args(["--image-opts", SOURCE]).arg(file);
         let input = self.input(vm, disk).await?;
-        convert_from("copy_snapshot_disk", command, input, COPY_DEADLINE, tell).await.map_err(lost)
+        convert_from("copy_snapshot_disk", command, input, tell).await.map_err(lost)
     }
 
     async fn input(&self, vm: VmId, disk: &SnapshotDisk) -> DriverResult<Stdio> {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
-use super::disk_copy::{COPY_DEADLINE, convert, required_bytes};
+use super::disk_copy::{convert, required_bytes};
 use super::fail;
 use super::snapshot_files::{has_tag, options, qemu_img, run};
 use crate::disk_file::versions::versions;
@@ -45,7 +45,7 @@ pub(super) async fn copy(
     command.args(["convert", "-U", "-p", "-O", "qcow2", "-l", &named(disk)]);
     command.args(packed.then_some("-c"));
     command.arg("--image-opts").arg(options(&disk.path)).arg(file);
-    convert(VERB, command, COPY_DEADLINE, tell).await?;
+    convert(VERB, command, tell).await?;
     check(VERB, disk).await?;
     if then_bytes < now_bytes {
         let mut shrink = Command::new("qemu-img");

@@ -8,13 +8,13 @@ use std::time::Duration;
 use dunlin_model::Name;
 use serde_json::Value;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 use super::fail;
+use super::stall::unless_stalled;
 use crate::error::DriverErrorKind::{Refused, Transient};
 use crate::hypervisor::{DriverResult, SnapshotParts};
 
-/// Deadline of `qemu-img`. Each of these operations rewrites tables of the file, which takes a second per hundred
+/// How long `qemu-img` may make no progress. Each of these operations rewrites tables of the file, which takes a second per hundred
 /// GiB, and much longer on a slow disk.
 pub(super) const IMAGE_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -122,10 +122,13 @@ pub(super) async fn run_with(
     input: Stdio,
     path: &Path,
 ) -> DriverResult<Vec<u8>> {
-    command.stdin(input).kill_on_drop(true);
-    let run = timeout(IMAGE_DEADLINE, command.output()).await;
+    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let failed = |e| fail(verb, Transient, format!("qemu-img: {e}"));
+    let child = command.spawn().map_err(failed)?;
+    let pid = child.id();
+    let run = unless_stalled(IMAGE_DEADLINE, || pid, child.wait_with_output()).await;
     let run = run.map_err(|_| fail(verb, Transient, format!("qemu-img timed out: {}", path.display())))?;
-    let run = run.map_err(|e| fail(verb, Transient, format!("qemu-img: {e}")))?;
+    let run = run.map_err(failed)?;
     match run.status.success() {
         true => Ok(run.stdout),
         false => Err(fail(verb, Refused, words_of(&run.stderr))),

@@ -29,6 +29,7 @@ use super::process::Process;
 use super::qmp::{Event, Qmp, QmpError};
 use super::record::{Record, STALE};
 use super::save::failed;
+use super::stall::unless_stalled;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
 use super::{ceph_key, change_log, command, display_port, incoming, probe, save};
 use crate::error::DriverErrorKind::{Busy, Refused};
@@ -139,7 +140,9 @@ pub(super) async fn bring_up(pending: PendingOwner, launch: Launch) {
     let begun = std::time::Instant::now();
     let (dir, state, slot) = (pending.dir.clone(), pending.state.clone(), Arc::clone(&pending.process));
     let mut paths = SetPaths::default();
-    match timeout(START_DEADLINE, come_up(pending, &launch, &mut paths)).await {
+    match unless_stalled(START_DEADLINE, || Some(slot.get()?.id.pid), come_up(pending, &launch, &mut paths))
+        .await
+    {
         Ok(Ok(owner)) => {
             let took_ms = begun.elapsed().as_millis();
             tracing::info!(vm = %launch.vm, incarnation = %launch.incarnation, took_ms, "guest is up");
