@@ -1,6 +1,6 @@
 //! The questions to a guest agent. Each consists of a few commands, and the result is converted into types of the model.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_model::guest::{GuestFacts, Program, Ran};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -15,11 +15,25 @@ use super::{AgentError, Channel, FREEZE_DEADLINE};
 const LOOK_FIRST: Duration = Duration::from_millis(10);
 /// Maximum pause.
 const LOOK_LAST: Duration = Duration::from_millis(500);
+/// A clock that lags less is left to the guest's NTP client, which corrects it without a jump.
+const CLOCK_LAG_MAX: Duration = Duration::from_secs(1);
 
 impl Channel {
     /// Whether the guest agent answers.
     pub(crate) async fn ping(&self) -> Result<(), AgentError> {
         self.run::<IgnoredAny>("guest-ping", json!({})).await.map(drop)
+    }
+
+    /// Sets the guest's clock to that of the host, if it is behind. Returns whether it was.
+    pub(crate) async fn catch_up_clock(&self) -> Result<bool, AgentError> {
+        let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let (host, guest_ns) = (now(), self.run("guest-get-time", json!({})).await?);
+        let is_behind = host > Duration::from_nanos(guest_ns) + CLOCK_LAG_MAX;
+        if is_behind {
+            let time = u64::try_from(now().as_nanos()).unwrap_or_default();
+            self.run::<IgnoredAny>("guest-set-time", json!({ "time": time })).await?;
+        }
+        Ok(is_behind)
     }
 
     /// What the guest reports about itself. Leaves out what an older guest agent does not know.

@@ -3,6 +3,7 @@
 //! These calls do not pass through the owner of the guest: a guest agent may take long to answer, and the owner has
 //! to be ready for the next verb.
 
+use std::fs::File;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use dunlin_model::capabilities::DriverName;
 use dunlin_model::guest::GuestFacts;
 use tokio::time::Instant;
 
-use super::owner::Verb;
+use super::owner::{Owner, Verb};
 use super::{Qemu, VERB_DEADLINE};
 use crate::DriverError;
 use crate::guest_agent::{AgentError, Channel};
 use crate::hypervisor::DriverResult;
+use crate::run_dir::RunDir;
 
 /// If a guest is asked to shut down again within this time, it has ignored its guest agent, and the power button is used.
 const HEEDED_WITHIN: Duration = Duration::from_secs(60);
@@ -28,6 +30,31 @@ pub(super) struct Agent {
     told: Mutex<Option<Instant>>,
 }
 
+impl Agent {
+    fn channel(&self, dir: &RunDir, anchor: &Arc<File>) -> Channel {
+        self.channel
+            .get_or_init(|| Channel::new(dir.socket("agent.sock", anchor), Arc::clone(anchor)))
+            .clone()
+    }
+}
+
+impl Owner {
+    /// Corrects the clock of a guest whose vCPUs run again, in the background. One that boots has no guest agent yet.
+    pub(super) async fn catch_up_clock(&self) {
+        if self.listens().await.is_err() {
+            return;
+        }
+        let (vm, channel) = (self.record.vm, self.agent.channel(&self.dir, &self.anchor));
+        tokio::spawn(async move {
+            match channel.catch_up_clock().await {
+                Ok(true) => tracing::info!(%vm, "set the guest's clock after a pause"),
+                Ok(false) => {}
+                Err(error) => tracing::debug!(%vm, %error, "cannot set the guest's clock after a pause"),
+            }
+        });
+    }
+}
+
 /// Converts an error of the guest agent into one of the verb.
 pub(super) fn failed(verb: &'static str) -> impl Fn(AgentError) -> DriverError {
     move |error| error.of(DriverName::Qemu, verb)
@@ -38,9 +65,7 @@ impl Qemu {
     pub(super) async fn agent(&self, vm: VmId, verb: &'static str) -> DriverResult<Channel> {
         let handle = self.handle(vm, verb).await?;
         self.ask(vm, Verb::Listens(verb), VERB_DEADLINE).await?;
-        let socket =
-            || Channel::new(handle.dir.socket("agent.sock", &handle.anchor), Arc::clone(&handle.anchor));
-        Ok(handle.agent.channel.get_or_init(socket).clone())
+        Ok(handle.agent.channel(&handle.dir, &handle.anchor))
     }
 
     /// Asks the guest agent to shut down the guest. Returns whether it took the request.

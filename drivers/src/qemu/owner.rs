@@ -55,7 +55,8 @@ pub(super) struct Owner {
     pub(super) dir: RunDir,
     pub(super) monitor: PathBuf,
     /// The guest's folder, kept open so that the path `monitor` works.
-    pub(super) _anchor: Arc<File>,
+    pub(super) anchor: Arc<File>,
+    pub(super) agent: Arc<super::agent::Agent>,
     pub(super) record: Record,
     pub(super) process: Arc<Process>,
     pub(super) qmp: Qmp,
@@ -284,6 +285,7 @@ impl Owner {
                 self.resumed_at_ms = Some(event.at_ms);
                 self.resumed_by_itself().await?;
                 self.status().await?;
+                self.catch_up_clock().await;
                 if self.closes_files_on_resume {
                     self.close_unused_files().await?;
                 }

@@ -17,6 +17,7 @@ use serde_json::json;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use super::agent::Agent;
 use super::confinement::{self, Confinement, cgroup};
 use super::dirty::DirtyRate;
 use super::fault::Fault;
@@ -53,6 +54,7 @@ pub(super) struct PendingOwner {
     pub(super) state: watch::Sender<State>,
     pub(super) process: Arc<OnceLock<Arc<Process>>>,
     dirty: Arc<DirtyRate>,
+    agent: Arc<Agent>,
 }
 
 /// Prepares the folder of a guest that is to be started, and returns what the driver and the owner need.
@@ -87,7 +89,8 @@ pub(super) fn pending_in(
         agent: Arc::default(),
         dirty: Arc::clone(&dirty),
     };
-    Ok((handle, PendingOwner { site: Arc::clone(site), dir, anchor, asks, state, process, dirty }))
+    let agent = Arc::clone(&handle.agent);
+    Ok((handle, PendingOwner { site: Arc::clone(site), dir, anchor, asks, state, process, dirty, agent }))
 }
 
 impl PendingOwner {
@@ -102,14 +105,15 @@ impl PendingOwner {
         wire: (Qmp, broadcast::Receiver<Event>),
     ) -> Owner {
         let monitor = self.monitor();
-        let Self { site, dir, asks, state, anchor, dirty, .. } = self;
+        let Self { site, dir, asks, state, anchor, dirty, agent, .. } = self;
         let (qmp, events) = wire;
         Owner {
             display_port: None,
             site,
             dir,
             monitor,
-            _anchor: anchor,
+            anchor,
+            agent,
             record,
             process,
             qmp,
