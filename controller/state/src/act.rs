@@ -8,7 +8,7 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, DrainProgress, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::{SavedState, Vm, VmPhase};
-use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Name, PoolId, TaskId, VmId};
+use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Level, Name, PoolId, TaskId, VmId};
 
 use crate::draft::Draft;
 use crate::state::OrderFor;
@@ -167,6 +167,15 @@ fn order(draft: &mut Draft, uid: TaskId, spec: &TaskSpec) -> Result<TaskSpec, Re
     if *act == Act::Save {
         vm.status.task = Some(uid);
         draft.put(vm);
+    }
+    if matches!(act, Act::Reset | Act::Save) && draft.state.level() >= Level::OVERTAKING_ACTS {
+        // A host does the acts of a VM in order, and a guest that hangs would hold this one up until each has timed out.
+        let waits = |task: &&Task| {
+            task.spec.uid == spec.uid && matches!(task.spec.act, Act::Shutdown { .. } | Act::Reboot { .. })
+        };
+        let earlier: Vec<TaskId> =
+            draft.state.active_tasks().filter(waits).map(|task| task.metadata.uid).collect();
+        earlier.into_iter().try_for_each(|task| cancel(draft, task))?;
     }
     Ok(TaskSpec { name, ..spec.clone() })
 }

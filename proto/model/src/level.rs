@@ -243,6 +243,8 @@ impl Level {
     pub const FLATTENED_SNAPSHOTS: Self = Self(5);
     /// A migration needs no timeout, and the cluster has settings for those of drains and the balancer.
     pub const LONG_MIGRATIONS: Self = Self(5);
+    /// A reset or save cancels the shutdowns and reboots of its VM that are still waiting for the guest.
+    pub const OVERTAKING_ACTS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]
