@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::Invalid;
 use dunlin_model::cluster::{ClusterSpec, PlacementPolicy};
+use dunlin_model::headroom::Headroom;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::weights::STANDING;
@@ -68,6 +69,9 @@ pub struct Policy {
     pub mem_overcommit_percent: u32,
     /// Memory that is reserved on each host, MiB.
     pub host_reserve_mib: u64,
+    /// Further memory that hosts need.
+    #[serde(default, skip_serializing_if = "Headroom::is_default")]
+    pub headroom: Headroom,
     /// CPU that is reserved on each host, thousandths of a CPU.
     pub host_reserve_cpu_milli: u64,
     /// Number of hosts that may fail at once. A VM is not started if the VMs of failed hosts would then have no room.
@@ -100,6 +104,7 @@ impl Policy {
             cpu_overcommit_percent: 100,
             mem_overcommit_percent: 100,
             host_reserve_mib: 0,
+            headroom: Headroom::default(),
             host_reserve_cpu_milli: 0,
             failover_hosts: 0,
             empties_hosts: false,
@@ -178,6 +183,7 @@ impl From<&ClusterSpec> for Policy {
             cpu_overcommit_percent: spec.cpu_overcommit_percent,
             mem_overcommit_percent: spec.mem_overcommit_percent,
             host_reserve_mib: spec.host_reserve_mib,
+            headroom: spec.headroom,
             failover_hosts: spec.spare_hosts,
             empties_hosts: spec.power_saving.idle_s.is_some() && spec.placement != PlacementPolicy::Spread,
             ..policy

@@ -298,8 +298,8 @@ fn as_readers_come_and_go(fleet: &Fleet) -> anyhow::Result<()> {
 
 /// A VM that fits on no host waits, with a reason for each group of hosts, and starts automatically when there is room.
 fn pending_until_there_is_room(fleet: &Fleet) -> anyhow::Result<()> {
-    fleet.ok(&["vm", "create", "huge", "--driver", "test", "--mem-mib", "65100", "--start"])?;
-    fleet.ok(&["vm", "create", "huge-2", "--driver", "test", "--mem-mib", "65100", "--start"])?;
+    fleet.ok(&["vm", "create", "huge", "--driver", "test", "--mem-mib", "63326", "--start"])?;
+    fleet.ok(&["vm", "create", "huge-2", "--driver", "test", "--mem-mib", "63326", "--start"])?;
     let waiting = eventually("a VM waits", LIMIT, || {
         let all = ["huge", "huge-2"].map(|name| fleet.vm(name));
         let [first, second] = all.map(|vm| vm.map_err(|e| e.to_string()));

@@ -6,6 +6,7 @@ mod clocks;
 mod closed_ports;
 mod controllers;
 mod ha;
+mod headroom;
 mod hosts;
 mod isolation;
 mod networks;
@@ -122,6 +123,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     }
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
+    headroom::headroom(state, &mut found);
     vms::vms(state, state.all::<Vm>(), now, &mut found);
     ha::high_availability(state, now, &mut found);
     addresses::addresses(state, &mut found);

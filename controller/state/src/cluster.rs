@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, ClusterStatus, Controller};
 use dunlin_model::event::EventLevel;
+use dunlin_model::headroom::Headroom;
 use dunlin_model::isolation::Isolation;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
@@ -35,6 +36,9 @@ pub(crate) fn found(
     }
     if level >= Level::ISOLATION {
         spec.isolation = Isolation::all();
+    }
+    if level >= Level::MEMORY_HEADROOM {
+        spec.headroom = Headroom::RECOMMENDED;
     }
     draft.put(Cluster { metadata, spec, status });
     rights::seed(draft)?;

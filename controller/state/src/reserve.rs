@@ -116,13 +116,13 @@ pub(crate) fn check_room(
 ) -> Result<(), Rejected> {
     let policy = state.cluster().map(|cluster| cluster.spec.clone()).unwrap_or_default();
     let (caps, reserved) = (&host.status.capabilities, &host.status.reserved);
-    let sellable_mib = caps.mem_mib.saturating_sub(policy.host_reserve_mib);
+    let sellable_mib = policy.headroom.usable_mib(caps.mem_mib, policy.host_reserve_mib);
     let sellable_mib = sellable_mib.saturating_mul(policy.mem_overcommit_percent.into()) / 100;
-    let free_mib = sellable_mib.saturating_sub(reserved.mem_mib);
+    let free_mib = sellable_mib.saturating_sub(policy.headroom.taken_mib(*reserved));
+    let need_mib = policy.headroom.taken_mib(more);
     let name = &host.metadata.name;
-    if free_mib < more.mem_mib {
-        let message =
-            format!("host {name}: not enough memory (need {} MiB, free {free_mib} MiB)", more.mem_mib);
+    if free_mib < need_mib {
+        let message = format!("host {name}: not enough memory (need {need_mib} MiB, free {free_mib} MiB)");
         return Err(Rejected::new(ErrorCode::NoCapacity, message));
     }
     let sellable = u64::from(caps.cpus) * u64::from(policy.cpu_overcommit_percent) / 100;

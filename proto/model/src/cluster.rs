@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ha::{HaSettings, LEASE_S};
+use crate::headroom::Headroom;
 use crate::hours::Hours;
 use crate::isolation::Isolation;
 use crate::migration::MigrationSettings;
@@ -74,6 +75,9 @@ pub struct ClusterSpec {
     /// How drains and the balancer migrate VMs. An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "MigrationSettings::is_default")]
     pub migration: MigrationSettings,
+    /// Memory that is not given to guests. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "Headroom::is_default")]
+    pub headroom: Headroom,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -184,6 +188,7 @@ impl Default for ClusterSpec {
             ha: HaSettings::default(),
             power_saving: PowerSaving::default(),
             isolation: Isolation::default(),
+            headroom: Headroom::default(),
             migration: MigrationSettings::default(),
         }
     }
@@ -205,6 +210,7 @@ impl ClusterSpec {
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         self.power_saving.validate()?;
         self.isolation.validate()?;
+        self.headroom.validate()?;
         self.migration.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }

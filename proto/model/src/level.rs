@@ -245,6 +245,8 @@ impl Level {
     pub const LONG_MIGRATIONS: Self = Self(5);
     /// A reset or save cancels the shutdowns and reboots of its VM that are still waiting for the guest.
     pub const OVERTAKING_ACTS: Self = Self(5);
+    /// Hosts keep a share of their memory, and some for the process of each VM.
+    pub const MEMORY_HEADROOM: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

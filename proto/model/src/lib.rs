@@ -30,6 +30,7 @@ pub mod fields;
 pub mod fnv;
 pub mod guest;
 pub mod ha;
+pub mod headroom;
 pub mod hex;
 pub mod host;
 pub mod hours;

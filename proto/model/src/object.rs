@@ -160,6 +160,7 @@ impl Object {
             Self::Host(host) => host.spec.bmc.as_ref().map_or(Level::OLDEST, |bmc| bmc.level()),
             Self::Notifier(notifier) => notifier.spec.level(),
             Self::Cluster(cluster) if !cluster.spec.migration.is_default() => Level::LONG_MIGRATIONS,
+            Self::Cluster(cluster) if !cluster.spec.headroom.is_default() => Level::MEMORY_HEADROOM,
             Self::Cluster(cluster) if !cluster.spec.isolation.is_default() => Level::ISOLATION,
             Self::Cluster(cluster) if cluster.spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::Cluster(cluster) if !cluster.spec.ha.is_default() => Level::HIGH_AVAILABILITY,

@@ -28,6 +28,7 @@ records!([default] ClusterSpec {
     power_saving,
     isolation,
     migration,
+    headroom,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });
@@ -44,6 +45,14 @@ mod isolation {
     use super::{Invalid, Wire, missing, read, v1};
 
     records!([default] Isolation { host_grants, token_limits, closed_ports, open_to_guests });
+}
+
+mod headroom {
+    use dunlin_model::headroom as model;
+
+    use super::{Invalid, Wire, missing, read, v1};
+
+    records!([default] Headroom { host_reserve_percent, vm_overhead_mib });
 }
 
 mod image {

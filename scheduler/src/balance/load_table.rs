@@ -58,7 +58,8 @@ impl LoadTable {
         for (host, row) in fleet.hosts() {
             let cell = &mut hosts[host.at()];
             cell.capacity_milli = row.physical.cpu_milli;
-            cell.capacity_mib = row.physical.mem_mib.saturating_sub(fleet.policy.host_reserve_mib);
+            cell.capacity_mib =
+                fleet.policy.headroom.usable_mib(row.physical.mem_mib, fleet.policy.host_reserve_mib);
             cell.open = row.state == HostState::Up && row.physical.cpu_milli > 0;
         }
         for (vm, row) in fleet.vms() {

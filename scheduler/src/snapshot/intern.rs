@@ -3,6 +3,7 @@
 use dunlin_model::Labels;
 
 use super::Snapshot;
+use super::amounts::Amounts;
 use super::host::{Fact, FactKind, HostClass, HostEntry, HostRow, NODES_MAX};
 use super::index::{
     ClassIdx, DomainIdx, FactIdx, GateIdx, ImageIdx, LabelIdx, ProfileIdx, ResourceIdx, TiesIdx,
@@ -89,7 +90,7 @@ impl Snapshot {
             .map(|(label, weight)| (self.fact_idx(FactKind::Label, label), *weight))
             .collect();
         let profile = Profile {
-            amounts: demand.amounts,
+            amounts: demand.amounts.plus(Amounts::new(0, self.policy.headroom.vm_overhead_mib)),
             prefers: sorted(prefers),
             named: self.named(&demand.named),
             numa: demand.numa,

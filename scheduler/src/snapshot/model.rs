@@ -281,7 +281,7 @@ impl Policy {
     pub fn promised(&self, physical: Amounts) -> Amounts {
         let percent = |amount: u64, percent: u32| amount.saturating_mul(percent.into()) / 100;
         let cpu = physical.cpu_milli.saturating_sub(self.host_reserve_cpu_milli);
-        let mem = physical.mem_mib.saturating_sub(self.host_reserve_mib);
+        let mem = self.headroom.usable_mib(physical.mem_mib, self.host_reserve_mib);
         Amounts {
             cpu_milli: percent(cpu, self.cpu_overcommit_percent),
             mem_mib: percent(mem, self.mem_overcommit_percent),
@@ -326,7 +326,10 @@ impl Snapshot {
         for host in hosts {
             let Some(at) = snapshot.find_host(host.metadata.uid) else { continue };
             let reserved = host.status.reserved;
-            snapshot.set_used(at, Amounts::new(reserved.cpus * 1_000, reserved.mem_mib));
+            snapshot.set_used(
+                at,
+                Amounts::new(reserved.cpus * 1_000, snapshot.policy.headroom.taken_mib(reserved)),
+            );
         }
         snapshot
     }

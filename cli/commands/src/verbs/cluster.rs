@@ -67,6 +67,12 @@ pub struct ClusterSetArgs {
     /// Memory reserved on each host, MiB
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 to 1048576"))]
     host_reserve_mib: Option<u64>,
+    /// Share of its memory that each host keeps if that is more, 0 to 50 percent
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 50"))]
+    host_reserve_percent: Option<u32>,
+    /// Memory that each VM takes on its host beyond that of its guest, MiB, 0 to 4096
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 to 4096"))]
+    vm_overhead_mib: Option<u64>,
     /// Maximum number of simultaneous migrations per host, 1 to 64
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 64"))]
     migrations_per_host: Option<u32>,
@@ -204,6 +210,8 @@ impl ClusterSetArgs {
             set(&mut spec.cpu_overcommit_percent, self.cpu_overcommit_percent);
             set(&mut spec.mem_overcommit_percent, self.mem_overcommit_percent);
             set(&mut spec.host_reserve_mib, self.host_reserve_mib);
+            set(&mut spec.headroom.host_reserve_percent, self.host_reserve_percent);
+            set(&mut spec.headroom.vm_overhead_mib, self.vm_overhead_mib);
             set(&mut spec.migrations_per_host, self.migrations_per_host);
             set(&mut spec.migrations_per_fleet, self.migrations_per_fleet);
             set(&mut spec.migration_tls, tls);
@@ -247,6 +255,7 @@ impl ClusterSetArgs {
             self.ha_lease,
             self.balance_level,
             self.ready_hosts,
+            self.host_reserve_percent,
         ];
         let words = [
             &self.placement,
@@ -258,7 +267,7 @@ impl ClusterSetArgs {
         ];
         let given = numbers.iter().any(Option::is_some)
             || words.into_iter().any(Option::is_some)
-            || self.host_reserve_mib.is_some()
+            || self.host_reserve_mib.or(self.vm_overhead_mib).is_some()
             || self.without.is_some()
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()

@@ -59,6 +59,7 @@ impl Writes for v1::UpdateRequest {
                 let spec = new.spec.clone().unwrap_or_default();
                 let settings = [
                     (Kept::Isolation, spec.isolation.is_none()),
+                    (Kept::Headroom, spec.headroom.is_none()),
                     (Kept::Migration, spec.migration.is_none()),
                 ];
                 return settings.into_iter().filter_map(|(kept, lacks)| lacks.then_some(kept)).collect();

@@ -283,7 +283,7 @@ fn room_is_sold_once() {
     let mut fleet = Fleet::new(1);
     fleet.running(1, 0, 600);
     fleet.create(2, VmSpec { power: Power::Running, ..VmSpec::new(512) });
-    says(&fleet.bind(2, 0).unwrap_err(), ErrorCode::NoCapacity, "need 512 MiB, free 424 MiB");
+    says(&fleet.bind(2, 0).unwrap_err(), ErrorCode::NoCapacity, "need 576 MiB, free 360 MiB");
     fleet.create(3, VmSpec { power: Power::Running, cpus: 8, ..VmSpec::new(64) });
     says(&fleet.bind(3, 0).unwrap_err(), ErrorCode::NoCapacity, "need 8, free 7");
     fleet.create(4, VmSpec { power: Power::Running, cpus: 3, ..VmSpec::new(64) });

@@ -37,6 +37,10 @@ function policiesOf(values: Values): Fields<Cluster> {
       cpu_overcommit_percent: values.integer("cpu_overcommit_percent"),
       mem_overcommit_percent: values.integer("mem_overcommit_percent"),
       host_reserve_mib: values.mib("host_reserve_mib"),
+      headroom: {
+        host_reserve_percent: values.integer("host_reserve_percent"),
+        vm_overhead_mib: values.integer("vm_overhead_mib"),
+      },
       migrations_per_host: values.integer("migrations_per_host"),
       migrations_per_fleet: values.integer("migrations_per_fleet"),
       migration: {
@@ -53,12 +57,28 @@ function MigrationFields({ settings }: { settings: Cluster["spec"]["migration"] 
   return (
     <>
       <Row>
-        <Input name="bandwidth_mib_s" label="Speed of a migration, MiB/s" inputMode="numeric" hint="In drains and balancing. 0: no limit." defaultValue={settings?.bandwidth_mib_s ?? 0} />
+        <Input
+          name="bandwidth_mib_s"
+          label="Speed of a migration, MiB/s"
+          inputMode="numeric"
+          hint="In drains and balancing. 0: no limit."
+          defaultValue={settings?.bandwidth_mib_s ?? 0}
+        />
         <Input name="streams" label="Connections" inputMode="numeric" defaultValue={settings?.streams ?? 4} />
       </Row>
       <Row>
-        <Input name="downtime_ms" label="Planned downtime, ms" inputMode="numeric" defaultValue={settings?.downtime_ms ?? 300} />
-        <Select name="when_stuck" label="If a guest writes too fast" options={Object.entries(WHEN_STUCK)} defaultValue={settings?.when_stuck} />
+        <Input
+          name="downtime_ms"
+          label="Planned downtime, ms"
+          inputMode="numeric"
+          defaultValue={settings?.downtime_ms ?? 300}
+        />
+        <Select
+          name="when_stuck"
+          label="If a guest writes too fast"
+          options={Object.entries(WHEN_STUCK)}
+          defaultValue={settings?.when_stuck}
+        />
       </Row>
     </>
   );
@@ -121,6 +141,20 @@ function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
       />
       <Row>
         <Input
+          name="host_reserve_percent"
+          label="Or this share if it is more, %"
+          inputMode="numeric"
+          defaultValue={spec.headroom?.host_reserve_percent ?? 0}
+        />
+        <Input
+          name="vm_overhead_mib"
+          label="Overhead of each VM, MiB"
+          inputMode="numeric"
+          defaultValue={spec.headroom?.vm_overhead_mib ?? 0}
+        />
+      </Row>
+      <Row>
+        <Input
           name="migrations_per_host"
           label="Migrations at once per host"
           inputMode="numeric"
@@ -154,6 +188,9 @@ export function Policies({ cluster }: { cluster: Cluster }): ReactNode {
     "Empty hosts go off after": spec.power_saving?.idle_s ? duration(spec.power_saving.idle_s) : undefined,
     Overcommit: `${spec.cpu_overcommit_percent}% of CPUs, ${spec.mem_overcommit_percent}% of memory`,
     "Host reserve": mib(spec.host_reserve_mib ?? 0),
+    Headroom:
+      spec.headroom &&
+      `${spec.headroom.host_reserve_percent}% of each host, ${spec.headroom.vm_overhead_mib} MiB for each VM`,
     "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in all`,
     "Feature level": status.level,
   };

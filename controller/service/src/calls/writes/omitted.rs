@@ -15,6 +15,7 @@ use crate::calls::node::Node;
 pub enum Kept {
     Isolation,
     Migration,
+    Headroom,
     Grants,
     BmcPrivilege,
     WebhookFormat,
@@ -29,6 +30,7 @@ impl Kept {
         let settings = [
             (Self::Isolation, Kind::Cluster, "", "isolation"),
             (Self::Migration, Kind::Cluster, "", "migration"),
+            (Self::Headroom, Kind::Cluster, "", "headroom"),
             (Self::Grants, Kind::Project, "", "grants"),
             (Self::BmcPrivilege, Kind::Host, "/bmc", "privilege"),
             (Self::WebhookFormat, Kind::Notifier, "/webhook", "format"),
@@ -49,6 +51,9 @@ impl Kept {
             }
             (Self::Migration, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.migration = stored.spec.migration;
+            }
+            (Self::Headroom, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.headroom = stored.spec.headroom;
             }
             (Self::Grants, Object::Project(new), Object::Project(stored)) => {
                 new.spec.grants = stored.spec.grants;
