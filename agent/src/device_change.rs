@@ -68,7 +68,7 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     let limited_nic = (0..same).find(limits).map(Change::LimitNic);
     // NICs are known by their index: to change one, those behind it are removed first and added again.
     let last = built.nics.len().checked_sub(1);
-    let nic = match last.filter(|_| built.nics.len() > same) {
+    let mut nic = match last.filter(|_| built.nics.len() > same) {
         Some(last) => Some(Change::UnplugNic(last)),
         None => (same < spec.nics.len()).then_some(Change::PlugNic(same)),
     };
@@ -76,6 +76,8 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     let grown = grown.map(|disk| Change::GrowDisk(disk.name.clone()));
     let other = |has: &&Cdrom| spec.cdroms.iter().any(|drive| drive.name == has.name && drive != *has);
     let media = built.cdroms.iter().filter(other).map(|drive| Change::SwapMedium(drive.name.clone()));
-    let devices = gone.chain(fresh).chain(grown).chain(limited).chain(media);
+    // A new disk may get its port.
+    let gone_nic = nic.take_if(|change| matches!(change, Change::UnplugNic(_)));
+    let devices = gone.chain(gone_nic).chain(fresh).chain(grown).chain(limited).chain(media);
     devices.chain(nic).chain(limited_nic).filter(|change| !stuck.contains_key(&change.field())).collect()
 }

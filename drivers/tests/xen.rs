@@ -90,6 +90,7 @@ impl Fixture for Xen {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         };
         Launch {
             vm,

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dunlin_drivers::error::DriverErrorKind;
-use dunlin_drivers::hypervisor::{Adjustment, Device, DeviceName, LaunchCdrom, LaunchNic};
+use dunlin_drivers::hypervisor::{Adjustment, Device, DeviceName, LaunchCdrom, LaunchDisk, LaunchNic};
 use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::addresses::{disk_key, nic_key};
 use dunlin_model::vm::{Built, Cdrom, DiskLimits, MachineType, Nic, NicNetwork, VmSpec};
 use dunlin_model::{Name, VmId};
 use dunlin_storage::volumes::{Need, VolumeError};
@@ -93,7 +94,8 @@ impl Host {
             Change::PlugNic(index) => {
                 let nics = &spec.nics[..=*index];
                 let end = self.make_nic_end(vm, look, nics, *index).await?;
-                driver.plug(vm, Device::Nic { index: *index, card: nics[*index].clone(), end }).await?;
+                let port = spec.device_addresses().ports.remove(&nic_key(*index));
+                driver.plug(vm, Device::Nic { index: *index, card: nics[*index].clone(), end, port }).await?;
             }
             Change::UnplugNic(index) => {
                 driver.unplug(vm, DeviceName::Nic(*index)).await?;
@@ -129,7 +131,9 @@ impl Host {
         let missing = || Trouble::NotYet(format!("disk {name} is no longer in the VM's spec"));
         let wanted = spec.disks.iter().find(|disk| disk.name == *name).cloned().ok_or_else(missing)?;
         let made = self.make_disks(look, vec![wanted], &CancellationToken::new()).await?;
-        made.into_iter().next().map(Device::Disk).ok_or_else(missing)
+        let (all, key) = (spec.device_addresses(), disk_key(name));
+        let port = all.ports.get(&key).or_else(|| all.targets.get(&key)).copied();
+        made.into_iter().next().map(|disk| Device::Disk(LaunchDisk { port, ..disk })).ok_or_else(missing)
     }
 
     /// The CD drive with the file of its medium.

@@ -282,7 +282,7 @@ async fn is_refitted(world: &mut World<'_>) -> Checked {
     let (host, vm) = (world.host(0), world.vm());
     let index = world.launch(0, FIRST).nics.len();
     let card = Nic { network: NicNetwork::User, ..Default::default() };
-    let nic = || Device::Nic { index, card: card.clone(), end: LaunchNic::User };
+    let nic = || Device::Nic { index, card: card.clone(), end: LaunchNic::User, port: None };
     host.plug(vm, nic()).await?;
     let with = world.guest(0).await?;
     ensure!(with.layout.is_some(), "it has one device more, and sits as before: {with:?}");

@@ -73,6 +73,8 @@ pub struct LaunchDisk {
     pub shareable: bool,
     /// Whether its spec names it by a path. Only then may it refer to files outside of its folder.
     pub is_external: bool,
+    /// For a hot-plug: the port or SCSI target that it will have after a restart.
+    pub port: Option<u32>,
 }
 
 impl LaunchDisk {
@@ -91,6 +93,7 @@ impl LaunchDisk {
             sector_bytes: disk.sector_bytes,
             shareable: disk.shareable,
             is_external: matches!(disk.source, DiskSource::Path(_)),
+            port: None,
         }
     }
 
@@ -181,6 +184,8 @@ pub enum Device {
         card: Nic,
         /// What the card is connected to.
         end: LaunchNic,
+        /// The port that it will have after a restart.
+        port: Option<u32>,
     },
 }
 

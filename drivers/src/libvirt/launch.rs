@@ -283,6 +283,7 @@ mod tests {
             sector_bytes: None,
             shareable,
             is_external: false,
+            port: None,
         };
         let disks = vec![
             disk("vda", [false, false, false]),

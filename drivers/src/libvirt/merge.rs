@@ -276,6 +276,7 @@ mod tests {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         };
         let disks = spec.disks.iter().map(disk).collect();
         let drive = |drive: &Cdrom| LaunchCdrom { name: drive.name.clone(), medium: None };

@@ -39,6 +39,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         sector_bytes: None,
         shareable: false,
         is_external: false,
+        port: None,
     };
     spec.disks = vec![dunlin_model::vm::Disk {
         format: root.format,

@@ -139,6 +139,7 @@ mod tests {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         };
         let (silent, plain) = (disk("silent"), disk("plain"));
         mkfifoat(CWD, &silent.path, Mode::RUSR | Mode::WUSR).expect("a pipe");

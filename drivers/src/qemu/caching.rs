@@ -51,6 +51,7 @@ mod tests {
                 sector_bytes: None,
                 shareable,
                 is_external: false,
+                port: None,
             };
             let [direct, no_flush] = nodes;
             let expect = json!({ "direct": direct, "no-flush": no_flush });

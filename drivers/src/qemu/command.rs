@@ -3,10 +3,12 @@
 //! The same spec gives the same devices in the same order on every host, because a migration needs that. The paths
 //! of files, the ports and the accelerator may differ. The words are never passed to a shell.
 
+use std::collections::BTreeSet;
 use std::os::fd::RawFd;
 use std::path::Path;
 
 use dunlin_model::capabilities::Accel;
+use dunlin_model::vm::addresses::disk_key;
 use dunlin_model::vm::{Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
 use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
@@ -182,30 +184,36 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
         network(&mut words, launch, index, nic, host);
     }
     if let Some(vnc) = &launch.spec.vnc {
-        display(&mut words, launch.spec.machine, vnc);
+        display(&mut words, launch.spec.machine, vnc, host.ports);
     }
     if let Some(fd) = host.agent_fd {
-        agent(&mut words, launch.spec.machine, fd);
+        agent(&mut words, launch.spec.machine, fd, host.ports);
     }
     if let Some(fd) = host.tpm_fd {
         tpm(&mut words, fd);
     }
     if launch.spec.rng {
         words.pair("-object", "rng-builtin,id=rng0");
-        words.pair("-device", format!("virtio-rng-{},rng=rng0", transport(launch.spec.machine)));
+        words.pair(
+            "-device",
+            format!("virtio-rng-{},rng=rng0{}", transport(launch.spec.machine), host.ports.slot("rng")),
+        );
     }
     if launch.spec.watchdog {
         // What it does when it runs out is a reset by default.
-        words.pair("-device", "i6300esb");
+        words.pair("-device", format!("i6300esb{}", host.ports.slot("watchdog")));
     }
     if host.ports.tablet {
         // After the older devices, so that they keep their addresses. USB, because every guest has a driver for it.
-        words.pair("-device", "qemu-xhci,id=usb");
+        words.pair("-device", format!("qemu-xhci,id=usb{}", host.ports.slot("usb")));
         words.pair("-device", "usb-tablet,bus=usb.0");
     }
     if host.ports.balloon {
         // It is never inflated. The host only takes back the pages that the guest reports as free.
-        words.pair("-device", "virtio-balloon-pci,free-page-reporting=on");
+        words.pair(
+            "-device",
+            format!("virtio-balloon-pci,free-page-reporting=on{}", host.ports.slot("balloon")),
+        );
     }
     if launch.mode != LaunchMode::Boot {
         words.pair("-incoming", "defer");
@@ -267,13 +275,22 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     }
     if spec.machine != MachineType::Microvm {
         // With this device a kernel reports a panic. Otherwise the guest would look as if it still ran.
-        words.pair("-device", if host.ports.isa_panic { pci::ISA_PANIC } else { pci::PCI_PANIC });
+        words.pair(
+            "-device",
+            if host.ports.isa_panic {
+                pci::ISA_PANIC.to_owned()
+            } else {
+                pci::PCI_PANIC.to_owned() + &host.ports.slot("panic")
+            },
+        );
     }
     if let Some(id) = launch.generation_id {
         // QEMU does not migrate the id. It writes this one into memory that arrives, and tells the guest.
         words.pair("-device", format!("vmgenid,guid={id}"));
     }
-    for device in pci::ports(spec.machine, host.ports.ports).into_iter().chain(host.ports.scsi.devices()) {
+    let scsi =
+        host.ports.scsi.devices().map(|(device, id)| format!("{device},id={id}{}", host.ports.slot(&id)));
+    for device in pci::ports(spec.machine, host.ports).into_iter().chain(scsi) {
         words.pair("-device", device);
     }
 }
@@ -394,9 +411,9 @@ pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: &Acc
     [file, access.with_references(format, read_only, &cache)]
 }
 
-/// The options of a device that give its port. Empty if it is not in one.
+/// The options of a device that give its port, or else its slot.
 fn port_options(machine: MachineType, ports: &PciPorts, device: &DeviceName) -> String {
-    let Some(taken) = ports.taken.get(&pci::key(device)) else { return String::new() };
+    let Some(taken) = ports.taken.get(&pci::key(device)) else { return ports.slot(&pci::key(device)) };
     let (bus, addr) = pci::address(machine, taken.port);
     format!(",id={},bus={bus},addr={addr}", pci::id(taken.port))
 }
@@ -418,29 +435,29 @@ fn thread(threads: u32, ports: &PciPorts, disk: &DeviceName) -> String {
 }
 
 /// Assigns places on the IDE and SATA buses, which cannot change while a guest runs.
-#[derive(Default)]
-struct Ata {
-    sata: usize,
-    ide: usize,
+struct Ata<'a> {
+    machine: MachineType,
+    ports: &'a PciPorts,
+    count: usize,
+    controllers: BTreeSet<usize>,
 }
 
-impl Ata {
-    /// The next free place on IDE.
-    fn ide(&mut self) -> String {
-        let place = format!("bus=ide.{},unit={}", self.ide / 2, self.ide % 2);
-        self.ide += 1;
-        place
-    }
-
-    /// The next free place on SATA. Adds a controller if the last one is full.
-    fn sata(&mut self, words: &mut Words) -> String {
-        let (controller, port) = (self.sata / AHCI_PORTS, self.sata % AHCI_PORTS);
-        self.sata += 1;
-        if controller > 0 && port == 0 {
-            words.pair("-device", format!("ich9-ahci,id=ahci{controller}"));
+impl Ata<'_> {
+    /// The recorded place of a disk or drive, or else the next one. Adds its controller if that is missing.
+    fn place(&mut self, words: &mut Words, name: &Name) -> String {
+        let at = self.ports.ata.get(&disk_key(name)).map_or(self.count, |at| *at as usize);
+        self.count += 1;
+        match (self.machine, at / AHCI_PORTS) {
+            (MachineType::Pc, _) => format!("bus=ide.{},unit={}", at / 2, at % 2),
+            (_, 0) => format!("bus=ide.{at}"),
+            (_, controller) => {
+                let id = format!("ahci{controller}");
+                if self.controllers.insert(controller) {
+                    words.pair("-device", format!("ich9-ahci,id={id}{}", self.ports.slot(&id)));
+                }
+                format!("bus={id}.{}", at % AHCI_PORTS)
+            }
         }
-        let bus = if controller == 0 { "ide".to_owned() } else { format!("ahci{controller}") };
-        format!("bus={bus}.{port}")
     }
 }
 
@@ -452,7 +469,7 @@ pub(super) fn drive_id(name: &Name) -> String {
 /// The devices of disks and CD-ROM drives, with their boot order. Drives are empty at first: discs are inserted
 /// over the monitor, also later ones.
 fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
-    let mut ata = Ata::default();
+    let mut ata = Ata { machine: launch.spec.machine, ports, count: 0, controllers: BTreeSet::new() };
     let (first_disk, first_drive) = match launch.spec.boot {
         Boot::Cdrom => (launch.cdroms.len() + 1, 1),
         Boot::Disk | Boot::Kernel { .. } => (1, launch.disks.len() + 1),
@@ -470,8 +487,7 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
                 let thread = thread(launch.spec.io_threads, ports, &name);
                 format!("virtio-blk-{}{port}{thread},{tail}", transport(launch.spec.machine))
             }
-            DiskBus::Ide => format!("{model},{},{tail}", ata.ide()),
-            DiskBus::Sata => format!("{model},{},{tail}", ata.sata(words)),
+            DiskBus::Ide | DiskBus::Sata => format!("{model},{},{tail}", ata.place(words, &disk.name)),
             DiskBus::Scsi | DiskBus::Pvscsi | DiskBus::Mptsas => {
                 format!("scsi-hd{},{tail}", scsi_options(ports, disk))
             }
@@ -479,7 +495,7 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
         words.pair("-device", device);
     }
     for (index, drive) in launch.cdroms.iter().enumerate() {
-        let place = if launch.spec.machine == MachineType::Pc { ata.ide() } else { ata.sata(words) };
+        let place = ata.place(words, &drive.name);
         let (id, boot) = (drive_id(&drive.name), first_drive + index);
         words.pair("-device", format!("ide-cd,id={id},{place},bootindex={boot}"));
     }
@@ -520,7 +536,7 @@ pub(super) fn mac_of(vm: VmId, index: usize) -> Mac {
     Mac([0x52, a, b, c, d, low])
 }
 
-fn display(words: &mut Words, machine: MachineType, vnc: &Vnc) {
+fn display(words: &mut Words, machine: MachineType, vnc: &Vnc, ports: &PciPorts) {
     let port = match vnc.port {
         VncPort::Auto => format!("0,to={VNC_PORTS}"),
         VncPort::Fixed(port) => port.saturating_sub(VNC_PORT_BASE).to_string(),
@@ -533,7 +549,7 @@ fn display(words: &mut Words, machine: MachineType, vnc: &Vnc) {
     let password = if vnc.password.is_some() { ",password=on" } else { "" };
     words.pair("-vnc", format!("{address}{password}"));
     if machine != MachineType::Microvm {
-        words.pair("-device", "VGA");
+        words.pair("-device", format!("VGA{}", ports.slot("display")));
     }
 }
 
@@ -541,9 +557,9 @@ fn display(words: &mut Words, machine: MachineType, vnc: &Vnc) {
 pub(super) const AGENT: &str = "agent0";
 
 /// The serial port that every guest agent opens. It is added after all other devices, so that they have the same addresses without it.
-fn agent(words: &mut Words, machine: MachineType, fd: RawFd) {
+fn agent(words: &mut Words, machine: MachineType, fd: RawFd, ports: &PciPorts) {
     words.pair("-chardev", format!("socket,id={AGENT},fd={fd},server=on,wait=off"));
-    words.pair("-device", format!("virtio-serial-{},id=ports", transport(machine)));
+    words.pair("-device", format!("virtio-serial-{},id=ports{}", transport(machine), ports.slot("agent")));
     words.pair("-device", format!("virtserialport,bus=ports.0,chardev={AGENT},name=org.qemu.guest_agent.0"));
 }
 

@@ -2,27 +2,24 @@
 //!
 //! The root bus of the board q35 cannot change while a guest runs, so each device gets a PCIe port of its own there. That of the board
 //! pc can, so there a port is one of its slots, counted from the last. A new guest has a port for each disk and NIC that can be in
-//! one, and [`SPARE`] free ones. The number of ports is a part of the machine, so it stays the same in a migration and in a restore.
+//! one, and [`SPARE_PORTS`] free ones. The number of ports is a part of the machine, so it stays the same in a migration and in a restore.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use dunlin_model::vm::addresses::{LAST_SLOT, PORTS_PER_SLOT, SPARE_PORTS, disk_key, nic_key};
 use dunlin_model::vm::built::LAYOUT_MAX;
-use dunlin_model::vm::slots::Q35_PORTS_MAX;
-use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel};
+use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel, VmSpec};
 use serde::{Deserialize, Serialize};
 
 use super::scsi::Controllers;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
-/// Number of free ports. Without KVM each one makes the boot 25 ms longer, and with KVM it costs next to nothing.
-const SPARE: u32 = 4;
-/// Maximum number of ports on pc, from slot 1f downwards. The lower slots are for devices that cannot be removed.
-const PC_PORTS_MAX: u32 = 20;
-/// The last free slot on the root bus of q35, from which its ports go downwards. Slot 1f has the devices of the board.
-const Q35_LAST: u32 = 0x1e;
-/// The last slot of a PCI bus.
-const PC_LAST: u32 = 0x1f;
+/// A PCIe switch for further ports. It is in a free function of the last slot, so that the buses of all root ports keep their numbers.
+const SWITCH: [&str; 2] = [
+    "pcie-root-port,id=uplink,bus=pcie.0,addr=0x1f.4,chassis=255,io-reserve=0",
+    "x3130-upstream,id=switch,bus=uplink",
+];
 
 /// The device by which a guest's kernel reports a panic.
 pub(super) const PCI_PANIC: &str = "pvpanic-pci";
@@ -54,6 +51,15 @@ pub(super) struct PciPorts {
     /// The SCSI controllers of the machine.
     #[serde(default, skip_serializing_if = "Controllers::is_empty")]
     pub(super) scsi: Controllers,
+    /// How many of the ports are on the root bus of q35. `None`: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) root_ports: Option<u32>,
+    /// The slots of devices that are in no port. Empty: QEMU gives them the first free ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) slots: BTreeMap<String, u32>,
+    /// The positions of disks and drives on SATA or IDE. Empty: they are in their order.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) ata: BTreeMap<String, u32>,
 }
 
 /// A device in a port.
@@ -69,8 +75,8 @@ pub(super) struct PciDevice {
 /// The key of a device in [`PciPorts::taken`].
 pub(super) fn key(device: &DeviceName) -> String {
     match device {
-        DeviceName::Disk(name) => format!("disk:{name}"),
-        DeviceName::Nic(index) => format!("nic:{index}"),
+        DeviceName::Disk(name) => disk_key(name),
+        DeviceName::Nic(index) => nic_key(*index),
     }
 }
 
@@ -94,9 +100,12 @@ impl PciPorts {
     pub(super) fn of(launch: &Launch) -> Result<Self, String> {
         let mut pci = match &launch.layout {
             Some(layout) => parse(layout)?,
+            None if launch.mode == LaunchMode::Boot && !launch.spec.addresses.is_default() => {
+                Self::fresh(launch).with_addresses_of(&launch.spec)
+            }
             None => Self::fresh(launch),
         };
-        pci.ports = pci.ports.min(most(launch.spec.machine));
+        pci.ports = pci.ports.min(launch.spec.machine.ports_max());
         for (index, disk) in launch.disks.iter().enumerate() {
             if let Some(device) = pci.taken.get_mut(&key(&DeviceName::Disk(disk.name.clone()))) {
                 device.node = Some(super::command::node(index));
@@ -112,8 +121,8 @@ impl PciPorts {
         let model = |index: usize| launch.spec.nics.get(index).map(|nic: &Nic| nic.model).unwrap_or_default();
         let nics = (0..launch.nics.len()).filter(|index| takes_nic(machine, model(*index)));
         let keys: Vec<_> = disks.chain(nics.map(DeviceName::Nic)).map(|device| key(&device)).collect();
-        let wanted = u32::try_from(keys.len()).unwrap_or(u32::MAX).saturating_add(SPARE);
-        let ports = wanted.min(most(machine));
+        let wanted = u32::try_from(keys.len()).unwrap_or(u32::MAX).saturating_add(SPARE_PORTS);
+        let ports = wanted.min(machine.ports_max());
         let scsi = Controllers::of(&launch.disks);
         let on_scsi = DiskBus::SCSI.into_iter().flat_map(|bus| {
             let disks = launch.disks.iter().filter(move |disk| disk.bus == bus);
@@ -132,14 +141,39 @@ impl PciPorts {
         Self { ports, taken: taken.collect(), tablet, balloon, scsi, ..Self::default() }
     }
 
-    /// A free port.
-    pub(super) fn free(&self) -> Option<u32> {
-        self.free_among(0..self.ports)
+    fn with_addresses_of(self, spec: &VmSpec) -> Self {
+        let mut all = spec.device_addresses();
+        let (ports, scsi) = (
+            all.port_count(spec.machine),
+            Controllers::counted(|bus| all.controllers(bus, spec.keys_on(bus))),
+        );
+        for (bus, key) in
+            DiskBus::SCSI.into_iter().flat_map(|bus| std::iter::repeat(bus).zip(spec.keys_on(bus)))
+        {
+            all.ports.extend(all.targets.remove(&key).map(|target| (key, scsi.ports(bus).start + target)));
+        }
+        let taken = all.ports.into_iter().map(|(key, port)| (key, PciDevice { port, node: None })).collect();
+        Self {
+            ports,
+            taken,
+            scsi,
+            moved: true,
+            root_ports: Some(all.root_ports),
+            slots: all.slots,
+            ata: all.targets,
+            ..self
+        }
     }
 
-    /// A free one of these ports.
-    pub(super) fn free_among(&self, mut ports: Range<u32>) -> Option<u32> {
-        ports.find(|port| self.taken.values().all(|device| device.port != *port))
+    /// The option of a device that gives its slot, if that is recorded.
+    pub(super) fn slot(&self, key: &str) -> String {
+        self.slots.get(key).map(|slot| format!(",addr={slot:#x}")).unwrap_or_default()
+    }
+
+    /// A free one of these ports: that with the index `wanted`, if possible.
+    pub(super) fn free_among(&self, ports: Range<u32>, wanted: Option<u32>) -> Option<u32> {
+        let wanted = wanted.and_then(|index| ports.clone().nth(index as usize));
+        wanted.into_iter().chain(ports).find(|port| self.taken.values().all(|device| device.port != *port))
     }
 
     /// The layout that a process on another host needs to have the same devices in the same ports. `None` if a fresh start gives that.
@@ -171,21 +205,14 @@ fn parse(layout: &str) -> Result<PciPorts, String> {
     Ok(pci)
 }
 
-fn most(machine: MachineType) -> u32 {
-    match machine {
-        MachineType::Q35 => Q35_PORTS_MAX,
-        MachineType::Pc => PC_PORTS_MAX,
-        MachineType::Microvm => 0,
-    }
-}
-
 /// The ports as options of `-device`, in their order.
-pub(super) fn ports(machine: MachineType, count: u32) -> Vec<String> {
+pub(super) fn ports(machine: MachineType, pci: &PciPorts) -> Vec<String> {
     if machine != MachineType::Q35 {
         return Vec::new();
     }
+    let on_root = pci.root_ports.map_or(pci.ports, |count| count.min(pci.ports));
     let port = |port: u32| {
-        let (slot, function) = (Q35_LAST - port / 8, port % 8);
+        let (slot, function) = (LAST_SLOT - 1 - port / PORTS_PER_SLOT, port % PORTS_PER_SLOT);
         let first = if function == 0 { ",multifunction=on" } else { "" };
         // No I/O ports are reserved: there are too few for so many PCIe ports, and no device in them needs any.
         let chassis = port + 1;
@@ -193,14 +220,18 @@ pub(super) fn ports(machine: MachineType, count: u32) -> Vec<String> {
             "pcie-root-port,id=port{port},bus=pcie.0,addr={slot:#x}.{function},chassis={chassis},io-reserve=0{first}"
         )
     };
-    (0..count).map(port).collect()
+    let switch = SWITCH.into_iter().filter(|_| on_root < pci.ports).map(str::to_owned);
+    let on_switch = |port: u32| {
+        format!("xio3130-downstream,id=port{port},bus=switch,addr={:#x},chassis={}", port - on_root, port + 1)
+    };
+    (0..on_root).map(port).chain(switch).chain((on_root..pci.ports).map(on_switch)).collect()
 }
 
 /// The bus and address of the device in this port.
 pub(super) fn address(machine: MachineType, port: u32) -> (String, String) {
     match machine {
         MachineType::Q35 => (format!("port{port}"), "0x0".to_owned()),
-        MachineType::Pc | MachineType::Microvm => ("pci.0".to_owned(), format!("{:#x}", PC_LAST - port)),
+        MachineType::Pc | MachineType::Microvm => ("pci.0".to_owned(), format!("{:#x}", LAST_SLOT - port)),
     }
 }
 
@@ -226,7 +257,7 @@ mod tests {
         let pci = PciPorts { ports: 5, taken, moved: true, ..PciPorts::default() };
         let told = pci.layout().expect("moved");
         let back = parse(&told).expect("read");
-        assert_eq!((back.ports, back.free(), back.taken["nic:0"].port), (5, Some(1), 3));
+        assert_eq!((back.ports, back.free_among(0..5, Some(3)), back.taken["nic:0"].port), (5, Some(1), 3));
         assert!(back.taken["disk:vda"].node.is_none(), "a node is a process's own");
         assert_eq!(PciPorts { moved: false, ..pci.clone() }.layout(), None);
         let board = Some("pc-q35-10.0".to_owned());
@@ -242,7 +273,7 @@ mod tests {
     /// Each port has its own address.
     #[test]
     fn ports_do_not_collide() {
-        let all = ports(MachineType::Q35, Q35_PORTS_MAX);
+        let all = ports(MachineType::Q35, &PciPorts { ports: 40, ..PciPorts::default() });
         let address =
             |word: &String| word.split(',').find(|part| part.starts_with("addr=")).unwrap().to_owned();
         let distinct: std::collections::BTreeSet<_> = all.iter().map(address).collect();

@@ -54,7 +54,7 @@ impl Owner {
                 change_log::drop_unsafe(std::slice::from_ref(disk)).await;
                 self.plug_disk(disk.clone(), port, &node).await
             }
-            Device::Nic { index, card, end } => self.plug_nic(*index, card, end, port).await,
+            Device::Nic { index, card, end, .. } => self.plug_nic(*index, card, end, port).await,
         };
         if let Err(fault) = plugged {
             // QEMU's message matters more than an error while cleaning up.
@@ -130,14 +130,16 @@ impl Owner {
 
     fn find_port(&self, device: &Device) -> Result<u32, Fault> {
         let machine = self.record.machine;
-        let (fits, what) = match device {
+        let (fits, wanted, what) = match device {
             Device::Disk(disk) if disk.bus.is_scsi() && disk.bus.is_hot_pluggable() => {
                 let (pci, bus) = (&self.record.pci, disk.bus);
                 let none = || Fault::Refused(format!("the VM gets a controller for {bus} at its next start"));
-                return pci.free_among(pci.scsi.ports(bus)).ok_or_else(none);
+                return pci.free_among(pci.scsi.ports(bus), disk.port).ok_or_else(none);
             }
-            Device::Disk(disk) => (pci::takes_disk(machine, disk.bus), "a disk on this bus"),
-            Device::Nic { card, .. } => (pci::takes_nic(machine, card.model), "a NIC of this model"),
+            Device::Disk(disk) => (pci::takes_disk(machine, disk.bus), disk.port, "a disk on this bus"),
+            Device::Nic { card, port, .. } => {
+                (pci::takes_nic(machine, card.model), *port, "a NIC of this model")
+            }
         };
         if !fits {
             return Err(Fault::Refused(format!(
@@ -146,7 +148,7 @@ impl Owner {
             )));
         }
         let full = || Fault::Refused(format!("all its {} ports are in use", self.record.pci.ports));
-        self.record.pci.free().ok_or_else(full)
+        self.record.pci.free_among(0..self.record.pci.ports, wanted).ok_or_else(full)
     }
 
     async fn plug_disk(&mut self, mut disk: LaunchDisk, port: u32, node: &str) -> Result<(), Fault> {

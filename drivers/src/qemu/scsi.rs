@@ -36,10 +36,15 @@ pub(super) struct Place {
 impl Controllers {
     /// As many as these disks need.
     pub(super) fn of(disks: &[LaunchDisk]) -> Self {
-        let needed = |bus: DiskBus| {
-            (bus, disks.iter().filter(|disk| disk.bus == bus).count().div_ceil(bus.disks_per_controller()))
-        };
-        Self(DiskBus::SCSI.into_iter().map(needed).filter(|(_, count)| *count > 0).collect())
+        Self::counted(|bus| {
+            disks.iter().filter(|disk| disk.bus == bus).count().div_ceil(bus.disks_per_controller())
+        })
+    }
+
+    pub(super) fn counted(needed: impl Fn(DiskBus) -> usize) -> Self {
+        Self(
+            DiskBus::SCSI.into_iter().map(|bus| (bus, needed(bus))).filter(|(_, count)| *count > 0).collect(),
+        )
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -68,10 +73,10 @@ impl Controllers {
         })
     }
 
-    /// The controllers as options of `-device`, in their order.
-    pub(super) fn devices(&self) -> impl Iterator<Item = String> {
+    /// The controllers in their order: the device of each, and its id.
+    pub(super) fn devices(&self) -> impl Iterator<Item = (&'static str, String)> {
         let of_bus =
-            |(bus, _, device)| (0..self.count(bus)).map(move |index| format!("{device},id={bus}{index}"));
+            |(bus, _, device)| (0..self.count(bus)).map(move |index| (device, format!("{bus}{index}")));
         BUSES.into_iter().flat_map(of_bus)
     }
 }

@@ -87,6 +87,7 @@ impl Fixture for SimFixture {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         }];
         launch
     }

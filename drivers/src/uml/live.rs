@@ -46,6 +46,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         }],
         cdroms: Vec::new(),
         floppy: None,

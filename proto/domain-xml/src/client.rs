@@ -86,6 +86,7 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
         sim: new.sim.or_else(|| stored.sim.clone()),
         watchdog: stored.watchdog,
         os: stored.os,
+        addresses: stored.addresses.clone(),
         ..new
     }
     .with_policy_of(stored)

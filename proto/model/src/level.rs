@@ -247,6 +247,8 @@ impl Level {
     pub const OVERTAKING_ACTS: Self = Self(5);
     /// Hosts keep a share of their memory, and some for the process of each VM.
     pub const MEMORY_HEADROOM: Self = Self(5);
+    /// VMs store the addresses of their devices.
+    pub const DEVICE_ADDRESSES: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -118,6 +118,9 @@ impl VmSpec {
         if let Some(cloud_init) = self.cloud_init.as_mut().filter(|_| level < Level::GUEST_LOGINS) {
             (cloud_init.user, cloud_init.ssh_keys) = Default::default();
         }
+        if level < Level::DEVICE_ADDRESSES {
+            self.addresses = Default::default();
+        }
         if level < Level::INITIAL_VARIABLES {
             self.uefi.iter_mut().for_each(|uefi| uefi.initial_variables.clear());
         }

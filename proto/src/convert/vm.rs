@@ -53,6 +53,7 @@ records!(VmSpec {
     start_order,
     next,
     project or default_project(),
+    addresses,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
@@ -207,3 +208,5 @@ choices!(Adoption { Asked, Done, Leaving });
 choices!([default] VmPhase { Stopped, Pending, Starting, Running, Paused, Saved, Failed, Deleting });
 
 records!(SavedState { host, path, size_bytes });
+
+records!([default] DeviceAddresses { root_ports, ports, slots, targets });

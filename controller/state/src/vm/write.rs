@@ -43,6 +43,9 @@ pub(crate) fn create(
     let mut spec = spec.clone();
     volume::fill(draft.state, name, &mut spec)?;
     check_spec(draft.state, &spec, &[])?;
+    if !spec.addresses.is_default() {
+        spec.addresses = spec.device_addresses();
+    }
     backup_disk::pin(draft.state, &mut spec, None);
     let restoring = backup_disk::sources(draft.state, &spec, None)?;
     network_disk::refuse_taken(draft.state, uid, &spec)?;
@@ -234,6 +237,7 @@ pub(super) fn change(
     kept::keep_sizes(draft.state, &vm, &mut spec);
     volume::fill(draft.state, &vm.metadata.name, &mut spec)?;
     keep_uuid(&vm, &mut spec, intent)?;
+    keep_addresses(draft.state, &vm, &mut spec);
     admit_next(draft.state, Some(&vm), &mut spec)?;
     if spec != *vm.spec {
         if intent != Intent::Restore {
@@ -264,6 +268,21 @@ pub(super) fn change(
     want(draft, &mut vm, power)?;
     draft.put(vm);
     Ok(())
+}
+
+/// Leaves the devices where the guest knows them. One that has not seen any yet gets them in the order of its spec.
+fn keep_addresses(state: &State, vm: &Vm, spec: &mut VmSpec) {
+    let is_copy = !vm.status.disk_copies.is_empty()
+        || !vm.status.restoring.is_empty()
+        || !vm.spec.addresses.is_default();
+    if state.level() >= Level::DEVICE_ADDRESSES && (is_copy || !vm.status.is_unstarted()) {
+        spec.keep_addresses(&vm.spec);
+    } else {
+        spec.addresses.clone_from(&vm.spec.addresses);
+    }
+    if let Some(next) = &mut spec.next {
+        next.addresses.clone_from(&spec.addresses);
+    }
 }
 
 /// Refuses a spec that the VM cannot have now. Otherwise notes in its status what follows for its process and its disks.
@@ -336,6 +355,7 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
         protected: spec.protected,
         start_order: spec.start_order,
         next: spec.next.clone(),
+        addresses: spec.addresses.clone(),
         // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
         guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),
         ..VmSpec::clone(&vm.spec)

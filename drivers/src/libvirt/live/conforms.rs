@@ -135,6 +135,7 @@ impl Fixture for LibvirtFixture {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         };
         Launch {
             vm,

@@ -28,6 +28,7 @@ fn disk(path: &Path) -> LaunchDisk {
         sector_bytes: None,
         shareable: false,
         is_external: false,
+        port: None,
     }
 }
 

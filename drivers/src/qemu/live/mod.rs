@@ -165,6 +165,7 @@ impl Fleet {
             sector_bytes: None,
             shareable: false,
             is_external: false,
+            port: None,
         };
         Launch {
             vm: self.vm,

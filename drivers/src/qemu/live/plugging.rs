@@ -23,6 +23,7 @@ fn disk(path: &Path, bus: DiskBus) -> LaunchDisk {
         sector_bytes: None,
         shareable: false,
         is_external: false,
+        port: None,
     }
 }
 
@@ -31,6 +32,7 @@ fn nic(index: usize, model: NicModel) -> Device {
         index,
         card: Nic { model, network: NicNetwork::User, ..Default::default() },
         end: LaunchNic::User,
+        port: None,
     }
 }
 

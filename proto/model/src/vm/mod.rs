@@ -11,6 +11,7 @@
 //! ```
 //! A live migration does not change the phase: `status.migration` names it while it lasts.
 
+pub mod addresses;
 pub mod backup_disk;
 pub mod board;
 pub mod boot;
@@ -54,6 +55,7 @@ mod suits;
 pub mod topology;
 pub mod vnc;
 
+pub use addresses::DeviceAddresses;
 pub use backup_disk::BackupDisk;
 pub use board::{AccelChoice, Arch, MachineType};
 pub use boot::{Boot, FileRef};

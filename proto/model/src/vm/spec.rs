@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::addresses::DeviceAddresses;
 use super::{
     AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, GuestOs, MachineType,
     Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
@@ -164,6 +165,9 @@ pub struct VmSpec {
     /// `autostart`, `protected` and `start_order` are ignored.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::next::deserialize")]
     pub next: Option<Box<VmSpec>>,
+    /// Where the devices are, if that does not follow from their order. The cluster maintains it, and ignores it in updates.
+    #[serde(default, skip_serializing_if = "DeviceAddresses::is_default")]
+    pub addresses: DeviceAddresses,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -228,6 +232,7 @@ impl VmSpec {
             protected: false,
             start_order: None,
             next: None,
+            addresses: DeviceAddresses::default(),
         }
     }
 
@@ -404,6 +409,7 @@ impl VmSpec {
             (self.generation_id || !self.os.is_other() || self.has_secure_boot())
                 .then_some(Level::MORE_DEVICES),
             (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
+            (!self.addresses.is_default()).then_some(Level::DEVICE_ADDRESSES),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
             self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),

@@ -63,6 +63,9 @@ pub(super) fn write(vm: &str, clone: &VmClone, dry_run: bool, state: &State) -> 
         None => original.spec.clone().into_inner(),
     };
     let mut spec = from.cloned(clone)?;
+    if state.level() >= Level::DEVICE_ADDRESSES {
+        spec.keep_addresses(&from);
+    }
     replace_deleted_images(state, original, &mut spec);
     let disk_copies = disk_copies(state, original, &from, (clone, dry_run))?;
     let mut labels = original.metadata.labels.clone();
