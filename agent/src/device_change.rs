@@ -24,12 +24,14 @@ pub(crate) enum Change {
     LimitDisk(Name),
     /// Give this NIC the speed limits of the spec.
     LimitNic(usize),
+    /// Bring the link of this NIC up or down.
+    SetLink(usize),
 }
 
 impl Change {
     /// Does the guest have to run for it, because its kernel takes part?
     pub(crate) const fn needs_guest(&self) -> bool {
-        !matches!(self, Self::GrowDisk(_) | Self::LimitDisk(_) | Self::LimitNic(_))
+        !matches!(self, Self::GrowDisk(_) | Self::LimitDisk(_) | Self::LimitNic(_) | Self::SetLink(_))
     }
 
     /// Can it be made while `first`, which comes before it, has to wait? A new disk may need the port or the data of one that is removed.
@@ -44,7 +46,9 @@ impl Change {
                 format!("disks[{name}]")
             }
             Self::SwapMedium(name) => format!("cdroms[{name}]"),
-            Self::PlugNic(index) | Self::UnplugNic(index) | Self::LimitNic(index) => format!("nics[{index}]"),
+            Self::PlugNic(index) | Self::UnplugNic(index) | Self::LimitNic(index) | Self::SetLink(index) => {
+                format!("nics[{index}]")
+            }
         }
     }
 }
@@ -66,6 +70,9 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     let same = built.nics.iter().zip(&spec.nics).take_while(is_same).count();
     let limits = |index: &usize| built.nics[*index].limits != spec.nics[*index].limits;
     let limited_nic = (0..same).find(limits).map(Change::LimitNic);
+    let links = (0..same)
+        .filter(|index| built.nics[*index].link_down != spec.nics[*index].link_down)
+        .map(Change::SetLink);
     // NICs are known by their index: to change one, those behind it are removed first and added again.
     let last = built.nics.len().checked_sub(1);
     let mut nic = match last.filter(|_| built.nics.len() > same) {
@@ -74,10 +81,16 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     };
     let grown = built.disks.iter().filter(|has| spec.disks.iter().any(|wants| has.grows_to(wants)));
     let grown = grown.map(|disk| Change::GrowDisk(disk.name.clone()));
-    let other = |has: &&Cdrom| spec.cdroms.iter().any(|drive| drive.name == has.name && drive != *has);
+    let other =
+        |has: &&Cdrom| spec.cdroms.iter().any(|drive| drive.name == has.name && drive.medium != has.medium);
     let media = built.cdroms.iter().filter(other).map(|drive| Change::SwapMedium(drive.name.clone()));
     // A new disk may get its port.
     let gone_nic = nic.take_if(|change| matches!(change, Change::UnplugNic(_)));
     let devices = gone.chain(gone_nic).chain(fresh).chain(grown).chain(limited).chain(media);
-    devices.chain(nic).chain(limited_nic).filter(|change| !stuck.contains_key(&change.field())).collect()
+    links
+        .chain(devices)
+        .chain(nic)
+        .chain(limited_nic)
+        .filter(|change| !stuck.contains_key(&change.field()))
+        .collect()
 }

@@ -91,6 +91,7 @@ impl Fixture for Xen {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         Launch {
             vm,

@@ -101,6 +101,9 @@ impl Host {
                 driver.unplug(vm, DeviceName::Nic(*index)).await?;
                 self.remove_nic_end(vm, look, *index).await?;
             }
+            Change::SetLink(index) => {
+                driver.adjust(vm, Adjustment::Link(*index, !spec.nics[*index].link_down)).await?;
+            }
             // A simulated guest sends nothing over its NICs.
             Change::LimitNic(_) if spec.driver == DriverName::Test => {}
             Change::LimitNic(index) => drop(self.make_nic_end(vm, look, &spec.nics, *index).await?),
@@ -243,7 +246,7 @@ fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
             let wanted = spec.cdroms.iter().find(|drive| drive.name == *name);
             let has = built.cdroms.iter_mut().find(|drive| drive.name == *name);
             if let (Some(has), Some(wanted)) = (has, wanted) {
-                has.clone_from(wanted);
+                has.medium.clone_from(&wanted.medium);
             }
         }
         Change::GrowDisk(name) | Change::LimitDisk(name) => {
@@ -255,6 +258,11 @@ fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
                 }
                 (Some(has), Some(wanted)) => has.limits = wanted.limits,
                 _ => {}
+            }
+        }
+        Change::SetLink(index) => {
+            if let (Some(has), Some(wanted)) = (built.nics.get_mut(*index), spec.nics.get(*index)) {
+                has.link_down = wanted.link_down;
             }
         }
         Change::LimitNic(index) => {

@@ -334,7 +334,8 @@ fn devices_are_changed_in_place() {
     use dunlin_model::vm::{Built, Cdrom, Disk, DiskFormat, DiskSource, FileRef};
     let name = |text: &str| -> dunlin_model::Name { text.parse().unwrap() };
     let disk = |mib| Disk::new(name("vda"), DiskSource::EmptyMib(mib));
-    let drive = |path: &str| Cdrom { name: name("cd0"), medium: Some(FileRef::Path(path.into())) };
+    let drive =
+        |path: &str| Cdrom { name: name("cd0"), medium: Some(FileRef::Path(path.into())), boot_order: None };
     let mut spec = VmSpec { disks: vec![disk(8)], cdroms: vec![drive("/a")], ..VmSpec::new(64) };
     let built = Built::of(&spec);
     let next = |spec: &VmSpec, stuck: &[&str]| {

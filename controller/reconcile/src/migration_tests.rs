@@ -81,7 +81,11 @@ impl Fleet {
         fleet.write(Write::CreateImage { uid, name: name.clone(), labels: Labels::new(), spec });
         let before = fleet.state.vm(vm(0)).unwrap();
         let (revision, mut spec) = (before.metadata.revision, (*before.spec).clone());
-        spec.cdroms.push(Cdrom { name: "cd".parse().unwrap(), medium: Some(FileRef::Image(name)) });
+        spec.cdroms.push(Cdrom {
+            name: "cd".parse().unwrap(),
+            medium: Some(FileRef::Image(name)),
+            boot_order: None,
+        });
         fleet.write(Write::UpdateVm { uid: vm(0), revision, labels: Labels::new(), spec });
         fleet
     }

@@ -73,6 +73,8 @@ pub struct LaunchDisk {
     pub shareable: bool,
     /// Whether its spec names it by a path. Only then may it refer to files outside of its folder.
     pub is_external: bool,
+    /// Its serial number. Empty: the default of its bus.
+    pub serial: String,
     /// For a hot-plug: the port or SCSI target that it will have after a restart.
     pub port: Option<u32>,
 }
@@ -93,6 +95,7 @@ impl LaunchDisk {
             sector_bytes: disk.sector_bytes,
             shareable: disk.shareable,
             is_external: matches!(disk.source, DiskSource::Path(_)),
+            serial: disk.serial.clone(),
             port: None,
         }
     }
@@ -296,6 +299,8 @@ pub enum Adjustment {
     Medium(LaunchCdrom),
     /// This disk gets these limits for its operations and its speed.
     DiskLimits(Name, DiskLimits),
+    /// Whether the link of the NIC with this index is up.
+    Link(usize, bool),
 }
 
 /// Where a new process gets its memory from.

@@ -133,7 +133,7 @@ fn resolved(launch: &Launch, offers: &Offers, shareable: &BTreeSet<Name>) -> Dri
     spec.cdroms = Vec::new();
     for (drive, name) in launch.cdroms.iter().zip(names) {
         let medium = drive.medium.as_deref().map(text).transpose()?.map(FileRef::Path);
-        spec.cdroms.push(Cdrom { name, medium });
+        spec.cdroms.push(Cdrom { name, medium, boot_order: None });
     }
     for (nic, launch) in spec.nics.iter_mut().zip(&launch.nics) {
         *nic = nic.card();
@@ -284,6 +284,7 @@ mod tests {
             shareable,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         let disks = vec![
             disk("vda", [false, false, false]),

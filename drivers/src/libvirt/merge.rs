@@ -277,6 +277,7 @@ mod tests {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         let disks = spec.disks.iter().map(disk).collect();
         let drive = |drive: &Cdrom| LaunchCdrom { name: drive.name.clone(), medium: None };

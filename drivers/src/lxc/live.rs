@@ -40,6 +40,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         shareable: false,
         is_external: false,
         port: None,
+        serial: String::new(),
     };
     spec.disks = vec![dunlin_model::vm::Disk {
         format: root.format,

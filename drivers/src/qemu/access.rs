@@ -140,6 +140,7 @@ mod tests {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         let (silent, plain) = (disk("silent"), disk("plain"));
         mkfifoat(CWD, &silent.path, Mode::RUSR | Mode::WUSR).expect("a pipe");

@@ -22,9 +22,16 @@ impl Owner {
         match adjustment {
             Adjustment::DiskBytes(disk, bytes) => self.grow(disk, *bytes).await?,
             Adjustment::Medium(drive) => self.change_medium(drive).await?,
+            Adjustment::Link(index, is_up) => self.set_link(*index, *is_up).await?,
             Adjustment::DiskLimits(disk, limits) => self.limit(&self.node_of(disk)?, *limits).await?,
         }
         Ok(Answer::Done)
+    }
+
+    /// Plugs the cable of a NIC in or out.
+    pub(super) async fn set_link(&self, index: usize, is_up: bool) -> Result<(), Fault> {
+        self.qmp.run("set_link", json!({ "name": command::netdev(index), "up": is_up })).await?;
+        Ok(())
     }
 
     /// Grows a disk. The guest's kernel sees the new size at once.

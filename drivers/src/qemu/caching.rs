@@ -52,6 +52,7 @@ mod tests {
                 shareable,
                 is_external: false,
                 port: None,
+                serial: String::new(),
             };
             let [direct, no_flush] = nodes;
             let expect = json!({ "direct": direct, "no-flush": no_flush });

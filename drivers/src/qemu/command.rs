@@ -8,11 +8,12 @@ use std::os::fd::RawFd;
 use std::path::Path;
 
 use dunlin_model::capabilities::Accel;
-use dunlin_model::vm::addresses::disk_key;
+use dunlin_model::vm::addresses::{disk_key, nic_key};
 use dunlin_model::vm::{Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
 use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
 
+use super::boot_order::{BootOrder, ROM_BYTES};
 use super::pci::{self, PciPorts};
 use super::{boot_file, caching, cpu, disk_device, display_port, floppy, network_disk};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
@@ -243,6 +244,9 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     let spec = &launch.spec;
     words.pair("-name", format!("guest={},process={}", launch.name, launch.name));
     words.pair("-uuid", spec.uuid.unwrap_or(launch.vm.0).to_string());
+    for (key, text) in &spec.smbios {
+        words.pair("-smbios", format!("type=1,{key}={}", text.replace(',', ",,")));
+    }
     // No configuration files and no default devices: the machine has only what is listed here.
     for word in ["-nodefaults", "-no-user-config"] {
         words.word(word);
@@ -470,14 +474,15 @@ pub(super) fn drive_id(name: &Name) -> String {
 /// over the monitor, also later ones.
 fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
     let mut ata = Ata { machine: launch.spec.machine, ports, count: 0, controllers: BTreeSet::new() };
-    let (first_disk, first_drive) = match launch.spec.boot {
-        Boot::Cdrom => (launch.cdroms.len() + 1, 1),
-        Boot::Disk | Boot::Kernel { .. } => (1, launch.disks.len() + 1),
-    };
+    let order = BootOrder::of(launch);
     for (index, disk) in launch.disks.iter().enumerate() {
         let node = node(index);
         let drive = if is_filled_read_only(launch, disk) { view(&node) } else { node };
-        let tail = format!("drive={drive},bootindex={}{}", first_disk + index, disk_device::words(disk));
+        let tail = format!(
+            "drive={drive},bootindex={}{}",
+            order.index(&disk_key(&disk.name)),
+            disk_device::words(disk)
+        );
         // ATA has no read-only hard disks.
         let model = if disk.read_only { "ide-cd" } else { "ide-hd" };
         let device = match disk.bus {
@@ -494,9 +499,9 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
         };
         words.pair("-device", device);
     }
-    for (index, drive) in launch.cdroms.iter().enumerate() {
+    for drive in &launch.cdroms {
         let place = ata.place(words, &drive.name);
-        let (id, boot) = (drive_id(&drive.name), first_drive + index);
+        let (id, boot) = (drive_id(&drive.name), order.index(&disk_key(&drive.name)));
         words.pair("-device", format!("ide-cd,id={id},{place},bootindex={boot}"));
     }
 }
@@ -521,6 +526,11 @@ fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, ho
     // Without a boot ROM the guest boots faster, and no ROM file has to be the same on both hosts of a migration.
     let device = match launch.spec.machine {
         MachineType::Microvm => "virtio-net-device".to_owned(),
+        _ if asked.boot_order.is_some() => format!(
+            "{},romsize={ROM_BYTES},bootindex={}",
+            asked.model.device(),
+            BootOrder::of(launch).index(&nic_key(index))
+        ),
         _ => format!("{},romfile=", asked.model.device()),
     };
     let port = port_options(launch.spec.machine, host.ports, &DeviceName::Nic(index));

@@ -25,7 +25,13 @@ pub(super) fn properties(disk: &LaunchDisk) -> Vec<(&'static str, Value)> {
     }
     if disk.bus.is_scsi() {
         // Without it the disk has no identifier, by which guests tell their disks apart.
-        told.push(("device_id", json!(disk.name)));
+        told.push((
+            "device_id",
+            json!(if disk.serial.is_empty() { disk.name.as_str() } else { &disk.serial }),
+        ));
+    }
+    if !disk.serial.is_empty() {
+        told.push(("serial", json!(disk.serial)));
     }
     if disk.bus == DiskBus::Mptsas {
         // The controller gives it as the SAS address, and Linux ignores a disk that has none.

@@ -24,7 +24,7 @@ pub(super) fn options(launch: &Launch, access: &Access) -> Vec<(&'static str, St
     if launch.floppy.is_none() && launch.spec.floppy.is_none() {
         return Vec::new();
     }
-    let last = launch.disks.len() + launch.cdroms.len() + 1;
+    let last = super::boot_order::BootOrder::of(launch).index("floppy");
     let mut options = vec![("-global", format!("isa-fdc.bootindexA={last}"))];
     if launch.spec.machine != MachineType::Pc {
         options.push(("-device", "isa-fdc".to_owned()));

@@ -19,6 +19,7 @@ mod adjust;
 mod affinity;
 mod agent;
 mod boot_file;
+mod boot_order;
 mod caching;
 mod ceph_key;
 mod change_log;

@@ -14,7 +14,9 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::pci::{self, PciDevice};
 use super::qmp::QmpError;
-use super::{ceph_key, change_log, command, copy_before_write, disk_device, disk_server, network_disk, tap};
+use super::{
+    boot_order, ceph_key, change_log, command, copy_before_write, disk_device, disk_server, network_disk, tap,
+};
 use crate::hypervisor::{Device, DeviceName, LaunchDisk, LaunchNic};
 
 /// How long a guest may take to release a device. Linux needs less than 0.1 s, or a second if it is busy and emulated.
@@ -218,13 +220,19 @@ impl Owner {
         let mac = card.mac.unwrap_or_else(|| command::mac_of(self.record.vm, index));
         let mut device = json!({
             "driver": card.model.device(), "id": pci::id(port), "bus": bus, "addr": addr, "netdev": netdev,
-            "mac": mac.to_string(), "romfile": "",
+            "mac": mac.to_string(),
         });
+        match card.boot_order {
+            Some(_) => device["romsize"] = json!(boot_order::ROM_BYTES),
+            None => device["romfile"] = json!(""),
+        }
         if let Some(mtu) = end.announced_mtu(card.model) {
             device["host_mtu"] = json!(mtu);
         }
+        // Before, so that no packet gets through, and afterwards, so that the card learns of it.
+        self.set_link(index, !card.link_down).await?;
         self.qmp.run("device_add", device).await?;
-        Ok(())
+        self.set_link(index, !card.link_down).await
     }
 
     async fn has_device(&mut self, port: u32) -> Result<bool, Fault> {

@@ -310,6 +310,9 @@ impl Owner {
         for (index, disk) in launch.spec.disks.iter().enumerate().filter(|(_, disk)| !disk.limits.is_none()) {
             self.limit(&command::node(index), disk.limits).await?;
         }
+        for (index, _) in launch.spec.nics.iter().enumerate().filter(|(_, nic)| nic.link_down) {
+            self.set_link(index, false).await?;
+        }
         for drive in &launch.cdroms {
             self.change_medium(drive).await?;
         }

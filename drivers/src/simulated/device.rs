@@ -61,6 +61,8 @@ pub(super) fn unplug(record: &mut Record, device: &DeviceName) -> bool {
 pub(super) fn adjust(record: &mut Record, adjustment: &Adjustment) -> Result<(), String> {
     let (name, bytes) = match adjustment {
         Adjustment::DiskBytes(name, bytes) => (name, bytes),
+        // A simulated guest sends nothing over its NICs.
+        Adjustment::Link(..) => return Ok(()),
         Adjustment::DiskLimits(name, limits) => {
             let disk = record.disks.iter_mut().find(|disk| disk.name == *name);
             disk.ok_or_else(|| format!("it has no disk {name}"))?.limits = *limits;

@@ -364,6 +364,7 @@ impl Hypervisor for SimDriver {
         let power = match adjustment {
             Adjustment::DiskBytes(..) => DriverPower::GrowDisk,
             Adjustment::Medium(_) => DriverPower::ChangeMedium,
+            Adjustment::Link(..) => DriverPower::HotPlug,
             Adjustment::DiskLimits(..) => DriverPower::LimitDisk,
         };
         self.power(power, "adjust")?;

@@ -88,6 +88,7 @@ impl Fixture for SimFixture {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         }];
         launch
     }

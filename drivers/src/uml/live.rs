@@ -47,6 +47,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         }],
         cdroms: Vec::new(),
         floppy: None,

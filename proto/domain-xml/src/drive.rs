@@ -85,7 +85,7 @@ pub(super) fn drive(
     element.child("readonly");
     let turn = turn(&mut element);
     element.finish(import);
-    Ok(Some((turn, Cdrom { name, medium })))
+    Ok(Some((turn, Cdrom { name, medium, boot_order: None })))
 }
 
 /// Reads the medium in a drive. None: the drive is empty.

@@ -33,7 +33,11 @@ fn spec() -> VmSpec {
         Disk { limits, ..disk("vda", "/d/a.qcow2") },
         Disk { bus: DiskBus::Ide, format: DiskFormat::Raw, read_only: true, ..disk("hda", "/d/b & c.raw") },
     ];
-    spec.cdroms = vec![Cdrom { name: name("hdc"), medium: Some(FileRef::Path("/d/cd.iso".to_owned())) }];
+    spec.cdroms = vec![Cdrom {
+        name: name("hdc"),
+        medium: Some(FileRef::Path("/d/cd.iso".to_owned())),
+        boot_order: None,
+    }];
     let mac = Some("52:54:00:12:34:56".parse().unwrap());
     let network = NicNetwork::Tap("tap0".to_owned());
     spec.nics = vec![Nic { mac, model: NicModel::E1000, network, ..Default::default() }];
@@ -133,7 +137,7 @@ fn devices_are_as_libvirt_has_them() {
     };
     let disks = vec![disk("vda", "/dev/vg1/mail"), disk("vdb", "/dev/shm/a.raw")];
     let medium = Some(FileRef::Path("/dev/sr0".to_owned()));
-    let drive = Cdrom { name: "sda".parse().unwrap(), medium };
+    let drive = Cdrom { name: "sda".parse().unwrap(), medium, boot_order: None };
     let spec = VmSpec { disks, cdroms: vec![drive], ..VmSpec::new(64) };
     let document = write(&vm(spec.clone())).unwrap();
     assert_eq!(complaints(&document), "", "{document}");

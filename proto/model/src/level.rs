@@ -249,6 +249,8 @@ impl Level {
     pub const MEMORY_HEADROOM: Self = Self(5);
     /// VMs store the addresses of their devices.
     pub const DEVICE_ADDRESSES: Self = Self(5);
+    /// VMs have a boot order over all devices, serial numbers, SMBIOS texts, and NICs that are disconnected.
+    pub const DEVICE_SETTINGS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -121,6 +121,9 @@ impl VmSpec {
         if level < Level::DEVICE_ADDRESSES {
             self.addresses = Default::default();
         }
+        if level < Level::DEVICE_SETTINGS {
+            self.clear_device_settings();
+        }
         if level < Level::INITIAL_VARIABLES {
             self.uefi.iter_mut().for_each(|uefi| uefi.initial_variables.clear());
         }
@@ -151,6 +154,28 @@ impl VmSpec {
             floppy: None,
             ..self
         }
+    }
+
+    /// The first field that needs [`Level::DEVICE_SETTINGS`].
+    #[must_use]
+    pub fn device_setting(&self) -> Option<&'static str> {
+        let fields = [
+            (self.nics.iter().any(|nic| nic.link_down), "spec.nics.link_down"),
+            (self.nics.iter().any(|nic| nic.boot_order.is_some()), "spec.nics.boot_order"),
+            (self.disks.iter().any(|disk| disk.boot_order.is_some()), "spec.disks.boot_order"),
+            (self.cdroms.iter().any(|drive| drive.boot_order.is_some()), "spec.cdroms.boot_order"),
+            (self.disks.iter().any(|disk| !disk.serial.is_empty()), "spec.disks.serial"),
+            (!self.smbios.is_empty(), "spec.smbios"),
+        ];
+        fields.into_iter().find(|(is_set, _)| *is_set).map(|(_, field)| field)
+    }
+
+    /// Leaves all of those out.
+    pub fn clear_device_settings(&mut self) {
+        self.set_boot_order(&[]);
+        self.smbios.clear();
+        self.disks.iter_mut().for_each(|disk| disk.serial.clear());
+        self.nics.iter_mut().for_each(|nic| nic.link_down = false);
     }
 
     /// Replaces the devices of [`Level::MORE_DEVICES`] by the most similar older ones, or leaves them out. All disks stay.
@@ -217,6 +242,9 @@ impl Disk {
         if level < Level::MORE_DEVICES && self.bus.is_scsi() {
             self.bus = DiskBus::Virtio;
         }
+        if level < Level::DEVICE_SETTINGS {
+            (self.serial, self.boot_order) = Default::default();
+        }
         if level < Level::BACKUP_UIDS {
             self.clear_backup_uid();
         }
@@ -243,6 +271,9 @@ impl Disk {
 
 impl Nic {
     fn lower(&mut self, level: Level) {
+        if level < Level::DEVICE_SETTINGS {
+            (self.link_down, self.boot_order) = Default::default();
+        }
         if level < Level::NETWORKS {
             *self = self.card();
         }

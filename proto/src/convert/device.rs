@@ -21,7 +21,9 @@ records!(Disk {
     auth,
     linked,
     sector_bytes,
-    shareable
+    shareable,
+    serial,
+    boot_order,
 });
 
 records!(DiskAuth { user, password });
@@ -32,7 +34,7 @@ choices!([default] DiskCache { Default, None, Writeback, Writethrough, Directsyn
 
 records!([default] DiskLimits { iops, read_iops, write_iops, mib_s, read_mib_s, write_mib_s });
 
-records!(Cdrom { name, medium });
+records!(Cdrom { name, medium, boot_order });
 
 choices!([default] DiskBus { Virtio, Sata, Ide, Scsi, Pvscsi, Mptsas });
 
@@ -47,7 +49,21 @@ oneofs!(DiskSource in disk_source {
     Backup "backup" (disk),
 });
 
-records!(Nic { mac, model, network, limits, ip, ip6, groups, allow_spoofing, publish, vlan, trunk });
+records!(Nic {
+    mac,
+    model,
+    network,
+    limits,
+    ip,
+    ip6,
+    groups,
+    allow_spoofing,
+    publish,
+    vlan,
+    trunk,
+    boot_order,
+    link_down
+});
 
 records!([default] NicLimits { in_mib_s, out_mib_s });
 

@@ -54,6 +54,7 @@ records!(VmSpec {
     next,
     project or default_project(),
     addresses,
+    smbios,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });

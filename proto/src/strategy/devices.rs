@@ -32,7 +32,7 @@ pub(super) fn boot(machine: MachineType) -> BoxedStrategy<Boot> {
 
 pub(super) fn cdroms(machine: MachineType) -> impl Strategy<Value = Vec<Cdrom>> {
     let most = if machine == MachineType::Microvm { 0 } else { 4 };
-    vec((name(), of(file())).prop_map(|(name, medium)| Cdrom { name, medium }), 0..=most)
+    vec((name(), of(file())).prop_map(|(name, medium)| Cdrom { name, medium, boot_order: None }), 0..=most)
 }
 
 fn network_disk() -> impl Strategy<Value = NetworkDisk> {
@@ -109,6 +109,8 @@ pub(super) fn disk(machine: MachineType) -> impl Strategy<Value = Disk> {
                 linked,
                 sector_bytes,
                 shareable,
+                serial: String::new(),
+                boot_order: None,
             }
         },
     )

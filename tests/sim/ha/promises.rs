@@ -37,7 +37,7 @@ fn draw_settings(rng: &mut Rng, number: u64, spec: &mut VmSpec) {
     if rng.chance(30) {
         let medium = Some(FileRef::Path("/media/tools.iso".to_owned()));
         (spec.machine, spec.cdroms) =
-            (MachineType::Q35, vec![Cdrom { name: "cd0".parse().unwrap(), medium }]);
+            (MachineType::Q35, vec![Cdrom { name: "cd0".parse().unwrap(), medium, boot_order: None }]);
     }
     if let Some(pool) = &mut spec.disks[0].pool {
         *pool = rng.pick(&POOLS).unwrap().parse().unwrap();

@@ -53,7 +53,7 @@ pub(super) fn cdrom(text: &str, index: usize) -> Result<Cdrom, Invalid> {
         "empty" => None,
         medium => Some(file_ref("--cd", medium.strip_prefix("image:").unwrap_or(medium))?),
     };
-    Ok(Cdrom { name, medium })
+    Ok(Cdrom { name, medium, boot_order: None })
 }
 
 pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {

@@ -63,6 +63,7 @@ struct GivenDisk {
     shared: bool,
     read_only: bool,
     linked: bool,
+    serial: String,
 }
 
 impl GivenDisk {
@@ -88,6 +89,7 @@ impl GivenDisk {
             "format" => self.format = word("--disk format", Some(value), "qcow2, raw or vmdk")?,
             "cache" => set(&mut self.cache, word("--disk cache", Some(value), CACHES)?),
             "sector" => self.sector_bytes = Some(sector(value)?),
+            "serial" => value.clone_into(&mut self.serial),
             "shared" => self.shared = true,
             "ro" => self.read_only = true,
             "linked" => self.linked = true,
@@ -121,6 +123,7 @@ impl GivenDisk {
             cache: self.cache,
             auth: self.user.map(|user| DiskAuth { user, password }),
             linked: self.linked,
+            serial: self.serial,
             sector_bytes: self.sector_bytes,
             ..Disk::new(name, source)
         })
@@ -131,7 +134,7 @@ fn refuse(problem: impl Into<String>) -> Invalid {
     Invalid::new(
         "--disk",
         problem,
-        "image=NAME, path=/ON/HOST, empty=SIZE (as in 20G), volume=NAME, url=URL or backup=BACKUP/DISK; then name=, size=SIZE, pool=, linked, bus=, format=, shared, ro, cache=, sector=",
+        "image=NAME, path=/ON/HOST, empty=SIZE (as in 20G), volume=NAME, url=URL or backup=BACKUP/DISK; then name=, size=SIZE, pool=, linked, bus=, format=, shared, ro, cache=, sector=, serial=",
     )
 }
 

@@ -194,7 +194,7 @@ mod tests {
         check(
             "spec: {mem_mib: 64, disks: [{name: vda, bsu: ide, source: {empty_mib: 1}}]}",
             ": spec.disks[0].bsu: there is no such field; allowed: name, bus, format, source, shared, read_only, size_mib, limits, \
-             detect_format, pool, cache, auth, linked, sector_bytes, shareable; did you mean `bus`?",
+             detect_format, pool, cache, auth, linked, sector_bytes, shareable, serial, boot_order; did you mean `bus`?",
         );
         check(
             "spec: {mem_mib: 64, nics: [{model: e100}]}",

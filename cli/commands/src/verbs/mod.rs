@@ -27,6 +27,7 @@ pub mod get;
 pub mod guest;
 pub mod ha;
 mod ha_flags;
+mod hardware_flags;
 pub mod host;
 pub mod host_maintain;
 pub mod host_power;

@@ -13,6 +13,7 @@ use dunlin_model::{Invalid, Secret};
 
 use super::device_flags::{cdrom, nic_of};
 use super::disk_flag::disk_on;
+use super::hardware_flags::HardwareFlags;
 use super::port_flags::PortFlags;
 use super::vm_flags::VmFlags;
 use crate::args::{key_value, once};
@@ -57,6 +58,8 @@ pub struct NewVmFlags {
     nics: Vec<String>,
     #[command(flatten)]
     ports: PortFlags,
+    #[command(flatten)]
+    hardware: HardwareFlags,
     /// File with public SSH keys for the guest's default user, such as ~/.ssh/id_ed25519.pub; can be repeated
     #[arg(long = "ssh-key", value_name = "FILE")]
     ssh_keys: Vec<PathBuf>,
@@ -119,6 +122,7 @@ impl NewVmFlags {
             spec.nics.push(nic_of(model, text)?);
         }
         self.ports.apply(&mut spec.nics)?;
+        self.hardware.apply(spec)?;
         self.apply_login(spec)?;
         self.apply_files(spec)
     }

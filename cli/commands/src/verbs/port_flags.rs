@@ -10,7 +10,8 @@ use dunlin_model::{Invalid, Name};
 use super::device_flags::parts;
 
 /// The keys of those settings.
-pub(super) const KEYS: [&str; 7] = ["ip", "ip6", "groups", "publish", "vlan", "trunk", "allow-spoofing"];
+pub(super) const KEYS: [&str; 8] =
+    ["ip", "ip6", "groups", "publish", "vlan", "trunk", "allow-spoofing", "link"];
 
 #[derive(Debug, Args)]
 pub(super) struct PortFlags {
@@ -71,6 +72,13 @@ pub(super) fn set(nic: &mut Nic, flag: &str, key: &str, value: &str) -> Result<(
         "trunk" => given.map(parse).transpose().map(|trunk| nic.trunk = trunk.unwrap_or_default()),
         "groups" => items.map(parse).collect::<Result<_, _>>().map(|groups| nic.groups = groups),
         "publish" => items.map(parse).collect::<Result<_, _>>().map(|ports| nic.publish = ports),
+        "link" if ["up", "down"].iter().any(|word| value.eq_ignore_ascii_case(word)) => {
+            nic.link_down = value.eq_ignore_ascii_case("down");
+            Ok(())
+        }
+        "link" => {
+            return Err(Invalid::new(format!("{flag} link"), format!("{value:?} is invalid"), "up or down"));
+        }
         "allow-spoofing" => switch(value).map(|is_on| nic.allow_spoofing = is_on),
         _ => return Err(Invalid::new(flag, format!("{key:?} is not known"), KEYS.join(", "))),
     };

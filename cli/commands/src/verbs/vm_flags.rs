@@ -287,6 +287,9 @@ impl VmFlags {
             };
         }
         set(&mut spec.boot, word::<Boot>("--boot", self.boot.as_deref(), "disk or cdrom")?);
+        if self.boot.is_some() {
+            spec.set_boot_order(&[]);
+        }
         if let Some(disk) = &self.floppy {
             spec.floppy = Some(file_ref("--floppy", disk.strip_prefix("image:").unwrap_or(disk))?);
         }

@@ -6,6 +6,7 @@ use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_limit};
+use super::hardware_flags::HardwareFlags;
 use super::port_flags::{PortFlags, set_nic};
 use super::vm_choice::VmChoice;
 use super::vm_create::detects_formats;
@@ -58,6 +59,8 @@ pub struct VmSetArgs {
     next: bool,
     #[command(flatten)]
     ports: PortFlags,
+    #[command(flatten)]
+    hardware: HardwareFlags,
     #[command(flatten)]
     without: WithoutFlags,
     #[command(flatten)]
@@ -121,6 +124,9 @@ async fn change(
     }
     refuse_absent(&before, args)?;
     change_nics(&mut before.spec.nics.clone(), args, &added)?;
+    let mut after = before.clone();
+    apply(&mut after, args, &added);
+    args.hardware.apply(&mut after.spec)?;
     for (name, growth) in &args.disk_sizes {
         let size_mib = grown_mib(session, &before, name, *growth).await?;
         let disk = before.spec.disks.iter().find(|disk| disk.name == *name);
@@ -276,7 +282,7 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
         .for_each(|drive| drive.medium = None);
     for drive in &added.drives {
         match spec.cdroms.iter_mut().find(|has| has.name == drive.name) {
-            Some(has) => has.clone_from(drive),
+            Some(has) => has.medium.clone_from(&drive.medium),
             None => spec.cdroms.push(drive.clone()),
         }
     }
@@ -289,6 +295,7 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
         }
     }
     let _ = change_nics(&mut spec.nics, args, added);
+    let _ = args.hardware.apply(spec);
 }
 
 /// Indexes are those before the change.

@@ -312,7 +312,7 @@ mod tests {
         assert_eq!(lacking, [(name("2-b.iso"), other.to_owned())]);
 
         let medium = |text: &str| Some(FileRef::Image(name(text)));
-        let drive = |text: &str| Cdrom { name: name("cd0"), medium: medium(text) };
+        let drive = |text: &str| Cdrom { name: name("cd0"), medium: medium(text), boot_order: None };
         let root = Disk::new(name("vda"), DiskSource::Image(name("b.iso")));
         let mut spec = VmSpec { disks: vec![root], cdroms: vec![drive("a.iso")], ..VmSpec::new(64) };
         spec.floppy = medium("b.iso");

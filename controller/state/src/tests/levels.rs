@@ -78,7 +78,7 @@ fn level_2(fleet: &mut Fleet) -> Vec<Command> {
     let checked = Write::Checked { expect: None, claim: None, asked: String::new(), write };
     let seeded = VmSpec { cloud_init: Some(CloudInit::default()), ..VmSpec::new(64) };
     let asked = VmSpec { guest_agent: Some(GuestAgent::default()), ..VmSpec::new(64) };
-    let drive = Cdrom { name: name("cd0"), medium: None };
+    let drive = Cdrom { name: name("cd0"), medium: None, boot_order: None };
     let driven = VmSpec { cdroms: vec![drive], ..VmSpec::new(64) };
     let writes = [
         set_host(fleet, "r1", resources()),

@@ -204,7 +204,7 @@ fn what_lies_in_a_drive_is_raw() {
         Write::CreateVm { uid, own_uid: false, name, labels: Labels::new(), spec }
     };
     let medium = |image: &str| Some(FileRef::Image(image.parse().unwrap()));
-    let drive = |image| Cdrom { name: "cd0".parse().unwrap(), medium: medium(image) };
+    let drive = |image| Cdrom { name: "cd0".parse().unwrap(), medium: medium(image), boot_order: None };
     let with = |cd, floppy| VmSpec { cdroms: vec![drive(cd)], floppy: medium(floppy), ..VmSpec::new(64) };
     let refused = |fleet: &mut Fleet, spec, field| {
         says(&fleet.write_refused(create(spec)), ErrorCode::InvalidArgument, field);

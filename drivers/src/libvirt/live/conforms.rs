@@ -136,6 +136,7 @@ impl Fixture for LibvirtFixture {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         Launch {
             vm,

@@ -29,6 +29,7 @@ fn disk(path: &Path) -> LaunchDisk {
         shareable: false,
         is_external: false,
         port: None,
+        serial: String::new(),
     }
 }
 

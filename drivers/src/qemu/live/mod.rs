@@ -166,6 +166,7 @@ impl Fleet {
             shareable: false,
             is_external: false,
             port: None,
+            serial: String::new(),
         };
         Launch {
             vm: self.vm,

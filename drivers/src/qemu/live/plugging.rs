@@ -24,6 +24,7 @@ fn disk(path: &Path, bus: DiskBus) -> LaunchDisk {
         shareable: false,
         is_external: false,
         port: None,
+        serial: String::new(),
     }
 }
 

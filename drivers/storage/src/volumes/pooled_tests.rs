@@ -266,7 +266,7 @@ async fn the_tpm_of_a_backup_is_where_its_disk_is() {
     host.spec.disks[0].pool = Some(name("share"));
     host.spec.tpm = true;
     let medium = Some(FileRef::Path("/nowhere/install.iso".to_owned()));
-    host.spec.cdroms = vec![Cdrom { name: name("cd"), medium }];
+    host.spec.cdroms = vec![Cdrom { name: name("cd"), medium, boot_order: None }];
     host.driver = Some(Arc::new(Qemu::new(QemuConfig::new(host.dir.path().join("qemu")))));
     let refused = host.prepare().await.unwrap_err();
     assert!(matches!(refused, VolumeError::Missing { .. }), "{refused}");

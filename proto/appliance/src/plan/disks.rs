@@ -124,7 +124,7 @@ fn add_cdroms(machine: &mut Machine) {
     }
     for _ in 0..machine.cdroms.min(room) {
         let name = free_name(&machine.spec, Cdrom::bus(machine.spec.machine).unwrap_or(DiskBus::Sata));
-        machine.spec.cdroms.push(Cdrom { name, medium: None });
+        machine.spec.cdroms.push(Cdrom { name, medium: None, boot_order: None });
     }
 }
 

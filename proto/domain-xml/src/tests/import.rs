@@ -69,7 +69,7 @@ fn what_libvirt_adds_is_taken_quietly() {
     let mut spec = VmSpec::new(2048);
     (spec.cpus, spec.accel, spec.restart) = (2, AccelChoice::Kvm, RestartPolicy::Never);
     spec.disks = vec![Disk::new(name("vda"), DiskSource::Path("/srv/mail.qcow2".to_owned()))];
-    spec.cdroms = vec![Cdrom { name: name("sda"), medium: None }];
+    spec.cdroms = vec![Cdrom { name: name("sda"), medium: None, boot_order: None }];
     let (mac, network) = (Some("52:54:00:0a:0b:0c".parse().unwrap()), NicNetwork::Network(name("office")));
     spec.nics = vec![Nic { mac, model: NicModel::Virtio, network, ..Default::default() }];
     spec.vnc = Some(Vnc { listen: "127.0.0.1".to_owned(), ..Vnc::default() });

@@ -29,7 +29,7 @@ fn boot() -> impl Strategy<Value = Boot> {
 
 fn cdrom() -> impl Strategy<Value = Cdrom> {
     let medium = prop_oneof![name().prop_map(FileRef::Image), path().prop_map(FileRef::Path)];
-    (name(), of(medium)).prop_map(|(name, medium)| Cdrom { name, medium })
+    (name(), of(medium)).prop_map(|(name, medium)| Cdrom { name, medium, boot_order: None })
 }
 
 pub(super) const URLS: [&str; 3] =

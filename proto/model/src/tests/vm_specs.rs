@@ -189,7 +189,7 @@ fn with_login(user: &str, options: &str, comment: &str) -> VmSpec {
 }
 
 fn drive(name: &str) -> Cdrom {
-    Cdrom { name: name.parse().unwrap(), medium: None }
+    Cdrom { name: name.parse().unwrap(), medium: None, boot_order: None }
 }
 
 /// Disks can grow in all ways to state their size, and a smaller size is refused. A disk with another source is a new disk.

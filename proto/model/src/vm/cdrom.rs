@@ -15,6 +15,9 @@ pub struct Cdrom {
     /// The medium, a raw image or file; none if the drive is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub medium: Option<FileRef>,
+    /// Its place in the boot order; lower numbers go first. None: after those that have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<u32>,
 }
 
 impl Cdrom {

@@ -66,6 +66,12 @@ pub struct Disk {
     /// Other VMs may write to the disk at the same time. A volume sets it itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shareable: bool,
+    /// Serial number that the guest sees, up to 36 characters; virtio, SATA and IDE show the first 20.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub serial: String,
+    /// Its place in the boot order; lower numbers go first. None: after those that have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<u32>,
 }
 
 impl Disk {
@@ -89,6 +95,8 @@ impl Disk {
             linked: false,
             sector_bytes: None,
             shareable: false,
+            serial: String::new(),
+            boot_order: None,
         }
     }
 

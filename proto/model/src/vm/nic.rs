@@ -16,7 +16,7 @@ const GROUPS_MAX: u64 = 16;
 /// Most published ports of a NIC. A VM that needs more belongs on a LAN.
 const PUBLISHED_MAX: u64 = 64;
 
-/// One network card. The fields from `ip` on need a managed network, and change at once while the VM runs.
+/// One network card. The fields from `ip` to `trunk` need a managed network, and change at once while the VM runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nic {
@@ -53,6 +53,12 @@ pub struct Nic {
     /// VLANs that the guest gets with their tags, on a LAN.
     #[serde(default, skip_serializing_if = "Ranges::is_empty")]
     pub trunk: Ranges,
+    /// Its place in the boot order; lower numbers go first. None: the VM does not boot from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<u32>,
+    /// Its cable is unplugged. Changes at once while the VM runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub link_down: bool,
 }
 
 impl Nic {
@@ -64,6 +70,8 @@ impl Nic {
             model: self.model,
             network: self.network.clone(),
             limits: self.limits,
+            boot_order: self.boot_order,
+            link_down: self.link_down,
             ..Self::default()
         }
     }

@@ -36,7 +36,11 @@ impl Comparison<'_> {
         let Self { built, spec, .. } = self;
         let disks = built.disks.iter().chain(&spec.disks).filter(|disk| self.changes_disk(disk));
         let drives = spec.cdroms.iter().filter(|drive| {
-            self.can(DriverPower::ChangeMedium) && built.cdroms.iter().any(|has| has.name == drive.name)
+            self.can(DriverPower::ChangeMedium)
+                && built
+                    .cdroms
+                    .iter()
+                    .any(|has| (&has.name, has.boot_order) == (&drive.name, drive.boot_order))
         });
         let nics = (0..built.nics.len().max(spec.nics.len())).filter(|index| self.changes_nic(*index));
         let disks = disks.map(|disk| format!("disks[{}]", disk.name));
@@ -72,6 +76,12 @@ impl Comparison<'_> {
 
     fn changes_nic(&self, index: usize) -> bool {
         let (has, wants) = (self.built.nics.get(index), self.spec.nics.get(index));
+        if has
+            .zip(wants)
+            .is_some_and(|(has, wants)| has.is_same_device(wants) && has.boot_order != wants.boot_order)
+        {
+            return false;
+        }
         let is_same = |(has, wants): (&Nic, &Nic)| has.is_same_device(wants);
         let has_port = |nic: &Nic| nic.model == NicModel::Virtio || self.spec.machine == MachineType::Pc;
         has.zip(wants).is_some_and(is_same) || self.plugs(has.into_iter().chain(wants).all(has_port))

@@ -168,6 +168,9 @@ pub struct VmSpec {
     /// Where the devices are, if that does not follow from their order. The cluster maintains it, and ignores it in updates.
     #[serde(default, skip_serializing_if = "DeviceAddresses::is_default")]
     pub addresses: DeviceAddresses,
+    /// What the guest reads about its machine in SMBIOS: manufacturer, product, version, serial, sku and family.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub smbios: BTreeMap<String, String>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -232,6 +235,7 @@ impl VmSpec {
             protected: false,
             start_order: None,
             next: None,
+            smbios: BTreeMap::new(),
             addresses: DeviceAddresses::default(),
         }
     }
@@ -267,6 +271,7 @@ impl VmSpec {
         self.validate_fw_cfg()?;
         self.validate_floppy()?;
         self.validate_notes()?;
+        self.validate_serials()?;
         self.validate_next()?;
         self.ha.iter().try_for_each(HaSpec::validate)?;
         self.start_order.iter().try_for_each(StartOrder::validate)?;
@@ -410,6 +415,7 @@ impl VmSpec {
                 .then_some(Level::MORE_DEVICES),
             (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
             (!self.addresses.is_default()).then_some(Level::DEVICE_ADDRESSES),
+            self.device_setting().map(|_| Level::DEVICE_SETTINGS),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
             self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),

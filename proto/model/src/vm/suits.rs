@@ -68,6 +68,7 @@ impl VmSpec {
             (self.ignition.is_some(), "spec.ignition"),
             (!self.fw_cfg.is_empty(), "spec.fw_cfg"),
             (self.floppy.is_some(), "spec.floppy"),
+            self.device_setting().map_or((false, ""), |field| (true, field)),
         ];
         let problem = || format!("is not supported by the driver {driver}");
         if let Some((_, field)) = asked.into_iter().find(|(is_asked, _)| *is_asked) {

@@ -1,0 +1,26 @@
+//! The order in which the firmware tries disks, CD-ROM drives and NICs. Each device carries its place, which so goes when it is removed.
+
+use super::VmSpec;
+use super::addresses::{disk_key, nic_key};
+
+impl VmSpec {
+    /// The devices that have a place in the boot order, by the keys of their addresses. The firmware tries them before all others.
+    #[must_use]
+    pub fn boot_order(&self) -> Vec<String> {
+        let disks = self.disks.iter().filter_map(|disk| Some((disk.boot_order?, disk_key(&disk.name))));
+        let drives = self.cdroms.iter().filter_map(|drive| Some((drive.boot_order?, disk_key(&drive.name))));
+        let nics =
+            self.nics.iter().enumerate().filter_map(|(index, nic)| Some((nic.boot_order?, nic_key(index))));
+        let mut all: Vec<_> = disks.chain(drives).chain(nics).collect();
+        all.sort_by_key(|(place, _)| *place);
+        all.into_iter().map(|(_, key)| key).collect()
+    }
+
+    /// Replaces that order. Keys of devices that the VM does not have are skipped.
+    pub fn set_boot_order(&mut self, keys: &[String]) {
+        let place = |key: String| (1..).zip(keys).find(|(_, one)| **one == key).map(|(place, _)| place);
+        self.disks.iter_mut().for_each(|disk| disk.boot_order = place(disk_key(&disk.name)));
+        self.cdroms.iter_mut().for_each(|drive| drive.boot_order = place(disk_key(&drive.name)));
+        self.nics.iter_mut().enumerate().for_each(|(index, nic)| nic.boot_order = place(nic_key(index)));
+    }
+}
