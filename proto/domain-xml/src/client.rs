@@ -84,7 +84,6 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
         fw_cfg: stored.fw_cfg.clone().into_iter().chain(new.fw_cfg).collect(),
         guest_agent: new.guest_agent.map(|agent| stored.guest_agent.unwrap_or(agent)),
         sim: new.sim.or_else(|| stored.sim.clone()),
-        watchdog: stored.watchdog,
         os: stored.os,
         addresses: stored.addresses.clone(),
         ..new
@@ -99,6 +98,8 @@ pub fn keep_port(nic: &mut Nic, had: &Nic) {
         *nic = Nic {
             model: nic.model,
             limits: nic.limits,
+            link_down: nic.link_down,
+            boot_order: nic.boot_order,
             vlan: nic.vlan,
             trunk: nic.trunk.clone(),
             ..had.clone()

@@ -38,6 +38,7 @@ pub(super) fn devices(
         spec.rng = !devices.all("rng").is_empty();
     }
     usual_ones(&mut devices, import, spec.driver);
+    watchdog(&mut devices, import, spec);
     of_hosts(&mut devices, import);
     devices.finish(import);
     Ok(())
@@ -71,7 +72,7 @@ fn network_cards(
             element.remark(import, Loss::Nic, format!("VMs have at most {DEVICES_MAX} network cards"));
             continue;
         }
-        spec.nics.extend(nic::nic(element, import, spec.machine, usual)?);
+        spec.nics.extend(nic::nic(element, import, spec, usual)?);
     }
     Ok(())
 }
@@ -147,10 +148,16 @@ fn usual_ones(devices: &mut Element<'_>, import: &mut Import, driver: DriverName
             console.remark(import, Loss::Change, "the console is the first serial port, ttyS0 in Linux");
         }
     }
+}
+
+fn watchdog(devices: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
+    let is_possible = has_extras(spec.driver) && spec.machine != MachineType::Microvm && !import.is_exact();
     for mut watchdog in devices.all("watchdog") {
-        // This watchdog is a part of the machine.
-        if watchdog.attr("model") != Some("itco") {
-            watchdog.remark(import, Loss::Change, "it is left out; `dunlin vm set --watchdog` adds one");
+        match (watchdog.attr("model"), watchdog.attr("action")) {
+            // This watchdog is a part of the machine.
+            (Some("itco"), _) => {}
+            (Some("i6300esb"), None | Some("reset")) if is_possible => spec.watchdog = true,
+            _ => watchdog.remark(import, Loss::Change, "it is left out; `dunlin vm set --watchdog` adds one"),
         }
     }
 }

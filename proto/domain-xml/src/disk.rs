@@ -5,9 +5,10 @@
 
 use dunlin_model::vm::limits::RATE_MAX;
 use dunlin_model::vm::sector::LARGE_SECTOR_BYTES;
+use dunlin_model::vm::serial::is_serial;
 use dunlin_model::vm::spec::{DEVICES_MAX, DISKS_MAX, IDE_MAX};
 use dunlin_model::vm::{
-    Boot, Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, MachineType, VmSpec,
+    Boot, Cdrom, Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, MachineType, VmSpec,
 };
 
 use super::bus::{Board, Turn, turn};
@@ -61,8 +62,9 @@ pub(super) fn disks(
         disks.sort_by_key(|(turn, _)| *turn);
         drives.sort_by_key(|(turn, _)| *turn);
     }
-    spec.disks.extend(disks.into_iter().map(|(_, disk)| disk));
-    spec.cdroms.extend(drives.into_iter().map(|(_, drive)| drive));
+    let order = |turn: Turn| Some(turn).filter(|turn| has_extras && *turn != Turn::MAX);
+    spec.disks.extend(disks.into_iter().map(|(turn, disk)| Disk { boot_order: order(turn), ..disk }));
+    spec.cdroms.extend(drives.into_iter().map(|(turn, drive)| Cdrom { boot_order: order(turn), ..drive }));
     if spec.hides_boot_disk() {
         let first = &mut spec.disks[0];
         let has_sata = spec.machine == MachineType::Q35 && first.sector_bytes.is_none();
@@ -110,10 +112,21 @@ fn disk(
     }
     let turn = turn(&mut element);
     let limits = limits(&mut element, import)?;
+    let serial = if board.has_extras { serial(&mut element, import) } else { String::new() };
     element.finish(import);
-    let disk = Disk { limits, cache, auth, sector_bytes, shareable, ..Disk::new(name, source) };
+    let disk = Disk { serial, limits, cache, auth, sector_bytes, shareable, ..Disk::new(name, source) };
     let pool = disk.volume().zip(pool).and_then(|(volume, pool)| import.pool_of(volume, pool));
     Ok(Some((turn, Disk { bus, format, shared, read_only, pool, ..disk })))
+}
+
+fn serial(disk: &mut Element<'_>, import: &mut Import) -> String {
+    let Some(mut element) = disk.child("serial") else { return String::new() };
+    let text = element.text();
+    if is_serial(text.trim()) {
+        return text.trim().to_owned();
+    }
+    element.remark(import, Loss::Change, "the disk has another serial number in the guest");
+    String::new()
 }
 
 fn source(

@@ -80,6 +80,9 @@ fn domain(
     if let Some(devices) = root.child("devices") {
         device::devices(devices, import, &mut spec, is_container)?;
     }
+    if has_extras(spec.driver) && !import.is_exact() {
+        super::boot_order::read(&root, &mut spec);
+    }
     of_devices.apply(&mut spec);
     leave_to_libvirt(&root, import, &mut spec);
     root.finish(import);

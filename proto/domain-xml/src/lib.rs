@@ -14,6 +14,7 @@
 //! [`VmSpec`]: dunlin_model::vm::VmSpec
 //! [`AccelChoice::Any`]: dunlin_model::vm::AccelChoice::Any
 
+mod boot_order;
 mod bus;
 pub mod capabilities;
 pub mod client;

@@ -7,7 +7,7 @@ pub(super) const AGENT: &str = "org.qemu.guest_agent.0";
 
 /// The remark on a VM that should boot from the network.
 pub(super) const NO_NETWORK_BOOT: &str =
-    "VMs do not boot from the network; use a disk, a CD-ROM drive or a kernel";
+    "VMs of this driver do not boot from the network; use a disk, a CD-ROM drive or a kernel";
 
 /// The remark on a VM that should boot from a floppy disk first.
 pub(super) const LAST_FLOPPY: &str = "the floppy disk is tried last, behind disks and CD-ROM drives";

@@ -3,12 +3,12 @@
 //! A bridge or an interface of a host becomes a network of the same name. The agent's configuration says what is behind that name.
 
 use dunlin_model::network::Ranges;
-use dunlin_model::vm::{Mac, MachineType, Nic, NicLimits, NicModel, NicNetwork};
+use dunlin_model::vm::{Mac, MachineType, Nic, NicLimits, NicModel, NicNetwork, VmSpec};
 use dunlin_model::{Invalid, Name};
 
 use super::disk::whole;
 use super::element::{Element, Import};
-use super::machine::NO_NETWORK_BOOT;
+use super::machine::{NO_NETWORK_BOOT, has_extras};
 use super::remark::Loss;
 use super::{XmlError, names};
 
@@ -16,7 +16,7 @@ use super::{XmlError, names};
 pub(super) fn nic(
     mut element: Element<'_>,
     import: &mut Import,
-    machine: MachineType,
+    spec: &VmSpec,
     usual: NicModel,
 ) -> Result<Option<Nic>, XmlError> {
     let network = match network(&mut element, import) {
@@ -26,7 +26,7 @@ pub(super) fn nic(
             return Ok(None);
         }
     };
-    let Some(model) = model(&mut element, import, machine, usual) else { return Ok(None) };
+    let Some(model) = model(&mut element, import, spec.machine, usual) else { return Ok(None) };
     let mut mac = None;
     if let Some(mut address) = element.child("mac") {
         // QEMU treats an address of zeros as missing.
@@ -36,20 +36,13 @@ pub(super) fn nic(
         }
         address.finish(import);
     }
-    if element.child("link").is_some_and(|mut link| link.attr("state") == Some("down")) {
-        // A client is shown no remarks, and would believe that the guest is cut off.
-        let loss = if import.is_of_client() { Loss::Part } else { Loss::Change };
-        element.remark(import, loss, "the card is connected from the start");
-    }
-    if element.child("boot").is_some_and(|mut boot| boot.attr("order") == Some("1")) {
-        element.remark(import, Loss::Change, NO_NETWORK_BOOT);
-    }
+    let (link_down, boot_order) = link_and_boot_order(&mut element, import, spec);
     let mut limits = limits(&mut element, import)?;
     if network == NicNetwork::User && !limits.is_none() {
         element.remark(import, Loss::Detail, "a card behind the hypervisor's NAT has no limits");
         limits = NicLimits::default();
     }
-    let mut nic = Nic { mac, model, network, limits, ..Nic::default() };
+    let mut nic = Nic { mac, model, network, limits, boot_order, link_down, ..Nic::default() };
     if nic.network_name().is_some()
         && import.reads_vlans()
         && let Some(vlan) = element.child("vlan")
@@ -58,6 +51,23 @@ pub(super) fn nic(
     }
     element.finish(import);
     Ok(Some(nic))
+}
+
+fn link_and_boot_order(element: &mut Element<'_>, import: &mut Import, spec: &VmSpec) -> (bool, Option<u32>) {
+    let is_down = element.child("link").is_some_and(|mut link| link.attr("state") == Some("down"));
+    let order = element.child("boot").and_then(|mut boot| boot.attr("order")?.parse().ok());
+    if has_extras(spec.driver) && !import.is_exact() {
+        return (is_down, order);
+    }
+    if is_down {
+        // A client is shown no remarks, and would believe that the guest is cut off.
+        let loss = if import.is_of_client() { Loss::Part } else { Loss::Change };
+        element.remark(import, loss, "the card is connected from the start");
+    }
+    if order == Some(1) {
+        element.remark(import, Loss::Change, NO_NETWORK_BOOT);
+    }
+    (false, None)
 }
 
 /// The VLAN of untagged frames, and the tagged ones. As in libvirt, several tags make a trunk.

@@ -160,6 +160,7 @@ fn order(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
             _ if import.is_exact() => {
                 first.get_or_insert("");
             }
+            Some("network") if has_extras(spec.driver) => {}
             Some("network") => boot.remark(import, Loss::Change, NO_NETWORK_BOOT),
             Some("fd") => boot.remark(import, Loss::Change, LAST_FLOPPY),
             _ => boot.remark(import, Loss::Detail, "VMs boot from disks and CD-ROM drives"),

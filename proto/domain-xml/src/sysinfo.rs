@@ -9,12 +9,13 @@ use dunlin_model::Secret;
 use dunlin_model::vm::VmSpec;
 use dunlin_model::vm::fw_cfg::{FW_CFG_BYTES_MAX, FW_CFG_FILES_MAX, is_name};
 use dunlin_model::vm::ignition::IGNITION_FILES;
+use dunlin_model::vm::serial::is_smbios;
 
 use super::element::{Element, Import};
 use super::machine::{NO_ARGUMENTS, has_extras};
 use super::remark::Loss;
 
-/// Texts besides the UUID that a guest can read in its SMBIOS.
+/// The parts of SMBIOS that VMs do not have.
 const TEXTS: [&str; 4] = ["bios", "baseBoard", "chassis", "oemStrings"];
 
 /// Beginnings of the names of files that configure the UEFI firmware, and that guests do not read.
@@ -39,8 +40,15 @@ enum Content {
 /// Reads all of it.
 pub(super) fn read(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     let has_files = has_extras(spec.driver) && !import.is_exact();
+    let is_shown = root
+        .node()
+        .descendants()
+        .any(|node| node.has_tag_name("smbios") && node.attribute("mode") == Some("sysinfo"));
     for mut info in root.all("sysinfo") {
         if info.attr("type") != Some("fwcfg") {
+            if let Some(system) = info.child("system").filter(|_| has_files && is_shown) {
+                read_system(system, import, spec);
+            }
             if TEXTS.iter().any(|part| info.child(part).is_some()) {
                 info.remark(import, Loss::Detail, "the guest reads the hypervisor's own texts in its SMBIOS");
             }
@@ -55,6 +63,17 @@ pub(super) fn read(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpe
         files.into_iter().for_each(|file| hand_over(file, import, spec));
         if has_others {
             line.remark(import, Loss::Part, NO_ARGUMENTS);
+        }
+    }
+}
+
+fn read_system(mut system: Element<'_>, import: &mut Import, spec: &mut VmSpec) {
+    for mut entry in system.all("entry") {
+        let (key, text) = (entry.attr("name").unwrap_or_default(), entry.text());
+        if is_smbios(key, text.trim()) {
+            spec.smbios.insert(key.to_owned(), text.trim().to_owned());
+        } else if key != "uuid" && !text.trim().is_empty() {
+            entry.remark(import, Loss::Change, "the guest does not get this text");
         }
     }
 }

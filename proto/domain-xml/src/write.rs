@@ -97,6 +97,7 @@ impl Writer<'_> {
             self.line(1, format_args!("<iothreads>{}</iothreads>", spec.io_threads));
         }
         self.os(spec)?;
+        self.smbios(spec)?;
         self.files(spec)?;
         self.cpu(spec)?;
         self.line(1, format_args!("<on_poweroff>destroy</on_poweroff>"));

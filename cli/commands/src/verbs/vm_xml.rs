@@ -90,9 +90,13 @@ pub(super) fn leave_out_notes(spec: &mut VmSpec, level: Level) {
             "left out: title, description, metadata and on_reboot: the cluster is at feature level {level}"
         ));
     }
-    if level < Level::MORE_DEVICES {
+    if level < Level::DEVICE_SETTINGS {
         let before = fields(spec);
-        spec.replace_newer_devices();
+        spec.clear_device_settings();
+        spec.watchdog &= level >= Level::HIGH_AVAILABILITY;
+        if level < Level::MORE_DEVICES {
+            spec.replace_newer_devices();
+        }
         for field in merge::changed(&before, &fields(spec)) {
             output::remark(&format!(
                 "changed: {}: the cluster is at feature level {level}",

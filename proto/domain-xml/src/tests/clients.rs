@@ -70,3 +70,27 @@ fn metadata_cannot_change_the_document_around_them() {
     let spec = VmSpec { xml_metadata: [("urn:a".to_owned(), text.to_owned())].into(), ..VmSpec::new(64) };
     assert_eq!(written(&spec), written(&VmSpec::new(64)));
 }
+
+/// Settings that a guest depends on are read, and come back from the document that is written for them.
+#[test]
+fn boot_order_serials_link_and_watchdog_are_kept() {
+    for (in_os, in_second_nic, order) in [
+        ("<boot dev='network'/><boot dev='hd'/>", "", &["nic:0", "disk:vda"][..]),
+        ("", "<boot order='1'/>", &["nic:1"]),
+    ] {
+        let text = format!(
+            "<domain type='qemu'><name>a</name><memory unit='G'>1</memory><os><type>hvm</type>{in_os}<smbios mode='sysinfo'/></os>\
+             <sysinfo type='smbios'><system><entry name='serial'>a&amp;b</entry></system></sysinfo><devices><watchdog model='i6300esb'/>\
+             <disk><source file='/a'/><target dev='vda'/><serial>DATA1</serial></disk><interface type='user'><link state='down'/></interface>\
+             <interface type='user'>{in_second_nic}</interface></devices></domain>"
+        );
+        let spec = crate::client::parse(&text).unwrap().spec;
+        assert_eq!(spec.boot_order(), order);
+        assert_eq!(
+            (&*spec.disks[0].serial, &*spec.smbios["serial"], spec.nics[0].link_down, spec.watchdog),
+            ("DATA1", "a&b", true, true)
+        );
+        let written = crate::write(&super::vm(spec.clone())).unwrap();
+        assert_eq!(crate::client::parse(&written).unwrap().spec, spec, "{written}");
+    }
+}

@@ -164,13 +164,7 @@ fn the_order_of_boot_is_kept() {
     check("", &ordered.concat(), Boot::Cdrom, &["vdb", "vda"], &[]);
     check("", &ordered[..2].concat(), Boot::Disk, &["vdb", "vda"], &[]);
     check("<boot dev='cdrom'/><boot dev='hd'/>", "", Boot::Cdrom, &[], &[]);
-    check(
-        "<boot dev='network'/><boot dev='cdrom'/>",
-        "",
-        Boot::Cdrom,
-        &[],
-        &["do not boot from the network"],
-    );
+    check("<boot dev='network'/><boot dev='cdrom'/>", "", Boot::Cdrom, &[], &[]);
 }
 
 /// UEFI is recognised in all forms, its variables are kept, and features of the firmware that are lost cause a remark.

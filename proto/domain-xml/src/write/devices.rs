@@ -9,6 +9,9 @@ use crate::machine::AGENT;
 
 impl Writer<'_> {
     pub(super) fn devices(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
+        // libvirt takes distinct numbers from 1, and none beside an order in `<os>`.
+        let (mut spec, is_in_os) = (spec.clone(), crate::boot_order::kinds(spec).is_some());
+        spec.set_boot_order(&if is_in_os { Vec::new() } else { spec.boot_order() });
         self.line(1, format_args!("<devices>"));
         self.disks(&spec.disks)?;
         spec.cdroms.iter().try_for_each(|drive| self.drive(drive, spec.machine))?;
@@ -20,6 +23,9 @@ impl Writer<'_> {
             self.line(2, format_args!("<channel type='unix'>"));
             self.line(3, format_args!("<target type='virtio' name='{AGENT}'/>"));
             self.line(2, format_args!("</channel>"));
+        }
+        if spec.watchdog {
+            self.line(2, format_args!("<watchdog model='i6300esb' action='reset'/>"));
         }
         if spec.rng {
             self.line(2, format_args!("<rng model='virtio'>"));
@@ -73,6 +79,10 @@ impl Writer<'_> {
         };
         self.line(3, format_args!("<model type='{model}'/>"));
         self.vlans(nic);
+        self.boot_order(nic.boot_order);
+        if nic.link_down {
+            self.line(3, format_args!("<link state='down'/>"));
+        }
         // On a host the agent sets the limits.
         if !nic.limits.is_none() && self.host.is_none() {
             self.line(3, format_args!("<bandwidth>"));

@@ -64,6 +64,10 @@ impl Writer<'_> {
                 format_args!("<blockio logical_block_size='{bytes}' physical_block_size='{bytes}'/>"),
             );
         }
+        if !disk.serial.is_empty() {
+            self.line(3, format_args!("<serial>{}</serial>", escaped("spec.disks.serial", &disk.serial)?));
+        }
+        self.boot_order(disk.boot_order);
         self.limits(&disk.limits);
         address.into_iter().for_each(|address| self.line(3, format_args!("{address}")));
         self.line(2, format_args!("</disk>"));
@@ -129,6 +133,7 @@ impl Writer<'_> {
         }
         let bus = Cdrom::bus(machine).unwrap_or_default();
         self.line(3, format_args!("<target dev='{}' bus='{bus}'/>", drive.name));
+        self.boot_order(drive.boot_order);
         self.line(3, format_args!("<readonly/>"));
         self.line(2, format_args!("</disk>"));
         Ok(())

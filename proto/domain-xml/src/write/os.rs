@@ -5,7 +5,7 @@ use dunlin_model::vm::ignition::IGNITION_FILES;
 use dunlin_model::vm::{Arch, Boot, FileRef, VmSpec};
 
 use super::{Writer, escaped};
-use crate::XmlError;
+use crate::{XmlError, boot_order};
 
 impl Writer<'_> {
     pub(super) fn os(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
@@ -40,6 +40,9 @@ impl Writer<'_> {
             self.line(2, format_args!("<nvram>{vars}</nvram>"));
         }
         self.boot(spec)?;
+        if !spec.smbios.is_empty() {
+            self.line(2, format_args!("<smbios mode='sysinfo'/>"));
+        }
         self.line(1, format_args!("</os>"));
         Ok(())
     }
@@ -49,6 +52,12 @@ impl Writer<'_> {
         match &spec.boot {
             // Other guests have no firmware that could try several devices.
             Boot::Disk | Boot::Cdrom if !has_firmware => {}
+            Boot::Disk | Boot::Cdrom if !spec.boot_order().is_empty() => {
+                boot_order::kinds(spec)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|dev| self.line(2, format_args!("<boot dev='{dev}'/>")));
+            }
             Boot::Disk | Boot::Cdrom => {
                 let first = spec.boot == Boot::Cdrom;
                 let order = [("cdrom", first), ("hd", true), ("cdrom", !first && !spec.cdroms.is_empty())];
@@ -70,6 +79,26 @@ impl Writer<'_> {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn smbios(&mut self, spec: &VmSpec) -> Result<(), XmlError> {
+        if spec.smbios.is_empty() {
+            return Ok(());
+        }
+        self.line(1, format_args!("<sysinfo type='smbios'>"));
+        self.line(2, format_args!("<system>"));
+        for (key, text) in &spec.smbios {
+            let (key, text) = (escaped("spec.smbios", key)?, escaped("spec.smbios", text)?);
+            self.line(3, format_args!("<entry name='{key}'>{text}</entry>"));
+        }
+        self.line(2, format_args!("</system>"));
+        self.line(1, format_args!("</sysinfo>"));
+        Ok(())
+    }
+
+    /// Writes a device's place in the boot order.
+    pub(super) fn boot_order(&mut self, place: Option<u32>) {
+        place.into_iter().for_each(|place| self.line(3, format_args!("<boot order='{place}'/>")));
     }
 
     /// Writes files that the firmware passes to the guest, except redacted ones.

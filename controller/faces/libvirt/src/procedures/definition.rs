@@ -8,7 +8,7 @@ use dunlin_libvirt_wire::calls::{
 use dunlin_libvirt_wire::fault::CONFIG_UNSUPPORTED;
 use dunlin_model::project::is_default;
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase, VmSpec, VmStatus};
-use dunlin_model::{Labels, Metadata, Name, VmId};
+use dunlin_model::{Labels, Level, Metadata, Name, VmId};
 use dunlin_service::calls::writes::Ask;
 use uuid::Uuid;
 
@@ -71,6 +71,10 @@ async fn read(session: &Session, xml: &str) -> Result<Document> {
         })
         .await?;
     let view = session.view()?;
+    // Release 0.4 refused a link that is down, and left the others out.
+    if view.inventory.level() < Level::DEVICE_SETTINGS && !spec.nics.iter().any(|nic| nic.link_down) {
+        spec.clear_device_settings();
+    }
     let stored = find_stored(&view, &name, uuid.map(|uuid| uuid.0))?;
     let specs =
         stored.as_ref().map(|vm| vec![vm.spec.at_next_start(), VmSpec::clone(&vm.spec)]).unwrap_or_default();

@@ -7,8 +7,8 @@ use dunlin_libvirt_wire::calls::{
     DomainAttachDevice, DomainAttachDeviceFlags, DomainBlockResize, DomainDetachDevice,
     DomainDetachDeviceFlags, DomainUpdateDeviceFlags,
 };
-use dunlin_model::Object;
 use dunlin_model::vm::{Disk, Vm, VmPhase, VmSpec};
+use dunlin_model::{Level, Object};
 use dunlin_service::calls::writes::Ask;
 use dunlin_service::mint;
 
@@ -42,14 +42,20 @@ pub(super) fn add(table: &mut Table) {
 async fn read(session: &Session, vm: &Vm, xml: &str) -> Result<Device> {
     let (mut device, stored) =
         (client::parse_device(xml, &vm.spec)?, vec![VmSpec::clone(&vm.spec), vm.spec.at_next_start()]);
+    let is_older = session.inventory()?.level() < Level::DEVICE_SETTINGS;
     match &mut device {
-        Device::Disk(disk) => paths::resolve_disk(&session.view()?, &vm.metadata.name, disk, &stored)?,
+        Device::Disk(disk) => {
+            if is_older {
+                disk.serial.clear();
+            }
+            paths::resolve_disk(&session.view()?, &vm.metadata.name, disk, &stored)?;
+        }
         Device::Cdrom(drive) => {
             if let Some(medium) = &mut drive.medium {
                 paths::resolve_file(session, medium, &stored).await?;
             }
         }
-        Device::Nic(_) => {}
+        Device::Nic(nic) => nic.boot_order = nic.boot_order.filter(|_| !is_older),
     }
     Ok(device)
 }
@@ -159,6 +165,8 @@ async fn update(session: Session, call: DomainUpdateDeviceFlags) -> Result<()> {
     let (impact, device) = (Impact::of(&vm, call.flags & !FORCE)?, read(&session, &vm, &call.xml).await?);
     let replace = |spec: &mut VmSpec| {
         let at = position(spec, &device)?;
+        // The XML of one device lacks a boot order that is in `<os>`.
+        let order = spec.boot_order();
         match device.clone() {
             Device::Disk(disk) => spec.disks[at] = *disk,
             Device::Cdrom(drive) => spec.cdroms[at] = drive,
@@ -166,6 +174,9 @@ async fn update(session: Session, call: DomainUpdateDeviceFlags) -> Result<()> {
                 client::keep_port(&mut nic, &spec.nics[at]);
                 spec.nics[at] = nic;
             }
+        }
+        if spec.boot_order() != order {
+            spec.set_boot_order(&order);
         }
         Ok(())
     };
