@@ -1,16 +1,32 @@
 //! Reads the domains and devices that libvirt's clients send, and completes them with what their XML cannot say.
 
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::spec::IGNORED_MAX;
 use dunlin_model::vm::{AccelChoice, Cdrom, Disk, Nic, VmSpec};
 
 use super::document::with_root;
 use super::element::{Import, Reading};
+use super::remark::{Loss, Remark};
 use super::scsi::Controllers;
 use super::{Parsed, XmlError, domain, write};
 
 /// Reads a domain. Its volumes become paths below [`VOLUMES`](super::VOLUMES).
 pub fn parse(text: &str) -> Result<Parsed, XmlError> {
     domain::read(text.as_bytes(), Import::new(Reading::Client), None)
+}
+
+/// What a user may rely on among the differences between a document and its VM, for [`VmSpec::ignored`].
+#[must_use]
+pub fn ignored(remarks: &[Remark]) -> Vec<String> {
+    // Clients add these by themselves, and the VM has an equivalent.
+    let is_usual = |path: &str| {
+        ["/graphics", "/video", "/sound", "/redirdev", "/tpm", "/cpu", "/os/type", "/nvram"]
+            .iter()
+            .any(|part| path.contains(part))
+    };
+    let relied_on = remarks.iter().filter(|remark| remark.loss == Loss::Change && !is_usual(&remark.path));
+    let texts = relied_on.map(|remark| format!("{}: {}", remark.path, remark.message));
+    texts.filter(|text| text.len() <= IGNORED_MAX.1).take(IGNORED_MAX.0).collect()
 }
 
 /// A device that can be attached by itself.

@@ -251,6 +251,8 @@ impl Level {
     pub const DEVICE_ADDRESSES: Self = Self(5);
     /// VMs have a boot order over all devices, serial numbers, SMBIOS texts, and NICs that are disconnected.
     pub const DEVICE_SETTINGS: Self = Self(5);
+    /// VMs store which settings of their domain XML they do not have.
+    pub const IGNORED_SETTINGS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -124,6 +124,7 @@ impl VmSpec {
         if level < Level::DEVICE_SETTINGS {
             self.clear_device_settings();
         }
+        self.ignored.retain(|_| level >= Level::IGNORED_SETTINGS);
         if level < Level::INITIAL_VARIABLES {
             self.uefi.iter_mut().for_each(|uefi| uefi.initial_variables.clear());
         }

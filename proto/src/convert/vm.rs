@@ -55,6 +55,7 @@ records!(VmSpec {
     project or default_project(),
     addresses,
     smbios,
+    ignored,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });

@@ -69,6 +69,7 @@ pub(crate) fn create(
     }
     let message = format!("{} vCPUs, {} MiB", vm.spec.cpus, vm.spec.mem_mib);
     draft.event(EventLevel::Normal, "VmCreated", &vm, message);
+    warn_of_ignored(draft, &vm);
     draft.put(vm);
     Ok(())
 }
@@ -266,8 +267,20 @@ pub(super) fn change(
         vm.metadata.generation = vm.metadata.generation.next();
     }
     want(draft, &mut vm, power)?;
+    warn_of_ignored(draft, &vm);
     draft.put(vm);
     Ok(())
+}
+
+/// libvirt's protocol has no warnings, so its clients learn from events what their domain lacks.
+fn warn_of_ignored(draft: &mut Draft, vm: &Vm) {
+    let all = |vm: &Vm| -> BTreeSet<String> {
+        vm.spec.next.iter().flat_map(|next| &next.ignored).chain(&vm.spec.ignored).cloned().collect()
+    };
+    let known = draft.state.vm(vm.metadata.uid).map(all).unwrap_or_default();
+    for setting in all(vm).difference(&known) {
+        draft.event(EventLevel::Warning, "SettingIgnored", vm, setting.clone());
+    }
 }
 
 /// Leaves the devices where the guest knows them. One that has not seen any yet gets them in the order of its spec.
@@ -355,6 +368,7 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
         protected: spec.protected,
         start_order: spec.start_order,
         next: spec.next.clone(),
+        ignored: spec.ignored.clone(),
         addresses: spec.addresses.clone(),
         // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
         guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),

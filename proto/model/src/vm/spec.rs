@@ -25,6 +25,8 @@ pub const MEM_MIB: std::ops::RangeInclusive<u64> = 16..=4 << 20;
 pub const DEVICES_MAX: usize = 16;
 /// Most disks of a VM: as many as one pvscsi controller has.
 pub const DISKS_MAX: usize = 64;
+/// Most entries of `ignored`, and the longest one, bytes: each becomes an event.
+pub const IGNORED_MAX: (usize, usize) = (16, 512);
 /// Most disks and CD-ROM drives on IDE.
 pub const IDE_MAX: usize = 4;
 
@@ -171,6 +173,9 @@ pub struct VmSpec {
     /// What the guest reads about its machine in SMBIOS: manufacturer, product, version, serial, sku and family.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub smbios: BTreeMap<String, String>,
+    /// Settings that a libvirt client asked for and the VM does not have, at most 16. Each new one causes a warning event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored: Vec<String>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -235,6 +240,7 @@ impl VmSpec {
             protected: false,
             start_order: None,
             next: None,
+            ignored: Vec::new(),
             smbios: BTreeMap::new(),
             addresses: DeviceAddresses::default(),
         }
@@ -271,6 +277,10 @@ impl VmSpec {
         self.validate_fw_cfg()?;
         self.validate_floppy()?;
         self.validate_notes()?;
+        in_range("spec.ignored", self.ignored.len() as u64, 0..=IGNORED_MAX.0 as u64)?;
+        self.ignored.iter().try_for_each(|text| {
+            in_range("spec.ignored (bytes)", text.len() as u64, 0..=IGNORED_MAX.1 as u64)
+        })?;
         self.validate_serials()?;
         self.validate_next()?;
         self.ha.iter().try_for_each(HaSpec::validate)?;
@@ -416,6 +426,7 @@ impl VmSpec {
             (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
             (!self.addresses.is_default()).then_some(Level::DEVICE_ADDRESSES),
             self.device_setting().map(|_| Level::DEVICE_SETTINGS),
+            (!self.ignored.is_empty()).then_some(Level::IGNORED_SETTINGS),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
             self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),

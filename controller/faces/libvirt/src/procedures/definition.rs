@@ -75,6 +75,9 @@ async fn read(session: &Session, xml: &str) -> Result<Document> {
     if view.inventory.level() < Level::DEVICE_SETTINGS && !spec.nics.iter().any(|nic| nic.link_down) {
         spec.clear_device_settings();
     }
+    if view.inventory.level() >= Level::IGNORED_SETTINGS {
+        spec.ignored = client::ignored(&remarks);
+    }
     let stored = find_stored(&view, &name, uuid.map(|uuid| uuid.0))?;
     let specs =
         stored.as_ref().map(|vm| vec![vm.spec.at_next_start(), VmSpec::clone(&vm.spec)]).unwrap_or_default();
