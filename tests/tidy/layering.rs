@@ -63,6 +63,7 @@ const LAYERS: &[Layer] = &[
         name: "dunlin-appliance",
         below: &["dunlin-domain-xml", "dunlin-model"],
         outside: Outside::Only(&[
+            "base64",
             "deunicode",
             "encoding_rs",
             "flate2",

@@ -3,6 +3,7 @@
 use dunlin_model::Labels;
 use dunlin_model::invalid::shortened;
 use dunlin_model::network::Ranges;
+use dunlin_model::vm::serial::is_smbios;
 use dunlin_model::vm::{DiskBus, DiskFormat, Mac, MachineType, NicModel, Topology, VmSpec};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -15,12 +16,10 @@ const SUBJECT_BYTES_MAX: usize = 120;
 const MESSAGE_BYTES_MAX: usize = 600;
 
 /// Remarks that several formats have.
-pub(crate) const LINK_IS_UP: &str = "the card was disconnected, and is connected now";
 pub(crate) const KEEPS_WRITES: &str = "the disk lost its changes at each power-off, and keeps them now";
-pub(crate) const NO_NETWORK_BOOT: &str = "the VM boots from its disks, and not first from the network";
 pub(crate) const NO_DISK_IDS: &str = "disks lose their serial numbers, and so their names in /dev/disk/by-id";
 pub(crate) const NO_SMBIOS: &str =
-    "of its SMBIOS data the VM keeps only the UUID; a licence may depend on the rest";
+    "the guest reads other SMBIOS data, on which a licence may depend; `dunlin vm set --smbios` sets them";
 pub(crate) const NESTED: &str = "the guest can run VMs only if its CPU model and its host allow it";
 pub(crate) const NO_SHARES: &str = "VMs have no limits or reservations of CPU time and memory";
 
@@ -40,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) efi_disk: Option<DiskData>,
     pub(crate) cdroms: usize,
     pub(crate) nics: Vec<SourceNic>,
+    /// The key of the card that is tried before the disks. If no card has it, that is the first.
+    pub(crate) boot_nic: Option<String>,
     pub(crate) remarks: Vec<Remark>,
 }
 
@@ -54,6 +55,7 @@ impl Machine {
             efi_disk: None,
             cdroms: 0,
             nics: Vec::new(),
+            boot_nic: None,
             remarks: Vec::new(),
         }
     }
@@ -76,6 +78,15 @@ impl Machine {
                 "CPU topology",
                 format!("{cpus} vCPUs do not fit it, and are one socket"),
             );
+        }
+    }
+
+    /// Keeps a text of SMBIOS, or lists it as lost.
+    pub(crate) fn set_smbios(&mut self, subject: &str, key: &str, text: &str) {
+        if is_smbios(key, text) {
+            self.spec.smbios.insert(key.to_owned(), text.to_owned());
+        } else {
+            self.remark(Loss::Part, subject, NO_SMBIOS);
         }
     }
 
@@ -160,11 +171,20 @@ pub(crate) struct SourceDisk {
     /// Name of the storage or datastore that it is in.
     pub(crate) storage: Option<String>,
     pub(crate) read_only: bool,
+    pub(crate) serial: String,
 }
 
 impl SourceDisk {
     pub(crate) fn new(key: &str, controller: Controller, data: Option<DiskData>) -> Self {
-        Self { key: key.to_owned(), controller, data, size_bytes: None, storage: None, read_only: false }
+        Self {
+            key: key.to_owned(),
+            controller,
+            data,
+            size_bytes: None,
+            storage: None,
+            read_only: false,
+            serial: String::new(),
+        }
     }
 }
 
@@ -197,4 +217,5 @@ pub(crate) struct SourceNic {
     pub(crate) network: String,
     pub(crate) vlan: Option<u16>,
     pub(crate) trunk: Ranges,
+    pub(crate) link_down: bool,
 }

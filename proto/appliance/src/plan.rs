@@ -11,7 +11,7 @@ use dunlin_model::network::Network;
 use dunlin_model::vm::notes::{DESCRIPTION_BYTES_MAX, TITLE_BYTES_MAX};
 use dunlin_model::vm::spec::MEM_MIB;
 use dunlin_model::vm::{VmSpec, Vnc};
-use dunlin_model::{Invalid, Labels, Name};
+use dunlin_model::{Invalid, Labels, Level, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +66,20 @@ pub struct Plan {
     pub networks: Vec<String>,
     /// What is left out or changed, the most important first.
     pub remarks: Vec<Remark>,
+}
+
+impl Plan {
+    /// The plan for a cluster at that feature level.
+    #[must_use]
+    pub fn at(mut self, level: Level) -> Self {
+        if let Some(message) = self.spec.device_setting().and(Level::DEVICE_SETTINGS.refusal(level)) {
+            self.spec.clear_device_settings();
+            let subject = "serial numbers, network boot and disconnected cards".to_owned();
+            self.remarks.push(Remark { loss: Loss::Part, subject, message });
+            self.remarks.sort_by_key(|remark| remark.loss);
+        }
+        self
+    }
 }
 
 /// `stem` is the name for a VM without one.

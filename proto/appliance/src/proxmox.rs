@@ -6,6 +6,7 @@ mod drives;
 mod losses;
 mod settings;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use dunlin_model::Invalid;
 use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 
@@ -46,6 +47,8 @@ pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
         let nic = read_nic(key, &Properties::parse(value, "model"), &mut machine)?;
         machine.nics.push(nic);
     }
+    machine.boot_nic = boot_nic(&settings, &machine);
+    read_smbios(&settings.properties("smbios1", ""), &mut machine);
     losses::of_machine(&settings, &mut machine);
     Ok(machine)
 }
@@ -72,6 +75,30 @@ fn read_system(settings: &Settings, machine: &mut Machine) {
     spec.generation_id = settings.get("vmgenid").is_some_and(|id| id != "0");
     spec.uuid = settings.properties("smbios1", "").get("uuid").and_then(text::uuid);
     spec.description = settings.notes();
+}
+
+/// The card that comes before all disks. The old notation has `n` for the network and `c` for the disk.
+fn boot_nic(settings: &Settings, machine: &Machine) -> Option<String> {
+    let boot = settings.properties("boot", "legacy");
+    let [order, legacy] = ["order", "legacy"].map(|name| boot.get(name).unwrap_or_default().to_lowercase());
+    let disks: std::collections::BTreeSet<&str> =
+        machine.disks.iter().map(|disk| disk.key.as_str()).collect();
+    let named = order
+        .split(';')
+        .map(str::trim)
+        .take_while(|key| !disks.contains(key))
+        .find(|key| key.starts_with("net"));
+    named
+        .map(str::to_owned)
+        .or_else(|| legacy.chars().take_while(|kind| *kind != 'c').any(|kind| kind == 'n').then(String::new))
+}
+
+fn read_smbios(texts: &Properties, machine: &mut Machine) {
+    let is_encoded = texts.is_on("base64");
+    for (key, text) in texts.iter().filter(|(key, _)| !["uuid", "base64"].contains(key)) {
+        let bytes = if is_encoded { BASE64_STANDARD.decode(text).unwrap_or_default() } else { text.into() };
+        machine.set_smbios("smbios1", key, &String::from_utf8_lossy(&bytes));
+    }
 }
 
 fn read_cpu_model(settings: &Settings, machine: &mut Machine) {
@@ -116,6 +143,7 @@ fn read_nic(key: &str, card: &Properties, machine: &mut Machine) -> Result<Sourc
         key: key.to_owned(),
         model: machine.nic_model(key, model.unwrap_or("e1000")),
         mac: machine.mac(key, mac),
+        link_down: card.is_on("link_down"),
         network: card.get("bridge").unwrap_or("nat").to_owned(),
         vlan: card.get("tag").map(|tag| number(&format!("{key}: tag"), tag)).transpose()?,
         trunk: trunk

@@ -206,23 +206,17 @@ fn a_setting_that_is_lost_is_listed() {
             "{added}"
         );
     };
-    for (key, value) in [
-        ("ethernet0.startconnected", "FALSE"),
-        ("scsi0:0.mode", "independent-nonpersistent"),
-        ("bios.bootorder", "ethernet0,hdd"),
-        ("serialnumber", "42"),
-    ] {
+    for (key, value) in
+        [("scsi0:0.mode", "independent-nonpersistent"), ("bios.bootorder", "cdrom,hdd"), ("board-id", "42")]
+    {
         check(VMX, "memSize", &format!("{key} = \"{value}\"\n"), key);
     }
     check(VMX, ".vmdk", "-000002", "scsi0:0.filename");
-    check(PROXMOX, "size=32G", "serial=A,", "serial of scsi1");
+    check(PROXMOX, "size=32G", "serial=A%2FB,", "serial of scsi1");
     check(PROXMOX, "size=1.5G", "mbps=5,", "options of scsi0");
     check(PROXMOX, "tag=20", "mtu=9000,", "options of net0");
-    check(PROXMOX, "uuid=", "serial=A,", "smbios1");
-    check(PROXMOX, "scsi1;", "net1;", "boot");
+    check(PROXMOX, "uuid=", "asset=A,", "smbios1");
     check(PROXMOX, "cores", "of-next-year: 1\n", "other settings");
-    check(OVF, "<rasd:Connection>", "<AutomaticAllocation>false</AutomaticAllocation>", "link of device");
-    check(OVF, "</VirtualSystem>", "<BootOrderSection type='net'/>", "BootOrderSection");
 }
 
 #[test]
@@ -297,11 +291,39 @@ proptest! {
         let disks: String = buses.iter().zip(0..).map(|(bus, number)| format!("{bus}{number}: a:b\n")).collect();
         let system = format!("name: web\nsockets: {sockets}\ncores: {cores}\nostype: {os}\nbios: {bios}\nscsihw: virtio-scsi-pci\nagent: 1\nonboot: 1\nprotection: 1\nstartup: 3,up=9\n");
         let mut spec = read(&format!("{system}{disks}ide2: none,media=cdrom\nnet0: {model}=BC:24:11:01:02:03,bridge=lan,tag=7\n")).spec;
+        // An export lists the ids of SCSI disks as left out.
+        spec.clear_device_settings();
         (spec.description, spec.uuid) = (notes, Some(uuid::Uuid::from_u128(7)));
         let files = vec![ovf::ExportedDisk { capacity_bytes: 1 << 30, file: Some(("disk.vmdk".into(), DiskFormat::Vmdk, 1)) }; buses.len()];
         let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::from([("tier".into(), "web".into())]));
         let vm = Vm { metadata, spec: spec.clone().into(), status: VmStatus::default() };
         let back = read(&ovf::write(&vm, &files));
         prop_assert_eq!((back.spec, back.labels), (spec, vm.metadata.labels));
+    }
+}
+
+#[test]
+fn serials_links_and_network_boot_are_kept() {
+    let ovf =
+        OVF.replace("<rasd:Connection>", "<AutomaticAllocation>false</AutomaticAllocation><rasd:Connection>");
+    let nic = read(&ovf.replace("</VirtualSystem>", "<BootOrderSection type='net'/></VirtualSystem>"))
+        .spec
+        .nics
+        .remove(0);
+    assert_eq!((nic.link_down, nic.boot_order), (true, Some(1)));
+    let conf = "memory: 64\nscsihw: virtio-scsi-pci\nscsi0: a:b\nscsi1: a:c,serial=DATA%201\nsmbios1: base64=1,serial=TElDNDI=\n\
+                boot: order=net1;scsi0\nnet0: virtio=BC:24:11:00:00:01,link_down=1\nnet1: virtio=BC:24:11:00:00:02";
+    let vmx = "memsize = 64\nserialNumber = LIC42\nbios.bootOrder = ethernet1,hdd\nethernet0.present = TRUE\n\
+               ethernet0.startConnected = FALSE\nethernet1.present = TRUE";
+    for (text, serials) in [(conf, &["drive-scsi0", "DATA 1"][..]), (vmx, &[])] {
+        let plan = crate::plan(text.as_bytes(), "web", &Options::default(), &[]).unwrap().remove(0);
+        let spec = &plan.spec;
+        assert_eq!(spec.disks.iter().map(|disk| &disk.serial).collect::<Vec<_>>(), serials);
+        assert_eq!(
+            (&*spec.smbios["serial"], spec.nics[0].link_down, spec.boot_order()),
+            ("LIC42", true, vec!["nic:1".to_owned()])
+        );
+        let older = plan.clone().at(dunlin_model::Level(4));
+        assert_eq!((older.spec.device_setting(), older.remarks.len()), (None, plan.remarks.len() + 1));
     }
 }

@@ -81,6 +81,12 @@ pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
     read_system(&settings, &mut machine);
     read_drives(&settings, &mut machine);
     read_nics(&settings, &mut machine);
+    let first = settings.get("bios.bootorder").and_then(|order| order.split(',').next());
+    machine.boot_nic =
+        first.map(|device| device.trim().to_lowercase()).filter(|device| device.starts_with("ethernet"));
+    if let Some(serial) = settings.get("serialnumber") {
+        machine.set_smbios("serialNumber", "serial", serial);
+    }
     losses::list(&settings, &mut machine);
     Ok(machine)
 }
@@ -176,6 +182,7 @@ fn read_nics(settings: &Settings, machine: &mut Machine) {
             model: machine.nic_model(device, of("virtualdev").unwrap_or("vlance")),
             mac: machine.mac(device, mac),
             network: network.unwrap_or("bridged").to_owned(),
+            link_down: of("startconnected").is_some_and(|on| !is_true(on)),
             ..SourceNic::default()
         };
         machine.nics.push(nic);

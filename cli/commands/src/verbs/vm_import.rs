@@ -99,7 +99,13 @@ pub async fn run(session: &Session, args: &VmImportArgs) -> Result<(), Failure> 
             networks.push(network);
         }
     }
-    let cluster = Cluster { session, storage: Storage::of(session, args.host.clone()).await?, networks };
+    let level = session
+        .fleet
+        .refuse_newer(Level::DEVICE_SETTINGS)
+        .await
+        .map_or(Level::MORE_DEVICES, |()| Level::DEVICE_SETTINGS);
+    let cluster =
+        Cluster { session, level, storage: Storage::of(session, args.host.clone()).await?, networks };
     Box::pin(batch(Some(&cluster), args, session.format)).await
 }
 
@@ -111,17 +117,18 @@ pub async fn run_offline(args: &VmImportArgs, format: Format) -> Result<(), Fail
 /// Where the VMs go.
 struct Cluster<'a> {
     session: &'a Session,
+    /// The feature level for which the VMs are planned.
+    level: Level,
     storage: Storage,
     networks: Vec<Network>,
 }
 
 async fn batch(cluster: Option<&Cluster<'_>>, args: &VmImportArgs, format: Format) -> Result<(), Failure> {
     let (options, labels) = (options(args)?, once("--label", &args.labels)?);
-    let networks = cluster.map_or(&[][..], |cluster| &cluster.networks);
     let mut report = Report::new(args.dry_run);
     for file in &args.files {
         let name = file.display().to_string();
-        let (package, plans) = match read(file, args, &options, networks) {
+        let (package, plans) = match read(file, args, &options, cluster) {
             Ok(read) => read,
             Err(failure) => {
                 report.add(&name, None, Err(failure));
@@ -169,12 +176,14 @@ fn read(
     file: &Path,
     args: &VmImportArgs,
     options: &Options,
-    networks: &[Network],
+    cluster: Option<&Cluster<'_>>,
 ) -> Result<(Package, Vec<Plan>), Failure> {
+    let (networks, level) =
+        cluster.map_or((&[][..], Level::NEWEST), |cluster| (&cluster.networks, cluster.level));
     let name = if file == Path::new("-") { "stdin".to_owned() } else { file.display().to_string() };
     let package = Package::open(file, &name, args.disks.as_deref(), args.trust)?;
     let plans = dunlin_appliance::plan(&package.descriptor, &name, options, networks)?;
-    Ok((package, plans))
+    Ok((package, plans.into_iter().map(|plan| plan.at(level)).collect()))
 }
 
 /// The VM as it would be. What stands in the way of its import is only a remark: it may be for a cluster that is still being set up.

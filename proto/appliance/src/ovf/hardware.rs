@@ -8,7 +8,7 @@ use dunlin_model::vm::DiskBus;
 use super::disks::Disks;
 use super::element::Element;
 use crate::Loss;
-use crate::machine::{Controller, KEEPS_WRITES, LINK_IS_UP, Machine, NO_NETWORK_BOOT, NO_SHARES, SourceNic};
+use crate::machine::{Controller, KEEPS_WRITES, Machine, NO_SHARES, SourceNic};
 use crate::text::is_true;
 
 pub(super) const OTHER: u32 = 1;
@@ -78,7 +78,7 @@ fn boot_order<'a>(section: Element<'a>, machine: &mut Machine) -> Vec<&'a str> {
     let devices = || section.parent().into_iter().flat_map(|system| system.all("BootOrderSection"));
     let kinds = devices().filter_map(|device| device.attribute("type")).map(str::to_lowercase);
     if kinds.take_while(|kind| kind != "disk").any(|kind| kind.contains("net")) {
-        machine.remark(Loss::Part, "BootOrderSection", NO_NETWORK_BOOT);
+        machine.boot_nic = Some(String::new());
     }
     devices().filter_map(|device| device.attribute("instanceId")).collect()
 }
@@ -146,6 +146,9 @@ fn read_nic(item: Element<'_>, name: &str, machine: &mut Machine) -> Result<(), 
     };
     let vlan = item.config("dunlin.vlan").and_then(|vlan| vlan.parse().ok());
     let nic = SourceNic {
+        link_down: ["AutomaticAllocation", "Linked"]
+            .iter()
+            .any(|switch| item.value(switch).is_some_and(|on| !is_true(on))),
         key: name.to_owned(),
         model: machine.nic_model(name, model),
         mac: machine.mac(name, item.value("MACAddress").or_else(|| item.value("Address"))),
@@ -153,12 +156,6 @@ fn read_nic(item: Element<'_>, name: &str, machine: &mut Machine) -> Result<(), 
         vlan: vlan.or(item.number("DefaultPortVID")?).filter(|vlan| *vlan > 0),
         trunk: item.config("dunlin.trunk").and_then(|trunk| trunk.parse().ok()).unwrap_or_default(),
     };
-    if ["AutomaticAllocation", "Linked"]
-        .iter()
-        .any(|switch| item.value(switch).is_some_and(|on| !is_true(on)))
-    {
-        machine.remark(Loss::Change, &format!("link of {name}"), LINK_IS_UP);
-    }
     machine.nics.push(nic);
     Ok(())
 }

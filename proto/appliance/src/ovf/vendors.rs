@@ -4,7 +4,7 @@ use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 
 use super::element::Element;
 use crate::Loss;
-use crate::machine::{LINK_IS_UP, Machine, NESTED, NO_DISK_IDS, NO_NETWORK_BOOT, NO_SMBIOS};
+use crate::machine::{Machine, NESTED, NO_DISK_IDS, NO_SMBIOS};
 use crate::text::{self, is_true};
 
 pub(super) fn read(system: Element<'_>, hardware: Element<'_>, machine: &mut Machine) {
@@ -62,7 +62,7 @@ fn virtualbox(settings: Element<'_>, machine: &mut Machine) {
     machine.spec.uuid =
         attribute("Hardware", "uuid").or_else(|| settings.attribute("uuid")).and_then(text::uuid);
     if is("Order", "device", "network") {
-        machine.remark(Loss::Part, "boot order", NO_NETWORK_BOOT);
+        machine.boot_nic = Some(String::new());
     }
     let adapters = settings.descendants().filter(|element| element.is("Adapter"));
     let enabled = adapters.filter(|adapter| adapter.attribute("enabled").is_some_and(is_true));
@@ -71,7 +71,7 @@ fn virtualbox(settings: Element<'_>, machine: &mut Machine) {
         machine.nics[index].mac =
             machine.mac(&key, adapter.attribute("MACAddress")).or(machine.nics[index].mac);
         if adapter.attribute("cable").is_some_and(|cable| !is_true(cable)) {
-            machine.remark(Loss::Change, &format!("cable of {key}"), LINK_IS_UP);
+            machine.nics[index].link_down = true;
         }
         if adapter.attribute("type").is_some_and(|model| model.eq_ignore_ascii_case("virtio")) {
             machine.nics[index].model = dunlin_model::vm::NicModel::Virtio;

@@ -62,7 +62,7 @@ pub(super) fn plan(machine: &mut Machine, vm: &Name, options: &Options) -> Resul
         if read_only != source.read_only {
             machine.remark(Loss::Change, &source.key, format!("a disk on {bus} cannot be read-only"));
         }
-        machine.spec.disks.push(Disk { bus, read_only, ..disk });
+        machine.spec.disks.push(Disk { bus, read_only, serial: source.serial, ..disk });
     }
     add_cdroms(machine);
     Ok(planned)

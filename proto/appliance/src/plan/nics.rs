@@ -17,21 +17,25 @@ pub(super) fn plan(machine: &mut Machine, options: &Options, networks: &[Network
     let networks: Vec<&Network> =
         networks.iter().filter(|network| network.spec.is_open_to(&project)).collect();
     let mut old_names = Vec::new();
-    for source in sources {
+    let boots = machine
+        .boot_nic
+        .as_ref()
+        .map(|key| sources.iter().position(|nic| nic.key == *key).unwrap_or_default());
+    for (index, source) in sources.into_iter().enumerate() {
         if machine.spec.nics.len() == DEVICES_MAX {
             machine.remark(Loss::Nic, &source.key, format!("a VM has at most {DEVICES_MAX} cards"));
             continue;
         }
         let nic = connect(&source, options, &networks, machine);
-        machine.spec.nics.push(nic);
+        machine.spec.nics.push(Nic { boot_order: (boots == Some(index)).then_some(1), ..nic });
         old_names.push(source.network);
     }
     old_names
 }
 
 fn connect(source: &SourceNic, options: &Options, networks: &[&Network], machine: &mut Machine) -> Nic {
-    let SourceNic { key, model, mac, network: old, vlan, trunk } = source;
-    let card = Nic { mac: *mac, model: *model, ..Nic::default() };
+    let SourceNic { key, model, mac, network: old, vlan, trunk, link_down } = source;
+    let card = Nic { mac: *mac, model: *model, link_down: *link_down, ..Nic::default() };
     let named = |name: &str| {
         networks.iter().copied().find(|network| network.metadata.name.as_str().eq_ignore_ascii_case(name))
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::Invalid;
+use dunlin_model::vm::serial::is_serial;
 use dunlin_model::vm::{DiskBus, DiskFormat, MachineType};
 
 use super::losses;
@@ -74,10 +75,19 @@ fn read_drive(
     machine.disks.push(SourceDisk {
         size_bytes: drive.get("size").map(|size| size_bytes(key, size)).transpose()?,
         storage: id.split_once(':').filter(|_| !id.starts_with('/')).map(|(storage, _)| storage.to_owned()),
+        // Proxmox VE leaves the id of a SCSI disk to QEMU, which takes that of its drive.
+        serial: serial(drive)
+            .or_else(|| key.starts_with("scsi").then(|| format!("drive-{key}")).filter(|id| is_serial(id)))
+            .unwrap_or_default(),
         read_only: drive.is_on("ro"),
         ..SourceDisk::new(key, controller.clone(), Some(data))
     });
     Ok(())
+}
+
+pub(super) fn serial(drive: &Properties) -> Option<String> {
+    let text = percent_encoding::percent_decode_str(drive.get("serial")?).decode_utf8_lossy();
+    is_serial(&text).then(|| text.into_owned())
 }
 
 fn format(key: &str, id: &str, drive: &Properties) -> Result<DiskFormat, Invalid> {

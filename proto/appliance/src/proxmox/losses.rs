@@ -1,8 +1,9 @@
 //! Lists the settings of a configuration that its VM does not get, also those that are unknown.
 
+use super::drives::serial;
 use super::settings::{Properties, Settings};
 use crate::Loss;
-use crate::machine::{KEEPS_WRITES, LINK_IS_UP, Machine, NO_DISK_IDS, NO_NETWORK_BOOT, NO_SMBIOS};
+use crate::machine::{Controller, KEEPS_WRITES, Machine, NO_DISK_IDS, SourceDisk};
 use crate::text::is_true;
 
 /// Settings that are left out, by their keys without a number.
@@ -42,31 +43,18 @@ pub(super) fn of_machine(settings: &Settings, machine: &mut Machine) {
         }
     }
     list_others("other settings", &others, machine);
-    if settings.properties("smbios1", "").iter().any(|(name, _)| !["uuid", "base64"].contains(&name)) {
-        machine.remark(Loss::Part, "smbios1", NO_SMBIOS);
-    }
-    if boots_from_network(settings, machine) {
-        machine.remark(Loss::Part, "boot", NO_NETWORK_BOOT);
-    }
-    if machine.disks.iter().any(|disk| disk.key.starts_with("scsi")) {
+    let has_other_bus =
+        |disk: &SourceDisk| disk.key.starts_with("scsi") && matches!(disk.controller, Controller::Other(_));
+    if machine.disks.iter().any(has_other_bus) {
         machine.remark(Loss::Change, "SCSI disks", "they have other names in /dev/disk/by-id");
     }
-}
-
-/// Does a card come before all disks? The old notation has `n` for the network and `c` for the disk.
-fn boots_from_network(settings: &Settings, machine: &Machine) -> bool {
-    let boot = settings.properties("boot", "legacy");
-    let [order, legacy] = ["order", "legacy"].map(|name| boot.get(name).unwrap_or_default().to_lowercase());
-    let disks: std::collections::BTreeSet<&str> =
-        machine.disks.iter().map(|disk| disk.key.as_str()).collect();
-    order.split(';').map(str::trim).take_while(|key| !disks.contains(key)).any(|key| key.starts_with("net"))
-        || legacy.chars().take_while(|kind| *kind != 'c').any(|kind| kind == 'n')
 }
 
 pub(super) fn of_disk(key: &str, drive: &Properties, machine: &mut Machine) {
     let mut others = Vec::new();
     for (name, value) in drive.iter() {
         match name {
+            "serial" if serial(drive).is_some() => {}
             "serial" | "wwn" => machine.remark(Loss::Part, &format!("{name} of {key}"), NO_DISK_IDS),
             "snapshot" if is_true(value) => machine.remark(Loss::Change, key, KEEPS_WRITES),
             "file" | "volume" | "format" | "size" | "media" | "ro" | "discard" | "snapshot" => {}
@@ -87,7 +75,6 @@ pub(super) fn of_nic(key: &str, card: &Properties, machine: &mut Machine) {
                     "the rules of its firewall; `dunlin security-group` has such rules",
                 );
             }
-            "link_down" if is_true(value) => machine.remark(Loss::Change, key, LINK_IS_UP),
             "model" | "macaddr" | "bridge" | "tag" | "trunks" | "firewall" | "link_down" => {}
             _ => others.push(name),
         }

@@ -2,9 +2,7 @@
 
 use super::Settings;
 use crate::Loss;
-use crate::machine::{
-    KEEPS_WRITES, LINK_IS_UP, Machine, NESTED, NO_DISK_IDS, NO_NETWORK_BOOT, NO_SHARES, NO_SMBIOS,
-};
+use crate::machine::{KEEPS_WRITES, Machine, NESTED, NO_DISK_IDS, NO_SHARES, NO_SMBIOS};
 use crate::text::{is_true, numbered};
 
 /// Devices that are left out, by the beginning of their keys.
@@ -44,11 +42,9 @@ fn of_machine(key: &str, value: &str) -> Option<(Loss, &'static str)> {
         "encryption.keysafe" => {
             (Loss::Part, "the VM is no longer encrypted; a disk that is encrypted will be refused")
         }
-        "bios.bootorder" if value.starts_with("ethernet") => (Loss::Part, NO_NETWORK_BOOT),
+        "bios.bootorder" if value.starts_with("ethernet") => return None,
         "bios.bootorder" if !value.starts_with("hdd") => (Loss::Change, "the VM boots from its disks first"),
-        "serialnumber" | "smbios.reflecthost" | "smbios.assettag" | "hw.model" | "board-id" => {
-            (Loss::Part, NO_SMBIOS)
-        }
+        "smbios.reflecthost" | "smbios.assettag" | "hw.model" | "board-id" => (Loss::Part, NO_SMBIOS),
         "disk.enableuuid" => (Loss::Part, NO_DISK_IDS),
         "vhv.enable" => (Loss::Part, NESTED),
         "vvtd.enable" => (Loss::Part, "VMs have no IOMMU"),
@@ -72,7 +68,6 @@ fn of_device(device: &str, key: &str, value: &str) -> Option<(Loss, &'static str
     let is = |kind| numbered(device, kind).is_some();
     Some(match key {
         _ if value.is_empty() => return None,
-        "startconnected" if is("ethernet") && !is_true(value) => (Loss::Change, LINK_IS_UP),
         "mode" if value.ends_with("nonpersistent") => (Loss::Change, KEEPS_WRITES),
         "sharedbus" if value != "none" => {
             (Loss::Part, "other VMs use its disks too; this VM gets copies of its own")
