@@ -120,6 +120,14 @@ export const EDITS = {
     input: { "New size": "2G" },
     result: { spec: { disks: [disk("vdb", 9), { ...disk("vda", 2048), limits: { iops: 5 } }, disk("vdc", 8)] } },
   },
+  EditFirmware: {
+    object: "vms/db",
+    path: "/vms/db/hardware",
+    opener: ["Boot order and serials"],
+    colleague: { spec: { smbios: { sku: "7" } } },
+    input: { "Boot order of vda": "1", "SMBIOS serial": "LIC42" },
+    result: { spec: { disks: [{ ...DISK, boot_order: 1 }], smbios: { sku: "7", serial: "LIC42" } } },
+  },
   GrowVolume: {
     object: "volumes/data",
     path: "/vms/files/hardware",

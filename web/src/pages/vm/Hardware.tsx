@@ -18,6 +18,7 @@ import { Table, type Column } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
 import { useNetworks } from "../create/network";
 import { isOwned, isWrittenVolume, projectOf, sizeMibOf, sourceOf } from "../vms/facts";
+import { EditFirmware } from "./EditFirmware";
 import {
   AddDisk,
   AddNic,
@@ -47,6 +48,15 @@ const menu = <T,>(nameOf: (row: T) => string, actionsOf: (row: T) => Actions): C
   cell: (row) => <Menu label={`Actions for ${nameOf(row)}`} actions={actionsOf(row)} />,
 });
 
+function bootsFrom({ boot, disks = [], cdroms = [], nics = [] }: Vm["spec"]): string {
+  if (typeof boot === "object") return "a kernel";
+  const devices = [...disks, ...cdroms, ...nics.map((nic) => ({ ...nic, name: "the network" }))];
+  const first = devices
+    .filter(({ boot_order }) => typeof boot_order === "number")
+    .sort((a, b) => Number(a.boot_order) - Number(b.boot_order));
+  return [...first.map(({ name }) => name), boot === "cdrom" ? "CD-ROM" : "disk"].join(", then ");
+}
+
 export function Hardware({ vm }: { vm: Vm }): ReactNode {
   const [props, { spec }] = [{ vm, mayEdit: useCan()("update", "Vm", projectOf(vm)) }, vm];
   const facts = {
@@ -54,7 +64,7 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
     Memory: mib(spec.mem_mib),
     Machine: `${spec.machine}, ${spec.arch}, by ${spec.driver}`,
     Firmware: `${spec.uefi ? "UEFI" : "BIOS"}${spec.tpm ? " with a TPM" : ""}`,
-    "Boots from": typeof spec.boot === "object" ? "a kernel" : spec.boot === "cdrom" ? "CD-ROM" : "disk",
+    "Boots from": bootsFrom(spec),
     Display: spec.vnc ? "yes" : "no",
     "Guest agent": spec.guest_agent ? "yes" : "no",
   };
@@ -64,9 +74,12 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
         title="Machine"
         actions={
           props.mayEdit && (
-            <Button icon={Pencil} onClick={() => openDialog(<EditMachine vm={vm} />)}>
-              Edit
-            </Button>
+            <>
+              <Button onClick={() => openDialog(<EditFirmware vm={vm} />)}>Boot order and serials</Button>
+              <Button icon={Pencil} onClick={() => openDialog(<EditMachine vm={vm} />)}>
+                Edit
+              </Button>
+            </>
           )
         }
       >
@@ -171,11 +184,17 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
       consequence: "The guest loses its connections through this card.",
       run: () => saveEdit(vm, { spec: { nics: [nic] } }, { spec: { nics: [] } }),
     });
+  const toggleLink = (nic: Schema["Nic"]): void =>
+    perform(
+      saveEdit(vm, { spec: { nics: [nic] } }, { spec: { nics: [{ ...nic, link_down: !nic.link_down }] } }),
+      nic.link_down ? "Connected" : "Disconnected",
+    );
   const networks = useNetworks();
   const actionsOf = (nic: Schema["Nic"]): Actions => {
     const network = networks.find(({ metadata, spec }) => metadata.name === networkOf(nic) && !spec.host_defined)?.spec;
     return [
       !!network && { label: "Edit", icon: Pencil, run: () => openDialog(<EditNic {...{ vm, nic, network }} />) },
+      { label: nic.link_down ? "Connect" : "Disconnect", icon: Network, run: () => toggleLink(nic) },
       { label: "Remove", icon: Trash2, run: () => remove(nic) },
     ];
   };
@@ -191,7 +210,7 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
           keyOf={({ mac }) => mac ?? ""}
           columns={[
             { title: "MAC address", cell: ({ mac }) => <span className="address">{mac}</span> },
-            { title: "Network", cell: networkOf },
+            { title: "Network", cell: (nic) => networkOf(nic) + (nic.link_down ? ", disconnected" : "") },
             { title: "Address", cell: (nic) => <span className="address">{ipOf(nic)}</span> },
             { title: "Security groups", look: "minor", cell: ({ groups = [] }) => <Tags items={groups} /> },
             { title: "Model", look: "minor", cell: ({ model }) => model },
