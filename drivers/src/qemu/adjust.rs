@@ -116,7 +116,7 @@ impl Owner {
     /// The block node of a disk.
     pub(super) fn node_of(&self, disk: &Name) -> Result<String, Fault> {
         let taken = self.record.pci.taken.get(&pci::key(&DeviceName::Disk(disk.clone())));
-        let mut fixed = self.record.local_disks.iter().chain(&self.record.network_disks);
+        let mut fixed = self.record.local_disks.iter().chain(&self.record.shared_disks);
         let fixed = fixed.find(|(_, name)| name == disk).map(|(node, _)| node.clone());
         let node = taken.and_then(|taken| taken.node.clone()).or(fixed);
         node.ok_or_else(|| Fault::Refused(format!("the device of disk {disk} is not known")))

@@ -579,12 +579,10 @@ pub(super) fn local_disks(launch: &Launch) -> Vec<(String, Name)> {
     all.filter(|(_, disk)| !disk.shared).map(|(index, disk)| (node(index), disk.name.clone())).collect()
 }
 
-/// Disks on the network: block node and name.
-pub(super) fn network_disks(launch: &Launch) -> Vec<(String, Name)> {
+/// The other disks: block node and name.
+pub(super) fn shared_disks(launch: &Launch) -> Vec<(String, Name)> {
     let all = launch.disks.iter().enumerate();
-    all.filter(|(_, disk)| disk.network.is_some())
-        .map(|(index, disk)| (node(index), disk.name.clone()))
-        .collect()
+    all.filter(|(_, disk)| disk.shared).map(|(index, disk)| (node(index), disk.name.clone())).collect()
 }
 
 /// The block nodes on which there is a read-only view.

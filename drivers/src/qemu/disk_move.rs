@@ -312,9 +312,9 @@ impl Owner {
         }
         self.record.local_disks.retain(|(_, local)| *local != moving.disk);
         self.record.disk_bytes.remove(&moving.disk);
-        if !moving.shared {
-            self.record.local_disks.push((moving.to.clone(), moving.disk.clone()));
-        }
+        self.record.shared_disks.retain(|(_, shared)| *shared != moving.disk);
+        let disks = if moving.shared { &mut self.record.shared_disks } else { &mut self.record.local_disks };
+        disks.push((moving.to.clone(), moving.disk.clone()));
     }
 
     /// Resumes the guest if it was stopped for the move.

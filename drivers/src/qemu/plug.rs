@@ -283,6 +283,7 @@ impl Owner {
                 let secret = json!({ "id": network_disk::secret_id(node) });
                 tolerate_absent(self.qmp.run("object-del", secret).await)?;
                 self.record.local_disks.retain(|(_, local)| local != disk);
+                self.record.shared_disks.retain(|(_, shared)| shared != disk);
                 self.record.viewed.retain(|viewed| viewed != node);
                 self.record.disk_bytes.remove(disk);
             }

@@ -59,9 +59,9 @@ pub(super) struct Record {
     pub(super) pci: PciPorts,
     /// Disks that a migration has to copy: block node and name of the export.
     pub(super) local_disks: Vec<(String, Name)>,
-    /// Disks on the network: block node and name.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) network_disks: Vec<(String, Name)>,
+    /// The other disks: block node and name. Older agents list only those on the network.
+    #[serde(default, rename = "network_disks", skip_serializing_if = "Vec::is_empty")]
+    pub(super) shared_disks: Vec<(String, Name)>,
     /// Those of these nodes on which there is a read-only view. The guest uses the view, so a mirror has to begin there too.
     #[serde(default)]
     pub(super) viewed: Vec<String>,
@@ -189,7 +189,7 @@ impl Record {
             agent: false,
             pci: PciPorts::default(),
             local_disks: Vec::new(),
-            network_disks: Vec::new(),
+            shared_disks: Vec::new(),
             viewed: Vec::new(),
             disk_bytes: BTreeMap::new(),
             reboot_on_shutdown: false,
@@ -214,7 +214,7 @@ impl Record {
             (device.node.as_deref() == Some(node)).then(|| key.strip_prefix("disk:").map(str::to_owned))?
         };
         let fixed = || {
-            let mut all = self.local_disks.iter().chain(&self.network_disks);
+            let mut all = self.local_disks.iter().chain(&self.shared_disks);
             all.find(|(on, _)| on == node).map(|(_, name)| name.to_string())
         };
         self.pci.taken.iter().find_map(plugged).or_else(fixed)

@@ -271,7 +271,7 @@ fn new_record(launch: &Launch) -> Result<Record, Fault> {
         agent: launch.spec.guest_agent.is_some(),
         pci: PciPorts::of(launch).map_err(Fault::Refused)?,
         local_disks: command::local_disks(launch),
-        network_disks: command::network_disks(launch),
+        shared_disks: command::shared_disks(launch),
         viewed: command::viewed(launch),
         ..Record::new(launch.vm, launch.name.clone(), launch.incarnation, command::token(launch))
     })

@@ -95,6 +95,17 @@ mod long {
         Ok(())
     }
 
+    /// Such a disk is in no port, by which its block node could be found.
+    #[test]
+    fn real_qemu_a_sata_disk_grows_in_a_pool() -> anyhow::Result<()> {
+        let fleet = cluster()?;
+        fleet.line("vm create web --mem-mib 64 --disk empty=8,bus=sata,pool=share --disk empty=8,bus=sata --start --wait")?;
+        fleet.line("vm migrate web --pool share --disk sdb --wait")?;
+        fleet.line("vm set web --disk-size sda=16M --disk-size sdb=16M --wait")?;
+        ensure!(fleet.vm("web")?.status.pending.is_empty());
+        Ok(())
+    }
+
     /// The TPM and a detached disk come along.
     #[test]
     fn real_qemu_nothing_stays_behind() -> anyhow::Result<()> {
