@@ -29,6 +29,13 @@ pub(crate) fn settle(draft: &mut Draft, vm: &mut Vm) {
     }
     for (name, disk) in left {
         let Some(mut keeper) = draft.state.host(disk.host).cloned() else { continue };
+        if draft.state.level() >= Level::OFFLINE_MIGRATION {
+            let message = format!(
+                "its detached disk {name} stays on host {}, in the agent's folder set-aside",
+                keeper.metadata.name
+            );
+            draft.event(EventLevel::Warning, "DiskSetAside", &*vm, message);
+        }
         let mut capabilities = keeper.status.capabilities.into_inner();
         capabilities.set_aside.insert(format!("{}-{name}", vm.metadata.name), disk.size_mib);
         keeper.status.capabilities = capabilities.into();
