@@ -26,6 +26,12 @@ fn real_qemu_guest_is_asked() -> anyhow::Result<()> {
     let facts = fleet.vm("web")?.status.guest.unwrap_or_default();
     ensure!((facts.host_name.as_str(), facts.os.as_str()) == ("ticker", "Dunlin test guest"), "{facts:?}");
 
+    // The agent sets no clock without this program.
+    fleet.in_guest("web", "mkdir -p /sbin; ln -sf /bin/busybox /sbin/hwclock; date -s @1000000000")?;
+    fleet.line("vm save web --wait")?;
+    fleet.line("vm start web --wait")?;
+    fleet.until_in_guest("web", "[ $(date +%s) -gt 1700000000 ]")?;
+
     for endpoint in fleet.endpoints()? {
         let said = fleet.ok(&["vm", "guest", "ping", "web", "-e", &endpoint])?;
         ensure!(said.contains("of web answered after "), "{said}");
