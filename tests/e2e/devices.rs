@@ -1,5 +1,8 @@
 //! Tests the devices that guests from other hypervisors need: SCSI, many disks, vmxnet3, CPU levels, a generation id and secure boot.
 
+mod addresses;
+mod settings;
+
 use anyhow::ensure;
 use dunlin_tests::fleet::{BOOT_LIMIT, guest_dir};
 use dunlin_tests::{Fleet, FleetOptions, console};

@@ -36,6 +36,7 @@ mod hostless;
 mod import;
 mod input;
 mod issuer;
+mod large_vms;
 mod libvirt;
 mod lifecycle;
 mod lifetime;

@@ -1,0 +1,73 @@
+//! Tests VMs that are large, busy or hung, and hosts that are full.
+
+use anyhow::ensure;
+use dunlin_model::migration::MigrationPhase;
+use dunlin_tests::fleet::BOOT_LIMIT;
+use dunlin_tests::{Fleet, FleetOptions, eventually};
+
+#[test]
+fn real_qemu_a_drain_follows_the_settings_and_skips_an_empty_disk() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+    fleet.line(
+        "cluster set --migration-streams 2 --migration-when-stuck Give-Up --migration-downtime-ms 700",
+    )?;
+    fleet.line("vm create big --memory 2G --disk empty=4T --start --wait")?;
+    fleet.line(&format!("host drain {} --wait", fleet.vm("big")?.status.host_name.expect("it runs")))?;
+    let migration = fleet.migrations()?.remove(0);
+    let limits = &migration.spec.limits;
+    assert_eq!(
+        (migration.status.phase, limits.streams, limits.downtime_ms, limits.timeout_s),
+        (MigrationPhase::Done, 2, 700, None)
+    );
+    assert_eq!(migration.status.figures.map(|figures| figures.disk_bytes), Some(0));
+    Ok(())
+}
+
+/// The VM has no operating system, which could react to its power button.
+#[test]
+fn real_qemu_a_reset_or_save_overtakes_a_shutdown() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+    fleet.line("vm create hung --mem-mib 64 --disk empty=1 --start --wait")?;
+    for verb in ["reset", "save"] {
+        fleet.line("vm shutdown hung --timeout-s 9000")?;
+        fleet.line("vm reboot hung --timeout-s 9000")?;
+        fleet.line(&format!("vm {verb} hung --wait"))?;
+    }
+    assert_eq!(fleet.line("task list")?.matches("Cancelled").count(), 4);
+    Ok(())
+}
+
+/// Of the host's 65,536 MiB, 3 % leave 63,570.
+#[test]
+fn a_host_keeps_memory_for_itself_and_for_each_vm() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    let recommends = || anyhow::Ok(fleet.run(&["doctor"])?.stdout.contains("--vm-overhead-mib"));
+    fleet.line("vm create a --driver test --mem-mib 63000 --start --wait")?;
+    fleet.line("vm create b --driver test --mem-mib 443 --start")?;
+    eventually("one MiB is missing", BOOT_LIMIT, || {
+        let why = fleet.line("explain vm b").map_err(|e| e.to_string())?;
+        if why.contains("507") && why.contains("506") { Ok(()) } else { Err(why) }
+    })?;
+    ensure!(!recommends()?);
+    fleet.line("cluster set --host-reserve-percent 0 --vm-overhead-mib 0")?;
+    fleet.line("vm start b --wait")?;
+    ensure!(recommends()?);
+    Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// The guest dirties far more of its disk than the limit lets through. What it wrote before has to survive the change of the mirror.
+    #[test]
+    fn real_qemu_the_mirror_of_a_busy_disk_converges() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        fleet.create_ticking("db", "empty=1", &["--disk", "empty=128"])?;
+        fleet.wait_output("db", "ready button=")?;
+        let fill = "dd if=/dev/zero of=/dev/vdb bs=1M seek=1 count=96 oflag=direct 2>/dev/null";
+        fleet.in_guest("db", &format!("echo kept >/dev/vdb; sync; {fill}; (while :; do {fill}; done &)"))?;
+        fleet.line("vm migrate db --bandwidth-mib-s 4 --wait --wait-s 400")?;
+        fleet.in_guest("db", "dd if=/dev/vdb count=1 iflag=direct | grep -q kept")
+    }
+}
