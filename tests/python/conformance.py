@@ -12,6 +12,8 @@ CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,re
 LEFT_OUT = [
     # It never ends.
     "watch",
+    # Its documented 501 for a VM without an overlay would count as a server error.
+    "open_ssh",
     # These would end the session, or the cluster.
     "logout",
     "rotate_authority",
