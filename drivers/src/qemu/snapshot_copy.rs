@@ -18,6 +18,10 @@ use crate::hypervisor::{DriverResult, OnPercent, SnapshotDisk};
 use crate::nbd::{self, Access, NbdDisk};
 use crate::on_own_thread;
 
+/// How often a file's snapshots are listed before one counts as deleted. Taking or deleting another one moves the list, and a reader
+/// without a lock may find its old place empty.
+const LISTINGS_MAX: u32 = 3;
+
 /// Maximum size of a copy, bytes: data that cannot be compressed is stored as it is.
 pub(super) async fn measure(disk: &SnapshotDisk) -> DriverResult<u64> {
     const VERB: &str = "measure_snapshot_disk";
@@ -58,8 +62,10 @@ pub(super) async fn copy(
 
 /// Fails if the snapshot does not exist any more, since what was read may then be wrong.
 pub(super) async fn check(verb: &'static str, disk: &SnapshotDisk) -> DriverResult<()> {
-    if has_tag(verb, &disk.path, &disk.tag).await? {
-        return Ok(());
+    for _ in 0..LISTINGS_MAX {
+        if has_tag(verb, &disk.path, &disk.tag).await? {
+            return Ok(());
+        }
     }
     Err(fail(verb, Refused, "the snapshot was deleted while it was read"))
 }
