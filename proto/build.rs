@@ -11,7 +11,9 @@ const SECRET: [&str; 6] = [
 ];
 
 /// Fields that are rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
-const RARE: [&str; 5] = [
+const RARE: [&str; 7] = [
+    "VmSpec.addresses",
+    "VmSpec.uefi",
     "VmSpec.cloud_init",
     "VmStatus.outage",
     "VolumeUploadOrder.record",

@@ -86,7 +86,7 @@ async fn create(channels: &[Channel], first: usize, name: &str) -> anyhow::Resul
         let object = Some(new_vm(name));
         let request = v1::CreateRequest { idempotency_key: name.to_owned(), object, dry_run: false };
         let mut client = FleetClient::new(channel.clone());
-        match tokio::time::timeout(TRY, client.create(request)).await {
+        match tokio::time::timeout(TRY, Box::pin(client.create(request))).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(_)) => tokio::time::sleep(PAUSE).await,
             Err(_) => {}

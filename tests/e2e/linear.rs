@@ -87,7 +87,7 @@ impl Caller {
             dry_run: false,
         };
         let sent = self.now();
-        let answer = tokio::time::timeout(PATIENCE, self.clients[at].update(request)).await;
+        let answer = tokio::time::timeout(PATIENCE, Box::pin(self.clients[at].update(request))).await;
         let act = match answer.map(|answer| answer.map_err(|status| Fault::from_status(&status).code)) {
             Ok(Ok(_)) => Act::Swapped { expect, new },
             Ok(Err(ErrorCode::StaleRevision)) => Act::Refused { expect },

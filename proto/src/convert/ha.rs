@@ -12,15 +12,7 @@ records!([default] HaSettings { lease_s or HaSettings::default().lease_s, suspen
 
 records!(Outage { cause, host, incarnation, since as since_ms, promised_ms, ended as ended_ms, failed_starts, failed_on });
 
-impl Wire<Box<v1::Outage>> for model::Outage {
-    fn to_wire(self) -> Box<v1::Outage> {
-        Box::new(self.to_wire())
-    }
-
-    fn from_wire(wire: Box<v1::Outage>) -> Result<Self, Invalid> {
-        Self::from_wire(*wire)
-    }
-}
+boxed!(Outage);
 
 choices!(OutageCause { LeaseExpired, PoweredOff, ConfirmedOff, StorageLost });
 

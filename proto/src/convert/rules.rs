@@ -117,6 +117,21 @@ macro_rules! records {
     };
 }
 
+/// Records that `build.rs` boxes.
+macro_rules! boxed {
+    ($($name:ident),*) => {$(
+        impl Wire<Box<v1::$name>> for model::$name {
+            fn to_wire(self) -> Box<v1::$name> {
+                Box::new(self.to_wire())
+            }
+
+            fn from_wire(wire: Box<v1::$name>) -> Result<Self, Invalid> {
+                Self::from_wire(*wire)
+            }
+        }
+    )*};
+}
+
 /// Enums with data. With `default`, a missing message reads as that variant. A message without a known variant comes from a newer release,
 /// and is refused. The forms are `Name "sent_name"` for no data, `(x)` for one value, and `{ a, b } as room::Message` for fields.
 macro_rules! oneofs {

@@ -60,15 +60,7 @@ records!(VmSpec {
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
 
-impl Wire<Box<v1::CloudInit>> for model::CloudInit {
-    fn to_wire(self) -> Box<v1::CloudInit> {
-        Box::new(self.to_wire())
-    }
-
-    fn from_wire(wire: Box<v1::CloudInit>) -> Result<Self, Invalid> {
-        Self::from_wire(*wire)
-    }
-}
+boxed!(CloudInit, Uefi);
 
 records!(GuestAgent { exec });
 
@@ -212,3 +204,13 @@ choices!([default] VmPhase { Stopped, Pending, Starting, Running, Paused, Saved,
 records!(SavedState { host, path, size_bytes });
 
 records!([default] DeviceAddresses { root_ports, ports, slots, targets });
+
+impl Wire<Option<Box<v1::DeviceAddresses>>> for model::DeviceAddresses {
+    fn to_wire(self) -> Option<Box<v1::DeviceAddresses>> {
+        (!self.is_default()).then(|| Box::new(self.into()))
+    }
+
+    fn from_wire(wire: Option<Box<v1::DeviceAddresses>>) -> Result<Self, Invalid> {
+        wire.map_or_else(|| Ok(Self::default()), |wire| (*wire).try_into())
+    }
+}
