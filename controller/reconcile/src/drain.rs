@@ -22,8 +22,7 @@ use dunlin_scheduler::waves::{Step, location};
 use dunlin_state::{Command, State, Write};
 use uuid::Uuid;
 
-use super::migration::progress::percent;
-use super::migration::sending;
+use super::convergence::percent;
 use super::{Observed, levelling, mirror};
 
 /// Migrations tried for one VM before a drain gives up.
@@ -163,8 +162,10 @@ fn drain_host(
 fn copied_percent(state: &State, observed: &Observed, now: Timestamp, migration: &Migration) -> Option<u64> {
     let (vm, is_long) =
         (state.vm(migration.spec.vm)?, now.millis_since(migration.metadata.created) > SHOWN_AFTER_MS);
-    match sending(observed.host(migration.status.from?)?.vm(vm.metadata.uid)?, migration.metadata.uid)? {
-        SendState::Copying(progress) if is_long => Some(percent(progress, vm.spec.mem_mib << 20)),
+    match &observed.host(migration.status.from?)?.vm(vm.metadata.uid)?.send {
+        Some((id, SendState::Copying(progress))) if is_long && *id == migration.metadata.uid => {
+            Some(percent(progress, vm.spec.mem_mib << 20))
+        }
         _ => None,
     }
 }

@@ -20,6 +20,7 @@ mod balance;
 mod balance_tests;
 mod catalog;
 pub mod concern;
+mod convergence;
 pub mod desired;
 mod disk_move;
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The next step of each migration, from the reports of both hosts. docs/life-cycle.md has the table.
 
 mod offline;
-pub(crate) mod progress;
 mod switching;
 
 use dunlin_model::host::HostPhase;

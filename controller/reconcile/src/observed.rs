@@ -15,7 +15,7 @@ use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
 
 use super::{Loads, Measured};
-use crate::migration::progress::Convergence;
+use crate::convergence::Convergence;
 
 /// The hosts' reports. A copy costs almost nothing, and shares whatever does not change afterwards.
 #[derive(Clone, Debug, Default)]
