@@ -164,7 +164,7 @@ fn vm_facts(fleet: &FleetView<'_>, vm: &Vm) -> Vec<String> {
             loads.doubt(vm.metadata.uid).map(|doubt| format!("has no usable measurement: {doubt:?}")),
         );
     }
-    if let Some(why) = fleet.state.held(vm.metadata.uid) {
+    if let Some(why) = fleet.state.held(vm.metadata.uid).filter(|_| vm.status.phase.holds_reservation()) {
         facts.push(format!("cannot be migrated: {why}"));
     }
     if let Some(migration) = last_move(fleet, vm) {
