@@ -65,7 +65,7 @@ pub enum MigrationCause {
 }
 
 /// The timeout of a migration that names none, below [`Level::LONG_MIGRATIONS`], s.
-pub const OLDER_TIMEOUT_S: u64 = 600;
+const OLDER_TIMEOUT_S: u64 = 600;
 /// What stands for "no timeout" where a time is required, s: the largest disk takes 8 days at 1 Gbit/s.
 const UNLIMITED_S: u64 = 90 * 86_400;
 /// Most connections of one migration. Each of them is a thread on both hosts.
@@ -81,8 +81,9 @@ pub struct MigrationLimits {
     /// Maximum copy speed, MiB/s; 0 for no limit.
     #[serde(default)]
     pub bandwidth_mib_s: u64,
-    /// The migration is given up if copying takes longer, s. None: only when what remains has stopped shrinking.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The migration is given up if copying takes longer, s. None, which is 0 in JSON: only when what remains has stopped shrinking.
+    #[serde(default, with = "zero_for_none")]
+    #[schemars(with = "u64")]
     pub timeout_s: Option<u64>,
     /// What to do if the guest writes memory faster than it can be sent.
     #[serde(default, skip_serializing_if = "WhenStuck::is_default")]
@@ -118,6 +119,20 @@ const fn default_downtime_ms() -> u64 {
     300
 }
 
+/// Programs for older releases expect a number.
+mod zero_for_none {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    #[allow(clippy::ref_option)] // serde asks for a reference
+    pub(super) fn serialize<S: Serializer>(value: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(value.unwrap_or(0))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+        Ok(Some(u64::deserialize(from)?).filter(|value| *value > 0))
+    }
+}
+
 const fn default_streams() -> u32 {
     1
 }
@@ -140,6 +155,15 @@ impl Default for MigrationLimits {
 }
 
 impl MigrationLimits {
+    /// The limits as they can be written to the log at that level.
+    #[must_use]
+    pub fn at(self, level: Level) -> Self {
+        Self {
+            timeout_s: self.timeout_s.or((level < Level::LONG_MIGRATIONS).then_some(OLDER_TIMEOUT_S)),
+            ..self
+        }
+    }
+
     /// How long the copy may take at most, s.
     #[must_use]
     pub fn longest_s(&self) -> u64 {

@@ -309,7 +309,7 @@ fn migrate(asked: &Move, state: &State) -> Result<Write, Fault> {
         vm_name: vm.name().clone(),
         to: asked.to.clone(),
         cause: MigrationCause::User,
-        limits: asked.limits.clone(),
+        limits: asked.limits.clone().at(state.level()),
         grounds: None,
     };
     let name = asked.name.clone().unwrap_or_else(|| generated(vm.name(), ""));

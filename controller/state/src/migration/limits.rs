@@ -11,7 +11,9 @@ impl State {
     #[must_use]
     pub fn migration_limits(&self, vm: VmId) -> MigrationLimits {
         let cluster = self.cluster().filter(|_| self.level() >= Level::LONG_MIGRATIONS);
-        let Some((cluster, vm)) = cluster.zip(self.vm(vm)) else { return MigrationLimits::default() };
+        let Some((cluster, vm)) = cluster.zip(self.vm(vm)) else {
+            return MigrationLimits::default().at(self.level());
+        };
         let driver =
             vm.status.host.and_then(|host| self.host(host)?.status.capabilities.driver(vm.spec.driver));
         cluster

@@ -4,8 +4,7 @@ use dunlin_model::capabilities::{DriverPower, unsupported};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
 use dunlin_model::migration::{
-    Migration, MigrationCause, MigrationOutcome, MigrationPhase, MigrationSpec, MigrationStatus,
-    OLDER_TIMEOUT_S, WhenStuck,
+    Migration, MigrationCause, MigrationOutcome, MigrationPhase, MigrationSpec, MigrationStatus, WhenStuck,
 };
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{ErrorCode, HostId, Kind, Labels, Level, MigrationId, Name};
@@ -98,10 +97,7 @@ pub(crate) fn create(
         offline,
         ..MigrationStatus::default()
     };
-    let mut spec = MigrationSpec { vm_name: vm.metadata.name.clone(), ..spec.clone() };
-    if draft.state.level() < Level::LONG_MIGRATIONS {
-        spec.limits.timeout_s.get_or_insert(OLDER_TIMEOUT_S);
-    }
+    let spec = MigrationSpec { vm_name: vm.metadata.name.clone(), ..spec.clone() };
     let migration = Migration { metadata, spec: spec.into(), status };
     vm.status.migration = Some(uid);
     let message = format!("VM {} is to leave host {}", vm.metadata.name, from.metadata.name);

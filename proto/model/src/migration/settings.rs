@@ -65,6 +65,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn older_releases_find_a_timeout() {
+        let written =
+            |level| serde_json::to_value(MigrationLimits::default().at(crate::Level(level))).unwrap();
+        assert_eq!([&written(4)["timeout_s"], &written(5)["timeout_s"]], [600, 0]);
+        assert_eq!(serde_json::from_value::<MigrationLimits>(written(5)).unwrap().timeout_s, None);
+    }
+
+    #[test]
     fn limits_suit_the_vm() {
         let usual = MigrationSettings::default();
         assert_eq!([64, 1024, 1 << 20].map(|mib| usual.limits(mib, true).streams), [1, 2, 4]);
