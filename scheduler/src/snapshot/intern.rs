@@ -107,6 +107,12 @@ impl Snapshot {
         (profile, self.intern_ties(demand))
     }
 
+    /// The memory of a guest with this profile, without the overhead of its process.
+    #[must_use]
+    pub fn guest_mib(&self, profile: ProfileIdx) -> u64 {
+        self.profile(profile).amounts.mem_mib.saturating_sub(self.policy.headroom.vm_overhead_mib)
+    }
+
     fn intern_profile(&mut self, profile: &Profile) -> ProfileIdx {
         let known = self.words.profiles.len();
         let number = ProfileIdx(self.words.profiles.intern(profile));

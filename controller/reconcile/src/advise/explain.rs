@@ -137,7 +137,7 @@ fn moves_for_room(snapshot: &mut Snapshot, request: &Request) -> Vec<PlannedMove
     let name = |location: Location| snapshot.host(location.host).name.clone();
     let planned = |step: &RoomMove| {
         let row = snapshot.vm(step.vm);
-        let size = snapshot.profile(row.profile).amounts.mem_mib + row.local_disk_mib;
+        let size = snapshot.guest_mib(row.profile) + row.local_disk_mib;
         let reason = format!("makes room on {}", name(step.from));
         let cost = MoveCost { send_mib: size, ..MoveCost::default() };
         PlannedMove {

@@ -52,7 +52,7 @@ fn drained(snapshot: &Snapshot, loads: &mut Asked, step: &evacuate::Evacuee, fro
     let (from, to) = (step.from, step.to);
     let row = snapshot.find_vm(step.vm).map(|vm| snapshot.vm(vm));
     let load = row.and_then(|row| row.load).unwrap_or_default();
-    let size = row.map(|row| snapshot.profile(row.profile).amounts.mem_mib + row.local_disk_mib).unwrap_or(0);
+    let size = row.map(|row| snapshot.guest_mib(row.profile) + row.local_disk_mib).unwrap_or(0);
     let before = (loads.percent(from), loads.percent(to));
     loads.carry(load.cpu_mean_milli + load.cpu_unmet_milli, from, to);
     let predicted = Effect {
