@@ -61,6 +61,26 @@ fn real_qemu_python_and_ansible_manage_vms() -> anyhow::Result<()> {
 }
 
 #[test]
+fn real_qemu_settings_are_kept_or_warned_of() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+    let uri = fleet.line("libvirt uri --transport unix")?;
+    let options = "-q --name web --memory 128 --osinfo debian11 --import --noreboot --noautoconsole --graphics none --boot network,hd \
+                   --disk pool=local,size=0.01,serial=DATA1 --network user,filterref.filter=only-ssh";
+    let mut install = Command::new("virt-install");
+    let output = install
+        .env("HOME", fleet.scratch())
+        .args(["--connect", uri.trim()])
+        .args(options.split(' '))
+        .output()?;
+    ensure!(output.status.success(), "{output:?}");
+    let spec = fleet.vm("web")?.spec;
+    assert_eq!((&*spec.disks[0].serial, spec.boot_order().join(" ")), ("DATA1", "nic:0 disk:vda".to_owned()));
+    let events = fleet.line("event list --vm web")?;
+    ensure!(events.matches("SettingIgnored").count() == 1 && events.contains("filterref"), "{events}");
+    Ok(())
+}
+
+#[test]
 fn clients_connect_in_every_way_and_bad_ones_disturb_nobody() -> anyhow::Result<()> {
     run(
         &Fleet::start(FleetOptions { controllers: 3, hosts: 0, drivers: "test" })?,

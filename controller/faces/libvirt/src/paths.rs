@@ -113,7 +113,8 @@ pub(crate) fn resolve_disk(view: &View<'_>, vm: &Name, disk: &mut Disk, stored: 
         (None, None) => return Ok(()),
         (_, Some((pool, name))) => new_disk(view, &disk.name, pool, name)?,
     };
-    *disk = Disk { bus: disk.bus, read_only: disk.read_only, limits: disk.limits, cache: disk.cache, ..base };
+    let Disk { bus, read_only, limits, cache, serial, boot_order, .. } = disk.clone();
+    *disk = Disk { bus, read_only, limits, cache, serial, boot_order, ..base };
     Ok(())
 }
 
