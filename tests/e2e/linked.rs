@@ -69,10 +69,10 @@ fn has_the_past(fleet: &Fleet, name: &str) -> anyhow::Result<()> {
     fleet.ticks_in_boot(name, 2)
 }
 
-/// Snapshots also need the image, so they must be deleted before the disk gets a full copy of its data.
+/// A snapshot of a linked disk works like any other.
 fn it_goes_back(fleet: &Fleet) -> anyhow::Result<()> {
     fleet.ok(&["snapshot", "create", "web", "before", "--wait"])?;
-    refused(fleet, &["vm", "migrate", "web", "--pool", "nas"], "so do its snapshots (before)")?;
+    refused(fleet, &["vm", "migrate", "web", "--pool", "nas"], "only move while the VM is off")?;
     fleet.ok(&["snapshot", "revert", "before", "--wait"])?;
     fleet.wait_phase("web", VmPhase::Running, BOOT_LIMIT)?;
     fleet.ok(&["snapshot", "delete", "before", "--wait"])?;
