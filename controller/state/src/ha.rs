@@ -58,13 +58,12 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
         Command::BindVm { vm, .. } => lease::require(draft, *vm),
         Command::Observe { vm, .. } => outage::follow(draft, *vm),
         Command::Migrate { migration, event } => {
-            let Some(vm) = draft.state.migration(*migration).map(|migration| migration.spec.vm) else {
-                return Ok(());
-            };
+            let Some(migration) = draft.state.migration(*migration) else { return Ok(()) };
+            let (vm, source) = (migration.spec.vm, migration.status.from);
             match event {
                 MigrationEvent::HandOver { .. } => lease::carry_over(draft, vm),
                 MigrationEvent::HandBack { .. } | MigrationEvent::Arrived { .. } => {
-                    fence::after_hand_over(draft, vm)?;
+                    fence::after_hand_over(draft, vm, source)?;
                 }
                 _ => {}
             }

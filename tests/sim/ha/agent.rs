@@ -171,17 +171,23 @@ impl Agent {
 
     pub(super) fn lose_power(&mut self) {
         for (vm, guest) in std::mem::take(&mut self.guests) {
-            self.note_end(vm, &guest.name, guest.incarnation, EndCause::Died);
+            self.note_guest_end(vm, &guest, EndCause::Died);
         }
     }
 
     pub(super) fn kill(&mut self, vm: VmId, cause: EndCause) -> Result<(), String> {
         let Some(guest) = self.guests.remove(&vm) else { return Ok(()) };
-        self.note_end(vm, &guest.name, guest.incarnation, cause);
+        self.note_guest_end(vm, &guest, cause);
         if guest.executes() && !guest.was_cut_off && !guest.has_lost_storage {
             return Err(format!("the healthy guest {} was killed", guest.name));
         }
         Ok(())
+    }
+
+    fn note_guest_end(&mut self, vm: VmId, guest: &Guest, cause: EndCause) {
+        let ever_ran = !matches!(guest.stage, Stage::Incoming(_) | Stage::Arrived(_));
+        let process = Process::Ended { cause, message: String::new(), ever_ran };
+        self.journal.insert(vm, observed(vm, &guest.name, guest.incarnation, process));
     }
 
     fn note_end(&mut self, vm: VmId, name: &Name, incarnation: Incarnation, cause: EndCause) {

@@ -4,6 +4,7 @@
 //! - Nothing that Dunlin does leaves the controllers without a quorum.
 
 use dunlin_model::VmId;
+use dunlin_model::migration::{Migration, MigrationOutcome};
 use dunlin_model::vm::{Cdrom, FileRef, MachineType, Uefi, VmPhase, VmSpec};
 use dunlin_reconcile::advise::forecast;
 
@@ -213,6 +214,20 @@ fn hold_for(seeds: u64) -> Outcomes {
 #[test]
 fn promises_are_kept() {
     assert!(hold_for(24).contains_key("promised"));
+}
+
+/// With this seed a host loses its power at the hand-over of a VM whose CD the destination lacks.
+#[test]
+fn a_vm_that_is_lost_at_a_hand_over_is_recovered() {
+    let mut scenario = Scenario::new(6_136, None);
+    scenario.run().unwrap();
+    let state = &scenario.site.leader.state;
+    let lost = state
+        .all::<Migration>()
+        .find(|migration| migration.status.outcome == Some(MigrationOutcome::Restarted));
+    let lost = lost.expect("the seed no longer draws this case");
+    let outage = state.vm(lost.spec.vm).unwrap().status.outage.as_ref().unwrap();
+    assert_eq!((Some(&outage.host), outage.ended.is_some()), (lost.status.from_name.as_ref(), true));
 }
 
 mod long {

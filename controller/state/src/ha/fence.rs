@@ -6,14 +6,14 @@ use dunlin_model::host::Host;
 use dunlin_model::numbers::plural;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::{Power, RestartPolicy, Vm, VmPhase};
-use dunlin_model::{ErrorCode, HostId, Kind, Name, Timestamp, VmId};
+use dunlin_model::{ErrorCode, HostId, Kind, Level, Name, Timestamp, VmId};
 
 use super::lease::refuse_other_epoch;
 use super::outage;
 use crate::draft::Draft;
 use crate::protection::{Barrier, LeaderChange};
 use crate::vm::{VmEvent, enter, unbind};
-use crate::{Rejected, act, disk_move, host, pool};
+use crate::{Rejected, State, act, disk_move, host, pool};
 
 /// Reason of a VM that was taken from its host, and is not restarted because of its restart policy.
 const FENCED: &str = "HostFenced";
@@ -158,7 +158,7 @@ fn release(draft: &mut Draft, vm: &mut Vm) -> Result<(), Rejected> {
 }
 
 /// Settles a VM whose migration has ended, or gone back, after one of its hosts was fenced.
-pub(super) fn after_hand_over(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
+pub(super) fn after_hand_over(draft: &mut Draft, uid: VmId, source: Option<HostId>) -> Result<(), Rejected> {
     let Some(mut vm) = draft.state.vm(uid).cloned() else { return Ok(()) };
     let is_fenced = vm.status.place().is_some_and(|host| draft.state.is_fenced(host, uid));
     if is_fenced && draft.state.tie(&vm).is_none() {
@@ -169,7 +169,26 @@ pub(super) fn after_hand_over(draft: &mut Draft, uid: VmId) -> Result<(), Reject
     } else if vm.status.host.is_some() && vm.status.open_outage().is_some() {
         // The guest goes on where it was.
         vm.status.outage = None;
+    } else if let Some(host) = source.and_then(|source| lost_with(draft.state, &vm, source)).cloned() {
+        let lease = &host.status.lease;
+        let cause = match lease.powered_off {
+            None => OutageCause::LeaseExpired,
+            Some(_) if lease.confirmed_off => OutageCause::ConfirmedOff,
+            Some(_) => OutageCause::PoweredOff,
+        };
+        let since = lease.silent_since.unwrap_or(draft.now());
+        outage::begin(draft, &mut vm, (&host, cause), since, None);
+        outage::set_free(draft, &mut vm);
     }
     draft.put(vm);
     Ok(())
+}
+
+/// The source of a migration, if it failed before it had sent the whole guest. The VM is then restarted like those that were still bound to it.
+fn lost_with<'a>(state: &'a State, vm: &Vm, source: HostId) -> Option<&'a Host> {
+    let is_lost = state.level() >= Level::REPEATED_RESTARTS
+        && vm.status.phase == VmPhase::Pending
+        && state.is_fenced(source, vm.metadata.uid)
+        && state.tie(vm).is_none();
+    state.host(source).filter(|_| is_lost)
 }
