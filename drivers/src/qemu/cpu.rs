@@ -35,5 +35,9 @@ pub(super) fn option(spec: &VmSpec, accel: Accel) -> String {
         // Before the flags of the spec, which override them.
         parts.splice(1..1, ENLIGHTENMENTS);
     }
+    if accel != Accel::Kvm && CpuLevel::named(spec.cpu_model_name()) >= Some(CpuLevel::V3) {
+        // TCG lets a guest enable XSAVE only if the CPU has one of its extensions (`cr4_reserved_bits` in QEMU). Linux hangs otherwise.
+        parts.insert(1, "+xsaveopt");
+    }
     parts.join(",")
 }
