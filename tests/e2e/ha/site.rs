@@ -110,6 +110,8 @@ impl Site {
 
     /// Stops all processes of a host. The guest keeps its locks.
     pub(super) fn hang(&self, host: &str) -> anyhow::Result<Vec<Process>> {
+        // The agent comes first: a QEMU that it started after the listing would survive, and take the locks.
+        self.fleet.agent(host)?.signal(Signal::STOP)?;
         let all = self.processes(host)?;
         all.iter().try_for_each(|process| process.signal(Signal::STOP))?;
         Ok(all)
