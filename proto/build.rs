@@ -10,8 +10,9 @@ const SECRET: [&str; 6] = [
     "CreateTokenResponse",
 ];
 
-/// Fields that are rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
-const RARE: [&str; 7] = [
+/// Fields that are large or rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
+const RARE: [&str; 8] = [
+    "VmStatus.built",
     "VmSpec.addresses",
     "VmSpec.uefi",
     "VmSpec.cloud_init",

@@ -1,19 +1,21 @@
 //! Finds the best CPU model that all hosts support, so that VMs with it can migrate between all of them.
 //!
 //! A VM that sees its host's own CPU can migrate only to hosts with all features of that CPU. With a simpler model it can migrate to more
-//! hosts. The models here are those of QEMU that correspond to the levels of the x86-64 psABI. Programs are built for these levels, and
+//! hosts. The models here are the levels of the x86-64 psABI. Programs are built for these levels, and
 //! CPUs of all vendors reach them, so a cluster may mix vendors.
 
 use dunlin_model::Name;
 use dunlin_model::capabilities::{Accel, DriverName};
 use dunlin_model::host::Host;
+use dunlin_model::vm::cpu_features::MITIGATIONS;
 use serde::Serialize;
 
-/// QEMU's models, the best first, with what a guest gets. They have no transactional memory, because microcode updates remove that from
-/// CPUs in use.
-pub const MODELS: [(&str, &str); 5] = [
-    ("Skylake-Server-noTSX-IBRS", "x86-64-v4"),
-    ("Haswell-noTSX", "x86-64-v3"),
+/// The models, the best first, with what a guest gets. Those of Intel are for hosts before release 0.4, which report no levels.
+pub const MODELS: [(&str, &str); 7] = [
+    ("x86-64-v4", "x86-64-v4"),
+    ("x86-64-v3", "x86-64-v3"),
+    ("x86-64-v2-aes", "x86-64-v2, and AES"),
+    ("x86-64-v2", "x86-64-v2"),
     ("Westmere", "x86-64-v2, and AES"),
     ("Nehalem", "x86-64-v2"),
     ("qemu64", "x86-64-v1"),
@@ -22,8 +24,8 @@ pub const MODELS: [(&str, &str); 5] = [
 /// The best CPU model that every host supports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Baseline {
-    /// QEMU's name of the model. None: no host supports KVM, or the hosts have no model in common.
-    pub model: Option<&'static str>,
+    /// The model, with the mitigations that all hosts have. None: no host supports KVM, or the hosts have no model in common.
+    pub model: Option<String>,
     /// What a guest gets with it.
     pub level: &'static str,
     /// The next better model, and the hosts that do not support it.
@@ -43,7 +45,11 @@ pub fn baseline<'a>(hosts: impl Iterator<Item = &'a Host>) -> Baseline {
         let without = real.iter().filter(|(_, driver)| !driver.cpu_models.contains(model));
         let without: Vec<Name> = without.map(|(host, _)| host.metadata.name.clone()).collect();
         if without.is_empty() && !real.is_empty() {
-            return Baseline { model: Some(model), level, better };
+            let common = MITIGATIONS
+                .into_iter()
+                .filter(|flag| real.iter().all(|(_, driver)| driver.cpu_features.contains(*flag)));
+            let parts: Vec<&str> = [model].into_iter().chain(common).collect();
+            return Baseline { model: Some(parts.join(",+")), level, better };
         }
         better = Some((model, without)).filter(|(_, without)| !without.is_empty());
     }

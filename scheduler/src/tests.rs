@@ -9,7 +9,8 @@ use dunlin_model::cluster::{ClusterSpec, PlacementPolicy};
 use dunlin_model::host::{Host, HostPhase, HostSpec, HostStatus, Reserved};
 use dunlin_model::meta::Metadata;
 use dunlin_model::vm::{
-    AccelChoice, Disk, DiskFormat, DiskSource, Rule, SavedState, Scope, Vm, VmPhase, VmSpec, VmStatus, Wants,
+    AccelChoice, Built, Disk, DiskFormat, DiskSource, Rule, SavedState, Scope, Vm, VmPhase, VmSpec, VmStatus,
+    Wants,
 };
 use dunlin_model::{Generation, HostId, Labels, PoolId, Revision, Timestamp, VmId};
 use proptest::prelude::*;
@@ -318,6 +319,34 @@ fn a_guest_keeps_the_cpu_it_has_seen() {
     assert_eq!(told("qemu64", AccelChoice::Any), source);
 }
 
+/// Flags of the kernel do not count. A guest can return from a newer host, because its own features do.
+#[test]
+fn a_destination_is_held_against_the_recorded_cpu() {
+    let refusals = |model: &str, recorded: &str| {
+        let mut fleet = hosts(&[ANY, ANY]);
+        for (host, names) in fleet.iter_mut().zip(["sse2 avx2 ibpb", "sse2 avx2"]) {
+            let driver = &mut host.status.capabilities.drivers[0];
+            driver.accels[0].usable = true;
+            driver.cpu_models.clear();
+            driver.cpu_features = names.split(' ').map(str::to_owned).collect();
+        }
+        fleet[0].status.capabilities.cpu_features = ["invpcid_single".to_owned()].into();
+        let mut guest = vm(1, &[], VmSpec { cpu_model: model.to_owned(), ..VmSpec::new(512) });
+        guest.status.phase = VmPhase::Running;
+        guest.status.built =
+            Some(Built { cpu_features: recorded.to_owned(), ..Built::of(&guest.spec) }.into());
+        let mut snapshot =
+            Snapshot::new(policy(PlacementPolicy::Spread), fleet.iter(), std::iter::once((uid(1), &guest)));
+        let request = snapshot.migrate(&guest, uid(1), None);
+        place(&snapshot, &request).explain()
+    };
+    assert_eq!(refusals("", "avx2 sse2"), "1 host: the VM runs there already");
+    for (model, recorded) in [("", "ibpb sse2"), ("", ""), ("x86-64-v3,+ibpb", "")] {
+        let refusals = refusals(model, recorded);
+        assert!(refusals.contains("no CPU feature qemu ibpb"), "{refusals}");
+    }
+}
+
 /// A host whose own disk is full gets no VM that could go elsewhere, whatever storage the VM uses. Other problems of its agent do not
 /// matter.
 #[test]
@@ -381,9 +410,10 @@ fn a_baseline_is_what_every_host_can_do() {
             let driver = &mut host.status.capabilities.drivers[0];
             driver.accels[0].usable = true;
             driver.cpu_models = models.iter().map(|model| (*model).to_owned()).collect();
+            driver.cpu_features = driver.cpu_models.clone();
         }
         let found = crate::baseline(fleet.iter());
-        assert_eq!(found.model, model);
+        assert_eq!(found.model.as_deref(), model);
         let told =
             found.better.map(|(model, hosts)| (model, hosts.iter().map(ToString::to_string).collect()));
         let expected =
@@ -393,7 +423,11 @@ fn a_baseline_is_what_every_host_can_do() {
     check(&[], None, None);
     check(&[&["Nehalem", "Haswell-noTSX"], &["Nehalem"]], Some("Nehalem"), Some(("Westmere", &["h2", "h3"])));
     check(&[&["Westmere", "Nehalem"], &["Nehalem"]], Some("Nehalem"), Some(("Westmere", &["h3"])));
-    check(&[&["Skylake-Server-noTSX-IBRS"]], Some("Skylake-Server-noTSX-IBRS"), None);
+    let (rome, genoa) =
+        (["x86-64-v3", "ibpb", "amd-ssbd"], ["x86-64-v3", "x86-64-v4", "ibpb", "amd-ssbd", "pcid"]);
+    check(&[&rome, &genoa], Some("x86-64-v3,+ibpb,+amd-ssbd"), Some(("x86-64-v4", &["h2"])));
+    let longest = format!("x86-64-v2-aes,+{}", dunlin_model::vm::cpu_features::MITIGATIONS.join(",+"));
+    VmSpec { cpu_model: longest, ..VmSpec::new(64) }.validate().unwrap();
 }
 
 proptest! {

@@ -112,6 +112,7 @@ impl Process {
             resumed_at_ms: self.resumed_at_ms,
             halted: None,
             disk_move: None,
+            cpu_features: String::new(),
         }
     }
 }

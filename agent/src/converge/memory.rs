@@ -19,8 +19,8 @@ use crate::vm_table::Look;
 
 /// How the process of a VM is built, with the places of its devices.
 pub(super) fn machine_of(look: &Look) -> Option<Built> {
-    let layout = look.guest.as_ref().and_then(|guest| guest.layout.clone()).unwrap_or_default();
-    look.record.built.clone().map(|built| Built { layout, ..built })
+    let built = look.record.built.clone()?;
+    Some(look.guest.iter().fold(built, |built, guest| guest.describe(built)))
 }
 
 impl Host {

@@ -56,6 +56,7 @@ pub(crate) fn guest(run: Run) -> Guest {
         resumed_at_ms: None,
         halted: None,
         disk_move: None,
+        cpu_features: String::new(),
     }
 }
 

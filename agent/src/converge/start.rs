@@ -125,7 +125,7 @@ impl Starting<'_> {
             host.networks.managed.forget_flows(vm).await.map_err(network::NetworkError::from)?;
         }
         self.tell("starting");
-        let offers_extras = *host.level.borrow() >= dunlin_model::Level::DISPLAYS;
+        let level = *host.level.borrow();
         Ok(Launch {
             vm,
             name: desired.name.clone(),
@@ -137,8 +137,9 @@ impl Starting<'_> {
             kernel: ready.kernel,
             initrd: ready.initrd,
             nics,
+            cpu_features: built.as_ref().map(|built| built.cpu_features.clone()).unwrap_or_default(),
             layout: built.map(|built| built.layout).filter(|layout| !layout.is_empty()),
-            offers_extras,
+            level,
             generation_id: desired.generation_id,
             mode: self.launch_mode().await?,
             // A restored guest starts paused: its saved memory is removed before it may run. One under a lease has to be guarded first.

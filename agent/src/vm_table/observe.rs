@@ -122,9 +122,8 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     let built = record.built_beside(spec)?;
     let untried = BTreeMap::new();
     let stuck = if *spec == assignment.spec { &record.stuck } else { &untried };
-    let layout = guest.layout.clone().unwrap_or_default();
     let pending = built.pending(spec);
-    if pending.is_empty() && layout.is_empty() {
+    if pending.is_empty() && guest.layout.is_none() {
         return None;
     }
     let under_way = device_change::all(&built, spec, stuck).first().map(Change::field);
@@ -140,7 +139,7 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     while note.len() > NOTE_MAX {
         note.pop();
     }
-    Some(Built { layout, note, ..built.into_owned() }.into())
+    Some(Built { note, ..guest.describe(built.into_owned()) }.into())
 }
 
 /// Was the guest started paused, as one with saved memory is, and is it about to run?

@@ -23,8 +23,8 @@ pub(crate) use write::{
     create, create_all, create_clone, delete, forget, refuse_deleting, set_power, update,
 };
 
-use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_model::{ErrorCode, Incarnation, VmId};
+use dunlin_model::vm::{AccelChoice, CpuLevel, Vm, VmPhase};
+use dunlin_model::{ErrorCode, Incarnation, Level, VmId};
 use thiserror::Error;
 
 use crate::draft::Draft;
@@ -128,9 +128,14 @@ pub(crate) fn enter(draft: &Draft, vm: &mut Vm, event: VmEvent) -> Result<(), Re
 
 /// The CPU model of a VM whose spec names none: the baseline of the cluster.
 fn baseline(state: &State, vm: &Vm) -> String {
+    // A level is enforced, and may have features that QEMU cannot emulate.
+    let is_cpu_level = |model: &str| model.split(',').next().and_then(CpuLevel::named).is_some();
+    let is_exempt = vm.spec.accel == AccelChoice::Tcg && state.level() >= Level::RECORDED_CPUS;
     state
         .cluster()
-        .filter(|_| vm.spec.takes_baseline())
+        .filter(|cluster| {
+            vm.spec.takes_baseline() && !(is_exempt && is_cpu_level(&cluster.spec.cpu_baseline))
+        })
         .map(|cluster| cluster.spec.cpu_baseline.clone())
         .unwrap_or_default()
 }

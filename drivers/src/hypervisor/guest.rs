@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use dunlin_model::migration::{Endpoint, MigrationFigures};
 use dunlin_model::observed::{EndCause, SendProgress};
-use dunlin_model::vm::{Halt, VmSpec};
+use dunlin_model::vm::{Built, Halt, VmSpec};
 use dunlin_model::{Incarnation, Name, VmId};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,8 @@ pub struct Guest {
     /// On which ports its devices are, in a format of the driver. `None` if a fresh start would put them there too. A
     /// process that is to take over its memory needs this.
     pub layout: Option<String>,
+    /// The features of its CPU, separated by spaces. Empty: unknown.
+    pub cpu_features: String,
     /// Whether vCPUs ever ran in this process.
     pub ever_ran: bool,
     /// How often its machine was restarted in this process, by `reset` or in place of a power-off. Never falls.
@@ -48,6 +50,16 @@ pub struct Guest {
 }
 
 impl Guest {
+    /// Completes the configuration of its process with what only the driver knows.
+    #[must_use]
+    pub fn describe(&self, built: Built) -> Built {
+        Built {
+            layout: self.layout.clone().unwrap_or_default(),
+            cpu_features: self.cpu_features.clone(),
+            ..built
+        }
+    }
+
     /// Whether its process is gone, or its guest has powered off.
     #[must_use]
     pub const fn has_ended(&self) -> bool {

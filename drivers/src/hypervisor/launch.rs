@@ -9,7 +9,7 @@ use dunlin_model::vm::{
     Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, NetworkDisk, Nic, NicModel,
     VmSpec,
 };
-use dunlin_model::{Incarnation, Name, Secret, VmId};
+use dunlin_model::{Incarnation, Level, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
 
 /// Everything that is needed to start a process for a VM. The agent has fetched its images, and all paths exist.
@@ -37,9 +37,10 @@ pub struct Launch {
     pub nics: Vec<LaunchNic>,
     /// On which ports its devices have to be, as in [`Guest::layout`](super::Guest::layout). `None`: the driver chooses.
     pub layout: Option<String>,
-    /// A guest that boots may get devices that hosts of older releases cannot receive: a balloon that reports free pages, and with a display
-    /// a tablet, by which its pointer follows that of a viewer.
-    pub offers_extras: bool,
+    /// The CPU features that its memory was used with, as in [`Guest::cpu_features`](super::Guest::cpu_features).
+    pub cpu_features: String,
+    /// The feature level of the cluster. A guest that boots gets only hardware that all hosts at this level can receive.
+    pub level: Level,
     /// The generation id that the guest sees. `None`: it has none.
     pub generation_id: Option<uuid::Uuid>,
     /// Where its memory comes from.

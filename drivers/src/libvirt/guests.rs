@@ -336,6 +336,7 @@ fn view(known: &Known) -> Option<Guest> {
         resumed_at_ms: seen.resumed_at_ms,
         halted,
         disk_move: None,
+        cpu_features: String::new(),
     })
 }
 

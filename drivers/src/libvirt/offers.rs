@@ -170,6 +170,7 @@ impl Offers {
             powers: self.powers.clone(),
             away: String::new(),
             unconfined: String::new(),
+            cpu_features: Default::default(),
         }
     }
 }

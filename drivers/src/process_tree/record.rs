@@ -66,6 +66,7 @@ impl Record {
             halted: None,
             disk_move: None,
             run,
+            cpu_features: String::new(),
         }
     }
 }

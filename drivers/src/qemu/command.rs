@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::boot_order::{BootOrder, ROM_BYTES};
 use super::pci::{self, PciPorts};
-use super::{boot_file, caching, cpu, disk_device, display_port, floppy, network_disk};
+use super::{boot_file, caching, disk_device, display_port, floppy, network_disk};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
@@ -43,6 +43,8 @@ pub(super) const fn versioned_board(machine: MachineType) -> &'static str {
 #[derive(Debug)]
 pub(super) struct HostResources<'a> {
     pub(super) accel: Accel,
+    /// The value of `-cpu`.
+    pub(super) cpu: &'a str,
     /// Name of the board with its version.
     pub(super) board: &'a str,
     /// Listening unix sockets, which the process inherits.
@@ -270,7 +272,7 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         words.pair("-global", "driver=cfi.pflash01,property=secure,value=on");
     }
     words.pair("-accel", accel(host.accel));
-    words.pair("-cpu", cpu::option(spec, host.accel));
+    words.pair("-cpu", host.cpu);
     words.pair("-smp", vcpus(spec));
     words.pair("-m", format!("size={}M", spec.mem_mib));
     if spec.clock == Clock::Local {

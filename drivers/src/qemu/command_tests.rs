@@ -23,7 +23,8 @@ fn launch() -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
-        offers_extras: false,
+        cpu_features: String::new(),
+        level: dunlin_model::Level::OLDEST,
         generation_id: None,
         mode: LaunchMode::Boot,
         paused: false,
@@ -49,6 +50,7 @@ fn line(launch: &Launch, accel: Accel, direct: &[bool]) -> String {
         launch.nics.iter().map(|nic| matches!(nic, LaunchNic::Tap { .. }).then_some(27)).collect();
     let host = HostResources {
         accel,
+        cpu: &crate::qemu::cpu::option(&launch.spec, accel),
         board: super::versioned_board(launch.spec.machine),
         qmp_fd: 20,
         console_fd: 21,

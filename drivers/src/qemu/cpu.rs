@@ -1,7 +1,14 @@
-//! The value of QEMU's option `-cpu`. Pure.
+//! The CPU of a guest, and the value of QEMU's option `-cpu`. Pure.
+//!
+//! The CPU is chosen when the guest boots, and recorded with its features. Each later process gets the same model, without the further
+//! features of its host: the guest would begin to use them, and could not go back.
+
+use std::collections::BTreeSet;
 
 use dunlin_model::capabilities::Accel;
 use dunlin_model::vm::{Arch, CpuLevel, GuestOs, VmSpec};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// The default CPU model without KVM. It corresponds to x86-64-v2, runs under any accelerator, and never changes.
 const DEFAULT_TCG: &str = "Nehalem";
@@ -35,9 +42,94 @@ pub(super) fn option(spec: &VmSpec, accel: Accel) -> String {
         // Before the flags of the spec, which override them.
         parts.splice(1..1, ENLIGHTENMENTS);
     }
-    if accel != Accel::Kvm && CpuLevel::named(spec.cpu_model_name()) >= Some(CpuLevel::V3) {
-        // TCG lets a guest enable XSAVE only if the CPU has one of its extensions (`cr4_reserved_bits` in QEMU). Linux hangs otherwise.
-        parts.insert(1, "+xsaveopt");
-    }
     parts.join(",")
+}
+
+/// The CPU with which a guest has booted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordedCpu {
+    pub(super) accel: Accel,
+    option: String,
+}
+
+impl RecordedCpu {
+    pub(super) fn new(spec: &VmSpec, accel: Accel) -> Self {
+        let mut cpu = Self { accel, option: option(spec, accel) };
+        if accel != Accel::Kvm && CpuLevel::named(spec.cpu_model_name()) >= Some(CpuLevel::V3) {
+            // TCG lets a guest enable XSAVE only if the CPU has one of its extensions (`cr4_reserved_bits` in QEMU). Linux hangs otherwise.
+            cpu.add_defaults("+xsaveopt");
+        }
+        cpu
+    }
+
+    pub(super) fn model(&self) -> &str {
+        self.option.split(',').next().unwrap_or_default()
+    }
+
+    /// Adds flags before those of the spec, which override them.
+    fn add_defaults(&mut self, flags: &str) {
+        self.option.insert_str(self.model().len(), &format!(",{flags}"));
+    }
+
+    /// Keeps the identity of a CPU that is its host's own. `expansion` is the response to [`expansion_request`].
+    pub(super) fn pin(&mut self, expansion: &Value) {
+        if !matches!(self.model(), "host" | "max") {
+            return;
+        }
+        for key in ["model-id", "stepping", "model", "family"] {
+            match &expansion["model"]["props"][key] {
+                Value::Number(number) => self.add_defaults(&format!("{key}={number}")),
+                // This option has no escape for commas.
+                Value::String(text) if !text.contains(',') => self.add_defaults(&format!("{key}={text}")),
+                _ => {}
+            }
+        }
+    }
+
+    /// The option that gives a guest exactly the `recorded` features on a host with the `offered` ones.
+    pub(super) fn option_on(&self, recorded: &str, offered: &BTreeSet<String>) -> Result<String, String> {
+        let recorded: BTreeSet<String> = recorded.split_whitespace().map(str::to_owned).collect();
+        if recorded.is_empty() || offered.is_empty() {
+            return Ok(self.option.clone());
+        }
+        let missing: Vec<&str> = recorded.difference(offered).map(String::as_str).collect();
+        if !missing.is_empty() {
+            return Err(format!(
+                "the guest was started with CPU features that this host lacks: {}",
+                missing.join(", ")
+            ));
+        }
+        Ok([&self.option]
+            .into_iter()
+            .chain(offered.difference(&recorded))
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(",-"))
+    }
+}
+
+/// The arguments of `query-cpu-model-expansion`. The process of a guest applies the flags of its own `-cpu` to the model.
+pub(super) fn expansion_request(model: &str) -> Value {
+    json!({ "type": "static", "model": { "name": model } })
+}
+
+/// The features in the response to that.
+pub(super) fn features(expansion: &Value) -> BTreeSet<String> {
+    let properties = expansion["model"]["props"].as_object().into_iter().flatten();
+    properties.filter(|(_, value)| **value == true).map(|(name, _)| name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_host_gives_the_same_cpu_and_an_older_one_refuses() {
+        let newer = json!({ "model": { "props": { "sse2": true, "avx2": true, "amx-tile": true, "mpx": false, "family": 6 } } });
+        let mut cpu = RecordedCpu::new(&VmSpec::new(64), Accel::Kvm);
+        cpu.pin(&json!({ "model": { "props": { "family": 6, "model": 85, "model-id": "Xeon Gold" } } }));
+        let option = cpu.option_on("avx2 sse2", &features(&newer));
+        assert_eq!(option.unwrap(), "host,family=6,model=85,model-id=Xeon Gold,migratable=on,-amx-tile");
+        assert!(cpu.option_on("mpx sse2", &features(&newer)).unwrap_err().ends_with("lacks: mpx"));
+    }
 }

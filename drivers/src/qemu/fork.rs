@@ -7,14 +7,13 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_model::capabilities::Accel;
-
 use super::boot_file::BootFile;
 use super::command::{self, Access, HostResources};
 use super::confinement::{Confinement, Grant};
 use super::disk_chain::{cannot, open_file};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
+use super::machine::Machine;
 use super::process::{KillOnDrop, Process};
 use super::record::Record;
 use super::save::failed;
@@ -70,9 +69,7 @@ pub(super) struct NewProcess {
     pub(super) confinement: Confinement,
     pub(super) launch: Launch,
     pub(super) record: Record,
-    pub(super) accel: Accel,
-    /// Name of the board with its version.
-    pub(super) board: String,
+    pub(super) machine: Machine,
     pub(super) files: GuestFiles,
 }
 
@@ -108,8 +105,9 @@ impl NewProcess {
         let tpm = self.launch.spec.tpm.then(|| firmware::start_tpm(&self.dir, &self.confinement));
         let tpm = tpm.transpose().map_err(failed("cannot start", Path::new("swtpm")))?;
         let host = HostResources {
-            accel: self.accel,
-            board: &self.board,
+            accel: self.machine.accel,
+            cpu: &self.machine.cpu,
+            board: &self.machine.board,
             fd_sets: &self.files.sets.options(),
             flash: flash.as_ref().map(|(code, vars)| (code.as_str(), vars.as_str())),
             tpm_fd: tpm.as_ref().map(|tpm| tpm.connection.as_raw_fd()),

@@ -49,6 +49,7 @@ pub(crate) mod kvm;
 #[cfg(test)]
 mod live;
 mod lost_locks;
+mod machine;
 mod moved;
 mod network_disk;
 mod new_disk;

@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use dunlin_model::Level;
 use dunlin_model::vm::addresses::{LAST_SLOT, PORTS_PER_SLOT, SPARE_PORTS, disk_key, nic_key};
 use dunlin_model::vm::built::LAYOUT_MAX;
 use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel, VmSpec};
 use serde::{Deserialize, Serialize};
 
+use super::cpu::RecordedCpu;
 use super::scsi::Controllers;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
@@ -60,6 +62,9 @@ pub(super) struct PciPorts {
     /// The positions of disks and drives on SATA or IDE. Empty: they are in their order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) ata: BTreeMap<String, u32>,
+    /// `None`: the guest was started below feature level 5, and its CPU follows from its spec and its present host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cpu: Option<RecordedCpu>,
 }
 
 /// A device in a port.
@@ -134,8 +139,9 @@ impl PciPorts {
             .chain(on_scsi)
             .map(|(key, port)| (key, PciDevice { port, node: None }));
         // Memory that comes without a layout is that of a machine without these devices.
-        let has_extras =
-            launch.offers_extras && launch.mode == LaunchMode::Boot && machine != MachineType::Microvm;
+        let has_extras = launch.level >= Level::DISPLAYS
+            && launch.mode == LaunchMode::Boot
+            && machine != MachineType::Microvm;
         let (tablet, balloon) =
             (has_extras && launch.spec.vnc.is_some(), has_extras && launch.spec.has_spare_slot());
         Self { ports, taken: taken.collect(), tablet, balloon, scsi, ..Self::default() }
@@ -181,8 +187,13 @@ impl PciPorts {
         let taken = self.taken.iter();
         let taken = taken.map(|(key, device)| (key.clone(), PciDevice { node: None, ..device.clone() }));
         let told = Self { taken: taken.collect(), ..self.clone() };
-        (self.moved || self.board.is_some() || self.isa_panic || self.tablet || self.balloon)
-            .then(|| serde_json::to_string(&told).expect("strings and numbers"))
+        (self.moved
+            || self.board.is_some()
+            || self.isa_panic
+            || self.tablet
+            || self.balloon
+            || self.cpu.is_some())
+        .then(|| serde_json::to_string(&told).expect("strings and numbers"))
     }
 }
 

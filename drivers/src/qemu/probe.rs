@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::confinement::{self, Confinement, Support};
 use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
-use super::{Site, firmware, kvm, network_disk, tls};
+use super::{Site, cpu, firmware, kvm, network_disk, tls};
 
 /// Deadline of a probe. QEMU starts within 0.1 s, and without KVM its firmware needs as long again for its first output.
 const PROBE_DEADLINE: Duration = Duration::from_secs(20);
@@ -79,6 +79,7 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
         Ok(offers) => {
             found.version = offers.version;
             found.machines = offers.machines;
+            found.cpu_features.clone_from(&offers.hardware.cpu_features);
             // An error means that the hardware is known from an earlier call.
             let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
@@ -132,6 +133,8 @@ pub(super) struct Hardware {
     pub(super) lacks_pci_panic: bool,
     /// Its I/O threads can lose the interrupt of a finished request when an emulated guest is stopped, and that disk hangs for good.
     pub(super) loses_interrupts: bool,
+    /// The CPU features that guests can have: with KVM if that works, else emulated.
+    pub(super) cpu_features: BTreeSet<String>,
 }
 
 /// The first major release of QEMU that is taken to lose interrupts: 10.0.2 was seen to, and 7.2 was not. No question to QEMU shows it.
@@ -206,10 +209,10 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
     let machines = qmp.run("query-machines", json!({})).await?;
     let models = qmp.run("query-cpu-definitions", json!({})).await?;
     let commands = qmp.run("query-commands", json!({})).await?;
-    let widest = json!({ "type": "full", "model": { "name": "max" } });
-    let widest = qmp.run("query-cpu-model-expansion", widest).await.unwrap_or_default();
+    let widest = qmp.run("query-cpu-model-expansion", cpu::expansion_request("max")).await;
+    let cpu_features = cpu::features(&widest.unwrap_or_default());
     let mut cpu_models = known_models(&models, on_kvm);
-    cpu_models.extend(cpu_levels(&widest["model"]["props"]));
+    cpu_models.extend(cpu_levels(&cpu_features));
     let fetch = json!({ "capabilities": [{ "capability": "postcopy-ram", "state": true }] });
     let has = [
         (DriverPower::HotPlug, has_devices(&qmp, &["pcie-root-port"]).await),
@@ -223,6 +226,7 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
     ];
     let panic = qmp.run("device-list-properties", json!({ "typename": PCI_PANIC })).await;
     let hardware = Hardware {
+        cpu_features,
         boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
         lacks_pci_panic: matches!(panic, Err(QmpError::Refused { .. })),
         loses_interrupts: qmp.greeting["qemu"]["major"]
@@ -249,8 +253,8 @@ async fn has_devices(qmp: &Qmp, devices: &[&str]) -> bool {
 }
 
 /// The levels of x86-64 for which the accelerator has all features.
-fn cpu_levels(features: &Value) -> impl Iterator<Item = String> {
-    let runs = |level: &CpuLevel| level.features().all(|feature| features[feature] == true);
+fn cpu_levels(features: &BTreeSet<String>) -> impl Iterator<Item = String> {
+    let runs = |level: &CpuLevel| level.features().all(|feature| features.contains(feature));
     CpuLevel::ALL.into_iter().filter(runs).map(|level| level.name().to_owned())
 }
 

@@ -57,6 +57,9 @@ pub(super) struct Record {
     /// The ports of devices that can be removed while the guest runs.
     #[serde(default, rename = "seats")]
     pub(super) pci: PciPorts,
+    /// The features of its CPU, separated by spaces. Empty: unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) cpu_features: String,
     /// Disks that a migration has to copy: block node and name of the export.
     pub(super) local_disks: Vec<(String, Name)>,
     /// The other disks: block node and name. Older agents list only those on the network.
@@ -188,6 +191,7 @@ impl Record {
             machine: MachineType::default(),
             agent: false,
             pci: PciPorts::default(),
+            cpu_features: String::new(),
             local_disks: Vec::new(),
             shared_disks: Vec::new(),
             viewed: Vec::new(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dunlin_model::capabilities::Accel;
 use dunlin_model::causes::chain;
 use dunlin_model::migration::Endpoint;
-use dunlin_model::vm::{AccelChoice, MachineType, Vnc};
+use dunlin_model::vm::Vnc;
 use dunlin_model::{Incarnation, VmId};
 use serde_json::json;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -32,7 +32,7 @@ use super::record::{Record, STALE};
 use super::save::failed;
 use super::stall::unless_stalled;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
-use super::{ceph_key, change_log, command, display_port, incoming, probe, save};
+use super::{ceph_key, change_log, command, display_port, incoming, machine, probe, save};
 use crate::error::DriverErrorKind::{Busy, Refused};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::{RecordError, RunDir};
@@ -196,18 +196,14 @@ async fn clean_up(dir: &RunDir, process: Option<&Arc<Process>>, fault: Fault) ->
 
 /// Sets `paths` to those of the files that the process gets.
 async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -> Result<Owner, Fault> {
-    let accel = choose_accel(&pending.site, launch.spec.accel).await?;
     let mut record = new_record(launch)?;
-    let board = choose_board(&pending.site, &record, &launch.mode).await;
-    if launch.layout.is_none() && record.machine != MachineType::Microvm {
-        record.pci.isa_panic = probe::hardware(&pending.site).await.lacks_pci_panic;
-    }
+    let machine = machine::choose(&pending.site, launch, &mut record.pci).await?;
     change_log::drop_unsafe(&launch.disks).await;
     let support = confinement::support(&pending.site).await;
     let (binary, mut launch) = (pending.site.config.binary.clone(), launch.clone());
     let confinement = Confinement::new(support, launch.vm).map_err(failed("cannot confine", &binary))?;
     record.uid = confinement.uid();
-    if accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
+    if machine.accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
         // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
         launch.spec.io_threads = 0;
     }
@@ -225,8 +221,7 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
         confinement,
         launch: launch.clone(),
         record: record.clone(),
-        accel,
-        board,
+        machine,
         files,
     };
     // On its own thread, since the share may have stopped answering meanwhile.
@@ -270,35 +265,12 @@ fn new_record(launch: &Launch) -> Result<Record, Fault> {
         machine: launch.spec.machine,
         agent: launch.spec.guest_agent.is_some(),
         pci: PciPorts::of(launch).map_err(Fault::Refused)?,
+        cpu_features: launch.cpu_features.clone(),
         local_disks: command::local_disks(launch),
         shared_disks: command::shared_disks(launch),
         viewed: command::viewed(launch),
         ..Record::new(launch.vm, launch.name.clone(), launch.incarnation, command::token(launch))
     })
-}
-
-async fn choose_accel(site: &Site, choice: AccelChoice) -> Result<Accel, Fault> {
-    if choice == AccelChoice::Tcg {
-        return Ok(Accel::Tcg);
-    }
-    let kvm = probe::kvm(site).await;
-    match (kvm.usable, choice) {
-        (true, _) => Ok(Accel::Kvm),
-        (false, AccelChoice::Kvm) => Err(Fault::Refused(format!("KVM does not work here: {}", kvm.evidence))),
-        (false, _) => Ok(Accel::Tcg),
-    }
-}
-
-/// The board for a new process, with its version: that of the saved memory or of the migration, else the usual one.
-/// If this QEMU does not know that, its latest version.
-async fn choose_board(site: &Site, record: &Record, mode: &LaunchMode) -> String {
-    let versioned = command::versioned_board(record.machine);
-    let saved = if let LaunchMode::Restore(file) = mode { save::board(file) } else { None };
-    match saved.or_else(|| record.pci.board.clone()) {
-        Some(board) => board,
-        None if probe::hardware(site).await.boards.contains(versioned) => versioned.to_owned(),
-        None => record.machine.as_str().to_owned(),
-    }
 }
 
 impl Owner {
@@ -319,7 +291,10 @@ impl Owner {
         self.measure_disks().await?;
         self.note_board().await?;
         match &launch.mode {
-            LaunchMode::Boot => self.arrived = true,
+            LaunchMode::Boot => {
+                self.record_cpu().await?;
+                self.arrived = true;
+            }
             LaunchMode::Restore(file) => {
                 save::restore(&self.qmp, file).await?;
                 self.restored().await?;
@@ -358,15 +333,6 @@ impl Owner {
         let (host, port) = (text("host"), text("service"));
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         self.record.vnc = Some(format!("{host}:{port}"));
-        Ok(())
-    }
-
-    /// Asks QEMU for its board. This also works for a guest that an older agent has started.
-    pub(super) async fn note_board(&mut self) -> Result<(), Fault> {
-        let answer = self.qmp.run("qom-get", json!({ "path": "/machine", "property": "type" })).await?;
-        let board = answer.as_str().and_then(|kind| kind.strip_suffix("-machine"));
-        let other = board.filter(|board| *board != command::versioned_board(self.record.machine));
-        self.record.pci.board = other.map(str::to_owned);
         Ok(())
     }
 

@@ -49,6 +49,7 @@ impl Owner {
             halted,
             disk_move: record.moving.as_ref().map(|moving| moving.shown(self.copied_percent)),
             run,
+            cpu_features: record.cpu_features.clone(),
         }
     }
 }
@@ -89,6 +90,7 @@ fn from_record(record: &Record, run: Run, pid: Option<u32>) -> Guest {
         resumed_at_ms: None,
         halted: None,
         disk_move: None,
+        cpu_features: record.cpu_features.clone(),
     }
 }
 

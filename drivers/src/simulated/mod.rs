@@ -154,6 +154,7 @@ impl Hypervisor for SimDriver {
             powers: self.host.config.powers.clone(),
             away: String::new(),
             unconfined: String::new(),
+            cpu_features: Default::default(),
         }
     }
 

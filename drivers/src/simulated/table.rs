@@ -104,6 +104,7 @@ impl Entry {
             resumed_at_ms: record.running_since_ms,
             halted: record.halted.clone().filter(|_| record.state == State::Paused),
             disk_move: None,
+            cpu_features: String::new(),
         }
     }
 }

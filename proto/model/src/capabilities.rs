@@ -121,6 +121,9 @@ impl HostCapabilities {
         if self.drivers.iter().any(|driver| !driver.unconfined.is_empty()) {
             return Level::CONFINEMENT;
         }
+        if self.drivers.iter().any(|driver| !driver.cpu_features.is_empty()) {
+            return Level::RECORDED_CPUS;
+        }
         if !self.closed_ports_problem.is_empty() {
             return Level::ISOLATION;
         }
@@ -190,6 +193,7 @@ impl HostCapabilities {
             self.pools.clear();
         }
         for driver in &mut self.drivers {
+            driver.cpu_features.retain(|_| level >= Level::RECORDED_CPUS);
             driver.powers.retain(|power| power.level() <= level);
         }
         if level >= Level::MORE_OF_HOSTS {
@@ -337,6 +341,9 @@ pub struct DriverCapabilities {
     /// Why the guests of this driver are not fully confined on this host; empty if they are.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub unconfined: String,
+    /// CPU features that its guests can have and migrate with, by the hypervisor's names. Empty: unknown.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cpu_features: BTreeSet<String>,
 }
 
 impl DriverCapabilities {

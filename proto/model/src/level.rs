@@ -253,6 +253,8 @@ impl Level {
     pub const DEVICE_SETTINGS: Self = Self(5);
     /// VMs store which settings of their domain XML they do not have.
     pub const IGNORED_SETTINGS: Self = Self(5);
+    /// Hosts report the CPU features of their hypervisors, and guests keep the CPU that they were started with.
+    pub const RECORDED_CPUS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -219,6 +219,7 @@ impl Built {
     fn at(mut self, level: Level) -> Self {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
+        self.cpu_features.retain(|_| level >= Level::RECORDED_CPUS);
         self.lacks_floppy &= level >= Level::REPEATED_RESTARTS;
         if level < Level::MORE_DEVICES && self.layout.len() > OLDER_LAYOUT_MAX {
             self.layout.clear();

@@ -80,7 +80,17 @@ mod capabilities {
 
     choices!([default] DriverName { Qemu, Test, Libvirt, Lxc, Uml });
 
-    records!(DriverCapabilities { name, version, accels, machines, cpu_models, powers, away, unconfined });
+    records!(DriverCapabilities {
+        name,
+        version,
+        accels,
+        machines,
+        cpu_models,
+        powers,
+        away,
+        unconfined,
+        cpu_features
+    });
 
     choices!(Accel { Kvm, Tcg, Simulated, Container, Uml, Hypervisor });
 

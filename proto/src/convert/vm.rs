@@ -60,7 +60,7 @@ records!(VmSpec {
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
 
-boxed!(CloudInit, Uefi);
+boxed!(Built, CloudInit, Uefi);
 
 records!(GuestAgent { exec });
 
@@ -195,7 +195,7 @@ records!(KeptDisk { size_mib, host });
 
 records!(KeptPoolDisk { size_mib, pool, format, linked });
 
-records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note }; |built| built.validate());
+records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features }; |built| built.validate());
 
 choices!(Adoption { Asked, Done, Leaving });
 

@@ -68,6 +68,7 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
             powers,
             away,
             unconfined,
+            cpu_features: Default::default(),
         },
     )
 }

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::{Accel, DriverCapabilities, DriverName, DriverPower, HostCapabilities};
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::{Arch, DiskSource, MachineType, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::cpu_features::{CpuFeature, MITIGATIONS};
+use dunlin_model::vm::{
+    Arch, CpuLevel, DiskSource, MachineType, NetworkDisk, NicNetwork, Vm, VmPhase, VmSpec,
+};
 use dunlin_model::{HostId, Labels, Name};
 
 use super::Snapshot;
@@ -103,6 +106,8 @@ fn driver_facts(driver: &DriverCapabilities, arch: &str) -> Vec<Fact> {
     facts.extend(machines.iter().map(|machine| Fact::new(FactKind::Machine, format!("{name} {machine}"))));
     facts.extend(same_microvm(driver));
     facts.extend(models.iter().map(|model| Fact::new(FactKind::CpuModel, format!("{name} {model}"))));
+    let features = or_anything(&driver.cpu_features);
+    facts.extend(features.iter().map(|feature| Fact::new(FactKind::CpuFeature, format!("{name} {feature}"))));
     let parts = [
         (DriverPower::Uefi, UEFI),
         (DriverPower::Tpm, TPM),
@@ -173,7 +178,7 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
     };
     needs.push(offered(FactKind::Arch, arch));
     needs.push(offered(FactKind::Machine, spec.machine.as_str()));
-    // Flags follow the model after a comma. Only QEMU can tell whether they are supported.
+    needs.extend(mitigations(spec).map(|flag| offered(FactKind::CpuFeature, flag)));
     let model = spec.cpu_model_name();
     if !model.is_empty() {
         needs.push(offered(FactKind::CpuModel, model));
@@ -211,18 +216,11 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
     }
 }
 
-/// The CPU features that a guest on this host may have seen, and therefore needs wherever it migrates. Empty if its CPU is emulated or a
-/// named model, because any hypervisor that has the model provides the same one.
-fn seen_features(spec: &VmSpec, host: &HostCapabilities) -> Vec<Vec<Fact>> {
-    let model = spec.cpu_model_name();
-    // Without a model, QEMU uses the host's CPU if the guest runs on a real one.
-    let is_hosts = matches!(model, "host" | "max") || model.is_empty() && spec.arch == Arch::X86_64;
-    let driver = host.driver(spec.driver);
-    let really = driver.is_some_and(|driver| driver.can_run(Accel::Kvm)) && spec.accel.allows(Accel::Kvm);
-    if !(is_hosts && really) {
-        return Vec::new();
-    }
-    host.cpu_features.iter().map(|name| vec![Fact::new(FactKind::CpuFeature, name)]).collect()
+/// The mitigations that are added to a level of x86-64. Only QEMU can tell whether it has other flags, since these have aliases.
+fn mitigations(spec: &VmSpec) -> impl Iterator<Item = &str> {
+    let is_enforced = CpuLevel::named(spec.cpu_model_name()).is_some();
+    let added = spec.cpu_model.split(',').filter_map(|flag| flag.strip_prefix('+'));
+    added.filter(move |flag| is_enforced && MITIGATIONS.contains(flag))
 }
 
 impl VmEntry {
@@ -268,7 +266,12 @@ impl VmEntry {
     pub fn on(vm: &Vm, host: &HostCapabilities) -> Self {
         let mut entry = Self::from_model(vm);
         entry.demand.images.clear();
-        entry.move_needs.extend(seen_features(&vm.told(), host));
+        entry.move_needs.extend(vm.seen_cpu_features(host).into_iter().map(|feature| match feature {
+            CpuFeature::Driver(name) => {
+                vec![Fact::new(FactKind::CpuFeature, format!("{} {name}", vm.spec.driver))]
+            }
+            CpuFeature::Kernel(name) => vec![Fact::new(FactKind::CpuFeature, name)],
+        }));
         let driver = host.driver(vm.spec.driver).filter(|_| vm.spec.machine == MachineType::Microvm);
         entry.move_needs.extend(driver.and_then(same_microvm).map(|board| vec![board]));
         entry

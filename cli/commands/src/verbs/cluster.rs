@@ -308,12 +308,12 @@ async fn found(session: &Session) -> Result<Baseline, Failure> {
     Ok(dunlin_scheduler::baseline(hosts))
 }
 
-fn best(found: &Baseline) -> Result<&'static str, Invalid> {
+fn best(found: &Baseline) -> Result<&str, Invalid> {
     let none = || {
         let problem = "no host can run VMs with KVM, or the hosts have no CPU model in common";
         Invalid::new("--cpu-baseline", problem, "a model's name, or none")
     };
-    found.model.ok_or_else(none)
+    found.model.as_deref().ok_or_else(none)
 }
 
 async fn baseline(session: &Session) -> Result<(), Failure> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use dunlin_model::Level;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::host::Host;
+use dunlin_model::vm::cpu_features::CpuFeature;
 use dunlin_model::vm::{Disk, Vm, VmSpec};
 
 use crate::State;
@@ -46,8 +47,12 @@ impl State {
         let Some(before) = vm.status.saved.as_ref().and_then(|saved| self.host(saved.host)) else {
             return true;
         };
-        let [had, has] = [before, host].map(|host| &host.status.capabilities.cpu_features);
-        !matches!(vm.told().cpu_model_name(), "" | "host" | "max")
-            || had.iter().all(|feature| has.contains(feature))
+        let has = &host.status.capabilities;
+        vm.seen_cpu_features(&before.status.capabilities).into_iter().all(|feature| match feature {
+            CpuFeature::Driver(name) => {
+                has.driver(vm.spec.driver).is_some_and(|driver| driver.cpu_features.contains(name))
+            }
+            CpuFeature::Kernel(name) => has.cpu_features.contains(name),
+        })
     }
 }

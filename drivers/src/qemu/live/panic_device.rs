@@ -19,7 +19,7 @@ async fn a_build_without_the_pci_device_gets_the_other() {
     lacking
         .site
         .hardware
-        .set(Hardware { boards: found.boards.clone(), lacks_pci_panic: true, loses_interrupts: false })
+        .set(Hardware { boards: found.boards.clone(), lacks_pci_panic: true, ..Hardware::default() })
         .expect("not probed");
     let disk = fleet.disk("a");
     let guest = lacking.start(fleet.launch(&disk, true)).await.expect("start");

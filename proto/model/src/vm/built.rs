@@ -19,6 +19,8 @@ pub const LAYOUT_MAX: usize = 8192;
 pub(crate) const OLDER_LAYOUT_MAX: usize = 4096;
 /// Longest note, bytes: one sentence for each device that cannot be changed.
 pub const NOTE_MAX: usize = 4096;
+/// Longest list of CPU features, bytes: four times that of an Intel server with nested virtualization.
+const CPU_FEATURES_MAX: usize = 16_384;
 
 /// Configuration of the running process of a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -48,6 +50,9 @@ pub struct Built {
     /// Why the process could not be changed to match the spec.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
+    /// Features of the CPU that the guest was started with, by QEMU's names and separated by spaces; empty if they are unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cpu_features: String,
 }
 
 impl Built {
@@ -120,9 +125,10 @@ impl Built {
         fields
     }
 
-    /// Refuses a layout or note that is longer than drivers report.
+    /// Refuses a text that is longer than drivers report.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("layout (bytes)", self.layout.len() as u64, 0..=LAYOUT_MAX as u64)?;
+        in_range("cpu_features (bytes)", self.cpu_features.len() as u64, 0..=CPU_FEATURES_MAX as u64)?;
         in_range("note (bytes)", self.note.len() as u64, 0..=NOTE_MAX as u64)
     }
 }

@@ -22,6 +22,7 @@ pub mod cdrom;
 pub mod clock;
 pub mod clone;
 pub mod cloud_init;
+pub mod cpu_features;
 pub mod cpu_level;
 pub mod cpu_list;
 pub mod device;

@@ -1,0 +1,94 @@
+//! Chooses the parts of a machine that depend on the host where it boots, and records them for the processes that take over its memory.
+
+use dunlin_model::Level;
+use dunlin_model::capabilities::Accel;
+use dunlin_model::vm::{AccelChoice, MachineType};
+use serde_json::json;
+
+use super::cpu::{self, RecordedCpu};
+use super::fault::Fault;
+use super::owner::Owner;
+use super::pci::PciPorts;
+use super::{Site, command, probe, save};
+use crate::hypervisor::{Launch, LaunchMode};
+
+/// The machine of a new process.
+#[derive(Debug)]
+pub(super) struct Machine {
+    pub(super) accel: Accel,
+    /// Name of the board with its version.
+    pub(super) board: String,
+    /// The value of `-cpu`.
+    pub(super) cpu: String,
+}
+
+/// Follows what `pci` has recorded. For a guest that boots, adds the choices to it.
+pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> Result<Machine, Fault> {
+    let (spec, hardware) = (&launch.spec, probe::hardware(site).await);
+    let recorded =
+        pci.cpu.as_ref().map(|cpu| if cpu.accel == Accel::Kvm { AccelChoice::Kvm } else { AccelChoice::Tcg });
+    let accel = choose_accel(site, recorded.unwrap_or(spec.accel)).await?;
+    if launch.layout.is_none() && spec.machine != MachineType::Microvm {
+        pci.isa_panic = hardware.lacks_pci_panic;
+    }
+    if launch.mode == LaunchMode::Boot && launch.level >= Level::RECORDED_CPUS {
+        pci.cpu = Some(RecordedCpu::new(spec, accel));
+    }
+    let cpu = match &pci.cpu {
+        Some(cpu) => cpu.option_on(&launch.cpu_features, &hardware.cpu_features).map_err(Fault::Refused)?,
+        None => cpu::option(spec, accel),
+    };
+    Ok(Machine { accel, board: choose_board(site, launch, pci).await, cpu })
+}
+
+async fn choose_accel(site: &Site, choice: AccelChoice) -> Result<Accel, Fault> {
+    if choice == AccelChoice::Tcg {
+        return Ok(Accel::Tcg);
+    }
+    let kvm = probe::kvm(site).await;
+    match (kvm.usable, choice) {
+        (true, _) => Ok(Accel::Kvm),
+        (false, AccelChoice::Kvm) => Err(Fault::Refused(format!("KVM does not work here: {}", kvm.evidence))),
+        (false, _) => Ok(Accel::Tcg),
+    }
+}
+
+/// The board for a new process, with its version: that of the saved memory or of the migration, else the usual one.
+/// If this QEMU does not know that, its latest version.
+async fn choose_board(site: &Site, launch: &Launch, pci: &PciPorts) -> String {
+    let versioned = command::versioned_board(launch.spec.machine);
+    let saved = if let LaunchMode::Restore(file) = &launch.mode { save::board(file) } else { None };
+    match saved.or_else(|| pci.board.clone()) {
+        Some(board) => board,
+        None if probe::hardware(site).await.boards.contains(versioned) => versioned.to_owned(),
+        None => launch.spec.machine.as_str().to_owned(),
+    }
+}
+
+impl Owner {
+    /// Asks QEMU for its board. This also works for a guest that an older agent has started.
+    pub(super) async fn note_board(&mut self) -> Result<(), Fault> {
+        let answer = self.qmp.run("qom-get", json!({ "path": "/machine", "property": "type" })).await?;
+        let board = answer.as_str().and_then(|kind| kind.strip_suffix("-machine"));
+        let other = board.filter(|board| *board != command::versioned_board(self.record.machine));
+        self.record.pci.board = other.map(str::to_owned);
+        Ok(())
+    }
+
+    /// Records the CPU of a guest that is about to boot, as QEMU has expanded it.
+    pub(super) async fn record_cpu(&mut self) -> Result<(), Fault> {
+        let has_kvm = probe::kvm(&self.site).await.usable;
+        // A host with KVM does not know which features it can emulate.
+        let Some(cpu) = self.record.pci.cpu.as_mut().filter(|cpu| has_kvm == (cpu.accel == Accel::Kvm))
+        else {
+            return Ok(());
+        };
+        let expansion =
+            self.qmp.run("query-cpu-model-expansion", cpu::expansion_request(cpu.model())).await?;
+        cpu.pin(&expansion);
+        // QEMU leaves out what a named model has and the host lacks.
+        let features = &cpu::features(&expansion) & &probe::hardware(&self.site).await.cpu_features;
+        self.record.cpu_features = Vec::from_iter(features).join(" ");
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+//! The CPU features that a guest needs wherever its memory goes.
+
+use super::{Arch, Vm};
+use crate::capabilities::{Accel, HostCapabilities};
+
+/// Features with which a guest defends itself against speculative execution attacks, or learns that it need not. Source: QEMU's
+/// docs/system/cpu-models-x86.rst.inc. All of them fit into one CPU model.
+pub const MITIGATIONS: [&str; 20] = [
+    "pcid",
+    "spec-ctrl",
+    "stibp",
+    "ssbd",
+    "md-clear",
+    "flush-l1d",
+    "ibpb",
+    "ibrs",
+    "amd-stibp",
+    "amd-ssbd",
+    "virt-ssbd",
+    "amd-no-ssb",
+    "ibpb-brtype",
+    "sbpb",
+    "verw-clear",
+    "arch-capabilities",
+    "rdctl-no",
+    "ibrs-all",
+    "mds-no",
+    "taa-no",
+];
+
+/// A feature of CPUs. Hypervisors and the kernel have different names for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CpuFeature<'a> {
+    /// As the VM's driver reports it.
+    Driver(&'a str),
+    /// As in `/proc/cpuinfo`, which also has flags that come and go with the kernel.
+    Kernel(&'a str),
+}
+
+impl Vm {
+    /// The features that the guest may have seen: the recorded ones, or else all of `host` if it has that host's own CPU.
+    #[must_use]
+    pub fn seen_cpu_features<'a>(&'a self, host: &'a HostCapabilities) -> Vec<CpuFeature<'a>> {
+        if let Some(built) = self.status.built.as_ref().filter(|built| !built.cpu_features.is_empty()) {
+            return built.cpu_features.split(' ').map(CpuFeature::Driver).collect();
+        }
+        let spec = self.told();
+        let model = spec.cpu_model_name();
+        // Without a model, QEMU uses the host's CPU if the guest runs on a real one.
+        let is_hosts = matches!(model, "host" | "max") || model.is_empty() && spec.arch == Arch::X86_64;
+        match host
+            .driver(spec.driver)
+            .filter(|driver| is_hosts && driver.can_run(Accel::Kvm) && spec.accel.allows(Accel::Kvm))
+        {
+            None => Vec::new(),
+            Some(driver) if driver.cpu_features.is_empty() => {
+                host.cpu_features.iter().map(|name| CpuFeature::Kernel(name)).collect()
+            }
+            Some(driver) => driver.cpu_features.iter().map(|name| CpuFeature::Driver(name)).collect(),
+        }
+    }
+}
