@@ -11,6 +11,7 @@ use std::path::Path;
 
 use dunlin_drivers::hypervisor::LaunchNic;
 use dunlin_model::Name;
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::network::DEFAULT_NETWORK;
 use dunlin_model::vm::{Nic, NicNetwork};
@@ -171,7 +172,12 @@ impl HostNetworks {
         let Some(tap) = self.resolve(record, index, nic)? else { return Ok(LaunchNic::User) };
         let was_there = is_there(&tap.interface);
         if !was_there {
-            ip(&["tuntap", "add", "dev", &tap.interface, "mode", "tap"]).await?;
+            let is_qemu = record
+                .assignment
+                .as_ref()
+                .is_some_and(|assignment| assignment.spec.driver == DriverName::Qemu);
+            // A tap that the spec names may exist on another host, with one queue.
+            add_tap(&tap.interface, is_qemu && matches!(nic.network, NicNetwork::Network(_))).await?;
         }
         self.managed.attach(&tap.interface, record.vm, nic).await?;
         if let Some(bridge) = &tap.bridge {
@@ -193,6 +199,16 @@ impl HostNetworks {
         self.managed.detach(interface);
         Ok(())
     }
+}
+
+async fn add_tap(interface: &str, is_multiqueue: bool) -> Result<(), NetworkError> {
+    let add = ["tuntap", "add", "dev", interface, "mode", "tap"];
+    if !is_multiqueue {
+        return ip(&add).await;
+    }
+    ip(&[&add[..], &["multi_queue"]].concat()).await?;
+    shaping::remove_queueing(interface).await;
+    Ok(())
 }
 
 /// The tap of a NIC without a port. None: it uses the hypervisor's NAT.

@@ -25,6 +25,7 @@ pub(crate) async fn shape(tap: &str, shaper: &str, limits: NicLimits) -> Result<
     let has = run("tc", &["qdisc", "show", "dev", tap]).await?;
     if has.contains("qdisc tbf") {
         run("tc", &["qdisc", "del", "dev", tap, "root"]).await?;
+        remove_queueing(tap).await;
     }
     if has.contains("qdisc ingress") {
         run("tc", &["qdisc", "del", "dev", tap, "ingress"]).await?;
@@ -48,10 +49,17 @@ pub(crate) async fn shape(tap: &str, shaper: &str, limits: NicLimits) -> Result<
     Ok(())
 }
 
+/// A tap never holds packets back, so the kernel's default only costs a lock for each, and memory for 256 possible queues.
+pub(super) async fn remove_queueing(tap: &str) {
+    if let Err(error) = run("tc", &["qdisc", "replace", "dev", tap, "root", "noqueue"]).await {
+        tracing::debug!(%error, "a tap keeps its queueing discipline");
+    }
+}
+
 /// Limits the traffic that leaves through an interface.
 async fn hold_back(interface: &str, mib_s: u64) -> Result<(), NetworkError> {
     let bytes_s = mib_s << 20;
     let (rate, burst) = (format!("{bytes_s}bps"), (bytes_s / BURST_PART).max(BURST_BYTES_MIN).to_string());
     let bucket = ["tbf", "rate", &rate, "burst", &burst, "latency", LATENCY];
-    run("tc", &[&["qdisc", "add", "dev", interface, "root"], &bucket[..]].concat()).await.map(drop)
+    run("tc", &[&["qdisc", "replace", "dev", interface, "root"], &bucket[..]].concat()).await.map(drop)
 }

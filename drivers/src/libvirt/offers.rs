@@ -171,6 +171,7 @@ impl Offers {
             away: String::new(),
             unconfined: String::new(),
             cpu_features: Default::default(),
+            fallbacks: Vec::new(),
         }
     }
 }

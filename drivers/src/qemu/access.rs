@@ -7,15 +7,16 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use dunlin_model::vm::{Disk, DiskCache, DiskFormat, DiskSource};
 use rustix::fs::{Mode, OFlags};
 use tokio::time::timeout;
 
+use super::caching::Aio;
 use super::command::{Access, FileKind};
-use super::disk_chain;
 use super::fault::Fault;
 use super::fd_sets::FdSets;
 use super::owner::Owner;
+use super::{disk_chain, fast_path};
 use crate::hypervisor::LaunchDisk;
 use crate::on_own_thread;
 
@@ -24,7 +25,7 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 /// The largest alignment that direct I/O needs.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Whether a shared disk can bypass the host's cache, which another host's writes would make stale. Found out by trying it.
+/// Whether a disk bypasses the host's cache although its mode does not demand that. Found out by trying it.
 fn is_direct(disk: &LaunchDisk) -> bool {
     let direct = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
     // QEMU refuses to write directly to a file that it may not grow, and that ends within a block.
@@ -32,7 +33,10 @@ fn is_direct(disk: &LaunchDisk) -> bool {
         disk.format == DiskFormat::Raw
             && disk.path.metadata().is_ok_and(|meta| !meta.len().is_multiple_of(BLOCK_BYTES))
     };
-    disk.shared && !is_cut() && rustix::fs::open(&disk.path, direct, Mode::empty()).is_ok()
+    // The guest has a cache of its own. The extents of other formats may end within a block.
+    let is_default = disk.cache.is_default() && matches!(disk.format, DiskFormat::Raw | DiskFormat::Qcow2);
+    // Another host's writes would make the cache of a shared disk stale.
+    (disk.shared || is_default) && !is_cut() && rustix::fs::open(&disk.path, direct, Mode::empty()).is_ok()
 }
 
 /// How a program opens this disk by its path.
@@ -52,13 +56,19 @@ pub(super) async fn by_path(disk: &LaunchDisk) -> Result<Access, Fault> {
 }
 
 /// Opens the files of a disk for the process of a guest, and adds them to `sets`. After an error these are closed.
-pub(super) async fn open(disk: &LaunchDisk, read_only: bool, sets: &mut FdSets) -> Result<Access, Fault> {
+pub(super) async fn open(
+    disk: &LaunchDisk,
+    read_only: bool,
+    aio: Aio,
+    sets: &mut FdSets,
+) -> Result<Access, Fault> {
     if disk.network.is_some() {
         return Ok(Access::default());
     }
     let (file, mut taken) = (disk.clone(), std::mem::take(sets));
-    let work =
-        move || Ok::<_, Fault>((disk_chain::open(&file, read_only, is_direct(&file), &mut taken)?, taken));
+    let work = move || {
+        Ok::<_, Fault>((disk_chain::open(&file, read_only, is_direct(&file), aio, &mut taken)?, taken))
+    };
     let (access, taken) = in_time(&disk.path, work).await??;
     *sets = taken;
     Ok(access)
@@ -67,14 +77,17 @@ pub(super) async fn open(disk: &LaunchDisk, read_only: bool, sets: &mut FdSets) 
 /// The image of a CD or a floppy disk as a disk, so that it is opened like others.
 pub(super) fn medium(path: &Path) -> LaunchDisk {
     let disk = Disk::new("medium".parse().expect("it is a name"), DiskSource::Path(String::new()));
-    LaunchDisk::of(&Disk { format: DiskFormat::Raw, read_only: true, ..disk }, path.to_owned())
+    LaunchDisk::of(
+        &Disk { format: DiskFormat::Raw, read_only: true, cache: DiskCache::Writeback, ..disk },
+        path.to_owned(),
+    )
 }
 
 impl Owner {
     /// Opens the files of a disk, and passes them to the running process.
     pub(super) async fn pass_disk(&self, disk: &LaunchDisk, read_only: bool) -> Result<Access, Fault> {
         let mut sets = self.new_fd_sets().await?;
-        let access = open(disk, read_only, &mut sets).await?;
+        let access = open(disk, read_only, fast_path::of(&self.site).await.aio, &mut sets).await?;
         self.pass(sets).await?;
         Ok(access)
     }
@@ -108,7 +121,7 @@ async fn within<T: Send + 'static>(
 mod tests {
     use std::fs::File;
 
-    use dunlin_model::vm::{DiskBus, DiskCache};
+    use dunlin_model::vm::DiskBus;
     use rustix::fs::{CWD, mkfifoat};
 
     use super::*;

@@ -5,9 +5,27 @@
 //! to which other guests write always bypasses the cache, which would hide what is written on other hosts.
 
 use dunlin_model::vm::DiskCache;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::hypervisor::LaunchDisk;
+
+/// How QEMU submits requests to a file, by its own names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Aio {
+    #[default]
+    Threads,
+    Native,
+    IoUring,
+}
+
+impl Aio {
+    /// What a disk with direct I/O gets on a host that has this. Native AIO blocks its caller while a file server is silent.
+    pub(super) fn for_disk(self, disk: &LaunchDisk) -> Self {
+        if self == Self::Native && (disk.shared || disk.is_external) { Self::Threads } else { self }
+    }
+}
 
 /// `cache` of both block nodes of a disk. With `is_direct` they bypass the host's cache in any case.
 pub(super) fn of_nodes(disk: &LaunchDisk, is_direct: bool) -> Value {

@@ -14,8 +14,11 @@ use dunlin_model::{Name, VmId};
 use serde_json::{Value, json};
 
 use super::boot_order::{BootOrder, ROM_BYTES};
+use super::caching::{self, Aio};
+use super::machine::Machine;
 use super::pci::{self, PciPorts};
-use super::{boot_file, caching, disk_device, display_port, floppy, network_disk};
+use super::tap::Queues;
+use super::{boot_file, disk_device, display_port, floppy, network_disk, tuning};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
@@ -42,11 +45,7 @@ pub(super) const fn versioned_board(machine: MachineType) -> &'static str {
 /// What the command line needs besides the [`Launch`].
 #[derive(Debug)]
 pub(super) struct HostResources<'a> {
-    pub(super) accel: Accel,
-    /// The value of `-cpu`.
-    pub(super) cpu: &'a str,
-    /// Name of the board with its version.
-    pub(super) board: &'a str,
+    pub(super) machine: &'a Machine,
     /// Listening unix sockets, which the process inherits.
     pub(super) qmp_fd: RawFd,
     pub(super) console_fd: RawFd,
@@ -62,8 +61,8 @@ pub(super) struct HostResources<'a> {
     pub(super) initrd_fd: Option<RawFd>,
     /// Files that the firmware hands to the guest, by their names in the guest.
     pub(super) firmware_files: &'a [(String, RawFd)],
-    /// The tap interfaces, in the order of the NICs. `None`: that NIC has QEMU's NAT.
-    pub(super) tap_fds: &'a [Option<RawFd>],
+    /// The tap interfaces, in the order of the NICs.
+    pub(super) taps: &'a [Queues<RawFd>],
     /// See [`super::record::Record::token`].
     pub(super) token: &'a str,
     /// The name of the log of the serial console.
@@ -86,6 +85,7 @@ pub(super) struct Access {
     pub(super) kind: FileKind,
     /// The page cache is bypassed in any case.
     pub(super) is_direct: bool,
+    pub(super) aio: Aio,
     /// The external data file of a qcow2.
     pub(super) data_file: Option<Box<Access>>,
     /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
@@ -98,8 +98,8 @@ pub(super) enum FileKind {
     Regular,
     /// A block device, for which QEMU has a driver of its own.
     Device,
-    /// A file in memory, which may not support direct I/O.
-    Memory,
+    /// A file without direct I/O, whatever the other files of its disk have.
+    Buffered,
 }
 
 impl Access {
@@ -118,8 +118,11 @@ impl Access {
             "driver": self.driver(), "filename": self.filename, "locking": "on", "discard": "unmap",
             "read-only": read_only, "cache": cache,
         });
-        if self.kind == FileKind::Memory {
+        if self.kind == FileKind::Buffered {
             options["cache"]["direct"] = json!(false);
+        }
+        if self.aio != Aio::Threads {
+            options["aio"] = json!(self.aio);
         }
         options
     }
@@ -162,6 +165,7 @@ pub(super) fn io_thread(threads: u32, port: u32) -> Option<String> {
 pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String> {
     let mut words = Words(Vec::new());
     board(&mut words, launch, host);
+    buses(&mut words, &launch.spec, host);
     for set in host.fd_sets {
         words.pair("-add-fd", set);
     }
@@ -170,7 +174,7 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
         words.pair("-fw_cfg", format!("name={name},file={}", boot_file::path_of(*fd)));
     }
     channels(&mut words, launch, host);
-    for thread in 0..launch.spec.io_threads {
+    for thread in 0..host.machine.io_threads {
         words.pair("-object", format!("iothread,id=io{thread}"));
     }
     for secret in network_disk::secrets(&launch.disks, host.passwords) {
@@ -179,7 +183,7 @@ pub(super) fn arguments(launch: &Launch, host: &HostResources<'_>) -> Vec<String
     for (index, (disk, access)) in launch.disks.iter().zip(host.access).enumerate() {
         drive(&mut words, launch, index, disk, access);
     }
-    attach(&mut words, launch, host.ports);
+    attach(&mut words, launch, host.ports, host.machine.io_threads);
     for (option, value) in floppy::options(launch, host.floppy) {
         words.pair(option, value);
     }
@@ -263,16 +267,16 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     words.word("-S");
     words.pair("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
     match host.flash {
-        Some((code, vars)) => flash(words, host.board, code, vars),
-        None => words.pair("-machine", host.board),
+        Some((code, vars)) => flash(words, &host.machine.board, code, vars),
+        None => words.pair("-machine", &host.machine.board),
     }
     if spec.has_secure_boot() {
         // Only the firmware, in system management mode, can write the flash chip with the keys.
         words.pair("-machine", "smm=on");
         words.pair("-global", "driver=cfi.pflash01,property=secure,value=on");
     }
-    words.pair("-accel", accel(host.accel));
-    words.pair("-cpu", host.cpu);
+    words.pair("-accel", accel(host.machine.accel));
+    words.pair("-cpu", &host.machine.cpu);
     words.pair("-smp", vcpus(spec));
     words.pair("-m", format!("size={}M", spec.mem_mib));
     if spec.clock == Clock::Local {
@@ -294,8 +298,21 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         // QEMU does not migrate the id. It writes this one into memory that arrives, and tells the guest.
         words.pair("-device", format!("vmgenid,guid={id}"));
     }
-    let scsi =
-        host.ports.scsi.devices().map(|(device, id)| format!("{device},id={id}{}", host.ports.slot(&id)));
+}
+
+/// The ports and SCSI controllers, and the defaults of the devices on them.
+fn buses(words: &mut Words, spec: &VmSpec, host: &HostResources<'_>) {
+    let Machine { accel, io_threads, has_scsi_thread, has_queue_reset, .. } = *host.machine;
+    for (option, value) in
+        host.ports.tuning.iter().flat_map(|tuning| tuning.options(spec, accel, has_queue_reset))
+    {
+        words.pair(option, value);
+    }
+    let scsi = host.ports.scsi.devices().map(|(device, id)| {
+        let thread = io_threads.checked_sub(1).filter(|_| has_scsi_thread && device.starts_with("virtio"));
+        let thread = thread.map(|thread| format!(",iothread=io{thread}")).unwrap_or_default();
+        format!("{device},id={id}{}{thread}", host.ports.slot(&id))
+    });
     for device in pci::ports(spec.machine, host.ports).into_iter().chain(scsi) {
         words.pair("-device", device);
     }
@@ -474,7 +491,7 @@ pub(super) fn drive_id(name: &Name) -> String {
 
 /// The devices of disks and CD-ROM drives, with their boot order. Drives are empty at first: discs are inserted
 /// over the monitor, also later ones.
-fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
+fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts, threads: u32) {
     let mut ata = Ata { machine: launch.spec.machine, ports, count: 0, controllers: BTreeSet::new() };
     let order = BootOrder::of(launch);
     for (index, disk) in launch.disks.iter().enumerate() {
@@ -491,7 +508,7 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts) {
             DiskBus::Virtio => {
                 let name = DeviceName::Disk(disk.name.clone());
                 let port = port_options(launch.spec.machine, ports, &name);
-                let thread = thread(launch.spec.io_threads, ports, &name);
+                let thread = thread(threads, ports, &name);
                 format!("virtio-blk-{}{port}{thread},{tail}", transport(launch.spec.machine))
             }
             DiskBus::Ide | DiskBus::Sata => format!("{model},{},{tail}", ata.place(words, &disk.name)),
@@ -518,11 +535,13 @@ pub(super) fn netdev(index: usize) -> String {
 }
 
 fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, host: &HostResources<'_>) {
-    let backend = match host.tap_fds.get(index).copied().flatten() {
-        None => format!("user,id=net{index}"),
-        Some(fd) => format!("tap,id=net{index},fd={fd}"),
-    };
-    words.pair("-netdev", backend);
+    let queues = &host.taps[index];
+    let backend = format!("{},id=net{index}", if queues.taps.is_empty() { "user" } else { "tap" });
+    words
+        .pair("-netdev", queues.properties().fold(backend, |all, (name, fds)| format!("{all},{name}={fds}")));
+    let multiqueue = tuning::nic_vectors(queues.taps.len())
+        .map(|vectors| format!(",mq=on,vectors={vectors}"))
+        .unwrap_or_default();
     let asked = launch.spec.nics.get(index).cloned().unwrap_or_default();
     let mac = asked.mac.unwrap_or_else(|| mac_of(launch.vm, index));
     // Without a boot ROM the guest boots faster, and no ROM file has to be the same on both hosts of a migration.
@@ -537,7 +556,7 @@ fn network(words: &mut Words, launch: &Launch, index: usize, nic: &LaunchNic, ho
     };
     let port = port_options(launch.spec.machine, host.ports, &DeviceName::Nic(index));
     let mtu = nic.announced_mtu(asked.model).map(|mtu| format!(",host_mtu={mtu}")).unwrap_or_default();
-    words.pair("-device", format!("{device}{port},netdev=net{index},mac={mac}{mtu}"));
+    words.pair("-device", format!("{device}{port},netdev=net{index},mac={mac}{mtu}{multiqueue}"));
 }
 
 /// The MAC address for a NIC without one in the spec. It is the same on every host.

@@ -7,7 +7,7 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{Incarnation, Secret};
 
-use super::{Access, FileKind, HostResources, arguments, local_disks, nodes};
+use super::{Access, FileKind, HostResources, Machine, Queues, arguments, local_disks, nodes};
 use crate::hypervisor::{Launch, LaunchDisk, LaunchMode, LaunchNic, NetworkSource, Terms};
 
 fn launch() -> Launch {
@@ -46,12 +46,21 @@ fn line(launch: &Launch, accel: Accel, direct: &[bool]) -> String {
     let access: Vec<Access> = access.collect();
     let told = launch.spec.ignition.iter().map(|_| "opt/com.coreos/config".to_owned());
     let firmware_files: Vec<_> = told.chain(launch.spec.fw_cfg.keys().cloned()).zip(30..).collect();
-    let tap_fds: Vec<_> =
-        launch.nics.iter().map(|nic| matches!(nic, LaunchNic::Tap { .. }).then_some(27)).collect();
-    let host = HostResources {
+    let tap = |nic: &LaunchNic| Queues {
+        taps: Vec::from_iter(matches!(nic, LaunchNic::Tap { .. }).then_some(27)),
+        vhosts: Vec::new(),
+    };
+    let machine = Machine {
         accel,
-        cpu: &crate::qemu::cpu::option(&launch.spec, accel),
-        board: super::versioned_board(launch.spec.machine),
+        cpu: crate::qemu::cpu::option(&launch.spec, accel),
+        board: super::versioned_board(launch.spec.machine).to_owned(),
+        io_threads: launch.spec.io_threads,
+        has_scsi_thread: false,
+        has_queue_reset: true,
+        vhost_net: false,
+    };
+    let host = HostResources {
+        machine: &machine,
         qmp_fd: 20,
         console_fd: 21,
         agent_fd: launch.spec.guest_agent.map(|_| 22),
@@ -61,7 +70,7 @@ fn line(launch: &Launch, accel: Accel, direct: &[bool]) -> String {
         kernel_fd: launch.kernel.as_ref().map(|_| 25),
         initrd_fd: launch.initrd.as_ref().map(|_| 26),
         firmware_files: &firmware_files,
-        tap_fds: &tap_fds,
+        taps: &launch.nics.iter().map(tap).collect::<Vec<_>>(),
         floppy: &launch.floppy.as_deref().map(named).unwrap_or_default(),
         token: &super::token(launch),
         serial_log: "/dev/fdset/0",

@@ -75,7 +75,7 @@ async fn find_support(site: &Site) -> Support {
     let is_available =
         |means: &Means| means.own_uid <= available.own_uid && means.landlock <= available.landlock;
     for means in CANDIDATES.into_iter().filter(is_available) {
-        match probe::boots_confined(accel, &Support { means, ..support.clone() }).await {
+        match probe::boots_confined(accel, &Support { means, ..support.clone() }, &[]).await {
             Err(BootFailure::Failed(why)) => drop(failure.get_or_insert(why)),
             // A host that is only slow must not lose its protection.
             booted => {

@@ -26,6 +26,13 @@ const ENLIGHTENMENTS: [&str; 10] = [
     "hv-reset",
     "hv-ipi",
 ];
+/// Further ones, which not every kernel has. They are a part of the recorded CPU.
+pub(super) const NEWER_ENLIGHTENMENTS: &str = "hv-tlbflush,hv-frequencies,hv-stimer-direct";
+
+/// The host's CPU with both, for a probe.
+pub(super) fn with_all_enlightenments() -> String {
+    format!("host,{},{NEWER_ENLIGHTENMENTS}", ENLIGHTENMENTS.join(","))
+}
 
 /// The CPU model of the spec, or the default: the host's CPU with KVM, else a fixed model, since without KVM features cost the same.
 pub(super) fn option(spec: &VmSpec, accel: Accel) -> String {
@@ -60,6 +67,14 @@ impl RecordedCpu {
             cpu.add_defaults("+xsaveopt");
         }
         cpu
+    }
+
+    /// Adds [`NEWER_ENLIGHTENMENTS`] for Windows, unless its spec has a choice of its own, which may lack those that they build on.
+    pub(super) fn enlighten(&mut self, spec: &VmSpec) {
+        let has_choice = spec.cpu_model.contains("hv-") || spec.cpu_model.contains("hv_");
+        if (spec.os, self.accel) == (GuestOs::Windows, Accel::Kvm) && !has_choice {
+            self.add_defaults(NEWER_ENLIGHTENMENTS);
+        }
     }
 
     pub(super) fn model(&self) -> &str {

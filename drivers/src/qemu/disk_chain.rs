@@ -11,10 +11,11 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 
+use super::boot_file;
+use super::caching::{self, Aio};
 use super::command::{Access, FileKind};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
-use super::{boot_file, caching};
 use crate::disk_file::references::{Descriptor, guess_format, references};
 use crate::hypervisor::LaunchDisk;
 
@@ -26,10 +27,16 @@ pub(super) fn open(
     disk: &LaunchDisk,
     read_only: bool,
     is_direct: bool,
+    aio: Aio,
     sets: &mut FdSets,
 ) -> Result<Access, Fault> {
-    let mut chain =
-        Chain { sets, is_direct: caching::bypasses(disk, is_direct), is_external: disk.is_external };
+    let mut chain = Chain {
+        sets,
+        is_direct: caching::bypasses(disk, is_direct),
+        may_buffer: !disk.shared && !caching::bypasses(disk, false),
+        aio: aio.for_disk(disk),
+        is_external: disk.is_external,
+    };
     Ok(chain.open_image(&disk.path, Some(disk.format.as_str()), read_only, 0)?.1)
 }
 
@@ -45,6 +52,9 @@ pub(super) fn cannot(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) 
 struct Chain<'a> {
     sets: &'a mut FdSets,
     is_direct: bool,
+    /// Direct I/O is only the default, which a backing file elsewhere may lack.
+    may_buffer: bool,
+    aio: Aio,
     is_external: bool,
 }
 
@@ -88,13 +98,17 @@ impl Chain<'_> {
         let is_device = file.metadata().map_err(cannot("read", path))?.file_type().is_block_device();
         // Since 9.1, QEMU takes only a descriptor that has this flag as it wants it.
         if self.is_direct && fcntl_setfl(&file, OFlags::DIRECT).is_err() {
+            if self.may_buffer {
+                return Ok(Access { kind: FileKind::Buffered, ..Access::named(self.sets.add(path, file)) });
+            }
             return Err(Fault::Refused(format!(
                 "the file system of {} does not support O_DIRECT",
                 path.display()
             )));
         }
         let kind = if is_device { FileKind::Device } else { FileKind::Regular };
-        Ok(Access { kind, is_direct: self.is_direct, ..Access::named(self.sets.add(path, file)) })
+        let aio = if self.is_direct { self.aio } else { Aio::Threads };
+        Ok(Access { kind, aio, is_direct: self.is_direct, ..Access::named(self.sets.add(path, file)) })
     }
 
     /// QEMU has no option for the extents of a vmdk. So it gets a copy of the descriptor, which names their sets.
@@ -109,7 +123,7 @@ impl Chain<'_> {
         let copy = boot_file::in_memory(text.as_slice()).map_err(cannot("copy", path))?;
         let copy = open_file(Path::new(&boot_file::path_of(copy.as_raw_fd())), read_only)?;
         Ok(Access {
-            kind: FileKind::Memory,
+            kind: FileKind::Buffered,
             is_direct: self.is_direct,
             ..Access::named(self.sets.add(path, copy))
         })

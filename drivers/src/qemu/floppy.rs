@@ -3,6 +3,7 @@
 use dunlin_model::vm::MachineType;
 
 use super::access;
+use super::caching::Aio;
 use super::command::{Access, nodes};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
@@ -14,7 +15,7 @@ const NODE: &str = "floppy";
 /// Opens its file, if the VM has one.
 pub(super) async fn open(launch: &Launch, sets: &mut FdSets) -> Result<Access, Fault> {
     match &launch.floppy {
-        Some(path) => access::open(&access::medium(path), true, sets).await,
+        Some(path) => access::open(&access::medium(path), true, Aio::Threads, sets).await,
         None => Ok(Access::default()),
     }
 }

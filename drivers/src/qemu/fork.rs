@@ -1,13 +1,14 @@
 //! Starts the process of a guest: creates its sockets, builds its command line, and forks.
 
 use std::fs::File;
-use std::os::fd::{AsFd as _, AsRawFd, RawFd};
+use std::os::fd::{AsFd as _, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::boot_file::BootFile;
+use super::caching::Aio;
 use super::command::{self, Access, HostResources};
 use super::confinement::{Confinement, Grant};
 use super::disk_chain::{cannot, open_file};
@@ -18,7 +19,8 @@ use super::process::{KillOnDrop, Process};
 use super::record::Record;
 use super::save::failed;
 use super::shared_folder::SharedFolder;
-use super::{access, affinity, firmware, floppy, network_disk, tap};
+use super::tap::{self, Queues};
+use super::{access, affinity, firmware, floppy, network_disk};
 use crate::hypervisor::Launch;
 use crate::run_dir::RunDir;
 
@@ -35,10 +37,10 @@ pub(super) struct GuestFiles {
 
 impl GuestFiles {
     /// Opens them, each within a deadline.
-    pub(super) async fn open(launch: &Launch) -> Result<Self, Fault> {
+    pub(super) async fn open(launch: &Launch, aio: Aio) -> Result<Self, Fault> {
         let (mut sets, mut disks) = (FdSets::default(), Vec::new());
         for disk in &launch.disks {
-            disks.push(access::open(disk, command::is_read_only(launch, disk), &mut sets).await?);
+            disks.push(access::open(disk, command::is_read_only(launch, disk), aio, &mut sets).await?);
         }
         let floppy = floppy::open(launch, &mut sets).await?;
         if let Some(uefi) = launch.spec.uefi.as_ref().filter(|uefi| !uefi.vars.is_empty()) {
@@ -97,7 +99,7 @@ impl NewProcess {
         self.dir.store(&self.record, false)?;
         let (sockets, monitor) = self.listen()?;
         let (serial_log, flash) = (self.open_serial_log()?, self.open_flash()?);
-        let taps = self.launch.nics.iter().map(tap::open).collect::<Result<Vec<_>, _>>()?;
+        let taps = self.open_taps()?;
         let passwords =
             network_disk::pipes(&self.launch.disks).map_err(failed("cannot start", &self.binary))?;
         let firmware_files =
@@ -105,9 +107,7 @@ impl NewProcess {
         let tpm = self.launch.spec.tpm.then(|| firmware::start_tpm(&self.dir, &self.confinement));
         let tpm = tpm.transpose().map_err(failed("cannot start", Path::new("swtpm")))?;
         let host = HostResources {
-            accel: self.machine.accel,
-            cpu: &self.machine.cpu,
-            board: &self.machine.board,
+            machine: &self.machine,
             fd_sets: &self.files.sets.options(),
             flash: flash.as_ref().map(|(code, vars)| (code.as_str(), vars.as_str())),
             tpm_fd: tpm.as_ref().map(|tpm| tpm.connection.as_raw_fd()),
@@ -117,7 +117,7 @@ impl NewProcess {
                 .iter()
                 .map(|(name, file)| (name.clone(), file.descriptor()))
                 .collect::<Vec<_>>(),
-            tap_fds: &taps.iter().map(|tap| tap.as_ref().map(AsRawFd::as_raw_fd)).collect::<Vec<_>>(),
+            taps: &taps.iter().map(Queues::raw).collect::<Vec<_>>(),
             floppy: &self.files.floppy,
             qmp_fd: sockets.monitor.as_raw_fd(),
             console_fd: sockets.console.as_raw_fd(),
@@ -130,6 +130,14 @@ impl NewProcess {
         };
         let process = KillOnDrop::new(self.spawn(&host, &lock)?);
         Ok(Forked { process, monitor, tpm_pid: tpm.map(|tpm| tpm.pid) })
+    }
+
+    fn open_taps(&self) -> Result<Vec<Queues<OwnedFd>>, Fault> {
+        let open = |(index, end): (usize, _)| {
+            let model = self.launch.spec.nics.get(index).map(|card| card.model).unwrap_or_default();
+            tap::open(end, model, self.record.pci.nic_queues(index), self.machine.vhost_net)
+        };
+        self.launch.nics.iter().enumerate().map(open).collect()
     }
 
     /// Returns the name by which QEMU opens the log of the serial console.
@@ -199,8 +207,8 @@ fn descriptors(host: &HostResources<'_>) -> impl Iterator<Item = RawFd> {
     let files = host.firmware_files.iter().map(|(_, fd)| *fd);
     single
         .into_iter()
-        .chain(host.tap_fds.iter().copied())
         .flatten()
+        .chain(host.taps.iter().flat_map(|queues| queues.taps.iter().chain(&queues.vhosts)).copied())
         .chain(files)
         .chain(host.passwords.iter().copied())
 }

@@ -9,7 +9,8 @@ use super::cpu::{self, RecordedCpu};
 use super::fault::Fault;
 use super::owner::Owner;
 use super::pci::PciPorts;
-use super::{Site, command, probe, save};
+use super::tuning::{self, Tuning};
+use super::{Site, command, fast_path, probe, save, tap};
 use crate::hypervisor::{Launch, LaunchMode};
 
 /// The machine of a new process.
@@ -20,6 +21,11 @@ pub(super) struct Machine {
     pub(super) board: String,
     /// The value of `-cpu`.
     pub(super) cpu: String,
+    pub(super) io_threads: u32,
+    /// The last of these threads serves the SCSI controller.
+    pub(super) has_scsi_thread: bool,
+    pub(super) has_queue_reset: bool,
+    pub(super) vhost_net: bool,
 }
 
 /// Follows what `pci` has recorded. For a guest that boots, adds the choices to it.
@@ -32,13 +38,38 @@ pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> 
         pci.isa_panic = hardware.lacks_pci_panic;
     }
     if launch.mode == LaunchMode::Boot && launch.level >= Level::RECORDED_CPUS {
-        pci.cpu = Some(RecordedCpu::new(spec, accel));
+        let cpu = pci.cpu.insert(RecordedCpu::new(spec, accel));
+        if fast_path::of(site).await.newer_enlightenments {
+            cpu.enlighten(spec);
+        }
+        let tuning = pci.tuning.insert(Tuning::new(spec));
+        for (index, (card, end)) in spec.nics.iter().zip(&launch.nics).enumerate() {
+            tuning.add_nic(index, spec.machine != MachineType::Microvm && tap::takes_queues(end, card.model));
+        }
     }
     let cpu = match &pci.cpu {
         Some(cpu) => cpu.option_on(&launch.cpu_features, &hardware.cpu_features).map_err(Fault::Refused)?,
         None => cpu::option(spec, accel),
     };
-    Ok(Machine { accel, board: choose_board(site, launch, pci).await, cpu })
+    Ok(Machine {
+        accel,
+        board: choose_board(site, launch, pci).await,
+        cpu,
+        // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
+        io_threads: if accel == Accel::Tcg && hardware.loses_interrupts {
+            0
+        } else {
+            tuning::io_threads(spec)
+        },
+        has_scsi_thread: hardware.exports_from_threads,
+        has_queue_reset: hardware.has_queue_reset,
+        vhost_net: uses_vhost_net(site, pci).await,
+    })
+}
+
+/// A guest without [`Tuning`] may use features that the kernel lacks. An emulated one must not be written to behind QEMU's back.
+pub(super) async fn uses_vhost_net(site: &Site, pci: &PciPorts) -> bool {
+    pci.tuning.is_some() && pci.is_on_kvm() && fast_path::of(site).await.vhost_net
 }
 
 async fn choose_accel(site: &Site, choice: AccelChoice) -> Result<Accel, Fault> {

@@ -35,6 +35,7 @@ mod disk_move;
 mod disk_server;
 mod display_port;
 mod driver;
+mod fast_path;
 mod fault;
 mod fd_sets;
 mod firmware;
@@ -78,6 +79,7 @@ mod stall;
 mod start;
 mod tap;
 mod tls;
+mod tuning;
 mod verb;
 mod view;
 pub mod wire;
@@ -162,6 +164,7 @@ struct Site {
     kvm: OnceCell<AccelProbe>,
     hardware: OnceCell<probe::Hardware>,
     confinement: OnceCell<confinement::Support>,
+    fast_path: OnceCell<fast_path::FastPath>,
     /// Held while the host is searched for unmanaged guests.
     looking: Arc<tokio::sync::Mutex<()>>,
 }
@@ -200,8 +203,8 @@ impl Qemu {
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
         let (notices, _) = broadcast::channel(NOTICES_MAX);
-        let (kvm, hardware, confinement, looking) = Default::default();
-        let site = Arc::new(Site { config, notices, kvm, hardware, confinement, looking });
+        let (kvm, hardware, confinement, fast_path, looking) = Default::default();
+        let site = Arc::new(Site { config, notices, kvm, hardware, confinement, fast_path, looking });
         Self { site, guests: Mutex::default(), adopted: OnceCell::new() }
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use dunlin_model::Level;
+use dunlin_model::capabilities::Accel;
 use dunlin_model::vm::addresses::{LAST_SLOT, PORTS_PER_SLOT, SPARE_PORTS, disk_key, nic_key};
 use dunlin_model::vm::built::LAYOUT_MAX;
 use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel, VmSpec};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cpu::RecordedCpu;
 use super::scsi::Controllers;
+use super::tuning::Tuning;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
 /// A PCIe switch for further ports. It is in a free function of the last slot, so that the buses of all root ports keep their numbers.
@@ -65,6 +67,9 @@ pub(super) struct PciPorts {
     /// `None`: the guest was started below feature level 5, and its CPU follows from its spec and its present host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cpu: Option<RecordedCpu>,
+    /// `None`: the guest was started below feature level 5, with QEMU's defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tuning: Option<Tuning>,
 }
 
 /// A device in a port.
@@ -169,6 +174,14 @@ impl PciPorts {
             ata: all.targets,
             ..self
         }
+    }
+
+    pub(super) fn nic_queues(&self, index: usize) -> u32 {
+        self.tuning.as_ref().map_or(1, |tuning| tuning.nic_queues(index))
+    }
+
+    pub(super) fn is_on_kvm(&self) -> bool {
+        self.cpu.as_ref().is_some_and(|cpu| cpu.accel == Accel::Kvm)
     }
 
     /// The option of a device that gives its slot, if that is recorded.

@@ -14,8 +14,10 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::pci::{self, PciDevice};
 use super::qmp::QmpError;
+use super::tap::{self, Queues};
 use super::{
-    boot_order, ceph_key, change_log, command, copy_before_write, disk_device, disk_server, network_disk, tap,
+    boot_order, ceph_key, change_log, command, copy_before_write, disk_device, disk_server, machine,
+    network_disk, tuning,
 };
 use crate::hypervisor::{Device, DeviceName, LaunchDisk, LaunchNic};
 
@@ -205,17 +207,11 @@ impl Owner {
     }
 
     async fn plug_nic(&mut self, index: usize, card: &Nic, end: &LaunchNic, port: u32) -> Result<(), Fault> {
-        let netdev = command::netdev(index);
-        // An agent that was killed may have left it.
-        let _ = self.qmp.run("netdev_del", json!({ "id": netdev })).await;
-        let backend = match tap::open(end)? {
-            None => json!({ "type": "user", "id": netdev }),
-            Some(tap) => {
-                self.qmp.give(&netdev, tap).await?;
-                json!({ "type": "tap", "id": netdev, "fd": netdev })
-            }
-        };
-        self.qmp.run("netdev_add", backend).await?;
+        if let Some(tuning) = &mut self.record.pci.tuning {
+            tuning.add_nic(index, tap::takes_queues(end, card.model));
+            self.store(false).await?;
+        }
+        let (netdev, queues) = (command::netdev(index), self.add_netdev(index, card, end).await?);
         let (bus, addr) = pci::address(self.record.machine, port);
         let mac = card.mac.unwrap_or_else(|| command::mac_of(self.record.vm, index));
         let mut device = json!({
@@ -229,10 +225,40 @@ impl Owner {
         if let Some(mtu) = end.announced_mtu(card.model) {
             device["host_mtu"] = json!(mtu);
         }
+        if let Some(vectors) = tuning::nic_vectors(queues) {
+            (device["mq"], device["vectors"]) = (json!(true), json!(vectors));
+        }
         // Before, so that no packet gets through, and afterwards, so that the card learns of it.
         self.set_link(index, !card.link_down).await?;
         self.qmp.run("device_add", device).await?;
         self.set_link(index, !card.link_down).await
+    }
+
+    /// Adds the backend of a NIC, and returns the number of queues of its tap.
+    async fn add_netdev(&mut self, index: usize, card: &Nic, end: &LaunchNic) -> Result<usize, Fault> {
+        let (netdev, pci) = (command::netdev(index), &self.record.pci);
+        // An agent that was killed may have left it.
+        let _ = self.qmp.run("netdev_del", json!({ "id": netdev })).await;
+        let opened = tap::open(
+            end,
+            card.model,
+            pci.nic_queues(index),
+            machine::uses_vhost_net(&self.site, pci).await,
+        )?;
+        let mut named = Queues::default();
+        for (kind, fds, names) in
+            [("tap", opened.taps, &mut named.taps), ("vhost", opened.vhosts, &mut named.vhosts)]
+        {
+            for (queue, fd) in fds.into_iter().enumerate() {
+                let name = format!("{netdev}-{kind}{queue}");
+                self.qmp.give(&name, fd).await?;
+                names.push(name);
+            }
+        }
+        let mut backend = json!({ "type": if named.taps.is_empty() { "user" } else { "tap" }, "id": netdev });
+        named.properties().for_each(|(name, fds)| backend[name] = json!(fds));
+        self.qmp.run("netdev_add", backend).await?;
+        Ok(named.taps.len())
     }
 
     async fn has_device(&mut self, port: u32) -> Result<bool, Fault> {

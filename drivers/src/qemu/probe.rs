@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::confinement::{self, Confinement, Support};
 use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
-use super::{Site, cpu, firmware, kvm, network_disk, tls};
+use super::{Site, cpu, fast_path, firmware, kvm, network_disk, tls};
 
 /// Deadline of a probe. QEMU starts within 0.1 s, and without KVM its firmware needs as long again for its first output.
 const PROBE_DEADLINE: Duration = Duration::from_secs(20);
@@ -80,6 +80,12 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             found.version = offers.version;
             found.machines = offers.machines;
             found.cpu_features.clone_from(&offers.hardware.cpu_features);
+            found.fallbacks.clone_from(&fast_path::of(site).await.fallbacks);
+            if !offers.hardware.exports_from_threads {
+                found.fallbacks.push(format!(
+                    "no I/O thread for SCSI disks (it needs QEMU {EXPORTS_FROM_THREADS_FROM})"
+                ));
+            }
             // An error means that the hardware is known from an earlier call.
             let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
@@ -125,7 +131,7 @@ pub(super) async fn kvm(site: &Site) -> AccelProbe {
 }
 
 /// The virtual hardware in which builds of QEMU differ.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Hardware {
     /// The names of all boards.
     pub(super) boards: BTreeSet<String>,
@@ -133,12 +139,18 @@ pub(super) struct Hardware {
     pub(super) lacks_pci_panic: bool,
     /// Its I/O threads can lose the interrupt of a finished request when an emulated guest is stopped, and that disk hangs for good.
     pub(super) loses_interrupts: bool,
+    /// It survives an [NBD export](super::serving) of a disk that is in an I/O thread, which a SCSI disk never leaves.
+    pub(super) exports_from_threads: bool,
+    /// Its virtio devices have the property `queue_reset`.
+    pub(super) has_queue_reset: bool,
     /// The CPU features that guests can have: with KVM if that works, else emulated.
     pub(super) cpu_features: BTreeSet<String>,
 }
 
 /// The first major release of QEMU that is taken to lose interrupts: 10.0.2 was seen to, and 7.2 was not. No question to QEMU shows it.
 const LOSES_INTERRUPTS_FROM: u64 = 8;
+/// The first one whose NBD server closes its clients in the main thread. A probe would crash the others at each start of the agent.
+const EXPORTS_FROM_THREADS_FROM: u64 = 9;
 
 /// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
 pub(super) async fn hardware(site: &Site) -> &Hardware {
@@ -225,13 +237,22 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
         (DriverPower::Rbd, network_disk::is_offered(&qmp, "rbd:none/none").await),
     ];
     let panic = qmp.run("device-list-properties", json!({ "typename": PCI_PANIC })).await;
+    let nic = qmp
+        .run("device-list-properties", json!({ "typename": "virtio-net-device" }))
+        .await
+        .unwrap_or_default();
+    let major = qmp.greeting["qemu"]["major"].as_u64().unwrap_or_default();
     let hardware = Hardware {
         cpu_features,
         boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
         lacks_pci_panic: matches!(panic, Err(QmpError::Refused { .. })),
-        loses_interrupts: qmp.greeting["qemu"]["major"]
-            .as_u64()
-            .is_some_and(|major| major >= LOSES_INTERRUPTS_FROM),
+        loses_interrupts: major >= LOSES_INTERRUPTS_FROM,
+        exports_from_threads: major >= EXPORTS_FROM_THREADS_FROM,
+        has_queue_reset: nic
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|property| property["name"] == "queue_reset"),
     };
     Ok(Offers {
         version: version_text(&qmp.greeting),
@@ -309,11 +330,17 @@ async fn boots(site: &Site, accel: Accel) -> AccelProbe {
     boot(short_lived(Command::new(&site.config.binary)), accel).await.unwrap_or_else(failed)
 }
 
-/// Whether a vCPU also runs in a QEMU that is confined like this.
-pub(super) async fn boots_confined(accel: Accel, support: &Support) -> Result<AccelProbe, BootFailure> {
+/// Whether a vCPU also runs in a QEMU that is confined like this, and has these options.
+pub(super) async fn boots_confined(
+    accel: Accel,
+    support: &Support,
+    options: &[&str],
+) -> Result<AccelProbe, BootFailure> {
     let failed = |error: io::Error| BootFailure::Failed(error.to_string());
     let confinement = Confinement::new(support, VmId(Uuid::new_v4())).map_err(failed)?;
-    boot(short_lived(confinement.command(&support.program, &[]).map_err(failed)?), accel).await
+    let mut qemu = short_lived(confinement.command(&support.program, &[]).map_err(failed)?);
+    qemu.args(options);
+    boot(qemu, accel).await
 }
 
 /// Waits for the first output of the firmware, which proves that a vCPU runs.

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dunlin_model::capabilities::Accel;
 use dunlin_model::causes::chain;
 use dunlin_model::migration::Endpoint;
 use dunlin_model::vm::Vnc;
@@ -32,7 +31,7 @@ use super::record::{Record, STALE};
 use super::save::failed;
 use super::stall::unless_stalled;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
-use super::{ceph_key, change_log, command, display_port, incoming, machine, probe, save};
+use super::{ceph_key, change_log, command, display_port, fast_path, incoming, machine, save};
 use crate::error::DriverErrorKind::{Busy, Refused};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::{RecordError, RunDir};
@@ -203,15 +202,11 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
     let (binary, mut launch) = (pending.site.config.binary.clone(), launch.clone());
     let confinement = Confinement::new(support, launch.vm).map_err(failed("cannot confine", &binary))?;
     record.uid = confinement.uid();
-    if machine.accel == Accel::Tcg && probe::hardware(&pending.site).await.loses_interrupts {
-        // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
-        launch.spec.io_threads = 0;
-    }
     for disk in &mut launch.disks {
         ceph_key::add(disk).await?;
     }
     // Opened before the fork, which cannot be cancelled and would hang on a network share that does not answer.
-    let files = GuestFiles::open(&launch).await?;
+    let files = GuestFiles::open(&launch, fast_path::of(&pending.site).await.aio).await?;
     *paths = files.sets.paths();
     let new = NewProcess {
         dir: pending.dir.clone(),

@@ -155,6 +155,7 @@ impl Hypervisor for SimDriver {
             away: String::new(),
             unconfined: String::new(),
             cpu_features: Default::default(),
+            fallbacks: Vec::new(),
         }
     }
 

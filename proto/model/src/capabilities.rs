@@ -124,6 +124,9 @@ impl HostCapabilities {
         if self.drivers.iter().any(|driver| !driver.cpu_features.is_empty()) {
             return Level::RECORDED_CPUS;
         }
+        if self.drivers.iter().any(|driver| !driver.fallbacks.is_empty()) {
+            return Level::FAST_PATH;
+        }
         if !self.closed_ports_problem.is_empty() {
             return Level::ISOLATION;
         }
@@ -194,6 +197,7 @@ impl HostCapabilities {
         }
         for driver in &mut self.drivers {
             driver.cpu_features.retain(|_| level >= Level::RECORDED_CPUS);
+            driver.fallbacks.retain(|_| level >= Level::FAST_PATH);
             driver.powers.retain(|power| power.level() <= level);
         }
         if level >= Level::MORE_OF_HOSTS {
@@ -344,6 +348,9 @@ pub struct DriverCapabilities {
     /// CPU features that its guests can have and migrate with, by the hypervisor's names. Empty: unknown.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub cpu_features: BTreeSet<String>,
+    /// Where its guests get something slower than usual on this host, and why.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fallbacks: Vec<String>,
 }
 
 impl DriverCapabilities {

@@ -255,6 +255,8 @@ impl Level {
     pub const IGNORED_SETTINGS: Self = Self(5);
     /// Hosts report the CPU features of their hypervisors, and guests keep the CPU that they were started with.
     pub const RECORDED_CPUS: Self = Self(5);
+    /// Guests get NICs with several queues, and the timers for Windows. Hosts report where they fall back to something slower.
+    pub const FAST_PATH: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -89,7 +89,8 @@ mod capabilities {
         powers,
         away,
         unconfined,
-        cpu_features
+        cpu_features,
+        fallbacks,
     });
 
     choices!(Accel { Kvm, Tcg, Simulated, Container, Uml, Hypervisor });

@@ -69,6 +69,7 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
             away,
             unconfined,
             cpu_features: Default::default(),
+            fallbacks: Vec::new(),
         },
     )
 }

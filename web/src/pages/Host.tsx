@@ -57,6 +57,15 @@ export default function HostPage(): ReactNode {
                   </Notice>
                 ),
             )}
+            {shown.status.capabilities.drivers.map(
+              ({ name, accels, fallbacks }) =>
+                fallbacks &&
+                accels.some(({ accel, usable }) => accel === "kvm" && usable) && (
+                  <Notice key={name} tone="warning">
+                    <Prose text={`Guests are slower than they could be: ${fallbacks.join("; ")}`} />
+                  </Notice>
+                ),
+            )}
             <TaskNotices about={shown} />
             <Tabs
               base={`/hosts/${name}`}

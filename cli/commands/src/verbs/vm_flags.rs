@@ -27,7 +27,7 @@ pub struct VmFlags {
     /// Number of threads of each core [default of a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     threads: Option<u32>,
-    /// Number of threads of the hypervisor that serve the virtio disks; 0: its main thread serves them [default of a new VM: 0]
+    /// Number of threads of the hypervisor that serve the disks on virtio and scsi; 0: by the number of disks and vCPUs [default of a new VM: 0]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 16"))]
     io_threads: Option<u32>,
     /// CPUs of the host that the VM may use, such as 0-3,8; '' for all [default of a new VM: all]

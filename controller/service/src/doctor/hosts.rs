@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_model::capabilities::Accel;
 use dunlin_model::host::{HostPhase, HostStatus};
 use dunlin_model::{Identity, Timestamp};
 use dunlin_state::State;
@@ -137,6 +138,11 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
             );
             let advice = "a guest that breaks out of its hypervisor gets further there: see \"Confinement\" in docs/drivers.md, then restart the agent";
             warn("driver", what, advice);
+        }
+        // Emulation costs far more than any of these.
+        if driver.can_run(Accel::Kvm) && !driver.fallbacks.is_empty() {
+            let what = format!("its guests are slower than they could be: {}", driver.fallbacks.join("; "));
+            warn("driver", what, "see \"The fast path\" in docs/drivers.md, then restart the agent");
         }
     }
 }

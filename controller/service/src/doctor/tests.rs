@@ -147,6 +147,12 @@ fn each_trouble_of_a_host_is_found() {
     };
     check(&|status, _| driver(status, "it hangs", true), Some(("driver", "is away: it hangs")));
     check(&|status, _| driver(status, "", false), Some(("driver", "cannot run VMs: no /dev/kvm")));
+    let slow = |status: &mut HostStatus, accel| {
+        status.capabilities.drivers[0].accels[0].accel = accel;
+        status.capabilities.drivers[0].fallbacks = vec!["no vhost-net".into()];
+    };
+    check(&|status, _| slow(status, Accel::Kvm), Some(("driver", "could be: no vhost-net")));
+    check(&|status, _| slow(status, Accel::Tcg), None);
     let unconfined = |status: &mut HostStatus| status.capabilities.drivers[0].unconfined = "not root".into();
     check(&|status, _| unconfined(status), Some(("driver", "not fully confined: not root")));
     let mut found = Vec::new();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskCache {
-    /// As the driver does it: for QEMU like `writeback`.
+    /// As the driver does it: for QEMU like `none` where the file allows that, else like `writeback`.
     #[default]
     Default,
     /// The host caches nothing. What the guest writes is safe once it flushes.

@@ -116,7 +116,7 @@ pub struct VmSpec {
     /// Arrangement of the vCPUs in sockets and cores.
     #[serde(default, skip_serializing_if = "Topology::is_flat")]
     pub topology: Topology,
-    /// Number of threads that serve the virtio disks, 0 to 16. 0: the hypervisor's main thread serves them.
+    /// Number of threads that serve the disks on virtio and `scsi`, 0 to 16. 0: the driver chooses.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub io_threads: u32,
     /// CPUs of the host that the VM may use, like `0-3,8`. Empty: all of them. A host without one of them does not run the VM.
