@@ -26,6 +26,10 @@ pub(crate) enum Change {
     LimitNic(usize),
     /// Bring the link of this NIC up or down.
     SetLink(usize),
+    /// Add or remove vCPUs.
+    Cpus,
+    /// Add or remove memory.
+    Memory,
 }
 
 impl Change {
@@ -45,6 +49,8 @@ impl Change {
             Self::PlugDisk(name) | Self::UnplugDisk(name) | Self::GrowDisk(name) | Self::LimitDisk(name) => {
                 format!("disks[{name}]")
             }
+            Self::Cpus => "cpus".to_owned(),
+            Self::Memory => "mem_mib".to_owned(),
             Self::SwapMedium(name) => format!("cdroms[{name}]"),
             Self::PlugNic(index) | Self::UnplugNic(index) | Self::LimitNic(index) | Self::SetLink(index) => {
                 format!("nics[{index}]")
@@ -91,6 +97,10 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
         .chain(devices)
         .chain(nic)
         .chain(limited_nic)
+        .chain((built.cpus != spec.cpus && built.may_plug_cpus(spec.cpus)).then_some(Change::Cpus))
+        .chain(
+            (built.mem_mib != spec.mem_mib && built.may_plug_memory(spec.mem_mib)).then_some(Change::Memory),
+        )
         .filter(|change| !stuck.contains_key(&change.field()))
         .collect()
 }

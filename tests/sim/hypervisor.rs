@@ -113,6 +113,8 @@ impl Process {
             halted: None,
             disk_move: None,
             cpu_features: String::new(),
+            cpus: None,
+            mem_mib: None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Changes the disks and NICs of a running VM until they match its spec.
+//! Changes the disks, NICs, vCPUs and memory of a running VM until they match its spec.
 //!
 //! [`device_change`](crate::device_change) names one change; [`Host::change_device`] makes it. The journal has how the process is built,
 //! and gets each change when it is done. So a change that was interrupted is made again, and the driver finds it done or completes it. One
@@ -104,6 +104,8 @@ impl Host {
             Change::SetLink(index) => {
                 driver.adjust(vm, Adjustment::Link(*index, !spec.nics[*index].link_down)).await?;
             }
+            Change::Cpus => driver.adjust(vm, Adjustment::Cpus(spec.cpus)).await?,
+            Change::Memory => driver.adjust(vm, Adjustment::MemoryMib(spec.mem_mib)).await?,
             // A simulated guest sends nothing over its NICs.
             Change::LimitNic(_) if spec.driver == DriverName::Test => {}
             Change::LimitNic(index) => drop(self.make_nic_end(vm, look, &spec.nics, *index).await?),
@@ -236,6 +238,8 @@ fn refuse_fixed(
 /// Makes the same change in the record of how the process is built.
 fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
     match change {
+        Change::Cpus => built.cpus = spec.cpus,
+        Change::Memory => built.mem_mib = spec.mem_mib,
         Change::UnplugDisk(name) => built.disks.retain(|disk| disk.name != *name),
         Change::UnplugNic(index) => built.nics.truncate(*index),
         Change::PlugDisk(name) => {
@@ -276,8 +280,10 @@ fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
 /// Does the change only wait for other work on the VM to end, or for storage to come back? A restart would not help then. It does help with
 /// a guest that keeps a device or a disc.
 const fn has_to_wait(change: &Change, trouble: &Trouble) -> bool {
-    let guest_decides =
-        matches!(change, Change::UnplugDisk(_) | Change::UnplugNic(_) | Change::SwapMedium(_));
+    let guest_decides = matches!(
+        change,
+        Change::UnplugDisk(_) | Change::UnplugNic(_) | Change::SwapMedium(_) | Change::Cpus | Change::Memory
+    );
     match trouble {
         Trouble::Driver(DriverError { kind: DriverErrorKind::InUse, .. })
         | Trouble::Volume(VolumeError::Pool { .. } | VolumeError::Silent { .. }) => true,

@@ -285,7 +285,7 @@ fn run(record: &Record, desired: &Assignment, guest: &Guest, power: Power, recei
 pub(super) fn device_changes(record: &Record, spec: &VmSpec, guest: &Guest) -> Vec<Change> {
     // The spec may name the new place of a disk before its process has it there, or the old one after that.
     let moves_disk = record.acts.values().any(|act| matches!(act.act, Act::MoveDisk { .. }));
-    let built = record.built_beside(spec).filter(|_| !moves_disk && guest.halted.is_none());
+    let built = record.built_beside(spec, guest).filter(|_| !moves_disk && guest.halted.is_none());
     let mut changes = built.map(|built| device_change::all(&built, spec, &record.stuck)).unwrap_or_default();
     changes.retain(|change| guest.run == Run::Running || !change.needs_guest());
     changes

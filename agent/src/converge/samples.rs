@@ -57,6 +57,8 @@ pub(crate) fn guest(run: Run) -> Guest {
         halted: None,
         disk_move: None,
         cpu_features: String::new(),
+        cpus: None,
+        mem_mib: None,
     }
 }
 

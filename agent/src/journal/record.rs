@@ -2,10 +2,10 @@
 //!
 //! It is stored with these fields, so a new field needs a default. The [journal](super) knows in which file.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use dunlin_drivers::hypervisor::Guest;
 use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::migration::MigrationFigures;
 use dunlin_model::observed::EndCause;
@@ -239,17 +239,13 @@ impl Record {
     }
 
     /// How its process is built, with the disks that it may have got meanwhile and that `spec` does not name any more.
-    pub(crate) fn built_beside(&self, spec: &VmSpec) -> Option<Cow<'_, Built>> {
-        let built = self.built.as_ref()?;
+    pub(crate) fn built_beside(&self, spec: &VmSpec, guest: &Guest) -> Option<Built> {
+        let mut built = guest.describe(self.built.clone()?);
         let named = |disk: &Disk| {
             spec.disks.iter().any(|other| other.name == disk.name && other.source == disk.source)
         };
-        if self.plugging.values().all(named) {
-            return Some(Cow::Borrowed(built));
-        }
-        let mut built = built.clone();
         built.disks.extend(self.plugging.values().filter(|disk| !named(disk)).cloned());
-        Some(Cow::Owned(built))
+        Some(built)
     }
 
     /// The state of the offline migration that its assignment is about. None: there is none, or it has not begun.

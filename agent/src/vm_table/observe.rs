@@ -119,7 +119,7 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     // The newest assignment counts, in the journal or not, because the report says that it was taken in. None of its changes has been tried
     // yet.
     let spec = desired.map_or(&assignment.spec, |desired| &desired.spec);
-    let built = record.built_beside(spec)?;
+    let built = record.built_beside(spec, guest)?;
     let untried = BTreeMap::new();
     let stuck = if *spec == assignment.spec { &record.stuck } else { &untried };
     let pending = built.pending(spec);
@@ -139,7 +139,7 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     while note.len() > NOTE_MAX {
         note.pop();
     }
-    Some(Built { note, ..guest.describe(built.into_owned()) }.into())
+    Some(Built { note, ..built }.into())
 }
 
 /// Was the guest started paused, as one with saved memory is, and is it about to run?

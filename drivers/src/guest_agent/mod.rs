@@ -10,6 +10,7 @@
 
 mod channel;
 mod freeze;
+pub(crate) mod online;
 mod verbs;
 pub mod wire;
 

@@ -36,6 +36,10 @@ pub struct Guest {
     pub layout: Option<String>,
     /// The features of its CPU, separated by spaces. Empty: unknown.
     pub cpu_features: String,
+    /// The number of its vCPUs, if that can change. A guest may release some and keep others, or release them long after it was asked.
+    pub cpus: Option<u32>,
+    /// The same for its memory, MiB.
+    pub mem_mib: Option<u64>,
     /// Whether vCPUs ever ran in this process.
     pub ever_ran: bool,
     /// How often its machine was restarted in this process, by `reset` or in place of a power-off. Never falls.
@@ -56,6 +60,8 @@ impl Guest {
         Built {
             layout: self.layout.clone().unwrap_or_default(),
             cpu_features: self.cpu_features.clone(),
+            cpus: self.cpus.unwrap_or(built.cpus),
+            mem_mib: self.mem_mib.unwrap_or(built.mem_mib),
             ..built
         }
     }

@@ -302,6 +302,10 @@ pub enum Adjustment {
     DiskLimits(Name, DiskLimits),
     /// Whether the link of the NIC with this index is up.
     Link(usize, bool),
+    /// The guest gets or releases vCPUs until it has so many. `Busy` if it keeps one.
+    Cpus(u32),
+    /// The same for its memory.
+    MemoryMib(u64),
 }
 
 /// Where a new process gets its memory from.

@@ -337,6 +337,8 @@ fn view(known: &Known) -> Option<Guest> {
         halted,
         disk_move: None,
         cpu_features: String::new(),
+        cpus: None,
+        mem_mib: None,
     })
 }
 

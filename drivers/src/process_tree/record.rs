@@ -67,6 +67,8 @@ impl Record {
             disk_move: None,
             run,
             cpu_features: String::new(),
+            cpus: None,
+            mem_mib: None,
         }
     }
 }

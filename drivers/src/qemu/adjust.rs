@@ -22,6 +22,8 @@ impl Owner {
         match adjustment {
             Adjustment::DiskBytes(disk, bytes) => self.grow(disk, *bytes).await?,
             Adjustment::Medium(drive) => self.change_medium(drive).await?,
+            Adjustment::Cpus(cpus) => self.resize_cpus(*cpus).await?,
+            Adjustment::MemoryMib(mem_mib) => self.resize_memory(*mem_mib).await?,
             Adjustment::Link(index, is_up) => self.set_link(*index, *is_up).await?,
             Adjustment::DiskLimits(disk, limits) => self.limit(&self.node_of(disk)?, *limits).await?,
         }

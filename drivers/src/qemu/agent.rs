@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::owner::{Owner, Verb};
 use super::{Qemu, VERB_DEADLINE};
 use crate::DriverError;
+use crate::guest_agent::online::Plugged;
 use crate::guest_agent::{AgentError, Channel};
 use crate::hypervisor::DriverResult;
 use crate::run_dir::RunDir;
@@ -39,6 +40,25 @@ impl Agent {
 }
 
 impl Owner {
+    pub(super) async fn bring_dimms_online(&self) {
+        if let Some(memory) = self.record.pci.memory.as_ref().filter(|memory| !memory.dimms.is_empty()) {
+            self.bring_online(Plugged::Dimms(memory.dimms.values().cloned().collect())).await;
+        }
+    }
+
+    /// Has the guest use what was added, in the background. Some distributions leave it offline.
+    pub(super) async fn bring_online(&self, plugged: Plugged) {
+        if self.listens().await.is_err() {
+            return;
+        }
+        let (vm, channel) = (self.record.vm, self.agent.channel(&self.dir, &self.anchor));
+        tokio::spawn(async move {
+            if let Err(error) = channel.bring_online(&plugged).await {
+                tracing::debug!(%vm, %error, "the guest agent has not brought vCPUs or memory online");
+            }
+        });
+    }
+
     /// Corrects the clock of a guest whose vCPUs run again, in the background. One that boots has no guest agent yet.
     pub(super) async fn catch_up_clock(&self) {
         if self.listens().await.is_err() {

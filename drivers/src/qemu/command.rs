@@ -17,6 +17,7 @@ use super::boot_order::{BootOrder, ROM_BYTES};
 use super::caching::{self, Aio};
 use super::machine::Machine;
 use super::pci::{self, PciPorts};
+use super::sockets::Memory;
 use super::tap::Queues;
 use super::{boot_file, disk_device, display_port, floppy, network_disk, tuning};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
@@ -277,8 +278,7 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     }
     words.pair("-accel", accel(host.machine.accel));
     words.pair("-cpu", &host.machine.cpu);
-    words.pair("-smp", vcpus(spec));
-    words.pair("-m", format!("size={}M", spec.mem_mib));
+    size(words, spec, host.ports);
     if spec.clock == Clock::Local {
         // Windows counts ticks of the clock, and would lose time with each one that it misses.
         words.pair("-rtc", "base=localtime,driftfix=slew");
@@ -315,6 +315,14 @@ fn buses(words: &mut Words, spec: &VmSpec, host: &HostResources<'_>) {
     });
     for device in pci::ports(spec.machine, host.ports).into_iter().chain(scsi) {
         words.pair("-device", device);
+    }
+}
+
+fn size(words: &mut Words, spec: &VmSpec, ports: &PciPorts) {
+    words.pair("-smp", ports.vcpus.as_ref().map_or_else(|| vcpus(spec), |vcpus| vcpus.option(spec.topology)));
+    words.pair("-m", ports.memory.as_ref().map_or_else(|| format!("size={}M", spec.mem_mib), Memory::option));
+    for (option, value) in ports.memory.iter().flat_map(Memory::devices) {
+        words.pair(option, value);
     }
 }
 

@@ -9,6 +9,7 @@ use super::cpu::{self, RecordedCpu};
 use super::fault::Fault;
 use super::owner::Owner;
 use super::pci::PciPorts;
+use super::sockets::{Memory, Vcpus};
 use super::tuning::{self, Tuning};
 use super::{Site, command, fast_path, probe, save, tap};
 use crate::hypervisor::{Launch, LaunchMode};
@@ -42,6 +43,7 @@ pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> 
         if fast_path::of(site).await.newer_enlightenments {
             cpu.enlighten(spec);
         }
+        (pci.vcpus, pci.memory) = (Vcpus::of(spec), Memory::of(spec));
         let tuning = pci.tuning.insert(Tuning::new(spec));
         for (index, (card, end)) in spec.nics.iter().zip(&launch.nics).enumerate() {
             tuning.add_nic(index, spec.machine != MachineType::Microvm && tap::takes_queues(end, card.model));

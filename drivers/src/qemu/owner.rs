@@ -262,6 +262,7 @@ impl Owner {
             self.measure_disks().await?;
         }
         self.note_board().await?;
+        self.record_size().await?;
         self.end_reading().await?;
         self.look_at_sending();
         self.look_at_save();
@@ -290,6 +291,9 @@ impl Owner {
                     self.close_unused_files().await?;
                 }
             }
+            "DEVICE_DELETED" => return self.record_size().await,
+            // The guest has booted, and leaves its DIMMs offline again.
+            "VSERPORT_CHANGE" if event.data["open"] == true => self.bring_dimms_online().await,
             "BLOCK_IO_ERROR" => self.locks.note_error(&event.data),
             "WATCHDOG" => {
                 tracing::warn!(vm = %self.record.vm, "the guest has stopped feeding its watchdog, which resets it");

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cpu::RecordedCpu;
 use super::scsi::Controllers;
+use super::sockets::{Memory, Vcpus};
 use super::tuning::Tuning;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
 
@@ -70,6 +71,12 @@ pub(super) struct PciPorts {
     /// `None`: the guest was started below feature level 5, with QEMU's defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) tuning: Option<Tuning>,
+    /// `None`: the machine has the vCPUs of its spec, and no room for more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) vcpus: Option<Vcpus>,
+    /// The same for memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) memory: Option<Memory>,
 }
 
 /// A device in a port.

@@ -50,7 +50,7 @@ impl Owner {
             self.record.pci.moved = true;
             self.store(false).await?;
         }
-        if self.has_device(port).await? {
+        if self.has_device(&pci::id(port)).await? {
             return Ok(Answer::Done);
         }
         let plugged = match device {
@@ -100,17 +100,7 @@ impl Owner {
         {
             return Err(Fault::BackedUp(disk.clone()));
         }
-        if self.has_device(taken.port).await? {
-            if !self.running {
-                return Err(Fault::Busy("a paused guest cannot release a device".to_owned()));
-            }
-            match self.qmp.run("device_del", json!({ "id": pci::id(taken.port) })).await {
-                // An earlier call has asked for this, and the guest has not finished.
-                Err(QmpError::Refused { desc, .. }) if desc.contains("in the process of unplug") => {}
-                asked => drop(asked?),
-            }
-            self.wait_let_go(taken.port).await?;
-        }
+        self.remove_device(&pci::id(taken.port)).await?;
         self.clear_away(name, taken.node.as_deref().unwrap_or_default()).await?;
         Ok(Answer::Done)
     }
@@ -261,17 +251,31 @@ impl Owner {
         Ok(named.taps.len())
     }
 
-    async fn has_device(&mut self, port: u32) -> Result<bool, Fault> {
+    async fn has_device(&mut self, id: &str) -> Result<bool, Fault> {
         let named = self.qmp.run("qom-list", json!({ "path": NAMED_DEVICES })).await?;
-        let id = pci::id(port);
-        Ok(named.as_array().into_iter().flatten().any(|one| one["name"] == id.as_str()))
+        Ok(named.as_array().into_iter().flatten().any(|one| one["name"] == id))
     }
 
-    /// Waits until the guest has released the device in this port.
-    async fn wait_let_go(&mut self, port: u32) -> Result<(), Fault> {
+    /// Asks the guest to release a device, if it has that, and waits for it.
+    pub(super) async fn remove_device(&mut self, id: &str) -> Result<(), Fault> {
+        if !self.has_device(id).await? {
+            return Ok(());
+        }
+        if !self.running {
+            return Err(Fault::Busy("a paused guest cannot release a device".to_owned()));
+        }
+        match self.qmp.run("device_del", json!({ "id": id })).await {
+            // An earlier call has asked for this, and the guest has not finished.
+            Err(QmpError::Refused { desc, .. }) if desc.contains("in the process of unplug") => {}
+            asked => drop(asked?),
+        }
+        self.wait_let_go(id).await
+    }
+
+    /// Waits until the guest has released a device.
+    async fn wait_let_go(&mut self, id: &str) -> Result<(), Fault> {
         let deadline = Instant::now() + LET_GO_DEADLINE;
-        let id = pci::id(port);
-        while self.has_device(port).await? {
+        while self.has_device(id).await? {
             if Instant::now() >= deadline {
                 return Err(Fault::Busy("the guest has not released the device".to_owned()));
             }
@@ -280,7 +284,7 @@ impl Owner {
                 event = timeout_at(deadline.min(Instant::now() + LOOK_EVERY), self.events.recv()) => event,
             };
             let Ok(Ok(event)) = event else { continue };
-            if event.name == "DEVICE_UNPLUG_GUEST_ERROR" && event.data["device"] == id.as_str() {
+            if event.name == "DEVICE_UNPLUG_GUEST_ERROR" && event.data["device"] == id {
                 return Err(Fault::Refused("the guest refuses to release the device".to_owned()));
             }
             let heard = self.hear(event).await;
@@ -293,7 +297,7 @@ impl Owner {
     async fn clear_away(&mut self, name: &DeviceName, node: &str) -> Result<(), Fault> {
         let port = self.record.pci.taken.get(&pci::key(name)).map(|taken| taken.port);
         if let Some(port) = port
-            && self.has_device(port).await?
+            && self.has_device(&pci::id(port)).await?
         {
             return Err(Fault::Busy("the device still exists".to_owned()));
         }

@@ -283,6 +283,9 @@ impl Owner {
         for drive in &launch.cdroms {
             self.change_medium(drive).await?;
         }
+        if let Some(vcpus) = &self.record.pci.vcpus {
+            self.plug_vcpus(&vcpus.taken).await?;
+        }
         self.measure_disks().await?;
         self.note_board().await?;
         match &launch.mode {

@@ -5,6 +5,7 @@ use dunlin_model::observed::EndCause;
 use super::outgoing::Sending;
 use super::owner::Owner;
 use super::record::{Outgoing, Record};
+use super::sockets::{Memory, Vcpus};
 use crate::hypervisor::{Guest, Run, Send};
 use crate::run_dir::RunDir;
 
@@ -50,6 +51,8 @@ impl Owner {
             disk_move: record.moving.as_ref().map(|moving| moving.shown(self.copied_percent)),
             run,
             cpu_features: record.cpu_features.clone(),
+            cpus: record.pci.vcpus.as_ref().map(Vcpus::count),
+            mem_mib: record.pci.memory.as_ref().map(Memory::total_mib),
         }
     }
 }
@@ -91,6 +94,8 @@ fn from_record(record: &Record, run: Run, pid: Option<u32>) -> Guest {
         halted: None,
         disk_move: None,
         cpu_features: record.cpu_features.clone(),
+        cpus: record.pci.vcpus.as_ref().map(Vcpus::count),
+        mem_mib: record.pci.memory.as_ref().map(Memory::total_mib),
     }
 }
 

@@ -63,6 +63,14 @@ pub(super) fn adjust(record: &mut Record, adjustment: &Adjustment) -> Result<(),
         Adjustment::DiskBytes(name, bytes) => (name, bytes),
         // A simulated guest sends nothing over its NICs.
         Adjustment::Link(..) => return Ok(()),
+        Adjustment::Cpus(cpus) => {
+            record.cpus = *cpus;
+            return Ok(());
+        }
+        Adjustment::MemoryMib(mem_mib) => {
+            record.mem_mib = *mem_mib;
+            return Ok(());
+        }
         Adjustment::DiskLimits(name, limits) => {
             let disk = record.disks.iter_mut().find(|disk| disk.name == *name);
             disk.ok_or_else(|| format!("it has no disk {name}"))?.limits = *limits;

@@ -366,7 +366,7 @@ impl Hypervisor for SimDriver {
         let power = match adjustment {
             Adjustment::DiskBytes(..) => DriverPower::GrowDisk,
             Adjustment::Medium(_) => DriverPower::ChangeMedium,
-            Adjustment::Link(..) => DriverPower::HotPlug,
+            Adjustment::Link(..) | Adjustment::Cpus(_) | Adjustment::MemoryMib(_) => DriverPower::HotPlug,
             Adjustment::DiskLimits(..) => DriverPower::LimitDisk,
         };
         self.power(power, "adjust")?;

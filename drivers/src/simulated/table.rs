@@ -105,6 +105,8 @@ impl Entry {
             halted: record.halted.clone().filter(|_| record.state == State::Paused),
             disk_move: None,
             cpu_features: String::new(),
+            cpus: None,
+            mem_mib: None,
         }
     }
 }

@@ -56,6 +56,7 @@ records!(VmSpec {
     addresses,
     smbios,
     ignored,
+    hotplug,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
@@ -75,6 +76,8 @@ choices!([default] Power { Stopped, Running, Paused });
 choices!([default] AccelChoice { Any, Kvm, Tcg });
 
 choices!([default] Clock { Utc, Local });
+
+records!([default] Hotplug { max_cpus, max_mem_mib });
 
 records!([default] Topology { sockets or 1, threads or 1 });
 
@@ -195,7 +198,7 @@ records!(KeptDisk { size_mib, host });
 
 records!(KeptPoolDisk { size_mib, pool, format, linked });
 
-records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features }; |built| built.validate());
+records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features, hotplug }; |built| built.validate());
 
 choices!(Adoption { Asked, Done, Leaving });
 

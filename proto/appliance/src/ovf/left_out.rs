@@ -54,6 +54,7 @@ fn settings(spec: &VmSpec) -> Vec<&'static str> {
         (spec.ha.is_some(), "high availability"),
         (spec.restart != plain.restart || spec.on_reboot != plain.on_reboot, "the restart policy"),
         (spec.placement != plain.placement, "placement rules"),
+        (!spec.hotplug.is_default(), "maxima for hot-plug"),
         (spec.io_threads > 0, "I/O threads"),
         (!spec.cpu_affinity.is_empty(), "CPU affinity"),
         (!spec.xml_metadata.is_empty(), "libvirt metadata"),

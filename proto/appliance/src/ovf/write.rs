@@ -166,7 +166,8 @@ impl Xml {
     }
 
     fn cpus_and_memory(&mut self, spec: &VmSpec) {
-        let (per_socket, threads) = (spec.cpus / spec.topology.sockets.max(1), spec.topology.threads);
+        let topology = spec.filled_topology();
+        let (per_socket, threads) = (spec.cpus / topology.sockets, topology.threads);
         let topology = [
             format!(r#"<vmw:CoresPerSocket ovf:required="false">{per_socket}</vmw:CoresPerSocket>"#),
             format!(r#"<dunlin:ThreadsPerCore ovf:required="false">{threads}</dunlin:ThreadsPerCore>"#),

@@ -1,6 +1,6 @@
 //! The configuration of a VM's running process, where it differs from the spec.
 //!
-//! A spec can change while its VM runs. Disks and NICs are changed at once if driver and guest allow that; vCPUs, memory and other settings
+//! A spec can change while its VM runs. Disks, NICs, vCPUs and memory are changed at once if driver and guest allow that; other settings
 //! change with the next start. Until then this configuration describes the running machine, because a migration or a restore has to build
 //! exactly the same one.
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Cdrom, Disk, FileRef, Nic, VmSpec};
+use super::{Cdrom, Disk, FileRef, Hotplug, Nic, VmSpec};
 use crate::invalid::in_range;
 use crate::{Invalid, Name};
 
@@ -53,6 +53,9 @@ pub struct Built {
     /// Features of the CPU that the guest was started with, by QEMU's names and separated by spaces; empty if they are unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cpu_features: String,
+    /// How far vCPUs and memory can grow while the VM runs.
+    #[serde(default, skip_serializing_if = "Hotplug::is_default")]
+    pub hotplug: Hotplug,
 }
 
 impl Built {
@@ -62,6 +65,7 @@ impl Built {
         Self {
             cpus: spec.cpus,
             mem_mib: spec.mem_mib,
+            hotplug: spec.hotplug,
             cpu_model: spec.cpu_model.clone(),
             disks: spec.disks.clone(),
             cdroms: spec.cdroms.clone(),
@@ -83,6 +87,7 @@ impl Built {
         VmSpec {
             cpus: self.cpus,
             mem_mib: self.mem_mib,
+            hotplug: self.hotplug,
             cpu_model: if known { &self.cpu_model } else { &spec.cpu_model }.clone(),
             disks: self.disks.clone(),
             cdroms: self.cdroms.clone(),
@@ -102,6 +107,7 @@ impl Built {
         if self.mem_mib != spec.mem_mib {
             fields.push("mem_mib".to_owned());
         }
+        fields.extend((self.hotplug != spec.hotplug).then(|| "hotplug".to_owned()));
         // An empty CPU model means that the driver or the cluster chooses it.
         let named = !self.cpu_model.is_empty() && !spec.cpu_model.is_empty();
         if named && self.cpu_model != spec.cpu_model {

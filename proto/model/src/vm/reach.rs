@@ -20,8 +20,8 @@ impl VmSpec {
     /// Does the VM need KVM because of its size?
     #[must_use]
     pub fn needs_kvm(&self) -> bool {
-        let is_wide = self.cpu_model.is_empty() && self.mem_mib > self.addressable_mib("max");
-        self.driver == DriverName::Qemu && (self.cpus > SMALL_CPUS_MAX || is_wide)
+        let is_wide = self.cpu_model.is_empty() && self.address_space_mib() > self.addressable_mib("max");
+        self.driver == DriverName::Qemu && (self.possible_cpus() > SMALL_CPUS_MAX || is_wide)
     }
 
     /// Refuses more vCPUs or memory than the machine type and CPU model can have on any host.
@@ -30,11 +30,11 @@ impl VmSpec {
         if self.driver != DriverName::Qemu {
             return Ok(());
         }
-        if self.cpus > SMALL_CPUS_MAX && (is_played || self.machine == MachineType::Pc) {
+        if self.possible_cpus() > SMALL_CPUS_MAX && (is_played || self.machine == MachineType::Pc) {
             let on = if is_played { "without KVM" } else { "on a pc" };
-            let problem = format!("{} vCPUs are more than a VM can have {on}", self.cpus);
+            let problem = format!("{} vCPUs are more than a VM can have {on}", self.possible_cpus());
             return Err(Invalid::new(
-                "spec.cpus",
+                if self.cpus > SMALL_CPUS_MAX { "spec.cpus" } else { "spec.hotplug.max_cpus" },
                 problem,
                 format!("at most {SMALL_CPUS_MAX}; more on q35 under KVM"),
             ));
@@ -43,10 +43,16 @@ impl VmSpec {
         let is_hosts =
             model.is_empty() || !is_played && (model.starts_with("host") || model.starts_with("max"));
         let most = self.addressable_mib(model);
-        if self.mem_mib > most && !is_hosts && !model.contains("phys-bits") {
-            let problem = format!("{} MiB are more than CPU {model} can address", self.mem_mib);
+        if self.address_space_mib() > most && !is_hosts && !model.contains("phys-bits") {
+            let (field, mib, most) = match self.hotplug.max_mem_mib {
+                max_mib if max_mib > self.mem_mib => {
+                    ("spec.hotplug.max_mem_mib", max_mib, most + max_mib - self.address_space_mib())
+                }
+                _ => ("spec.mem_mib", self.mem_mib, most),
+            };
+            let problem = format!("{mib} MiB are more than CPU {model} can address");
             let allowed = format!("at most {most} MiB; more with the host's own CPU, under KVM");
-            return Err(Invalid::new("spec.mem_mib", problem, allowed));
+            return Err(Invalid::new(field, problem, allowed));
         }
         Ok(())
     }

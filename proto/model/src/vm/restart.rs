@@ -2,6 +2,7 @@
 //!
 //! The host has the last word: it tries each change. The rules here let the answer to a write say beforehand what cannot work.
 
+use super::hotplug::MEMORY_STEP_MIB;
 use super::{Built, Disk, MachineType, Nic, NicModel, Vm, VmSpec};
 use crate::capabilities::{DriverCapabilities, DriverName, DriverPower};
 
@@ -45,7 +46,13 @@ impl Comparison<'_> {
         let nics = (0..built.nics.len().max(spec.nics.len())).filter(|index| self.changes_nic(*index));
         let disks = disks.map(|disk| format!("disks[{}]", disk.name));
         let drives = drives.map(|drive| format!("cdroms[{}]", drive.name));
-        disks.chain(drives).chain(nics.map(|index| format!("nics[{index}]"))).collect()
+        let is_in_steps = built.mem_mib.abs_diff(spec.mem_mib).is_multiple_of(MEMORY_STEP_MIB);
+        let sizes = [
+            ("cpus", built.may_plug_cpus(spec.cpus)),
+            ("mem_mib", built.may_plug_memory(spec.mem_mib) && is_in_steps),
+        ];
+        let sizes = sizes.into_iter().filter(|(_, is_live)| *is_live).map(|(field, _)| field.to_owned());
+        sizes.chain(disks).chain(drives).chain(nics.map(|index| format!("nics[{index}]"))).collect()
     }
 
     fn can(&self, power: DriverPower) -> bool {
@@ -123,7 +130,7 @@ mod tests {
         Vm { metadata, spec: spec.into(), status }.needs_restart(Some(&driver))
     }
 
-    /// vCPUs and memory always wait. Devices wait if driver or board cannot change them, or if the host has given up.
+    /// vCPUs and memory without maxima wait. Devices wait if driver or board cannot change them, or if the host has given up.
     #[test]
     fn what_cannot_change_live_needs_a_restart() {
         let all = [DriverPower::HotPlug, DriverPower::GrowDisk];

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::addresses::DeviceAddresses;
 use super::{
-    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, GuestOs, MachineType,
-    Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
+    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, GuestOs, Hotplug,
+    MachineType, Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
 };
 use crate::capabilities::DriverName;
 use crate::ha::HaSpec;
@@ -176,6 +176,9 @@ pub struct VmSpec {
     /// Settings that a libvirt client asked for and the VM does not have, at most 16. Each new one causes a warning event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored: Vec<String>,
+    /// How far vCPUs and memory can grow while the VM runs.
+    #[serde(default, skip_serializing_if = "Hotplug::is_default")]
+    pub hotplug: Hotplug,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -240,6 +243,7 @@ impl VmSpec {
             protected: false,
             start_order: None,
             next: None,
+            hotplug: Hotplug::default(),
             ignored: Vec::new(),
             smbios: BTreeMap::new(),
             addresses: DeviceAddresses::default(),
@@ -271,6 +275,7 @@ impl VmSpec {
         self.validate_slots()?;
         self.validate_volumes()?;
         self.validate_firmware()?;
+        self.validate_hotplug()?;
         self.validate_topology()?;
         self.validate_io_threads()?;
         self.validate_ignition()?;

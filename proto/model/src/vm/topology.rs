@@ -43,7 +43,7 @@ impl VmSpec {
         let Topology { sockets, threads } = self.topology;
         in_range("spec.topology.sockets", sockets.into(), CPUS)?;
         in_range("spec.topology.threads", threads.into(), CPUS)?;
-        if self.topology.cores(self.cpus).is_some() {
+        if self.topology.cores(self.possible_cpus()).is_some() {
             return Ok(());
         }
         let problem = format!(
