@@ -30,12 +30,17 @@ pub(crate) enum Change {
     Cpus,
     /// Add or remove memory.
     Memory,
+    /// Set the CPU shares and limit of the spec.
+    CpuTune,
 }
 
 impl Change {
     /// Does the guest have to run for it, because its kernel takes part?
     pub(crate) const fn needs_guest(&self) -> bool {
-        !matches!(self, Self::GrowDisk(_) | Self::LimitDisk(_) | Self::LimitNic(_) | Self::SetLink(_))
+        !matches!(
+            self,
+            Self::GrowDisk(_) | Self::LimitDisk(_) | Self::LimitNic(_) | Self::SetLink(_) | Self::CpuTune
+        )
     }
 
     /// Can it be made while `first`, which comes before it, has to wait? A new disk may need the port or the data of one that is removed.
@@ -49,6 +54,7 @@ impl Change {
             Self::PlugDisk(name) | Self::UnplugDisk(name) | Self::GrowDisk(name) | Self::LimitDisk(name) => {
                 format!("disks[{name}]")
             }
+            Self::CpuTune => "cpu_tune".to_owned(),
             Self::Cpus => "cpus".to_owned(),
             Self::Memory => "mem_mib".to_owned(),
             Self::SwapMedium(name) => format!("cdroms[{name}]"),
@@ -94,6 +100,7 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     let gone_nic = nic.take_if(|change| matches!(change, Change::UnplugNic(_)));
     let devices = gone.chain(gone_nic).chain(fresh).chain(grown).chain(limited).chain(media);
     links
+        .chain((built.cpu_tune != spec.cpu_tune).then_some(Change::CpuTune))
         .chain(devices)
         .chain(nic)
         .chain(limited_nic)

@@ -104,6 +104,7 @@ impl Host {
             Change::SetLink(index) => {
                 driver.adjust(vm, Adjustment::Link(*index, !spec.nics[*index].link_down)).await?;
             }
+            Change::CpuTune => driver.adjust(vm, Adjustment::CpuTune(spec.cpu_tune)).await?,
             Change::Cpus => driver.adjust(vm, Adjustment::Cpus(spec.cpus)).await?,
             Change::Memory => driver.adjust(vm, Adjustment::MemoryMib(spec.mem_mib)).await?,
             // A simulated guest sends nothing over its NICs.
@@ -238,6 +239,7 @@ fn refuse_fixed(
 /// Makes the same change in the record of how the process is built.
 fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
     match change {
+        Change::CpuTune => built.cpu_tune = spec.cpu_tune,
         Change::Cpus => built.cpus = spec.cpus,
         Change::Memory => built.mem_mib = spec.mem_mib,
         Change::UnplugDisk(name) => built.disks.retain(|disk| disk.name != *name),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use dunlin_model::migration::MigrationLimits;
 use dunlin_model::vm::{
-    Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, NetworkDisk, Nic, NicModel,
-    VmSpec,
+    CpuTune, Disk, DiskAuth, DiskBus, DiskCache, DiskFormat, DiskLimits, DiskSource, NetworkDisk, Nic,
+    NicModel, VmSpec,
 };
 use dunlin_model::{Incarnation, Level, Name, Secret, VmId};
 use serde::{Deserialize, Serialize};
@@ -306,6 +306,8 @@ pub enum Adjustment {
     Cpus(u32),
     /// The same for its memory.
     MemoryMib(u64),
+    /// The guest gets these shares and this limit of CPU time.
+    CpuTune(CpuTune),
 }
 
 /// Where a new process gets its memory from.

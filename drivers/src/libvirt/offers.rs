@@ -172,6 +172,7 @@ impl Offers {
             unconfined: String::new(),
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
+            cpu_tune_problem: String::new(),
         }
     }
 }

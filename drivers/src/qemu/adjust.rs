@@ -9,11 +9,13 @@ use dunlin_model::Name;
 use dunlin_model::vm::DiskLimits;
 use serde_json::{Value, json};
 
+use super::confinement::{self, cgroup};
 use super::fault::Fault;
 use super::owner::{Answer, Owner};
 use super::qmp::QmpError;
 use super::{access, command, copy_before_write, pci};
 use crate::hypervisor::{Adjustment, DeviceName, LaunchCdrom};
+use crate::on_own_thread;
 
 impl Owner {
     /// Changes a device as asked for.
@@ -24,10 +26,35 @@ impl Owner {
             Adjustment::Medium(drive) => self.change_medium(drive).await?,
             Adjustment::Cpus(cpus) => self.resize_cpus(*cpus).await?,
             Adjustment::MemoryMib(mem_mib) => self.resize_memory(*mem_mib).await?,
+            Adjustment::CpuTune(tune) => {
+                self.record.cpu_tune = *tune;
+                self.store(false).await?;
+                self.tune_cpu().await?;
+            }
             Adjustment::Link(index, is_up) => self.set_link(*index, *is_up).await?,
             Adjustment::DiskLimits(disk, limits) => self.limit(&self.node_of(disk)?, *limits).await?,
         }
         Ok(Answer::Done)
+    }
+
+    /// Gives the present vCPUs the recorded shares and limit, if this host can. Otherwise `doctor` says so.
+    pub(super) async fn tune_cpu(&self) -> Result<(), Fault> {
+        let support = confinement::support(&self.site).await;
+        let Some(parent) = support.cgroup.clone().filter(|_| support.cpu_tune_problem.is_empty()) else {
+            return Ok(());
+        };
+        let vcpus = self.qmp.run("query-cpus-fast", json!({})).await?;
+        let threads: Vec<u64> =
+            vcpus.as_array().into_iter().flatten().filter_map(|vcpu| vcpu["thread-id"].as_u64()).collect();
+        let (name, pid, tune) = (self.record.cgroup_name(), self.process.id.pid, self.record.cpu_tune);
+        let tuned = on_own_thread(move || cgroup::tune(&parent, &name, pid, &threads, tune)).await;
+        match tuned {
+            Err(error) if !tune.is_default() => {
+                Err(Fault::Refused(format!("cannot set its CPU shares and limit: {error}")))
+            }
+            // A VM that asks for nothing also runs without a cgroup.
+            _ => Ok(()),
+        }
     }
 
     /// Plugs the cable of a NIC in or out.

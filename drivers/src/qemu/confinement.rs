@@ -56,6 +56,8 @@ pub(super) struct Support {
     pub(super) program: PathBuf,
     /// The cgroup below which those of guests are made. `None`: they stay in the agent's.
     pub(super) cgroup: Option<PathBuf>,
+    /// Why these have no CPU controller. Empty: they have it.
+    pub(super) cpu_tune_problem: String,
     /// The result of the confined boot, if one has succeeded.
     pub(super) boot: Option<AccelProbe>,
     /// What is missing, and why.
@@ -85,6 +87,9 @@ async fn find_support(site: &Site) -> Support {
         }
     }
     support.gaps = gaps(available, support.means, &failure.unwrap_or_default());
+    if let Err(error) = cgroup::make_tree() {
+        support.cpu_tune_problem = error.to_string();
+    }
     match available.own_uid.then(cgroup::parent).transpose() {
         Ok(parent) => support.cgroup = parent.flatten(),
         Err(error) => support.gaps.push(format!("they have no cgroups of their own: {error}")),

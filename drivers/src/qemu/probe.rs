@@ -90,6 +90,7 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
             found.powers = offers.powers;
+            found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
             found.unconfined = support.gaps.join("; ");
             // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
             for (program, power) in [("qemu-img", DriverPower::Snapshot), ("swtpm", DriverPower::Tpm)] {

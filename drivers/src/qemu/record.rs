@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use dunlin_model::migration::{Endpoint, MigrationLimits};
 use dunlin_model::observed::EndCause;
-use dunlin_model::vm::{MachineType, VncPort};
+use dunlin_model::vm::{CpuTune, MachineType, VncPort};
 use dunlin_model::{Incarnation, Name, VmId};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,8 @@ pub(super) struct Record {
     /// The features of its CPU, separated by spaces. Empty: unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) cpu_features: String,
+    #[serde(default, skip_serializing_if = "CpuTune::is_default")]
+    pub(super) cpu_tune: CpuTune,
     /// Disks that a migration has to copy: block node and name of the export.
     pub(super) local_disks: Vec<(String, Name)>,
     /// The other disks: block node and name. Older agents list only those on the network.
@@ -172,6 +174,10 @@ pub(super) enum Stage {
 }
 
 impl Record {
+    pub(super) fn cgroup_name(&self) -> String {
+        format!("{}.{}", self.vm, self.incarnation)
+    }
+
     /// The record of a new guest, with defaults for everything else.
     pub(super) fn new(vm: VmId, name: Name, incarnation: Incarnation, token: String) -> Self {
         Self {
@@ -191,6 +197,7 @@ impl Record {
             machine: MachineType::default(),
             agent: false,
             pci: PciPorts::default(),
+            cpu_tune: CpuTune::default(),
             cpu_features: String::new(),
             local_disks: Vec::new(),
             shared_disks: Vec::new(),

@@ -37,7 +37,7 @@ impl Owner {
         if count > vcpus.count() {
             self.bring_online(Plugged::Vcpus(vcpus.count().into()..count.into())).await;
         }
-        plugged
+        plugged.and(self.tune_cpu().await)
     }
 
     /// Fills those of these places that are empty.

@@ -241,7 +241,7 @@ async fn connect(
     pending.dir.store(&record, false)?;
     monitor.set_nonblocking(true).map_err(|e| QmpError::Closed(e.to_string()))?;
     let monitor = tokio::net::UnixStream::from_std(monitor).map_err(|e| QmpError::Closed(e.to_string()))?;
-    let name = format!("{}.{}", record.vm, record.incarnation);
+    let name = record.cgroup_name();
     let pids: Vec<u32> = [process.id.pid].into_iter().chain(tpm_pid).collect();
     // The kernel takes milliseconds for that, in which QEMU starts up.
     let enter = on_own_thread(move || cgroup.map_or(Ok(()), |parent| cgroup::enter(&parent, &name, &pids)));
@@ -261,6 +261,7 @@ fn new_record(launch: &Launch) -> Result<Record, Fault> {
         agent: launch.spec.guest_agent.is_some(),
         pci: PciPorts::of(launch).map_err(Fault::Refused)?,
         cpu_features: launch.cpu_features.clone(),
+        cpu_tune: launch.spec.cpu_tune,
         local_disks: command::local_disks(launch),
         shared_disks: command::shared_disks(launch),
         viewed: command::viewed(launch),
@@ -286,6 +287,7 @@ impl Owner {
         if let Some(vcpus) = &self.record.pci.vcpus {
             self.plug_vcpus(&vcpus.taken).await?;
         }
+        self.tune_cpu().await?;
         self.measure_disks().await?;
         self.note_board().await?;
         match &launch.mode {

@@ -61,12 +61,8 @@ pub(super) fn unplug(record: &mut Record, device: &DeviceName) -> bool {
 pub(super) fn adjust(record: &mut Record, adjustment: &Adjustment) -> Result<(), String> {
     let (name, bytes) = match adjustment {
         Adjustment::DiskBytes(name, bytes) => (name, bytes),
-        // A simulated guest sends nothing over its NICs.
-        Adjustment::Link(..) => return Ok(()),
-        Adjustment::Cpus(cpus) => {
-            record.cpus = *cpus;
-            return Ok(());
-        }
+        // A simulated guest sends nothing over its NICs, and takes no CPU time.
+        Adjustment::Link(..) | Adjustment::Cpus(_) | Adjustment::CpuTune(_) => return Ok(()),
         Adjustment::MemoryMib(mem_mib) => {
             record.mem_mib = *mem_mib;
             return Ok(());

@@ -156,6 +156,7 @@ impl Hypervisor for SimDriver {
             unconfined: String::new(),
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
+            cpu_tune_problem: String::new(),
         }
     }
 
@@ -366,7 +367,10 @@ impl Hypervisor for SimDriver {
         let power = match adjustment {
             Adjustment::DiskBytes(..) => DriverPower::GrowDisk,
             Adjustment::Medium(_) => DriverPower::ChangeMedium,
-            Adjustment::Link(..) | Adjustment::Cpus(_) | Adjustment::MemoryMib(_) => DriverPower::HotPlug,
+            Adjustment::Link(..)
+            | Adjustment::CpuTune(_)
+            | Adjustment::Cpus(_)
+            | Adjustment::MemoryMib(_) => DriverPower::HotPlug,
             Adjustment::DiskLimits(..) => DriverPower::LimitDisk,
         };
         self.power(power, "adjust")?;

@@ -124,7 +124,11 @@ impl HostCapabilities {
         if self.drivers.iter().any(|driver| !driver.cpu_features.is_empty()) {
             return Level::RECORDED_CPUS;
         }
-        if self.drivers.iter().any(|driver| !driver.fallbacks.is_empty()) {
+        if self
+            .drivers
+            .iter()
+            .any(|driver| !driver.fallbacks.is_empty() || !driver.cpu_tune_problem.is_empty())
+        {
             return Level::FAST_PATH;
         }
         if !self.closed_ports_problem.is_empty() {
@@ -198,6 +202,7 @@ impl HostCapabilities {
         for driver in &mut self.drivers {
             driver.cpu_features.retain(|_| level >= Level::RECORDED_CPUS);
             driver.fallbacks.retain(|_| level >= Level::FAST_PATH);
+            driver.cpu_tune_problem.retain(|_| level >= Level::FAST_PATH);
             driver.powers.retain(|power| power.level() <= level);
         }
         if level >= Level::MORE_OF_HOSTS {
@@ -351,6 +356,9 @@ pub struct DriverCapabilities {
     /// Where its guests get something slower than usual on this host, and why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallbacks: Vec<String>,
+    /// Why CPU shares and limits have no effect on this host; empty if they have.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cpu_tune_problem: String,
 }
 
 impl DriverCapabilities {

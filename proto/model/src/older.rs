@@ -167,6 +167,7 @@ impl VmSpec {
             (self.cdroms.iter().any(|drive| drive.boot_order.is_some()), "spec.cdroms.boot_order"),
             (self.disks.iter().any(|disk| !disk.serial.is_empty()), "spec.disks.serial"),
             (!self.smbios.is_empty(), "spec.smbios"),
+            (!self.cpu_tune.is_default(), "spec.cpu_tune"),
             (!self.hotplug.is_default(), "spec.hotplug"),
         ];
         fields.into_iter().find(|(is_set, _)| *is_set).map(|(_, field)| field)
@@ -177,7 +178,7 @@ impl VmSpec {
         self.set_boot_order(&[]);
         self.smbios.clear();
         self.topology = self.filled_topology();
-        self.hotplug = Default::default();
+        (self.hotplug, self.cpu_tune) = Default::default();
         self.disks.iter_mut().for_each(|disk| disk.serial.clear());
         self.nics.iter_mut().for_each(|nic| nic.link_down = false);
     }

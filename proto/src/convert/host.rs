@@ -91,6 +91,7 @@ mod capabilities {
         unconfined,
         cpu_features,
         fallbacks,
+        cpu_tune_problem,
     });
 
     choices!(Accel { Kvm, Tcg, Simulated, Container, Uml, Hypervisor });

@@ -57,6 +57,7 @@ records!(VmSpec {
     smbios,
     ignored,
     hotplug,
+    cpu_tune,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
@@ -78,6 +79,8 @@ choices!([default] AccelChoice { Any, Kvm, Tcg });
 choices!([default] Clock { Utc, Local });
 
 records!([default] Hotplug { max_cpus, max_mem_mib });
+
+records!([default] CpuTune { shares, limit_milli });
 
 records!([default] Topology { sockets or 1, threads or 1 });
 
@@ -198,7 +201,7 @@ records!(KeptDisk { size_mib, host });
 
 records!(KeptPoolDisk { size_mib, pool, format, linked });
 
-records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features, hotplug }; |built| built.validate());
+records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features, hotplug, cpu_tune }; |built| built.validate());
 
 choices!(Adoption { Asked, Done, Leaving });
 

@@ -70,6 +70,7 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
             unconfined,
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
+            cpu_tune_problem: String::new(),
         },
     )
 }

@@ -31,6 +31,7 @@ enum Problem {
     NoHost,
     SlowStart,
     NextSpecRefused,
+    CpuTuneIgnored,
 }
 
 impl Problem {
@@ -43,6 +44,7 @@ impl Problem {
             Self::Failed => ("have failed", "status.phase=Failed"),
             Self::NoHost => ("wait for a host", "status.phase=Pending"),
             Self::SlowStart => ("are still starting", "status.phase=Starting"),
+            Self::CpuTuneIgnored => ("run without their CPU shares and limits", "spec.cpu_tune"),
             Self::NextSpecRefused => ("cannot take their next spec", "spec.next,status.phase=Stopped"),
         }
     }
@@ -88,8 +90,14 @@ fn problem(state: &State, vm: &Vm, now: Timestamp) -> Option<Problem> {
         VmPhase::Pending if !status.reason.is_empty() || for_ms >= PENDING_MS => Some(Problem::NoHost),
         VmPhase::Starting if should_run && for_ms >= STARTING_MS => Some(Problem::SlowStart),
         VmPhase::Stopped if vm.spec.next.is_some() => Some(Problem::NextSpecRefused),
-        _ => None,
+        _ => cpu_tune_problem(state, vm).map(|_| Problem::CpuTuneIgnored),
     }
+}
+
+fn cpu_tune_problem<'a>(state: &'a State, vm: &Vm) -> Option<&'a str> {
+    let host = state.host(vm.status.host.filter(|_| !vm.spec.cpu_tune.is_default())?)?;
+    Some(host.status.capabilities.driver(vm.spec.driver)?.cpu_tune_problem.as_str())
+        .filter(|why| !why.is_empty())
 }
 
 fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
@@ -108,6 +116,10 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
             let found = format!("is halted on host {host} since {}: {}", halted.since, halted.message);
             [found, halted.cause.advice().to_owned()]
         }
+        Problem::CpuTuneIgnored => [
+            format!("runs without its CPU shares and limit on host {host}: {}", cpu_tune_problem(state, vm)?),
+            "run the agent there as root, on a system with cgroup v2 alone; or migrate the VM".to_owned(),
+        ],
         Problem::LostDisks => state.lost(vm)?,
         Problem::NextSpecRefused => [
             "is stopped, and the spec for its next start could not take over".to_owned(),

@@ -1,8 +1,14 @@
-//! Gives the processes of each VM a cgroup of version 2, below that of the agent. Its unit of systemd delegates that subtree.
+//! Gives the processes of each VM a cgroup of version 2, with its CPU shares and limit.
+//!
+//! The cgroups are in a tree of their own. A controller cannot be enabled below the agent's cgroup, since systemd before 254 could not
+//! start the next agent in it. Where there is no such tree, they are below the agent's without a controller.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+
+use dunlin_model::vm::CpuTune;
+use dunlin_model::vm::cpu_tune::PERIOD_US;
 
 /// Where version 2 is mounted: alone, or beside version 1.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
@@ -12,9 +18,37 @@ const CGROUP2_SUPER_MAGIC: i128 = 0x6367_7270;
 const PREFIX: &str = "guest-";
 /// How often a cgroup is made. [`remove_empty`] may remove it before the first process is in it.
 const ATTEMPTS_MAX: usize = 3;
+/// The tree of the guests.
+const TREE: &str = "/sys/fs/cgroup/dunlin-guests";
+/// The cgroup with the limit, below that of a guest. QEMU's other threads are not in it, so a limit slows down no migration or backup.
+const VCPUS: &str = "vcpus";
 
-/// The cgroup of the agent, if cgroups can be made in it. `None`: the host has no version 2.
+/// Makes [`TREE`], with the CPU controller.
+pub(super) fn make_tree() -> io::Result<()> {
+    let root = Path::new(MOUNTS[0]);
+    let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
+    if !controllers.split_whitespace().any(|name| name == "cpu") {
+        return Err(io::Error::other("cgroup v2 has no CPU controller there"));
+    }
+    // Only the real root lacks this file, and only it can have both processes and controllers.
+    if root.join("cgroup.type").exists() {
+        return Err(io::Error::other("its agent is in a cgroup namespace"));
+    }
+    set(root, "cgroup.subtree_control", "+cpu")?;
+    fs::create_dir_all(TREE)?;
+    set(Path::new(TREE), "cgroup.subtree_control", "+cpu")
+}
+
+fn set(cgroup: &Path, file: &str, value: &str) -> io::Result<()> {
+    let path = cgroup.join(file);
+    fs::write(&path, value).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+}
+
+/// The cgroup in which those of guests are made. `None`: the host has no version 2.
 pub(in crate::qemu) fn parent() -> io::Result<Option<PathBuf>> {
+    if rustix::fs::access(TREE, rustix::fs::Access::WRITE_OK).is_ok() {
+        return Ok(Some(TREE.into()));
+    }
     let is_mounted = |path: &&str| {
         rustix::fs::statfs(*path).is_ok_and(|found| i128::from(found.f_type) == CGROUP2_SUPER_MAGIC)
     };
@@ -37,11 +71,48 @@ pub(in crate::qemu) fn enter(parent: &Path, name: &str, pids: &[u32]) -> io::Res
     (1..ATTEMPTS_MAX).fold(attempt(), |result, _| result.or_else(|_| attempt()))
 }
 
+/// The cgroup that a guest's process has to itself, if any.
+pub(in crate::qemu) fn of(parent: &Path, pid: u32) -> Option<PathBuf> {
+    let all = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    let name = all.lines().find(|line| line.starts_with("0::"))?.rsplit('/').next()?;
+    Some(parent.join(name)).filter(|cgroup| name.starts_with(PREFIX) && cgroup.exists())
+}
+
+/// Sets the shares of a process, and the limit of its `vcpus` threads. One that an older agent has started enters the cgroup `name` first.
+pub(in crate::qemu) fn tune(
+    parent: &Path,
+    name: &str,
+    pid: u32,
+    vcpus: &[u64],
+    tune: CpuTune,
+) -> io::Result<()> {
+    if of(parent, pid).is_none() {
+        enter(parent, name, &[pid])?;
+    }
+    let cgroup = of(parent, pid).ok_or(io::ErrorKind::NotFound)?;
+    set(&cgroup, "cpu.weight", &tune.weight(vcpus.len().try_into().unwrap_or(u32::MAX)).to_string())?;
+    let limited = cgroup.join(VCPUS);
+    let Some(quota_us) = tune.quota_us() else {
+        return if limited.exists() { set(&limited, "cpu.max", "max") } else { Ok(()) };
+    };
+    fs::create_dir_all(&limited)?;
+    set(&limited, "cgroup.type", "threaded")?;
+    set(&cgroup, "cgroup.subtree_control", "+cpu")?;
+    set(&limited, "cpu.max", &format!("{quota_us} {PERIOD_US}"))?;
+    // The kernel refuses threads from outside of `cgroup`, whatever QEMU has reported.
+    vcpus.iter().try_for_each(|thread| set(&limited, "cgroup.threads", &thread.to_string()))
+}
+
 /// Removes the cgroups of guests that have ended, also while no agent ran.
 pub(in crate::qemu) fn remove_empty() {
     let Ok(Some(parent)) = parent() else { return };
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
+        if fs::read_to_string(entry.path().join("cgroup.events"))
+            .is_ok_and(|events| events.contains("populated 0"))
+        {
+            let _ = fs::remove_dir(entry.path().join(VCPUS));
+        }
         // The kernel refuses this while the cgroup has a process.
         let _ = fs::remove_dir(entry.path());
     }

@@ -55,6 +55,7 @@ fn settings(spec: &VmSpec) -> Vec<&'static str> {
         (spec.restart != plain.restart || spec.on_reboot != plain.on_reboot, "the restart policy"),
         (spec.placement != plain.placement, "placement rules"),
         (!spec.hotplug.is_default(), "maxima for hot-plug"),
+        (!spec.cpu_tune.is_default(), "CPU shares and limit"),
         (spec.io_threads > 0, "I/O threads"),
         (!spec.cpu_affinity.is_empty(), "CPU affinity"),
         (!spec.xml_metadata.is_empty(), "libvirt metadata"),

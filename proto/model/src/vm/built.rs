@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Cdrom, Disk, FileRef, Hotplug, Nic, VmSpec};
+use super::{Cdrom, CpuTune, Disk, FileRef, Hotplug, Nic, VmSpec};
 use crate::invalid::in_range;
 use crate::{Invalid, Name};
 
@@ -56,6 +56,9 @@ pub struct Built {
     /// How far vCPUs and memory can grow while the VM runs.
     #[serde(default, skip_serializing_if = "Hotplug::is_default")]
     pub hotplug: Hotplug,
+    /// The VM's share of its host's CPUs, and its limit.
+    #[serde(default, skip_serializing_if = "CpuTune::is_default")]
+    pub cpu_tune: CpuTune,
 }
 
 impl Built {
@@ -65,6 +68,7 @@ impl Built {
         Self {
             cpus: spec.cpus,
             mem_mib: spec.mem_mib,
+            cpu_tune: spec.cpu_tune,
             hotplug: spec.hotplug,
             cpu_model: spec.cpu_model.clone(),
             disks: spec.disks.clone(),
@@ -87,6 +91,7 @@ impl Built {
         VmSpec {
             cpus: self.cpus,
             mem_mib: self.mem_mib,
+            cpu_tune: self.cpu_tune,
             hotplug: self.hotplug,
             cpu_model: if known { &self.cpu_model } else { &spec.cpu_model }.clone(),
             disks: self.disks.clone(),
@@ -108,6 +113,7 @@ impl Built {
             fields.push("mem_mib".to_owned());
         }
         fields.extend((self.hotplug != spec.hotplug).then(|| "hotplug".to_owned()));
+        fields.extend((self.cpu_tune != spec.cpu_tune).then(|| "cpu_tune".to_owned()));
         // An empty CPU model means that the driver or the cluster chooses it.
         let named = !self.cpu_model.is_empty() && !spec.cpu_model.is_empty();
         if named && self.cpu_model != spec.cpu_model {

@@ -48,6 +48,7 @@ impl Comparison<'_> {
         let drives = drives.map(|drive| format!("cdroms[{}]", drive.name));
         let is_in_steps = built.mem_mib.abs_diff(spec.mem_mib).is_multiple_of(MEMORY_STEP_MIB);
         let sizes = [
+            ("cpu_tune", true),
             ("cpus", built.may_plug_cpus(spec.cpus)),
             ("mem_mib", built.may_plug_memory(spec.mem_mib) && is_in_steps),
         ];

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::addresses::DeviceAddresses;
 use super::{
-    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, Disk, DiskBus, FileRef, GuestOs, Hotplug,
-    MachineType, Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
+    AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, CpuTune, Disk, DiskBus, FileRef, GuestOs,
+    Hotplug, MachineType, Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
 };
 use crate::capabilities::DriverName;
 use crate::ha::HaSpec;
@@ -179,6 +179,9 @@ pub struct VmSpec {
     /// How far vCPUs and memory can grow while the VM runs.
     #[serde(default, skip_serializing_if = "Hotplug::is_default")]
     pub hotplug: Hotplug,
+    /// The VM's share of its host's CPUs, and its limit.
+    #[serde(default, skip_serializing_if = "CpuTune::is_default")]
+    pub cpu_tune: CpuTune,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -244,6 +247,7 @@ impl VmSpec {
             start_order: None,
             next: None,
             hotplug: Hotplug::default(),
+            cpu_tune: CpuTune::default(),
             ignored: Vec::new(),
             smbios: BTreeMap::new(),
             addresses: DeviceAddresses::default(),
@@ -276,6 +280,7 @@ impl VmSpec {
         self.validate_volumes()?;
         self.validate_firmware()?;
         self.validate_hotplug()?;
+        self.cpu_tune.validate()?;
         self.validate_topology()?;
         self.validate_io_threads()?;
         self.validate_ignition()?;
