@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 /// If its memory at boot ends at 64 GiB or beyond, Linux has blocks of up to 2 GiB (`probe_memory_block_size`). That end includes up to
 /// 2 GiB of addresses for PCI.
 const LARGE_FROM_MIB: u64 = 62 << 10;
+/// The largest of those blocks.
 const LARGE_STEP_MIB: u64 = 2 << 10;
 
 /// The vCPUs. All but the first are plugged in, also at boot, so that each of them can be removed.

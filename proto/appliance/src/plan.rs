@@ -74,7 +74,8 @@ impl Plan {
     pub fn at(mut self, level: Level) -> Self {
         if let Some(message) = self.spec.device_setting().and(Level::DEVICE_SETTINGS.refusal(level)) {
             self.spec.clear_device_settings();
-            let subject = "serial numbers, network boot and disconnected cards".to_owned();
+            let subject =
+                "serial numbers, network boot, disconnected cards, CPU shares and limits".to_owned();
             self.remarks.push(Remark { loss: Loss::Part, subject, message });
             self.remarks.sort_by_key(|remark| remark.loss);
         }

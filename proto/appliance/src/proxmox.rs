@@ -8,6 +8,7 @@ mod settings;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use dunlin_model::Invalid;
+use dunlin_model::vm::cpu_tune::{CpuTune, LIMIT_MILLI, SHARES_MAX, parse_milli};
 use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 
 use self::settings::{Properties, Settings};
@@ -122,6 +123,16 @@ fn read_cpu_model(settings: &Settings, machine: &mut Machine) {
 fn read_policies(settings: &Settings, machine: &mut Machine) -> Result<(), Invalid> {
     machine.spec.autostart = settings.get("onboot").is_some_and(is_true);
     machine.spec.protected = settings.get("protection").is_some_and(is_true);
+    let limit_milli = settings
+        .get("cpulimit")
+        .and_then(parse_milli)
+        .filter(|milli| LIMIT_MILLI.contains(milli))
+        .unwrap_or_default();
+    let shares = settings
+        .get("cpuunits")
+        .and_then(|units| units.parse().ok())
+        .map_or(0, |units| SHARES_MAX.min(units));
+    machine.spec.cpu_tune = CpuTune { shares, limit_milli };
     let startup = settings.properties("startup", "order");
     if let Some(order) = startup.get("order") {
         let delay_s = startup.get("up").map_or(Ok(0), |up| number("startup: up", up))?;

@@ -93,9 +93,9 @@ fn arrange(cpu: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     let Some(mut element) = cpu.child("topology") else { return };
     let mut number = |name| element.attr(name).and_then(|text| text.parse().ok()).unwrap_or(1);
     let topology = Topology { sockets: number("sockets"), threads: number("threads") };
-    if topology.cores(spec.cpus).is_some() {
-        spec.topology = topology;
-    } else {
+    spec.topology = topology;
+    if topology.cores(spec.possible_cpus()).is_none() {
+        spec.topology = Topology::default();
         element.remark(import, Loss::Detail, "all vCPUs are cores of one socket");
     }
 }

@@ -15,7 +15,8 @@ use super::element::{Element, Import};
 use super::machine::has_extras;
 use super::remark::Loss;
 use super::{
-    Fleet, NAMESPACE, Parsed, XmlError, cpu, device, names, notes, on_crash, os, sysinfo, threads, unit,
+    Fleet, NAMESPACE, Parsed, XmlError, cpu, device, hotplug, names, notes, on_crash, os, sysinfo, threads,
+    unit,
 };
 
 const KINDS: &str = "qemu, kvm, test, lxc, uml, xen, vbox, openvz, vz or bhyve";
@@ -58,8 +59,8 @@ fn domain(
     let uuid = uuid(&mut root, import)?;
     spec.mem_mib = memory(&mut root, import)?;
     let mut vcpu = root.child("vcpu");
-    spec.cpus = vcpu.as_mut().map_or(Ok(1), |element| vcpus(element, import))?;
     let is_container = os::read(&mut root, import, &mut spec)?;
+    hotplug::read(&mut root, vcpu.as_mut(), import, &mut spec)?;
     let mut clock = root.child("clock");
     cpu::read(&mut root, clock.as_mut(), import, &mut spec);
     if let Some(mut element) = clock {
@@ -162,27 +163,6 @@ fn memory(root: &mut Element<'_>, import: &mut Import) -> Result<u64, XmlError> 
         element.finish(import);
     }
     Ok(mem_mib)
-}
-
-fn vcpus(element: &mut Element<'_>, import: &mut Import) -> Result<u32, XmlError> {
-    let text = element.text();
-    let text = text.trim();
-    let cpus: u32 =
-        text.parse().map_err(|_| element.value("", format!("{text:?} is not a number"), "1 to 288"))?;
-    let Some(current) = element.attr("current").filter(|current| *current != text) else { return Ok(cpus) };
-    // The other vCPUs can be added while the guest runs.
-    match current.parse::<u32>() {
-        Ok(plugged) if !import.is_exact() && (1..cpus).contains(&plugged) => {
-            let told = format!("the guest has {plugged} vCPUs; dunlin vm set --cpus adds more");
-            element.remark_attribute(import, Loss::Detail, "current", told);
-            Ok(plugged)
-        }
-        _ => {
-            let told = format!("the guest has all {cpus} vCPUs from the start");
-            element.remark_attribute(import, Loss::Change, "current", told);
-            Ok(cpus)
-        }
-    }
 }
 
 /// The time that the hardware clock shows. If the driver has no such setting, UTC.

@@ -143,7 +143,7 @@ const TOLD: &[(&str, Loss, &str)] = &[
     ("/cputune", Loss::Detail, "hosts distribute vCPUs over all their CPUs"),
     ("/cputune/emulatorpin", Loss::Detail, "all threads of the VM may use the CPUs of its vCPUs"),
     ("/cputune/iothreadpin", Loss::Detail, "all threads of the VM may use the CPUs of its vCPUs"),
-    ("/cputune/*", Loss::Detail, "vCPUs have no shares, quotas or priorities of their own"),
+    ("/cputune/*", Loss::Detail, "threads have no quotas or priorities of their own"),
     ("/numatune", Loss::Detail, "hosts distribute memory over all their NUMA nodes"),
     ("/memoryBacking", Loss::Detail, "memory is as by default on the host"),
     ("/memtune", Loss::Detail, "the hypervisor's own memory has no limit"),

@@ -1,16 +1,17 @@
-//! Reads domain XML: the number of threads for disks, and the CPUs of the host that the VM may use.
+//! Reads domain XML: the number of threads for disks, and the CPUs and CPU time of the host that the VM may use.
 
 use std::collections::BTreeMap;
 
+use dunlin_model::vm::cpu_tune::{LIMIT_MILLI, PERIOD_US, SHARES_MAX};
 use dunlin_model::vm::io_threads::IO_THREADS_MAX;
-use dunlin_model::vm::{CpuList, MachineType, VmSpec};
+use dunlin_model::vm::{CpuList, CpuTune, MachineType, VmSpec};
 
 use super::XmlError;
 use super::element::{Element, Import};
 use super::machine::has_extras;
 use super::remark::Loss;
 
-/// Reads both. `vcpu` has the CPUs for vCPUs without a setting of their own.
+/// Reads all of these. `vcpu` has the CPUs for vCPUs without a setting of their own.
 pub(super) fn read(
     root: &mut Element<'_>,
     mut vcpu: Option<Element<'_>>,
@@ -18,7 +19,9 @@ pub(super) fn read(
     spec: &mut VmSpec,
 ) -> Result<(), XmlError> {
     if !import.is_exact() && has_extras(spec.driver) {
-        spec.cpu_affinity = affinity(root, vcpu.as_mut(), import, spec.cpus)?;
+        let mut tune = root.child("cputune");
+        spec.cpu_tune = tune.as_mut().map(|tune| cpu_tune(tune, spec.cpus)).unwrap_or_default();
+        spec.cpu_affinity = affinity(tune, vcpu.as_mut(), import, spec.cpus)?;
         if spec.machine != MachineType::Microvm {
             spec.io_threads = io_threads(root, import)?;
         }
@@ -29,15 +32,29 @@ pub(super) fn read(
     Ok(())
 }
 
+/// `quota` is for each vCPU, and `global_quota` for all. One that is negative, or more than any VM could use, is no limit.
+fn cpu_tune(tune: &mut Element<'_>, cpus: u32) -> CpuTune {
+    let mut number = |name| tune.child(name)?.text().trim().parse::<u64>().ok().filter(|number| *number > 0);
+    let limits =
+        [("quota", "period", cpus), ("global_quota", "global_period", 1)].map(|(quota, period, count)| {
+            let period_us = number(period).unwrap_or(PERIOD_US);
+            let milli = number(quota)?.checked_mul(u64::from(count) * 1_000)? / period_us;
+            Some(milli.max(*LIMIT_MILLI.start())).filter(|milli| LIMIT_MILLI.contains(milli))
+        });
+    let shares =
+        number("shares").map_or(0, |shares| u32::try_from(shares).unwrap_or(u32::MAX).min(SHARES_MAX));
+    CpuTune { shares, limit_milli: limits.into_iter().flatten().min().unwrap_or_default() }
+}
+
 /// The CPUs that any of the vCPUs may use, because in a spec all threads of a VM have the same CPUs.
 fn affinity(
-    root: &mut Element<'_>,
+    tune: Option<Element<'_>>,
     vcpu: Option<&mut Element<'_>>,
     import: &mut Import,
     cpus: u32,
 ) -> Result<CpuList, XmlError> {
     let usual = vcpu.map_or_else(|| Ok(CpuList::default()), cpu_list)?;
-    let Some(mut tune) = root.child("cputune") else { return Ok(usual) };
+    let Some(mut tune) = tune else { return Ok(usual) };
     let mut lists = BTreeMap::new();
     for mut pin in tune.all("vcpupin") {
         let vcpu = pin.attr("vcpu").and_then(|number| number.parse::<u32>().ok());

@@ -9,6 +9,8 @@ mod os;
 use std::fmt::Write;
 
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::cpu_tune::PERIOD_US;
+use dunlin_model::vm::hotplug::MEMORY_SLOTS;
 use dunlin_model::vm::{AccelChoice, Vm, VmSpec};
 use dunlin_model::{Name, VmId};
 
@@ -84,18 +86,7 @@ impl Writer<'_> {
             Some(host) => self.host_metadata(host),
             None => self.notes(spec)?,
         }
-        if self.is_for_client {
-            self.line(1, format_args!("<memory unit='KiB'>{}</memory>", spec.mem_mib << 10));
-            self.line(1, format_args!("<currentMemory unit='KiB'>{}</currentMemory>", spec.mem_mib << 10));
-        } else {
-            self.line(1, format_args!("<memory unit='MiB'>{}</memory>", spec.mem_mib));
-        }
-        let cpuset = Some(&spec.cpu_affinity).filter(|cpus| !cpus.is_empty());
-        let cpuset = cpuset.map(|cpus| format!(" cpuset='{cpus}'")).unwrap_or_default();
-        self.line(1, format_args!("<vcpu{cpuset}>{}</vcpu>", spec.cpus));
-        if spec.io_threads > 0 {
-            self.line(1, format_args!("<iothreads>{}</iothreads>", spec.io_threads));
-        }
+        self.size(spec);
         self.os(spec)?;
         self.smbios(spec)?;
         self.files(spec)?;
@@ -109,6 +100,43 @@ impl Writer<'_> {
         self.devices(spec)?;
         self.line(0, format_args!("</domain>"));
         Ok(())
+    }
+
+    fn size(&mut self, spec: &VmSpec) {
+        if spec.hotplug.max_mem_mib >= spec.mem_mib {
+            self.line(
+                1,
+                format_args!(
+                    "<maxMemory slots='{MEMORY_SLOTS}' unit='KiB'>{}</maxMemory>",
+                    spec.hotplug.max_mem_mib << 10
+                ),
+            );
+        }
+        if self.is_for_client {
+            self.line(1, format_args!("<memory unit='KiB'>{}</memory>", spec.mem_mib << 10));
+            self.line(1, format_args!("<currentMemory unit='KiB'>{}</currentMemory>", spec.mem_mib << 10));
+        } else {
+            self.line(1, format_args!("<memory unit='MiB'>{}</memory>", spec.mem_mib));
+        }
+        let cpuset = Some(&spec.cpu_affinity).filter(|cpus| !cpus.is_empty());
+        let cpuset = cpuset.map(|cpus| format!(" cpuset='{cpus}'")).unwrap_or_default();
+        let current =
+            if spec.hotplug.max_cpus > 0 { format!(" current='{}'", spec.cpus) } else { String::new() };
+        self.line(1, format_args!("<vcpu{cpuset}{current}>{}</vcpu>", spec.possible_cpus()));
+        if spec.io_threads > 0 {
+            self.line(1, format_args!("<iothreads>{}</iothreads>", spec.io_threads));
+        }
+        if !spec.cpu_tune.is_default() {
+            self.line(1, format_args!("<cputune>"));
+            if spec.cpu_tune.shares > 0 {
+                self.line(2, format_args!("<shares>{}</shares>", spec.cpu_tune.shares));
+            }
+            if let Some(quota_us) = spec.cpu_tune.quota_us() {
+                self.line(2, format_args!("<global_period>{PERIOD_US}</global_period>"));
+                self.line(2, format_args!("<global_quota>{quota_us}</global_quota>"));
+            }
+            self.line(1, format_args!("</cputune>"));
+        }
     }
 
     /// Writes the type, name and UUID of the domain.

@@ -60,6 +60,13 @@ export class Values {
     throw new InputError(name, "enter a whole number");
   }
 
+  /** A decimal number, in thousandths. */
+  milli(name: string): number | undefined {
+    const text = this.text(name).normalize("NFKC").replace(",", ".");
+    if (/^\d*(\.\d{1,3})?$/.test(text)) return text ? Math.round(Number(text) * 1000) : undefined;
+    throw new InputError(name, "enter a number, such as 1.5");
+  }
+
   mib(name: string): number | undefined {
     const size = parseMib(this.text(name));
     if (size !== undefined || !this.text(name)) return size;

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::vm::cpu_tune::{LIMIT_MILLI, parse_milli};
 use dunlin_model::vm::{
     AccelChoice, Arch, Boot, Clock, CpuList, FileRef, GuestAgent, GuestOs, MachineType, RestartPolicy,
     SimSpec, VmSpec, Vnc, VncPort,
@@ -21,6 +22,18 @@ pub struct VmFlags {
     /// Number of vCPUs [default of a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     cpus: Option<u32>,
+    /// Most vCPUs that the VM can get while it runs; 0: no hot-plug
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 288"))]
+    max_cpus: Option<u32>,
+    /// Most memory that the VM can get while it runs, in MiB or as in 16G; 0: no hot-plug
+    #[arg(long, visible_alias = "max-memory", allow_negative_numbers = true, value_parser = memory_mib)]
+    max_mem_mib: Option<u64>,
+    /// Weight against other VMs on a busy host, up to 10000; 0: 100 for each vCPU
+    #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 10000"))]
+    cpu_shares: Option<u32>,
+    /// Most CPU time of all vCPUs together, in CPUs, as in 1.5; 0: no limit
+    #[arg(long, value_name = "CPUS", allow_negative_numbers = true, value_parser = cpus_milli)]
+    cpu_limit: Option<u64>,
     /// Number of sockets that the vCPUs are divided into [default of a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     sockets: Option<u32>,
@@ -155,11 +168,35 @@ fn memory_mib(text: &str) -> Result<u64, String> {
     super::size::mib(text).map_or_else(|| whole("16 to 4194304")(text), Ok)
 }
 
+fn cpus_milli(text: &str) -> Result<u64, &'static str> {
+    parse_milli(text)
+        .filter(|milli| *milli == 0 || LIMIT_MILLI.contains(milli))
+        .ok_or("allowed: 0.01 to 288 CPUs, or 0 for no limit")
+}
+
 impl VmFlags {
-    /// Applies the flags to `spec`, which may come from a file or an existing VM. Reads nothing else, and can be repeated.
-    pub fn apply(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+    fn apply_size(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
         set(&mut spec.mem_mib, self.mem_mib);
         set(&mut spec.cpus, self.cpus);
+        set(&mut spec.hotplug.max_cpus, self.max_cpus);
+        set(&mut spec.hotplug.max_mem_mib, self.max_mem_mib);
+        set(&mut spec.cpu_tune.shares, self.cpu_shares);
+        set(&mut spec.cpu_tune.limit_milli, self.cpu_limit);
+        let maxima = [
+            ("--max-cpus", self.max_cpus.map(u64::from), spec.cpus.into()),
+            ("--max-memory", self.max_mem_mib, spec.mem_mib),
+        ];
+        match maxima.into_iter().find(|(_, most, has)| most.is_some_and(|most| (1..*has).contains(&most))) {
+            Some((flag, _, has)) => {
+                Err(Invalid::new(flag, "is less than the VM has", format!("at least {has}, or 0")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the flags to `spec`, which may come from a file or an existing VM. Reads nothing else, and can be repeated.
+    pub fn apply(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+        self.apply_size(spec)?;
         set(&mut spec.topology.sockets, self.sockets);
         set(&mut spec.topology.threads, self.threads);
         set(&mut spec.io_threads, self.io_threads);

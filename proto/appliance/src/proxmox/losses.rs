@@ -7,7 +7,7 @@ use crate::machine::{Controller, KEEPS_WRITES, Machine, NO_DISK_IDS, SourceDisk}
 use crate::text::is_true;
 
 /// Settings that are left out, by their keys without a number.
-const LEFT_OUT: [(&str, Loss, &str); 17] = [
+const LEFT_OUT: [(&str, Loss, &str); 16] = [
     ("hostpci", Loss::Part, "devices of a host cannot be passed through"),
     ("virtiofs", Loss::Part, "folders of a host cannot be shared"),
     ("args", Loss::Part, "VMs take no arguments for QEMU"),
@@ -19,7 +19,6 @@ const LEFT_OUT: [(&str, Loss, &str); 17] = [
     ("audio", Loss::Detail, "VMs have no sound card"),
     ("parallel", Loss::Detail, "VMs have no parallel ports"),
     ("unused", Loss::Detail, "the disk is not attached; `dunlin volume upload` takes it"),
-    ("cpulimit", Loss::Detail, "the CPU time of VMs is not limited"),
     ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts"),
     ("hugepages", Loss::Detail, "the VM has ordinary pages"),
     ("parent", Loss::Detail, "snapshots are not imported: the VM is as it is now"),
@@ -28,7 +27,7 @@ const LEFT_OUT: [(&str, Loss, &str); 17] = [
 ];
 /// Settings that the VM gets, or that say nothing about it.
 const TAKEN: &str = "agent arch bios boot bootdisk cores cpu description digest efidisk ide localtime machine memory meta name net onboot \
-    ostype protection rng sata scsi scsihw smbios sockets startup tags tpmstate virtio vmgenid watchdog";
+    cpulimit cpuunits ostype protection rng sata scsi scsihw smbios sockets startup tags tpmstate virtio vmgenid watchdog";
 
 pub(super) fn of_machine(settings: &Settings, machine: &mut Machine) {
     let mut others = Vec::new();

@@ -25,7 +25,7 @@ impl Writer<'_> {
             _ => " mode='custom' match='exact'",
         };
         let is_named = !matches!(parts.model, "" | "host" | "max");
-        let cores = spec.topology.cores(spec.cpus).filter(|_| !spec.topology.is_flat());
+        let cores = spec.topology.cores(spec.possible_cpus()).filter(|_| !spec.topology.is_flat());
         if parts.features.is_empty() && cores.is_none() && !is_named {
             if !mode.is_empty() {
                 self.line(1, format_args!("<cpu{mode}/>"));

@@ -60,8 +60,10 @@ function bootsFrom({ boot, disks = [], cdroms = [], nics = [] }: Vm["spec"]): st
 export function Hardware({ vm }: { vm: Vm }): ReactNode {
   const [props, { spec }] = [{ vm, mayEdit: useCan()("update", "Vm", projectOf(vm)) }, vm];
   const facts = {
-    vCPUs: spec.cpus,
-    Memory: mib(spec.mem_mib),
+    vCPUs: spec.hotplug?.max_cpus ? `${spec.cpus}, up to ${spec.hotplug.max_cpus}` : spec.cpus,
+    Memory: mib(spec.mem_mib) + (spec.hotplug?.max_mem_mib ? `, up to ${mib(spec.hotplug.max_mem_mib)}` : ""),
+    ...(spec.cpu_tune?.shares ? { "CPU shares": spec.cpu_tune.shares } : {}),
+    ...(spec.cpu_tune?.limit_milli ? { "CPU limit": spec.cpu_tune.limit_milli / 1000 } : {}),
     Machine: `${spec.machine}, ${spec.arch}, by ${spec.driver}`,
     Firmware: `${spec.uefi ? "UEFI" : "BIOS"}${spec.tpm ? " with a TPM" : ""}`,
     "Boots from": bootsFrom(spec),

@@ -26,6 +26,8 @@ function machineOf(values: Values): Fields<Vm> {
     spec: {
       cpus: values.integer("cpus"),
       mem_mib: values.mib("mem_mib"),
+      hotplug: { max_cpus: values.integer("max_cpus"), max_mem_mib: values.mib("max_mem_mib") },
+      cpu_tune: { shares: values.integer("shares"), limit_milli: values.milli("limit_milli") },
       boot: values.optional("boot") as Schema["Boot"] | undefined,
       vnc: device("vnc"),
       guest_agent: device("guest_agent"),
@@ -42,6 +44,40 @@ function machineOf(values: Values): Fields<Vm> {
   };
 }
 
+function CapacityFields({ spec: { hotplug, cpu_tune } }: Pick<Vm, "spec">): ReactNode {
+  const shown = (value: number | undefined, format: (value: number) => string = String): string =>
+    value ? format(value) : "";
+  return (
+    <>
+      <Row>
+        <Input
+          name="max_cpus"
+          label="Hot-plug CPUs up to"
+          inputMode="numeric"
+          defaultValue={shown(hotplug?.max_cpus)}
+        />
+        <Input name="max_mem_mib" label="Hot-plug RAM up to" defaultValue={shown(hotplug?.max_mem_mib, exactMib)} />
+      </Row>
+      <Row>
+        <Input
+          name="shares"
+          label="CPU shares"
+          placeholder="100 for each vCPU"
+          inputMode="numeric"
+          defaultValue={shown(cpu_tune?.shares)}
+        />
+        <Input
+          name="limit_milli"
+          label="CPU limit"
+          placeholder="In CPUs, as in 1.5"
+          inputMode="decimal"
+          defaultValue={shown(cpu_tune?.limit_milli, (milli) => String(milli / 1000))}
+        />
+      </Row>
+    </>
+  );
+}
+
 export function EditMachine({ vm }: { vm: Vm }): ReactNode {
   const { metadata, spec } = vm;
   return (
@@ -50,6 +86,7 @@ export function EditMachine({ vm }: { vm: Vm }): ReactNode {
         <Input name="cpus" label="vCPUs" inputMode="numeric" defaultValue={spec.cpus} required />
         <Input name="mem_mib" label="Memory" defaultValue={exactMib(spec.mem_mib)} required />
       </Row>
+      <CapacityFields spec={spec} />
       {typeof spec.boot === "string" && (
         <Select
           name="boot"

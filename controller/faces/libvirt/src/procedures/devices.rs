@@ -7,12 +7,11 @@ use dunlin_libvirt_wire::calls::{
     DomainAttachDevice, DomainAttachDeviceFlags, DomainBlockResize, DomainDetachDevice,
     DomainDetachDeviceFlags, DomainUpdateDeviceFlags,
 };
-use dunlin_model::vm::{Disk, Vm, VmPhase, VmSpec};
-use dunlin_model::{Level, Object};
-use dunlin_service::calls::writes::Ask;
+use dunlin_model::Level;
+use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_service::mint;
 
-use super::settings::{self, CONFIG, Edit, Impact, LIVE};
+use super::settings::{self, CONFIG, Impact, LIVE, change_live, until_followed};
 use super::volumes;
 use crate::error::{Error, Result, check_flags};
 use crate::paths;
@@ -76,43 +75,6 @@ fn position(spec: &VmSpec, device: &Device) -> Result<usize> {
     found.ok_or_else(|| Error::argument(format_args!("the domain has no device {name}")))
 }
 
-/// Makes a change of devices, unless the running machine is known to be unable to follow it.
-async fn change(session: &Session, vm: &Vm, impact: Impact, edit: Edit<'_>) -> Result<()> {
-    let mut tried = vm.clone();
-    impact.apply(&mut tried.spec, edit)?;
-    // Any other refusal comes again with the write itself.
-    if impact.live
-        && let Ok(Object::Vm(tried)) = session.dry_run(Ask::Update(tried.into())).await.as_deref()
-        && let Some(field) = new_field(&tried.status.needs_restart, vm)
-    {
-        return Err(Error::unsupported(format_args!(
-            "{field} cannot change while the domain runs; use --config"
-        )));
-    }
-    settings::change(session, vm, impact, edit).await
-}
-
-/// The first of these fields that was not pending before.
-fn new_field<'a>(fields: &'a [String], before: &Vm) -> Option<&'a String> {
-    fields.iter().find(|field| !before.status.pending.contains(field))
-}
-
-/// Waits until the running machine has a change, or its host has given up. A paused guest gets its devices when it is resumed.
-async fn until_followed(session: &Session, before: &Vm, limit: Duration) -> Result<()> {
-    if before.status.phase == VmPhase::Paused {
-        return Ok(());
-    }
-    let uid = before.metadata.uid;
-    session
-        .until_vm(uid, limit, &|vm| {
-            new_field(&vm.status.pending, before).is_none() || vm.status.waits_for_restart()
-        })
-        .await?;
-    let vm = session.reread(uid)?;
-    let failed = vm.status.built.as_ref().filter(|_| new_field(&vm.status.pending, before).is_some());
-    failed.map_or(Ok(()), |built| Err(Error::failed(&built.note)))
-}
-
 async fn attach(session: Session, call: DomainAttachDeviceFlags) -> Result<()> {
     let vm = session.vm(&call.domain)?;
     let (impact, mut device) = (Impact::of(&vm, call.flags)?, read(&session, &vm, &call.xml).await?);
@@ -135,7 +97,7 @@ async fn attach(session: Session, call: DomainAttachDeviceFlags) -> Result<()> {
         }
         Ok(())
     };
-    change(&session, &vm, impact, &add).await?;
+    change_live(&session, &vm, impact, &add).await?;
     let followed = until_followed(&session, &vm, SHORT_WAIT).await;
     if followed.is_err() && position(&vm.spec, &device).is_err() {
         settings::change(&session, &vm, impact, &|spec| remove(spec, &device)).await?;
@@ -156,7 +118,7 @@ fn remove(spec: &mut VmSpec, device: &Device) -> Result<()> {
 async fn detach(session: Session, call: DomainDetachDeviceFlags) -> Result<()> {
     let vm = session.vm(&call.domain)?;
     let device = client::parse_device(&call.xml, &vm.spec)?;
-    change(&session, &vm, Impact::of(&vm, call.flags)?, &|spec| remove(spec, &device)).await?;
+    change_live(&session, &vm, Impact::of(&vm, call.flags)?, &|spec| remove(spec, &device)).await?;
     tokio::time::timeout(DETACH_WAIT, until_followed(&session, &vm, SHORT_WAIT)).await.unwrap_or(Ok(()))
 }
 
@@ -180,7 +142,7 @@ async fn update(session: Session, call: DomainUpdateDeviceFlags) -> Result<()> {
         }
         Ok(())
     };
-    change(&session, &vm, impact, &replace).await?;
+    change_live(&session, &vm, impact, &replace).await?;
     until_followed(&session, &vm, SHORT_WAIT).await
 }
 
@@ -199,8 +161,13 @@ async fn resize(session: Session, call: DomainBlockResize) -> Result<()> {
                 .for_each(|one| *one = one.sized(Some(size_mib)));
             Ok(())
         };
-        change(&session, &vm, Impact::of(&vm, if vm.spec.transient { LIVE } else { LIVE | CONFIG })?, &grow)
-            .await?;
+        change_live(
+            &session,
+            &vm,
+            Impact::of(&vm, if vm.spec.transient { LIVE } else { LIVE | CONFIG })?,
+            &grow,
+        )
+        .await?;
     }
     until_followed(&session, &vm, SHORT_WAIT).await
 }

@@ -1,5 +1,7 @@
 //! Single settings of a domain, in its running machine (`--live`) or in the definition of its next start (`--config`).
 
+use std::time::Duration;
+
 use dunlin_domain_xml::notes::{into_namespace, out_of_namespace};
 use dunlin_libvirt_wire::Domain;
 use dunlin_libvirt_wire::calls::{
@@ -8,17 +10,19 @@ use dunlin_libvirt_wire::calls::{
     DomainSetMetadata, DomainSetVcpus, DomainSetVcpusFlags,
 };
 use dunlin_libvirt_wire::fault::NO_METADATA;
-use dunlin_model::vm::{RebootAction, RestartPolicy, Vm, VmSpec};
+use dunlin_model::Object;
+use dunlin_model::vm::{RebootAction, RestartPolicy, Vm, VmPhase, VmSpec};
+use dunlin_service::calls::writes::Ask;
 
 use crate::error::{Error, Result, check_flags};
-use crate::session::Session;
+use crate::session::{SHORT_WAIT, Session};
 use crate::state;
 use crate::table::Table;
 use crate::view::View;
 
 pub(super) const LIVE: u32 = 1;
 pub(super) const CONFIG: u32 = 2;
-/// A VM always has its maximum of vCPUs and of memory.
+/// Without hot-plug a VM always has its maximum of vCPUs and of memory.
 const MAXIMUM: u32 = 4;
 
 const DESCRIPTION: i32 = 0;
@@ -36,9 +40,12 @@ pub(super) fn add(table: &mut Table) {
         set_memory(session, DomainSetMemoryFlags { domain, kib, flags: LIVE })
     });
     table.call(set_memory);
-    table.read(|view, call: &DomainGetMaxVcpus| Ok(chosen(view, &call.domain, LIVE)?.cpus.cast_signed()));
+    table.read(|view, call: &DomainGetMaxVcpus| {
+        Ok(chosen(view, &call.domain, LIVE)?.possible_cpus().cast_signed())
+    });
     table.read(|view, call: &DomainGetVcpusFlags| {
-        Ok(chosen(view, &call.domain, call.flags & !MAXIMUM)?.cpus.cast_signed())
+        let spec = chosen(view, &call.domain, call.flags & !MAXIMUM)?;
+        Ok(if call.flags & MAXIMUM == 0 { spec.cpus } else { spec.possible_cpus() }.cast_signed())
     });
     table.call(|session, DomainSetVcpus { domain, cpus }| {
         set_cpus(session, DomainSetVcpusFlags { domain, cpus, flags: LIVE })
@@ -103,6 +110,54 @@ pub(super) async fn change(session: &Session, vm: &Vm, impact: Impact, edit: Edi
         .await
 }
 
+/// Makes a change of devices, unless the running machine is known to be unable to follow it.
+pub(super) async fn change_live(session: &Session, vm: &Vm, impact: Impact, edit: Edit<'_>) -> Result<()> {
+    let mut tried = vm.clone();
+    impact.apply(&mut tried.spec, edit)?;
+    // Any other refusal comes again with the write itself.
+    if impact.live
+        && let Ok(Object::Vm(tried)) = session.dry_run(Ask::Update(tried.into())).await.as_deref()
+        && let Some(field) = new_field(&tried.status.needs_restart, vm)
+    {
+        return Err(Error::unsupported(format_args!(
+            "{field} cannot change while the domain runs; use --config"
+        )));
+    }
+    change(session, vm, impact, edit).await
+}
+
+/// The first of these fields that was not pending before.
+fn new_field<'a>(fields: &'a [String], before: &Vm) -> Option<&'a String> {
+    fields.iter().find(|field| !before.status.pending.contains(field))
+}
+
+/// Waits until the running machine has a change, or its host has given up. A paused guest gets its devices when it is resumed.
+pub(super) async fn until_followed(session: &Session, before: &Vm, limit: Duration) -> Result<()> {
+    if before.status.phase == VmPhase::Paused {
+        return Ok(());
+    }
+    let uid = before.metadata.uid;
+    session
+        .until_vm(uid, limit, &|vm| {
+            new_field(&vm.status.pending, before).is_none() || vm.status.waits_for_restart()
+        })
+        .await?;
+    let vm = session.reread(uid)?;
+    let failed = vm.status.built.as_ref().filter(|_| new_field(&vm.status.pending, before).is_some());
+    failed.map_or(Ok(()), |built| Err(Error::failed(&built.note)))
+}
+
+/// Changes vCPUs or memory, which a running machine can follow up to its maxima.
+async fn resize(session: &Session, domain: &Domain, flags: u32, edit: Edit<'_>) -> Result<()> {
+    let vm = session.vm(domain)?;
+    let impact = Impact::of(&vm, flags & !MAXIMUM)?;
+    if !impact.live || flags & MAXIMUM != 0 || vm.spec.hotplug.is_default() {
+        return change_hardware(session, domain, flags & !MAXIMUM, edit).await;
+    }
+    change_live(session, &vm, impact, edit).await?;
+    until_followed(session, &vm, SHORT_WAIT).await
+}
+
 /// Makes a change that a running machine cannot follow.
 async fn change_hardware(session: &Session, domain: &Domain, flags: u32, edit: Edit<'_>) -> Result<()> {
     let vm = session.vm(domain)?;
@@ -133,7 +188,7 @@ async fn set_autostart(session: Session, call: DomainSetAutostart) -> Result<()>
 }
 
 async fn set_memory(session: Session, call: DomainSetMemoryFlags) -> Result<()> {
-    change_hardware(&session, &call.domain, call.flags & !MAXIMUM, &|spec| {
+    resize(&session, &call.domain, call.flags, &|spec| {
         spec.mem_mib = call.kib.div_ceil(1 << 10);
         Ok(())
     })
@@ -141,8 +196,12 @@ async fn set_memory(session: Session, call: DomainSetMemoryFlags) -> Result<()> 
 }
 
 async fn set_cpus(session: Session, call: DomainSetVcpusFlags) -> Result<()> {
-    change_hardware(&session, &call.domain, call.flags & !MAXIMUM, &|spec| {
-        spec.cpus = call.cpus;
+    resize(&session, &call.domain, call.flags, &|spec| {
+        if call.flags & MAXIMUM != 0 && spec.hotplug.max_cpus > 0 {
+            (spec.cpus, spec.hotplug.max_cpus) = (spec.cpus.min(call.cpus), call.cpus);
+        } else {
+            spec.cpus = call.cpus;
+        }
         Ok(())
     })
     .await
