@@ -264,8 +264,14 @@ const SMALL_OBJECTS: &[&str] = &[
 fn the_small_ones_survive_the_wire() {
     survive(SMALL_OBJECTS);
     let vm = dunlin_model::VmId(uuid::Uuid::from_u128(5));
-    let sample =
-        dunlin_model::observed::Sample { vm, cpu_ms: 6, wait_ms: 5, rss_mib: 7, dirty_mib_s: Some(8) };
+    let sample = dunlin_model::observed::Sample {
+        vm,
+        cpu_ms: 6,
+        wait_ms: 5,
+        rss_mib: 7,
+        dirty_mib_s: Some(8),
+        stalls: Default::default(),
+    };
     assert_eq!(through_bytes::<_, v1::Sample>(&sample), sample);
     let report = dunlin_model::observed::ActReport {
         task: dunlin_model::TaskId(vm.0),

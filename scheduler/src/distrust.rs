@@ -99,6 +99,10 @@ pub struct Reading {
     pub cpu_ms: u64,
     /// Time since the VM started in which its vCPUs were ready but had to wait for a CPU, ms. 0 if unknown.
     pub wait_ms: u64,
+    /// Its limit, thousandths of a CPU. What it waits for beyond that, no other host would give it. 0: none.
+    pub limit_milli: u64,
+    /// Time since the VM started in which it waited for its host to find memory, ms. 0 if unknown.
+    pub memory_stall_ms: u64,
     /// Memory in use, MiB.
     pub mem_mib: u64,
     /// Memory that the guest writes, MiB/s. 0 if unknown.
@@ -120,6 +124,8 @@ pub struct Meter {
     fast: u64,
     now: u64,
     peak: u64,
+    /// Running mean of the share of time that it waits for memory, thousandths.
+    stalled_permille: u64,
     habit: Habit,
     /// Number of all readings that were discarded.
     quarantined: u64,
@@ -131,6 +137,9 @@ const FRACTION: u32 = 16;
 /// The present demand is a mean over this time, ms, or the last reading if that covers more. A shorter burst would be over before a
 /// migration could help.
 const NOW_MS: u64 = 60_000;
+
+/// A VM that waits for memory for this share of that time lacks it. Reclaim of clean caches stays far below.
+const STALLED_PERMILLE_MIN: u64 = 100;
 
 /// Time constant of the fast mean, ms. It is long enough that a short burst causes no migration.
 const FAST_MS: u64 = 4 * 60_000;
@@ -161,6 +170,11 @@ impl Meter {
     pub fn read(&mut self, reading: Reading, promised_milli: u64) -> Result<Load, Doubt> {
         let Some(last) = self.last.replace(reading) else { return Err(Doubt::Missing) };
         let used = self.rate(&last, &reading, promised_milli);
+        if reading.memory_stall_ms < last.memory_stall_ms {
+            // That was the fault of another host.
+            self.stalled_permille = 0;
+            self.load.iter_mut().for_each(|load| load.lacks_memory = false);
+        }
         let (used, waited) = used.inspect_err(|_| self.quarantined += 1)?;
         let wanted = used + waited;
         let window_ms = reading.at_ms - last.at_ms;
@@ -170,6 +184,9 @@ impl Meter {
         }
         self.odd = 0;
         self.learn(wanted, window_ms);
+        let stalled_ms = reading.memory_stall_ms.saturating_sub(last.memory_stall_ms).min(window_ms);
+        self.stalled_permille =
+            toward(self.stalled_permille, stalled_ms * 1_000 / window_ms, window_ms, NOW_MS);
         // A VM whose number of vCPUs was reduced cannot use more than it now has.
         let most = most_milli(promised_milli).saturating_mul(1 << FRACTION);
         for known in [&mut self.fast, &mut self.slow, &mut self.now, &mut self.peak] {
@@ -182,6 +199,7 @@ impl Meter {
             outlook: Some(self.habit.outlook(self.now >> FRACTION).capped(most_milli(promised_milli))),
             cpu_unmet_milli: 0,
             mem_mib: reading.mem_mib,
+            lacks_memory: self.stalled_permille >= STALLED_PERMILLE_MIN,
             dirty_mib_s: reading.dirty_mib_s,
             net_mbps: reading.net_mbps,
             sampled_ms: reading.at_ms,
@@ -208,7 +226,10 @@ impl Meter {
         if used > most || waited > most || used + waited > most {
             return Err(Doubt::Impossible);
         }
-        Ok((used, waited))
+        Ok((
+            used,
+            if now.limit_milli > 0 { waited.min(now.limit_milli.saturating_sub(used)) } else { waited },
+        ))
     }
 
     /// Is this a jump that is not confirmed yet by further readings?
@@ -257,6 +278,24 @@ fn toward(mean: u64, value: u64, window_ms: u64, memory_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_caps_demand_and_lasting_stalls_mean_a_lack_of_memory() {
+        let mut meter = Meter::default();
+        let mut read = |at_ms, memory_stall_ms| {
+            let reading = Reading {
+                at_ms,
+                cpu_ms: at_ms / 5,
+                wait_ms: at_ms / 2,
+                limit_milli: 250,
+                memory_stall_ms,
+                ..Reading::default()
+            };
+            meter.read(reading, 1_000).ok().map(|load| (load.cpu_mean_milli, load.lacks_memory))
+        };
+        assert_eq!([read(0, 0), read(5_000, 4_000)], [None, Some((250, false))]);
+        assert_eq!([read(10_000, 8_000), read(15_000, 0)], [Some((250, true)), Some((250, false))]);
+    }
 
     fn load(mean: u64, peak: u64, sampled_ms: u64) -> Load {
         Load { cpu_mean_milli: mean, cpu_peak_milli: peak, sampled_ms, ..Load::default() }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::read_to_string;
 use std::path::Path;
 
-use dunlin_model::load::{Counters, Traffic};
+use dunlin_model::load::{Counters, Stalls, Traffic};
 
 /// The bytes that each network interface has received and sent.
 #[derive(Debug, Default)]
@@ -48,6 +48,7 @@ pub(super) fn machine(interfaces: &Interfaces) -> Option<Counters> {
     Some(Counters {
         cpu_ms: busy_ticks(&stat?)? * 1_000 / rustix::param::clock_ticks_per_second().max(1),
         mem_mib: number(&meminfo, "MemTotal:")?.saturating_sub(number(&meminfo, "MemAvailable:")?) / 1024,
+        stalls: Stalls::from_files(|name| read_to_string(format!("/proc/pressure/{name}")).ok()),
         traffic: Traffic {
             disk_read_bytes: bytes_of_kib("pgpgin"),
             disk_write_bytes: bytes_of_kib("pgpgout"),
@@ -87,6 +88,11 @@ mod tests {
     fn the_counters_are_read_from_their_columns() {
         let dev = "Inter-|   Receive\n face |bytes    packets\n    lo: 5 1 0 0 0 0 0 0 5 1 0 0 0 0 0 0\n  eth0:1000 9 0 0 0 0 0 0 70 3 0 0 0 0 0 0\n";
         assert_eq!(Interfaces::parse(dev).sum(["eth0", "lo", "gone"].into_iter()), (1005, 75));
+        let pressure = "some avg10=1.50 avg60=0.00 avg300=0.00 total=7000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=2000\n";
+        assert_eq!(
+            Stalls::from_files(|name| (name == "io").then(|| pressure.to_owned())),
+            Stalls { io_ms: 7, ..Stalls::default() }
+        );
         assert_eq!(busy_ticks("cpu  1 2 4 8 16 32 64 128 256 0\ncpu0 1"), Some(103));
         assert_eq!(number("cancelled_write_bytes: 3\nwrite_bytes: 7\n", "write_bytes:"), Some(7));
     }

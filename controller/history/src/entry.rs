@@ -1,4 +1,6 @@
 //! The load of one object in one step, as it is stored: 8 bytes for the object, and 2 for each value, big-endian.
+//!
+//! An entry has the seven values of release 0.4. Further ones are in a second entry under the [`twin`] key, unless they are all 0.
 
 use dunlin_model::fnv::Fnv;
 use dunlin_model::load::Load;
@@ -7,8 +9,13 @@ use uuid::Uuid;
 /// Stands for an object: a hash of its uid, because uids from other software need not be random in any part.
 pub(crate) type Key = [u8; 8];
 
+const VALUES: usize = 7;
+const _: () = assert!(Load::VALUES <= 2 * VALUES);
+
+pub(crate) type Values = [u64; VALUES];
+
 /// The key and the values.
-pub(crate) const ENTRY_BYTES: usize = size_of::<Key>() + 2 * Load::VALUES;
+pub(crate) const ENTRY_BYTES: usize = size_of::<Key>() + 2 * VALUES;
 
 pub(crate) type Entry = [u8; ENTRY_BYTES];
 
@@ -22,9 +29,23 @@ pub(crate) fn key(uid: Uuid) -> Key {
     Fnv::of(uid.as_bytes()).to_le_bytes()
 }
 
-pub(crate) fn encode(key: Key, load: &Load) -> Entry {
+/// The other key of the same object, which is in the same shard.
+pub(crate) const fn twin(mut key: Key) -> Key {
+    key[size_of::<Key>() - 1] ^= 1;
+    key
+}
+
+pub(crate) fn entries(key: Key, load: &Load) -> impl Iterator<Item = Entry> {
+    let all = load.values();
+    let (first, further) = all.split_at(VALUES);
+    [encode(key, first)]
+        .into_iter()
+        .chain(further.iter().any(|value| *value > 0).then(|| encode(twin(key), further)))
+}
+
+pub(crate) fn encode(key: Key, values: &[u64]) -> Entry {
     let mut entry = [0; ENTRY_BYTES];
-    let bytes = key.into_iter().chain(load.values().into_iter().flat_map(|value| pack(value).to_be_bytes()));
+    let bytes = key.into_iter().chain(values.iter().flat_map(|value| pack(*value).to_be_bytes()));
     entry.iter_mut().zip(bytes).for_each(|(place, byte)| *place = byte);
     entry
 }
@@ -33,9 +54,16 @@ pub(crate) fn key_of(entry: &Entry) -> Key {
     std::array::from_fn(|index| entry[index])
 }
 
-pub(crate) fn load_of(entry: &Entry) -> Load {
+pub(crate) fn values_of(entry: &Entry) -> Values {
     let (values, _) = entry[size_of::<Key>()..].as_chunks();
-    Load::from_values(std::array::from_fn(|index| unpack(u16::from_be_bytes(values[index]))))
+    std::array::from_fn(|index| unpack(u16::from_be_bytes(values[index])))
+}
+
+/// The load of an object among sorted entries.
+pub(crate) fn find(entries: &[Entry], key: Key) -> Option<Load> {
+    let values = |key| Some(values_of(&entries[entries.binary_search_by_key(&key, key_of).ok()?]));
+    let both = [values(key)?, values(twin(key)).unwrap_or_default()];
+    Some(Load::from_values(std::array::from_fn(|index| both.as_flattened()[index])))
 }
 
 fn pack(value: u64) -> u16 {

@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use dunlin_model::Timestamp;
-use dunlin_model::load::{FrameId, Load, LoadHistory, LoadPoint, LoadSum};
+use dunlin_model::load::{FrameId, Load, LoadHistory, LoadPoint};
 use uuid::Uuid;
 
-use entry::{ENTRY_BYTES, Entry, Key};
+use entry::{ENTRY_BYTES, Entry, Key, Values};
 
 /// The length of the shortest step, s.
 pub const STEP_S: u64 = 60;
@@ -68,7 +68,7 @@ impl History {
 
     /// Stores the loads of the minute that begins at `start_s`.
     pub fn record(&self, start_s: u64, loads: &[(Uuid, Load)]) -> Result<()> {
-        let entries = loads.iter().map(|(uid, load)| entry::encode(entry::key(*uid), load));
+        let entries = loads.iter().flat_map(|(uid, load)| entry::entries(entry::key(*uid), load));
         self.put(FrameId { step_s: STEP_S, start_s }, entries.collect())
     }
 
@@ -82,9 +82,9 @@ impl History {
         for shard in self.shards.range(bound(now_s.saturating_sub(span_s) / step_s * step_s)..=bound(now_s)) {
             let (at, shard) = shard?;
             let (entries, _) = shard.as_chunks();
-            if let Ok(index) = entries.binary_search_by_key(&key, entry::key_of) {
+            if let Some(load) = entry::find(entries, key) {
                 let at = Timestamp(last_number(&at).saturating_mul(1_000));
-                points.push(LoadPoint { at, load: entry::load_of(&entries[index]) });
+                points.push(LoadPoint { at, load });
             }
         }
         Ok(LoadHistory { step_s, points })
@@ -170,14 +170,21 @@ impl History {
         let mut averages = Vec::new();
         for shard in 0..=u8::MAX {
             let bound = |start_s| shard_key(FrameId { step_s: short_s, start_s }, shard);
-            let mut sums = BTreeMap::<Key, LoadSum>::new();
+            let mut sums = BTreeMap::<Key, (Values, u64)>::new();
             for entries in self.shards.range(bound(id.start_s)..bound(id.start_s + id.step_s)).values() {
                 for entry in entries?.as_chunks().0 {
-                    sums.entry(entry::key_of(entry)).or_default().add(&entry::load_of(entry));
+                    let (sum, count) = sums.entry(entry::key_of(entry)).or_default();
+                    sum.iter_mut()
+                        .zip(entry::values_of(entry))
+                        .for_each(|(sum, value)| *sum = sum.saturating_add(value));
+                    *count += 1;
                 }
             }
-            averages
-                .extend(sums.into_iter().filter_map(|(key, sum)| Some(entry::encode(key, &sum.average()?))));
+            averages.extend(sums.iter().map(|(key, (sum, count))| {
+                // A second entry was 0 in the steps that have only the first.
+                let steps = sums.get(&entry::twin(*key)).map_or(count, |(_, other)| count.max(other));
+                entry::encode(*key, &sum.map(|sum| sum / steps))
+            }));
         }
         Ok(averages)
     }

@@ -65,3 +65,17 @@ fn a_controller_fills_its_gaps_from_another() {
     assert_eq!(series(&follower, 1, 3_600, START_S + 180).1, [(0, 0), (60, 1), (120, 2)]);
     assert!(matches!(follower.import(theirs[0], &[0; 5]), Err(HistoryError::Malformed)));
 }
+
+#[test]
+fn pressure_is_averaged_over_all_steps_in_entries_of_the_old_size() {
+    let (_folder, history) = open();
+    let (vm, load) = cpu(1, 10);
+    history.record(START_S, &[(vm, load)]).unwrap();
+    history.record(START_S + 60, &[(vm, Load { io_pressure_permille: 600, ..load })]).unwrap();
+    let sizes: Vec<_> =
+        history.frames().unwrap().into_iter().map(|id| history.export(id).unwrap().len()).collect();
+    assert_eq!(sizes, [22, 44]);
+    history.roll_up(START_S + 3_600).unwrap();
+    let hours = history.series(vm, 7 * DAY_S, START_S + 3_600).unwrap();
+    assert_eq!(hours.points[0].load, Load { io_pressure_permille: 300, ..load });
+}

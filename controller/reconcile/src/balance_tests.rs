@@ -235,8 +235,15 @@ impl Fleet {
             for number in 0..3 {
                 let at = self.state.vm(vm(number)).unwrap().status.host.unwrap();
                 let cpu_ms = at_ms * percent / 100;
-                let taken = Sample { vm: vm(number), cpu_ms, wait_ms: 0, rss_mib: 200, dirty_mib_s: None };
-                self.observed.measured(at, at_ms, &[(taken, 1_000)], Timestamp(self.now));
+                let taken = Sample {
+                    vm: vm(number),
+                    cpu_ms,
+                    wait_ms: 0,
+                    rss_mib: 200,
+                    dirty_mib_s: None,
+                    stalls: Default::default(),
+                };
+                self.observed.measured(at, at_ms, &[(taken, 1_000, 0)], Timestamp(self.now));
             }
         }
     }

@@ -36,14 +36,14 @@ struct Track {
     doubt: Option<Doubt>,
 }
 
-/// A sample of a guest, and the CPU time that the guest was promised, thousandths of a CPU.
-pub type Measured = (Sample, u64);
+/// A sample of a guest, the CPU time that the guest was promised and its limit or 0, thousandths of a CPU.
+pub type Measured = (Sample, u64, u64);
 
 impl Loads {
     /// Adds what a host has measured of its own guests, at `at_ms` of its own steady clock. Returns whether that gave a load.
     pub fn take_in(&mut self, host: HostId, at_ms: u64, taken: &[Measured], now: Timestamp) -> bool {
         let mut news = false;
-        for (sample, promised_milli) in taken {
+        for (sample, promised_milli, limit_milli) in taken {
             let track = self.tracks.entry(sample.vm).or_insert_with(|| Track {
                 meter: Meter::default(),
                 host,
@@ -63,6 +63,8 @@ impl Loads {
                 at_ms: at_ms + track.ahead_ms,
                 cpu_ms: sample.cpu_ms,
                 wait_ms: sample.wait_ms,
+                limit_milli: *limit_milli,
+                memory_stall_ms: sample.stalls.memory_ms,
                 mem_mib: sample.rss_mib,
                 dirty_mib_s: sample.dirty_mib_s.unwrap_or(0),
                 net_mbps: 0,
@@ -109,7 +111,11 @@ mod tests {
     const B: HostId = HostId(Uuid::from_u128(3));
 
     fn sample(cpu_ms: u64, wait_ms: u64) -> [Measured; 1] {
-        [(Sample { vm: VM, cpu_ms, wait_ms, rss_mib: 64, dirty_mib_s: None }, 1_000)]
+        [(
+            Sample { vm: VM, cpu_ms, wait_ms, rss_mib: 64, dirty_mib_s: None, stalls: Default::default() },
+            1_000,
+            0,
+        )]
     }
 
     /// Two samples give a load by the host's own clock, however late they arrive. On another host, or after a reboot, the

@@ -351,6 +351,7 @@ fn measured(vm: VmId, params: &[Param]) -> Sample {
         wait_ms: delays.fold(0, u64::saturating_add) / 1_000_000,
         rss_mib: memory_kib.div_ceil(1024),
         dirty_mib_s: None,
+        stalls: Default::default(),
     }
 }
 
@@ -364,6 +365,7 @@ async fn one_by_one(client: &Client, vms: Vec<VmId>) -> DriverResult<Vec<Sample>
                 wait_ms: 0,
                 rss_mib: info.memory_kib.div_ceil(1024),
                 dirty_mib_s: None,
+                stalls: Default::default(),
             }),
             Err(error) if error.fault().is_some() => {}
             Err(error) => return Err(failed("sample", &error)),

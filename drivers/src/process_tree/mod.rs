@@ -344,7 +344,14 @@ impl<B: Backend> Hypervisor for ProcessTree<B> {
         for (place, guest) in alive {
             let Some(pid) = guest.pid else { continue };
             if let Some((cpu_ms, rss_mib)) = self.site.backend.usage(&place, pid) {
-                samples.push(Sample { vm: guest.vm, cpu_ms, wait_ms: 0, rss_mib, dirty_mib_s: None });
+                samples.push(Sample {
+                    vm: guest.vm,
+                    cpu_ms,
+                    wait_ms: 0,
+                    rss_mib,
+                    dirty_mib_s: None,
+                    stalls: Default::default(),
+                });
             }
         }
         Ok(samples)

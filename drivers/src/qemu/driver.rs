@@ -401,10 +401,18 @@ impl Hypervisor for Qemu {
         self.adopt("sample").await?;
         let known = |handle: &Handle| Some((handle.guest()?, handle.dirty.mib_s()));
         let alive = self.guests().values().filter_map(known).collect::<Vec<_>>();
+        let parent = cgroup::parent().ok().flatten();
         let measure = |(guest, dirty_mib_s): (Guest, Option<u64>)| {
             let pid = guest.pid?;
             let (cpu_ms, rss_mib) = Stat::read(pid).ok()?.usage();
-            Some(Sample { vm: guest.vm, cpu_ms, wait_ms: waited_ms(pid), rss_mib, dirty_mib_s })
+            Some(Sample {
+                vm: guest.vm,
+                cpu_ms,
+                wait_ms: waited_ms(pid),
+                rss_mib,
+                dirty_mib_s,
+                stalls: parent.as_ref().and_then(|parent| cgroup::stalls(parent, pid)).unwrap_or_default(),
+            })
         };
         Ok(alive.into_iter().filter_map(measure).collect())
     }

@@ -462,6 +462,7 @@ impl Hypervisor for SimDriver {
             wait_ms: 0,
             rss_mib: record.mem_mib,
             dirty_mib_s: Some(record.phase(now).dirty_mib_s),
+            stalls: Default::default(),
         };
         Ok(live.map(sample).collect())
     }

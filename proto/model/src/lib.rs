@@ -68,6 +68,7 @@ pub mod schema;
 pub mod selector;
 mod shared;
 pub mod snapshot;
+pub mod stalls;
 pub mod task;
 pub mod template;
 #[cfg(test)]

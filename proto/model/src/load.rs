@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::observed::SendProgress;
+pub use crate::stalls::Stalls;
 use crate::{Invalid, Kind, Name, Timestamp, VmId};
 
 /// Bytes that a guest or a host has moved since it started.
@@ -38,6 +39,8 @@ pub struct Counters {
     pub mem_mib: u64,
     /// Bytes moved since the start.
     pub traffic: Traffic,
+    /// Time spent waiting since the start.
+    pub stalls: Stalls,
 }
 
 impl Counters {
@@ -55,6 +58,9 @@ impl Counters {
             net_in_bytes_s: per_s(|counters| counters.traffic.net_in_bytes),
             net_out_bytes_s: per_s(|counters| counters.traffic.net_out_bytes),
             space_mib: 0,
+            cpu_pressure_permille: per_s(|counters| counters.stalls.cpu_ms).min(1_000),
+            memory_pressure_permille: per_s(|counters| counters.stalls.memory_ms).min(1_000),
+            io_pressure_permille: per_s(|counters| counters.stalls.io_ms).min(1_000),
         }
     }
 }
@@ -76,11 +82,20 @@ pub struct Load {
     pub net_out_bytes_s: u64,
     /// Used space of a storage pool, MiB.
     pub space_mib: u64,
+    /// Share of the time in which a thread waited for a CPU, in thousandths.
+    #[serde(default)]
+    pub cpu_pressure_permille: u64,
+    /// The same for memory.
+    #[serde(default)]
+    pub memory_pressure_permille: u64,
+    /// The same for storage.
+    #[serde(default)]
+    pub io_pressure_permille: u64,
 }
 
 impl Load {
     /// The number of its values.
-    pub const VALUES: usize = 7;
+    pub const VALUES: usize = 10;
 
     /// Its values, in the order of the fields. That is also their order in the stored history.
     #[must_use]
@@ -93,7 +108,16 @@ impl Load {
             self.net_in_bytes_s,
             self.net_out_bytes_s,
             self.space_mib,
+            self.cpu_pressure_permille,
+            self.memory_pressure_permille,
+            self.io_pressure_permille,
         ]
+    }
+
+    /// Its pressures of CPU, memory and I/O.
+    #[must_use]
+    pub const fn pressures_permille(&self) -> [u64; 3] {
+        [self.cpu_pressure_permille, self.memory_pressure_permille, self.io_pressure_permille]
     }
 
     /// The reverse of [`Load::values`].
@@ -107,6 +131,9 @@ impl Load {
             net_in_bytes_s,
             net_out_bytes_s,
             space_mib,
+            cpu_pressure_permille,
+            memory_pressure_permille,
+            io_pressure_permille,
         ] = values;
         Self {
             cpu_milli,
@@ -116,6 +143,9 @@ impl Load {
             net_in_bytes_s,
             net_out_bytes_s,
             space_mib,
+            cpu_pressure_permille,
+            memory_pressure_permille,
+            io_pressure_permille,
         }
     }
 }
@@ -134,10 +164,17 @@ impl LoadSum {
         self.count += 1;
     }
 
-    /// All of them together.
+    /// All of them together. Pressures are shares of the same time, so they are averaged.
     #[must_use]
-    pub const fn total(&self) -> Load {
-        Load::from_values(self.sums)
+    pub fn total(&self) -> Load {
+        let [cpu_pressure_permille, memory_pressure_permille, io_pressure_permille] =
+            self.average().unwrap_or_default().pressures_permille();
+        Load {
+            cpu_pressure_permille,
+            memory_pressure_permille,
+            io_pressure_permille,
+            ..Load::from_values(self.sums)
+        }
     }
 
     /// Their average. None if nothing was added.

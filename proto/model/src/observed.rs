@@ -10,6 +10,7 @@ use crate::capabilities::DriverName;
 use crate::guest::GuestFacts;
 use crate::migration::{Endpoint, MigrationFigures};
 use crate::snapshot::SnapshotSize;
+use crate::stalls::Stalls;
 use crate::task::TaskPhase;
 use crate::vm::{Built, Halt, VmSpec};
 use crate::{HostId, Incarnation, MigrationId, Name, Revision, Shared, TaskId, VmId};
@@ -281,4 +282,7 @@ pub struct Sample {
     /// How fast the guest writes to its memory, MiB/s. None if the hypervisor cannot measure that cheaply.
     #[serde(default)]
     pub dirty_mib_s: Option<u64>,
+    /// From its cgroup; zero without one.
+    #[serde(default)]
+    pub stalls: Stalls,
 }

@@ -10,9 +10,14 @@ records!([default] Traffic { disk_read_bytes, disk_write_bytes, net_in_bytes, ne
 
 records!(GuestTraffic { vm, traffic });
 
-records!(Counters { cpu_ms, mem_mib, traffic });
+records!([default] Stalls { cpu_ms, memory_ms, io_ms });
 
-records!([default] Load { cpu_milli, mem_mib, disk_read_bytes_s, disk_write_bytes_s, net_in_bytes_s, net_out_bytes_s, space_mib });
+records!(Counters { cpu_ms, mem_mib, traffic, stalls });
+
+records!([default] Load {
+    cpu_milli, mem_mib, disk_read_bytes_s, disk_write_bytes_s, net_in_bytes_s, net_out_bytes_s, space_mib,
+    cpu_pressure_permille, memory_pressure_permille, io_pressure_permille
+});
 
 records!(LoadQuery { kind, names, label_selector, by, limit });
 

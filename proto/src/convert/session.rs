@@ -192,7 +192,7 @@ mod observed {
 
     records!(ActReport { task, phase, progress_percent, message, size, backup });
 
-    records!(Sample { vm, cpu_ms, wait_ms, rss_mib, dirty_mib_s });
+    records!(Sample { vm, cpu_ms, wait_ms, rss_mib, dirty_mib_s, stalls });
 }
 
 macro_rules! sides {

@@ -23,6 +23,8 @@ pub(crate) struct HostLoad {
     /// Its memory without the reserve for the host itself.
     pub(crate) capacity_mib: u64,
     pub(crate) memory: MemoryUse,
+    /// One of its VMs waits for memory.
+    pub(crate) is_under_pressure: bool,
     pub(crate) pain: HostPain,
     /// The part of that pain which is from memory.
     pub(crate) memory_pain: HostPain,
@@ -71,7 +73,12 @@ impl LoadTable {
                 host.demand = host.demand.plus(cell.demand);
                 host.memory = host.memory.plus(cell.memory);
                 host.doubted += u32::from(doubt.is_some());
+                host.is_under_pressure |=
+                    row.held.is_none() && cell.load.is_some_and(|load| load.lacks_memory);
             }
+        }
+        for host in hosts.iter_mut().filter(|host| host.is_under_pressure) {
+            host.capacity_mib = host.capacity_mib.min(host.memory.capacity_under_pressure_mib());
         }
         let open = || hosts.iter().filter(|host| host.open);
         let demand = open().map(|host| host.demand.mean_milli).sum();

@@ -45,6 +45,11 @@ impl MemoryUse {
         }
     }
 
+    /// What a host has for these VMs if they wait for memory: less than they have now, whatever else takes the rest.
+    pub(crate) const fn capacity_under_pressure_mib(self) -> u64 {
+        self.used_mib - self.used_mib.saturating_mul(HEADROOM_PERCENT) / 100
+    }
+
     /// What a host with this much memory for VMs lacks.
     pub(crate) fn shortage_mib(self, capacity_mib: u64) -> u64 {
         let headroom_mib = self.growth_mib.min(capacity_mib.saturating_mul(HEADROOM_PERCENT) / 100);

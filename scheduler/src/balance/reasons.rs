@@ -65,6 +65,9 @@ impl Search {
 
     fn hurt_by_memory(&self, cell: &HostLoad) -> String {
         let (used_mib, capacity_mib) = (cell.memory.used_mib, cell.capacity_mib);
+        if cell.is_under_pressure {
+            return format!("is short of memory: its VMs have {used_mib} MiB, and wait for more");
+        }
         if cell.memory_pain.unserved_milli > 0 {
             return format!("is short of memory: its VMs use {used_mib} of {capacity_mib} MiB");
         }

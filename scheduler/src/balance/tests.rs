@@ -117,3 +117,14 @@ fn room_is_made_where_no_single_move_fits() {
     let reason = &plan.waves[0].moves[0].reason;
     assert!(reason.contains("v4 makes room on h2 for v1"), "{reason}");
 }
+
+/// Something else has taken the host's memory, which only the pressure shows.
+#[test]
+fn a_host_whose_vms_wait_for_memory_is_relieved() {
+    let mut fleet = packing_fleet();
+    let [hot, _] = [(); 2].map(|()| add_overcommitted_host(&mut fleet));
+    let [vm, _] = [24, 8].map(|gib| add_idle_vm(&mut fleet, hot, gib, gib));
+    assert_eq!(waves(&plan(&fleet)), [""; 0]);
+    fleet.observe_vm(vm, fleet.vm(vm).load.map(|load| Load { lacks_memory: true, ..load }));
+    assert_eq!(waves(&plan(&fleet)).len(), 1);
+}

@@ -17,6 +17,9 @@ pub struct Load {
     pub cpu_unmet_milli: u64,
     /// Memory in use, MiB.
     pub mem_mib: u64,
+    /// The kernel reports that it often waits for memory, as when its host swaps.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_memory: bool,
     /// Memory that the guest writes, MiB/s. A live migration has to send it again.
     pub dirty_mib_s: u64,
     /// Network traffic, Mbit/s.

@@ -32,8 +32,14 @@ fn process_cpu_s() -> f64 {
 
 fn report(meters: &Meters, hosts: &[(HostId, Vec<VmId>)], at_ms: u64) {
     for (host, vms) in hosts {
-        let sample =
-            |vm: &VmId| Sample { vm: *vm, cpu_ms: at_ms / 3, wait_ms: 0, rss_mib: 2048, dirty_mib_s: None };
+        let sample = |vm: &VmId| Sample {
+            vm: *vm,
+            cpu_ms: at_ms / 3,
+            wait_ms: 0,
+            rss_mib: 2048,
+            dirty_mib_s: None,
+            stalls: Default::default(),
+        };
         meters.take(
             *host,
             &Measurements { at_ms, samples: vms.iter().map(sample).collect(), ..Measurements::default() },

@@ -34,6 +34,13 @@ const MEMORY: Graph = { title: "Memory", fields: { Used: "mem_mib" }, format: mi
 const SPACE: Graph = { ...MEMORY, title: "Space", fields: { Used: "space_mib" } };
 const DISK: Graph = { ...RATE, title: "Disk", fields: { Read: "disk_read_bytes_s", Written: "disk_write_bytes_s" } };
 const NETWORK: Graph = { ...RATE, title: "Network", fields: { In: "net_in_bytes_s", Out: "net_out_bytes_s" } };
+const PRESSURE: Graph = {
+  title: "Pressure",
+  fields: { CPU: "cpu_pressure_permille", Memory: "memory_pressure_permille", "I/O": "io_pressure_permille" },
+  format: (permille) => `${number(Math.round(permille) / 10)} %`,
+  floor: 100,
+  isBinary: false,
+};
 
 /** Adds a gap wherever samples are missing, so that no line crosses the time in which a VM was off. */
 function dataOf({ points, step_s }: Schema["LoadHistory"], fields: (keyof Load)[]): ChartProps["data"] {
@@ -48,7 +55,7 @@ function dataOf({ points, step_s }: Schema["LoadHistory"], fields: (keyof Load)[
 export function LoadGraphs({ of, name }: { of: Measured; name: string }): ReactNode {
   const [span, setSpan] = useParam("span", "Hour");
   const spanS = SPANS_S[span] ?? 3_600;
-  const graphs = of === "pools" ? [SPACE, DISK] : [CPU, MEMORY, DISK, NETWORK];
+  const graphs = of === "pools" ? [SPACE, DISK] : [CPU, MEMORY, DISK, NETWORK, PRESSURE];
   return (
     <Panel
       title="Load"

@@ -79,7 +79,7 @@ pub async fn top(session: &Session, args: &TopArgs) -> Result<(), Failure> {
                 if args.watch && std::io::stdout().is_terminal() {
                     output::clear_screen()?;
                 }
-                output::line(table(kind, &loads).trim_end())?;
+                output::line(table(Shown::of(session, kind), &loads).trim_end())?;
             }
         }
         if !args.watch || output::is_unread() {
@@ -115,44 +115,65 @@ pub(super) async fn stats(session: &Session, kind: Kind, args: &StatsArgs) -> Re
         limit: 1,
     };
     let now = present(session, &query).await?.items.into_iter().map(|item| ("now".to_owned(), item.load));
+    let shown = Shown::of(session, kind);
     let points = history.points.iter().map(|point| (point.at.to_string(), point.load)).chain(now);
-    let rows: Vec<_> = points.map(|(time, load)| [vec![time], cells(kind, &load)].concat()).collect();
+    let rows: Vec<_> = points.map(|(time, load)| [vec![time], cells(shown, &load)].concat()).collect();
     if rows.is_empty() {
         return output::line("nothing was measured in this time");
     }
-    output::line(columns(&[&["TIME"], heads(kind)].concat(), rows).trim_end())
+    output::line(columns(&[&["TIME"], heads(shown)].concat(), rows).trim_end())
 }
 
-fn table(kind: Kind, loads: &Loads) -> String {
-    let of_vms: &[&str] = if kind == Kind::Vm { &["HOST", "MIGRATION"] } else { &[] };
+/// Which columns a table has.
+#[derive(Clone, Copy)]
+struct Shown {
+    kind: Kind,
+    has_pressure: bool,
+}
+
+impl Shown {
+    fn of(session: &Session, kind: Kind) -> Self {
+        Self { kind, has_pressure: matches!(session.format, Format::Wide) }
+    }
+}
+
+fn table(shown: Shown, loads: &Loads) -> String {
+    let of_vms: &[&str] = if shown.kind == Kind::Vm { &["HOST", "MIGRATION"] } else { &[] };
     let row = |item: &ObjectLoad| {
         let host = item.host_name.iter().map(ToString::to_string);
         [item.name.to_string()]
             .into_iter()
-            .chain(cells(kind, &item.load))
+            .chain(cells(shown, &item.load))
             .chain(host)
             .chain(item.migration.map(migration))
             .collect()
     };
-    let total = [vec!["(all)".to_owned()], cells(kind, &loads.total)].concat();
-    columns(&[&["NAME"], heads(kind), of_vms].concat(), loads.items.iter().map(row).chain([total]))
+    let total = [vec!["(all)".to_owned()], cells(shown, &loads.total)].concat();
+    columns(&[&["NAME"], heads(shown), of_vms].concat(), loads.items.iter().map(row).chain([total]))
 }
 
-fn heads(kind: Kind) -> &'static [&'static str] {
-    if kind == Kind::Pool {
+fn heads(shown: Shown) -> &'static [&'static str] {
+    if shown.kind == Kind::Pool {
         &["USED"]
+    } else if shown.has_pressure {
+        &["CPUS", "MEMORY", "READ/S", "WRITE/S", "NET IN/S", "NET OUT/S", "CPU WAIT", "MEM WAIT", "IO WAIT"]
     } else {
         &["CPUS", "MEMORY", "READ/S", "WRITE/S", "NET IN/S", "NET OUT/S"]
     }
 }
 
-fn cells(kind: Kind, load: &Load) -> Vec<String> {
+fn cells(shown: Shown, load: &Load) -> Vec<String> {
     let mib = |mib: u64| bytes(mib.saturating_mul(1 << 20));
-    if kind == Kind::Pool {
+    if shown.kind == Kind::Pool {
         return vec![mib(load.space_mib)];
     }
     let rates = [load.disk_read_bytes_s, load.disk_write_bytes_s, load.net_in_bytes_s, load.net_out_bytes_s];
-    [cpus(load.cpu_milli), mib(load.mem_mib)].into_iter().chain(rates.map(bytes)).collect()
+    let pressures = load
+        .pressures_permille()
+        .map(|permille| format!("{}%", permille / 10))
+        .into_iter()
+        .filter(|_| shown.has_pressure);
+    [cpus(load.cpu_milli), mib(load.mem_mib)].into_iter().chain(rates.map(bytes)).chain(pressures).collect()
 }
 
 fn migration(progress: SendProgress) -> String {

@@ -65,7 +65,7 @@ impl Meters {
             meter.count(
                 host,
                 report.at_ms,
-                Counters { cpu_ms: sample.cpu_ms, mem_mib: sample.rss_mib, traffic },
+                Counters { cpu_ms: sample.cpu_ms, mem_mib: sample.rss_mib, traffic, stalls: sample.stalls },
             );
             meter.load.iter().for_each(|load| guests.add(load));
         }
@@ -129,7 +129,14 @@ mod tests {
     fn a_migration_makes_no_spike_and_no_gap() {
         let (meters, vm) = (Meters::default(), VmId(Uuid::from_u128(9)));
         let report = |host: u128, at_ms, cpu_ms| {
-            let samples = vec![Sample { vm, cpu_ms, wait_ms: 0, rss_mib: 64, dirty_mib_s: None }];
+            let samples = vec![Sample {
+                vm,
+                cpu_ms,
+                wait_ms: 0,
+                rss_mib: 64,
+                dirty_mib_s: None,
+                stalls: Default::default(),
+            }];
             meters.take(
                 HostId(Uuid::from_u128(host)),
                 &Measurements { at_ms, samples, ..Measurements::default() },

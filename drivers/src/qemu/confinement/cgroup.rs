@@ -7,6 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dunlin_model::load::Stalls;
 use dunlin_model::vm::CpuTune;
 use dunlin_model::vm::cpu_tune::PERIOD_US;
 
@@ -76,6 +77,11 @@ pub(in crate::qemu) fn of(parent: &Path, pid: u32) -> Option<PathBuf> {
     let all = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     let name = all.lines().find(|line| line.starts_with("0::"))?.rsplit('/').next()?;
     Some(parent.join(name)).filter(|cgroup| name.starts_with(PREFIX) && cgroup.exists())
+}
+
+pub(in crate::qemu) fn stalls(parent: &Path, pid: u32) -> Option<Stalls> {
+    let cgroup = of(parent, pid)?;
+    Some(Stalls::from_files(|name| fs::read_to_string(cgroup.join(format!("{name}.pressure"))).ok()))
 }
 
 /// Sets the shares of a process, and the limit of its `vcpus` threads. One that an older agent has started enters the cgroup `name` first.

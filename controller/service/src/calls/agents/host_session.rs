@@ -137,13 +137,13 @@ impl<'a> HostSession<'a> {
         let (view, host) = (self.node.replica.read(), self.opened.host);
         let own = report.samples.iter().filter_map(|sample| {
             let vm = view.vm(sample.vm).filter(|vm| vm.status.host == Some(host))?;
-            Some((*sample, u64::from(vm.spec.cpus) * 1_000))
+            Some((*sample, u64::from(vm.spec.cpus) * 1_000, vm.spec.cpu_tune.limit_milli))
         });
         let own: Vec<_> = own.collect();
         if !report.samples.is_empty() {
             self.node.reports.measured(host, report.at_ms, &own);
         }
-        report.samples = own.into_iter().map(|(sample, _)| sample).collect();
+        report.samples = own.into_iter().map(|(sample, ..)| sample).collect();
         self.node.meters.take(host, &report);
     }
 
