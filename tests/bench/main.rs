@@ -15,8 +15,10 @@ mod chaos;
 mod cutting_stock;
 mod day;
 mod decide;
+mod drain;
 mod failover;
 mod ganeti;
+mod guest_io;
 mod hosts;
 mod libvirt_face;
 mod lists;
@@ -30,16 +32,57 @@ mod start;
 mod storage;
 mod traces;
 mod virsh;
+mod workload;
 mod writes;
 
 use storage::{backup_pause, disk_move, incremental_backup, linked_clone, shared_migration, volumes};
 
 type Bench = fn() -> anyhow::Result<()>;
 
+const ALL: [(&str, Bench); 34] = [
+    ("start", start::run),
+    ("migration", migration::run),
+    ("drain", drain::run),
+    ("guest-io", guest_io::run),
+    ("virsh", virsh::run),
+    ("libvirt-face", libvirt_face::run),
+    ("shared-migration", shared_migration::run),
+    ("disk-move", disk_move::run),
+    ("backup-pause", backup_pause::run),
+    ("incremental-backup", incremental_backup::run),
+    ("linked-clone", linked_clone::run),
+    ("agent-rss", agent_rss::run),
+    ("writes", writes::run),
+    ("apply-file", apply::run),
+    ("failover", failover::run),
+    ("lists", lists::run),
+    ("volumes", volumes::run),
+    ("api-page", api::page::run),
+    ("api-history", api::history::run),
+    ("api-console", api::console::run),
+    ("full-clone", storage::full_clone::run),
+    ("import", storage::import::run),
+    ("sparse-import", storage::import::sparse),
+    ("hosts", hosts::run),
+    ("scale", hosts::scale::run),
+    ("network-throughput", network::throughput::run),
+    ("network-changes", network::changes::run),
+    ("network-scale", hosts::networks::run),
+    ("network-migration", network::migration::run),
+    ("place-decide", decide::run),
+    ("place-packing", packing::run),
+    ("place-rules", rules::run),
+    ("balance-ganeti", ganeti::run),
+    ("balance-day", day::run),
+];
+
 fn main() -> anyhow::Result<()> {
     let wanted: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     if wanted == ["chaos"] {
         return chaos::run();
+    }
+    if wanted == ["hold-guest"] {
+        return guest_io::hold();
     }
     // Parts of `hosts` that run in another process.
     if let [part, folder, endpoint] = &wanted[..] {
@@ -49,43 +92,9 @@ fn main() -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let all: [(&str, Bench); 32] = [
-        ("start", start::run),
-        ("migration", migration::run),
-        ("virsh", virsh::run),
-        ("libvirt-face", libvirt_face::run),
-        ("shared-migration", shared_migration::run),
-        ("disk-move", disk_move::run),
-        ("backup-pause", backup_pause::run),
-        ("incremental-backup", incremental_backup::run),
-        ("linked-clone", linked_clone::run),
-        ("agent-rss", agent_rss::run),
-        ("writes", writes::run),
-        ("apply-file", apply::run),
-        ("failover", failover::run),
-        ("lists", lists::run),
-        ("volumes", volumes::run),
-        ("api-page", api::page::run),
-        ("api-history", api::history::run),
-        ("api-console", api::console::run),
-        ("full-clone", storage::full_clone::run),
-        ("import", storage::import::run),
-        ("sparse-import", storage::import::sparse),
-        ("hosts", hosts::run),
-        ("scale", hosts::scale::run),
-        ("network-throughput", network::throughput::run),
-        ("network-changes", network::changes::run),
-        ("network-scale", hosts::networks::run),
-        ("network-migration", network::migration::run),
-        ("place-decide", decide::run),
-        ("place-packing", packing::run),
-        ("place-rules", rules::run),
-        ("balance-ganeti", ganeti::run),
-        ("balance-day", day::run),
-    ];
-    let is_whole = |word: &str| all.iter().any(|(name, _)| *name == word);
+    let is_whole = |word: &str| ALL.iter().any(|(name, _)| *name == word);
     let is_wanted = |name: &str, word: &str| name == word || !is_whole(word) && name.contains(word);
-    for (name, run) in all {
+    for (name, run) in ALL {
         if wanted.is_empty() || wanted.iter().any(|word| is_wanted(name, word)) {
             println!("\n## {name}\n");
             run()?;

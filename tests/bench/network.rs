@@ -24,7 +24,7 @@ impl Drop for Background {
     }
 }
 
-fn address_of(fleet: &Fleet, host: &str) -> anyhow::Result<String> {
+pub(crate) fn address_of(fleet: &Fleet, host: &str) -> anyhow::Result<String> {
     Ok(fleet.json(&["host", "show", host])?["status"]["capabilities"]["address"]
         .as_str()
         .context("no address")?
