@@ -48,8 +48,14 @@ fn real_qemu_a_host_short_of_memory_is_relieved() -> anyhow::Result<()> {
     console(&fleet, "grows", &fill, "filled-42", ANSWER_LIMIT)?;
     // Only now, because a migration ends the console.
     fleet.line(&format!(
-        "cluster set --placement pack --mem-overcommit-percent 400 --host-reserve-mib {reserve_mib} --balance auto --balance-level 1"
+        "cluster set --placement pack --mem-overcommit-percent 400 --host-reserve-mib {reserve_mib} --balance-level 1"
     ))?;
+    // The guests have just been busy, which would be a reason too.
+    eventually("memory as the reason", LEVEL_LIMIT, || {
+        let plan = fleet.line("balance plan").map_err(|e| e.to_string())?;
+        if plan.contains("host-1 is short of memory") { Ok(()) } else { Err(plan) }
+    })?;
+    fleet.line("cluster set --balance auto")?;
 
     let migration = eventually("a migration", LEVEL_LIMIT, || {
         let all = fleet.migrations().map_err(|e| e.to_string())?;
