@@ -4,6 +4,7 @@
 //! guest serve all checks of a subject.
 
 mod long {
+    mod hardware;
     mod login;
     mod readme;
 

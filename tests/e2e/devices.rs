@@ -1,6 +1,7 @@
 //! Tests the devices that guests from other hypervisors need: SCSI, many disks, vmxnet3, CPU levels, a generation id and secure boot.
 
 mod addresses;
+mod resize;
 mod settings;
 
 use anyhow::ensure;

@@ -58,6 +58,38 @@ fn a_host_keeps_memory_for_itself_and_for_each_vm() -> anyhow::Result<()> {
 mod long {
     use super::*;
 
+    /// A simulated host sends 1 GiB a second, so this takes 17 minutes.
+    #[test]
+    fn a_vm_of_a_terabyte_is_drained() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
+        let mut agents = Vec::new();
+        for host in ["host-1", "host-2"] {
+            let agent = fleet.agent(host)?;
+            let line = std::fs::read_to_string(format!("/proc/{}/cmdline", agent.pid))?;
+            agent.kill()?;
+            let words: Vec<_> =
+                line.split_terminator('\0').skip(1).chain(["--sim-mem-mib", "2097152"]).collect();
+            agents.push(dunlin_tests::Background::start(&mut fleet.command(&words)?)?);
+        }
+        fleet.line("vm create big --driver test --memory 1T --start")?;
+        let host = fleet
+            .wait_phase("big", dunlin_model::vm::VmPhase::Running, BOOT_LIMIT)?
+            .status
+            .host_name
+            .expect("it runs");
+        fleet.line(&format!("host drain {host}"))?;
+        let migration =
+            eventually("the end of the first migration", std::time::Duration::from_secs(30 * 60), || {
+                let all = fleet.migrations().map_err(|e| e.to_string())?;
+                all.into_iter().find(|one| one.status.phase.is_terminal()).ok_or_else(String::new)
+            })?;
+        ensure!(
+            migration.status.phase == MigrationPhase::Done && fleet.vm("big")?.status.host_name != Some(host),
+            "{migration:?}"
+        );
+        Ok(())
+    }
+
     /// The guest dirties far more of its disk than the limit lets through. What it wrote before has to survive the change of the mirror.
     #[test]
     fn real_qemu_the_mirror_of_a_busy_disk_converges() -> anyhow::Result<()> {

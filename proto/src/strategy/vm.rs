@@ -67,6 +67,10 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
         (spec.cpu_affinity, spec.ignition, spec.fw_cfg) = (cpus, config, files);
         if spec.machine != MachineType::Microvm {
             (spec.io_threads, spec.floppy) = (io_threads, floppy);
+            (spec.cpu_tune.shares, spec.cpu_tune.limit_milli) = (io_threads * 7, u64::from(io_threads) * 100);
+            if spec.allows_hotplug() {
+                (spec.hotplug.max_cpus, spec.hotplug.max_mem_mib) = (io_threads, u64::from(io_threads) << 10);
+            }
             spec = if spec.clock == Clock::Local { spec.for_windows() } else { spec };
         }
         spec

@@ -14,7 +14,7 @@ use crate::qemu::Qemu;
 const PIECE_BYTES: u32 = 1 << 20;
 
 impl Fleet {
-    fn raw_snapshot(&self, tag: &str) -> SnapshotParts {
+    pub(super) fn raw_snapshot(&self, tag: &str) -> SnapshotParts {
         let (disks, copy_before_write) =
             (Default::default(), [("vda".parse().expect("name"), self.path("a.raw"))].into());
         SnapshotParts { disks, copy_before_write, ..self.snapshot(tag, false) }
@@ -26,7 +26,7 @@ impl Fleet {
     }
 
     /// The ticks that were on the disk at the time of the snapshot.
-    async fn ticks_then(&self, qemu: &Qemu, tag: &str, source: SnapshotSource) -> BTreeSet<u64> {
+    pub(super) async fn ticks_then(&self, qemu: &Qemu, tag: &str, source: SnapshotSource) -> BTreeSet<u64> {
         let disk = self.raw_disk(tag, source);
         let mut served = qemu.read_snapshot_disk(self.vm, disk, self.path("")).await.expect("it can be read");
         let copy = self.path("then.raw");

@@ -16,6 +16,7 @@ mod disk_chains;
 mod disk_moves;
 mod disk_servers;
 mod during_backup;
+mod fast_path;
 mod firmware;
 mod foreign;
 mod halted;
@@ -327,7 +328,10 @@ impl Fleet {
 
     /// Migrates the guest to another host, where `incoming` is started.
     async fn move_to(&self, host: &str, from: Qemu, incoming: Launch) -> Qemu {
-        let to = self.driver(host);
+        self.move_between(from, self.driver(host), incoming).await
+    }
+
+    async fn move_between(&self, from: Qemu, to: Qemu, incoming: Launch) -> Qemu {
         let LaunchMode::Incoming { terms, .. } = incoming.mode.clone() else { panic!("{:?}", incoming.mode) };
         let endpoint = to.start(incoming).await.expect("start incoming").endpoint.expect("an endpoint");
         from.migrate_out(self.vm, endpoint, terms).await.expect("begin");

@@ -28,6 +28,13 @@ pub(super) fn with(fleet: &Fleet, host: &str, binary: &Path) -> Qemu {
     Qemu::new(QemuConfig { binary: binary.to_owned(), ..QemuConfig::new(fleet.path(host)) })
 }
 
+/// The installed program and the other one, the older first.
+pub(super) fn by_age() -> [&'static Path; 2] {
+    let mut both = [Path::new("qemu-system-x86_64"), other()];
+    both.sort_by_key(|binary| major(binary));
+    both
+}
+
 fn major(binary: &Path) -> u32 {
     let told = Command::new(binary).arg("--version").output().expect("it runs");
     let told = String::from_utf8_lossy(&told.stdout).into_owned();
@@ -40,8 +47,7 @@ fn major(binary: &Path) -> u32 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_that_writes_too_fast_is_dealt_with() {
     let fleet = Fleet::new();
-    let installed = Path::new("qemu-system-x86_64");
-    let newer = if major(installed) > major(other()) { installed } else { other() };
+    let [_, newer] = by_age();
     let mut a = with(&fleet, "a", newer);
     a.start(fleet.launch(&fleet.disk("a"), false)).await.expect("start");
     fleet.wait_tick("a", 0).await;

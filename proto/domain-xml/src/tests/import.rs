@@ -433,3 +433,26 @@ fn what_stays_in_libvirt_is_read_exactly() {
         ["disk[1]", "disk[2]/target", "interface", "graphics"].map(|path| format!("/domain/devices/{path}"));
     assert_eq!(paths, expect);
 }
+
+/// Maxima, shares and a limit for each vCPU are read, and come back from the document that a client gets.
+#[test]
+fn maxima_and_cpu_tuning_are_kept() {
+    let document = "<domain type='kvm'><name>db</name><maxMemory slots='16' unit='GiB'>8</maxMemory><memory unit='GiB'>1</memory>
+        <vcpu current='3'>8</vcpu><cpu><topology sockets='4' cores='2' threads='1'/></cpu><os><type>hvm</type></os>
+        <cputune><shares>50</shares><period>50000</period><quota>25000</quota><global_quota>-1</global_quota></cputune></domain>";
+    let parsed = crate::parse(document.as_bytes(), crate::Options::default()).unwrap();
+    let written = crate::write_for_client(
+        &parsed.name,
+        "6ecd1b2e-0000-4000-8000-00000000a1b2".parse().unwrap(),
+        &parsed.spec,
+        None,
+    )
+    .unwrap();
+    for spec in [parsed.spec, crate::parse(written.as_bytes(), crate::Options::default()).unwrap().spec] {
+        assert_eq!(
+            (spec.cpus, spec.topology.sockets, spec.hotplug.max_cpus, spec.hotplug.max_mem_mib),
+            (3, 4, 8, 8_192)
+        );
+        assert_eq!((spec.cpu_tune.shares, spec.cpu_tune.limit_milli), (50, 1_500));
+    }
+}
