@@ -19,7 +19,7 @@ use super::machine::Machine;
 use super::pci::{self, PciPorts};
 use super::sockets::Memory;
 use super::tap::Queues;
-use super::{boot_file, disk_device, display_port, floppy, network_disk, tuning};
+use super::{boot_file, disk_device, display_port, floppy, network_disk, scsi, tuning};
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
@@ -308,10 +308,13 @@ fn buses(words: &mut Words, spec: &VmSpec, host: &HostResources<'_>) {
     {
         words.pair(option, value);
     }
-    let scsi = host.ports.scsi.devices().map(|(device, id)| {
+    let scsi = host.ports.scsi.devices().flat_map(|(device, id)| {
+        if let ("pvscsi", Some(slot)) = (device, host.ports.pvscsi_slot) {
+            return scsi::pvscsi_functions(slot);
+        }
         let thread = io_threads.checked_sub(1).filter(|_| has_scsi_thread && device.starts_with("virtio"));
         let thread = thread.map(|thread| format!(",iothread=io{thread}")).unwrap_or_default();
-        format!("{device},id={id}{}{thread}", host.ports.slot(&id))
+        vec![format!("{device},id={id}{}{thread}", host.ports.slot(&id))]
     });
     for device in pci::ports(spec.machine, host.ports).into_iter().chain(scsi) {
         words.pair("-device", device);
@@ -452,7 +455,7 @@ fn port_options(machine: MachineType, ports: &PciPorts, device: &DeviceName) -> 
 /// The options of a SCSI disk that give its place.
 fn scsi_options(ports: &PciPorts, disk: &LaunchDisk) -> String {
     let options = |taken: &pci::PciDevice| {
-        let place = ports.scsi.place(taken.port)?;
+        let place = ports.scsi_place(taken.port)?;
         Some(format!(",id={},bus={},scsi-id={}", pci::id(taken.port), place.qemu_bus, place.target))
     };
     ports.taken.get(&pci::key(&DeviceName::Disk(disk.name.clone()))).and_then(options).unwrap_or_default()

@@ -44,6 +44,9 @@ pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> 
             cpu.enlighten(spec);
         }
         (pci.vcpus, pci.memory) = (Vcpus::of(spec), Memory::of(spec));
+        if pci.taken.values().any(|device| pci.is_beyond_scan(device.port)) {
+            pci.pvscsi_slot = spec.device_addresses().slots.remove("pvscsi0");
+        }
         let tuning = pci.tuning.insert(Tuning::new(spec));
         for (index, (card, end)) in spec.nics.iter().zip(&launch.nics).enumerate() {
             tuning.add_nic(index, spec.machine != MachineType::Microvm && tap::takes_queues(end, card.model));

@@ -15,7 +15,7 @@ use dunlin_model::vm::{DiskBus, MachineType, Nic, NicModel, VmSpec};
 use serde::{Deserialize, Serialize};
 
 use super::cpu::RecordedCpu;
-use super::scsi::Controllers;
+use super::scsi::{Controllers, Place};
 use super::sockets::{Memory, Vcpus};
 use super::tuning::Tuning;
 use crate::hypervisor::{DeviceName, Launch, LaunchMode};
@@ -56,6 +56,9 @@ pub(super) struct PciPorts {
     /// The SCSI controllers of the machine.
     #[serde(default, skip_serializing_if = "Controllers::is_empty")]
     pub(super) scsi: Controllers,
+    /// The slot of pvscsi, if that has several functions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) pvscsi_slot: Option<u32>,
     /// How many of the ports are on the root bus of q35. `None`: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) root_ports: Option<u32>,
@@ -181,6 +184,17 @@ impl PciPorts {
             ata: all.targets,
             ..self
         }
+    }
+
+    /// Where the disk with this port number is attached. `None` for a PCI port.
+    pub(super) fn scsi_place(&self, port: u32) -> Option<Place> {
+        self.scsi
+            .place(port)
+            .map(|place| if self.pvscsi_slot.is_some() { place.on_function() } else { place })
+    }
+
+    pub(super) fn is_beyond_scan(&self, port: u32) -> bool {
+        self.scsi_place(port).is_some_and(|place| place.is_beyond_scan())
     }
 
     pub(super) fn nic_queues(&self, index: usize) -> u32 {

@@ -128,7 +128,10 @@ impl Owner {
             Device::Disk(disk) if disk.bus.is_scsi() && disk.bus.is_hot_pluggable() => {
                 let (pci, bus) = (&self.record.pci, disk.bus);
                 let none = || Fault::Refused(format!("the VM gets a controller for {bus} at its next start"));
-                return pci.free_among(pci.scsi.ports(bus), disk.port).ok_or_else(none);
+                return pci
+                    .free_among(pci.scsi.ports(bus), disk.port)
+                    .filter(|port| !pci.is_beyond_scan(*port))
+                    .ok_or_else(none);
             }
             Device::Disk(disk) => (pci::takes_disk(machine, disk.bus), disk.port, "a disk on this bus"),
             Device::Nic { card, port, .. } => {
@@ -171,7 +174,7 @@ impl Owner {
                 self.add_node(part).await?;
             }
         }
-        let mut device = match self.record.pci.scsi.place(port) {
+        let mut device = match self.record.pci.scsi_place(port) {
             Some(place) => json!({ "driver": "scsi-hd", "bus": place.qemu_bus, "scsi-id": place.target }),
             None => self.virtio_disk(port).await?,
         };

@@ -19,6 +19,9 @@ const BUSES: [(DiskBus, u32, &str); 3] = [
     (DiskBus::Mptsas, 300, "mptsas1068"),
 ];
 
+/// Linux scans only so many targets of pvscsi, because QEMU does not tell it that there are more.
+pub(super) const PVSCSI_TARGETS: usize = 16;
+
 /// How many controllers a machine has for each bus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Controllers(BTreeMap<DiskBus, usize>);
@@ -31,6 +34,30 @@ pub(super) struct Place {
     pub(super) qemu_bus: String,
     /// The SCSI target.
     pub(super) target: usize,
+}
+
+impl Place {
+    pub(super) fn is_beyond_scan(&self) -> bool {
+        self.bus == DiskBus::Pvscsi && self.target >= PVSCSI_TARGETS
+    }
+
+    /// The same place if pvscsi has [`pvscsi_functions`].
+    pub(super) fn on_function(self) -> Self {
+        if !self.is_beyond_scan() {
+            return self;
+        }
+        Self {
+            qemu_bus: format!("pvscsi{}.0", self.target / PVSCSI_TARGETS),
+            target: self.target % PVSCSI_TARGETS,
+            ..self
+        }
+    }
+}
+
+/// A controller for every [`PVSCSI_TARGETS`] disks. They share a slot, so that no other device moves.
+pub(super) fn pvscsi_functions(slot: u32) -> Vec<String> {
+    let device = |function| format!("pvscsi,id=pvscsi{function},addr={slot:#x}.{function},multifunction=on");
+    (0..DISKS_MAX / PVSCSI_TARGETS).map(device).collect()
 }
 
 impl Controllers {
