@@ -276,7 +276,7 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         words.pair("-machine", "smm=on");
         words.pair("-global", "driver=cfi.pflash01,property=secure,value=on");
     }
-    words.pair("-accel", accel(host.machine.accel));
+    words.pair("-accel", accel(host.machine.accel, host.ports));
     words.pair("-cpu", &host.machine.cpu);
     size(words, spec, host.ports);
     if spec.clock == Clock::Local {
@@ -357,9 +357,11 @@ fn tpm(words: &mut Words, fd: RawFd) {
     words.pair("-device", "tpm-crb,tpmdev=tpm0");
 }
 
-fn accel(accel: Accel) -> String {
+fn accel(accel: Accel, ports: &PciPorts) -> String {
     match accel {
         Accel::Kvm => "kvm".to_owned(),
+        // A new thread needs a free region of the cache, and QEMU aborts if there is none (its tcg/region.c).
+        _ if ports.vcpus.is_some() => format!("tcg,tb-size={TCG_CACHE_MIB},thread=single"),
         Accel::Tcg | Accel::Simulated | Accel::Container | Accel::Uml | Accel::Hypervisor => {
             format!("tcg,tb-size={TCG_CACHE_MIB}")
         }

@@ -61,7 +61,7 @@ fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
     let (qemu, fallbacks) = (fleet.guests(&fleet.vm("web")?).remove(0), driver["fallbacks"].to_string());
     assert_eq!(
         qemu.mentions(r#""aio":"io_uring""#),
-        !fallbacks.contains("io_uring") && !fallbacks.contains("direct")
+        !fallbacks.contains("io_uring") && !fallbacks.contains("direct I/O")
     );
     assert_eq!(
         fleet.run(&["doctor"])?.stdout.contains("without its CPU shares"),
