@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
+use std::time::Duration;
 
 use dunlin_model::causes::chain;
 use dunlin_model::snapshot::SnapshotSize;
@@ -28,10 +29,11 @@ use super::owner::{Answer, Owner, RETRY_EVERY, Reply, Verb};
 use super::record::Snapshotting;
 use super::save::{failed, part, remove, seal};
 use super::snapshot_files::{self as files, IMAGE_DEADLINE, Image, has_tag, images, snapshot};
+use super::stall::unless_stalled;
 use super::{
     COMMAND_DEADLINE, Handle, Qemu, SAVE_DEADLINE, VERB_DEADLINE, access, change_log, fail, firmware_state,
 };
-use crate::error::DriverErrorKind::{NotFound, Refused};
+use crate::error::DriverErrorKind::{Deadline, NotFound, Refused};
 use crate::hypervisor::{DriverResult, SnapshotParts};
 
 /// A snapshot that is being taken.
@@ -338,8 +340,10 @@ impl Qemu {
 
     pub(super) async fn take(&self, vm: VmId, parts: SnapshotParts) -> DriverResult<SnapshotSize> {
         const VERB: &str = "take_snapshot";
-        if self.living(vm, VERB).await?.is_some() {
-            return match self.ask(vm, Verb::TakeSnapshot(parts), SAVE_DEADLINE).await? {
+        if let Some(handle) = self.living(vm, VERB).await? {
+            let taken = self.ask(vm, Verb::TakeSnapshot(parts), Duration::MAX);
+            let taken = unless_stalled(SAVE_DEADLINE, || Some(handle.process.get()?.id.pid), taken).await;
+            return match taken.map_err(|_| fail(VERB, Deadline, "it makes no progress"))?? {
                 Answer::Size(size) => Ok(size),
                 _ => Err(fail(VERB, Refused, "unexpected internal answer")),
             };
