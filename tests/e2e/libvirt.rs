@@ -77,6 +77,18 @@ fn real_qemu_settings_are_kept_or_warned_of() -> anyhow::Result<()> {
     assert_eq!((&*spec.disks[0].serial, spec.boot_order().join(" ")), ("DATA1", "nic:0 disk:vda".to_owned()));
     let events = fleet.line("event list --vm web")?;
     ensure!(events.matches("SettingIgnored").count() == 1 && events.contains("filterref"), "{events}");
+    fleet.line("vm create other --mem-mib 64")?;
+    let nic = fleet.scratch().join("nic.xml");
+    std::fs::write(&nic, "<interface type='user'><filterref filter='only-web'/></interface>")?;
+    let mut attach = Command::new("virsh");
+    ensure!(
+        attach
+            .args(["--connect", uri.trim(), "attach-device", "other", "--config"])
+            .arg(nic)
+            .status()?
+            .success()
+    );
+    ensure!(fleet.line("event list --vm other")?.contains("filterref"));
     Ok(())
 }
 

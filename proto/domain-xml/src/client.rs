@@ -40,8 +40,8 @@ pub enum Device {
     Nic(Nic),
 }
 
-/// Reads a `<disk>` or an `<interface>` for a VM with this spec.
-pub fn parse_device(text: &str, spec: &VmSpec) -> Result<Device, XmlError> {
+/// Reads a `<disk>` or an `<interface>` for a VM with this spec. Also returns its [`ignored`] settings.
+pub fn parse_device(text: &str, spec: &VmSpec) -> Result<(Device, Vec<String>), XmlError> {
     with_root(text.as_bytes(), |root, _| {
         let (kind, machine, device) = (
             write::kind(spec),
@@ -56,13 +56,13 @@ pub fn parse_device(text: &str, spec: &VmSpec) -> Result<Device, XmlError> {
         let domain = format!(
             "<domain type='{kind}'><name>vm</name><memory unit='G'>1</memory>{os}<devices>{device}{controller}</devices></domain>"
         );
-        let VmSpec { mut disks, mut cdroms, mut nics, .. } = parse(&domain)?.spec;
+        let Parsed { spec: VmSpec { mut disks, mut cdroms, mut nics, .. }, remarks, .. } = parse(&domain)?;
         let device = disks
             .pop()
             .map(|disk| Device::Disk(Box::new(disk)))
             .or(cdroms.pop().map(Device::Cdrom))
             .or(nics.pop().map(Device::Nic));
-        device.ok_or_else(|| {
+        device.map(|device| (device, ignored(&remarks))).ok_or_else(|| {
             root.value(
                 "",
                 "cannot be changed by itself",

@@ -8,6 +8,7 @@ use dunlin_libvirt_wire::calls::{
     DomainDetachDeviceFlags, DomainUpdateDeviceFlags,
 };
 use dunlin_model::Level;
+use dunlin_model::vm::spec::IGNORED_MAX;
 use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_service::mint;
 
@@ -38,8 +39,15 @@ pub(super) fn add(table: &mut Table) {
     table.call(resize);
 }
 
-async fn read(session: &Session, vm: &Vm, xml: &str) -> Result<Device> {
-    let (mut device, stored) =
+/// Notes settings of a device that the VM does not get, in place of the oldest ones if there are too many.
+fn note_ignored(spec: &mut VmSpec, ignored: &[String]) {
+    spec.ignored.retain(|known| !ignored.contains(known));
+    spec.ignored.extend_from_slice(ignored);
+    spec.ignored.drain(..spec.ignored.len().saturating_sub(IGNORED_MAX.0));
+}
+
+async fn read(session: &Session, vm: &Vm, xml: &str) -> Result<(Device, Vec<String>)> {
+    let ((mut device, ignored), stored) =
         (client::parse_device(xml, &vm.spec)?, vec![VmSpec::clone(&vm.spec), vm.spec.at_next_start()]);
     let is_older = session.inventory()?.level() < Level::DEVICE_SETTINGS;
     match &mut device {
@@ -56,7 +64,7 @@ async fn read(session: &Session, vm: &Vm, xml: &str) -> Result<Device> {
         }
         Device::Nic(nic) => nic.boot_order = nic.boot_order.filter(|_| !is_older),
     }
-    Ok(device)
+    Ok((device, if is_older { Vec::new() } else { ignored }))
 }
 
 /// The position of a device among those of its kind.
@@ -77,12 +85,14 @@ fn position(spec: &VmSpec, device: &Device) -> Result<usize> {
 
 async fn attach(session: Session, call: DomainAttachDeviceFlags) -> Result<()> {
     let vm = session.vm(&call.domain)?;
-    let (impact, mut device) = (Impact::of(&vm, call.flags)?, read(&session, &vm, &call.xml).await?);
+    let (impact, (mut device, ignored)) =
+        (Impact::of(&vm, call.flags)?, read(&session, &vm, &call.xml).await?);
     if let Device::Nic(nic) = &mut device {
         // Chosen here, so that both definitions get the same one.
         nic.mac.get_or_insert_with(mint::mac);
     }
     let add = |spec: &mut VmSpec| {
+        note_ignored(spec, &ignored);
         match (&device, position(spec, &device)) {
             (Device::Cdrom(drive), Ok(at)) => spec.cdroms[at] = drive.clone(),
             (Device::Disk(disk), Ok(_)) => {
@@ -117,15 +127,17 @@ fn remove(spec: &mut VmSpec, device: &Device) -> Result<()> {
 
 async fn detach(session: Session, call: DomainDetachDeviceFlags) -> Result<()> {
     let vm = session.vm(&call.domain)?;
-    let device = client::parse_device(&call.xml, &vm.spec)?;
+    let (device, _) = client::parse_device(&call.xml, &vm.spec)?;
     change_live(&session, &vm, Impact::of(&vm, call.flags)?, &|spec| remove(spec, &device)).await?;
     tokio::time::timeout(DETACH_WAIT, until_followed(&session, &vm, SHORT_WAIT)).await.unwrap_or(Ok(()))
 }
 
 async fn update(session: Session, call: DomainUpdateDeviceFlags) -> Result<()> {
     let vm = session.vm(&call.domain)?;
-    let (impact, device) = (Impact::of(&vm, call.flags & !FORCE)?, read(&session, &vm, &call.xml).await?);
+    let (impact, (device, ignored)) =
+        (Impact::of(&vm, call.flags & !FORCE)?, read(&session, &vm, &call.xml).await?);
     let replace = |spec: &mut VmSpec| {
+        note_ignored(spec, &ignored);
         let at = position(spec, &device)?;
         // The XML of one device lacks a boot order that is in `<os>`.
         let order = spec.boot_order();
