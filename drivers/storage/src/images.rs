@@ -371,7 +371,10 @@ async fn fetch_from(
     let mut file = tokio::fs::OpenOptions::new().append(true).create(true).open(part).await?;
     file.set_max_buf_size(WRITE_BUFFER_BYTES);
     let mut last = None;
-    while let Some(chunk) = stream.try_next().await? {
+    while let Some(chunk) = stream.try_next().await.transpose() {
+        // The next attempt continues at the end of the file, so no write may be under way when this one fails.
+        file.flush().await?;
+        let chunk = chunk?;
         so_far += chunk.len() as u64;
         if so_far > spec.size_bytes {
             let message = format!("received more than {} bytes", spec.size_bytes);
