@@ -59,8 +59,9 @@ fn domain(
     let uuid = uuid(&mut root, import)?;
     spec.mem_mib = memory(&mut root, import)?;
     let mut vcpu = root.child("vcpu");
+    spec.cpus = vcpu.as_mut().map_or(Ok(1), hotplug::possible_cpus)?;
     let is_container = os::read(&mut root, import, &mut spec)?;
-    hotplug::read(&mut root, vcpu.as_mut(), import, &mut spec)?;
+    hotplug::read(&mut root, vcpu.as_mut(), import, &mut spec);
     let mut clock = root.child("clock");
     cpu::read(&mut root, clock.as_mut(), import, &mut spec);
     if let Some(mut element) = clock {

@@ -12,12 +12,20 @@ const CPUS_MAX: u32 = 255;
 /// Other managers write maxima that few hosts can start, such as 4 TiB. This fits into addresses of 39 bits.
 const MEM_MIB_MAX: u64 = 256 << 10;
 
+/// All vCPUs, with those that are not plugged in.
+pub(super) fn possible_cpus(element: &mut Element<'_>) -> Result<u32, XmlError> {
+    let text = element.text();
+    let text = text.trim();
+    text.parse().map_err(|_| element.value("", format!("{text:?} is not a number"), "1 to 288"))
+}
+
+/// `spec` has its machine, and its [`possible_cpus`].
 pub(super) fn read(
     root: &mut Element<'_>,
     vcpu: Option<&mut Element<'_>>,
     import: &mut Import,
     spec: &mut VmSpec,
-) -> Result<(), XmlError> {
+) {
     let can_grow = !import.is_exact() && has_extras(spec.driver) && spec.allows_hotplug();
     if let Some(mut element) = root.child("maxMemory").filter(|_| can_grow) {
         let unit = element.attr("unit").unwrap_or("KiB");
@@ -33,12 +41,8 @@ pub(super) fn read(
         }
         spec.hotplug.max_mem_mib = max_mib.min(MEM_MIB_MAX);
     }
-    let Some(element) = vcpu else { return Ok(()) };
-    let text = element.text();
-    let text = text.trim();
-    let cpus =
-        text.parse().map_err(|_| element.value("", format!("{text:?} is not a number"), "1 to 288"))?;
-    spec.cpus = cpus;
+    let Some(element) = vcpu else { return };
+    let cpus = spec.cpus;
     match element.attr("current").map(str::parse::<u32>) {
         Some(Ok(plugged)) if can_grow && (1..=cpus).contains(&plugged) => {
             (spec.cpus, spec.hotplug.max_cpus) = (plugged, cpus.min(CPUS_MAX));
@@ -62,5 +66,4 @@ pub(super) fn read(
         }
         _ => {}
     }
-    Ok(())
 }

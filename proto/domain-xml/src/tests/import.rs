@@ -288,8 +288,8 @@ fn vcpus_are_arranged() {
 fn promised_vcpus_are_not_there_yet() {
     let document = dump("q35", "", "", "").replace("static'>2", "static' current='3'>16");
     let parsed = read(&document);
-    assert_eq!(parsed.spec.cpus, 3);
-    remarked(&parsed, &["the guest has 3 vCPUs; dunlin vm set --cpus adds more"]);
+    assert_eq!((parsed.spec.cpus, parsed.spec.hotplug.max_cpus), (3, 16));
+    remarked(&parsed, &[]);
     let exact = parse_exact(document.as_bytes()).unwrap();
     assert_eq!(exact.spec.cpus, 16, "a spec that release 0.2 read has all of them");
 }
@@ -304,7 +304,7 @@ fn the_first_of_several_domains_is_read() {
     remarked(&parsed, &["the first domain of this text, and another one begins at 4:1"]);
 }
 
-/// The CPUs of all vCPUs are merged into one list for the VM. Shares and quotas are left out.
+/// The CPUs of all vCPUs are merged into one list for the VM.
 #[test]
 fn vcpus_stay_on_their_cpus() {
     let check = |cpuset: &str, tune: &str, expect: &str, remarks: &[&str]| {
@@ -322,7 +322,7 @@ fn vcpus_stay_on_their_cpus() {
     check("", &pin(1, "9"), "", &["each vCPU may use all CPUs"]);
     check("", &(both(["4", "4"]) + &pin(2, "7")), "4", &[]);
     let more = "<shares>99</shares><emulatorpin cpuset='0'/>";
-    check("5", more, "5", &["no shares", "the CPUs of its vCPUs"]);
+    check("5", more, "5", &["the CPUs of its vCPUs"]);
 }
 
 /// The clock, the random number generator and the model e1000e of a network card are kept.
