@@ -90,6 +90,30 @@ mod long {
         Ok(())
     }
 
+    /// The migration appends change logs to files that end within a block. With the io_uring of QEMU 7.2 that froze the guest.
+    #[test]
+    fn real_qemu_a_guest_migrates_after_a_revert_and_a_backup() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        dunlin_tests::pool::share(&fleet, "nas", 2)?;
+        let more = ["--disk", "empty=64,pool=nas"].repeat(4);
+        fleet.create_ticking("db", "empty=64,pool=nas", &more)?;
+        fleet.wait_output("db", "ready button=")?;
+        fleet.in_guest(
+            "db",
+            "(while :; do dd if=/dev/urandom of=/dev/vdb bs=64k count=500 oflag=direct 2>/dev/null; done &)",
+        )?;
+        for line in [
+            "snapshot create db one --memory",
+            "snapshot revert one",
+            "vm backup db --to nas",
+            "vm migrate db",
+        ] {
+            fleet.line(&format!("{line} --wait"))?;
+        }
+        fleet.in_guest("db", "dd if=/dev/vdb of=/dev/null count=1 iflag=direct")
+    }
+
     /// The guest dirties far more of its disk than the limit lets through. What it wrote before has to survive the change of the mirror.
     #[test]
     fn real_qemu_the_mirror_of_a_busy_disk_converges() -> anyhow::Result<()> {

@@ -40,7 +40,11 @@ async fn find(site: &Site) -> FastPath {
         "no direct I/O for local disks",
         try_direct_io(&site.config.dir).map_err(|error| error.to_string()),
     );
-    let aio = if works("no io_uring", try_aio(accel, support, Aio::IoUring).await) {
+    let io_uring = match probe::hardware(site).await.has_reliable_io_uring {
+        true => try_aio(accel, support, Aio::IoUring).await,
+        false => Err("it can hang before QEMU 10.0.7 and 10.1.3".to_owned()),
+    };
+    let aio = if works("no io_uring", io_uring) {
         Aio::IoUring
     } else if works("no native AIO", try_aio(accel, support, Aio::Native).await) {
         Aio::Native

@@ -80,14 +80,14 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             found.version = offers.version;
             found.machines = offers.machines;
             found.cpu_features.clone_from(&offers.hardware.cpu_features);
+            // An error means that the hardware is known from an earlier call.
+            let _ = site.hardware.set(offers.hardware.clone());
             found.fallbacks.clone_from(&fast_path::of(site).await.fallbacks);
             if !offers.hardware.exports_from_threads {
                 found.fallbacks.push(format!(
                     "no I/O thread for SCSI disks (it needs QEMU {EXPORTS_FROM_THREADS_FROM})"
                 ));
             }
-            // An error means that the hardware is known from an earlier call.
-            let _ = site.hardware.set(offers.hardware);
             found.cpu_models = offers.cpu_models;
             found.powers = offers.powers;
             found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
@@ -142,6 +142,8 @@ pub(super) struct Hardware {
     pub(super) loses_interrupts: bool,
     /// It survives an [NBD export](super::serving) of a disk that is in an I/O thread, which a SCSI disk never leaves.
     pub(super) exports_from_threads: bool,
+    /// See [`has_reliable_io_uring`].
+    pub(super) has_reliable_io_uring: bool,
     /// Its virtio devices have the property `queue_reset`.
     pub(super) has_queue_reset: bool,
     /// The CPU features that guests can have: with KVM if that works, else emulated.
@@ -152,6 +154,12 @@ pub(super) struct Hardware {
 const LOSES_INTERRUPTS_FROM: u64 = 8;
 /// The first one whose NBD server closes its clients in the main thread. A probe would crash the others at each start of the agent.
 const EXPORTS_FROM_THREADS_FROM: u64 = 9;
+
+/// Earlier releases can forget a request that io_uring has to repeat, such as a short read at the end of a qcow2. A migration then freezes
+/// its guest for good. The fix is "block/io_uring: avoid potentially getting stuck after resubmit at the end of ioq_submit()".
+fn has_reliable_io_uring(version: [u64; 3]) -> bool {
+    version >= [10, 1, 3] || ([10, 0, 7]..[10, 1, 0]).contains(&version)
+}
 
 /// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
 pub(super) async fn hardware(site: &Site) -> &Hardware {
@@ -242,13 +250,15 @@ async fn ask(stream: UnixStream, on_kvm: bool) -> Result<Offers, QmpError> {
         .run("device-list-properties", json!({ "typename": "virtio-net-device" }))
         .await
         .unwrap_or_default();
-    let major = qmp.greeting["qemu"]["major"].as_u64().unwrap_or_default();
+    let version @ [major, ..] =
+        ["major", "minor", "micro"].map(|part| qmp.greeting["qemu"][part].as_u64().unwrap_or_default());
     let hardware = Hardware {
         cpu_features,
         boards: machines.as_array().into_iter().flatten().filter_map(|m| text(&m["name"])).collect(),
         lacks_pci_panic: matches!(panic, Err(QmpError::Refused { .. })),
         loses_interrupts: major >= LOSES_INTERRUPTS_FROM,
         exports_from_threads: major >= EXPORTS_FROM_THREADS_FROM,
+        has_reliable_io_uring: has_reliable_io_uring(version),
         has_queue_reset: nic
             .as_array()
             .into_iter()

@@ -60,8 +60,8 @@ fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
     let driver = fleet.json(&["host", "show", "host-1"])?["status"]["capabilities"]["drivers"][0].take();
     let (qemu, fallbacks) = (fleet.guests(&fleet.vm("web")?).remove(0), driver["fallbacks"].to_string());
     assert_eq!(
-        qemu.mentions(r#""aio":"io_uring""#),
-        !fallbacks.contains("io_uring") && !fallbacks.contains("direct I/O")
+        qemu.mentions(r#""aio":"#),
+        !fallbacks.contains("native AIO") && !fallbacks.contains("direct I/O")
     );
     assert_eq!(
         fleet.run(&["doctor"])?.stdout.contains("without its CPU shares"),
