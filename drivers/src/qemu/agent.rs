@@ -13,6 +13,7 @@ use dunlin_model::guest::GuestFacts;
 use tokio::time::Instant;
 
 use super::owner::{Owner, Verb};
+use super::sockets::Vcpus;
 use super::{Qemu, VERB_DEADLINE};
 use crate::DriverError;
 use crate::guest_agent::online::Plugged;
@@ -40,6 +41,16 @@ impl Agent {
 }
 
 impl Owner {
+    /// For a guest agent that has just started: a reboot leaves DIMMs offline again, and vCPUs may have come before it.
+    pub(super) async fn bring_added_online(&self) {
+        self.bring_dimms_online().await;
+        if let Some(added) =
+            self.record.pci.vcpus.as_ref().map(Vcpus::added).filter(|added| !added.is_empty())
+        {
+            self.bring_online(Plugged::Vcpus(added)).await;
+        }
+    }
+
     pub(super) async fn bring_dimms_online(&self) {
         if let Some(memory) = self.record.pci.memory.as_ref().filter(|memory| !memory.dimms.is_empty()) {
             self.bring_online(Plugged::Dimms(memory.dimms.values().cloned().collect())).await;

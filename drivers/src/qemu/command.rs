@@ -604,7 +604,11 @@ pub(super) const AGENT: &str = "agent0";
 fn agent(words: &mut Words, machine: MachineType, fd: RawFd, ports: &PciPorts) {
     words.pair("-chardev", format!("socket,id={AGENT},fd={fd},server=on,wait=off"));
     words.pair("-device", format!("virtio-serial-{},id=ports{}", transport(machine), ports.slot("agent")));
-    words.pair("-device", format!("virtserialport,bus=ports.0,chardev={AGENT},name=org.qemu.guest_agent.0"));
+    // Without an id QEMU does not report that the guest has opened it.
+    words.pair(
+        "-device",
+        format!("virtserialport,id=agent-port,bus=ports.0,chardev={AGENT},name=org.qemu.guest_agent.0"),
+    );
 }
 
 /// Disks that a migration has to copy: block node and name of the export.

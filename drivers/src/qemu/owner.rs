@@ -292,8 +292,7 @@ impl Owner {
                 }
             }
             "DEVICE_DELETED" => return self.record_size().await,
-            // The guest has booted, and leaves its DIMMs offline again.
-            "VSERPORT_CHANGE" if event.data["open"] == true => self.bring_dimms_online().await,
+            "VSERPORT_CHANGE" if event.data["open"] == true => self.bring_added_online().await,
             "BLOCK_IO_ERROR" => self.locks.note_error(&event.data),
             "WATCHDOG" => {
                 tracing::warn!(vm = %self.record.vm, "the guest has stopped feeding its watchdog, which resets it");

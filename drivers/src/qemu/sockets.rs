@@ -17,18 +17,27 @@ const LARGE_STEP_MIB: u64 = 2 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Vcpus {
     pub(super) possible: u32,
+    at_boot: u32,
     /// The places that have a vCPU.
     pub(super) taken: BTreeSet<u32>,
 }
 
 impl Vcpus {
     pub(super) fn of(spec: &VmSpec) -> Option<Self> {
-        (spec.hotplug.max_cpus > 0)
-            .then(|| Self { possible: spec.possible_cpus(), taken: (0..spec.cpus).collect() })
+        (spec.hotplug.max_cpus > 0).then(|| Self {
+            possible: spec.possible_cpus(),
+            at_boot: spec.cpus,
+            taken: (0..spec.cpus).collect(),
+        })
     }
 
     pub(super) fn count(&self) -> u32 {
         u32::try_from(self.taken.len()).unwrap_or(u32::MAX)
+    }
+
+    /// The numbers that the guest gives to those beyond its first ones.
+    pub(super) fn added(&self) -> Range<u64> {
+        self.at_boot.into()..self.count().into()
     }
 
     /// The places that are taken once there are `count` vCPUs.
@@ -160,7 +169,7 @@ mod tests {
 
     #[test]
     fn vcpus_fill_gaps_and_leave_from_the_end() {
-        let vcpus = Vcpus { possible: 5, taken: [0, 2, 3].into() };
+        let vcpus = Vcpus { possible: 5, at_boot: 1, taken: [0, 2, 3].into() };
         assert_eq!((vcpus.resized(4), vcpus.resized(2)), (Ok([0, 1, 2, 3].into()), Ok([0, 2].into())));
         vcpus.resized(6).unwrap_err();
     }

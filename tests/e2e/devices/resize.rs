@@ -40,7 +40,9 @@ fn real_qemu_a_guest_grows_migrates_and_shrinks() -> anyhow::Result<()> {
     // The first DIMM leaves a gap in the addresses.
     has_after(&fleet, "vm set web --memory 384; vm migrate web", 2, 3)?;
     waits_for_restart(&fleet, "--cpus 1", "an emulated vCPU cannot be removed")?;
-    has_after(&fleet, "vm save web; vm start web; vm set web --cpus 2 --memory 128", 2, 1)
+    has_after(&fleet, "vm save web; vm start web", 2, 3)?;
+    assert_eq!(fleet.vm("web")?.status.pending, ["cpus"]);
+    has_after(&fleet, "vm set web --cpus 2 --memory 128", 2, 1)
 }
 
 #[test]
@@ -87,8 +89,10 @@ mod long {
             let fleet = boot(&format!("--machine {machine} --max-cpus 4 --sockets 4 --max-memory 1G"))?;
             has_after(&fleet, "vm set web --cpus 2 --memory 256", 2, 2)?;
             fleet.line("snapshot create web grown --memory --wait")?;
-            has_after(&fleet, "vm set web --memory 512; vm reset web", 2, 4)?;
+            has_after(&fleet, "vm set web --memory 512", 2, 4)?;
+            has_after(&fleet, "vm reset web", 2, 4)?;
             waits_for_restart(&fleet, "--memory 600", "multiples of 128")?;
+            has_after(&fleet, "vm set web --memory 640", 2, 5)?;
             has_after(&fleet, "vm destroy web; snapshot revert grown; vm start web", 2, 2)?;
             fleet.in_guest("web", "echo 0 >/sys/firmware/acpi/hotplug/memory/enabled")?;
             waits_for_restart(&fleet, "--memory 128", "the guest")?;
