@@ -35,7 +35,21 @@ pub(crate) fn held_mib(state: &State, status: &VmStatus, disk: &Disk) -> u64 {
 pub(crate) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> Used {
     let pools_mib = pools::taken(state, spec, status);
     let storage_mib = pools_mib.values().copied().fold(0, u64::saturating_add);
-    Used { vms: 1, vcpus: spec.cpus.into(), mem_mib: spec.mem_mib, storage_mib, pools_mib }
+    let (cpus, mem_mib) = process_size(status);
+    Used {
+        vms: 1,
+        vcpus: spec.cpus.max(cpus).into(),
+        mem_mib: spec.mem_mib.max(mem_mib),
+        storage_mib,
+        pools_mib,
+    }
+}
+
+/// The vCPUs and memory that a guest keeps after its spec has shrunk. Older releases do not count them, and know no such process.
+fn process_size(status: &VmStatus) -> (u32, u64) {
+    let built =
+        status.built.as_ref().filter(|built| !built.cpu_features.is_empty() || !built.hotplug.is_default());
+    built.map_or((0, 0), |built| (built.cpus, built.mem_mib))
 }
 
 pub(crate) fn taken_by(state: &State, vm: &Vm) -> Used {
@@ -73,6 +87,7 @@ fn share<'a>(state: &State, object: Option<&'a Object>) -> Option<(&'a Name, Use
 pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Object>) {
     if let (Some(Object::Vm(old)), Some(Object::Vm(new))) = (old, new)
         && same_size(&old.spec, &new.spec)
+        && process_size(&old.status) == process_size(&new.status)
         && old.status.kept_disks == new.status.kept_disks
         && old.status.kept_in_pools == new.status.kept_in_pools
         && old.status.disk_sizes_mib == new.status.disk_sizes_mib

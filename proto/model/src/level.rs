@@ -257,6 +257,8 @@ impl Level {
     pub const RECORDED_CPUS: Self = Self(5);
     /// Guests get NICs with several queues, and the timers for Windows. Hosts report where they fall back to something slower.
     pub const FAST_PATH: Self = Self(5);
+    /// Pending changes outlast saved memory, and those that are under way cause no event.
+    pub const LIVE_RESIZE: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

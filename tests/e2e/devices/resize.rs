@@ -80,6 +80,24 @@ fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A paused guest releases nothing, and a new serial number waits for a restart.
+#[test]
+fn pending_changes_free_no_quota_and_hold_up_no_others() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    fleet.line("project create lab --mem-mib 512")?;
+    fleet.line("vm create web --project lab --driver test --memory 512 --max-memory 1G --disk empty=8 --start --wait")?;
+    fleet.line("vm pause web --wait")?;
+    fleet.line("vm set web --memory 128 --disk-serial vda=NEW --disk-size vda=16")?;
+    let create = || {
+        fleet.line("vm create other --project lab --driver test --memory 384").map_err(|e| format!("{e:#}"))
+    };
+    ensure!(create().is_err_and(|error| error.contains("quota_exceeded")));
+    fleet.line("vm resume web --wait")?;
+    eventually("the quota", BOOT_LIMIT, create)?;
+    assert_eq!(fleet.json(&["vm", "show", "web"])?["status"]["built"]["disks"][0]["source"]["empty_mib"], 16);
+    Ok(())
+}
+
 mod long {
     use super::*;
 

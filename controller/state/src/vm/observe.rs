@@ -222,7 +222,9 @@ fn is_built(draft: &mut Draft, vm: &mut Vm, told: Option<&Built>) -> Result<(), 
     }
     note_disks(draft, vm);
     untie(draft.state, vm);
+    let is_under_way = |built: &Built| built.note.is_empty() && draft.state.level() >= Level::LIVE_RESIZE;
     let message = match built {
+        Some(built) if !vm.status.pending.is_empty() && is_under_way(&built) => return Ok(()),
         Some(built) if !vm.status.pending.is_empty() => {
             let note = if built.note.is_empty() { String::new() } else { format!(" ({})", built.note) };
             let fields = vm.status.pending.join(", ");
@@ -289,6 +291,9 @@ fn runs(
     keep_disks_here(vm);
     kept::settle(draft, vm);
     if before == VmPhase::Starting {
+        if let Some(built) = vm.status.built.as_ref().filter(|_| draft.state.level() >= Level::LIVE_RESIZE) {
+            vm.status.pending = built.pending(&vm.spec);
+        }
         note_disks(draft, vm);
         if draft.state.restored_at() > Incarnation::default() {
             // The backup of the cluster may be older than the last migration.

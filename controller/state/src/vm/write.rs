@@ -387,7 +387,10 @@ fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected>
     if !built || same == *spec {
         return Ok(());
     }
-    if let Some(migration) = state.migration_of(vm).filter(|migration| migration.status.offline) {
+    if let Some(migration) = state
+        .migration_of(vm)
+        .filter(|migration| migration.status.offline || state.level() >= Level::LIVE_RESIZE)
+    {
         let message =
             format!("VM {} is being migrated (migration {})", vm.metadata.name, migration.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
@@ -424,6 +427,10 @@ fn rebuild(draft: &Draft, vm: &mut Vm, spec: &VmSpec) -> Result<(), Rejected> {
         if more != Reserved::default() {
             check_size(draft.state, host, asks)?;
         }
+    }
+    if size(spec) != size(&vm.spec) && draft.state.level() >= Level::LIVE_RESIZE {
+        // The host's refusal was of another size.
+        built.note.clear();
     }
     let withdrawn = withdrawn(&built, &vm.spec, spec);
     built.disks.extend(withdrawn);

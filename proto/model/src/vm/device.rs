@@ -143,10 +143,15 @@ impl Disk {
         self.asked_mib() != wanted.asked_mib() && self.becomes(wanted)
     }
 
-    /// Does `wanted` differ only in size and limits, which can change in place?
+    /// Is `wanted` the same disk, so that its size and limits can change in place?
     #[must_use]
     pub fn becomes(&self, wanted: &Self) -> bool {
-        Self { limits: wanted.limits, ..self.sized(wanted.asked_mib()) } == *wanted
+        Self {
+            limits: wanted.limits,
+            serial: wanted.serial.clone(),
+            boot_order: wanted.boot_order,
+            ..self.sized(wanted.asked_mib())
+        } == *wanted
     }
 
     /// Refuses another storage pool for an existing disk, because changing the spec does not move its data.

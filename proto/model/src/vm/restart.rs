@@ -71,6 +71,7 @@ impl Comparison<'_> {
         match (self.built.disks.iter().find(is_it), self.spec.disks.iter().find(is_it)) {
             (Some(has), Some(wants)) => {
                 has.becomes(wants)
+                    && (&has.serial, has.boot_order) == (&wants.serial, wants.boot_order)
                     && (!has.grows_to(wants) || self.can(DriverPower::GrowDisk))
                     && (has.limits == wants.limits || self.can(DriverPower::LimitDisk))
             }
