@@ -89,6 +89,16 @@ fn real_qemu_settings_are_kept_or_warned_of() -> anyhow::Result<()> {
             .success()
     );
     ensure!(fleet.line("event list --vm other")?.contains("filterref"));
+
+    fleet.line("vm set other --max-cpus 2 --max-memory 1G")?;
+    let script = "setmaxmem other 2G --config; start other; setvcpus other 2 --live; setvcpus other 1 --live";
+    let output = Command::new("virsh").args(["--connect", uri.trim(), script]).output()?;
+    let spec = fleet.vm("other")?.spec;
+    assert_eq!(
+        (spec.cpus, spec.mem_mib, spec.hotplug.max_mem_mib),
+        (2, 64, 2_048),
+        "no guest releases a vCPU: {output:?}"
+    );
     Ok(())
 }
 

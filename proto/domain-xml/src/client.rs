@@ -80,6 +80,10 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
     {
         (new.driver, new.accel) = (stored.driver, stored.accel);
     }
+    if new.hotplug.max_mem_mib == crate::hotplug::MEM_MIB_MAX {
+        // A higher maximum was cut when the document was read.
+        new.hotplug.max_mem_mib = new.hotplug.max_mem_mib.max(stored.hotplug.max_mem_mib);
+    }
     if let Some((vnc, stored)) = new.vnc.as_mut().zip(stored.vnc.as_ref()) {
         vnc.password = vnc.password.take().or_else(|| stored.password.clone());
     }

@@ -10,7 +10,7 @@ use super::{XmlError, unit};
 /// Every board and accelerator has room for so many.
 const CPUS_MAX: u32 = 255;
 /// Other managers write maxima that few hosts can start, such as 4 TiB. This fits into addresses of 39 bits.
-const MEM_MIB_MAX: u64 = 256 << 10;
+pub(super) const MEM_MIB_MAX: u64 = 256 << 10;
 
 /// All vCPUs, with those that are not plugged in.
 pub(super) fn possible_cpus(element: &mut Element<'_>) -> Result<u32, XmlError> {

@@ -155,7 +155,15 @@ async fn resize(session: &Session, domain: &Domain, flags: u32, edit: Edit<'_>) 
         return change_hardware(session, domain, flags & !MAXIMUM, edit).await;
     }
     change_live(session, &vm, impact, edit).await?;
-    until_followed(session, &vm, SHORT_WAIT).await
+    let followed = until_followed(session, &vm, SHORT_WAIT).await;
+    if followed.is_err() {
+        let undo = |spec: &mut VmSpec| {
+            (spec.cpus, spec.mem_mib) = (vm.spec.cpus, vm.spec.mem_mib);
+            Ok(())
+        };
+        change(session, &vm, impact, &undo).await?;
+    }
+    followed
 }
 
 /// Makes a change that a running machine cannot follow.
@@ -189,7 +197,12 @@ async fn set_autostart(session: Session, call: DomainSetAutostart) -> Result<()>
 
 async fn set_memory(session: Session, call: DomainSetMemoryFlags) -> Result<()> {
     resize(&session, &call.domain, call.flags, &|spec| {
-        spec.mem_mib = call.kib.div_ceil(1 << 10);
+        let mem_mib = call.kib.div_ceil(1 << 10);
+        if call.flags & MAXIMUM != 0 && spec.hotplug.max_mem_mib > 0 {
+            (spec.mem_mib, spec.hotplug.max_mem_mib) = (spec.mem_mib.min(mem_mib), mem_mib);
+        } else {
+            spec.mem_mib = mem_mib;
+        }
         Ok(())
     })
     .await
