@@ -40,6 +40,7 @@ pub struct Counters {
     /// Bytes moved since the start.
     pub traffic: Traffic,
     /// Time spent waiting since the start.
+    #[serde(default)]
     pub stalls: Stalls,
 }
 
