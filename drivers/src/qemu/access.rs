@@ -11,8 +11,8 @@ use dunlin_model::vm::{Disk, DiskCache, DiskFormat, DiskSource};
 use rustix::fs::{Mode, OFlags};
 use tokio::time::timeout;
 
+use super::block_nodes::{Access, FileKind};
 use super::caching::Aio;
-use super::command::{Access, FileKind};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
 use super::owner::Owner;

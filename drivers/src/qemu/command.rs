@@ -11,10 +11,10 @@ use dunlin_model::capabilities::Accel;
 use dunlin_model::vm::addresses::{disk_key, nic_key};
 use dunlin_model::vm::{Boot, Clock, DiskBus, Mac, MachineType, Topology, VmSpec, Vnc, VncPort};
 use dunlin_model::{Name, VmId};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::block_nodes::{Access, file_node, nodes};
 use super::boot_order::{BootOrder, ROM_BYTES};
-use super::caching::{self, Aio};
 use super::machine::Machine;
 use super::pci::{self, PciPorts};
 use super::sockets::Memory;
@@ -76,70 +76,6 @@ pub(super) struct HostResources<'a> {
     pub(super) passwords: &'a [RawFd],
     /// The ports of the devices.
     pub(super) ports: &'a PciPorts,
-}
-
-/// How a file of a disk is opened on this host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Access {
-    /// The name by which QEMU opens it: that of a set of descriptors, or its path.
-    pub(super) filename: String,
-    pub(super) kind: FileKind,
-    /// The page cache is bypassed in any case.
-    pub(super) is_direct: bool,
-    pub(super) aio: Aio,
-    /// The external data file of a qcow2.
-    pub(super) data_file: Option<Box<Access>>,
-    /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
-    pub(super) backing: Option<Box<(String, Access)>>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum FileKind {
-    #[default]
-    Regular,
-    /// A block device, for which QEMU has a driver of its own.
-    Device,
-    /// A file without direct I/O, whatever the other files of its disk have.
-    Buffered,
-}
-
-impl Access {
-    pub(super) fn named(filename: String) -> Self {
-        Self { filename, ..Self::default() }
-    }
-
-    /// QEMU's driver for the file.
-    pub(super) fn driver(&self) -> &'static str {
-        if self.kind == FileKind::Device { "host_device" } else { "file" }
-    }
-
-    /// The options of the file's block node.
-    fn file_options(&self, read_only: bool, cache: &Value) -> Value {
-        let mut options = json!({
-            "driver": self.driver(), "filename": self.filename, "locking": "on", "discard": "unmap",
-            "read-only": read_only, "cache": cache,
-        });
-        if self.kind == FileKind::Buffered {
-            options["cache"]["direct"] = json!(false);
-        }
-        if self.aio != Aio::Threads {
-            options["aio"] = json!(self.aio);
-        }
-        options
-    }
-
-    /// Adds the other files to the options of a format's block node. Their nodes have no names, and end with that one.
-    fn with_references(&self, mut format: Value, read_only: bool, cache: &Value) -> Value {
-        if let Some(data_file) = &self.data_file {
-            format["data-file"] = data_file.file_options(read_only, cache);
-        }
-        if let Some((driver, below)) = self.backing.as_deref() {
-            let file = below.file_options(true, cache);
-            let options = json!({ "driver": driver, "file": file, "read-only": true, "cache": cache });
-            format["backing"] = below.with_references(options, true, cache);
-        }
-        format
-    }
 }
 
 /// The word by which the process of this incarnation is found: no other process has it in its command line.
@@ -419,32 +355,6 @@ fn drive(words: &mut Words, launch: &Launch, index: usize, disk: &LaunchDisk, ac
         });
         words.pair("-blockdev", view.to_string());
     }
-}
-
-/// Name of the block node for the file below the node of a disk.
-pub(super) fn file_node(node: &str) -> String {
-    format!("{node}-file")
-}
-
-/// The two block nodes of a disk: its file and its format.
-pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: &Access) -> [Value; 2] {
-    let cache = caching::of_nodes(disk, access.is_direct);
-    let mut file = match &disk.network {
-        None => access.file_options(read_only, &cache),
-        Some(network) => {
-            let mut below = network_disk::options(network, node);
-            below["discard"] = json!("unmap");
-            below["read-only"] = json!(read_only);
-            below["cache"] = cache.clone();
-            below
-        }
-    };
-    file["node-name"] = json!(file_node(node));
-    let format = json!({
-        "driver": disk.format.as_str(), "node-name": node, "file": file_node(node), "discard": "unmap",
-        "read-only": read_only, "cache": cache,
-    });
-    [file, access.with_references(format, read_only, &cache)]
 }
 
 /// The options of a device that give its port, or else its slot.

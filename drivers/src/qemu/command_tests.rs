@@ -7,8 +7,9 @@ use dunlin_model::vm::{
 };
 use dunlin_model::{Incarnation, Secret};
 
-use super::{Access, FileKind, HostResources, Machine, Queues, arguments, local_disks, nodes};
+use super::{Access, HostResources, Machine, Queues, arguments, local_disks, nodes};
 use crate::hypervisor::{Launch, LaunchDisk, LaunchMode, LaunchNic, NetworkSource, Terms};
+use crate::qemu::block_nodes::FileKind;
 
 fn launch() -> Launch {
     Launch {

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::owner::{Answer, Owner, Verb};
 use super::save::failed;
-use super::{Qemu, VERB_DEADLINE, access, another, command, fail, network_disk};
+use super::{Qemu, VERB_DEADLINE, access, another, block_nodes, command, fail, network_disk};
 use crate::error::DriverErrorKind::Refused;
 use crate::hypervisor::{DriverResult, LaunchDisk, SnapshotDisk, SnapshotParts};
 use crate::nbd::{self, NbdDisk};
@@ -258,7 +258,7 @@ impl Qemu {
 /// Opens a disk that no process has open, with its current content.
 pub(super) async fn read_offline(vm: VmId, disk: &LaunchDisk, folder: PathBuf) -> DriverResult<NbdDisk> {
     let access = access::by_path(disk).await.map_err(|fault| fault.of(READ))?;
-    let [mut file, mut image] = command::nodes(disk, &command::node(0), true, &access);
+    let [mut file, mut image] = block_nodes::nodes(disk, &command::node(0), true, &access);
     network_disk::log_in_as(&mut file, vm);
     image["file"] = file;
     let disks = std::slice::from_ref(disk);

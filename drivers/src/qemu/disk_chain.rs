@@ -11,9 +11,9 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 
+use super::block_nodes::{Access, FileKind};
 use super::boot_file;
 use super::caching::{self, Aio};
-use super::command::{Access, FileKind};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
 use crate::disk_file::references::{Descriptor, guess_format, references};

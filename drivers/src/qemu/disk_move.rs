@@ -27,7 +27,7 @@ use super::fault::Fault;
 use super::owner::{Answer, Owner, RETRY_EVERY};
 use super::qmp::Event;
 use super::record::{Moving, Stage};
-use super::{COMMAND_DEADLINE, command, pci};
+use super::{COMMAND_DEADLINE, block_nodes, pci};
 use crate::clock::now_ms;
 use crate::hypervisor::{DeviceName, DiskMove, DiskMoveState, LaunchDisk};
 
@@ -172,7 +172,7 @@ impl Owner {
 
     async fn begin_copy(&mut self, moving: &Moving, to: &LaunchDisk, max_mib_s: u64) -> Result<(), Fault> {
         let access = self.pass_disk(to, false).await?;
-        for part in command::nodes(to, &moving.to, false, &access) {
+        for part in block_nodes::nodes(to, &moving.to, false, &access) {
             self.qmp.run("blockdev-add", part).await?;
         }
         // The guest does not notice if the new file cannot be written. It is not slowed down by the speed limit either, since its
@@ -409,7 +409,7 @@ impl Owner {
     async fn clear_move(&mut self, moving: &Moving, rest: &str) -> Result<(), Fault> {
         // It does not exist if QEMU refused to begin the copy.
         let _ = self.qmp.run("job-dismiss", json!({ "id": moving.job() })).await;
-        for part in [rest.to_owned(), command::file_node(rest)] {
+        for part in [rest.to_owned(), block_nodes::file_node(rest)] {
             self.remove_node(&part).await?;
         }
         self.record.moving = None;
@@ -438,7 +438,7 @@ mod tests {
     fn a_copy_has_a_name_of_its_own() {
         let copy = beside("disk0");
         assert_eq!((copy.as_str(), beside(&copy).as_str()), ("disk0-b", "disk0"));
-        let longest = command::file_node(&beside(&pci::plugged_node(u32::from(u16::MAX))));
+        let longest = block_nodes::file_node(&beside(&pci::plugged_node(u32::from(u16::MAX))));
         assert!(longest.len() < 32, "{longest}");
     }
 

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::command::{escaped, file_node};
+use super::block_nodes::file_node;
+use super::command::escaped;
 use super::fault::Fault;
 use super::owner::Owner;
 use super::qmp::QmpError;

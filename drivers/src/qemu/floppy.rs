@@ -3,8 +3,8 @@
 use dunlin_model::vm::MachineType;
 
 use super::access;
+use super::block_nodes::{Access, nodes};
 use super::caching::Aio;
-use super::command::{Access, nodes};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
 use crate::hypervisor::Launch;

@@ -7,9 +7,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::block_nodes::Access;
 use super::boot_file::BootFile;
 use super::caching::Aio;
-use super::command::{self, Access, HostResources};
+use super::command::{self, HostResources};
 use super::confinement::{Confinement, Grant};
 use super::disk_chain::{cannot, open_file};
 use super::fault::Fault;

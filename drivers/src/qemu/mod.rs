@@ -18,6 +18,7 @@ mod activate;
 mod adjust;
 mod affinity;
 mod agent;
+mod block_nodes;
 mod boot_file;
 mod boot_order;
 mod caching;

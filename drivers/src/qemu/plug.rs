@@ -16,8 +16,8 @@ use super::pci::{self, PciDevice};
 use super::qmp::QmpError;
 use super::tap::{self, Queues};
 use super::{
-    boot_order, ceph_key, change_log, command, copy_before_write, disk_device, disk_server, machine,
-    network_disk, tuning,
+    block_nodes, boot_order, ceph_key, change_log, command, copy_before_write, disk_device, disk_server,
+    machine, network_disk, tuning,
 };
 use crate::hypervisor::{Device, DeviceName, LaunchDisk, LaunchNic};
 
@@ -153,7 +153,7 @@ impl Owner {
         let disk = &disk;
         let there = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
         let has = |name: &Value| there.as_array().into_iter().flatten().any(|one| one["node-name"] == *name);
-        if disk.network.is_some() && !has(&json!(command::file_node(node))) {
+        if disk.network.is_some() && !has(&json!(block_nodes::file_node(node))) {
             tokio::select! {
                 _ = self.process.gone() => return Err(QmpError::Closed("QEMU ended".to_owned()).into()),
                 probed = disk_server::probe(&self.site, self.record.vm, disk) => probed?,
@@ -165,7 +165,7 @@ impl Owner {
             self.qmp.run("object-add", secret).await?;
         }
         let access = self.pass_disk(disk, disk.read_only).await?;
-        for mut part in command::nodes(disk, node, disk.read_only, &access) {
+        for mut part in block_nodes::nodes(disk, node, disk.read_only, &access) {
             if part["driver"] == "nbd" {
                 // The server may have become silent since the probe.
                 part["open-timeout"] = json!(disk_server::ANSWER_DEADLINE.as_secs());
@@ -310,7 +310,7 @@ impl Owner {
                 tolerate_absent(gone)?;
             }
             DeviceName::Disk(disk) => {
-                for part in [command::view(node), node.to_owned(), command::file_node(node)] {
+                for part in [command::view(node), node.to_owned(), block_nodes::file_node(node)] {
                     self.remove_node(&part).await?;
                 }
                 let secret = json!({ "id": network_disk::secret_id(node) });

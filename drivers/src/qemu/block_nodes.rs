@@ -1,0 +1,97 @@
+//! The options of the block nodes by which QEMU opens a disk, for its command line and its monitor.
+
+use serde_json::{Value, json};
+
+use super::caching::{self, Aio};
+use super::network_disk;
+use crate::hypervisor::LaunchDisk;
+
+/// How a file of a disk is opened on this host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Access {
+    /// The name by which QEMU opens it: that of a set of descriptors, or its path.
+    pub(super) filename: String,
+    pub(super) kind: FileKind,
+    /// The page cache is bypassed in any case.
+    pub(super) is_direct: bool,
+    pub(super) aio: Aio,
+    /// The external data file of a qcow2.
+    pub(super) data_file: Option<Box<Access>>,
+    /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
+    pub(super) backing: Option<Box<(String, Access)>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum FileKind {
+    #[default]
+    Regular,
+    /// A block device, for which QEMU has a driver of its own.
+    Device,
+    /// A file without direct I/O, whatever the other files of its disk have.
+    Buffered,
+}
+
+impl Access {
+    pub(super) fn named(filename: String) -> Self {
+        Self { filename, ..Self::default() }
+    }
+
+    /// QEMU's driver for the file.
+    pub(super) fn driver(&self) -> &'static str {
+        if self.kind == FileKind::Device { "host_device" } else { "file" }
+    }
+
+    /// The options of the file's block node.
+    fn file_options(&self, read_only: bool, cache: &Value) -> Value {
+        let mut options = json!({
+            "driver": self.driver(), "filename": self.filename, "locking": "on", "discard": "unmap",
+            "read-only": read_only, "cache": cache,
+        });
+        if self.kind == FileKind::Buffered {
+            options["cache"]["direct"] = json!(false);
+        }
+        if self.aio != Aio::Threads {
+            options["aio"] = json!(self.aio);
+        }
+        options
+    }
+
+    /// Adds the other files to the options of a format's block node. Their nodes have no names, and end with that one.
+    fn with_references(&self, mut format: Value, read_only: bool, cache: &Value) -> Value {
+        if let Some(data_file) = &self.data_file {
+            format["data-file"] = data_file.file_options(read_only, cache);
+        }
+        if let Some((driver, below)) = self.backing.as_deref() {
+            let file = below.file_options(true, cache);
+            let options = json!({ "driver": driver, "file": file, "read-only": true, "cache": cache });
+            format["backing"] = below.with_references(options, true, cache);
+        }
+        format
+    }
+}
+
+/// Name of the block node for the file below the node of a disk.
+pub(super) fn file_node(node: &str) -> String {
+    format!("{node}-file")
+}
+
+/// The two block nodes of a disk: its file and its format.
+pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: &Access) -> [Value; 2] {
+    let cache = caching::of_nodes(disk, access.is_direct);
+    let mut file = match &disk.network {
+        None => access.file_options(read_only, &cache),
+        Some(network) => {
+            let mut below = network_disk::options(network, node);
+            below["discard"] = json!("unmap");
+            below["read-only"] = json!(read_only);
+            below["cache"] = cache.clone();
+            below
+        }
+    };
+    file["node-name"] = json!(file_node(node));
+    let format = json!({
+        "driver": disk.format.as_str(), "node-name": node, "file": file_node(node), "discard": "unmap",
+        "read-only": read_only, "cache": cache,
+    });
+    [file, access.with_references(format, read_only, &cache)]
+}
