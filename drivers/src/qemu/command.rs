@@ -23,8 +23,12 @@ use super::{boot_file, disk_device, display_port, floppy, network_disk, scsi, tu
 use crate::hypervisor::{DeviceName, Launch, LaunchDisk, LaunchMode, LaunchNic};
 
 /// Size of QEMU's cache of translated code, MiB. The default of up to 1 GiB suits a host with one guest. With 32
-/// MiB, Linux was measured to boot as fast, and a guest takes at least 20 MiB less memory.
+/// MiB, a small Linux was measured to boot as fast, and takes at least 20 MiB less memory.
 const TCG_CACHE_MIB: u32 = 32;
+/// A whole distribution overflows that cache, and spends a third of its boot on translating the same code again.
+const LARGE_TCG_CACHE_MIB: u32 = 256;
+/// Guests with this much memory are taken to run one.
+const LARGE_GUEST_MIB: u64 = 512;
 /// How many automatic VNC ports are tried above 5900: as many as there may be guests on a crowded host.
 pub(super) const VNC_PORTS: u16 = 9999;
 /// The port of VNC display 0.
@@ -212,7 +216,7 @@ fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
         words.pair("-machine", "smm=on");
         words.pair("-global", "driver=cfi.pflash01,property=secure,value=on");
     }
-    words.pair("-accel", accel(host.machine.accel, host.ports));
+    words.pair("-accel", accel(host.machine.accel, spec, host.ports));
     words.pair("-cpu", &host.machine.cpu);
     size(words, spec, host.ports);
     if spec.clock == Clock::Local {
@@ -293,13 +297,14 @@ fn tpm(words: &mut Words, fd: RawFd) {
     words.pair("-device", "tpm-crb,tpmdev=tpm0");
 }
 
-fn accel(accel: Accel, ports: &PciPorts) -> String {
+fn accel(accel: Accel, spec: &VmSpec, ports: &PciPorts) -> String {
+    let cache_mib = if spec.mem_mib < LARGE_GUEST_MIB { TCG_CACHE_MIB } else { LARGE_TCG_CACHE_MIB };
     match accel {
         Accel::Kvm => "kvm".to_owned(),
         // A new thread needs a free region of the cache, and QEMU aborts if there is none (its tcg/region.c).
-        _ if ports.vcpus.is_some() => format!("tcg,tb-size={TCG_CACHE_MIB},thread=single"),
+        _ if ports.vcpus.is_some() => format!("tcg,tb-size={cache_mib},thread=single"),
         Accel::Tcg | Accel::Simulated | Accel::Container | Accel::Uml | Accel::Hypervisor => {
-            format!("tcg,tb-size={TCG_CACHE_MIB}")
+            format!("tcg,tb-size={cache_mib}")
         }
     }
 }
