@@ -56,6 +56,9 @@ async fn find(site: &Site) -> FastPath {
             "fewer enlightenments for Windows",
             boots_with(accel, support, ["-cpu", &cpu::with_all_enlightenments()]).await,
         );
+    if !probe::hardware(site).await.exports_from_threads {
+        fallbacks.push("no I/O threads by default (they can crash QEMU before release 9)".to_owned());
+    }
     FastPath { vhost_net, aio, newer_enlightenments, fallbacks }
 }
 

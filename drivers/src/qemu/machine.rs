@@ -63,8 +63,10 @@ pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> 
         // The guest does not see which thread serves its disks, so it can still migrate to and from any host.
         io_threads: if accel == Accel::Tcg && hardware.loses_interrupts {
             0
-        } else {
+        } else if hardware.exports_from_threads {
             tuning::io_threads(spec)
+        } else {
+            spec.io_threads
         },
         has_scsi_thread: hardware.exports_from_threads,
         has_queue_reset: hardware.has_queue_reset,
