@@ -96,7 +96,7 @@ fn real_qemu_settings_are_kept_or_warned_of() -> anyhow::Result<()> {
     let spec = fleet.vm("other")?.spec;
     assert_eq!(
         (spec.cpus, spec.mem_mib, spec.hotplug.max_mem_mib),
-        (2, 64, 2_048),
+        (2, 2_048, 2_048),
         "no guest releases a vCPU: {output:?}"
     );
     Ok(())

@@ -197,11 +197,10 @@ async fn set_autostart(session: Session, call: DomainSetAutostart) -> Result<()>
 
 async fn set_memory(session: Session, call: DomainSetMemoryFlags) -> Result<()> {
     resize(&session, &call.domain, call.flags, &|spec| {
-        let mem_mib = call.kib.div_ceil(1 << 10);
+        spec.mem_mib = call.kib.div_ceil(1 << 10);
+        // For libvirt the maximum is `<memory>`, the size at boot, and not `<maxMemory>`.
         if call.flags & MAXIMUM != 0 && spec.hotplug.max_mem_mib > 0 {
-            (spec.mem_mib, spec.hotplug.max_mem_mib) = (spec.mem_mib.min(mem_mib), mem_mib);
-        } else {
-            spec.mem_mib = mem_mib;
+            spec.hotplug.max_mem_mib = spec.hotplug.max_mem_mib.max(spec.mem_mib);
         }
         Ok(())
     })
