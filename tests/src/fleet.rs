@@ -1,9 +1,10 @@
 //! A cluster of real processes on this machine. `dunlin up` starts it, and it is removed when dropped.
 
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -44,6 +45,7 @@ pub struct Fleet {
     subnet: String,
     port: u16,
     is_isolated: bool,
+    _slot: UnixListener,
 }
 
 /// Output and exit status of a command.
@@ -57,8 +59,23 @@ pub struct Output {
     pub stderr: String,
 }
 
-/// Counts the clusters of this process, so that each gets its own addresses.
-static FLEETS: AtomicU32 = AtomicU32::new(0);
+/// So many clusters fit below the ports that the kernel gives to connections, so that the port of a killed controller stays free.
+const SLOTS: u16 = 790;
+
+/// Finds a subnet and a first port that no other cluster has. They are locked for as long as the socket is open.
+fn reserve_slot() -> anyhow::Result<(String, u16, UnixListener)> {
+    let first = u16::try_from(std::process::id() % u32::from(SLOTS))?;
+    let addresses = std::fs::read_to_string("/proc/thread-self/net/fib_trie")?;
+    let reserve = |slot: u16| {
+        let subnet = format!("10.{}.{}", 100 + slot / 250, slot % 250);
+        let lock =
+            UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("dunlin-test-{slot}")).ok()?)
+                .ok()?;
+        // A test that was killed leaves its bridge behind.
+        (!addresses.contains(&format!(" {subnet}."))).then_some((subnet, 20_000 + slot * 16, lock))
+    };
+    (first..SLOTS).chain(0..first).find_map(reserve).context("no subnet is free for a cluster")
+}
 
 impl Fleet {
     /// Starts a cluster, and waits until every host is up.
@@ -73,11 +90,8 @@ impl Fleet {
 
     fn start_as(options: FleetOptions, is_isolated: bool) -> anyhow::Result<Self> {
         let root = tempfile::Builder::new().prefix("dl").tempdir()?;
-        let number = std::process::id().wrapping_mul(7).wrapping_add(FLEETS.fetch_add(1, Ordering::Relaxed));
-        let subnet = format!("10.{}.{}", 100 + number / 250 % 100, number % 250);
-        // Below the ports that the kernel gives to connections, so that the port of a killed controller stays free.
-        let port = 20_000 + u16::try_from(number % 790)? * 16;
-        let fleet = Self { root, options, subnet, port, is_isolated };
+        let (subnet, port, slot) = reserve_slot()?;
+        let fleet = Self { root, options, subnet, port, is_isolated, _slot: slot };
         fleet.up()?;
         Ok(fleet)
     }
