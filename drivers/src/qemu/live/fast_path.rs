@@ -153,19 +153,23 @@ mod nested {
         on_host(&format!("ip address flush dev {tap}"));
     }
 
-    /// Waits until the kernel has held the vCPUs back twenty more times.
-    async fn assert_is_throttled(fleet: &Fleet, qemu: &Qemu) {
+    /// Checks the limit of the guest's two vCPUs, and returns its cgroup.
+    async fn assert_is_limited(fleet: &Fleet, qemu: &Qemu, limit_milli: u32) -> String {
         let cgroup = format!(
             "/sys/fs/cgroup/dunlin-guests/guest-{}.{}",
             fleet.vm,
             fleet.guest(qemu).await.incarnation
         );
-        assert_eq!(
-            on_host(&format!(
-                "cd {cgroup}; echo $(cat cpu.weight vcpus/cpu.max; wc -l <vcpus/cgroup.threads)"
-            )),
-            "50 40000 100000 2"
-        );
+        let found = on_host(&format!(
+            "cd {cgroup}; echo $(cat cpu.weight vcpus/cpu.max; wc -l <vcpus/cgroup.threads)"
+        ));
+        assert_eq!(found, format!("50 {} 100000 2", limit_milli * 100));
+        cgroup
+    }
+
+    /// Waits until the kernel has held the vCPUs back twenty more times.
+    async fn assert_is_throttled(fleet: &Fleet, qemu: &Qemu) {
+        let cgroup = assert_is_limited(fleet, qemu, 400).await;
         let count = || {
             on_host(&format!("sed -n 's/^nr_throttled //p' {cgroup}/vcpus/cpu.stat"))
                 .parse::<u64>()
@@ -201,7 +205,8 @@ mod nested {
         a.adjust(fleet.vm, Adjustment::CpuTune(tune)).await.expect("tune");
         assert_is_throttled(&fleet, &a).await;
         // Emulated twice over, the guest needs more than that for its timers.
-        a.adjust(fleet.vm, Adjustment::CpuTune(CpuTune::default())).await.expect("tune");
+        launch.spec.cpu_tune = CpuTune { limit_milli: 1_500, ..tune };
+        a.adjust(fleet.vm, Adjustment::CpuTune(launch.spec.cpu_tune)).await.expect("tune");
 
         let first = fleet.cpuid("a", a).await;
         let [mut qemu, without_vhost, c] = ["a", "b", "c"].map(|host| fleet.driver(host));
@@ -209,6 +214,7 @@ mod nested {
         for (to, interface, vhost_threads) in [(without_vhost, "tb", 0), (c, "tc", 2)] {
             let incoming = Launch { nics: vec![tap(interface)], ..fleet.receiver(&qemu, &launch).await };
             qemu = fleet.move_between(qemu, to, incoming).await;
+            assert_is_limited(&fleet, &qemu, 1_500).await;
             assert_queues_work(&fleet, &qemu, interface, vhost_threads).await;
         }
         assert_eq!(fleet.cpuid("c", qemu).await, first);
