@@ -203,8 +203,11 @@ proptest! {
         for one in plan.moves() {
             let load = fleet.vm(fleet.find_vm(one.vm).unwrap()).load;
             prop_assert!(load.is_some_and(|load| load.sampled_ms == NOW_MS && load.cpu_mean_milli < 1 << 40));
-            prop_assert!(one.gain_cpu_ms * 100 >= one.cost_cpu_ms * thresholds.gain_percent);
+            prop_assert!(one.gain_cpu_ms == 0 || one.gain_cpu_ms * 100 >= one.cost_cpu_ms * thresholds.gain_percent);
         }
+        // The last move of an exchange pays for those that make its room.
+        let (gain, cost) = plan.moves().fold((0, 0), |sum, one| (sum.0 + one.gain_cpu_ms, sum.1 + one.cost_cpu_ms));
+        prop_assert!(gain * 100 >= cost * thresholds.gain_percent);
         prop_assert_eq!(plan, balance(&fleet, &ask));
     }
 
