@@ -67,8 +67,11 @@ mod long {
             let agent = fleet.agent(host)?;
             let line = std::fs::read_to_string(format!("/proc/{}/cmdline", agent.pid))?;
             agent.kill()?;
-            let words: Vec<_> =
-                line.split_terminator('\0').skip(1).chain(["--sim-mem-mib", "2097152"]).collect();
+            let words: Vec<_> = line
+                .split_terminator('\0')
+                .skip(1)
+                .chain(["--sim-mem-mib", "2097152", "--migration-address", "127.0.0.1"])
+                .collect();
             agents.push(dunlin_tests::Background::start(&mut fleet.command(&words)?)?);
         }
         fleet.line("vm create big --driver test --memory 1T --start")?;
