@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 pub use self::problem::HostProblem;
 use crate::local_pool::is_local;
-use crate::network::HostNetwork;
+use crate::network::{HostNetwork, HostNetworking};
 use crate::{HostId, Level, Name, PoolId};
 
 /// What an agent reports about its host.
@@ -56,6 +56,9 @@ pub struct HostCapabilities {
     /// Why the host cannot close to its guests all that `isolation.closed_ports` closes. Empty: it can, or there is nothing to close.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub closed_ports_problem: String,
+    /// What it has for all managed networks together.
+    #[serde(default, skip_serializing_if = "HostNetworking::is_empty")]
+    pub networking: HostNetworking,
     /// SHA-256 of images that are complete on this host, at most 64.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub images: BTreeSet<String>,
@@ -131,6 +134,9 @@ impl HostCapabilities {
         {
             return Level::FAST_PATH;
         }
+        if !self.networking.is_empty() || self.managed_networks.values().any(|network| network.degraded) {
+            return Level::MORE_NETWORKING;
+        }
         if !self.closed_ports_problem.is_empty() {
             return Level::ISOLATION;
         }
@@ -179,6 +185,10 @@ impl HostCapabilities {
         }
         if level < Level::ISOLATION {
             self.closed_ports_problem.clear();
+        }
+        if level < Level::MORE_NETWORKING {
+            self.networking = HostNetworking::default();
+            self.managed_networks.values_mut().for_each(|network| network.degraded = false);
         }
         if level < Level::NETWORKS {
             self.managed_networks.clear();

@@ -10,6 +10,7 @@ use crate::headroom::Headroom;
 use crate::hours::Hours;
 use crate::isolation::Isolation;
 use crate::migration::MigrationSettings;
+use crate::network::Networking;
 use crate::power_saving::PowerSaving;
 use crate::{ClusterId, ControllerId, Incarnation, Invalid, Level, Resource, Timestamp, invalid::in_range};
 
@@ -72,6 +73,9 @@ pub struct ClusterSpec {
     /// Restrictions for guests, members and API tokens. An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "Isolation::is_default")]
     pub isolation: Isolation,
+    /// The addresses that projects can use. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "Networking::is_default")]
+    pub networking: Networking,
     /// How drains and the balancer migrate VMs. An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "MigrationSettings::is_default")]
     pub migration: MigrationSettings,
@@ -188,6 +192,7 @@ impl Default for ClusterSpec {
             ha: HaSettings::default(),
             power_saving: PowerSaving::default(),
             isolation: Isolation::default(),
+            networking: Networking::default(),
             headroom: Headroom::default(),
             migration: MigrationSettings::default(),
         }
@@ -210,6 +215,7 @@ impl ClusterSpec {
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         self.power_saving.validate()?;
         self.isolation.validate()?;
+        self.networking.validate()?;
         self.headroom.validate()?;
         self.migration.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)

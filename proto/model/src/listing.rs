@@ -48,7 +48,8 @@ fn searchable(object: &Object, text: &mut String) {
         Object::Vm(vm) => {
             let mut macs = vm.spec.nics.iter().filter_map(|nic| nic.mac);
             let mut guests = vm.status.guest.iter();
-            let mut assigned = vm.status.ports.iter().flat_map(crate::network::Port::addresses);
+            let mut assigned =
+                vm.status.ports.iter().flat_map(|port| port.addresses().chain(port.floating.map(Into::into)));
             let assigned = assigned.try_for_each(|address| write!(text, "{address} "));
             assigned.and(macs.try_for_each(|mac| write!(text, "{mac} "))).and(guests.try_for_each(|guest| {
                 let mut addresses = guest.interfaces.iter().flat_map(|interface| &interface.addresses);

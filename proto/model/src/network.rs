@@ -21,8 +21,11 @@ macro_rules! serde_as_text {
 
 mod check;
 mod closed;
+mod cluster;
+mod floating;
 mod port;
 mod ranges;
+mod reservation;
 mod security_group;
 mod subnet;
 mod table;
@@ -39,16 +42,19 @@ use serde::{Deserialize, Serialize};
 
 pub use self::check::{HostCheck, NetworkCheck, ProbeRequest, ProbeResponse};
 pub use self::closed::{ClosedServer, ClosedService};
+pub use self::cluster::{HostNetworking, Networking};
+pub use self::floating::Floating;
 pub use self::port::{Flow, OPEN_HOST_PORTS, Port, PublishedPort, Transport};
 pub use self::ranges::Ranges;
+pub use self::reservation::Reservation;
 pub use self::security_group::{
     Direction, Protocol, SecurityGroup, SecurityGroupSpec, SecurityGroupStatus, SecurityRule,
 };
 pub use self::subnet::{AddressRange, Subnet, link_local};
 pub use self::table::{NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
-pub(crate) use self::validate::validate_vlans;
+pub(crate) use self::validate::{DNS_MAX, validate_vlans};
 use crate::mac::Mac;
-use crate::{Name, NetworkId, Resource};
+use crate::{Level, Name, NetworkId, Resource};
 
 /// The network that agents have without `--network`. A managed network can replace it.
 pub const DEFAULT_NETWORK: &str = "default";
@@ -56,14 +62,12 @@ pub const DEFAULT_NETWORK: &str = "default";
 pub const GATEWAY_MAC: Mac = Mac([0x02, 0x64, 0x6c, 0, 0, 1]);
 /// The UDP port on which hosts receive VXLAN (RFC 7348).
 pub const VXLAN_PORT: u16 = 4789;
+/// The UDP port on which hosts receive WireGuard. The usual one is left to their own VPNs.
+pub const WIREGUARD_PORT: u16 = 4787;
+/// How the names of the bridges that agents make begin.
+pub const BRIDGE_PREFIX: &str = "dlnet";
 /// The usual MTU of Ethernet, bytes.
 pub const ETHERNET_MTU: u16 = 1500;
-
-/// What VXLAN adds to a guest's packet between hosts with such an address, bytes.
-#[must_use]
-pub const fn vxlan_overhead_bytes(host: IpAddr) -> u16 {
-    if host.is_ipv4() { 50 } else { 70 }
-}
 
 /// One network.
 pub type Network = Resource<NetworkId, NetworkSpec, NetworkStatus>;
@@ -87,7 +91,7 @@ pub struct NetworkSpec {
     /// The VLANs that NICs may choose on a LAN without `vlan`. Empty: any, with the right to operate hosts.
     #[serde(default, skip_serializing_if = "Ranges::is_empty")]
     pub trunk: Ranges,
-    /// The IPv4 subnet. On a LAN it switches DHCP on.
+    /// The IPv4 subnet. On a LAN it switches DHCP on. A project's overlay gets a free one by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet: Option<Subnet>,
     /// The IPv6 subnet of an overlay, a /64. By default it gets a unique local one.
@@ -102,7 +106,7 @@ pub struct NetworkSpec {
     /// The address of the router. By default: the first of the subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Ipv4Addr>,
-    /// The DNS servers that DHCP names on a LAN.
+    /// The DNS servers that DHCP names. On an overlay the default is the gateway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dns: Vec<Ipv4Addr>,
     /// The overlay has no way to the outside.
@@ -117,6 +121,18 @@ pub struct NetworkSpec {
     /// Agents define this network with `--network`. The cluster only lists it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host_defined: bool,
+    /// The overlay only carries frames: it has no gateway, DHCP, DNS or filters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_subnet: bool,
+    /// Guests get their IPv6 address by DHCPv6, and not from their MAC address. On for a new overlay; an update without it keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dhcp6: Option<bool>,
+    /// The overlay is carried by WireGuard. An update without this field keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// Addresses that are assigned to no NIC automatically, or only to one with a given MAC address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<Reservation>,
 }
 
 /// State of a network.
@@ -148,6 +164,9 @@ pub struct HostNetwork {
     /// What does not work although they can.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub warning: String,
+    /// The warning is about traffic that guests are losing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub degraded: bool,
 }
 
 impl HostNetwork {
@@ -171,7 +190,7 @@ impl NetworkSpec {
     /// Do its guests reach the outside with the address of their host?
     #[must_use]
     pub const fn has_nat(&self) -> bool {
-        self.is_overlay() && !self.isolated
+        self.has_gateway() && !self.isolated
     }
 
     /// May VMs of this project use it?
@@ -206,6 +225,47 @@ impl NetworkSpec {
     /// Its IPv4 and IPv6 subnets.
     pub fn subnets(&self) -> impl Iterator<Item = Subnet> + use<> {
         self.subnet.into_iter().chain(self.subnet6)
+    }
+
+    /// Is it an overlay on which each host serves its guests?
+    #[must_use]
+    pub const fn has_gateway(&self) -> bool {
+        self.is_overlay() && !self.no_subnet
+    }
+
+    /// Does its gateway serve DHCPv6?
+    #[must_use]
+    pub fn has_dhcp6(&self) -> bool {
+        self.dhcp6 == Some(true) && !self.no_ipv6
+    }
+
+    /// Is it carried by WireGuard?
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.encrypted == Some(true)
+    }
+
+    /// What the tunnels of an overlay add to a guest's packet between hosts with such an address, bytes.
+    #[must_use]
+    pub fn overhead_bytes(&self, host: IpAddr) -> u16 {
+        let (ipv4, ipv6, vxlan, wireguard) = (20, 40, 30, 40);
+        let outer = if host.is_ipv4() { ipv4 } else { ipv6 };
+        outer + vxlan + if self.is_encrypted() { wireguard + ipv6 } else { 0 }
+    }
+
+    /// The bridge of its guests on every host, if the network has this number.
+    #[must_use]
+    pub fn bridge_name(&self, vni: u32) -> String {
+        self.bridge.clone().unwrap_or_else(|| format!("{BRIDGE_PREFIX}{vni:06x}"))
+    }
+
+    /// The lowest feature level at which every controller and agent can read this spec.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let is_newer = self.dhcp6.or(self.encrypted).is_some()
+            || !self.reserved.is_empty()
+            || (self.is_overlay() && (self.subnet.is_none() || !self.dns.is_empty()));
+        if is_newer { Level::MORE_NETWORKING } else { Level::NETWORKS }
     }
 }
 

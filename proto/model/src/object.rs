@@ -159,6 +159,9 @@ impl Object {
             }
             Self::Host(host) => host.spec.bmc.as_ref().map_or(Level::OLDEST, |bmc| bmc.level()),
             Self::Notifier(notifier) => notifier.spec.level(),
+            Self::Network(network) => network.spec.level(),
+            Self::SecurityGroup(group) => group.spec.level(),
+            Self::Cluster(cluster) if !cluster.spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::Cluster(cluster) if !cluster.spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::Cluster(cluster) if !cluster.spec.headroom.is_default() => Level::MEMORY_HEADROOM,
             Self::Cluster(cluster) if !cluster.spec.isolation.is_default() => Level::ISOLATION,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::bmc::{Bmc, IpmiPrivilege};
+use crate::network::NetworkSpec;
 use crate::notifier::NotifierSpec;
 use crate::rights::{RoleRule, RoleSpec};
 use crate::vm::built::OLDER_LAYOUT_MAX;
@@ -60,6 +61,10 @@ impl Object {
             Self::Volume(volume) if level < Level::STREAMED_UPLOADS => {
                 volume.spec.upload.iter_mut().for_each(|file| file.size_bytes = file.size_bytes.max(1));
             }
+            Self::Network(network) if level < Level::MORE_NETWORKING => network.spec.clear_newer_settings(),
+            Self::SecurityGroup(group) if level < Level::MORE_NETWORKING => {
+                group.spec.rules.retain(|rule| rule.protocol_number.is_none());
+            }
             Self::Role(role) => role.spec.lower(level),
             Self::Pool(pool) => pool.spec.lower(level),
             Self::Image(image) if level < Level::PROJECT_IMAGES && image.spec.pool.is_none() => {
@@ -74,6 +79,7 @@ impl Object {
     fn is_known(&self, level: Level) -> bool {
         let about = match self {
             Self::Event(event) => event.spec.about.kind.facts().since,
+            Self::Network(network) if network.spec.no_subnet => Level::MORE_NETWORKING,
             Self::Task(task) => task.spec.act.level().max(task.spec.kind.facts().since),
             _ => Level::OLDEST,
         };
@@ -280,6 +286,9 @@ impl Nic {
         if level < Level::DEVICE_SETTINGS {
             (self.link_down, self.boot_order) = Default::default();
         }
+        if level < Level::MORE_NETWORKING {
+            (self.floating, self.default_route, self.prefix_len, self.gateway, self.dns) = Default::default();
+        }
         if level < Level::NETWORKS {
             *self = self.card();
         }
@@ -288,6 +297,16 @@ impl Nic {
         }
         if level < Level::MORE_MACHINE && self.model == NicModel::E1000e {
             self.model = NicModel::E1000;
+        }
+    }
+}
+
+impl NetworkSpec {
+    /// Leaves out the settings of [`Level::MORE_NETWORKING`].
+    fn clear_newer_settings(&mut self) {
+        (self.dhcp6, self.encrypted, self.reserved) = Default::default();
+        if self.is_overlay() {
+            self.dns.clear();
         }
     }
 }

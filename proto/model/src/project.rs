@@ -61,6 +61,12 @@ pub struct Quota {
     /// The same for the disks and volumes in a storage pool, MiB, by the name of the pool.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools_mib: BTreeMap<Name, u64>,
+    /// Maximum number of networks that belong to the project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub networks: Option<u64>,
+    /// Maximum number of floating addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating_addresses: Option<u64>,
 }
 
 /// State of a project.
@@ -85,6 +91,16 @@ pub struct Used {
     /// The part of that in each storage pool, MiB.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools_mib: BTreeMap<Name, u64>,
+    /// Number of networks that belong to the project.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub networks: u64,
+    /// Number of floating addresses.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub floating_addresses: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Used {
@@ -92,6 +108,8 @@ impl Used {
     #[must_use]
     pub fn plus(mut self, other: &Self) -> Self {
         self.vms += other.vms;
+        self.networks += other.networks;
+        self.floating_addresses += other.floating_addresses;
         self.vcpus += other.vcpus;
         self.mem_mib += other.mem_mib;
         self.storage_mib = self.storage_mib.saturating_add(other.storage_mib);
@@ -106,6 +124,8 @@ impl Used {
     #[must_use]
     pub fn minus(mut self, other: &Self) -> Self {
         self.vms = self.vms.saturating_sub(other.vms);
+        self.networks = self.networks.saturating_sub(other.networks);
+        self.floating_addresses = self.floating_addresses.saturating_sub(other.floating_addresses);
         self.vcpus = self.vcpus.saturating_sub(other.vcpus);
         self.mem_mib = self.mem_mib.saturating_sub(other.mem_mib);
         self.storage_mib = self.storage_mib.saturating_sub(other.storage_mib);
@@ -128,6 +148,9 @@ impl ProjectSpec {
     /// The lowest feature level at which every controller and agent can read this spec.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.quota.networks.or(self.quota.floating_addresses).is_some() {
+            return Level::MORE_NETWORKING;
+        }
         if !self.grants.is_default() {
             return Level::ISOLATION;
         }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::hours::Hours;
 use crate::id::*;
 use crate::meta::NAME_MAX;
-use crate::network::{AddressRange, PublishedPort, Ranges, Subnet};
+use crate::network::{AddressRange, Floating, PublishedPort, Ranges, Reservation, Subnet};
 use crate::time_of_day::TimeOfDay;
 use crate::vm::{CpuList, Mac, NetworkDisk, SshKey};
 use crate::{Kind, Metadata, Name, Resource, Secret, Timestamp};
@@ -45,6 +45,8 @@ texts! {
     NetworkDisk { "format": "uri", "pattern": "^(iscsi|nbd|rbd):" }
     Subnet { "description": "An IPv4 or IPv6 subnet, such as 10.90.0.0/24." }
     AddressRange { "description": "IPv4 addresses, such as 10.90.0.100-10.90.0.199." }
+    Floating { "description": "auto, or an IPv4 address in the cluster's floating range." }
+    Reservation { "description": "ADDRESS[=MAC][=NAME], such as 10.90.0.5=52:54:00:00:00:05." }
     Ranges { "description": "Numbers and ranges, such as 22,80-89." }
     PublishedPort { "description": "A port of the host and one of the guest, such as 8080:80 or 5353:53/udp." }
     SshKey { "description": "A public SSH key: a line of authorized_keys, or an export in the format of RFC 4716." }

@@ -27,6 +27,7 @@ records!([default] ClusterSpec {
     ha,
     power_saving,
     isolation,
+    networking,
     migration,
     headroom,
 });

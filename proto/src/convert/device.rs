@@ -61,6 +61,11 @@ records!(Nic {
     publish,
     vlan,
     trunk,
+    floating,
+    default_route,
+    prefix_len,
+    gateway,
+    dns,
     boot_order,
     link_down
 });

@@ -65,6 +65,7 @@ mod capabilities {
         managed_networks,
         other_addresses,
         closed_ports_problem,
+        networking,
         images,
         drivers,
         trouble,

@@ -25,24 +25,40 @@ records!(NetworkSpec {
     isolated,
     filter,
     mtu,
-    host_defined
+    host_defined,
+    no_subnet,
+    dhcp6,
+    encrypted,
+    reserved
 });
 
 records!([default] NetworkStatus { vni, subnet6, mtu, nics, hosts });
 
-records!(HostNetwork { problem, warning });
+records!(HostNetwork { problem, warning, degraded });
 
-records!(Port { network, mac, ip, ip6, groups, allow_spoofing, publish, vlan, trunk });
+records!(Port {
+    network,
+    mac,
+    ip,
+    ip6,
+    groups,
+    allow_spoofing,
+    publish,
+    vlan,
+    trunk,
+    floating,
+    default_route
+});
 
 records!(SecurityGroupSpec { project or default_project(), rules });
 
 records!([default] SecurityGroupStatus { vms });
 
-records!(SecurityRule { direction, protocol, ports, group, subnet });
+records!(SecurityRule { direction, protocol, ports, group, subnet, protocol_number });
 
 choices!([default] Direction { Inbound, Outbound });
 
-choices!([default] Protocol { Any, Tcp, Udp, Icmp });
+choices!([default] Protocol { Any, Tcp, Udp, Icmp, Other });
 
 objects! {
     Network NetworkSpec NetworkStatus NetworkSpec::validate;
@@ -51,11 +67,11 @@ objects! {
 
 records!(NetworkCheck { passed, mtu, hosts });
 
-records!(HostCheck { problem, received_from, missing, mtu, firewall });
+records!(HostCheck { problem, received_from, missing, mtu, firewall, blocked, remedies });
 
 records!(ProbeRequest { network, nonce, position, hosts });
 
-records!(ProbeResponse { largest_bytes, firewall });
+records!(ProbeResponse { largest_bytes, firewall, blocked, remedies });
 
 records!(NetworkUpdate { complete, changes, digest });
 
@@ -68,6 +84,7 @@ oneofs!(NetworkChange in network_change {
     Closed "closed" { server, value } as ClosedEntry,
     BmcAddresses "bmc_addresses" { name, value } as BmcAddressesEntry,
     OpenToGuests "open_to_guests" { value } as OpenToGuestsEntry,
+    FloatingRange "floating_range" { value } as FloatingRangeEntry,
 });
 
 records!(ClosedServer { service, host, port });
@@ -76,13 +93,17 @@ choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Bmc });
 
 records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
 
-records!(VmPorts { name, ports });
+records!(VmPorts { name, ports, project });
 
-records!(NetworkPeer { address, other_addresses, networks });
+records!(NetworkPeer { address, other_addresses, networks, networking, floating });
+
+records!([default] Networking { floating_range, project_range });
+
+records!([default] HostNetworking { wireguard_key, has_floating_range, published });
 
 choices!(Transport { Tcp, Udp });
 
-records!(Flow { transport, client, server });
+records!(Flow { transport, client, server, nat_client, nat_server });
 
 #[cfg(test)]
 mod tests {
@@ -91,13 +112,14 @@ mod tests {
         r#"{"kind": "Network", "metadata": METADATA, "spec": {"project": "shop", "subnet": "10.90.0.0/24", "subnet6": "fd00::/64",
             "range": "10.90.0.5-10.90.0.9", "gateway": "10.90.0.254", "isolated": true, "mtu": 1400}, "status": {"vni": 7,
             "subnet6": "fd00::/64", "mtu": 1400, "nics": 2, "hosts": {"a": {"problem": "p", "warning": "w"}}}}"#,
-        r#"{"kind": "Network", "metadata": METADATA, "spec": {"subnet": "10.90.0.0/24", "no_ipv6": true}, "status": {}}"#,
+        r#"{"kind": "Network", "metadata": METADATA, "spec": {"subnet": "10.90.0.0/24", "no_ipv6": true,
+            "dhcp6": false, "encrypted": true, "reserved": ["10.90.0.5=52:54:00:00:00:05=vip"]}, "status": {}}"#,
         r#"{"kind": "Network", "metadata": METADATA, "spec": {"bridge": "br0", "vlan": 20, "subnet": "10.0.0.0/8",
             "dns": ["10.0.0.2"], "filter": true}, "status": {}}"#,
         r#"{"kind": "Network", "metadata": METADATA, "spec": {"uplink": "eth1", "trunk": "5,7-9"}, "status": {}}"#,
         r#"{"kind": "Network", "metadata": METADATA, "spec": {"host_defined": true}, "status": {}}"#,
         r#"{"kind": "SecurityGroup", "metadata": METADATA, "spec": {"project": "shop", "rules": [{"protocol": "tcp", "ports": "22",
-            "group": "web"}, {"direction": "outbound", "subnet": "fd00::/8"}]}, "status": {"vms": 3}}"#,
+            "group": "web"}, {"protocol": "other", "protocol_number": 112}, {"direction": "outbound", "subnet": "fd00::/8"}]}, "status": {"vms": 3}}"#,
     ];
 
     #[test]

@@ -38,11 +38,11 @@ mod project {
 
     records!([default] HostGrants { drivers, displays });
 
-    records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib });
+    records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });
 
     records!([default] ProjectStatus { used });
 
-    records!([default] Used { vms, vcpus, mem_mib, storage_mib, pools_mib });
+    records!([default] Used { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });
 }
 
 /// Implements `Debug` for messages with a secret. Only the listed fields are shown.

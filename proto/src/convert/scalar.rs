@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use dunlin_model::hours::Hours;
 use dunlin_model::id::*;
 use dunlin_model::invalid::in_range;
-use dunlin_model::network::{AddressRange, PublishedPort, Ranges, Subnet};
+use dunlin_model::network::{AddressRange, Floating, PublishedPort, Ranges, Reservation, Subnet};
 use dunlin_model::time_of_day::TimeOfDay;
 use dunlin_model::timetable::Weekday;
 use dunlin_model::vm::{CpuList, Mac, NetworkDisk, SshKey};
@@ -87,7 +87,7 @@ macro_rules! texts {
     )*};
 }
 
-texts!(ErrorCode Name Mac CpuList NetworkDisk Hours TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort SshKey);
+texts!(ErrorCode Name Mac CpuList NetworkDisk Hours TimeOfDay Weekday Subnet AddressRange Ranges PublishedPort Floating Reservation SshKey);
 
 macro_rules! uids {
     ($(
@@ -156,6 +156,16 @@ impl Wire<u32> for u16 {
 
     fn from_wire(wire: u32) -> Result<Self, Invalid> {
         Self::try_from(wire).map_err(|_| refuse(format!("{wire} is out of range"), "0 to 65535"))
+    }
+}
+
+impl Wire<u32> for u8 {
+    fn to_wire(self) -> u32 {
+        self.into()
+    }
+
+    fn from_wire(wire: u32) -> Result<Self, Invalid> {
+        wire.try_into().map_err(|_| refuse(format!("{wire} is too large"), "0 to 255"))
     }
 }
 

@@ -128,6 +128,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 managed_networks: Default::default(),
                 other_addresses: Default::default(),
                 closed_ports_problem: String::new(),
+                networking: Default::default(),
                 images,
                 drivers,
                 trouble,

@@ -49,6 +49,7 @@ fn settings(spec: &VmSpec) -> Vec<&'static str> {
         (nic(|nic| !nic.groups.is_empty()), "security groups"),
         (nic(|nic| nic.allow_spoofing), "allowed spoofing"),
         (nic(|nic| !nic.publish.is_empty()), "published ports"),
+        (nic(|nic| nic.floating.is_some()), "floating addresses"),
         (spec.vnc.as_ref().is_some_and(|vnc| vnc.password.is_some()), "the display's password"),
         (spec.guest_agent.is_some_and(|agent| agent.exec), "commands through the guest agent"),
         (spec.ha.is_some(), "high availability"),

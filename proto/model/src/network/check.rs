@@ -10,7 +10,7 @@ use crate::Name;
 /// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NetworkCheck {
-    /// Every host has the network, and has received packets of the full size from all others.
+    /// Every host has the network, serves its guests, and has received packets of the full size from all others.
     pub passed: bool,
     /// The full size, bytes.
     pub mtu: u16,
@@ -32,9 +32,15 @@ pub struct HostCheck {
     /// The largest size that has arrived from every host that got through, bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
-    /// Chains of other firewalls that have dropped probes, or may drop traffic to the outside.
+    /// Chains of other firewalls that have dropped probes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub firewall: Vec<String>,
+    /// What a guest on this host does not get: `DHCP`, `DNS` or `NAT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked: Vec<String>,
+    /// Commands for root on this host that open those firewalls.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<String>,
 }
 
 /// Has a host send probes and listen for those of the others.
@@ -57,4 +63,8 @@ pub struct ProbeResponse {
     pub largest_bytes: Vec<u16>,
     /// As in [`HostCheck`].
     pub firewall: Vec<String>,
+    /// As in [`HostCheck`].
+    pub blocked: Vec<String>,
+    /// As in [`HostCheck`].
+    pub remedies: Vec<String>,
 }

@@ -45,12 +45,30 @@ pub struct Port {
     /// The VLANs that it has with tags.
     #[serde(default, skip_serializing_if = "Ranges::is_empty")]
     pub trunk: Ranges,
+    /// Its floating address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating: Option<Ipv4Addr>,
+    /// Whether it has the guest's default route. None: it is from before feature level 5, when every NIC was offered one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_route: Option<bool>,
 }
 
 impl Port {
     /// Its IPv4 and IPv6 addresses.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + use<> {
         self.ip.map(IpAddr::V4).into_iter().chain(self.ip6.map(IpAddr::V6))
+    }
+
+    /// Is the guest offered a router on it?
+    #[must_use]
+    pub fn has_router(&self) -> bool {
+        self.default_route != Some(false)
+    }
+
+    /// Can it be reached from outside its overlay?
+    #[must_use]
+    pub const fn is_exposed(&self) -> bool {
+        self.floating.is_some() || !self.publish.is_empty()
     }
 }
 
@@ -116,4 +134,8 @@ pub struct Flow {
     pub client: SocketAddr,
     /// The other end.
     pub server: SocketAddr,
+    /// The client after source NAT, in a connection of a floating address.
+    pub nat_client: Option<SocketAddr>,
+    /// The server after destination NAT.
+    pub nat_server: Option<SocketAddr>,
 }

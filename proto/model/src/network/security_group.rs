@@ -9,10 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::{Ranges, Subnet};
 use crate::invalid::in_range;
 use crate::project::default_project;
-use crate::{Invalid, Name, Resource, SecurityGroupId};
+use crate::{Invalid, Level, Name, Resource, SecurityGroupId};
 
 /// Most rules of a group: it is sent to every host as a whole when one of them changes.
 const RULES_MAX: u64 = 1_000;
+/// Protocols that people know by name, with their numbers from IANA.
+const NUMBERS: [(&str, u8); 7] =
+    [("igmp", 2), ("gre", 47), ("esp", 50), ("ah", 51), ("ospf", 89), ("vrrp", 112), ("sctp", 132)];
 
 /// One security group.
 pub type SecurityGroup = Resource<SecurityGroupId, SecurityGroupSpec, SecurityGroupStatus>;
@@ -56,6 +59,9 @@ pub struct SecurityRule {
     /// The other end is in this subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet: Option<Subnet>,
+    /// The IP protocol number, if the protocol is `other`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol_number: Option<u8>,
 }
 
 /// Who opens a connection.
@@ -82,6 +88,8 @@ pub enum Protocol {
     Udp,
     /// ICMP and ICMPv6.
     Icmp,
+    /// The one with the `protocol_number` of the rule.
+    Other,
 }
 
 impl SecurityGroupSpec {
@@ -90,6 +98,16 @@ impl SecurityGroupSpec {
         in_range("spec.rules", self.rules.len() as u64, 0..=RULES_MAX)?;
         let mut rules = self.rules.iter().enumerate();
         rules.try_for_each(|(at, rule)| rule.validate().map_err(|e| e.under(&format!("spec.rules[{at}]"))))
+    }
+
+    /// The lowest feature level at which every controller and agent can read this spec.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        if self.rules.iter().any(|rule| rule.protocol == Protocol::Other) {
+            Level::MORE_NETWORKING
+        } else {
+            Level::NETWORKS
+        }
     }
 }
 
@@ -101,6 +119,9 @@ impl SecurityRule {
                 "only TCP and UDP have ports",
                 "none, or the protocol tcp or udp",
             ));
+        }
+        if self.protocol_number.is_some() != (self.protocol == Protocol::Other) {
+            return Err(Invalid::new("protocol_number", "goes with the protocol other", "both, or neither"));
         }
         if self.group.is_some() && self.subnet.is_some() {
             return Err(Invalid::new("subnet", "the rule names a group too", "one of them in each rule"));
@@ -117,14 +138,21 @@ impl SecurityRule {
             }
             _ => (first, second),
         };
-        self.protocol = match protocol.trim().to_ascii_lowercase().as_str() {
+        let name = protocol.trim().to_ascii_lowercase();
+        // A bare number is more often meant as a port.
+        let number = ports.filter(|_| name == "proto").and_then(|number| number.trim().parse().ok());
+        self.protocol_number = number.or_else(|| Some(NUMBERS.iter().find(|known| known.0 == name)?.1));
+        self.protocol = match name.as_str() {
+            _ if self.protocol_number.is_some() => Protocol::Other,
             "any" | "all" => Protocol::Any,
             "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,
             "icmp" => Protocol::Icmp,
-            _ => return Err(refuse(format!("{protocol:?} is not tcp, udp, icmp or any"))),
+            _ => {
+                return Err(refuse(format!("{text:?} is not tcp, udp, icmp, any, or proto/0 to proto/255")));
+            }
         };
-        if let Some(ports) = ports {
+        if let Some(ports) = ports.filter(|_| number.is_none()) {
             // `tcp/$PORT` with an empty variable must not open all ports.
             let read = ports.parse().ok().filter(|read: &Ranges| !read.is_empty());
             self.ports = read.ok_or_else(|| refuse(format!("{ports:?} is not a list of ports")))?;
@@ -155,7 +183,10 @@ fn refuse(problem: String) -> Invalid {
 
 impl fmt::Display for SecurityRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{:?}", self.protocol).to_ascii_lowercase())?;
+        match self.protocol_number {
+            Some(number) => write!(f, "proto/{number}")?,
+            None => f.write_str(&format!("{:?}", self.protocol).to_ascii_lowercase())?,
+        }
         if !self.ports.is_empty() {
             write!(f, "/{}", self.ports)?;
         }

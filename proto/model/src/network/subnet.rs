@@ -65,6 +65,29 @@ impl Subnet {
     pub fn slaac(self, mac: Mac) -> Option<Ipv6Addr> {
         self.address6(eui64(mac))
     }
+
+    /// The subnet of an interface with this address.
+    #[must_use]
+    pub fn around(address: impl Into<IpAddr>, prefix_len: u8) -> Option<Self> {
+        IpNet::new(address.into(), prefix_len).ok().map(|net| Self(net.trunc()))
+    }
+
+    /// Are all addresses of the other in it?
+    #[must_use]
+    pub fn covers(self, other: Self) -> bool {
+        self.0.contains(&other.0)
+    }
+
+    /// The subnets of this length in it, the lowest first.
+    pub fn split(self, prefix_len: u8) -> impl Iterator<Item = Self> {
+        self.0.subnets(prefix_len).into_iter().flatten().map(Self)
+    }
+
+    /// Can an interface have this address in it?
+    #[must_use]
+    pub fn has_host(self, address: Ipv4Addr) -> bool {
+        self.hosts().is_some_and(|hosts| hosts.contains(&address))
+    }
 }
 
 /// The link-local IPv6 address that follows from a MAC address.
@@ -120,6 +143,32 @@ serde_as_text!(Subnet);
 pub struct AddressRange {
     pub(super) first: Ipv4Addr,
     pub(super) last: Ipv4Addr,
+}
+
+impl AddressRange {
+    /// All its addresses.
+    #[must_use]
+    pub const fn addresses(self) -> RangeInclusive<Ipv4Addr> {
+        self.first..=self.last
+    }
+
+    /// Is the address in it?
+    #[must_use]
+    pub fn contains(self, address: impl Into<IpAddr>) -> bool {
+        (IpAddr::V4(self.first)..=IpAddr::V4(self.last)).contains(&address.into())
+    }
+
+    /// Has it an address in common with the subnet?
+    #[must_use]
+    pub fn overlaps(self, subnet: Subnet) -> bool {
+        subnet.contains(self.first) || self.contains(subnet.address())
+    }
+
+    /// Can interfaces in the subnet have all of its addresses?
+    #[must_use]
+    pub fn is_within(self, subnet: Subnet) -> bool {
+        subnet.has_host(self.first) && subnet.has_host(self.last)
+    }
 }
 
 impl fmt::Display for AddressRange {

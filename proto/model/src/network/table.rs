@@ -1,11 +1,11 @@
 //! What every host knows about managed networks. The leader sends it once, and then only the entries that change.
 
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr};
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClosedServer, NetworkSpec, Port, SecurityGroupSpec, Subnet};
+use super::{AddressRange, ClosedServer, HostNetworking, NetworkSpec, Port, SecurityGroupSpec, Subnet};
 use crate::{HostId, Name, VmId};
 
 /// All managed networks, who is on them, and the servers that are closed to guests. Empty in a cluster without either.
@@ -30,6 +30,9 @@ pub struct NetworkTable {
     /// The exceptions from `closed`.
     #[serde(default)]
     pub open_to_guests: BTreeSet<Subnet>,
+    /// The cluster's floating range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating_range: Option<AddressRange>,
 }
 
 /// A managed network.
@@ -48,6 +51,9 @@ pub struct VmPorts {
     pub name: Name,
     /// Its ports.
     pub ports: Vec<Port>,
+    /// Its project, from [`crate::Level::MORE_NETWORKING`] on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
 }
 
 /// A host.
@@ -59,6 +65,12 @@ pub struct NetworkPeer {
     pub other_addresses: BTreeSet<IpAddr>,
     /// The networks whose broadcasts it needs.
     pub networks: BTreeSet<Name>,
+    /// What it has reported.
+    #[serde(default, skip_serializing_if = "HostNetworking::is_empty")]
+    pub networking: HostNetworking,
+    /// The floating addresses of the VMs that run on it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub floating: BTreeSet<Ipv4Addr>,
 }
 
 /// The new value of one entry. None removes it.
@@ -80,6 +92,8 @@ pub enum NetworkChange {
     BmcAddresses { name: String, value: BTreeSet<IpAddr> },
     /// All exceptions.
     OpenToGuests { value: BTreeSet<Subnet> },
+    /// The floating range.
+    FloatingRange { value: Option<AddressRange> },
 }
 
 /// One message of the leader.
@@ -96,8 +110,13 @@ pub struct NetworkUpdate {
 impl NetworkTable {
     /// Makes a change, and returns the one that would undo it.
     pub fn apply(&mut self, change: NetworkChange) -> NetworkChange {
-        use NetworkChange::{BmcAddresses, Closed, Controllers, Group, Host, Network, OpenToGuests, Vm};
+        use NetworkChange::{
+            BmcAddresses, Closed, Controllers, FloatingRange, Group, Host, Network, OpenToGuests, Vm,
+        };
         match change {
+            FloatingRange { value } => {
+                FloatingRange { value: std::mem::replace(&mut self.floating_range, value) }
+            }
             Network { name, value } => Network { value: set(&mut self.networks, &name, value), name },
             Group { name, value } => Group { value: set(&mut self.groups, &name, value), name },
             Vm { uid, value } => Vm { value: set(&mut self.vms, &uid, value), uid },
@@ -126,7 +145,9 @@ impl NetworkTable {
     /// The changes that make this table of an empty one.
     #[must_use]
     pub fn into_changes(self) -> Vec<NetworkChange> {
-        use NetworkChange::{BmcAddresses, Closed, Controllers, Group, Host, Network, OpenToGuests, Vm};
+        use NetworkChange::{
+            BmcAddresses, Closed, Controllers, FloatingRange, Group, Host, Network, OpenToGuests, Vm,
+        };
         let mut changes = vec![Controllers { value: self.controllers }];
         changes.extend(self.networks.into_iter().map(|(name, value)| Network { name, value: Some(value) }));
         changes.extend(self.groups.into_iter().map(|(name, value)| Group { name, value: Some(value) }));
@@ -137,6 +158,7 @@ impl NetworkTable {
         // Agents of release 0.4 cannot read even an empty one.
         changes
             .extend((!self.open_to_guests.is_empty()).then_some(OpenToGuests { value: self.open_to_guests }));
+        changes.extend(self.floating_range.map(|range| FloatingRange { value: Some(range) }));
         changes
     }
 

@@ -13,6 +13,12 @@ fn specs_are_refused_by_field() {
             "",
         ),
         (json!({}), "spec.subnet"),
+        (json!({"no_subnet": true, "encrypted": true}), ""),
+        (json!({"project": "shop", "dns": ["10.0.0.2"]}), ""),
+        (json!({"no_subnet": true, "subnet": "10.90.0.0/24"}), "spec.no_subnet"),
+        (json!({"bridge": "br0", "encrypted": true}), "spec.encrypted"),
+        (json!({"subnet": "10.90.0.0/24", "reserved": ["10.91.0.5"]}), "spec.reserved"),
+        (json!({"subnet": "10.90.0.0/24", "reserved": ["10.90.0.5", "10.90.0.5=vip"]}), "spec.reserved"),
         (json!({"subnet": "10.90.0.0/31"}), "spec.subnet"),
         (json!({"subnet": "127.1.0.0/24"}), "spec.subnet"),
         (json!({"subnet": "fd00::/64"}), "spec.subnet"),
@@ -35,6 +41,8 @@ fn specs_are_refused_by_field() {
 fn rules_are_read_as_people_type_them() {
     for (typed, meant) in [
         ("tcp/22", "tcp/22 from anywhere"),
+        ("VRRP from web", "proto/112 from group web"),
+        ("proto 47", "proto/47 from anywhere"),
         (" TCP:443, 80  FROM 10.0.0.0/8", "tcp/80,443 from 10.0.0.0/8"),
         ("6000:6007/udp to 192.0.2.1", "udp/6000-6007 to 192.0.2.1/32"),
         ("all from web", "any from group web"),
@@ -42,9 +50,18 @@ fn rules_are_read_as_people_type_them() {
     ] {
         assert_eq!(typed.parse::<SecurityRule>().unwrap().to_string(), meant);
     }
-    for wrong in
-        ["", "22", "tcp/", "tcp/22 from", "tcp/22 form web", "icmp/8", "tcp/70000", "tcp from 10.0.0.256"]
-    {
+    for wrong in [
+        "",
+        "22",
+        "tcp/",
+        "tcp/22 from",
+        "tcp/22 form web",
+        "icmp/8",
+        "proto/256",
+        "gre/1",
+        "tcp/70000",
+        "tcp from 10.0.0.256",
+    ] {
         assert!(wrong.parse::<SecurityRule>().is_err(), "{wrong}");
     }
 }
@@ -70,7 +87,7 @@ proptest! {
     }
 
     #[test]
-    fn rules_read_back(text in "(any|icmp|(tcp|udp)(/[0-9]{1,4})?) (from|to) (group [a-z0-9]{1,3}|10\\.[0-9]\\.0\\.0/16|anywhere)") {
+    fn rules_read_back(text in "(any|icmp|proto/[0-9]{1,2}|(tcp|udp)(/[0-9]{1,4})?) (from|to) (group [a-z0-9]{1,3}|10\\.[0-9]\\.0\\.0/16|anywhere)") {
         let rule: SecurityRule = text.parse().unwrap();
         prop_assert_eq!(rule.to_string().parse(), Ok(rule));
     }

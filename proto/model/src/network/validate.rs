@@ -1,6 +1,7 @@
 //! Refuses specs of networks that contradict themselves.
 
 use core::net::{IpAddr, Ipv4Addr};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::{NetworkSpec, Ranges, Subnet};
@@ -12,7 +13,9 @@ const VLANS: RangeInclusive<u64> = 1..=4094;
 /// From the least that IPv6 works with (RFC 8200) to the largest jumbo frames.
 const MTUS: RangeInclusive<u64> = 1280..=9216;
 /// Most DNS servers: the C library of a guest uses three.
-const DNS_MAX: u64 = 3;
+pub(crate) const DNS_MAX: u64 = 3;
+/// Most reservations of a network: all of a /22. Every host is sent them.
+const RESERVED_MAX: u64 = 1_024;
 
 impl NetworkSpec {
     /// Refuses settings of the other kind of network, and addresses that do not fit together.
@@ -27,12 +30,17 @@ impl NetworkSpec {
             self.validate_overlay()?;
         }
         self.mtu.map_or(Ok(()), |mtu| in_range("spec.mtu", mtu.into(), MTUS))?;
+        in_range("spec.dns", self.dns.len() as u64, 0..=DNS_MAX)?;
+        self.validate_reserved()?;
         match self.subnet {
             Some(subnet) => self.validate_addresses(subnet),
+            // The cluster chooses one, and validates again.
+            None if self.has_gateway() => Ok(()),
             None => refuse_set(
                 &[
                     ("range", self.range.is_some()),
                     ("gateway", self.gateway.is_some()),
+                    ("reserved", !self.reserved.is_empty()),
                     ("dns", !self.dns.is_empty()),
                 ],
                 "a network with a subnet",
@@ -42,7 +50,14 @@ impl NetworkSpec {
 
     fn validate_lan(&self) -> Result<(), Invalid> {
         refuse_set(
-            &[("subnet6", self.subnet6.is_some()), ("no_ipv6", self.no_ipv6), ("isolated", self.isolated)],
+            &[
+                ("subnet6", self.subnet6.is_some()),
+                ("no_ipv6", self.no_ipv6),
+                ("isolated", self.isolated),
+                ("no_subnet", self.no_subnet),
+                ("dhcp6", self.has_dhcp6()),
+                ("encrypted", self.is_encrypted()),
+            ],
             "an overlay",
         )?;
         refuse_set(&[("uplink", self.bridge.is_some() && self.uplink.is_some())], "a LAN without a bridge")?;
@@ -60,22 +75,23 @@ impl NetworkSpec {
                 ));
             }
         }
-        in_range("spec.dns", self.dns.len() as u64, 0..=DNS_MAX)?;
+
         validate_vlans(self.vlan, &self.trunk).map_err(|e| e.under("spec"))
     }
 
     fn validate_overlay(&self) -> Result<(), Invalid> {
         refuse_set(
-            &[
-                ("vlan", self.vlan.is_some()),
-                ("trunk", !self.trunk.is_empty()),
-                ("dns", !self.dns.is_empty()),
-                ("filter", self.filter),
-            ],
+            &[("vlan", self.vlan.is_some()), ("trunk", !self.trunk.is_empty()), ("filter", self.filter)],
             "a network with a bridge or an uplink",
         )?;
-        if self.subnet.is_none() {
-            let allowed = "a subnet such as 10.90.0.0/24 for an overlay, or a bridge or an uplink for a LAN";
+        if self.no_subnet {
+            return refuse_set(
+                &[("no_subnet", self.subnets().next().is_some() || self.has_dhcp6())],
+                "an overlay without subnets and DHCPv6",
+            );
+        }
+        if self.subnet.is_none() && self.project.is_none() {
+            let allowed = "a subnet such as 10.90.0.0/24 or no_subnet for an overlay, or a bridge or an uplink for a LAN";
             return Err(Invalid::new("spec.subnet", "is missing", allowed));
         }
         let Some(subnet) = self.subnet6 else { return Ok(()) };
@@ -104,10 +120,28 @@ impl NetworkSpec {
             )),
         };
         self.gateway.map_or(Ok(()), |gateway| inside("spec.gateway", gateway))?;
+        self.reserved.iter().try_for_each(|reservation| inside("spec.reserved", reservation.ip))?;
         self.range
             .iter()
             .flat_map(|range| [range.first, range.last])
             .try_for_each(|end| inside("spec.range", end))
+    }
+
+    fn validate_reserved(&self) -> Result<(), Invalid> {
+        in_range("spec.reserved", self.reserved.len() as u64, 0..=RESERVED_MAX)?;
+        let (mut ips, mut macs) = (BTreeSet::from_iter(self.router()), BTreeSet::new());
+        match self
+            .reserved
+            .iter()
+            .find(|one| !ips.insert(one.ip) || one.mac.is_some_and(|mac| !macs.insert(mac)))
+        {
+            Some(twice) => Err(Invalid::new(
+                "spec.reserved",
+                format!("{twice} clashes with the gateway or another reservation"),
+                "each address and MAC address once",
+            )),
+            None => Ok(()),
+        }
     }
 }
 
@@ -136,7 +170,7 @@ fn is_interface(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-fn is_unicast(subnet: Subnet) -> bool {
+pub(super) fn is_unicast(subnet: Subnet) -> bool {
     match subnet.address() {
         IpAddr::V4(address) => {
             (1..224).contains(&address.octets()[0]) && !address.is_loopback() && !address.is_link_local()

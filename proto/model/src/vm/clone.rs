@@ -109,8 +109,13 @@ impl VmSpec {
         if let Some(project) = &asked.project {
             spec.project.clone_from(project);
         }
-        for nic in &mut spec.nics {
-            (nic.mac, nic.ip, nic.ip6, nic.publish) = (None, None, None, Vec::new());
+        for (index, nic) in spec.nics.iter_mut().enumerate() {
+            if let Some((seed, mac)) = spec.cloud_init.as_mut().zip(nic.mac.take()) {
+                seed.replace_mac(index, mac);
+            }
+            nic.default_route &= nic.prefix_len.is_none();
+            nic.clear_addresses();
+            (nic.publish, nic.floating) = Default::default();
         }
         spec.clear_places();
         Ok(spec)

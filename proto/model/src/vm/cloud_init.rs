@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::SshKey;
+use super::{Mac, Nic, SshKey};
 use crate::invalid::in_range;
 use crate::{Invalid, Level, Name, Secret};
 
@@ -30,7 +30,8 @@ pub struct CloudInit {
     /// A cloud-config or a script, at most 64 KiB. It is never shown, because it may contain passwords.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_data: Option<Secret>,
-    /// Network configuration, version 1 or 2, at most 16 KiB. Empty: the guest's own default.
+    /// Network configuration, version 1 or 2, at most 16 KiB. `__nic0_mac__` stands for the MAC address of the first NIC.
+    /// Empty: one is generated from the NICs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network_config: String,
     /// Name of the default user, in place of the image's own, such as `debian`. `user:` in the user data overrides it.
@@ -98,5 +99,49 @@ impl CloudInit {
     /// Can the VM have a disk of that name besides the one with this data?
     pub(super) fn allows(&self, disk: &Name) -> bool {
         disk.as_str() != SEED_DISK
+    }
+
+    /// For a NIC that gets a new MAC address: puts its placeholder where the network configuration has the old one.
+    pub fn replace_mac(&mut self, index: usize, old: Mac) {
+        let (lower, old) = (self.network_config.to_ascii_lowercase(), old.to_string());
+        for (at, _) in lower.rmatch_indices(&old) {
+            self.network_config.replace_range(at..at + old.len(), &mac_placeholder(index));
+        }
+    }
+
+    /// The network configuration with the MAC addresses of these NICs for their placeholders.
+    #[must_use]
+    pub fn network_config_for(&self, nics: &[Nic]) -> String {
+        let mut text = self.network_config.clone();
+        for (index, mac) in nics.iter().enumerate().filter_map(|(index, nic)| Some((index, nic.mac?))) {
+            // Without quotes, YAML 1.1 reads an address that has only digits as a number.
+            for quote in ["\"", "'", ""] {
+                text =
+                    text.replace(&format!("{quote}{}{quote}", mac_placeholder(index)), &format!("\"{mac}\""));
+            }
+        }
+        text
+    }
+}
+
+fn mac_placeholder(index: usize) -> String {
+    format!("__nic{index}_mac__")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_configuration_follows_a_new_mac_address() {
+        let network_config =
+            "{a: 52:54:00:00:00:AB, b: '52:54:00:00:00:ab', c: 52:54:00:00:00:01}".to_owned();
+        let mut seed = CloudInit { network_config, ..CloudInit::default() };
+        seed.replace_mac(1, "52:54:00:00:00:ab".parse().unwrap());
+        let nics = [Nic::default(), Nic { mac: Some(Mac([2; 6])), ..Nic::default() }];
+        assert_eq!(
+            seed.network_config_for(&nics),
+            r#"{a: "02:02:02:02:02:02", b: "02:02:02:02:02:02", c: 52:54:00:00:00:01}"#
+        );
     }
 }

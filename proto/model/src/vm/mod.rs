@@ -345,6 +345,7 @@ impl VmStatus {
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
         let mut all: Vec<IpAddr> = self.ports.iter().flat_map(Port::addresses).collect();
+        all.extend(self.ports.iter().filter_map(|port| port.floating.map(IpAddr::V4)));
         let reported = self.guest.iter().flat_map(|guest| guest.addresses());
         all.extend(reported.filter(|address| !all.contains(address)).collect::<Vec<_>>());
         all

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Mac, MachineType, NicLimits};
 use crate::invalid::in_range;
-use crate::network::{Port, PublishedPort, Ranges, Transport, VXLAN_PORT, validate_vlans};
+use crate::network::{
+    DNS_MAX, Floating, NetworkSpec, Port, PublishedPort, Ranges, Subnet, Transport, VXLAN_PORT,
+    validate_vlans,
+};
 use crate::{Invalid, Name};
 
 /// Most security groups of a NIC: a new connection is compared with each.
@@ -16,7 +19,7 @@ const GROUPS_MAX: u64 = 16;
 /// Most published ports of a NIC. A VM that needs more belongs on a LAN.
 const PUBLISHED_MAX: u64 = 64;
 
-/// One network card. The fields from `ip` to `trunk` need a managed network, and change at once while the VM runs.
+/// One network card. The fields from `ip` to `dns` need a managed network, and those up to `floating` change at once while the VM runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nic {
@@ -53,6 +56,21 @@ pub struct Nic {
     /// VLANs that the guest gets with their tags, on a LAN.
     #[serde(default, skip_serializing_if = "Ranges::is_empty")]
     pub trunk: Ranges,
+    /// An address on the hosts' LAN that leads to this card wherever the VM runs, on an overlay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating: Option<Floating>,
+    /// The guest's default route is on this card. By default it is on the first one that can have it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub default_route: bool,
+    /// Makes `ip` a static address, on a network without a subnet. cloud-init sets it when the VM starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix_len: Option<u8>,
+    /// The router for a static address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Ipv4Addr>,
+    /// The DNS servers for a static address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns: Vec<Ipv4Addr>,
     /// Its place in the boot order; lower numbers go first. None: the VM does not boot from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_order: Option<u32>,
@@ -132,6 +150,7 @@ impl Nic {
             return Err(Invalid::new("model", "microvm has no PCI bus", "virtio"));
         }
         self.validate_port()?;
+        self.validate_static()?;
         self.limits.validate().map_err(|e| e.under("limits"))?;
         match &self.network {
             NicNetwork::User if !self.limits.is_none() => {
@@ -147,6 +166,65 @@ impl Nic {
             }
             _ => Ok(()),
         }
+    }
+
+    fn validate_static(&self) -> Result<(), Invalid> {
+        in_range("dns", self.dns.len() as u64, 0..=DNS_MAX)?;
+        if self.prefix_len.is_none() && self.gateway.is_none() && self.dns.is_empty() {
+            return Ok(());
+        }
+        let allowed = "a host address with its prefix length, as in ip=10.0.0.50/24";
+        let (ip, length) = self
+            .ip
+            .zip(self.prefix_len)
+            .ok_or_else(|| Invalid::new("ip", "a static address needs ip and prefix_len", allowed))?;
+        let subnet =
+            Subnet::around(ip, length).filter(|subnet| length > 30 || (length > 0 && subnet.has_host(ip)));
+        let subnet =
+            subnet.ok_or_else(|| Invalid::new("ip", format!("{ip}/{length} cannot be used"), allowed))?;
+        // Hosting providers give out single addresses, whose router is in no subnet of the guest.
+        match self.gateway.filter(|gateway| *gateway == ip || (length < 32 && !subnet.contains(*gateway))) {
+            Some(gateway) => Err(Invalid::new(
+                "gateway",
+                format!("{gateway} cannot be the router of {ip}"),
+                format!("another address in {subnet}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the addresses that were chosen for it on its network.
+    pub fn clear_addresses(&mut self) {
+        (self.ip, self.ip6, self.prefix_len, self.gateway, self.dns) = Default::default();
+    }
+
+    /// Has it settings of [`crate::Level::MORE_NETWORKING`]?
+    pub(crate) const fn has_newer_settings(&self) -> bool {
+        self.floating.is_some() || self.default_route || self.prefix_len.is_some()
+    }
+
+    /// Can the guest have a router on it? Where others serve DHCP, that is assumed.
+    #[must_use]
+    pub fn may_route(&self, network: Option<&NetworkSpec>) -> bool {
+        if self.prefix_len.is_some() {
+            return self.gateway.is_some();
+        }
+        network.is_none_or(|network| network.has_nat() || !network.has_gateway())
+    }
+
+    /// The index of the card with a guest's default route, among all its cards with their networks.
+    pub fn with_default_route<'a>(
+        nics: impl Iterator<Item = (&'a Self, Option<&'a NetworkSpec>)>,
+    ) -> Option<usize> {
+        let routing = nics.enumerate().filter(|(_, (nic, network))| nic.may_route(*network));
+        // Such a card is usually the inner side of a router.
+        let is_inner = |nic: &Self, network: Option<&NetworkSpec>| {
+            nic.gateway.is_none()
+                && (!nic.trunk.is_empty() || network.is_some_and(|network| network.no_subnet))
+        };
+        routing
+            .min_by_key(|(_, (nic, network))| (!nic.default_route, is_inner(nic, *network)))
+            .map(|(index, _)| index)
     }
 }
 

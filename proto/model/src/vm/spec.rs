@@ -425,6 +425,7 @@ impl VmSpec {
             (!self.fw_cfg.is_empty() || self.floppy.is_some()).then_some(Level::MORE_MACHINE),
             self.nics.iter().any(|nic| nic.model == NicModel::E1000e).then_some(Level::MORE_MACHINE),
             self.nics.iter().any(Nic::needs_port).then_some(Level::NETWORKS),
+            self.nics.iter().any(Nic::has_newer_settings).then_some(Level::MORE_NETWORKING),
             (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
             (self.has_notes() || self.uuid.is_some() || self.next.is_some()).then_some(Level::LIBVIRT),
             (self.transient || self.autostart || !self.on_reboot.is_restart()).then_some(Level::LIBVIRT),
