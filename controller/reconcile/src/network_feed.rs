@@ -9,7 +9,7 @@ use dunlin_model::fnv::Fnv;
 use dunlin_model::network::{
     ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts,
 };
-use dunlin_model::{HostId, Kind, Object, Revision};
+use dunlin_model::{HostId, Kind, Level, Object, Revision};
 use dunlin_state::State;
 
 use self::closed::ClosedServers;
@@ -39,6 +39,8 @@ struct Parts {
     networks: bool,
     /// Needs feature level 5, at which no agent is connected that could not read it.
     closed_servers: bool,
+    /// The same.
+    projects: bool,
 }
 
 impl Parts {
@@ -46,6 +48,7 @@ impl Parts {
         Self {
             networks: state.networks().any(|network| !network.spec.host_defined),
             closed_servers: state.cluster().is_some_and(|cluster| cluster.spec.isolation.closed_ports),
+            projects: state.level() >= Level::MORE_NETWORKING,
         }
     }
 }
@@ -122,6 +125,9 @@ impl NetworkFeed {
                 // A host that a VM leaves has changed too, by what is reserved on it.
                 Object::Host(host) => hosts.extend([host.metadata.uid]),
                 Object::Vm(vm) => hosts.extend(vm.status.host),
+                Object::Cluster(_) => {
+                    self.set(NetworkChange::FloatingRange { value: state.networking().floating_range });
+                }
                 Object::Migration(migration) => {
                     hosts.extend(migration.status.from.into_iter().chain(migration.status.to));
                 }
@@ -182,8 +188,11 @@ fn entry(state: &State, object: &Object) -> Option<NetworkChange> {
         },
         Object::Vm(vm) => {
             let now = state.vm(vm.metadata.uid).filter(|now| !now.status.ports.is_empty());
-            let value =
-                now.map(|now| VmPorts { name: now.metadata.name.clone(), ports: now.status.ports.clone() });
+            let value = now.map(|now| VmPorts {
+                name: now.metadata.name.clone(),
+                ports: now.status.ports.clone(),
+                project: (state.level() >= Level::MORE_NETWORKING).then(|| now.spec.project.clone()),
+            });
             NetworkChange::Vm { uid: vm.metadata.uid, value }
         }
         Object::Cluster(_) => {
@@ -202,9 +211,12 @@ fn peer(state: &State, host: HostId) -> Option<NetworkPeer> {
     let moving = state.host_migrations(host).filter_map(|migration| state.vm(migration.spec.vm));
     let ports = state.host_vms(host).chain(moving).flat_map(|vm| &vm.status.ports);
     let networks = ports.map(|port| port.network.clone()).collect();
+    let running = state.host_vms(host).filter(|vm| vm.status.host == Some(host));
     Some(NetworkPeer {
         address: has.address.parse().ok()?,
         other_addresses: has.other_addresses.clone(),
+        networking: has.networking.clone(),
+        floating: running.flat_map(|vm| &vm.status.ports).filter_map(|port| port.floating).collect(),
         networks,
     })
 }

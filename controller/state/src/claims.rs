@@ -1,8 +1,8 @@
 //! An index of what VMs hold: ids, UUIDs, addresses, ports of hosts, and places in security groups.
 
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr};
 
-use dunlin_model::network::{Port, Transport};
+use dunlin_model::network::{Networking, Port, Transport};
 use dunlin_model::vm::Mac;
 use dunlin_model::{Name, Object, VmId};
 use uuid::Uuid;
@@ -19,6 +19,8 @@ pub enum Claim {
     Address(Name, IpAddr),
     /// A published port. It is held on all hosts, so that the VM can move to any.
     HostPort(Transport, u16),
+    /// A floating address.
+    Floating(Ipv4Addr),
     /// A place in a security group.
     Group(Name),
     /// The numeric id of a VM.
@@ -35,6 +37,7 @@ pub(crate) fn of(port: &Port) -> impl Iterator<Item = Claim> {
     std::iter::once(Claim::Mac(port.network.clone(), port.mac))
         .chain(port.addresses().map(|address| Claim::Address(port.network.clone(), address)))
         .chain(port.publish.iter().map(|published| Claim::HostPort(published.transport, published.host)))
+        .chain(port.floating.map(Claim::Floating))
         .chain(port.groups.iter().cloned().map(Claim::Group))
 }
 
@@ -72,6 +75,17 @@ impl State {
             Claim::Mac(network.clone(), Mac([0; 6])),
             Claim::Mac(network.clone(), Mac([0xff; 6])),
         )
+    }
+
+    /// The VM of each floating address.
+    pub fn vms_with_floating(&self) -> impl Iterator<Item = VmId> + use<'_> {
+        self.holders_between(Claim::Floating(Ipv4Addr::UNSPECIFIED), Claim::Floating(Ipv4Addr::BROADCAST))
+    }
+
+    /// The addresses that the cluster hands out.
+    #[must_use]
+    pub fn networking(&self) -> Networking {
+        self.cluster().map(|cluster| cluster.spec.networking).unwrap_or_default()
     }
 
     fn holders_between(&self, first: Claim, last: Claim) -> impl Iterator<Item = VmId> {

@@ -9,7 +9,7 @@ use dunlin_model::isolation::Isolation;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, machine_admins, rights};
+use crate::{Rejected, machine_admins, network, rights};
 
 /// Creates the cluster object, once. Repeated with the same uid, it changes nothing.
 pub(crate) fn found(
@@ -63,6 +63,7 @@ pub(crate) fn update(
     let mut cluster = take_cluster(draft)?;
     refuse_stale(cluster.clone(), read)?;
     spec.validate()?;
+    network::ranges::admit(draft.state, spec.networking)?;
     meta::validate_labels(labels)?;
     cluster.metadata.labels.clone_from(labels);
     if cluster.spec != *spec {

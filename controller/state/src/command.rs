@@ -407,6 +407,7 @@ impl Write {
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(bmc), .. } => bmc.level(),
             Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if !spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::UpdateCluster { spec, .. } if !spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::UpdateCluster { spec, .. } if !spec.headroom.is_default() => Level::MEMORY_HEADROOM,
             Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,

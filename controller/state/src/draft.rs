@@ -117,6 +117,9 @@ impl<'a> Draft<'a> {
             };
             if let Some(stored) = self.state.vm(vm.metadata.uid).filter(is_edit) {
                 vm.spec.carry_changes(&stored.spec);
+                if self.state.level() >= Level::MORE_NETWORKING {
+                    vm.spec.carry_nic_settings(&stored.spec);
+                }
             }
         }
         let old = self.state.objects.get(&key).cloned();

@@ -1,20 +1,22 @@
 //! Users' writes of networks.
 
+mod change;
 pub(crate) mod host_defined;
+pub(crate) mod ranges;
 mod security_group;
 mod view;
 
 use core::net::IpAddr;
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{ETHERNET_MTU, Network, NetworkSpec, Subnet, vxlan_overhead_bytes};
+use dunlin_model::network::{ETHERNET_MTU, Network, NetworkSpec, Subnet};
 use dunlin_model::project::Project;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, Invalid, Name, VmId};
+use dunlin_model::{ErrorCode, Invalid, Level, Name, VmId};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State, ports};
+use crate::{Rejected, State, ports, quota};
 
 /// VXLAN identifiers have 24 bits. The lower half is left to other users of VXLAN on the hosts, who usually count from 1.
 const VNIS: std::ops::Range<u32> = 1 << 23..1 << 24;
@@ -22,9 +24,12 @@ const VNIS: std::ops::Range<u32> = 1 << 23..1 << 24;
 impl Plain for Network {
     fn complete(&mut self, state: &State, stored: Option<&Self>) -> Result<(), Rejected> {
         match stored {
-            Some(stored) if !stored.spec.host_defined => refuse_change(state, stored, &self.spec),
+            Some(stored) if !stored.spec.host_defined => change::admit(state, stored, &mut self.spec),
             Some(stored) if stored.spec == self.spec => Ok(()),
-            _ => host_defined::refuse_takeover(state, self),
+            _ => {
+                host_defined::refuse_takeover(state, self)?;
+                complete_new(state, &mut self.spec)
+            }
         }
     }
 
@@ -33,6 +38,7 @@ impl Plain for Network {
         self.spec.project.iter().try_for_each(|project| state.find::<Project>(project).map(drop))?;
         let mut others = state.networks().filter(|other| other.metadata.name != self.metadata.name);
         others.try_for_each(|other| refuse_conflict(&self.spec, other))?;
+        ranges::refuse_overlap(state.networking(), self)?;
         Ok(refuse_host_addresses(state, &self.spec)?)
     }
 
@@ -67,12 +73,33 @@ impl Plain for Network {
                 format!("network {name} is defined by agents: remove it from their option --network");
             return Err(Rejected::new(ErrorCode::InUse, message));
         }
-        refuse_used(state, &format!("network {name}"), state.vms_on_network(name))
+        refuse_used(state, &format!("network {name}"), state.vms_on_network(name))?;
+        let will_use = |vm: &&Vm| {
+            self.spec.is_open_to(&vm.spec.project)
+                && vm.spec.next.iter().flat_map(|next| &next.nics).any(|nic| nic.network_name() == Some(name))
+        };
+        let waiting = state.vms().filter(|_| state.level() >= Level::MORE_NETWORKING).filter(will_use);
+        refuse_used(state, &format!("from its next start, network {name}"), waiting.map(|vm| vm.metadata.uid))
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {
         host_defined::list(draft, [self.metadata.name.clone()]);
     }
+}
+
+fn complete_new(state: &State, spec: &mut NetworkSpec) -> Result<(), Rejected> {
+    if state.level() < Level::MORE_NETWORKING {
+        return Ok(());
+    }
+    if spec.has_gateway() && !spec.no_ipv6 {
+        spec.dhcp6.get_or_insert(true);
+    }
+    let Some(project) = &spec.project else { return Ok(()) };
+    quota::admit_network(state, project)?;
+    if spec.has_gateway() && spec.subnet.is_none() {
+        spec.subnet = Some(ranges::free_subnet(state)?);
+    }
+    Ok(())
 }
 
 /// Refuses something if any of these VMs uses it.
@@ -85,33 +112,16 @@ fn refuse_used(state: &State, what: &str, mut vms: impl Iterator<Item = VmId>) -
     Err(Rejected::new(ErrorCode::InUse, format!("{what} is in use by VM {}{more}", first.metadata.name)))
 }
 
-/// Refuses to change what guests depend on.
-fn refuse_change(state: &State, stored: &Network, spec: &NetworkSpec) -> Result<(), Rejected> {
-    let (name, had) = (&stored.metadata.name, &stored.spec);
-    if had.project != spec.project || had.is_lan() != spec.is_lan() || spec.host_defined {
-        return Err(Invalid::new(
-            "spec",
-            "the project and the kind of a network cannot change",
-            "a new network",
-        )
-        .into());
-    }
-    let NetworkSpec { trunk, range, dns, isolated, filter, .. } = spec.clone();
-    if *spec == (NetworkSpec { trunk, range, dns, isolated, filter, ..had.clone() }) {
-        return Ok(());
-    }
-    let what = format!("only trunk, range, dns, isolated and filter can change while network {name}");
-    refuse_used(state, &what, state.vms_on_network(name))
-}
-
 /// Hosts track connections by their addresses, so no two networks may have the same ones.
 fn refuse_conflict(spec: &NetworkSpec, other: &Network) -> Result<(), Invalid> {
     let name = &other.metadata.name;
+    let is_hidden = spec.project.as_ref().is_some_and(|project| !other.spec.is_open_to(project));
+    let owner = if is_hidden { "another project".to_owned() } else { format!("network {name}") };
     for subnet in spec.subnets() {
         if let Some(taken) = other.effective().subnets().find(|taken| taken.overlaps(subnet)) {
             return Err(Invalid::new(
                 field_of(subnet),
-                format!("{subnet} overlaps {taken} of network {name}"),
+                format!("{subnet} overlaps {taken} of {owner}"),
                 "a subnet that no other network has",
             ));
         }
@@ -158,11 +168,11 @@ fn with_defaults(state: &State, mut network: Network) -> Network {
         status.vni = (first..VNIS.end).chain(VNIS).find(is_free).unwrap_or(first);
     }
     status.subnet6 =
-        spec.subnet6.or_else(|| (spec.is_overlay() && !spec.no_ipv6).then(|| Subnet::unique_local(hash)));
-    if state.vms_on_network(&metadata.name).next().is_none() {
+        spec.subnet6.or_else(|| (spec.has_gateway() && !spec.no_ipv6).then(|| Subnet::unique_local(hash)));
+    if change::dependants(state, &metadata.name).next().is_none() {
         let widest = host_addresses(state).map(|(_, address)| address).max().unwrap_or(IpAddr::from([0; 4]));
         status.mtu =
-            spec.mtu.or_else(|| spec.is_overlay().then(|| ETHERNET_MTU - vxlan_overhead_bytes(widest)));
+            spec.mtu.or_else(|| spec.is_overlay().then(|| ETHERNET_MTU - spec.overhead_bytes(widest)));
     }
     network
 }

@@ -3,11 +3,12 @@
 mod settings;
 
 use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{DEFAULT_NETWORK, Network, Port};
+use dunlin_model::network::{DEFAULT_NETWORK, Floating, Network, Port};
 use dunlin_model::vm::{Mac, Nic, Vm};
-use dunlin_model::{ErrorCode, Level};
+use dunlin_model::{ErrorCode, Invalid, Level};
 
 use crate::claims::{self, Claim};
 use crate::{Rejected, State};
@@ -26,10 +27,15 @@ pub(crate) fn follow(state: &State, vm: &mut Vm) {
     vm.status.ports = Allocation::of(state, vm).ports;
 }
 
+/// Has the VM a process or saved memory?
+pub(crate) const fn has_guest(vm: &Vm) -> bool {
+    vm.status.host.is_some() || vm.status.saved.is_some()
+}
+
 /// The NICs that the process or the saved memory of a VM has.
 fn running_nics(vm: &Vm) -> &[Nic] {
     match &vm.status.built {
-        _ if vm.status.host.is_none() && vm.status.saved.is_none() => &[],
+        _ if !has_guest(vm) => &[],
         Some(built) => &built.nics,
         None => &vm.spec.nics,
     }
@@ -65,8 +71,34 @@ impl<'a> Allocation<'a> {
         let has = |nics: &[Nic], port| nics.iter().any(|nic| nic.has_port(port));
         let leaving =
             vm.status.ports.iter().filter(|port| has(running_nics(vm), port) && !has(&vm.spec.nics, port));
-        allocation.ports.extend(leaving.map(|port| Port { publish: Vec::new(), ..port.clone() }));
+        leaving.for_each(|port| allocation.keep_leaving(port));
         allocation
+    }
+
+    /// The guest goes on using this port. So it has the default route, and the settings of a NIC that waits to change its network.
+    fn keep_leaving(&mut self, had: &Port) {
+        let mut leaving = Port { publish: Vec::new(), floating: None, ..had.clone() };
+        let network =
+            self.state.network_named(&had.network).filter(|_| self.state.level() >= Level::MORE_NETWORKING);
+        if let Some((successor, network)) =
+            self.ports.iter_mut().find(|port| port.mac == had.mac).zip(network)
+        {
+            if network.spec.has_nat() {
+                (leaving.publish, leaving.floating) =
+                    (std::mem::take(&mut successor.publish), successor.floating.take());
+            }
+            if !network.spec.no_subnet && had.trunk.is_empty() {
+                leaving.groups.extend(successor.groups.iter().cloned());
+            }
+        }
+        let secondary = self.vm.status.ports.iter().filter(|other| had.has_router() && !other.has_router());
+        for other in secondary {
+            self.ports
+                .iter_mut()
+                .filter(|port| port.mac == other.mac)
+                .for_each(|port| port.default_route = Some(false));
+        }
+        self.ports.push(leaving);
     }
 
     /// None: the NIC is not on a managed network.
@@ -76,18 +108,28 @@ impl<'a> Allocation<'a> {
         let network =
             network.filter(|network| had.is_some() || network.spec.is_open_to(&self.vm.spec.project));
         let (Some(network), Some(mac)) = (network, nic.mac) else { return Ok(None) };
-        settings::check(self.state, &self.vm.spec.project, network, nic)?;
+        settings::check(self.state, &self.vm.spec, network, nic)?;
         if network.spec.host_defined || (had.is_none() && self.runs_unmanaged(nic, network)) {
             return Ok(None);
         }
-        let ip = match nic.ip.or_else(|| had?.ip.filter(|_| network.spec.subnet.is_some())) {
-            None => self.free_address(network, mac)?,
-            known => known,
-        };
+        let (ip, floating) = (self.address(nic, mac, network, had)?, self.floating(nic)?);
+        let default_route = self.default_route(nic, had);
         let ip6 = nic.ip6.or_else(|| network.status.subnet6?.slaac(mac));
         let Nic { groups, allow_spoofing, publish, vlan, trunk, .. } = nic.clone();
         let network = network.metadata.name.clone();
-        let port = Port { network, mac, ip, ip6, groups, allow_spoofing, publish, vlan, trunk };
+        let port = Port {
+            network,
+            mac,
+            ip,
+            ip6,
+            groups,
+            allow_spoofing,
+            publish,
+            vlan,
+            trunk,
+            floating,
+            default_route,
+        };
         self.refuse_taken(&port)?;
         Ok(Some(port))
     }
@@ -96,6 +138,74 @@ impl<'a> Allocation<'a> {
     fn runs_unmanaged(&self, nic: &Nic, network: &Network) -> bool {
         (network.metadata.name.as_str() == DEFAULT_NETWORK || self.vm.status.adoption.is_some())
             && running_nics(self.vm).iter().any(|running| running.is_same_device(nic))
+    }
+
+    /// A running guest keeps its address until it stops, even if another is reserved for it.
+    fn address(
+        &self,
+        nic: &Nic,
+        mac: Mac,
+        network: &Network,
+        had: Option<&Port>,
+    ) -> Result<Option<Ipv4Addr>, Rejected> {
+        let spec = &network.spec;
+        let fits = |ip: &Ipv4Addr| {
+            spec.subnet.is_some_and(|subnet| subnet.has_host(*ip)) && spec.router() != Some(*ip)
+        };
+        let kept = had.and_then(|had| had.ip).filter(fits);
+        let reserved = spec.reserved.iter().find(|one| one.mac == Some(mac)).map(|one| one.ip);
+        let Some(ip) = nic.ip.or(kept.filter(|_| has_guest(self.vm))).or(reserved).or(kept) else {
+            return self.free_address(network, mac);
+        };
+        settings::refuse_reserved(spec, ip, Some(mac)).map(|()| Some(ip))
+    }
+
+    /// A NIC keeps its floating address when it moves to another network.
+    fn floating(&self, nic: &Nic) -> Result<Option<Ipv4Addr>, Rejected> {
+        let Some(request) = nic.floating else { return Ok(None) };
+        let range = self.state.networking().floating_range.ok_or_else(|| {
+            Invalid::new(
+                "floating",
+                "the cluster has no floating range",
+                "none, until an admin runs `dunlin cluster set --floating-range`",
+            )
+        })?;
+        let kept = self
+            .vm
+            .status
+            .ports
+            .iter()
+            .filter(|port| nic.mac == Some(port.mac))
+            .find_map(|port| port.floating);
+        let is_free = |address: &Ipv4Addr| {
+            self.state.holders(&Claim::Floating(*address)).next().is_none()
+                && self.ports.iter().all(|port| port.floating != Some(*address))
+                && self.vm.spec.nics.iter().all(|nic| nic.floating != Some(Floating::Address(*address)))
+        };
+        match request.address().or(kept).or_else(|| range.addresses().find(is_free)) {
+            Some(address) if range.contains(address) => Ok(Some(address)),
+            Some(address) => Err(Invalid::new(
+                "floating",
+                format!("{address} is not in the floating range"),
+                range.to_string(),
+            )
+            .into()),
+            None => Err(Rejected::new(
+                ErrorCode::WrongState,
+                format!("floating: all addresses of the range {range} are in use"),
+            )),
+        }
+    }
+
+    /// A port from before the upgrade keeps its router, which its guest may rely on, until a NIC is chosen for the default route.
+    fn default_route(&self, nic: &Nic, had: Option<&Port>) -> Option<bool> {
+        let nics = &self.vm.spec.nics;
+        let is_older =
+            had.is_some_and(|had| had.default_route.is_none()) && !nics.iter().any(|nic| nic.default_route);
+        let network = |nic: &Nic| Some(&self.state.network_named(nic.network_name()?)?.spec);
+        let chosen = Nic::with_default_route(nics.iter().map(|nic| (nic, network(nic))));
+        (self.state.level() >= Level::MORE_NETWORKING && !is_older)
+            .then(|| chosen.is_some_and(|index| nics[index] == *nic))
     }
 
     /// None: the network assigns no addresses.
@@ -107,8 +217,12 @@ impl<'a> Allocation<'a> {
         let offset = Fnv::of(&mac.0) % u64::from(last.to_bits() - first.to_bits() + 1);
         let hashed = Ipv4Addr::from_bits(first.to_bits() + u32::try_from(offset).unwrap_or(0));
         let asked = self.vm.spec.nics.iter().map(|nic| nic.ip).chain(self.ports.iter().map(|port| port.ip));
-        let reserved: Vec<_> =
-            asked.chain([network.spec.router()]).flatten().chain(network.spec.dns.iter().copied()).collect();
+        let reserved: BTreeSet<_> = asked
+            .chain([network.spec.router()])
+            .flatten()
+            .chain(network.spec.dns.iter().copied())
+            .chain(network.spec.reserved.iter().map(|one| one.ip))
+            .collect();
         let is_free = |ip: &Ipv4Addr| {
             !reserved.contains(ip)
                 && self.state.holders(&Claim::Address(name.clone(), (*ip).into())).next().is_none()
@@ -141,6 +255,7 @@ impl<'a> Allocation<'a> {
                 (Some(holder), Claim::Address(network, ip)) => {
                     (holder, format!("ip: {ip} on network {network}"))
                 }
+                (Some(holder), Claim::Floating(address)) => (holder, format!("floating: {address}")),
                 (Some(holder), Claim::HostPort(transport, port)) => {
                     (holder, format!("publish: port {port}/{transport}"))
                 }

@@ -11,7 +11,7 @@ use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Name};
 
 use crate::disks::{kept, sizes};
-use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_volume};
+use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_network, taken_by_volume};
 use crate::{Rejected, State};
 use coming::coming;
 
@@ -53,6 +53,11 @@ pub(crate) fn admit_image(state: &State, spec: &ImageSpec) -> Result<(), Rejecte
     judge(state, (None, &Used::default()), project, &taken_by_image(spec))
 }
 
+/// The same for a new network of a project.
+pub(crate) fn admit_network(state: &State, project: &Name) -> Result<(), Rejected> {
+    judge(state, (None, &Used::default()), project, &taken_by_network())
+}
+
 /// The same for a disk or volume that moves to another storage pool.
 pub(crate) fn admit_move(state: &State, spec: &TaskSpec) -> Result<(), Rejected> {
     let Act::MoveDisk { pool: to, .. } = &spec.act else { return Ok(()) };
@@ -90,6 +95,8 @@ fn refuse_beyond(state: &State, project: &Name, now: &Used, after: &Used) -> Res
         _ => Ok(()),
     };
     refuse("vms", now.vms, after.vms, quota.vms)?;
+    refuse("networks", now.networks, after.networks, quota.networks)?;
+    refuse("floating addresses", now.floating_addresses, after.floating_addresses, quota.floating_addresses)?;
     refuse("vcpus", now.vcpus, after.vcpus, quota.vcpus)?;
     refuse("mem_mib", now.mem_mib, after.mem_mib, quota.mem_mib)?;
     refuse("storage_mib", now.storage_mib, after.storage_mib, quota.storage_mib)?;

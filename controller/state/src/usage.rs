@@ -40,6 +40,8 @@ pub(crate) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> Used {
         vms: 1,
         vcpus: spec.cpus.max(cpus).into(),
         mem_mib: spec.mem_mib.max(mem_mib),
+        networks: 0,
+        floating_addresses: floating_addresses(spec),
         storage_mib,
         pools_mib,
     }
@@ -54,6 +56,14 @@ fn process_size(status: &VmStatus) -> (u32, u64) {
 
 pub(crate) fn taken_by(state: &State, vm: &Vm) -> Used {
     taken(state, &vm.spec, &vm.status)
+}
+
+fn floating_addresses(spec: &VmSpec) -> u64 {
+    spec.nics.iter().filter(|nic| nic.floating.is_some()).count() as u64
+}
+
+pub(crate) fn taken_by_network() -> Used {
+    Used { networks: 1, ..Used::default() }
 }
 
 pub(crate) fn taken_by_volume(spec: &VolumeSpec) -> Used {
@@ -74,6 +84,7 @@ pub(crate) fn taken_by_image(spec: &ImageSpec) -> Used {
 /// The project of an object, and what it uses there. None if it does not count.
 fn share<'a>(state: &State, object: Option<&'a Object>) -> Option<(&'a Name, Used)> {
     match object? {
+        Object::Network(network) => Some((network.spec.project.as_ref()?, taken_by_network())),
         Object::Vm(vm) => Some((&vm.spec.project, taken_by(state, vm))),
         Object::Volume(volume) => Some((&volume.spec.project, taken_by_volume(&volume.spec))),
         Object::Image(image) if image.spec.cloned_from.is_none() => {
@@ -117,13 +128,19 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
 
 /// Do two specs of a VM count the same?
 pub(crate) fn same_size(a: &VmSpec, b: &VmSpec) -> bool {
-    a.project == b.project && a.cpus == b.cpus && a.mem_mib == b.mem_mib && a.disks == b.disks
+    a.project == b.project
+        && a.cpus == b.cpus
+        && a.mem_mib == b.mem_mib
+        && a.disks == b.disks
+        && floating_addresses(a) == floating_addresses(b)
 }
 
 /// Counts all objects anew.
 pub(crate) fn recount(state: &State) -> OrdMap<Name, Used> {
     let mut usage: OrdMap<Name, Used> = OrdMap::new();
-    let objects = [Kind::Vm, Kind::Volume, Kind::Image].into_iter().flat_map(|kind| state.objects_of(kind));
+    let objects = [Kind::Vm, Kind::Volume, Kind::Image, Kind::Network]
+        .into_iter()
+        .flat_map(|kind| state.objects_of(kind));
     for (project, taken) in objects.filter_map(|object| share(state, Some(object))) {
         let sum = usage.get(project).cloned().unwrap_or_default();
         usage.insert(project.clone(), sum.plus(&taken));

@@ -19,6 +19,9 @@ use super::wishes;
 use crate::policy::Policy;
 use crate::reason::Reason;
 
+/// The LAN with the floating addresses, among the networks of a host. It is no valid name.
+const FLOATING_LAN: &str = "of the floating range";
+
 /// Matches any machine type or CPU model, for drivers that do not list theirs.
 const ANYTHING: &str = "*";
 /// Machine types with these parts, which a driver may support.
@@ -48,7 +51,9 @@ impl HostEntry {
             ..Amounts::new(u64::from(capabilities.cpus) * 1_000, capabilities.mem_mib)
         };
         let facts = capabilities.drivers.iter().flat_map(|driver| driver_facts(driver, &capabilities.arch));
-        let networks = capabilities.usable_networks().map(|name| Fact::new(FactKind::Network, name));
+        let floating = capabilities.networking.has_floating_range.then_some(FLOATING_LAN);
+        let networks =
+            capabilities.usable_networks().chain(floating).map(|name| Fact::new(FactKind::Network, name));
         let pools = capabilities.pools.iter().filter(|(_, seen)| seen.is_ready());
         let pools = pools.map(|(name, _)| Fact::new(FactKind::Storage, format!("{POOL} {name}")));
         let own = capabilities.takes_vms().then(|| Fact::new(FactKind::Storage, OWN_DISK));
@@ -188,6 +193,9 @@ pub fn demand(spec: &VmSpec, labels: &Labels) -> Demand {
         _ => None,
     });
     needs.extend(networks);
+    if spec.nics.iter().any(|nic| nic.floating.is_some()) {
+        needs.push(one(FactKind::Network, FLOATING_LAN.to_owned()));
+    }
     needs.extend(spec.pools().into_iter().map(|name| one(FactKind::Storage, format!("{POOL} {name}"))));
     needs.extend(network_storage(spec).into_iter().map(|storage| one(FactKind::Storage, storage.to_owned())));
     // Other hypervisors do not report their devices.

@@ -170,7 +170,9 @@ impl Api {
         let level = older::reads(&call, &request);
         let documents = request.into_inner().documents;
         each::refuse_excess(documents.len())?;
-        let asked = documents.into_iter().map(|mut asked| (asked.options(), asked.ask())).collect();
+        let admit = |ask| older::refuse_unseen(&self.node, &call, level, &ask).map(|()| ask);
+        let asked =
+            documents.into_iter().map(|mut asked| (asked.options(), asked.ask().and_then(admit))).collect();
         Ok(outcomes(each::write(&self.node, call, asked).await?, level))
     }
 

@@ -5,7 +5,7 @@
 
 use dunlin_model::{ErrorCode, Fault, Level, Object};
 use dunlin_proto::LEVEL_KEY;
-use dunlin_service::calls::writes::{Ask, Patched};
+use dunlin_service::calls::writes::{Applied, Ask, Patched};
 use dunlin_service::calls::{Call, Node, reads as objects};
 use tonic::Request;
 
@@ -48,9 +48,13 @@ pub(super) fn readable(object: Object, level: Level) -> Result<Object, Fault> {
     })
 }
 
-/// Refuses a patch that would replace what its client was not shown, and so delete it unintentionally.
+/// Refuses a patch or a document that would replace what its client was not shown, and so delete it unintentionally.
 pub(super) fn refuse_unseen(node: &Node, call: &Call, level: Level, ask: &Ask) -> Result<(), Fault> {
-    let Ask::Patch(Patched { kind, name, patch, .. }) = ask else { return Ok(()) };
+    let (Ask::Patch(Patched { kind, name, patch, .. })
+    | Ask::Apply(Applied { kind, name, document: patch, .. })) = ask
+    else {
+        return Ok(());
+    };
     if level >= Level::NEWEST {
         return Ok(());
     }

@@ -94,7 +94,7 @@ fn find<'a>(
     }
     let host = host_of(vm)?;
     let is_on_overlay =
-        |port: &Port| state.network_named(&port.network).is_some_and(|network| network.spec.is_overlay());
+        |port: &Port| state.network_named(&port.network).is_some_and(|network| network.spec.has_gateway());
     if request.mode == ConsoleMode::Ssh && !vm.status.ports.iter().any(is_on_overlay) {
         let message =
             format!("VM {} has no NIC on an overlay, so its host cannot reach it", vm.metadata.name);

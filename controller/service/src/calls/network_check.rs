@@ -73,7 +73,7 @@ fn compare(responses: &[(Name, Result<ProbeResponse, String>)], mtu: u16) -> Net
         let mut result = HostCheck::default();
         match response {
             Err(problem) => result.problem.clone_from(problem),
-            Ok(ProbeResponse { largest_bytes, firewall }) => {
+            Ok(ProbeResponse { largest_bytes, firewall, blocked, remedies }) => {
                 let senders = responses
                     .iter()
                     .zip(largest_bytes)
@@ -84,10 +84,13 @@ fn compare(responses: &[(Name, Result<ProbeResponse, String>)], mtu: u16) -> Net
                 result.missing =
                     lost.iter().take(MISSING_MAX).map(|((sender, _), _)| sender.clone()).collect();
                 result.firewall.clone_from(firewall);
+                result.blocked.clone_from(blocked);
+                result.remedies.clone_from(remedies);
             }
         }
         check.passed &= result.problem.is_empty()
             && result.missing.is_empty()
+            && result.blocked.is_empty()
             && result.mtu.is_none_or(|passed| passed >= mtu);
         check.hosts.insert(host.clone(), result);
     }

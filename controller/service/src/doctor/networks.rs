@@ -29,10 +29,11 @@ pub(super) fn networks(state: &State, found: &mut Vec<Finding>) {
                 "network",
                 &format!("network {name}"),
                 what,
-                "delete VMs, widen its range, or create a larger network",
+                "delete VMs, or widen its range or subnet",
             );
         }
     }
+    floating_range(state, found);
     let mut missing: BTreeMap<Name, Vec<&Name>> = BTreeMap::new();
     for vm in state.vms() {
         state
@@ -53,6 +54,36 @@ pub(super) fn networks(state: &State, found: &mut Vec<Finding>) {
     }
 }
 
+fn floating_range(state: &State, found: &mut Vec<Finding>) {
+    let Some(range) = state.networking().floating_range else { return };
+    let mut warn = |what, advice| {
+        say(found, Grade::Warning, "network", &format!("floating range {range}"), what, advice);
+    };
+    let lacking = state.hosts().filter(|host| {
+        let has = &host.status.capabilities;
+        host.status.phase == HostPhase::Up
+            && !has.managed_networks.is_empty()
+            && !has.networking.has_floating_range
+    });
+    let lacking: Vec<_> = lacking.map(|host| &host.metadata.name).collect();
+    if !lacking.is_empty() {
+        warn(
+            format!(
+                "it is in no subnet of {}, so VMs with floating addresses cannot run there",
+                some(&lacking)
+            ),
+            "connect them to that LAN, or correct `dunlin cluster set --floating-range`",
+        );
+    }
+    let (used, all) = (state.vms_with_floating().count(), range.addresses().count());
+    if used * 100 >= all * FULL_PERCENT {
+        warn(
+            format!("{used} of its {all} addresses are in use"),
+            "widen it with `dunlin cluster set --floating-range`",
+        );
+    }
+}
+
 /// A problem is an error on a host that has guests on the network.
 fn on_hosts(state: &State, network: &Network, found: &mut Vec<Finding>) {
     let name = &network.metadata.name;
@@ -62,6 +93,7 @@ fn on_hosts(state: &State, network: &Network, found: &mut Vec<Finding>) {
         let mut ports = state.host_vms(host.metadata.uid).flat_map(|vm| &vm.status.ports);
         let finding = match (reported.problem.as_str(), reported.warning.as_str()) {
             ("", "") => continue,
+            ("", warning) if reported.degraded => (Grade::Error, warning),
             ("", warning) => (Grade::Warning, warning),
             (problem, _) if ports.any(|port| port.network == *name) => (Grade::Error, problem),
             (problem, _) => (Grade::Warning, problem),

@@ -1,13 +1,16 @@
 //! Refuses settings of a NIC that do not fit its network or its project.
 
+use core::net::Ipv4Addr;
+
 use dunlin_model::network::{GATEWAY_MAC, Network, NetworkSpec};
-use dunlin_model::vm::Nic;
+use dunlin_model::vm::{Mac, Nic, VmSpec};
 use dunlin_model::{ErrorCode, Invalid, Name};
 
 use crate::{Rejected, State};
 
 /// The message of a refusal begins with the field of the NIC.
-pub(super) fn check(state: &State, project: &Name, network: &Network, nic: &Nic) -> Result<(), Rejected> {
+pub(super) fn check(state: &State, vm: &VmSpec, network: &Network, nic: &Nic) -> Result<(), Rejected> {
+    let project = &vm.project;
     let (name, spec) = (&network.metadata.name, &network.effective());
     if !spec.is_open_to(project) {
         return Err(Rejected::new(
@@ -22,9 +25,9 @@ pub(super) fn check(state: &State, project: &Name, network: &Network, nic: &Nic)
         return Err(Invalid::new("network", problem, "a network from `dunlin network create`").into());
     }
     nic.groups.iter().try_for_each(|group| state.refuse_missing_group("groups", project, group))?;
-    if !nic.publish.is_empty() && !spec.has_nat() {
+    if (!nic.publish.is_empty() || nic.floating.is_some()) && !spec.has_nat() {
         return Err(Invalid::new(
-            "publish",
+            if nic.floating.is_some() { "floating" } else { "publish" },
             format!("network {name} has no NAT"),
             "none, or an overlay that is not isolated",
         )
@@ -35,8 +38,55 @@ pub(super) fn check(state: &State, project: &Name, network: &Network, nic: &Nic)
             Invalid::new("mac", format!("{GATEWAY_MAC} belongs to the gateway"), "another address").into()
         );
     }
+    if spec.no_subnet && !nic.groups.is_empty() {
+        return Err(Invalid::new(
+            "groups",
+            format!("network {name} has no subnet, and is not filtered"),
+            "none",
+        )
+        .into());
+    }
+
+    check_routing(vm, network, nic)?;
+    nic.ip.into_iter().try_for_each(|ip| refuse_reserved(spec, ip, nic.mac))?;
     check_vlans(name, spec, nic)?;
     Ok(check_addresses(name, spec, nic)?)
+}
+
+pub(super) fn refuse_reserved(spec: &NetworkSpec, ip: Ipv4Addr, mac: Option<Mac>) -> Result<(), Rejected> {
+    match spec.reserved.iter().find(|one| one.ip == ip && one.mac != mac).and_then(|one| one.mac) {
+        Some(owner) => Err(Rejected::new(ErrorCode::InUse, format!("ip: {ip} is reserved for {owner}"))),
+        None => Ok(()),
+    }
+}
+
+fn check_routing(vm: &VmSpec, Network { metadata, spec, .. }: &Network, nic: &Nic) -> Result<(), Invalid> {
+    let name = &metadata.name;
+    if nic.prefix_len.is_some() && spec.subnet.is_some() {
+        return Err(Invalid::new(
+            "prefix_len",
+            format!("network {name} serves addresses by DHCP"),
+            "ip alone, without a prefix length",
+        ));
+    }
+    if nic.prefix_len.is_some() && vm.cloud_init.is_none() {
+        return Err(Invalid::new(
+            "prefix_len",
+            "a static address needs cloud-init",
+            "a VM with a user, an SSH key or user data",
+        ));
+    }
+    if nic.default_route && !nic.may_route(Some(spec)) {
+        return Err(Invalid::new(
+            "default_route",
+            format!("the NIC has no router on network {name}"),
+            "a NIC with NAT or a gateway",
+        ));
+    }
+    if nic.default_route && vm.nics.iter().filter(|nic| nic.default_route).count() > 1 {
+        return Err(Invalid::new("default_route", "another NIC has it too", "one NIC of a VM"));
+    }
+    Ok(())
 }
 
 fn check_vlans(name: &Name, spec: &NetworkSpec, nic: &Nic) -> Result<(), Invalid> {
@@ -95,5 +145,13 @@ impl State {
             ErrorCode::NotFound,
             format!("{field}: project {project} has no security group {name}"),
         ))
+    }
+
+    /// The field of the NIC that its network would refuse, and why.
+    #[must_use]
+    pub fn nic_misfit(&self, vm: &VmSpec, nic: &Nic) -> Option<(String, String)> {
+        let message = check(self, vm, self.network_named(nic.network_name()?)?, nic).err()?.message;
+        let (field, why) = message.split("; ").next()?.split_once(": ")?;
+        Some((field.to_owned(), why.to_owned()))
     }
 }

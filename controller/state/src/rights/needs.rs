@@ -54,6 +54,8 @@ pub struct Asked<'a> {
     gives: Vec<(RoleRule, Scope<'a>)>,
     /// This user may do it without any right, with a token that is not restricted.
     own: Option<UserId>,
+    /// A right that is enough in place of all those above.
+    instead: Option<Need<'a>>,
 }
 
 /// A backup that a new disk is made from.
@@ -78,6 +80,7 @@ impl<'a> Asked<'a> {
             backups: Vec::new(),
             gives,
             own: None,
+            instead: None,
         }
     }
 
@@ -113,7 +116,9 @@ impl<'a> Asked<'a> {
 
     /// Refuses a write that its caller may not make. Objects that the caller may not see are said not to exist.
     pub fn allow(&self, grants: &Grants, state: &State) -> Result<(), Rejected> {
-        if self.own.is_some_and(|owner| grants.is_wholly(owner)) {
+        if self.own.is_some_and(|owner| grants.is_wholly(owner))
+            || self.instead.is_some_and(|need| grants.may(need.verb, need.kind, need.scope))
+        {
             return Ok(());
         }
         let Need { verb, kind, scope } = self.main;
@@ -135,7 +140,18 @@ impl<'a> Asked<'a> {
             let message = format!("no {noun} is called {name:?}, or {} may not see it", who(grants));
             return Err(Rejected::new(ErrorCode::NotFound, message));
         }
-        grants.check(verb, kind, scope)?;
+        grants.check(verb, kind, scope).map_err(|refused| {
+            match state.networking().project_range.filter(|_| kind == Kind::Network) {
+                Some(range) => Rejected {
+                    message: format!(
+                        "{}; members manage overlays of their project, of up to /22 in {range}",
+                        refused.message
+                    ),
+                    ..refused
+                },
+                None => refused,
+            }
+        })?;
         for Need { verb, kind, scope } in &self.more {
             grants.check(*verb, *kind, *scope)?;
         }
@@ -303,12 +319,24 @@ impl State {
                     // Whoever says where events go can read them.
                     asked.more.push(Need { verb: Verb::Read, kind: Kind::Event, scope: Scope::Fleet });
                 }
-                if write.kind() == Kind::Network && !matches!(write, ObjectWrite::Delete { .. }) {
+                if self.is_members_network(write, asked.object) {
+                    asked.instead = Some(Need { kind: Kind::Vm, ..asked.main });
+                } else if write.kind() == Kind::Network && !matches!(write, ObjectWrite::Delete { .. }) {
                     // A subnet becomes a route of the hosts, and a LAN opens their interfaces.
                     asked.reaches = Some("to set up a network on the hosts".to_owned());
                 }
                 asked
             }
+        }
+    }
+
+    /// Is it a network that members may manage, both before and after the write?
+    fn is_members_network(&self, write: &ObjectWrite, stored: Option<&Object>) -> bool {
+        let fits = |object: &Object| matches!(object, Object::Network(network) if self.networking().is_for_members(&network.spec));
+        match write {
+            ObjectWrite::Create { object, .. } => fits(object),
+            ObjectWrite::Update { object, .. } => fits(object) && stored.is_some_and(fits),
+            ObjectWrite::Delete { .. } => stored.is_some_and(fits),
         }
     }
 

@@ -25,6 +25,12 @@ pub(super) fn privileges(state: &State, spec: &VmSpec) -> BTreeSet<String> {
                 (!nic.trunk.is_empty()).then(|| format!("to choose the VLANs {} on {name}", nic.trunk)),
             );
         }
+        let reserved = network
+            .filter(|network| network.project.is_none())
+            .into_iter()
+            .flat_map(|network| &network.reserved);
+        let taken = reserved.filter(|one| one.mac.is_none() && nic.ip == Some(one.ip));
+        all.extend(taken.map(|one| format!("to use {}, which is reserved on {name}", one.ip)));
         if !is_overlay {
             // Outside its range, the addresses of a LAN belong to other machines.
             let range = network.and_then(NetworkSpec::assignable);

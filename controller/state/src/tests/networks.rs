@@ -154,3 +154,114 @@ fn networks_of_agents_are_listed_and_only_the_default_gives_way() {
     delete(&mut fleet, Kind::Network, "default").unwrap();
     assert_eq!(listed(&fleet), 1);
 }
+
+fn set_ranges(fleet: &mut Fleet, ranges: Value) -> Result<Outcome, Rejected> {
+    let mut cluster = fleet.state.cluster().unwrap().clone();
+    cluster.spec.networking = serde_json::from_value(ranges).unwrap();
+    let command = fleet.write(Write::UpdateCluster {
+        revision: cluster.metadata.revision,
+        labels: Labels::new(),
+        spec: cluster.spec,
+    });
+    fleet.try_apply(&command)
+}
+
+fn change_blue(fleet: &mut Fleet, spec: Value) -> Result<Outcome, Rejected> {
+    let mut network = fleet.state.network_named(&"blue".parse().unwrap()).unwrap().clone();
+    network.spec = serde_json::from_value(spec).unwrap();
+    let command = fleet.write(Write::Object(ObjectWrite::Update {
+        uid: network.metadata.uid.0,
+        object: Box::new(network.into()),
+    }));
+    fleet.try_apply(&command)
+}
+
+#[test]
+fn a_floating_address_has_one_holder() {
+    let mut fleet = with_blue();
+    let request = |fleet: &mut Fleet, number: u8, floating: Value| {
+        set_nics(fleet, number.into(), &[nic("blue", number, json!({"floating": floating}))])
+            .map(|ports| ports[0].floating.map(|address| address.octets()[3]))
+            .map_err(|refusal| refusal.code)
+    };
+    assert_eq!(request(&mut fleet, 1, json!("auto")), Err(ErrorCode::InvalidArgument));
+    set_ranges(&mut fleet, json!({"floating_range": "10.90.0.5-10.90.0.6"})).unwrap_err();
+    set_ranges(&mut fleet, json!({"floating_range": "192.0.2.50-192.0.2.51"})).unwrap();
+    for (number, floating, expected) in [
+        (1, json!("192.0.2.51"), Ok(Some(51))),
+        (1, json!("auto"), Ok(Some(51))),
+        (2, json!("auto"), Ok(Some(50))),
+        (3, json!("auto"), Err(ErrorCode::WrongState)),
+        (3, json!("192.0.2.51"), Err(ErrorCode::InUse)),
+        (3, json!("192.0.2.52"), Err(ErrorCode::InvalidArgument)),
+        (1, Value::Null, Ok(None)),
+        (3, json!("auto"), Ok(Some(51))),
+    ] {
+        assert_eq!(request(&mut fleet, number, floating), expected);
+    }
+    assert_eq!(set_ranges(&mut fleet, json!({})).unwrap_err().code, ErrorCode::InUse);
+}
+
+#[test]
+fn a_network_changes_as_far_as_its_guests_survive() {
+    let mut fleet = with_blue();
+    set_nics(&mut fleet, 1, &[nic("blue", 1, json!({}))]).unwrap();
+    run(&mut fleet, 1);
+    let wider = json!({"subnet": "10.88.0.0/14", "reserved": ["10.90.0.7=52:54:00:00:00:01", "10.88.0.1"]});
+    change_blue(&mut fleet, wider).unwrap();
+    assert_eq!(fleet.state.networks().find_map(|network| network.spec.router()), Some([10, 90, 0, 1].into()));
+    assert_eq!(last_bytes(&ports(&fleet, 1)), [2]);
+    assert_eq!(
+        set_nics(&mut fleet, 2, &[nic("blue", 2, json!({}))]).unwrap()[0].ip,
+        Some([10, 88, 0, 2].into())
+    );
+    let other = json!({"subnet": "10.99.0.16/28", "encrypted": true});
+    assert_eq!(change_blue(&mut fleet, other.clone()).unwrap_err().code, ErrorCode::InUse);
+    fleet.observe(1, Seen::Stopped).unwrap();
+    assert_eq!(last_bytes(&ports(&fleet, 1)), [7]);
+    change_blue(&mut fleet, other).unwrap();
+    assert_eq!(last_bytes(&ports(&fleet, 1)), [18]);
+    assert_eq!(fleet.state.networks().find_map(|network| network.status.mtu), Some(1_370));
+}
+
+#[test]
+fn one_nic_has_the_default_route_unless_its_port_is_older() {
+    let mut fleet = Fleet::at(Level::NETWORKS, 1);
+    create(&mut fleet, Kind::Network, "blue", &json!({"subnet": "10.90.0.0/24"})).unwrap();
+    let routers = |fleet: &mut Fleet, macs: &[u8], chosen: u8| {
+        let nics: Vec<_> =
+            macs.iter().map(|mac| nic("blue", *mac, json!({"default_route": *mac == chosen}))).collect();
+        set_nics(fleet, 1, &nics).unwrap().iter().map(Port::has_router).collect::<Vec<_>>()
+    };
+    assert_eq!(routers(&mut fleet, &[1, 2], 0), [true, true]);
+    fleet.ok(&Command::RaiseLevel { to: Level::MORE_NETWORKING });
+    assert_eq!(routers(&mut fleet, &[1, 2, 3], 0), [true, true, false]);
+    assert_eq!(routers(&mut fleet, &[1, 2, 3], 2), [false, true, false]);
+    assert_eq!(routers(&mut fleet, &[3, 4], 0), [true, false]);
+}
+
+#[test]
+fn a_nic_that_changes_its_network_keeps_its_groups_and_ways_in() {
+    let mut fleet = with_blue();
+    create(&mut fleet, Kind::Network, "red", &json!({"subnet": "10.91.0.0/24"})).unwrap();
+    set_ranges(&mut fleet, json!({"floating_range": "192.0.2.50-192.0.2.51"})).unwrap();
+    set_nics(&mut fleet, 1, &[nic("blue", 1, json!({}))]).unwrap();
+    run(&mut fleet, 1);
+    let spec = |fleet: &Fleet| fleet.state.vm(vm_id(1)).unwrap().spec.clone();
+    let (then, settings) =
+        (spec(&fleet), json!({"floating": "auto", "publish": ["80:80"], "groups": ["web"]}));
+    set_nics(&mut fleet, 1, &[nic("red", 1, settings.clone())]).unwrap();
+    let exposed = |fleet: &Fleet| {
+        Vec::from_iter(
+            ports(fleet, 1)
+                .iter()
+                .filter(|port| port.is_exposed())
+                .map(|port| (port.network.to_string(), port.groups.len())),
+        )
+    };
+    assert_eq!(exposed(&fleet), [("blue".to_owned(), 1)]);
+    fleet.observe(1, Seen::Built(None)).unwrap();
+    assert_eq!(exposed(&fleet), [("red".to_owned(), 1)]);
+    let expected: dunlin_model::vm::Nic = serde_json::from_value(nic("blue", 1, settings)).unwrap();
+    assert_eq!(fleet.state.reverted_spec(&spec(&fleet), &then).nics, [expected]);
+}

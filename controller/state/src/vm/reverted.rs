@@ -1,7 +1,7 @@
 //! The spec that a VM gets from a snapshot or a backup of its own.
 
 use dunlin_model::Level;
-use dunlin_model::vm::VmSpec;
+use dunlin_model::vm::{Nic, VmSpec};
 
 use crate::State;
 
@@ -15,6 +15,7 @@ impl State {
             return spec;
         }
         spec.ha.clone_from(&now.ha);
+        spec.nics.iter_mut().for_each(|nic| self.keep_port_settings(nic, now));
         if let (Some(vnc), Some(current)) = (&mut spec.vnc, &now.vnc) {
             vnc.password = current.password.clone().or(vnc.password.take());
         }
@@ -22,5 +23,24 @@ impl State {
             agent.exec = now.guest_agent.as_ref().is_some_and(|current| current.exec);
         }
         spec
+    }
+
+    /// A NIC that goes back to another network keeps its groups and its ways in, as far as that network has them.
+    fn keep_port_settings(&self, nic: &mut Nic, now: &VmSpec) {
+        let current = now.nics.iter().find(|current| current.mac == nic.mac);
+        let Some((current, network)) =
+            current.zip(nic.network_name().and_then(|name| self.network_named(name)))
+        else {
+            return;
+        };
+        if (network.spec.has_gateway() || network.spec.is_lan())
+            && nic.trunk.is_empty()
+            && !current.groups.is_empty()
+        {
+            nic.groups.clone_from(&current.groups);
+        }
+        if network.spec.has_nat() {
+            (nic.publish, nic.floating) = (current.publish.clone(), current.floating);
+        }
     }
 }

@@ -25,6 +25,8 @@ impl<'a> Plan<'a> {
             self.fit_placement(&mut spec.placement);
         }
         self.fit_macs(spec);
+        self.fit_changed_networks(spec);
+        self.fit_floating(spec);
         self.fit_ports(spec);
     }
 
@@ -178,6 +180,9 @@ impl<'a> Plan<'a> {
                 .ip6
                 .take_if(|ip| is_taken(Claim::Address(network.clone(), (*ip).into())))
                 .map(|ip| ip.to_string());
+            if ip.is_some() {
+                (nic.prefix_len, nic.gateway, nic.dns) = Default::default();
+            }
             let ports =
                 nic.publish.extract_if(.., |port| is_taken(Claim::HostPort(port.transport, port.host)));
             for taken in
@@ -188,13 +193,61 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// A network may have another subnet by now, or no NAT.
+    fn fit_changed_networks(&mut self, spec: &mut VmSpec) {
+        for index in 0..spec.nics.len() {
+            while let Some((field, why)) = self.state.nic_misfit(spec, &spec.nics[index]) {
+                let nic = &mut spec.nics[index];
+                match field.as_str() {
+                    "ip" | "prefix_len" => nic.clear_addresses(),
+                    "ip6" => nic.ip6 = None,
+                    "floating" => nic.floating = None,
+                    "publish" => nic.publish.clear(),
+                    "default_route" => nic.default_route = false,
+                    // Without its groups or VLANs the guest would be exposed.
+                    _ => break,
+                }
+                self.note(format!("network card {index} loses its setting {field}, because {why}"));
+            }
+        }
+    }
+
     /// A network card keeps its address unless another VM has it by now: the one that was backed up may still exist.
     fn fit_macs(&mut self, spec: &mut VmSpec) {
         let (state, now) = (self.state, self.now);
         let is_own = |mac: Mac| now.is_some_and(|vm| vm.spec.nics.iter().any(|nic| nic.mac == Some(mac)));
         for (index, Nic { mac, .. }) in spec.nics.iter_mut().enumerate() {
             if let Some(taken) = mac.take_if(|mac| state.has_mac(*mac) && !is_own(*mac)) {
+                spec.cloud_init.iter_mut().for_each(|seed| seed.replace_mac(index, taken));
                 self.note(format!("network card {index} has a new MAC address, because {taken} is in use"));
+            }
+        }
+    }
+
+    /// The data matter more than a floating address that is taken, used up or beyond the quota.
+    fn fit_floating(&mut self, spec: &mut VmSpec) {
+        let (state, own) = (self.state, self.now.map(|vm| vm.metadata.uid));
+        let held = state.vms_with_floating().filter(|vm| Some(*vm) == own).count() as u64;
+        let range = state.networking().floating_range;
+        let unused = range
+            .map_or(0, |range| range.addresses().count())
+            .saturating_sub(state.vms_with_floating().count());
+        let quota =
+            state.project_named(&spec.project).and_then(|project| project.spec.quota.floating_addresses);
+        let allowed = quota.unwrap_or(u64::MAX).saturating_sub(state.used(&spec.project).floating_addresses);
+        let mut available = 0..held + allowed.min(unused as u64);
+        let is_free = |address| {
+            range.is_some_and(|range| range.contains(address))
+                && state.holders(&Claim::Floating(address)).all(|holder| Some(holder) == own)
+        };
+        for (index, nic) in spec.nics.iter_mut().enumerate() {
+            if let Some(lost) = nic
+                .floating
+                .take_if(|request| !request.address().is_none_or(is_free) || available.next().is_none())
+            {
+                self.note(format!(
+                    "network card {index} does not get floating={lost}, because that is not available"
+                ));
             }
         }
     }

@@ -17,6 +17,8 @@ pub enum Kept {
     Migration,
     Headroom,
     Grants,
+    Networking,
+    NetworkQuota,
     BmcPrivilege,
     WebhookFormat,
     WebhookHeaders,
@@ -31,6 +33,7 @@ impl Kept {
             (Self::Isolation, Kind::Cluster, "", "isolation"),
             (Self::Migration, Kind::Cluster, "", "migration"),
             (Self::Headroom, Kind::Cluster, "", "headroom"),
+            (Self::Networking, Kind::Cluster, "", "networking"),
             (Self::Grants, Kind::Project, "", "grants"),
             (Self::BmcPrivilege, Kind::Host, "/bmc", "privilege"),
             (Self::WebhookFormat, Kind::Notifier, "/webhook", "format"),
@@ -46,6 +49,14 @@ impl Kept {
 
     fn restore(self, new: &mut Object, stored: &Object) {
         match (self, new, stored) {
+            (Self::Networking, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.networking = stored.spec.networking;
+            }
+            (Self::NetworkQuota, Object::Project(new), Object::Project(stored)) => {
+                let (new, stored) = (&mut new.spec.quota, &stored.spec.quota);
+                new.networks = new.networks.or(stored.networks);
+                new.floating_addresses = new.floating_addresses.or(stored.floating_addresses);
+            }
             (Self::Isolation, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.isolation.clone_from(&stored.spec.isolation);
             }
