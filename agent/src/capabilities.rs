@@ -43,6 +43,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         networks,
         managed_networks: managed.networks,
         other_addresses: managed.other_addresses,
+        networking: managed.networking,
         closed_ports_problem: managed.closed_ports_problem,
         images: images_of(host),
         drivers: host.probes.borrow().values().cloned().collect(),

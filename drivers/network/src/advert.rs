@@ -1,13 +1,12 @@
 //! Frames that announce something: the router to a guest, and a guest to its network. Pure.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use dunlin_model::network::{GATEWAY_MAC, NetworkSpec, Port, link_local};
-use etherparse::{
-    ArpEthIpv4Packet, ArpOperation, Icmpv6Type, PacketBuilder, SlicedPacket, TransportSlice, icmpv6,
-};
+use dunlin_model::vm::Mac;
+use etherparse::{Icmpv6Type, PacketBuilder, SlicedPacket, TransportSlice, icmpv6};
 
-use crate::packet::BROADCAST_MAC;
+use crate::packet::{BROADCAST_MAC, arp_request};
 
 /// The longest that there is (RFC 8319), so that guests keep their route while the agent is away.
 const ROUTER_LIFETIME_S: u16 = u16::MAX;
@@ -21,19 +20,20 @@ pub(crate) fn is_router_solicitation(frame: &[u8]) -> bool {
 }
 
 /// RFC 4861, 4.2 and 4.6, and RFC 8106, 5.1. None without IPv6.
-pub(crate) fn router_advertisement(spec: &NetworkSpec) -> Option<Vec<u8>> {
+pub(crate) fn router_advertisement(spec: &NetworkSpec, port: &Port) -> Option<Vec<u8>> {
     let router = spec.router6()?.octets();
     let timers = vec![0; 8];
     let link_address = [&[1, 1][..], &GATEWAY_MAC.0].concat();
     let mtu = [[5, 1, 0, 0], u32::from(spec.mtu?).to_be_bytes()].concat();
-    // On the link, and for addresses that guests make themselves.
-    let prefix = [&[3, 4, 64, 0xc0][..], &FOREVER, &FOREVER, &[0; 4], &router[..8], &[0; 8]].concat();
-    let dns = [&[25, 3, 0, 0][..], &FOREVER, &router].concat();
+    let (on_link, autonomous) = (0x80, if spec.has_dhcp6() { 0 } else { 0x40 });
+    let prefix =
+        [&[3, 4, 64, on_link | autonomous][..], &FOREVER, &FOREVER, &[0; 4], &router[..8], &[0; 8]].concat();
+    let dns = [&[25, 3, 0, 0][..], if spec.dns.is_empty() { &FOREVER } else { &[0; 4] }, &router].concat();
     let header = icmpv6::RouterAdvertisementHeader {
         cur_hop_limit: 0,
-        managed_address_config: false,
+        managed_address_config: spec.has_dhcp6(),
         other_config: false,
-        router_lifetime: if spec.has_nat() { ROUTER_LIFETIME_S } else { 0 },
+        router_lifetime: if spec.has_nat() && port.has_router() { ROUTER_LIFETIME_S } else { 0 },
     };
     let headers = PacketBuilder::ethernet2(GATEWAY_MAC.0, ALL_NODES_MAC).ipv6(
         link_local(GATEWAY_MAC).octets(),
@@ -48,17 +48,7 @@ pub(crate) fn router_advertisement(spec: &NetworkSpec) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// A gratuitous ARP request in the name of a guest (RFC 5227, 2.3). Hosts learn from it where the guest is, and guests who has the address.
-pub(crate) fn arp_announcement(port: &Port) -> Option<Vec<u8>> {
-    let (sender_mac, ip) = (port.mac.0, port.ip?.octets());
-    let request = ArpEthIpv4Packet {
-        operation: ArpOperation::REQUEST,
-        sender_mac,
-        sender_ipv4: ip,
-        target_mac: [0; 6],
-        target_ipv4: ip,
-    };
-    let mut frame = Vec::new();
-    PacketBuilder::ethernet2(sender_mac, BROADCAST_MAC.0).arp(request.into()).write(&mut frame).ok()?;
-    Some(frame)
+/// A gratuitous ARP request (RFC 5227, 2.3). Switches learn from it where the MAC address is, and neighbours who has the address.
+pub(crate) fn arp_announcement(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
+    arp_request((mac, ip), BROADCAST_MAC, ip)
 }

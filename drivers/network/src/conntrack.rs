@@ -39,55 +39,131 @@ mod uapi {
     pub(super) const TCP_BE_LIBERAL: u8 = 0x8;
     pub(super) const SEEN_REPLY: u32 = 0x2;
     pub(super) const ASSURED_AND_CONFIRMED: u32 = 0xc;
-    pub(super) const NAT: u32 = 0x30;
+    pub(super) const NAT_SRC: u16 = 6;
+    pub(super) const NAT_DST: u16 = 13;
+    pub(super) const NAT_V4_ADDRESS: u16 = 1;
+    pub(super) const NAT_PROTO: u16 = 3;
+    pub(super) const NAT_PORT: u16 = 1;
 }
 
-/// The open connections of these addresses, except those through NAT, which depend on the address of this host.
-pub(crate) fn export(addresses: &[IpAddr]) -> io::Result<Vec<Flow>> {
-    let mut flows = list(&Netfilter::open()?, addresses, |entry| {
-        let status = entry.array(uapi::STATUS).map_or(0, u32::from_be_bytes);
-        let tcp =
-            entry.get(uapi::PROTOINFO).and_then(|info| info.get(uapi::PROTOINFO_TCP)?.array(uapi::TCP_STATE));
-        status & (uapi::SEEN_REPLY | uapi::NAT) == uapi::SEEN_REPLY
+/// One direction of a connection. A protocol without ports has no transport, and ports of 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuple {
+    pub(crate) transport: Option<Transport>,
+    pub(crate) from: SocketAddr,
+    pub(crate) to: SocketAddr,
+}
+
+/// A tracked connection. NAT shows in a reply that is not the reverse of the original.
+#[derive(Debug)]
+pub(crate) struct Entry<'a> {
+    pub(crate) original: Tuple,
+    pub(crate) reply: Tuple,
+    attributes: Attributes<'a>,
+}
+
+impl Entry<'_> {
+    /// Is one of its ends among these addresses?
+    pub(crate) fn involves(&self, addresses: &[IpAddr]) -> bool {
+        addresses.contains(&self.original.from.ip()) || addresses.contains(&self.reply.from.ip())
+    }
+
+    fn is_open(&self) -> bool {
+        let status = self.attributes.array(uapi::STATUS).map_or(0, u32::from_be_bytes);
+        let tcp = self
+            .attributes
+            .get(uapi::PROTOINFO)
+            .and_then(|info| info.get(uapi::PROTOINFO_TCP)?.array(uapi::TCP_STATE));
+        status & uapi::SEEN_REPLY != 0
             && tcp.is_none_or(|[state]| (uapi::TCP_ESTABLISHED..=uapi::TCP_CLOSE_WAIT).contains(&state))
-    })?;
+    }
+
+    fn flow(&self) -> Option<Flow> {
+        let (Tuple { transport, from: client, to: server }, reply) = (self.original, self.reply);
+        Some(Flow {
+            transport: transport?,
+            client,
+            server,
+            nat_client: (reply.to != client).then_some(reply.to),
+            nat_server: (reply.from != server).then_some(reply.from),
+        })
+    }
+}
+
+/// The open connections of a guest with these addresses, floating ones included.
+pub(crate) fn export(addresses: &[IpAddr]) -> io::Result<Vec<Flow>> {
+    let mut flows = Vec::new();
+    list(|entry| flows.extend(entry.flow().filter(|flow| moves_with(flow, addresses) && entry.is_open())))?;
     flows.truncate(FLOWS_MAX);
     Ok(flows)
+}
+
+/// A connection whose NAT uses the address of a host cannot move.
+fn moves_with(flow: &Flow, addresses: &[IpAddr]) -> bool {
+    let is_own = |end: SocketAddr| addresses.contains(&end.ip());
+    match (flow.nat_client, flow.nat_server) {
+        (None, None) => is_own(flow.client) || is_own(flow.server),
+        (Some(floating), None) => is_own(flow.client) && is_own(floating),
+        (_, Some(guest)) => is_own(flow.server) && is_own(guest),
+    }
 }
 
 /// Adds those of the connections that belong to these addresses. One that fails does not keep the others out.
 pub(crate) fn import(addresses: &[IpAddr], flows: &[Flow]) -> io::Result<()> {
     let (netfilter, mut result) = (Netfilter::open()?, Ok(()));
-    for flow in flows.iter().filter(|flow| involves(flow, addresses)).take(FLOWS_MAX) {
-        let is_tcp = flow.transport == Transport::Tcp;
-        // This host has missed a part of the connection, also if it has an entry from an earlier stay. It cannot judge sequence numbers.
-        let [original, reply] =
-            uapi::TCP_FLAGS.map(|direction| attribute(direction, &[uapi::TCP_BE_LIBERAL; 2]));
-        let tcp = nested(
-            uapi::PROTOINFO_TCP,
-            &[attribute(uapi::TCP_STATE, &[uapi::TCP_ESTABLISHED]), original, reply],
-        );
-        let entry = [
-            write_tuple(uapi::TUPLE_ORIG, flow),
-            write_tuple(uapi::TUPLE_REPLY, &Flow { client: flow.server, server: flow.client, ..*flow }),
-            attribute(uapi::STATUS, &(uapi::SEEN_REPLY | uapi::ASSURED_AND_CONFIRMED).to_be_bytes()),
-            attribute(uapi::TIMEOUT, &if is_tcp { TCP_TIMEOUT_S } else { UDP_TIMEOUT_S }.to_be_bytes()),
-            if is_tcp { nested(uapi::PROTOINFO, &[tcp]) } else { Vec::new() },
-        ];
-        result = result.and(netfilter.request((uapi::NEW, CREATE, family(flow)), &entry.concat(), |_| ()));
+    for flow in flows.iter().filter(|flow| moves_with(flow, addresses)).take(FLOWS_MAX) {
+        let request = |flags, parts: &[Vec<u8>]| {
+            netfilter.request((uapi::NEW, flags, family(flow.client)), &parts.concat(), |_| ())
+        };
+        let mut parts = write_state(flow);
+        // The NAT of an entry that exists cannot be set.
+        result = result.and(request(0, &parts).or_else(|_| {
+            parts.push(write_tuple(
+                uapi::TUPLE_REPLY,
+                &Flow { client: flow.server, server: flow.client, ..*flow },
+            ));
+            parts.extend(
+                write_nat(uapi::NAT_SRC, flow.nat_client)
+                    .into_iter()
+                    .chain(write_nat(uapi::NAT_DST, flow.nat_server)),
+            );
+            request(CREATE, &parts)
+        }));
     }
     result
 }
 
-/// Removes all connections of these addresses.
-pub(crate) fn forget(addresses: &[IpAddr]) -> io::Result<()> {
-    let netfilter = Netfilter::open()?;
-    for flow in list(&netfilter, addresses, |_| true)? {
-        match netfilter.request(
-            (uapi::DELETE, 0, family(&flow)),
-            &write_tuple(uapi::TUPLE_ORIG, &flow),
-            |_| (),
-        ) {
+fn write_state(flow: &Flow) -> Vec<Vec<u8>> {
+    let is_tcp = flow.transport == Transport::Tcp;
+    // This host has missed a part of the connection, also if it has an entry from an earlier stay. It cannot judge sequence numbers.
+    let [original, reply] = uapi::TCP_FLAGS.map(|direction| attribute(direction, &[uapi::TCP_BE_LIBERAL; 2]));
+    let tcp =
+        nested(uapi::PROTOINFO_TCP, &[attribute(uapi::TCP_STATE, &[uapi::TCP_ESTABLISHED]), original, reply]);
+    vec![
+        write_tuple(uapi::TUPLE_ORIG, flow),
+        attribute(uapi::STATUS, &(uapi::SEEN_REPLY | uapi::ASSURED_AND_CONFIRMED).to_be_bytes()),
+        attribute(uapi::TIMEOUT, &if is_tcp { TCP_TIMEOUT_S } else { UDP_TIMEOUT_S }.to_be_bytes()),
+        if is_tcp { nested(uapi::PROTOINFO, &[tcp]) } else { Vec::new() },
+    ]
+}
+
+fn write_nat(kind: u16, to: Option<SocketAddr>) -> Option<Vec<u8>> {
+    let SocketAddr::V4(to) = to? else { return None };
+    let port = nested(uapi::NAT_PROTO, &[attribute(uapi::NAT_PORT, &to.port().to_be_bytes())]);
+    Some(nested(kind, &[attribute(uapi::NAT_V4_ADDRESS, &to.ip().octets()), port]))
+}
+
+/// Removes connections.
+pub(crate) fn forget(selects: impl Fn(&Entry<'_>) -> bool) -> io::Result<()> {
+    let (netfilter, mut selected) = (Netfilter::open()?, Vec::new());
+    list(|entry| {
+        let tuple = entry.attributes.get(uapi::TUPLE_ORIG).filter(|_| selects(entry));
+        selected.extend(
+            tuple.map(|tuple| (family(entry.original.from), nested(uapi::TUPLE_ORIG, &[tuple.0.to_vec()]))),
+        );
+    })?;
+    for (family, tuple) in selected {
+        match netfilter.request((uapi::DELETE, 0, family), &tuple, |_| ()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             deleted => deleted?,
         }
@@ -95,28 +171,19 @@ pub(crate) fn forget(addresses: &[IpAddr]) -> io::Result<()> {
     Ok(())
 }
 
-fn list(
-    netfilter: &Netfilter,
-    addresses: &[IpAddr],
-    selects: impl Fn(Attributes<'_>) -> bool,
-) -> io::Result<Vec<Flow>> {
-    let mut flows = Vec::new();
-    netfilter.request((uapi::GET, DUMP, 0), &[], |entry| {
-        let both = [uapi::TUPLE_ORIG, uapi::TUPLE_REPLY].map(|direction| read_tuple(entry.get(direction)?));
-        if both.iter().flatten().any(|flow| involves(flow, addresses)) && selects(entry) {
-            flows.extend(both[0]);
+pub(crate) fn list(mut read: impl FnMut(&Entry<'_>)) -> io::Result<()> {
+    Netfilter::open()?.request((uapi::GET, DUMP, 0), &[], |attributes| {
+        if let [Some(original), Some(reply)] =
+            [uapi::TUPLE_ORIG, uapi::TUPLE_REPLY].map(|direction| read_tuple(attributes.get(direction)?))
+        {
+            read(&Entry { original, reply, attributes });
         }
-    })?;
-    Ok(flows)
-}
-
-fn involves(flow: &Flow, addresses: &[IpAddr]) -> bool {
-    addresses.contains(&flow.client.ip()) || addresses.contains(&flow.server.ip())
+    })
 }
 
 /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
-const fn family(flow: &Flow) -> u8 {
-    if flow.client.is_ipv4() { 2 } else { 10 }
+const fn family(end: SocketAddr) -> u8 {
+    if end.is_ipv4() { 2 } else { 10 }
 }
 
 const fn number(transport: Transport) -> u8 {
@@ -126,17 +193,20 @@ const fn number(transport: Transport) -> u8 {
     }
 }
 
-fn read_tuple(tuple: Attributes<'_>) -> Option<Flow> {
+fn read_tuple(tuple: Attributes<'_>) -> Option<Tuple> {
     let (ip, protocol) = (tuple.get(uapi::TUPLE_IP)?, tuple.get(uapi::TUPLE_PROTO)?);
     let end = |next: u16| {
         let v4 = ip.array::<4>(uapi::IP_V4_SRC + next).map(IpAddr::from);
         let address = v4.or_else(|| ip.array::<16>(uapi::IP_V6_SRC + next).map(IpAddr::from))?;
-        Some(SocketAddr::new(address, u16::from_be_bytes(protocol.array(uapi::PROTO_SRC_PORT + next)?)))
+        Some(SocketAddr::new(
+            address,
+            protocol.array(uapi::PROTO_SRC_PORT + next).map_or(0, u16::from_be_bytes),
+        ))
     };
     let transport = [Transport::Tcp, Transport::Udp]
         .into_iter()
-        .find(|known| protocol.array(uapi::PROTO_NUM) == Some([number(*known)]))?;
-    Some(Flow { transport, client: end(0)?, server: end(1)? })
+        .find(|known| protocol.array(uapi::PROTO_NUM) == Some([number(*known)]));
+    Some(Tuple { transport, from: end(0)?, to: end(1)? })
 }
 
 fn write_tuple(direction: u16, flow: &Flow) -> Vec<u8> {

@@ -4,6 +4,7 @@ mod controllers;
 mod published;
 mod stack;
 mod storage;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,11 +19,12 @@ use tokio::time::{Instant, sleep};
 pub(crate) use self::controllers::resolve_controllers;
 use self::stack::Stack;
 pub(crate) use self::storage::{resolve_storage, watch_mounts};
-use crate::Error;
+pub(crate) use self::throttle::throttle_guests;
 use crate::closed::Closed;
 use crate::desired::{self, Desired, Report};
 use crate::links::Links;
 use crate::plan::{Plan, Topology};
+use crate::{Error, floating};
 
 /// How soon a flushed firewall or a removed link is noticed. It takes four system calls.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -79,6 +81,8 @@ pub(crate) struct Shared {
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) outcome: watch::Sender<Outcome>,
     pub(crate) report: watch::Sender<Report>,
+    /// Signals that another program has changed the firewall.
+    pub(crate) foreign_changes: watch::Sender<()>,
 }
 
 pub(crate) async fn run(shared: &Shared) {
@@ -129,7 +133,7 @@ impl Converger<'_> {
     }
 
     async fn round(&mut self) {
-        let Shared { config, desired, outcome, report } = self.shared;
+        let Shared { config, desired, outcome, report, .. } = self.shared;
         let (generation, mut plan) = {
             let desired = desired.borrow();
             (desired.generation, Plan::of(&desired, config.address))
@@ -146,6 +150,16 @@ impl Converger<'_> {
         let is_awaited = generation > outcome.borrow().generation;
         let links = self.apply(&plan, is_review || is_awaited).await;
         let mut new = report_of(config, &plan.topology, &links, warnings);
+        add_losses(&mut new, &desired.borrow());
+        let range = desired.borrow().table.floating_range;
+        if let Ok(Some(links)) = links {
+            let lan = range.and_then(|range| floating::lan(&links.kernel, range));
+            desired.send_if_modified(|desired| {
+                std::mem::replace(&mut desired.floating_lan, lan) != desired.floating_lan
+            });
+        }
+        new.networking.has_floating_range =
+            range.is_some() && (config.mode == Mode::Simulated || desired.borrow().floating_lan.is_some());
         new.closed_ports_problem = closed_ports_problem(&plan.closed, links.as_ref().err());
         let failures =
             links.as_ref().ok().copied().flatten().map(|links| links.failures.clone()).unwrap_or_default();
@@ -200,6 +214,9 @@ fn report_of(
     if let Ok(Some(links)) = links
         && !topology.networks.is_empty()
     {
+        report.networking.wireguard_key.clone_from(&links.wireguard_key);
+        report.networking.published =
+            topology.attachments.values().flat_map(|nic| nic.port.publish.clone()).collect();
         report.other_addresses = links.kernel.addresses_besides(config.address);
         for (interface, failure) in &links.failures {
             warnings.extend(
@@ -211,7 +228,7 @@ fn report_of(
         }
     }
     for (name, network) in &topology.networks {
-        let unusable = |problem| HostNetwork { problem, warning: String::new() };
+        let unusable = |problem| HostNetwork { problem, ..HostNetwork::default() };
         let mut state = match links {
             _ if config.reserved.contains(name) => {
                 unusable(format!("its agent has another network of this name, from --network {name}"))
@@ -227,6 +244,28 @@ fn report_of(
         report.networks.insert(name.clone(), state);
     }
     report
+}
+
+/// Adds what guests are losing. That hides any other warning.
+fn add_losses(report: &mut Report, desired: &Desired) {
+    let conflicts = desired.attachments.values().filter_map(|nic| {
+        let (address, other) = desired.floating_conflicts.get_key_value(&nic.port.floating?)?;
+        Some((
+            &nic.port.network,
+            format!("the floating address {address} is not used, because {} on the LAN has it", (*other)?),
+        ))
+    });
+    let throttled = desired.throttled.iter().filter_map(|address| {
+let port = desired.table.ports().find(|port| port.addresses().any(|own| own == *address))?;
+Some((&port.network, format!("{address} cannot open more connections: it is filling the host's conntrack table (nf_conntrack_max)")))
+});
+    for (name, loss) in
+        desired.blocked.iter().map(|(name, text)| (name, text.clone())).chain(conflicts).chain(throttled)
+    {
+        if let Some(state) = report.networks.get_mut(name).filter(|state| !state.degraded) {
+            (state.warning, state.degraded) = (loss, true);
+        }
+    }
 }
 
 fn closed_ports_problem(closed: &Closed, error: Option<&Error>) -> String {

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use dunlin_model::network::{
-    ClosedServer, ClosedService, HostNetwork, NetworkChange, NetworkOrder, NetworkTable, NetworkUpdate, Port,
+    ClosedServer, ClosedService, HostNetwork, HostNetworking, NetworkChange, NetworkOrder, NetworkTable,
+    NetworkUpdate, Port,
 };
+use dunlin_model::vm::Mac;
 use dunlin_model::{Name, VmId};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +40,17 @@ pub struct Report {
     /// Why storage ports or BMCs are not closed to guests. Empty: they are, or none has to be.
     #[serde(default)]
     pub closed_ports_problem: String,
+    /// What it has for all networks together.
+    #[serde(default)]
+    pub networking: HostNetworking,
+}
+
+/// An interface of the host on a LAN.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lan {
+    pub(crate) interface: String,
+    pub(crate) mac: Mac,
+    pub(crate) address: IpAddr,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -62,6 +76,18 @@ pub(crate) struct Desired {
     /// The networks that are being checked, by the nonce of the check.
     #[serde(skip)]
     pub(crate) probes: BTreeMap<u64, NetworkOrder>,
+    /// Where this host is in the subnet of the floating range.
+    #[serde(default)]
+    pub(crate) floating_lan: Option<Lan>,
+    /// The floating addresses that were probed, each with the other machine that has it, if any.
+    #[serde(default)]
+    pub(crate) floating_conflicts: BTreeMap<Ipv4Addr, Option<Mac>>,
+    /// What other firewalls keep from the guests of each network, and the remedy.
+    #[serde(skip)]
+    pub(crate) blocked: BTreeMap<Name, String>,
+    /// Guests that have too much of the table of connections.
+    #[serde(skip)]
+    pub(crate) throttled: BTreeSet<IpAddr>,
 }
 
 impl Desired {
@@ -84,7 +110,7 @@ impl Desired {
                 *attachment = current;
                 continue;
             }
-            had.publish.clear();
+            (had.publish, had.floating) = Default::default();
             for other in self.table.ports().filter(|other| other.network == had.network) {
                 had.ip.take_if(|ip| other.ip == Some(*ip));
                 had.ip6.take_if(|ip| other.ip6 == Some(*ip));
@@ -100,6 +126,11 @@ impl Desired {
         };
         let bmcs = self.table.closed.iter().filter(|server| server.service == ClosedService::Bmc);
         self.bmc_addresses = bmcs.filter_map(known).collect();
+    }
+
+    /// Has a probe shown that no other machine has this floating address?
+    pub(crate) fn is_vacant(&self, address: Ipv4Addr) -> bool {
+        self.floating_lan.is_some() && self.floating_conflicts.get(&address) == Some(&None)
     }
 }
 
@@ -122,10 +153,11 @@ pub(crate) fn encode(desired: &Desired, report: &Report) -> Vec<u8> {
     serde_json::to_vec(&Stored { version: VERSION, desired, report }).expect("all keys are strings")
 }
 
-/// Replaces the file, completely or not at all.
+/// Replaces the file, completely or not at all. Only its owner can read it.
 pub(crate) fn store(path: &Path, content: &[u8]) -> io::Result<()> {
     let partial = path.with_extension("new");
-    let mut file = std::fs::File::create(&partial)?;
+    let mut file =
+        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
     file.write_all(content)?;
     file.sync_data()?;
     std::fs::rename(partial, path)

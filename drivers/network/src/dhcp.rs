@@ -13,9 +13,9 @@ use crate::dns::DOMAIN;
 use crate::packet::{BROADCAST_MAC, udp_frame, udp_payload};
 
 /// Thirty days: a guest keeps its address however long its agent is away.
-const LEASE_S: u32 = 30 * 24 * 3_600;
+pub(crate) const LEASE_S: u32 = 30 * 24 * 3_600;
 /// How soon a guest learns of changed settings.
-const RENEWAL_S: u32 = 600;
+pub(crate) const RENEWAL_S: u32 = 600;
 /// Some clients drop messages that are shorter than those of BOOTP (RFC 1542, 2.1).
 const MESSAGE_BYTES_MIN: usize = 300;
 /// The longest option that is repeated to a client: what fits without being split.
@@ -88,11 +88,11 @@ fn settings(
     router: Ipv4Addr,
 ) -> impl Iterator<Item = DhcpOption> {
     let spec = &network.spec;
-    let dns = if spec.is_overlay() { vec![router] } else { spec.dns.clone() };
+    let dns = if spec.is_overlay() && spec.dns.is_empty() { vec![router] } else { spec.dns.clone() };
     let all = [
         spec.subnet
             .map(|subnet| DhcpOption::SubnetMask(Ipv4Addr::from_bits(!(u32::MAX >> subnet.prefix_len())))),
-        (!spec.isolated).then(|| DhcpOption::Router(vec![router])),
+        (!spec.isolated && port.has_router()).then(|| DhcpOption::Router(vec![router])),
         (!dns.is_empty()).then_some(DhcpOption::DomainNameServer(dns)),
         spec.is_overlay().then(|| DhcpOption::DomainName(format!("{}.{DOMAIN}", port.network))),
         spec.mtu.map(DhcpOption::InterfaceMtu),

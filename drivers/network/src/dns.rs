@@ -1,11 +1,12 @@
-//! Answers the DNS queries of guests on an overlay for `VM.NETWORK.internal` and its addresses. Pure; `server` has the sockets.
+//! Answers the DNS queries of guests on an overlay for `VM`, `VM.NETWORK.internal` and their addresses. Pure; `server` has the sockets.
 
 pub(crate) mod server;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use dunlin_model::Name;
-use dunlin_model::network::NetworkTable;
+use dunlin_model::network::{NetworkTable, Port, VmPorts};
 use hickory_proto::op::{Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{self, RData, Record};
@@ -25,12 +26,20 @@ pub enum Resolution {
     Forward { failure: Vec<u8> },
 }
 
-/// Resolves a query from a guest on this network. None if it is no query.
+/// Resolves a query from the guest with this address on this network. None if it is no query.
 #[must_use]
-pub fn resolve(table: &NetworkTable, network: &Name, request: &[u8]) -> Option<Resolution> {
+pub fn resolve(
+    table: &NetworkTable,
+    (network, client): (&Name, IpAddr),
+    request: &[u8],
+) -> Option<Resolution> {
     let mut response = empty_response(request)?;
     let has_nat = table.networks.get(network)?.spec.has_nat();
-    let code = match response.queries.first().map(|query| (query, lookup(table, network, &query.name))) {
+    let code = match response
+        .queries
+        .first()
+        .map(|query| (query, View::of(table, network, client).lookup(&query.name)))
+    {
         _ if response.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
         None => ResponseCode::FormErr,
         // A resolver may allow its host to copy zones.
@@ -77,23 +86,80 @@ fn empty_response(request: &[u8]) -> Option<Message> {
     Some(response)
 }
 
-/// The records of a name. None if other servers are responsible for it.
-fn lookup(table: &NetworkTable, network: &Name, name: &rr::Name) -> Option<Vec<RData>> {
-    let ports = table.vms.values().flat_map(|vm| vm.ports.iter().map(move |port| (&vm.name, port)));
-    let mut ports = ports.filter(|(_, port)| port.network == *network);
-    if let Ok(address) = name.parse_arpa_name().map(|reverse| reverse.addr()) {
-        table.networks.get(network)?.spec.subnets().find(|subnet| subnet.contains(address))?;
-        let owner = ports.find(|(_, port)| port.addresses().any(|own| own == address));
-        let name = owner.and_then(|(vm, _)| rr::Name::from_ascii(format!("{vm}.{network}.{DOMAIN}.")).ok());
-        return Some(name.map(|name| RData::PTR(PTR(name))).into_iter().collect());
+/// The names that one guest can look up.
+struct View<'a> {
+    table: &'a NetworkTable,
+    /// All its networks, because its resolver may send every query to one gateway. That one comes first.
+    networks: Vec<&'a Name>,
+    project: Option<&'a Name>,
+}
+
+impl<'a> View<'a> {
+    fn of(table: &'a NetworkTable, network: &'a Name, client: IpAddr) -> Self {
+        let is_client = |port: &Port| port.network == *network && port.addresses().any(|own| own == client);
+        let vm = table.vms.values().find(|vm| vm.ports.iter().any(is_client));
+        let others = vm.iter().flat_map(|vm| &vm.ports).map(|port| &port.network);
+        let others = others.filter(|other| {
+            *other != network && table.networks.get(*other).is_some_and(|other| other.spec.has_gateway())
+        });
+        let project = vm
+            .and_then(|vm| vm.project.as_ref())
+            .or_else(|| table.networks.get(network)?.spec.project.as_ref());
+        Self { table, networks: [network].into_iter().chain(others).collect(), project }
     }
-    let text = name.to_ascii().to_ascii_lowercase();
-    let host = text.strip_suffix(&format!(".{network}.{DOMAIN}.").to_ascii_lowercase())?;
-    let addresses =
-        ports.filter(|(vm, _)| vm.as_str().eq_ignore_ascii_case(host)).flat_map(|(_, port)| port.addresses());
-    let record = |address| match address {
-        IpAddr::V4(address) => RData::A(address.into()),
-        IpAddr::V6(address) => RData::AAAA(address.into()),
-    };
-    Some(addresses.map(record).collect())
+
+    /// The records of a name. None if other servers are responsible for it.
+    fn lookup(&self, name: &rr::Name) -> Option<Vec<RData>> {
+        if let Ok(reverse) = name.parse_arpa_name() {
+            return self.networks.iter().find_map(|network| self.pointer(network, reverse.addr()));
+        }
+        let text = name.to_ascii().to_ascii_lowercase();
+        self.networks.iter().find_map(|network| {
+            if name.num_labels() == 1 {
+                return Some(self.addresses(network, text.trim_end_matches('.'), false))
+                    .filter(|found| !found.is_empty());
+            }
+            Some(self.addresses(
+                network,
+                text.strip_suffix(&format!(".{network}.{DOMAIN}.").to_ascii_lowercase())?,
+                true,
+            ))
+        })
+    }
+
+    fn addresses(&self, network: &Name, host: &str, of_all_projects: bool) -> Vec<RData> {
+        let found = self
+            .entries(network, of_all_projects)
+            .filter(|(name, _)| name.as_str().eq_ignore_ascii_case(host));
+        let record = |address| match address {
+            IpAddr::V4(address) => RData::A(address.into()),
+            IpAddr::V6(address) => RData::AAAA(address.into()),
+        };
+        found.map(|(_, address)| address).collect::<BTreeSet<_>>().into_iter().map(record).collect()
+    }
+
+    fn pointer(&self, network: &Name, address: IpAddr) -> Option<Vec<RData>> {
+        self.table.networks.get(network)?.spec.subnets().find(|subnet| subnet.contains(address))?;
+        let owner = self.entries(network, false).find(|(_, own)| *own == address);
+        let name =
+            owner.and_then(|(host, _)| rr::Name::from_ascii(format!("{host}.{network}.{DOMAIN}.")).ok());
+        Some(name.map(|name| RData::PTR(PTR(name))).into_iter().collect())
+    }
+
+    /// The names and addresses of VMs and reservations.
+    fn entries(&self, network: &Name, of_all_projects: bool) -> impl Iterator<Item = (&'a Name, IpAddr)> {
+        let is_visible = move |vm: &&VmPorts| {
+            of_all_projects || vm.project.is_none() || vm.project.as_ref() == self.project
+        };
+        let vms = self.table.vms.values().filter(is_visible).flat_map(move |vm| {
+            vm.ports
+                .iter()
+                .filter(move |port| port.network == *network)
+                .flat_map(Port::addresses)
+                .map(|address| (&vm.name, address))
+        });
+        let reserved =
+            self.table.networks.get(network).into_iter().flat_map(|network| &network.spec.reserved);
+        vms.chain(reserved.filter_map(|one| Some((one.name.as_ref()?, one.ip.into()))))
+    }
 }

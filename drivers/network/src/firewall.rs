@@ -8,12 +8,14 @@
 mod closed;
 mod gateway;
 mod groups;
+mod nat;
 mod ruleset;
 mod sources;
 
 use std::path::Path;
 
-pub(crate) use self::gateway::{VXLAN_SOURCE_PORT_MIN, masquerade};
+pub(crate) use self::gateway::{PROBE_CHAINS, VXLAN_SOURCE_PORT_MIN};
+pub(crate) use self::nat::masquerade;
 pub(crate) use self::ruleset::TABLE;
 use self::ruleset::{INET, Ruleset};
 use crate::Error;
@@ -59,19 +61,24 @@ impl Firewall {
     }
 
     /// Has anybody else changed any table since the last load?
+    pub(crate) fn has_foreign_changes(&self) -> bool {
+        self.loaded
+            .as_ref()
+            .is_some_and(|(_, generation)| self.netfilter.generation().ok() != Some(*generation))
+    }
+
     pub(crate) fn may_have_drifted(&self) -> bool {
-        self.loaded.as_ref().is_some_and(|(ruleset, generation)| {
-            !ruleset.is_empty() && self.netfilter.generation().ok() != Some(*generation)
-        })
+        self.loaded.as_ref().is_some_and(|(ruleset, _)| !ruleset.is_empty()) && self.has_foreign_changes()
     }
 
     /// Loads the chains and sets that have changed, or all of them if it is not certain what the kernel has.
     pub(crate) async fn converge(&mut self, plan: &Plan, guard: Option<&Guard>) -> Result<(), Error> {
         let mut ruleset = Ruleset::default();
         if !plan.topology.segments.is_empty() {
-            sources::add(&mut ruleset, plan);
+            sources::add(&mut ruleset, plan, self.tracking);
             groups::add(&mut ruleset, plan, self.tracking);
             gateway::add(&mut ruleset, plan);
+            nat::add(&mut ruleset, plan);
         }
         closed::add(&mut ruleset, plan);
         if let Some(rules) = guard.map(Guard::rules).filter(|rules| !rules.is_empty()) {

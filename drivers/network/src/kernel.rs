@@ -30,6 +30,8 @@ pub(crate) struct Link {
     pub(crate) ifname: String,
     pub(crate) mtu: u32,
     pub(crate) group: String,
+    /// Its MAC address.
+    pub(crate) address: String,
     pub(crate) master: Option<String>,
     /// The link below a VLAN interface.
     pub(crate) link: Option<String>,
@@ -43,12 +45,14 @@ pub(crate) struct Link {
 struct LinkInfo {
     info_kind: String,
     info_data: serde_json::Value,
+    info_slave_data: serde_json::Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Address {
     local: String,
+    prefixlen: u8,
     scope: String,
 }
 
@@ -57,7 +61,8 @@ struct Address {
 pub(crate) struct Route {
     pub(crate) dst: String,
     pub(crate) dev: String,
-    pub(crate) gateway: Option<String>,
+    pub(crate) protocol: String,
+    pub(crate) flags: Vec<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -170,9 +175,19 @@ impl Link {
     }
 
     pub(crate) fn global_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.global_prefixes().map(|(address, _)| address)
+    }
+
+    /// The same with their prefix lengths.
+    pub(crate) fn global_prefixes(&self) -> impl Iterator<Item = (IpAddr, u8)> {
         self.addr_info
             .iter()
             .filter(|address| address.scope == "global")
-            .filter_map(|address| address.local.parse().ok())
+            .filter_map(|address| Some((address.local.parse().ok()?, address.prefixlen)))
+    }
+
+    /// Does its bridge send frames back to the port that they came from?
+    pub(crate) fn has_hairpin(&self) -> bool {
+        self.linkinfo.info_slave_data["hairpin"] == true
     }
 }

@@ -4,8 +4,9 @@ mod port;
 mod script;
 mod segment;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 
 use dunlin_model::network::{HostNetwork, NetworkOrder, Port};
 
@@ -13,7 +14,7 @@ use self::script::Script;
 use crate::firewall::Tracking;
 use crate::kernel::Kernel;
 use crate::plan::Topology;
-use crate::{Error, forwarding, names, readiness};
+use crate::{Error, floating, forwarding, names, readiness, wireguard};
 
 /// A first round makes the links of a network, and a second sets what depends on the result.
 const ROUNDS_MAX: usize = 2;
@@ -26,6 +27,8 @@ pub(crate) struct Links {
     pub(crate) networks: BTreeMap<u32, HostNetwork>,
     /// Why ports are not connected, by their interfaces.
     pub(crate) failures: BTreeMap<String, String>,
+    /// Empty: this host encrypts nothing.
+    pub(crate) wireguard_key: String,
 }
 
 impl Links {
@@ -34,6 +37,7 @@ impl Links {
         topology: &Topology,
         own: IpAddr,
         tracking: Tracking,
+        key_file: &Path,
     ) -> Result<Self, Error> {
         let mut kernel = Kernel::read(topology).await?;
         if segment::leftovers(&kernel, topology, own).run().await? {
@@ -43,7 +47,10 @@ impl Links {
             topology.networks.values().chain(topology.segments.values().map(|segment| &segment.network));
         let networks =
             all.map(|network| (network.vni, readiness::of(&kernel, topology, own, network))).collect();
-        let mut links = Self { kernel, networks, failures: BTreeMap::new() };
+        let mut links = Self { kernel, networks, ..Self::default() };
+        if topology.has_encryption() {
+            links.set_up_encryption(topology, own, key_file).await;
+        }
         links.set_up_segments(topology, own, tracking).await?;
         for (interface, attachment) in &topology.attachments {
             links.connect(interface, &attachment.network, Some(&attachment.port), tracking).await;
@@ -53,7 +60,26 @@ impl Links {
                 links.connect(&interface, &segment.network, None, tracking).await;
             }
         }
+        if let Err(error) = floating::converge(&links.kernel, topology).await {
+            // A tap may have just gone. That is an event, so the next round follows at once.
+            for nic in topology.attachments.values().filter(|nic| nic.port.floating.is_some()) {
+                links.networks.entry(nic.network.vni).or_default().warning =
+                    format!("floating addresses: {error}");
+            }
+        }
         Ok(links)
+    }
+
+    async fn set_up_encryption(&mut self, topology: &Topology, own: IpAddr, key_file: &Path) {
+        match wireguard::converge(&self.kernel, topology, own, key_file).await {
+            Ok(key) => self.wireguard_key = key,
+            Err(error) => {
+                for network in topology.networks.values().filter(|network| network.spec.is_encrypted()) {
+                    self.networks.entry(network.vni).or_default().problem =
+                        format!("it cannot encrypt: {error}");
+                }
+            }
+        }
     }
 
     async fn set_up_segments(
@@ -62,8 +88,7 @@ impl Links {
         own: IpAddr,
         tracking: Tracking,
     ) -> Result<(), Error> {
-        let in_groups = topology.attachments.values().filter(|attachment| !attachment.port.groups.is_empty());
-        let with_groups: BTreeSet<u32> = in_groups.map(|attachment| attachment.network.vni).collect();
+        let with_groups = topology.with_groups();
         for _ in 0..ROUNDS_MAX {
             let mut has_changed = false;
             for (vni, segment) in &topology.segments {

@@ -56,8 +56,7 @@ impl LocalRouter {
         NFT.run(&["--file", "-"], &self.script(&Guard::read())).await?;
         IP.run(&["link", "set", "dev", &self.bridge, "group", GROUP], "").await?;
         self.enable_forwarding()?;
-        let chains = dropping_by_default().await?.into_iter();
-        Ok(chains.filter(|(_, hook)| hook == "forward").map(|(name, _)| name).collect())
+        dropping_by_default().await
     }
 
     /// Relays DNS, and keeps in force what [`Self::set_up`] has done. It returns only if it cannot begin.

@@ -1,8 +1,10 @@
 //! The names of the interfaces that this crate makes. It removes any other interface with such a name.
 
-use dunlin_model::network::NetworkOrder;
+use dunlin_model::network::{BRIDGE_PREFIX, NetworkOrder};
 
-pub(crate) const BRIDGE: &str = "dlnet";
+pub(crate) const BRIDGE: &str = BRIDGE_PREFIX;
+/// It carries all encrypted overlays.
+pub(crate) const WIREGUARD: &str = "dlwg0";
 pub(crate) const VXLAN: &str = "dlvx";
 const VLAN: &str = "dlvl";
 const PROBE_PORT: &str = "dlpp";
@@ -10,7 +12,7 @@ const PROBE_END: &str = "dlpe";
 
 /// The bridge of a network's guests.
 pub(crate) fn bridge(network: &NetworkOrder) -> String {
-    network.spec.bridge.clone().unwrap_or_else(|| numbered(BRIDGE, network.vni))
+    network.spec.bridge_name(network.vni)
 }
 
 /// The port by which that bridge reaches other hosts, unless an admin has made the bridge.
@@ -31,7 +33,8 @@ pub(crate) fn probe(nonce: u64) -> [String; 2] {
 pub(crate) fn is_ours(name: &str) -> bool {
     let mut numbers =
         [BRIDGE, VXLAN, VLAN, PROBE_PORT].into_iter().filter_map(|prefix| name.strip_prefix(prefix));
-    numbers.any(|number| number.len() == 6 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    name == WIREGUARD
+        || numbers.any(|number| number.len() == 6 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
 fn numbered(prefix: &str, number: impl std::fmt::LowerHex) -> String {

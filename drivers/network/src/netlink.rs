@@ -118,7 +118,7 @@ impl Netfilter {
 
 /// The attributes of a message, or those nested in another.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Attributes<'a>(&'a [u8]);
+pub(crate) struct Attributes<'a>(pub(crate) &'a [u8]);
 
 impl Attributes<'_> {
     pub(crate) fn get(self, kind: u16) -> Option<Self> {

@@ -1,11 +1,13 @@
 //! [`Networks`]: what an agent can do with the managed networks of its host.
 
+mod checks;
+
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use dunlin_model::VmId;
-use dunlin_model::network::{Flow, NetworkUpdate, ProbeRequest, ProbeResponse};
+use dunlin_model::network::{Flow, NetworkUpdate};
 use dunlin_model::vm::Nic;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -13,14 +15,12 @@ use tokio::sync::watch;
 use crate::converge::{self, Config, Mode, Shared};
 use crate::desired::{self, Attachment, Desired, Report};
 use crate::error::blocking;
-use crate::packet::PacketSocket;
+use crate::packet::{Frames, PacketSocket};
 use crate::tool::BRIDGE;
-use crate::{Error, advert, conntrack, names, probe};
+use crate::{Error, advert, conntrack, floating, names};
 
 /// Time to connect to a guest on this host: less than the leader waits for the tunnel.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Checks at the same time. Each has a port and a process.
-const PROBES_MAX: usize = 8;
 
 /// The managed networks of one host. Nothing happens unless [`Networks::run`] is running.
 #[derive(Debug)]
@@ -35,6 +35,7 @@ impl Networks {
             desired: watch::Sender::new(desired),
             outcome: watch::Sender::default(),
             report: watch::Sender::new(report),
+            foreign_changes: watch::Sender::default(),
         }))
     }
 
@@ -49,10 +50,20 @@ impl Networks {
                 );
             }
         };
+        let guards = async {
+            if config.mode == Mode::Kernel {
+                tokio::join!(
+                    floating::defend(desired),
+                    converge::throttle_guests(desired),
+                    self.watch_firewalls()
+                );
+            }
+        };
         tokio::join!(
             Box::pin(converge::run(&self.0)),
             converge::resolve_controllers(desired),
-            Box::pin(storage)
+            Box::pin(storage),
+            Box::pin(guards)
         );
     }
 
@@ -100,21 +111,27 @@ impl Networks {
         self.0.desired.send_if_modified(|desired| desired.attachments.remove(interface).is_some());
     }
 
-    /// Tells the overlays of a VM that it is on this host now.
+    /// Tells the overlays of a VM, and the LAN of its floating addresses, that it is on this host now.
     pub async fn announce(&self, vm: VmId) -> Result<(), Error> {
         for (interface, Attachment { port, network, .. }) in self.on_overlays(vm) {
-            let socket =
-                PacketSocket::open(&names::bridge(&network), 0).map_err(Error::system("announce a guest"))?;
-            advert::arp_announcement(&port).iter().for_each(|frame| socket.send(frame));
+            let socket = PacketSocket::open(&names::bridge(&network), Frames::None)
+                .map_err(Error::system("announce a guest"))?;
+            port.ip.into_iter().for_each(|ip| socket.send(&advert::arp_announcement(port.mac, ip)));
             // The bridge here does not learn from what it sends itself.
             BRIDGE
                 .run(&["fdb", "replace", &port.mac.to_string(), "dev", &interface, "master", "dynamic"], "")
                 .await?;
+            // The next round would do this too, but later than the guest runs.
+            let address = port.floating.filter(|address| self.0.desired.borrow().is_vacant(*address));
+            let lan = self.0.desired.borrow().floating_lan.clone();
+            if let Some((lan, address)) = lan.zip(address) {
+                floating::take(&lan, address, &interface).await?;
+            }
         }
         Ok(())
     }
 
-    /// The open connections of a VM's NICs that are in security groups.
+    /// The open connections of a VM's NICs that are in security groups or have floating addresses.
     pub async fn export_flows(&self, vm: VmId) -> Result<Vec<Flow>, Error> {
         self.with_tracked(vm, conntrack::export).await
     }
@@ -126,7 +143,7 @@ impl Networks {
 
     /// Before a boot: connections that an earlier guest had with these addresses must not pass the rules of this one.
     pub async fn forget_flows(&self, vm: VmId) -> Result<(), Error> {
-        self.with_tracked(vm, conntrack::forget).await
+        self.with_tracked(vm, |addresses| conntrack::forget(|entry| entry.involves(addresses))).await
     }
 
     /// Connects to a TCP port of a guest, from the gateway of its first overlay.
@@ -134,6 +151,7 @@ impl Networks {
         let found = self
             .on_overlays(vm)
             .into_iter()
+            .filter(|(_, nic)| nic.network.spec.has_gateway())
             .find_map(|(_, nic)| Some((names::bridge(&nic.network), nic.port.ip?)));
         let (bridge, ip) =
             found.ok_or_else(|| Error::Unusable("the VM has no NIC on an overlay".to_owned()))?;
@@ -144,33 +162,6 @@ impl Networks {
             tokio::time::timeout(CONNECT_TIMEOUT, socket.connect((ip, port).into())).await?
         };
         connect.await.map_err(Error::system(format!("connect to {ip}:{port}")))
-    }
-
-    /// Does this host's part in a check. The network has links here for as long as that takes.
-    pub async fn probe(&self, request: &ProbeRequest) -> Result<ProbeResponse, Error> {
-        let refuse = |why: &str| Error::Unusable(why.to_owned());
-        let network = match &*self.0.desired.borrow() {
-            _ if self.0.config.mode == Mode::Simulated => {
-                return Err(refuse("a simulated host sends no packets"));
-            }
-            desired if desired.probes.len() >= PROBES_MAX => {
-                return Err(refuse("too many checks are running"));
-            }
-            desired => desired
-                .table
-                .networks
-                .get(&request.network)
-                .cloned()
-                .ok_or_else(|| refuse("it does not know the network yet"))?,
-        };
-        let [port, _] = names::probe(request.nonce);
-        let probe = async {
-            self.change(&port, |desired| drop(desired.probes.insert(request.nonce, network.clone()))).await?;
-            probe::run(request, &network.spec).await
-        };
-        let response = probe.await;
-        self.0.desired.send_modify(|desired| drop(desired.probes.remove(&request.nonce)));
-        response
     }
 
     /// Makes a change, and waits for the round that carries it out for this interface.
@@ -212,8 +203,12 @@ impl Networks {
         vm: VmId,
         work: impl FnOnce(&[IpAddr]) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
-        let in_groups = self.attachments(|nic| nic.vm == vm && !nic.port.groups.is_empty());
-        let addresses: Vec<_> = in_groups.iter().flat_map(|(_, nic)| nic.port.addresses()).collect();
+        let tracked = self
+            .attachments(|nic| nic.vm == vm && (!nic.port.groups.is_empty() || nic.port.floating.is_some()));
+        let addresses: Vec<_> = tracked
+            .iter()
+            .flat_map(|(_, nic)| nic.port.addresses().chain(nic.port.floating.map(IpAddr::V4)))
+            .collect();
         if addresses.is_empty() {
             return Ok(T::default());
         }

@@ -1,11 +1,11 @@
 //! Ethernet frames on one interface, past its bridge and the firewall: packet(7).
 
 use std::io::{self, Read as _};
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd as _;
 
 use dunlin_model::vm::Mac;
-use etherparse::{NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
+use etherparse::{ArpEthIpv4Packet, ArpOperation, NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
 use socket2::{Domain, SockAddr, SockAddrStorage, SockFilter, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -16,14 +16,23 @@ pub(crate) const PROBE_MAC: Mac = Mac([0x02, 0x64, 0x6c, 0, 0, 2]);
 const ALL_PROTOCOLS: u16 = 3;
 const TIME_TO_LIVE: u8 = 64;
 
+/// What a socket receives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Frames {
+    None,
+    Arp,
+    /// Requests of DHCP and DHCPv6, and router solicitations.
+    Requests,
+    All,
+}
+
 #[derive(Debug)]
 pub(crate) struct PacketSocket(AsyncFd<Socket>);
 
 impl PacketSocket {
-    /// A socket that receives router solicitations, and UDP over IPv4 to this port.
-    pub(crate) fn open(interface: &str, port: u16) -> io::Result<Self> {
+    pub(crate) fn open(interface: &str, frames: Frames) -> io::Result<Self> {
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
-        socket.attach_filter(&filter(port))?;
+        socket.attach_filter(&filter(frames))?;
         ignore_outgoing(&socket)?;
         let index = rustix::net::netdevice::name_to_index(&socket, interface)?;
         socket.bind(&link_address(index.cast_signed()))?;
@@ -45,27 +54,35 @@ impl PacketSocket {
 }
 
 /// Classic BPF (filter.rst of the kernel), so that a guest's other traffic is not copied to this process.
-fn filter(port: u16) -> [SockFilter; 14] {
+fn filter(frames: Frames) -> Vec<SockFilter> {
     let statement = |code, operand| SockFilter::new(code, 0, 0, operand);
     let (half, byte, keep) =
         (|at| statement(0x28, at), |at| statement(0x30, at), |bytes| statement(0x06, bytes));
     let skip_if_equal = |value, equal, otherwise| SockFilter::new(0x15, equal, otherwise, value);
-    [
-        half(12),
-        skip_if_equal(0x0800, 0, 5), // IPv4
-        byte(23),
-        skip_if_equal(17, 0, 9), // UDP
-        statement(0xb1, 14),     // the length of the IP header
-        statement(0x48, 16),     // the destination port after it
-        skip_if_equal(port.into(), 5, 6),
-        skip_if_equal(0x86dd, 0, 5), // IPv6
-        byte(20),
-        skip_if_equal(58, 0, 3), // ICMPv6
-        byte(54),
-        skip_if_equal(133, 0, 1), // router solicitation
-        keep(u32::MAX),
-        keep(0),
-    ]
+    match frames {
+        Frames::None => vec![keep(0)],
+        Frames::All => vec![keep(u32::MAX)],
+        Frames::Arp => vec![half(12), skip_if_equal(0x0806, 0, 1), keep(u32::MAX), keep(0)],
+        Frames::Requests => vec![
+            half(12),
+            skip_if_equal(0x0800, 0, 5), // IPv4
+            byte(23),
+            skip_if_equal(17, 0, 12), // UDP
+            statement(0xb1, 14),      // the length of the IP header
+            statement(0x48, 16),      // the destination port after it
+            skip_if_equal(67, 8, 9),
+            skip_if_equal(0x86dd, 0, 8), // IPv6
+            byte(20),
+            skip_if_equal(17, 0, 2), // UDP
+            half(56),
+            skip_if_equal(547, 3, 4),
+            skip_if_equal(58, 0, 3), // ICMPv6
+            byte(54),
+            skip_if_equal(133, 0, 1), // router solicitation
+            keep(u32::MAX),
+            keep(0),
+        ],
+    }
 }
 
 /// Without this, the kernel clones every frame to the guest for the filter.
@@ -122,4 +139,27 @@ pub(crate) fn udp_payload(frame: &[u8], port: u16) -> Option<&[u8]> {
         }
         _ => None,
     }
+}
+
+/// An ARP request for `target`.
+pub(crate) fn arp_request((Mac(sender_mac), sender): (Mac, Ipv4Addr), to: Mac, target: Ipv4Addr) -> Vec<u8> {
+    let request = ArpEthIpv4Packet {
+        operation: ArpOperation::REQUEST,
+        sender_mac,
+        sender_ipv4: sender.octets(),
+        target_mac: [0; 6],
+        target_ipv4: target.octets(),
+    };
+    let mut frame = Vec::new();
+    PacketBuilder::ethernet2(sender_mac, to.0)
+        .arp(request.into())
+        .write(&mut frame)
+        .expect("it has a fixed size");
+    frame
+}
+
+/// The frame's content, if it is an ARP reply.
+pub(crate) fn arp_reply(frame: &[u8]) -> Option<ArpEthIpv4Packet> {
+    let NetSlice::Arp(arp) = SlicedPacket::from_ethernet(frame).ok()?.net? else { return None };
+    arp.to_packet().try_eth_ipv4().ok().filter(|arp| arp.operation == ArpOperation::REPLY)
 }

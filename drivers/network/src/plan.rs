@@ -1,13 +1,13 @@
 //! The part of the table that concerns the kernel of this host. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use dunlin_model::Name;
-use dunlin_model::network::{NetworkOrder, NetworkTable, SecurityRule};
+use dunlin_model::network::{NetworkOrder, NetworkTable, SecurityRule, Transport};
 
 use crate::closed::Closed;
-use crate::desired::{Attachment, Desired};
+use crate::desired::{Attachment, Desired, Lan};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
@@ -19,6 +19,9 @@ pub(crate) struct Plan {
     /// All addresses of hosts and controllers.
     pub(crate) protected: BTreeSet<IpAddr>,
     pub(crate) closed: Closed,
+    /// The published ports of all hosts, which guests may reach.
+    pub(crate) published: BTreeSet<(Transport, IpAddr, u16)>,
+    pub(crate) throttled: BTreeSet<IpAddr>,
 }
 
 /// What the links depend on.
@@ -32,6 +35,11 @@ pub(crate) struct Topology {
     /// Where the other hosts send VXLAN from.
     pub(crate) peers: BTreeSet<IpAddr>,
     pub(crate) controllers: BTreeSet<IpAddr>,
+    /// The public keys of those peers that have one.
+    pub(crate) wireguard_keys: BTreeMap<IpAddr, String>,
+    pub(crate) floating_lan: Option<Lan>,
+    /// The floating addresses whose VMs run here. A guest that migrates is attached on two hosts.
+    pub(crate) floating: BTreeSet<Ipv4Addr>,
 }
 
 /// A network with a guest or a check on this host.
@@ -63,14 +71,40 @@ impl Plan {
         };
         let peers = table.hosts.values().map(|host| host.address).filter(is_peer).collect();
         let segments = segments(desired, &peers);
+        let mut attachments = attachments.clone();
+        for nic in attachments.values_mut() {
+            nic.port.floating.take_if(|address| !desired.is_vacant(*address));
+        }
+        let with_key = table
+            .hosts
+            .values()
+            .filter(|host| is_peer(&host.address) && !host.networking.wireguard_key.is_empty());
         let topology = Topology {
             networks: table.networks.clone(),
             segments,
-            attachments: attachments.clone(),
+            attachments,
             peers,
             controllers,
+            wireguard_keys: with_key
+                .map(|host| (host.address, host.networking.wireguard_key.clone()))
+                .collect(),
+            floating_lan: desired.floating_lan.clone(),
+            floating: table
+                .hosts
+                .values()
+                .filter(|host| host.address == own)
+                .flat_map(|host| host.floating.clone())
+                .collect(),
         };
-        Self { topology, members: members(table, &rules), rules, protected, closed }
+        Self {
+            topology,
+            members: members(table, &rules),
+            rules,
+            protected,
+            closed,
+            published: published(table),
+            throttled: desired.throttled.clone(),
+        }
     }
 }
 
@@ -88,6 +122,20 @@ impl Topology {
     /// The nonces of all checks.
     pub(crate) fn probes(&self) -> impl Iterator<Item = u64> {
         self.segments.values().flat_map(|segment| segment.probes.iter().copied())
+    }
+
+    /// Does any network of the cluster need WireGuard?
+    pub(crate) fn has_encryption(&self) -> bool {
+        self.networks.values().any(|network| network.spec.is_encrypted())
+    }
+
+    /// The numbers of the networks on which a guest here is in a security group.
+    pub(crate) fn with_groups(&self) -> BTreeSet<u32> {
+        self.attachments
+            .values()
+            .filter(|nic| !nic.port.groups.is_empty())
+            .map(|nic| nic.network.vni)
+            .collect()
     }
 }
 
@@ -121,4 +169,15 @@ fn members(
         addresses.extend(port.addresses().chain(slaac.map(IpAddr::V6)));
     }
     members
+}
+
+fn published(table: &NetworkTable) -> BTreeSet<(Transport, IpAddr, u16)> {
+    let addresses = table.hosts.values().flat_map(|host| {
+        host.other_addresses.iter().chain([&host.address]).map(move |address| (host, *address))
+    });
+    addresses
+        .flat_map(|(host, address)| {
+            host.networking.published.iter().map(move |port| (port.transport, address, port.host))
+        })
+        .collect()
 }

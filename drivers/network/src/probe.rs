@@ -1,16 +1,21 @@
 //! One host's part in the check of a network. Probes enter the bridge as a guest's frames do, so they meet the same obstacles.
 
 pub(crate) mod foreign_chains;
+mod gateway;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use dunlin_model::network::{ETHERNET_MTU, NetworkSpec, ProbeRequest, ProbeResponse};
+use dunlin_model::network::{ETHERNET_MTU, NetworkOrder, ProbeRequest, ProbeResponse};
 use dunlin_model::vm::Mac;
 use tokio::time::{Instant, interval, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::packet::{PROBE_MAC, PacketSocket, udp_frame, udp_payload};
+use self::foreign_chains::Event;
+use self::gateway::GatewayProbe;
+use crate::packet::{Frames, PROBE_MAC, PacketSocket, udp_frame, udp_payload};
+use crate::servers::serve_port;
 use crate::{Error, names};
 
 /// How long a host sends. The others begin at slightly different times.
@@ -24,30 +29,48 @@ const HEADER_BYTES: u16 = 28;
 /// The discard service (RFC 863).
 const PORT: u16 = 9;
 
-/// Sends and receives probes on the interface of this check, which has to be on its bridge.
-pub(crate) async fn run(request: &ProbeRequest, spec: &NetworkSpec) -> Result<ProbeResponse, Error> {
-    let [_, end] = names::probe(request.nonce);
-    let socket = PacketSocket::open(&end, PORT).map_err(Error::system(format!("send probes on {end}")))?;
-    let mtu = spec.mtu.unwrap_or(ETHERNET_MTU);
-    let sizes = SMALLER_SIZES_BYTES.into_iter().filter(|size| *size < mtu).chain([mtu]);
-    let frames: Vec<_> = sizes.filter_map(|size| frame(request, size)).collect();
+/// Sends and receives probes on the interface of this check, which has to be on its bridge. Without hosts, it tries only the gateway.
+pub(crate) async fn run(
+    request: &ProbeRequest,
+    network: &NetworkOrder,
+    neighbour: Option<Ipv4Addr>,
+) -> Result<ProbeResponse, Error> {
+    let [port, end] = names::probe(request.nonce);
+    let open = |interface: &str, frames| {
+        PacketSocket::open(interface, frames).map_err(Error::system(format!("send probes on {interface}")))
+    };
+    let (socket, mtu) = (open(&end, Frames::All)?, network.spec.mtu.unwrap_or(ETHERNET_MTU));
+    let sizes =
+        SMALLER_SIZES_BYTES.into_iter().filter(|size| *size < mtu).chain([mtu]).filter(|_| request.hosts > 0);
+    let mut frames: Vec<_> = sizes.filter_map(|size| frame(request, size)).collect();
+    let mut gateway = GatewayProbe::new(&request.network, network, request.nonce, neighbour);
+    frames.extend(gateway.iter().flat_map(|gateway| gateway.frames.clone()));
+    let guest = gateway.as_ref().map(|gateway| gateway.guest.clone());
+    let _dhcp = AbortOnDropHandle::new(tokio::spawn(serve_port(open(&port, Frames::Requests)?, move || {
+        guest.clone()
+    })));
     let mut trace = foreign_chains::Trace::start()?;
     let (mut largest_bytes, mut dropping) = (vec![0; request.hosts.into()], BTreeSet::new());
     let (deadline, mut rounds, mut buffer) =
         (Instant::now() + PROBE_WINDOW, interval(ROUND_INTERVAL), vec![0; u16::MAX.into()]);
-    loop {
+    while request.hosts > 0 || !gateway.as_ref().is_none_or(GatewayProbe::has_passed) {
         tokio::select! {
             () = sleep_until(deadline) => break,
             _ = rounds.tick() => frames.iter().for_each(|frame| socket.send(frame)),
-            Some(chain) = trace.next_drop() => drop(dropping.insert(chain)),
-            Ok(frame) = socket.receive(&mut buffer) => {
-                if let Some((position, size)) = read(request, frame) && let Some(largest) = largest_bytes.get_mut(position) {
-                    *largest = size.max(*largest);
-                }
-            }
+            Some(event) = trace.next() => match event {
+                Event::Dropped(chain) => drop(dropping.insert(chain)),
+                Event::Forwarded { source, has_left } => gateway.iter_mut().for_each(|gateway| gateway.note_forwarded(source, has_left)),
+            },
+            Ok(frame) = socket.receive(&mut buffer) => match read(request, frame) {
+                Some((position, size)) => largest_bytes.get_mut(position).into_iter().for_each(|largest| *largest = size.max(*largest)),
+                None => gateway.iter_mut().for_each(|gateway| gateway.receive(frame)),
+            },
         }
     }
-    Ok(ProbeResponse { largest_bytes, firewall: foreign_chains::describe(dropping, spec).await? })
+    let blocked = gateway.as_ref().map(GatewayProbe::blocked).unwrap_or_default();
+    let mut response = ProbeResponse { largest_bytes, blocked, ..ProbeResponse::default() };
+    foreign_chains::explain(&dropping, &mut response).await?;
+    Ok(response)
 }
 
 fn frame(request: &ProbeRequest, size_bytes: u16) -> Option<Vec<u8>> {

@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use dunlin_model::network::{
-    ETHERNET_MTU, HostNetwork, NetworkOrder, NetworkSpec, Subnet, vxlan_overhead_bytes,
-};
+use dunlin_model::network::{ETHERNET_MTU, HostNetwork, NetworkOrder, NetworkSpec, Subnet};
 
 use crate::kernel::{Kernel, Link};
 use crate::names;
@@ -101,7 +99,7 @@ fn underlay(kernel: &Kernel, topology: &Topology, own: IpAddr, spec: &NetworkSpe
     }
     let link = kernel.links.values().find(|link| link.has_address(own));
     let link = link.ok_or_else(|| format!("no interface has {own}, the --address of the agent"))?;
-    let overhead = u32::from(vxlan_overhead_bytes(own));
+    let overhead = u32::from(spec.overhead_bytes(own));
     let needed = u32::from(spec.mtu.unwrap_or(ETHERNET_MTU)) + overhead;
     if link.mtu >= needed {
         return Ok(());
@@ -122,11 +120,14 @@ fn routes(kernel: &Kernel, topology: &Topology, spec: &NetworkSpec) -> Verdict {
             return Err(format!("{subnet} contains {address}, the address of a controller or host"));
         }
         for route in kernel.routes.iter().filter(|route| !names::is_ours(&route.dev)) {
-            let Some(to) = route.dst.parse::<Subnet>().ok().filter(|to| to.overlaps(subnet)) else {
+            // VPNs override the default route with its two halves.
+            let Some(to) =
+                route.dst.parse::<Subnet>().ok().filter(|to| to.prefix_len() > 1 && to.overlaps(subnet))
+            else {
                 continue;
             };
             // A summary such as 10.0.0.0/8 says no more about what is in use than a default route does.
-            if route.gateway.is_none() || to.prefix_len() >= subnet.prefix_len() {
+            if route.protocol == "kernel" || to.prefix_len() >= subnet.prefix_len() {
                 return Err(format!("{subnet} overlaps the route to {to} on {}", route.dev));
             }
             warning = Some(format!("{subnet} hides a part of the route to {to}"));

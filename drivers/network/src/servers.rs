@@ -14,9 +14,9 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::desired::{Attachment, Desired};
 use crate::dns::server::Server;
 use crate::links::Links;
-use crate::packet::PacketSocket;
+use crate::packet::{Frames, PacketSocket};
 use crate::plan::Topology;
-use crate::{advert, dhcp, names};
+use crate::{advert, dhcp, dhcp6, names};
 
 /// Time between router advertisements, within the defaults of RFC 4861.
 const ADVERTISEMENT_INTERVAL: Duration = Duration::from_secs(300);
@@ -41,36 +41,46 @@ impl Servers {
         resolv_conf: &Path,
     ) {
         let mut before = std::mem::take(&mut self.0);
-        for (interface, Attachment { network, port, .. }) in &topology.attachments {
-            let mut keep =
-                |interface: &str, address: Option<IpAddr>, start: &dyn Fn() -> io::Result<JoinHandle<()>>| {
-                    let key = links.kernel.links.get(interface).map(|link| (link.ifindex, address));
-                    let Some(key) = key.filter(|key| !self.0.contains_key(key)) else { return };
-                    match before.remove(&key).map_or_else(|| start().map(AbortOnDropHandle::new), Ok) {
-                        Ok(task) => drop(self.0.insert(key, task)),
-                        Err(error) => {
-                            let service = if address.is_some() { "DNS" } else { "DHCP" };
-                            links.networks.entry(network.vni).or_default().warning =
-                                format!("cannot serve {service} on {interface}: {error}");
-                        }
-                    }
-                };
-            if network.spec.subnet.is_some() {
-                keep(interface, None, &|| {
-                    let socket = PacketSocket::open(interface, dhcproto::v4::SERVER_PORT)?;
-                    Ok(tokio::spawn(serve_port(socket, interface.clone(), desired.subscribe())))
-                });
+        let mut keep = |vni: u32,
+                        interface: &str,
+                        address: Option<IpAddr>,
+                        start: &dyn Fn() -> io::Result<JoinHandle<()>>| {
+            let Some(key) = links.kernel.links.get(interface).map(|link| (link.ifindex, address)) else {
+                return;
+            };
+            match before.remove(&key).map_or_else(|| start().map(AbortOnDropHandle::new), Ok) {
+                Ok(task) => drop(self.0.insert(key, task)),
+                Err(error) => {
+                    let (service, state) = (
+                        if address.is_some() { "DNS" } else { "DHCP" },
+                        links.networks.entry(vni).or_default(),
+                    );
+                    (state.warning, state.degraded) =
+                        (format!("cannot serve {service} on {interface}: {error}"), true);
+                }
             }
+        };
+        for (interface, nic) in
+            topology.attachments.iter().filter(|(_, nic)| nic.network.spec.subnet.is_some())
+        {
+            keep(nic.network.vni, interface, None, &|| {
+                let (socket, interface, desired) = (
+                    PacketSocket::open(interface, Frames::Requests)?,
+                    interface.clone(),
+                    desired.subscribe(),
+                );
+                Ok(tokio::spawn(serve_port(socket, move || {
+                    desired.borrow().attachments.get(&interface).cloned()
+                })))
+            });
+        }
+        for (name, network) in topology.networks.iter().filter(|(_, network)| network.spec.has_gateway()) {
             let bridge = names::bridge(network);
-            for router in network
-                .spec
-                .routers()
-                .filter(|router| network.spec.is_overlay() && (router.is_ipv4() || links.kernel.has_ipv6))
-            {
-                keep(&bridge, Some(router), &|| {
+            for router in network.spec.routers().filter(|router| router.is_ipv4() || links.kernel.has_ipv6) {
+                keep(network.vni, &bridge, Some(router), &|| {
                     let server = Server::bind(
                         (&bridge, router),
-                        port.network.clone(),
+                        name.clone(),
                         desired.subscribe(),
                         resolv_conf.to_owned(),
                     )?;
@@ -81,7 +91,7 @@ impl Servers {
     }
 }
 
-async fn serve_port(socket: PacketSocket, interface: String, desired: watch::Receiver<Desired>) {
+pub(crate) async fn serve_port(socket: PacketSocket, attachment: impl Fn() -> Option<Attachment>) {
     let (mut advertisements, mut buffer) =
         (tokio::time::interval(ADVERTISEMENT_INTERVAL), [0; FRAME_BYTES_MAX]);
     loop {
@@ -90,9 +100,11 @@ async fn serve_port(socket: PacketSocket, interface: String, desired: watch::Rec
             frame = socket.receive(&mut buffer) => Some(frame.unwrap_or_default()),
             _ = advertisements.tick() => None,
         };
-        let response = desired.borrow().attachments.get(&interface).and_then(|attachment| match request {
-            Some(frame) if !advert::is_router_solicitation(frame) => dhcp::respond(attachment, frame),
-            _ => advert::router_advertisement(&attachment.network.spec),
+        let response = attachment().and_then(|nic| match request {
+            Some(frame) if !advert::is_router_solicitation(frame) => {
+                dhcp::respond(&nic, frame).or_else(|| dhcp6::respond(&nic, frame))
+            }
+            _ => advert::router_advertisement(&nic.network.spec, &nic.port),
         });
         if let Some(response) = response {
             socket.send(&response);

@@ -27,6 +27,7 @@ pub(crate) struct Tool {
 pub(crate) const IP: Tool = Tool { program: "ip", package: "iproute2" };
 pub(crate) const BRIDGE: Tool = Tool { program: "bridge", package: "iproute2" };
 pub(crate) const NFT: Tool = Tool { program: "nft", package: "nftables" };
+pub(crate) const WG: Tool = Tool { program: "wg", package: "wireguard-tools" };
 
 impl Tool {
     pub(crate) fn spawn(self, arguments: &[&str], input: &str) -> Result<Child, Error> {

@@ -4,19 +4,23 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use super::Shared;
+use crate::error::blocking;
+use crate::exposure::Exposures;
 use crate::firewall::Firewall;
 use crate::forwarding::{self, Guard, Routing};
+use crate::kernel::Link;
 use crate::links::Links;
 use crate::netlink::LinkEvents;
 use crate::plan::{Plan, Topology};
 use crate::servers::Servers;
-use crate::{Error, names};
+use crate::{Error, conntrack, names};
 
 pub(super) struct Stack {
     firewall: Firewall,
     events: LinkEvents,
     servers: Servers,
     links: Links,
+    exposures: Exposures,
     /// What the links were brought to. None: they may differ from it.
     linked: Option<Topology>,
     /// None: no network here has NAT.
@@ -40,6 +44,7 @@ impl Stack {
             events,
             servers: Servers::default(),
             links: Links::default(),
+            exposures: Exposures::default(),
             linked: None,
             guard: None,
             _lock: lock,
@@ -68,12 +73,31 @@ impl Stack {
                 forwarding::release(names::is_ours).await?;
             }
         }
+        if self.firewall.has_foreign_changes() {
+            shared.foreign_changes.send_replace(());
+        }
         self.firewall.converge(plan, self.guard.as_ref()).await?;
         if self.linked.is_none() {
-            self.links = Links::converge(topology, config.address, self.firewall.tracking).await?;
+            self.links = Links::converge(
+                topology,
+                config.address,
+                self.firewall.tracking,
+                &config.file.with_extension("key"),
+            )
+            .await?;
             self.servers.converge(topology, &mut self.links, &shared.desired, &config.resolv_conf);
+            self.forget_outdated(Exposures::of(topology)).await?;
             self.linked = Some(topology.clone());
         }
         Ok(&self.links)
+    }
+
+    async fn forget_outdated(&mut self, now: Exposures) -> Result<(), Error> {
+        let local = self.links.kernel.links.values().flat_map(Link::global_addresses).collect();
+        if let Some(is_outdated) = now.outdated_since(&self.exposures, local) {
+            blocking("remove outdated connections", move || conntrack::forget(is_outdated)).await?;
+        }
+        self.exposures = now;
+        Ok(())
     }
 }

@@ -22,6 +22,8 @@ use super::{Resolution, resolve, server_failure};
 use crate::desired::Desired;
 
 const PORT: u16 = 53;
+/// Where a gateway listens, so that a DNS server of the host can have port 53 on all addresses. The firewall translates between the two.
+pub(crate) const GATEWAY_PORT: u16 = 7_453;
 /// The largest message by UDP that clients ask for (RFC 6891, 6.2.5).
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 /// Forwarded queries and TCP connections at a time. Each holds a socket.
@@ -65,7 +67,10 @@ impl Server {
         desired: watch::Receiver<Desired>,
         resolv_conf: PathBuf,
     ) -> io::Result<Self> {
-        Self::new(Role::Gateway { network, desired, resolv_conf }, listen(Some(bridge), address)?)
+        Self::new(
+            Role::Gateway { network, desired, resolv_conf },
+            listen(Some(bridge), (address, GATEWAY_PORT).into())?,
+        )
     }
 
     /// Listens in another network namespace, on the address that a resolver has in this one.
@@ -73,7 +78,7 @@ impl Server {
         let namespace = std::fs::File::open(namespace)?;
         let inside = || {
             rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
-            listen(None, resolver)
+            listen(None, (resolver, PORT).into())
         };
         let sockets = std::thread::scope(|scope| scope.spawn(inside).join());
         Self::new(Role::Relay(resolver), sockets.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
@@ -100,15 +105,17 @@ impl Server {
         }
     }
 
-    fn resolve(&self, request: &[u8]) -> Option<Resolution> {
+    fn resolve(&self, request: &[u8], client: SocketAddr) -> Option<Resolution> {
         match &self.role {
-            Role::Gateway { network, desired, .. } => resolve(&desired.borrow().table, network, request),
+            Role::Gateway { network, desired, .. } => {
+                resolve(&desired.borrow().table, (network, client.ip()), request)
+            }
             Role::Relay(_) => Some(Resolution::Forward { failure: server_failure(request)? }),
         }
     }
 
     async fn serve_datagram(self: &Arc<Self>, pending: &mut Pending, request: &[u8], client: SocketAddr) {
-        match self.resolve(request) {
+        match self.resolve(request, client) {
             Some(Resolution::Respond(response)) => drop(self.udp.send_to(&response, client).await),
             Some(Resolution::Forward { failure }) => {
                 let (server, request) = (Arc::clone(self), request.to_vec());
@@ -124,12 +131,13 @@ impl Server {
     async fn serve_connection(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let request = read_message(&mut stream).await?;
-            let response = match self.resolve(&request).ok_or(io::ErrorKind::InvalidData)? {
-                Resolution::Respond(response) => response,
-                Resolution::Forward { failure } => {
-                    self.forward(Transport::Tcp, &request).await.unwrap_or(failure)
-                }
-            };
+            let response =
+                match self.resolve(&request, stream.peer_addr()?).ok_or(io::ErrorKind::InvalidData)? {
+                    Resolution::Respond(response) => response,
+                    Resolution::Forward { failure } => {
+                        self.forward(Transport::Tcp, &request).await.unwrap_or(failure)
+                    }
+                };
             write_message(&mut stream, &response).await?;
         }
     }
@@ -157,8 +165,7 @@ pub(crate) async fn resolvers(resolv_conf: &Path) -> Vec<IpAddr> {
 }
 
 /// The sockets for UDP and TCP.
-fn listen(interface: Option<&str>, address: IpAddr) -> io::Result<[Socket; 2]> {
-    let address = SocketAddr::new(address, PORT);
+fn listen(interface: Option<&str>, address: SocketAddr) -> io::Result<[Socket; 2]> {
     let bound = |kind: Type| {
         let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
         socket.set_reuse_address(true)?;

@@ -1,12 +1,11 @@
-//! Rules between guests and their host: what they may reach, NAT, published ports, and who may send VXLAN. Pure.
+//! Rules between guests and their host: what they may reach, and who may send VXLAN. Pure.
 
-use std::net::SocketAddr;
-
-use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, Subnet, VXLAN_PORT};
+use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, Transport, VXLAN_PORT};
 
 use super::closed;
 use super::ruleset::{BRIDGE, INET, Ruleset, VERSIONS, dispatch, list, version};
 use super::sources::TRACE;
+use crate::dns::server::GATEWAY_PORT;
 use crate::names;
 use crate::packet::PROBE_MAC;
 use crate::plan::{Plan, Topology};
@@ -14,6 +13,10 @@ use crate::plan::{Plan, Topology};
 /// Hosts send VXLAN from ports above those that Linux gives to sockets. So a guest behind QEMU's user-mode NAT, whose packets have the
 /// address of its host, cannot inject frames.
 pub(crate) const VXLAN_SOURCE_PORT_MIN: u16 = 61_000;
+/// The first and the last chain that a probe of the way out passes. The last one drops it.
+pub(crate) const PROBE_CHAINS: [&str; 2] = ["probe_enters", "probe_leaves"];
+/// For containers in a guest, which do not know the overlay's MTU.
+const CLAMP_MSS: &str = "tcp flags syn tcp option maxseg size set rt mtu";
 
 pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
     let topology = &plan.topology;
@@ -24,9 +27,27 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
         add_overlay(ruleset, network, &bridges);
     }
     // The bridge of an uplink has no gateway.
-    let input =
-        dispatch("iifname", "gateway", overlays()).into_iter().chain([format!("iifname {bridges} drop")]);
-    ruleset.hook(INET, "input", "filter hook input priority -10", input.collect());
+    ruleset.chain(
+        INET,
+        "gateways",
+        dispatch("iifname", "gateway", overlays()).into_iter().chain(["drop".to_owned()]).collect(),
+    );
+    // After other firewalls, which see DNS on its usual port.
+    ruleset.hook(
+        INET,
+        "input",
+        "filter hook input priority 300",
+        vec![format!("iifname {bridges} goto gateways")],
+    );
+    for (chain, (priority, verdict)) in PROBE_CHAINS.into_iter().zip([(-300, "accept"), (300, "drop")]) {
+        ruleset.hook(
+            INET,
+            chain,
+            &format!("filter hook forward priority {priority}"),
+            for_probes(topology, verdict),
+        );
+    }
+
     // br_netfilter shows bridged frames here too.
     let own = topology.segments.values().map(|segment| names::bridge(&segment.network));
     let bridged =
@@ -41,7 +62,7 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
         INET,
         "forward",
         "filter hook forward priority -10",
-        forward.into_iter().flatten().collect(),
+        for_probes(topology, "accept").into_iter().chain(forward.into_iter().flatten()).collect(),
     );
     if topology.overlays().next().is_some() {
         // Every host has the same gateway, which serves only its own guests.
@@ -58,8 +79,18 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
             vec![format!("oifname {tunnels} ether saddr {GATEWAY_MAC} drop")],
         );
         add_outside(ruleset, plan);
-        add_nat(ruleset, topology, &bridges);
     }
+}
+
+/// A rule for each gateway that is being probed. The probes come from the address of the subnet itself.
+fn for_probes(topology: &Topology, action: &str) -> Vec<String> {
+    let probed = topology
+        .segments
+        .values()
+        .filter(|segment| !segment.probes.is_empty() && segment.network.spec.has_gateway());
+    probed
+        .filter_map(|segment| Some(format!("ip saddr {} {action}", segment.network.spec.subnet?.address())))
+        .collect()
 }
 
 fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
@@ -70,9 +101,27 @@ fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
         let probe_mac = PROBE_MAC.to_string().replace(':', "");
         sent.extend(topology.probes().next().map(|_| format!("{is_ours} @th,128,48 0x{probe_mac} {TRACE}")));
         received.clone_from(&sent);
+        if let Some(vnis) =
+            list(topology.overlays().filter(|network| network.spec.is_encrypted()).map(|network| network.vni))
+        {
+            let (is_encrypted, tunnel) =
+                (format!("udp dport {VXLAN_PORT} @th,96,24 {vnis}"), names::WIREGUARD);
+            sent.push(format!("{is_encrypted} oifname != \"{tunnel}\" drop"));
+            received.push(format!(
+                "{is_encrypted} iifname \"{tunnel}\" udp sport >= {VXLAN_SOURCE_PORT_MIN} notrack accept"
+            ));
+            received.push(format!("{is_encrypted} drop"));
+        }
         // Tracked, each connection of a guest would take two more entries.
-        sent.push(format!("{is_ours} notrack"));
+        sent.push(format!("{is_ours} notrack accept"));
         received.push(format!("{is_ours} goto vxlan"));
+        sent.extend(["udp", "tcp"].map(|transport| {
+            format!(
+                "oifname \"{}*\" {transport} sport {GATEWAY_PORT} {transport} sport set 53",
+                names::BRIDGE
+            )
+        }));
+        received.extend(for_probes(topology, TRACE));
         ruleset.addresses(INET, "peers", &topology.peers);
         let from_peer = VERSIONS
             .map(|ip| format!("{ip} saddr @{ip}_peers udp sport >= {VXLAN_SOURCE_PORT_MIN} notrack accept"));
@@ -88,24 +137,32 @@ fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
 
 fn add_overlay(ruleset: &mut Ruleset, network: &NetworkOrder, bridges: &str) {
     let (bridge, spec) = (names::bridge(network), &network.spec);
-    let mut gateway =
-        ["ct direction reply accept", "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept"]
-            .map(str::to_owned)
-            .to_vec();
+    let mut gateway = [
+        "ct direction reply accept",
+        "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept",
+        "ip6 daddr fe80::/64 icmpv6 type echo-request accept",
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    let [udp, tcp] =
+        ["udp", "tcp"].map(|transport| format!("{transport} dport 53 {transport} dport set {GATEWAY_PORT}"));
     for router in spec.routers() {
         let ping = if router.is_ipv4() { "icmp type echo-request" } else { "icmpv6 type echo-request" };
         gateway.extend(
-            ["udp dport 53", "tcp dport 53", ping]
-                .map(|service| format!("{} daddr {router} {service} accept", version(router))),
+            [&udp, &tcp, ping].map(|service| format!("{} daddr {router} {service} accept", version(router))),
         );
     }
     let (mut leave, mut enter) = (Vec::new(), Vec::new());
     if spec.has_nat() {
-        leave.push(format!("oifname {bridges} drop"));
+        leave.extend([
+            CLAMP_MSS.to_owned(),
+            format!("oifname {bridges} ct status dnat accept"),
+            format!("oifname {bridges} drop"),
+        ]);
         leave.extend(
             spec.subnets().map(|subnet| format!("{} saddr {subnet} goto outside", version(subnet.address()))),
         );
-        enter.push("ct status snat,dnat accept".to_owned());
+        enter.extend([CLAMP_MSS, "ct status snat,dnat accept"].map(str::to_owned));
     }
     for (prefix, mut rules) in [("gateway", gateway), ("leave", leave), ("enter", enter)] {
         rules.push("drop".to_owned());
@@ -121,6 +178,15 @@ fn add_outside(ruleset: &mut Ruleset, plan: &Plan) {
         "ct state invalid,untracked drop".to_owned(),
         format!("udp dport {VXLAN_PORT} drop"),
     ];
+    rules.extend(plan.topology.has_encryption().then(|| format!("oifname \"{}\" drop", names::WIREGUARD)));
+    for transport in [Transport::Tcp, Transport::Udp] {
+        let ports =
+            plan.published.iter().filter(|port| port.0 == transport).map(|port| (port.1, port.2)).collect();
+        ruleset.ports(INET, &format!("published_{transport}"), &ports);
+        rules.extend(
+            VERSIONS.map(|ip| format!("{ip} daddr . {transport} dport @{ip}_published_{transport} accept")),
+        );
+    }
     // Clouds serve the credentials of a host on a link-local address.
     rules.push("ip daddr 169.254.0.0/16 drop".to_owned());
     for ip in VERSIONS {
@@ -139,48 +205,4 @@ fn add_outside(ruleset: &mut Ruleset, plan: &Plan) {
         (plan.topology.has_nat() && !plan.closed.is_empty()).then(|| format!("goto {}", closed::CHAIN)),
     );
     ruleset.chain(INET, "outside", rules);
-}
-
-/// The rules that give what leaves a subnet the address of this machine, except through `bridges`. Servers such as those of NFS take a
-/// source port below 1024 as proof of root on that machine, so no guest gets one.
-pub(crate) fn masquerade(subnet: Subnet, bridges: &str) -> [String; 2] {
-    let ip = version(subnet.address());
-    let leaves = format!("{ip} saddr {subnet} {ip} daddr != {subnet} oifname != {bridges}");
-    [
-        format!("{leaves} meta l4proto {{ tcp, udp, udplite, sctp, dccp }} masquerade to :1024-65535"),
-        format!("{leaves} masquerade"),
-    ]
-}
-
-fn add_nat(ruleset: &mut Ruleset, topology: &Topology, bridges: &str) {
-    let subnets = topology
-        .overlays()
-        .filter(|network| network.spec.has_nat())
-        .flat_map(|network| network.spec.subnets());
-    let rules = subnets.flat_map(|subnet| masquerade(subnet, bridges));
-    ruleset.hook(INET, "source_nat", "nat hook postrouting priority 100", rules.collect());
-    let mut published = Vec::new();
-    for port in topology.attachments.values().map(|attachment| &attachment.port) {
-        for (address, ports) in
-            port.addresses().flat_map(|address| port.publish.iter().map(move |ports| (address, ports)))
-        {
-            let (ip, guest) = (version(address), SocketAddr::new(address, ports.guest));
-            let loopback = if address.is_ipv4() { "127.0.0.0/8" } else { "::1" };
-            published.push(format!(
-                "{ip} daddr != {loopback} {} dport {} dnat {ip} to {guest}",
-                ports.transport, ports.host
-            ));
-        }
-    }
-    if !published.is_empty() {
-        ruleset.chain(INET, "published", published);
-        let to_host = "fib daddr type local goto published";
-        ruleset.hook(
-            INET,
-            "publish_received",
-            "nat hook prerouting priority -100",
-            vec![format!("iifname != {bridges} {to_host}")],
-        );
-        ruleset.hook(INET, "publish_sent", "nat hook output priority -100", vec![to_host.to_owned()]);
-    }
 }

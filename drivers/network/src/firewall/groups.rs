@@ -41,6 +41,33 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan, tracking: Tracking) {
     ruleset.hook(INET, "mark_local", "filter hook output priority -140", mark("oifname"));
 }
 
+/// A connection to a published port or floating address may reach the bridge with the gateway's address, which no group stops. So it
+/// is compared with the rules while it still has its own.
+pub(super) fn add_before_nat(ruleset: &mut Ruleset, plan: &Plan) {
+    let (mut dispatch, mut groups) = (Vec::new(), BTreeSet::new());
+    for (interface, nic) in plan
+        .topology
+        .attachments
+        .iter()
+        .filter(|(_, nic)| nic.port.is_exposed() && !nic.port.groups.is_empty())
+    {
+        let jumps = nic.port.groups.iter().map(|group| format!("jump inbound_group_{group}"));
+        ruleset.chain(INET, &format!("inbound_{interface}"), jumps.chain(["drop".to_owned()]).collect());
+        dispatch.extend(nic.port.addresses().map(|guest| {
+            format!("{} daddr {guest} ct status dnat goto inbound_{interface}", version(guest))
+        }));
+        groups.extend(&nic.port.groups);
+    }
+    for (group, rules) in plan.rules.iter().filter(|(group, _)| groups.contains(group)) {
+        let inbound = rules.iter().filter(|rule| rule.direction == Direction::Inbound);
+        ruleset.chain(INET, &format!("inbound_group_{group}"), inbound.flat_map(render).collect());
+    }
+    for (group, addresses) in plan.members.iter().filter(|_| !groups.is_empty()) {
+        ruleset.addresses(INET, &format!("group_{group}"), addresses);
+    }
+    ruleset.hook(INET, "exposed", "nat hook postrouting priority 90", dispatch);
+}
+
 fn add_direction(ruleset: &mut Ruleset, plan: &Plan, tracking: Tracking, direction: Direction) {
     let (name, hook, key) = match direction {
         Direction::Inbound => ("inbound", "filter hook postrouting priority -10", "oifname"),
@@ -124,6 +151,9 @@ fn render(rule: &SecurityRule) -> Vec<String> {
     };
     let services = match rule.protocol {
         Protocol::Any => vec![String::new()],
+        Protocol::Other => {
+            Vec::from_iter(rule.protocol_number.map(|number| format!("meta l4proto {number}")))
+        }
         Protocol::Tcp => with_ports("tcp"),
         Protocol::Udp => with_ports("udp"),
         Protocol::Icmp => [IpNumber::ICMP, IpNumber::IPV6_ICMP]

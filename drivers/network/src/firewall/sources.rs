@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 
-use dunlin_model::network::{GATEWAY_MAC, NetworkSpec, Port, link_local};
+use dunlin_model::network::{GATEWAY_MAC, NetworkOrder, NetworkSpec, Port, link_local};
 
-use super::ruleset::{BRIDGE, Ruleset, VERSIONS, dispatch, list, version};
+use super::Tracking;
+use super::ruleset::{BRIDGE, INET, Ruleset, VERSIONS, dispatch, list, version};
 use crate::desired::Attachment;
+use crate::names;
 use crate::packet::PROBE_MAC;
 use crate::plan::Plan;
 
@@ -17,34 +19,61 @@ const DNS_LIMIT: &str = "limit rate over 500/second burst 1000 packets";
 /// Has the kernel report the fate of probes: enough of them to find a chain that drops.
 pub(super) const TRACE: &str = "limit rate 100/second burst 100 packets meta nftrace set 1";
 
-pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan) {
-    let attachments = &plan.topology.attachments;
+pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan, tracking: Tracking) {
+    let (attachments, with_groups) = (&plan.topology.attachments, plan.topology.with_groups());
+    // Between guests, only security groups need connections to be tracked.
+    let is_untracked =
+        |network: &NetworkOrder| network.spec.is_overlay() && !with_groups.contains(&network.vni);
     for (interface, Attachment { port, network, .. }) in attachments {
-        let mut rules = services(port, &network.spec);
-        if port.allow_spoofing && network.spec.is_overlay() {
+        let mut rules = services(port, &network.spec, is_untracked(network));
+        if port.allow_spoofing && network.spec.has_gateway() {
             ruleset.addresses(BRIDGE, "protected", &plan.protected);
             rules.extend(foreign_addresses(plan, &network.spec));
         } else if !port.allow_spoofing
-            && (network.spec.is_overlay() || network.spec.filter || !port.groups.is_empty())
+            && (network.spec.has_gateway() || network.spec.filter || !port.groups.is_empty())
         {
             rules.extend(own_addresses(port, &network.spec));
         }
         ruleset.chain(BRIDGE, &format!("from_{interface}"), rules);
     }
     let trace = plan.topology.probes().next().map(|_| format!("ether daddr {PROBE_MAC} {TRACE}"));
-    let rules = trace.into_iter().chain(dispatch("iifname", "from", attachments.keys()));
+    let tunnels: Vec<_> =
+        plan.topology.overlays().filter(|network| is_untracked(network)).filter_map(names::uplink).collect();
+    for tunnel in &tunnels {
+        ruleset.chain(BRIDGE, &format!("from_{tunnel}"), vec!["notrack".to_owned()]);
+    }
+    let rules = trace.into_iter().chain(dispatch("iifname", "from", attachments.keys().chain(&tunnels)));
     ruleset.hook(BRIDGE, "sources", "filter hook prerouting priority -300", rules.collect());
+    for family in [INET].into_iter().chain((tracking == Tracking::Bridge).then_some(BRIDGE)) {
+        let rules =
+            plan.throttled.iter().map(|guest| format!("{} saddr {guest} ct state new drop", version(*guest)));
+        ruleset.hook(family, "throttled", "filter hook prerouting priority -150", rules.collect());
+    }
 }
 
 /// Rules for every NIC, whatever addresses it may use.
-fn services(port: &Port, spec: &NetworkSpec) -> Vec<String> {
+fn services(port: &Port, spec: &NetworkSpec, is_untracked: bool) -> Vec<String> {
     let mut rules = Vec::new();
-    if port.trunk.is_empty() {
-        rules.push("ether type { 8021q, 8021ad } drop".to_owned());
-    }
     if spec.subnet.is_some() {
         // The agent has read the request from the tap by now.
-        rules.push("ether type ip udp dport 67-68 drop".to_owned());
+        rules.push("udp dport 67-68 ether type ip drop".to_owned());
+    }
+    if let Some(ip) = port.ip.filter(|_| spec.has_gateway() && !port.allow_spoofing) {
+        // Most packets are for another guest, and need none of the other rules.
+        let notrack = if is_untracked { "notrack" } else { "" };
+        rules.push(format!(
+            "meta pkttype other ether saddr {} ether type ip ip saddr {ip} {notrack} accept",
+            port.mac
+        ));
+    }
+    if is_untracked {
+        rules.push(if spec.no_subnet { "notrack" } else { "meta pkttype != host notrack" }.to_owned());
+    }
+    if port.trunk.is_empty() && !spec.no_subnet {
+        rules.push("ether type { 8021q, 8021ad } drop".to_owned());
+    }
+    if spec.has_dhcp6() {
+        rules.push("ether type ip6 udp dport 547 drop".to_owned());
     }
     if spec.is_overlay() {
         rules.push(format!("ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 {BROADCAST_LIMIT} drop"));
@@ -96,7 +125,8 @@ fn own_addresses(port: &Port, spec: &NetworkSpec) -> Vec<String> {
     );
     let slaac = spec.subnet6.and_then(|subnet| subnet.slaac(mac));
     match port.ip6 {
-        Some(ip) => rules.extend(own_ipv6(&[ip, link_local(mac)].into_iter().chain(slaac).collect())),
+        Some(ip) => rules
+            .extend(own_ipv6(&[ip, link_local(mac)].into_iter().chain(slaac).collect(), spec.is_overlay())),
         None if spec.is_lan() => rules.push("ether type ip6 accept".to_owned()),
         None => {}
     }
@@ -105,15 +135,20 @@ fn own_addresses(port: &Port, spec: &NetworkSpec) -> Vec<String> {
     rules
 }
 
-fn own_ipv6(own: &BTreeSet<Ipv6Addr>) -> Vec<String> {
+/// On an overlay a guest may choose its link-local address. Those that follow from a MAC address, with `ff:fe` in the middle, stay with
+/// their owners: the gateway has one. The router of a LAN may have any.
+fn own_ipv6(own: &BTreeSet<Ipv6Addr>, is_overlay: bool) -> Vec<String> {
     // The target of neighbour discovery has no name before nftables 1.0.9.
     let is_foreign: String =
         own.iter().map(|address| format!("@th,64,128 != {:#x} ", address.to_bits())).collect();
-    let mut rules = vec![
-        format!("icmpv6 type nd-neighbor-advert {is_foreign}drop"),
-        format!("ip6 saddr :: icmpv6 type nd-neighbor-solicit {is_foreign}drop"),
-        "ip6 saddr :: icmpv6 type { nd-neighbor-solicit, mld2-listener-report } accept".to_owned(),
-    ];
+    let targets: &[&str] =
+        if is_overlay { &["@th,64,64 != 0xfe80000000000000", "@th,152,16 0xfffe"] } else { &[""] };
+    let mut rules = Vec::new();
+    for claim in ["icmpv6 type nd-neighbor-advert", "ip6 saddr :: icmpv6 type nd-neighbor-solicit"] {
+        rules.extend(targets.iter().map(|target| format!("{claim} {is_foreign}{target} drop")));
+    }
+    rules.push("ip6 saddr :: icmpv6 type { nd-neighbor-solicit, mld2-listener-report } accept".to_owned());
     rules.extend(own.iter().map(|address| format!("ip6 saddr {address} accept")));
+    rules.extend(is_overlay.then(|| "ip6 saddr fe80::/64 @nh,152,16 != 0xfffe accept".to_owned()));
     rules
 }

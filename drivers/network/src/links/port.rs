@@ -35,6 +35,12 @@ pub(super) fn script(
         script.ip(format!("link set dev {interface} down"));
         script.ip(format!("link set dev {interface} address {PORT_MAC} mtu {} master {name}", bridge.mtu));
     }
+    // The gateway may still know the address from a deleted guest.
+    for port in port.into_iter().filter(|_| is_new && network.spec.has_gateway()) {
+        for address in port.addresses().filter(|address| address.is_ipv4() || kernel.has_ipv6) {
+            script.ip(format!("neighbour replace {address} lladdr {} dev {name} nud stale", port.mac));
+        }
+    }
     if bridge.filters_vlans() {
         let has = if is_new { untagged(bridge.default_vlan()).collect() } else { kernel.vlans(interface) };
         set_vlans(&mut script, interface, &has, &vlans);
@@ -43,6 +49,14 @@ pub(super) fn script(
             let all = vlans.keys().map(|vlan| (*vlan, Tagging::Tagged)).chain(has.clone()).collect();
             set_vlans(&mut script, uplink, &has, &all);
         }
+    }
+    // With br_netfilter, a guest's packet to its own published port is bridged back to it.
+    let needs_hairpin = port.is_some_and(Port::is_exposed);
+    if needs_hairpin != (link.has_hairpin() && !is_new) {
+        script.ip(format!(
+            "link set dev {interface} type bridge_slave hairpin {}",
+            if needs_hairpin { "on" } else { "off" }
+        ));
     }
     if is_new || !link.is_up() {
         script.ip(format!("link set dev {interface} up"));

@@ -2,7 +2,7 @@
 //!
 //! A link is set up last, so one that is down is configured again: an agent may have been killed midway.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dunlin_model::network::{ETHERNET_MTU, GATEWAY_MAC, NetworkOrder, VXLAN_PORT, link_local};
@@ -11,21 +11,37 @@ use super::script::Script;
 use crate::firewall::VXLAN_SOURCE_PORT_MIN;
 use crate::kernel::{FLOOD_MAC, Kernel, Link};
 use crate::plan::{Segment, Topology};
-use crate::{forwarding, names};
+use crate::{forwarding, names, wireguard};
 
-/// Removes the links that no network needs, and tunnels from an address that the host no longer has.
+/// Removes the links that no network needs, and those with outdated settings.
 pub(super) fn leftovers(kernel: &Kernel, topology: &Topology, own: IpAddr) -> Script {
     let networks = topology.segments.values().map(|segment| &segment.network);
-    let of_networks =
-        networks.flat_map(|network| names::uplink(network).into_iter().chain([names::bridge(network)]));
-    let needed: BTreeSet<String> = of_networks.chain(topology.probes().flat_map(names::probe)).collect();
+    let is_usable = |network: &&NetworkOrder| {
+        names::uplink(network)
+            .and_then(|name| kernel.links.get(&name))
+            .is_none_or(|link| is_current(link, network, own))
+    };
+    let of_networks = networks
+        .filter(is_usable)
+        .flat_map(|network| names::uplink(network).into_iter().chain([names::bridge(network)]));
+    let mut needed: BTreeSet<String> = of_networks.chain(topology.probes().flat_map(names::probe)).collect();
+    needed.extend(topology.has_encryption().then(|| names::WIREGUARD.to_owned()));
     let mut script = Script::default();
-    for (name, link) in kernel.links.iter().filter(|(name, _)| names::is_ours(name)) {
-        if !needed.contains(name) || link.source().is_some_and(|source| source != own) {
-            script.ip(format!("link delete dev {name}"));
-        }
+    for name in kernel.links.keys().filter(|name| names::is_ours(name) && !needed.contains(*name)) {
+        script.ip(format!("link delete dev {name}"));
     }
     script
+}
+
+fn is_current(uplink: &Link, NetworkOrder { spec, .. }: &NetworkOrder, own: IpAddr) -> bool {
+    match spec.vlan {
+        _ if spec.is_overlay() => {
+            (uplink.source(), uplink.mtu)
+                == (Some(wireguard::vxlan_address(spec, own)), spec.mtu.unwrap_or(ETHERNET_MTU).into())
+        }
+        Some(vlan) => (uplink.setting("id"), &uplink.link) == (Some(vlan.into()), &spec.uplink),
+        None => true,
+    }
 }
 
 /// `needs_netfilter`: the state of connections has to come from `br_netfilter`.
@@ -35,8 +51,13 @@ pub(super) fn script(kernel: &Kernel, segment: &Segment, own: IpAddr, needs_netf
     match (names::uplink(network), &network.spec.uplink) {
         (Some(port), Some(uplink)) => steps.lan(&port, uplink),
         (Some(tunnel), None) => {
-            steps.gateway();
-            steps.tunnel(&tunnel, own, &segment.flood);
+            if network.spec.has_gateway() {
+                steps.gateway();
+            } else {
+                steps.plain_bridge();
+            }
+            let address = |host| wireguard::vxlan_address(&network.spec, host);
+            steps.tunnel(&tunnel, address(own), &segment.flood.iter().copied().map(address).collect());
         }
         (None, _) => {}
     }
@@ -89,12 +110,17 @@ impl Steps<'_> {
         self.script.ip(format!("link set dev {port} master {} up", self.bridge));
     }
 
+    /// A bridge on which the host itself takes no part.
+    fn plain_bridge(&mut self) {
+        if self.add_bridge() {
+            self.script.disable_ipv6(&self.bridge);
+            self.script.ip(format!("link set dev {} arp off up", self.bridge));
+        }
+    }
+
     fn lan(&mut self, port: &str, uplink: &str) {
         let (links, bridge) = (&self.kernel.links, self.bridge.clone());
-        if self.add_bridge() {
-            self.script.disable_ipv6(&bridge);
-            self.script.ip(format!("link set dev {bridge} arp off up"));
-        }
+        self.plain_bridge();
         match self.network.spec.vlan {
             Some(vlan) if !links.contains_key(port) => {
                 self.script.ip(format!("link set dev {uplink} up"));
@@ -133,8 +159,15 @@ impl Steps<'_> {
             .filter(|_| self.kernel.has_ipv6)
             .into_iter()
             .flat_map(|router| [router, link_local(GATEWAY_MAC)]);
-        for (address, length) in v4.into_iter().chain(v6.map(|address| (IpAddr::V6(address), 64))) {
-            if !self.kernel.links.get(&bridge).is_some_and(|link| link.has_address(address)) {
+        let wanted: Vec<_> = v4.into_iter().chain(v6.map(|address| (IpAddr::V6(address), 64))).collect();
+        let link = self.kernel.links.get(&bridge);
+        let outdated: BTreeMap<_, _> =
+            link.into_iter().flat_map(Link::global_prefixes).filter(|has| !wanted.contains(has)).collect();
+        for (address, length) in &outdated {
+            self.script.ip(format!("address delete {address}/{length} dev {bridge}"));
+        }
+        for (address, length) in wanted {
+            if outdated.contains_key(&address) || !link.is_some_and(|link| link.has_address(address)) {
                 let options = if address.is_ipv6() { "nodad" } else { "" };
                 self.script.ip(format!("address add {address}/{length} dev {bridge} {options}"));
             }
