@@ -3,6 +3,7 @@
 //! A NIC with a port is on a managed network, and any other on one of the configuration. Taps are made with iproute2. The caller is
 //! told which ones are made here, remembers them and has them removed. A tap that was there already is used and left alone.
 
+pub(crate) mod seed;
 pub(crate) mod shaping;
 
 use std::collections::{BTreeMap, BTreeSet};

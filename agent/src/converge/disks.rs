@@ -32,6 +32,7 @@ impl Host {
         };
         let driver = self.drivers.get(&spec.driver).filter(|_| look.guest.is_none());
         let need = Need {
+            network: &Default::default(),
             vm: desired.vm,
             name: &desired.name,
             spec: &spec,

@@ -152,6 +152,7 @@ impl Host {
     ) -> Result<LaunchCdrom, Trouble> {
         let (catalog, none, given_up) = (self.vms.images(), BTreeMap::new(), CancellationToken::new());
         let need = Need {
+            network: &Default::default(),
             vm,
             name: &look.record.name,
             spec,

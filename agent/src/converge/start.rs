@@ -177,6 +177,7 @@ impl Starting<'_> {
             catalog: &catalog,
             disk_copies: &desired.disk_copies,
             restored: &desired.restored_disks,
+            network: &network::seed::of(spec, |nic| host.networks.managed.find(vm, nic)),
             unsure: &desired.unsure_disks,
             driver: host.drivers.get(&spec.driver).map(|driver| (driver, desired.incarnation)),
             given_up,

@@ -44,6 +44,7 @@ use dunlin_model::vm::{Boot, Cdrom, CloudInit, Disk, DiskFormat, DiskSource, Fil
 use dunlin_model::{Incarnation, Name, VmId};
 use tokio_util::sync::CancellationToken;
 
+pub use self::seed::SeedNetwork;
 use crate::dir_lock::DirLock;
 use crate::disks::links;
 use crate::durable;
@@ -89,6 +90,8 @@ pub struct Need<'a> {
     /// Cancelled when the disks are no longer wanted. Stops only work that may be interrupted anywhere, never the moment in which a disk
     /// gets its name.
     pub given_up: &'a CancellationToken,
+    /// What cloud-init is told about the NICs.
+    pub network: &'a SeedNetwork,
 }
 
 /// The files of a VM that are ready.
@@ -228,7 +231,7 @@ impl Volumes {
     async fn seed(&self, need: Need<'_>, cloud_init: &CloudInit) -> Result<PathBuf, VolumeError> {
         let folder = self.folder_of(need.vm);
         let path = folder.join("cloud-init.iso");
-        let image = seed::image(need.vm, need.name, cloud_init);
+        let image = seed::image(need.vm, need.name, cloud_init, need.network);
         let (to, lock) = (path.clone(), self.lock.clone());
         let write = move || {
             let _lock = lock;

@@ -82,6 +82,7 @@ impl TestHost {
     async fn prepare(&self) -> Result<Ready, VolumeError> {
         let (given_up, name) = (CancellationToken::new(), "web".parse().unwrap());
         let need = Need {
+            network: &Default::default(),
             name: &name,
             vm: VM,
             spec: &self.spec,

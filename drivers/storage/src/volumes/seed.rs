@@ -28,14 +28,43 @@ const DATE: [u8; 7] = [80, 1, 1, 0, 0, 0, 0];
 const FOLDER_MODE: usize = 0o040_755;
 const FILE_MODE: usize = 0o100_400;
 
+/// Has systemd-networkd configure NICs that are plugged in later, as NetworkManager does by itself. Any other file for a NIC wins.
+const HOTPLUG_SCRIPT: &str = "#!/bin/sh
+systemctl --quiet is-active systemd-networkd && ls /run/systemd/network/*netplan* >/dev/null || exit 0
+cat >/etc/systemd/network/zz-dunlin.network <<END
+[Match]
+Name=en* eth*
+Path=pci-*
+[Link]
+RequiredForOnline=no
+[Network]
+DHCP=ipv4
+[DHCPv4]
+RouteMetric=2048
+UseDomains=yes
+UseMTU=yes
+END
+networkctl reload || true
+";
+
+/// The network configuration on the disk.
+#[derive(Clone, Debug, Default)]
+pub struct SeedNetwork {
+    /// Empty: there is none.
+    pub config: String,
+    /// The guest applies it at every boot, and configures NICs that are added.
+    pub follows_nics: bool,
+}
+
 /// The content of the disk for a VM.
-pub(super) fn image(vm: VmId, name: &Name, cloud_init: &CloudInit) -> Vec<u8> {
+pub(super) fn image(vm: VmId, name: &Name, cloud_init: &CloudInit, network: &SeedNetwork) -> Vec<u8> {
     let (meta, vendor) = (meta_data(vm, name, cloud_init), vendor_data(cloud_init));
+    let vendor = if network.follows_nics { Some(following_nics(vendor)) } else { vendor };
     // Without user data the guest would not take the disk for a seed.
     let user = cloud_init.user_data.as_ref().map_or("#cloud-config\n", Secret::expose);
     let mut files = vec![("META_DATA", "meta-data", meta.as_str())];
-    if !cloud_init.network_config.is_empty() {
-        files.push(("NETWORK_CONFIG", "network-config", &cloud_init.network_config));
+    if !network.config.is_empty() {
+        files.push(("NETWORK_CONFIG", "network-config", &network.config));
     }
     files.push(("USER_DATA", "user-data", user));
     files.extend(vendor.as_deref().map(|vendor| ("VENDOR_DATA", "vendor-data", vendor)));
@@ -58,6 +87,20 @@ fn vendor_data(cloud_init: &CloudInit) -> Option<String> {
     let root_login = if cloud_init.is_for_root() { "disable_root: false\n" } else { "" };
     let user = Some(&cloud_init.user).filter(|user| !user.is_empty())?;
     Some(format!("#cloud-config\nuser:\n  name: {}\n{root_login}", yaml_quoted(user)))
+}
+
+/// The script is a part of its own, because the user's `runcmd` or `write_files` would replace those of a cloud-config.
+fn following_nics(vendor: Option<String>) -> String {
+    let config = vendor.unwrap_or_else(|| "#cloud-config\n".to_owned())
+        + "updates: {network: {when: [boot-new-instance, boot]}}\n";
+    let part = |kind, text: &str| {
+        format!("- type: text/{kind}\n  content: |\n    {}\n", text.trim_end().replace('\n', "\n    "))
+    };
+    format!(
+        "#cloud-config-archive\n{}{}",
+        part("cloud-config", &config),
+        part("x-shellscript", HOTPLUG_SCRIPT)
+    )
 }
 
 /// Any text as a YAML string in ASCII: cloud-init's parser refuses a whole file for some other characters.
@@ -203,7 +246,9 @@ mod tests {
     /// A guest may migrate between releases while it reads the disk, so a VM without user and keys gets the same files as ever.
     #[test]
     fn user_and_keys_are_only_added_where_they_are_set() {
-        let seed = |cloud_init: &CloudInit| image(VM.parse().unwrap(), &"web".parse().unwrap(), cloud_init);
+        let seed = |cloud_init: &CloudInit| {
+            image(VM.parse().unwrap(), &"web".parse().unwrap(), cloud_init, &SeedNetwork::default())
+        };
         let meta = format!("instance-id: {VM}\nlocal-hostname: web\n");
         let user_data = ("USER_DATA", "user-data", "#cloud-config\n");
         assert!(seed(&CloudInit::default()) == file_system(&[("META_DATA", "meta-data", &meta), user_data]));
@@ -222,13 +267,11 @@ mod tests {
     #[test]
     fn it_is_what_cloud_init_looks_for() {
         let vm: VmId = VM.parse().unwrap();
-        let cloud_init = CloudInit {
-            user_data: Some(Secret::new("#!/bin/sh\necho hi\n")),
-            network_config: "version: 2\n".to_owned(),
-            ..CloudInit::default()
-        };
-        let disk = image(vm, &"web".parse().unwrap(), &cloud_init);
-        assert_eq!(disk, image(vm, &"web".parse().unwrap(), &cloud_init));
+        let cloud_init =
+            CloudInit { user_data: Some(Secret::new("#!/bin/sh\necho hi\n")), ..CloudInit::default() };
+        let network = SeedNetwork { config: "version: 2\n".to_owned(), follows_nics: true };
+        let disk = image(vm, &"web".parse().unwrap(), &cloud_init, &network);
+        assert_eq!(disk, image(vm, &"web".parse().unwrap(), &cloud_init, &network));
         assert_eq!(
             (disk.len() % BLOCK, &disk[16 * BLOCK + 1..][..5], disk[16 * BLOCK + 881]),
             (0, &b"CD001"[..], 1)
