@@ -111,7 +111,7 @@ pub fn redefined(mut new: VmSpec, stored: &VmSpec) -> VmSpec {
     .with_policy_of(stored)
 }
 
-/// Gives a card the MAC address and the security groups that it had, and on the same network its other settings.
+/// Gives a card the MAC address, floating address and security groups that it had, and on the same network its other settings.
 pub fn keep_port(nic: &mut Nic, had: &Nic) {
     nic.mac = had.mac;
     if nic.network == had.network {
@@ -126,5 +126,6 @@ pub fn keep_port(nic: &mut Nic, had: &Nic) {
         };
     } else {
         nic.groups.clone_from(&had.groups);
+        nic.floating = had.floating;
     }
 }

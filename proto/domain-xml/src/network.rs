@@ -1,8 +1,9 @@
 //! libvirt's network XML, to and from the model.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use dunlin_model::vm::Mac;
 
-use dunlin_model::network::{Network, NetworkSpec, Subnet};
+use dunlin_model::network::{Network, NetworkSpec, Reservation, Subnet};
 use dunlin_model::{Invalid, Name};
 
 use super::XmlError;
@@ -21,7 +22,9 @@ pub fn parse(text: &str) -> Result<(Name, NetworkSpec), XmlError> {
             None => spec.isolated = true,
         }
         root.all("ip").into_iter().try_for_each(|ip| read_ip(ip, &mut spec))?;
-        spec.no_ipv6 = spec.is_overlay() && spec.subnet6.is_none();
+        spec.no_subnet = spec.isolated && spec.subnets().next().is_none();
+        spec.isolated &= !spec.no_subnet;
+        spec.no_ipv6 = spec.has_gateway() && spec.subnet6.is_none();
         if let Some(mut mtu) = root.child("mtu") {
             spec.mtu = mtu.parsed("size", "a number")?;
         }
@@ -94,9 +97,62 @@ fn read_ip(mut ip: Element<'_>, spec: &mut NetworkSpec) -> Result<(), XmlError> 
                     .map_err(|e: Invalid| range.value("", e.problem, &e.allowed))?,
             );
         }
+        for mut host in dhcp.all("host") {
+            spec.reserved.push(
+                DhcpHost::read(&mut host)?
+                    .reservation()
+                    .map_err(|e| host.value("@ip", e.problem, &e.allowed))?,
+            );
+        }
         dhcp.refuse_rest(&[])?;
     }
     ip.refuse_rest(&[])
+}
+
+/// A `<host>` of DHCP. One that is to be deleted needs only one of its attributes.
+#[derive(Clone, Debug)]
+pub struct DhcpHost {
+    ip: Option<Ipv4Addr>,
+    mac: Option<Mac>,
+    name: Option<Name>,
+}
+
+impl DhcpHost {
+    /// Reads the element by itself.
+    pub fn parse(text: &str) -> Result<Self, XmlError> {
+        with_root(text.as_bytes(), |mut root, _| root.expect("host").and_then(|()| Self::read(&mut root)))
+    }
+
+    fn read(element: &mut Element<'_>) -> Result<Self, XmlError> {
+        let host = Self {
+            ip: element.parsed("ip", "an IPv4 address")?,
+            mac: element.parsed("mac", "a MAC address")?,
+            name: element.parsed("name", "a host name")?,
+        };
+        match host {
+            Self { ip: None, mac: None, name: None } => {
+                Err(element.value("", "names no host", "mac, name or ip"))
+            }
+            host => Ok(host),
+        }
+    }
+
+    /// What it reserves.
+    pub fn reservation(&self) -> Result<Reservation, Invalid> {
+        let ip = self.ip.ok_or_else(|| Invalid::new("ip", "is missing", "an IPv4 address"))?;
+        Ok(Reservation { ip, mac: self.mac, name: self.name.clone() })
+    }
+
+    /// For each attribute that it has, whether the reservation has the same.
+    pub fn compare(&self, other: &Reservation) -> impl Iterator<Item = bool> + use<> {
+        [
+            self.ip.map(|ip| ip == other.ip),
+            self.mac.map(|_| self.mac == other.mac),
+            self.name.as_ref().map(|_| self.name == other.name),
+        ]
+        .into_iter()
+        .flatten()
+    }
 }
 
 /// Writes a network.
@@ -113,6 +169,9 @@ pub fn write(network: &Network) -> Result<String, XmlError> {
     } else if spec.has_nat() {
         out.line(1, format_args!("<forward mode='nat'/>"));
     }
+    if spec.is_overlay() {
+        out.line(1, format_args!("<bridge name='{}'/>", spec.bridge_name(network.status.vni)));
+    }
     network.spec.mtu.iter().for_each(|mtu| out.line(1, format_args!("<mtu size='{mtu}'/>")));
     spec.vlan.iter().for_each(|id| out.line(1, format_args!("<vlan><tag id='{id}'/></vlan>")));
     if let Some((subnet, router)) = spec.subnet.zip(spec.router()) {
@@ -121,6 +180,11 @@ pub fn write(network: &Network) -> Result<String, XmlError> {
         if let Some(range) = spec.assignable() {
             out.line(2, format_args!("<dhcp>"));
             out.line(3, format_args!("<range start='{}' end='{}'/>", range.start(), range.end()));
+            for Reservation { ip, mac, name } in &spec.reserved {
+                let mac = mac.map(|mac| format!("mac='{mac}' ")).unwrap_or_default();
+                let name = name.as_ref().map(|name| format!("name='{name}' ")).unwrap_or_default();
+                out.line(3, format_args!("<host {mac}{name}ip='{ip}'/>"));
+            }
             out.line(2, format_args!("</dhcp>"));
         }
         out.line(1, format_args!("</ip>"));

@@ -191,13 +191,15 @@ fn limits(nic: &mut Element<'_>, import: &mut Import) -> Result<NicLimits, XmlEr
 /// Gives the cards what libvirt has no elements for. A card whose MAC address was changed or removed is found by its network.
 pub(super) fn add_settings(nics: &mut [Nic], in_metadata: Vec<Nic>) {
     let mut cards: Vec<&mut Nic> = nics.iter_mut().collect();
-    for Nic { mac, network, ip, ip6, groups, allow_spoofing, publish, .. } in in_metadata {
-        let on_network = || cards.iter().enumerate().filter(|(_, card)| card.network == network);
-        let Some((at, _)) = on_network().find(|(_, card)| card.mac == mac).or_else(|| on_network().next())
+    for settings in in_metadata {
+        let on_network = || cards.iter().enumerate().filter(|(_, card)| card.network == settings.network);
+        let Some((at, _)) =
+            on_network().find(|(_, card)| card.mac == settings.mac).or_else(|| on_network().next())
         else {
             continue;
         };
         let card = cards.remove(at);
-        *card = Nic { ip, ip6, groups, allow_spoofing, publish, ..card.clone() };
+        let Nic { mac, model, limits, vlan, trunk, boot_order, link_down, .. } = card.clone();
+        *card = Nic { mac, model, limits, vlan, trunk, boot_order, link_down, ..settings };
     }
 }

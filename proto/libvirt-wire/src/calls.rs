@@ -240,6 +240,7 @@ calls! {
     281 "CONNECT_LIST_ALL_STORAGE_POOLS" ConnectListAllPools { need_results: i32, flags: u32 } -> Counted<Pool>, "connect:search_storage_pools", false;
     282 "STORAGE_POOL_LIST_ALL_VOLUMES" PoolListAllVolumes { pool: Pool, need_results: i32, flags: u32 } -> Counted<Volume>, "storage_pool:search_storage_vols", false;
     283 "CONNECT_LIST_ALL_NETWORKS" ConnectListAllNetworks { need_results: i32, flags: u32 } -> Counted<Network>, "connect:search_networks", false;
+    291 "NETWORK_UPDATE" NetworkUpdate { network: Network, command: u32, section: u32, parent: i32, xml: String, flags: u32 } -> (), "network:write", false;
     295 "DOMAIN_SEND_PROCESS_SIGNAL" DomainSendProcessSignal { domain: Domain, pid: i64, signal: u32, flags: u32 }
         -> (), "domain:send_signal", false;
     298 "DOMAIN_GET_JOB_STATS" DomainGetJobStats { domain: Domain, flags: u32 } -> JobStats, "domain:read", false;

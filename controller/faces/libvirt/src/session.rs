@@ -176,21 +176,29 @@ impl Session {
         uid: VmId,
         edit: &(dyn Fn(&mut Vm) -> Result<()> + Sync),
     ) -> Result<()> {
-        for _ in 0..UPDATE_TRIES_MAX {
+        let edited = || {
             let mut vm = self.reread(uid)?;
             if vm.status.phase == VmPhase::Failed {
                 // To clients it is shut off, and a spec that says "running" would start it again.
                 vm.spec.power = Power::Stopped;
             }
             edit(&mut vm)?;
-            match self.write(Ask::Update(Object::Vm(*vm))).await {
+            Ok(Object::Vm(*vm))
+        };
+        self.replace(&edited).await
+    }
+
+    /// Writes the object that `edited` returns, and calls it again if somebody else was first.
+    pub(crate) async fn replace(&self, edited: &(dyn Fn() -> Result<Object> + Sync)) -> Result<()> {
+        for _ in 0..UPDATE_TRIES_MAX {
+            match self.write(Ask::Update(edited()?)).await {
                 Err(fault) if fault.code == ErrorCode::StaleRevision => {
                     inventory::catch_up(self.node(), &self.call()).await?;
                 }
                 written => return Ok(written.map(drop)?),
             }
         }
-        Err(Error::failed("the domain keeps changing; try again"))
+        Err(Error::failed("the object keeps changing; try again"))
     }
 
     /// Waits until `check` returns something.

@@ -1,12 +1,14 @@
 //! Networks. They are active for as long as they are defined.
 
+use std::convert::identity;
+
 use dunlin_domain_xml::network as xml;
 use dunlin_libvirt_wire::calls::{
     Address, ConnectListAllNetworks, ConnectListDefinedNetworks, ConnectListNetworks,
     ConnectNumOfDefinedNetworks, ConnectNumOfNetworks, Lease, NetworkCreate, NetworkDefineXml,
     NetworkDefineXmlFlags, NetworkDestroy, NetworkGetAutostart, NetworkGetBridgeName, NetworkGetDhcpLeases,
     NetworkGetXml, NetworkIsActive, NetworkIsPersistent, NetworkLookupByName, NetworkLookupByUuid,
-    NetworkSetAutostart, NetworkUndefine,
+    NetworkSetAutostart, NetworkUndefine, NetworkUpdate,
 };
 use dunlin_libvirt_wire::fault::{INTERNAL_ERROR, NO_NETWORK};
 use dunlin_libvirt_wire::types as wire;
@@ -49,7 +51,8 @@ pub(super) fn add(table: &mut Table) {
     });
     table.read(|view, call: &NetworkCreate| view.network(call.network.uuid).map(drop));
     table.read(|view, NetworkGetBridgeName { network }| {
-        view.network(network.uuid)?.spec.bridge.clone().ok_or_else(|| {
+        let Network { spec, status, .. } = &*view.network(network.uuid)?;
+        (!spec.host_defined).then(|| spec.bridge_name(status.vni)).ok_or_else(|| {
             Error::new(
                 INTERNAL_ERROR,
                 format_args!("network '{}' does not have a bridge name.", network.name),
@@ -58,6 +61,7 @@ pub(super) fn add(table: &mut Table) {
     });
     table.read(leases);
     table.call(define);
+    table.call(update);
     // Its only flag asks for validation, which every document gets.
     table.call(|session, NetworkDefineXmlFlags { xml, .. }| define(session, NetworkDefineXml { xml }));
     table.call(|session, NetworkDestroy { network }| async move {
@@ -113,6 +117,38 @@ async fn define(session: Session, call: NetworkDefineXml) -> Result<wire::Networ
         }
     };
     Ok(wire::Network { name: name.to_string(), uuid: session.write(ask).await?.uid().into_bytes() })
+}
+
+/// Adds, changes or deletes a host of DHCP.
+async fn update(session: Session, call: NetworkUpdate) -> Result<()> {
+    const DHCP_HOST: u32 = 4;
+    const MODIFY: u32 = 1;
+    const DELETE: u32 = 2;
+    const ADD_FIRST: u32 = 4;
+    // libvirt's own client swaps the two for servers that do not announce the correct order.
+    let ((DHCP_HOST, command @ MODIFY..=ADD_FIRST) | (command @ MODIFY..=ADD_FIRST, DHCP_HOST)) =
+        (call.command, call.section)
+    else {
+        return Err(Error::unsupported("updates of other sections than ip-dhcp-host"));
+    };
+    let host = xml::DhcpHost::parse(&call.xml)?;
+    let missing = || Error::wrong_state("couldn't locate a matching dhcp host entry");
+    let edited = || {
+        let mut network = session.view()?.network(call.network.uuid)?.into_owned();
+        let all = &mut network.spec.reserved;
+        match (command, all.iter().position(|one| host.compare(one).any(identity))) {
+            (DELETE, _) => drop(
+                all.remove(all.iter().position(|one| host.compare(one).all(identity)).ok_or_else(missing)?),
+            ),
+            (MODIFY, similar) => all[similar.ok_or_else(missing)?] = host.reservation()?,
+            (_, Some(_)) => {
+                return Err(Error::wrong_state("there is an existing dhcp host entry that matches"));
+            }
+            (_, None) => all.insert(if command == ADD_FIRST { 0 } else { all.len() }, host.reservation()?),
+        }
+        Ok(network.into())
+    };
+    session.replace(&edited).await
 }
 
 /// Keeps what the XML cannot say, and the defaults that it spells out.
