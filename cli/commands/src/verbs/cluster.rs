@@ -13,6 +13,7 @@ use dunlin_scheduler::Baseline;
 
 use super::isolation_flags::IsolationFlags;
 use super::migration_flags::MigrationFlags;
+use super::network::RangeFlags;
 use super::new_vm_flags::NewVmFlags;
 use super::vm_flags::{set, word};
 use super::{Session, controller, listing, vm_create};
@@ -113,6 +114,8 @@ pub struct ClusterSetArgs {
     migration: MigrationFlags,
     #[command(flatten)]
     restrictions: IsolationFlags,
+    #[command(flatten)]
+    ranges: RangeFlags,
 }
 
 /// `cluster capacity`.
@@ -197,6 +200,7 @@ impl ClusterSetArgs {
         Ok(move |spec: &mut ClusterSpec| {
             migration(&mut spec.migration);
             restrict(&mut spec.isolation);
+            spec.networking = self.ranges.onto(spec.networking);
             set(&mut spec.placement, placement);
             for (name, weight) in &weights {
                 match weight {
@@ -271,6 +275,7 @@ impl ClusterSetArgs {
             || self.without.is_some()
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
+            || self.ranges != RangeFlags::default()
             || !self.weights.is_empty();
         if given {
             return Ok(());

@@ -13,6 +13,7 @@ use dunlin_model::{Kind, Name, NetworkId, Object};
 use tokio::time::Instant;
 
 use self::flags::NetworkFlags;
+pub(super) use self::flags::RangeFlags;
 use super::{Session, host, listing, rights};
 use crate::args::ListArgs;
 use crate::failure::Failure;
@@ -33,7 +34,7 @@ pub enum NetworkVerb {
     Create {
         /// Name of the network
         name: Name,
-        /// Only VMs of this project may use it [default: all]
+        /// Only VMs of this project may use it; without --subnet it gets one from the cluster's project range [default: all]
         #[arg(long)]
         project: Option<Name>,
         #[command(flatten)]
@@ -44,7 +45,7 @@ pub enum NetworkVerb {
     List(ListArgs),
     /// Show one network, and which hosts have it
     Show { name: String },
-    /// Change a network; while it has network cards, only --trunk, --range, --dns, --isolated and --filter
+    /// Change a network; the value none removes a setting. What its running guests would not survive is refused
     Set {
         /// Name of the network
         name: String,
@@ -76,7 +77,13 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
                     network.spec = flags.onto(network.spec.clone());
                 }
             };
-            output::done(session.format, "changed", &session.fleet.update(Kind::Network, &name, edit).await?)
+            let changed = session.fleet.update(Kind::Network, &name, edit).await?;
+            if flags.changes_leases()
+                && matches!(&changed, Object::Network(network) if network.status.nics > 0)
+            {
+                output::remark("running guests learn of this with their next lease, within ten minutes");
+            }
+            output::done(session.format, "changed", &changed)
         }
         NetworkVerb::Check { name } => check::run(session, name).await,
         NetworkVerb::Delete { name } => rights::delete(session, Kind::Network, &name).await,
@@ -105,7 +112,7 @@ pub async fn create(fleet: &Fleet, name: Name, spec: NetworkSpec) -> Result<Netw
 /// Each problem and warning once, with its hosts.
 fn findings(network: &Network) -> Vec<String> {
     let mut hosts: BTreeMap<&str, Vec<&Name>> = BTreeMap::new();
-    for (host, HostNetwork { problem, warning }) in &network.status.hosts {
+    for (host, HostNetwork { problem, warning, .. }) in &network.status.hosts {
         [problem, warning]
             .into_iter()
             .filter(|text| !text.is_empty())
@@ -136,13 +143,14 @@ impl Columns for Network {
             (Some(bridge), _) => format!("bridge:{bridge}"),
             (_, Some(uplink)) => format!("uplink:{uplink}"),
             _ if spec.host_defined => "host-defined".to_owned(),
+            _ if spec.no_subnet => "overlay,no-subnet".to_owned(),
             _ if spec.isolated => "overlay,isolated".to_owned(),
             _ => "overlay".to_owned(),
         };
         let ready = status.hosts.values().filter(|host| host.problem.is_empty()).count();
         let narrow = vec![
             self.metadata.name.to_string(),
-            kind,
+            if spec.is_encrypted() { kind + ",encrypted" } else { kind },
             or_dash(spec.subnet),
             if spec.trunk.is_empty() { or_dash(spec.vlan) } else { spec.trunk.to_string() },
             or_dash(spec.project.as_ref()),

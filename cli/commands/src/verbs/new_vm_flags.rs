@@ -53,7 +53,7 @@ pub struct NewVmFlags {
     cds: Vec<String>,
     /// Network card: user, network=NAME or tap=INTERFACE; then model=virtio|e1000|e1000e|rtl8139|vmxnet3, mac=, and limits:
     /// in-mib-s= to the guest, out-mib-s= from it; on a managed network also ip=, ip6=, groups=NAME+NAME, publish=HOST:GUEST,
-    /// allow-spoofing, vlan= and trunk=10+20-29
+    /// floating=auto, default-route, allow-spoofing, vlan= and trunk=10+20-29; for a static address ip=ADDRESS/LENGTH, gateway= and dns=A+B
     #[arg(long = "nic", value_name = "KIND[,KEY=VALUE]")]
     nics: Vec<String>,
     #[command(flatten)]

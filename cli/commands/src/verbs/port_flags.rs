@@ -3,15 +3,28 @@
 use std::str::FromStr;
 
 use clap::Args;
-use dunlin_model::network::PublishedPort;
-use dunlin_model::vm::Nic;
+use dunlin_model::network::{PublishedPort, Subnet};
+use dunlin_model::vm::{Nic, NicNetwork, Vm};
 use dunlin_model::{Invalid, Name};
 
 use super::device_flags::parts;
 
 /// The keys of those settings.
-pub(super) const KEYS: [&str; 8] =
-    ["ip", "ip6", "groups", "publish", "vlan", "trunk", "allow-spoofing", "link"];
+pub(super) const KEYS: [&str; 13] = [
+    "ip",
+    "ip6",
+    "groups",
+    "publish",
+    "vlan",
+    "trunk",
+    "allow-spoofing",
+    "link",
+    "floating",
+    "gateway",
+    "dns",
+    "default-route",
+    "network",
+];
 
 #[derive(Debug, Args)]
 pub(super) struct PortFlags {
@@ -21,18 +34,21 @@ pub(super) struct PortFlags {
     /// Put all network cards on named networks into this security group
     #[arg(long = "security-group", value_name = "NAME", value_delimiter = ',')]
     security_groups: Vec<Name>,
+    /// Give its first network card on a named network an address on the hosts' LAN that follows the VM: auto, an address, or none
+    #[arg(long, value_name = "ADDRESS")]
+    floating: Option<String>,
 }
 
 impl PortFlags {
     pub(super) fn apply(&self, nics: &mut [Nic]) -> Result<(), Invalid> {
-        if self.publish.is_empty() && self.security_groups.is_empty() {
+        if self.publish.is_empty() && self.security_groups.is_empty() && self.floating.is_none() {
             return Ok(());
         }
         let mut named: Vec<_> = nics.iter_mut().filter(|nic| nic.network_name().is_some()).collect();
         named.iter_mut().for_each(|nic| nic.groups.extend(self.security_groups.iter().cloned()));
         let first = named.first_mut().ok_or_else(|| {
             Invalid::new(
-                "--publish, --security-group",
+                "--publish, --security-group, --floating",
                 "the VM has no network card on a named network",
                 "a VM with --nic network=NAME",
             )
@@ -41,7 +57,7 @@ impl PortFlags {
             self.publish.iter().all(|new| (new.transport, new.host) != (had.transport, had.host))
         });
         first.publish.extend(&self.publish);
-        Ok(())
+        self.floating.iter().try_for_each(|value| set(first, "--floating", "floating", value))
     }
 }
 
@@ -56,17 +72,24 @@ pub(super) fn set_nic(nics: &mut [Nic], text: &str) -> Result<(), Invalid> {
             format!("an index below {count}"),
         )
     })?;
-    parts("--set-nic", settings, &[])?
-        .into_iter()
-        .try_for_each(|(key, value)| set(nic, "--set-nic", key, value))
+    let mut settings = parts("--set-nic", settings, &[])?;
+    // A new network removes the addresses of the old one.
+    settings.sort_by_key(|(key, _)| *key != "network");
+    settings.into_iter().try_for_each(|(key, value)| set(nic, "--set-nic", key, value))
 }
 
 /// Sets one of [`KEYS`]. The value `none` removes the setting, and `+` separates the items of a list.
 pub(super) fn set(nic: &mut Nic, flag: &str, key: &str, value: &str) -> Result<(), Invalid> {
-    let given = Some(value).filter(|value| *value != "none");
+    let given = Some(value)
+        .filter(|value| *value != "none" && (key == "groups" || !value.eq_ignore_ascii_case("none")));
     let items = given.into_iter().flat_map(|value| value.split('+'));
     let result = match key {
-        "ip" => given.map(parse).transpose().map(|ip| nic.ip = ip),
+        "network" => parse(value).map(|name| set_network(nic, name)),
+        "ip" => set_ip(nic, given),
+        "gateway" => given.map(parse).transpose().map(|gateway| nic.gateway = gateway),
+        "dns" => items.map(parse).collect::<Result<_, _>>().map(|servers| nic.dns = servers),
+        "floating" => given.map(parse).transpose().map(|floating| nic.floating = floating),
+        "default-route" => switch(value).map(|is_on| nic.default_route = is_on),
         "ip6" => given.map(parse).transpose().map(|ip| nic.ip6 = ip),
         "vlan" => given.map(parse).transpose().map(|vlan| nic.vlan = vlan),
         "trunk" => given.map(parse).transpose().map(|trunk| nic.trunk = trunk.unwrap_or_default()),
@@ -82,8 +105,53 @@ pub(super) fn set(nic: &mut Nic, flag: &str, key: &str, value: &str) -> Result<(
         "allow-spoofing" => switch(value).map(|is_on| nic.allow_spoofing = is_on),
         _ => return Err(Invalid::new(flag, format!("{key:?} is not known"), KEYS.join(", "))),
     };
-    let allowed = "as in ip=10.90.0.7, ip6=fd00::7, groups=web+ssh, publish=8080:80+5353:53/udp, vlan=20, trunk=10+20-29; or none";
+    let allowed = "as in ip=10.90.0.7, ip=10.0.0.50/24, ip6=fd00::7, floating=auto, groups=web+ssh, publish=8080:80+5353:53/udp, vlan=20, trunk=10+20-29; or none";
     result.map_err(|wrong| Invalid::new(format!("{flag} {key}"), format!("{wrong:?} is invalid"), allowed))
+}
+
+fn set_network(nic: &mut Nic, name: Name) {
+    if nic.network_name() != Some(&name) {
+        nic.clear_addresses();
+        (nic.vlan, nic.trunk) = Default::default();
+        nic.network = NicNetwork::Network(name);
+    }
+}
+
+/// Reads `ADDRESS`, or `ADDRESS/LENGTH` and `ADDRESS/NETMASK` for a static one.
+fn set_ip<'a>(nic: &mut Nic, given: Option<&'a str>) -> Result<(), &'a str> {
+    match given.map(|text| (text, text.split_once('/'))) {
+        None => (nic.ip, nic.prefix_len, nic.gateway, nic.dns) = Default::default(),
+        Some((text, None)) => nic.ip = Some(parse(text)?),
+        Some((text, Some((ip, mask)))) => {
+            let mask: Subnet = format!("0.0.0.0/{mask}").parse().map_err(|_| text)?;
+            (nic.ip, nic.prefix_len) = (Some(parse(ip)?), Some(mask.prefix_len()));
+        }
+    }
+    Ok(())
+}
+
+/// What a running guest does not notice of a change of its NICs.
+pub(super) fn unnoticed(before: &Vm, after: &Vm) -> Vec<String> {
+    let ip =
+        |vm: &Vm, nic: &Nic| vm.status.ports.iter().find(|port| nic.has_port(port)).and_then(|port| port.ip);
+    let settings =
+        |vm: &Vm, nic: &Nic| (ip(vm, nic), nic.prefix_len, nic.gateway, nic.dns.clone(), nic.default_route);
+    let remark = |(index, nic): (usize, &Nic)| {
+        let had = before.spec.nics.iter().find(|had| had.is_same_device(nic));
+        let when = match had {
+            Some(had) if settings(before, had) == settings(after, nic) => return None,
+            _ if nic.prefix_len.or(had.and_then(|had| had.prefix_len)).is_some() => {
+                "after it is stopped and started"
+            }
+            Some(_) => "when it renews its lease, within ten minutes",
+            None => return None,
+        };
+        Some(format!(
+            "vm {} gets the new settings of network card {index} {when}; the card may not work until then",
+            after.metadata.name
+        ))
+    };
+    after.spec.nics.iter().enumerate().filter(|_| after.status.host.is_some()).filter_map(remark).collect()
 }
 
 fn parse<T: FromStr>(text: &str) -> Result<T, &str> {
@@ -118,5 +186,13 @@ mod tests {
         for wrong in ["0", "1,vlan=2", "0,trunk", "0,ip=10.90.0", "0,mac=none", "0,publish=0:80"] {
             assert!(set_nic(&mut nics, wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn another_network_drops_the_addresses_of_the_old_one() {
+        let mut nics = [nic("gateway=10.0.0.1,network=lan,ip=10.0.0.50/255.255.255.0,vlan=7").unwrap()];
+        assert_eq!(nics[0].prefix_len, Some(24));
+        set_nic(&mut nics, "0,ip=10.90.0.7,floating=Auto,network=blue").unwrap();
+        assert_eq!(nics[0], nic("network=blue,ip=10.90.0.7,floating=auto").unwrap());
     }
 }

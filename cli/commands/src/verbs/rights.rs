@@ -136,6 +136,12 @@ pub struct QuotaArgs {
     /// Maximum size of those of them that are in a storage pool, as in share=500G; share=none for no limit
     #[arg(long = "quota-pool", value_name = "POOL=SIZE", value_parser = key_value)]
     quota_pools: Vec<(String, String)>,
+    /// Maximum number of its networks; none for no limit
+    #[arg(long)]
+    networks: Option<String>,
+    /// Maximum number of floating addresses of all its VMs; none for no limit
+    #[arg(long)]
+    floating_addresses: Option<String>,
     /// What its members may use of hosts, instead of what they could before: drivers (that do not isolate: lxc, uml), displays (on a
     /// host's address or a chosen port), or none
     #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
@@ -281,12 +287,24 @@ impl QuotaArgs {
         let vcpus = bound("--vcpus", self.vcpus.as_ref())?;
         let mem_mib = bound("--mem-mib", self.mem_mib.as_ref())?;
         let storage_mib = bound("--storage-mib", self.storage_mib.as_ref())?;
+        let networks = bound("--networks", self.networks.as_ref())?;
+        let floating = bound("--floating-addresses", self.floating_addresses.as_ref())?;
         let pools_mib = bounds_of_pools(&self.quota_pools)?;
         let grants = self.grants.as_deref().map(isolation_flags::grants).transpose()?;
         Ok(move |spec: &mut ProjectSpec| {
             super::vm_flags::set(&mut spec.grants, grants);
-            let Quota { vms: a, vcpus: b, mem_mib: c, storage_mib: d, pools_mib: pools } = &mut spec.quota;
-            for (field, given) in [(a, vms), (b, vcpus), (c, mem_mib), (d, storage_mib)] {
+            let Quota {
+                vms: a,
+                vcpus: b,
+                mem_mib: c,
+                storage_mib: d,
+                pools_mib: pools,
+                networks: e,
+                floating_addresses: f,
+            } = &mut spec.quota;
+            for (field, given) in
+                [(a, vms), (b, vcpus), (c, mem_mib), (d, storage_mib), (e, networks), (f, floating)]
+            {
                 super::vm_flags::set(field, given);
             }
             for (pool, most_mib) in &pools_mib {

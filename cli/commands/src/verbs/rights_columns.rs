@@ -61,7 +61,10 @@ impl Columns for Binding {
 
 impl Columns for Project {
     fn heads(&self) -> Heads {
-        (&["NAME", "VMS", "VCPUS", "MEMORY MIB", "STORAGE MIB", "AGE"], &["DESCRIPTION", "POOLS MIB"])
+        (
+            &["NAME", "VMS", "VCPUS", "MEMORY MIB", "STORAGE MIB", "AGE"],
+            &["DESCRIPTION", "POOLS MIB", "NETWORKS", "FLOATING"],
+        )
     }
 
     fn cells(&self, around: &Surroundings) -> Cells {
@@ -84,7 +87,15 @@ impl Columns for Project {
             format!("{pool} {}", of(used_mib, quota.pools_mib.get(pool).copied()))
         };
         let pools: Vec<String> = pools.into_iter().map(in_pool).collect();
-        (narrow, vec![self.spec.description.clone(), pools.join(", ")])
+        (
+            narrow,
+            vec![
+                self.spec.description.clone(),
+                pools.join(", "),
+                of(used.networks, quota.networks),
+                of(used.floating_addresses, quota.floating_addresses),
+            ],
+        )
     }
 }
 

@@ -67,8 +67,8 @@ async fn losses(session: &Session, vm: &Vm) -> Vec<String> {
         else {
             continue;
         };
-        if network.spec.is_overlay() {
-            let nat = if network.spec.has_nat() { " and through NAT" } else { "" };
+        if network.spec.has_gateway() {
+            let nat = if network.spec.has_nat() && port.floating.is_none() { " and through NAT" } else { "" };
             losses.push(format!(
                 "network {}: connections between guests stay open; those of `vm ssh`{nat} end",
                 port.network

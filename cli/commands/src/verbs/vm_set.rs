@@ -7,7 +7,7 @@ use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_limit};
 use super::hardware_flags::HardwareFlags;
-use super::port_flags::{PortFlags, set_nic};
+use super::port_flags::{PortFlags, set_nic, unnoticed};
 use super::vm_choice::VmChoice;
 use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
@@ -50,8 +50,8 @@ pub struct VmSetArgs {
     /// Remove a network card, by its index from 0
     #[arg(long = "remove-nic", value_name = "INDEX")]
     remove_nics: Vec<usize>,
-    /// Change a network card on a managed network at once, by its index from 0: ip=, ip6=, groups=, publish=, allow-spoofing=, vlan= and
-    /// trunk= as with --nic; the value none removes a setting
+    /// Change a network card on a managed network, by its index from 0: network=, ip=, ip6=, groups=, publish=, allow-spoofing=, vlan=,
+    /// floating=, gateway=, dns=, default-route= and trunk= as with --nic; the value none removes a setting
     #[arg(long = "set-nic", value_name = "INDEX,KEY=VALUE")]
     set_nics: Vec<String>,
     /// Leave the running machine as it is, and make the changes at its next start
@@ -146,7 +146,11 @@ async fn change(
             }
         }
     };
-    Ok(session.fleet.update(Kind::Vm, name, edit).await?)
+    let changed = session.fleet.update(Kind::Vm, name, edit).await?;
+    if let (Object::Vm(after), false) = (&changed, args.next) {
+        unnoticed(&before, after).iter().for_each(|remark| output::remark(remark));
+    }
+    Ok(changed)
 }
 
 /// The disks that are this volume follow its size.

@@ -1,5 +1,7 @@
 //! `network check`: prints what each host has received from the others.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::network::{HostCheck, NetworkCheck};
 use dunlin_model::{Level, Name};
 use dunlin_proto::v1;
@@ -29,6 +31,13 @@ pub(super) async fn run(session: &Session, network: String) -> Result<(), Failur
             &["HOST", "RECEIVES FROM", "MTU", "FINDINGS"],
             check.hosts.iter().map(row),
         ))?;
+        let mut remedies: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+        for (name, host) in &check.hosts {
+            host.remedies.iter().for_each(|command| remedies.entry(command).or_default().push(name.as_str()));
+        }
+        for (command, hosts) in remedies {
+            output::line(&format!("As root on {}, run: {command}", hosts.join(", ")))?;
+        }
     }
     if check.passed {
         Ok(())
@@ -41,6 +50,7 @@ fn findings(host: &HostCheck, mtu: u16) -> String {
     let missing: Vec<_> = host.missing.iter().map(Name::as_str).collect();
     let own = [
         (!host.problem.is_empty()).then(|| host.problem.clone()),
+        (!host.blocked.is_empty()).then(|| format!("guests get no {}", host.blocked.join(", no "))),
         (!missing.is_empty()).then(|| format!("nothing from {}", missing.join(", "))),
         host.mtu.filter(|passed| *passed < mtu).map(|_| format!("packets of {mtu} bytes are lost")),
     ];

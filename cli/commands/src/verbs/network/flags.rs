@@ -1,10 +1,11 @@
-//! The settings of a network, as `network create` and `network set` take them.
+//! The settings of a network, as `network create` and `network set` take them, and the ranges of `cluster set`.
 
 use std::net::Ipv4Addr;
+use std::str::FromStr;
 
 use clap::Args;
 use dunlin_model::Invalid;
-use dunlin_model::network::{AddressRange, NetworkSpec, Ranges, Subnet};
+use dunlin_model::network::{AddressRange, NetworkSpec, Networking, Ranges, Reservation, Subnet};
 
 #[derive(Debug, Args)]
 pub struct NetworkFlags {
@@ -13,19 +14,37 @@ pub struct NetworkFlags {
     subnets: Vec<Subnet>,
     /// Addresses for network cards that ask for none [default: the whole subnet]
     #[arg(long, value_name = "FIRST-LAST")]
-    range: Option<AddressRange>,
+    range: Option<OrNone<AddressRange>>,
     /// Address of the router [default: the first of the subnet]
     #[arg(long, value_name = "ADDRESS")]
-    gateway: Option<Ipv4Addr>,
+    gateway: Option<OrNone<Ipv4Addr>>,
     /// MTU of the guests [default: 1450 on an overlay]
     #[arg(long, value_name = "BYTES")]
-    mtu: Option<u16>,
+    mtu: Option<OrNone<u16>>,
+    /// DNS servers that DHCP names, or none [default: the gateway of an overlay]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    dns: Option<Vec<OrNone<Ipv4Addr>>>,
+    /// Keep an address back, or for the network card with this MAC address
+    #[arg(long, value_name = "ADDRESS[=MAC][=NAME]", value_delimiter = ',')]
+    reserve: Vec<Reservation>,
+    /// Remove a reservation
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    unreserve: Vec<Ipv4Addr>,
     /// No way to the outside
     #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     isolated: Option<bool>,
     /// No IPv6
     #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     no_ipv6: Option<bool>,
+    /// Only carry frames, without gateway, DHCP, DNS and filters: for router VMs and restore drills
+    #[arg(long, help_heading = "Overlay", conflicts_with = "subnets")]
+    no_subnet: bool,
+    /// Assign IPv6 addresses by DHCPv6; with false, guests derive them from their MAC address [default: true]
+    #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    dhcp6: Option<bool>,
+    /// Encrypt the traffic between hosts with WireGuard
+    #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypted: Option<bool>,
     /// An existing bridge of the hosts
     #[arg(long, help_heading = "LAN", conflicts_with = "uplink")]
     bridge: Option<String>,
@@ -34,13 +53,11 @@ pub struct NetworkFlags {
     uplink: Option<String>,
     /// VLAN of all network cards
     #[arg(long, help_heading = "LAN", conflicts_with = "trunk")]
-    vlan: Option<u16>,
+    vlan: Option<OrNone<u16>>,
     /// VLANs that network cards may choose, as in 10,20-29 [default: any, with the right to operate hosts]
     #[arg(long, help_heading = "LAN", value_name = "VLANS")]
     trunk: Option<Ranges>,
-    /// DNS servers that DHCP names
-    #[arg(long, help_heading = "LAN", value_name = "ADDRESS", value_delimiter = ',')]
-    dns: Option<Vec<Ipv4Addr>>,
+
     /// Guests can only send with their own addresses
     #[arg(long, help_heading = "LAN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     filter: Option<bool>,
@@ -60,19 +77,26 @@ impl NetworkFlags {
 
     /// The spec with the settings that were given.
     pub(super) fn onto(&self, spec: NetworkSpec) -> NetworkSpec {
+        let stays = |had: &Reservation| {
+            !self.unreserve.contains(&had.ip) && self.reserve.iter().all(|new| new.ip != had.ip)
+        };
         NetworkSpec {
             subnet: self.subnets(true).next().or(spec.subnet),
             subnet6: self.subnets(false).next().or(spec.subnet6),
-            range: self.range.or(spec.range),
-            gateway: self.gateway.or(spec.gateway),
-            mtu: self.mtu.or(spec.mtu),
+            range: given_or(self.range, spec.range),
+            gateway: given_or(self.gateway, spec.gateway),
+            mtu: given_or(self.mtu, spec.mtu),
             isolated: self.isolated.unwrap_or(spec.isolated),
             no_ipv6: self.no_ipv6.unwrap_or(spec.no_ipv6),
             bridge: self.bridge.clone().or(spec.bridge).filter(|_| self.uplink.is_none()),
             uplink: self.uplink.clone().or(spec.uplink).filter(|_| self.bridge.is_none()),
-            vlan: self.vlan.or(spec.vlan),
+            vlan: given_or(self.vlan, spec.vlan),
             trunk: self.trunk.clone().unwrap_or(spec.trunk),
-            dns: self.dns.clone().unwrap_or(spec.dns),
+            dns: self.dns.as_ref().map_or(spec.dns, |all| all.iter().filter_map(|server| server.0).collect()),
+            no_subnet: self.no_subnet || spec.no_subnet,
+            dhcp6: self.dhcp6.or(spec.dhcp6),
+            encrypted: self.encrypted.or(spec.encrypted),
+            reserved: spec.reserved.into_iter().filter(stays).chain(self.reserve.iter().cloned()).collect(),
             filter: self.filter.unwrap_or(spec.filter),
             ..spec
         }
@@ -81,4 +105,47 @@ impl NetworkFlags {
     fn subnets(&self, is_ipv4: bool) -> impl Iterator<Item = Subnet> {
         self.subnets.iter().copied().filter(move |subnet| subnet.address().is_ipv4() == is_ipv4)
     }
+
+    pub(super) const fn changes_leases(&self) -> bool {
+        !self.subnets.is_empty() || self.dns.is_some()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct RangeFlags {
+    /// Unused addresses on the hosts' LAN that VMs can have as floating addresses, or none
+    #[arg(long, value_name = "FIRST-LAST")]
+    floating_range: Option<OrNone<AddressRange>>,
+    /// Let members create overlays with subnets out of this one, or none
+    #[arg(long, value_name = "SUBNET")]
+    project_range: Option<OrNone<Subnet>>,
+}
+
+impl RangeFlags {
+    pub(crate) fn onto(self, had: Networking) -> Networking {
+        Networking {
+            floating_range: given_or(self.floating_range, had.floating_range),
+            project_range: given_or(self.project_range, had.project_range),
+        }
+    }
+}
+
+/// A value, or `none` to remove the setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct OrNone<T>(Option<T>);
+
+impl<T: FromStr> FromStr for OrNone<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, T::Err> {
+        Some(text.trim())
+            .filter(|text| !text.eq_ignore_ascii_case("none"))
+            .map(str::parse)
+            .transpose()
+            .map(Self)
+    }
+}
+
+fn given_or<T>(flag: Option<OrNone<T>>, had: Option<T>) -> Option<T> {
+    flag.map_or(had, |given| given.0)
 }
