@@ -202,6 +202,22 @@ export const EDITS = {
     input: { "Require grants for hosts": false, "Open to guests": "10.0.0.5" },
     result: { spec: { isolation: { host_grants: false, open_to_guests: ["10.0.8.0/24", "10.0.0.5"] } } },
   },
+  EditAddressRanges: {
+    object: "cluster",
+    path: "/settings",
+    opener: ["Edit address ranges"],
+    colleague: { spec: { networking: { project_range: "10.128.0.0/12" } } },
+    input: { "Floating addresses": "192.0.2.10-192.0.2.19" },
+    result: { spec: { networking: { floating_range: "192.0.2.10-192.0.2.19" } } },
+  },
+  EditNetwork: {
+    object: "networks/blue",
+    path: "/networking",
+    opener: ["Actions for blue", "Edit"],
+    colleague: { spec: { dns: ["10.90.0.53"] } },
+    input: { MTU: "1400", "Reserved addresses": "10.90.0.9=vip" },
+    result: { spec: { mtu: 1400, reserved: ["10.90.0.9=vip"] } },
+  },
   EditUser: {
     object: "users/jane",
     path: "/access",

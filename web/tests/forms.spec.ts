@@ -290,6 +290,8 @@ test("networks", async ({ page }) => {
   expect(json("vm show shop").status.ports).toMatchObject([
     { ip: "10.90.0.7", groups: ["front"], publish: ["8080:80/tcp"] },
   ]);
+  await act(page, `Actions for ${specOf("shop").nics[0].mac}`, "Edit", { Network: "default" });
+  expect(json("vm show shop").status.ports).toMatchObject([{ network: "default", groups: ["front"] }]);
 });
 
 test("access and settings", async ({ page }) => {

@@ -59,6 +59,9 @@ function Summary({ network }: { network: Network }): ReactNode {
     Subnets: [spec.subnet, status.subnet6].filter(Boolean).join(", "),
     "Names of VMs": spec.subnet && !spec.bridge && !spec.uplink && `NAME.${metadata.name}.internal`,
     "VLANs to choose from": spec.trunk,
+    "DNS servers": spec.dns?.join(", "),
+    Reserved: spec.reserved?.join(", "),
+    Encryption: spec.encrypted && "WireGuard",
     MTU: status.mtu,
     "In use by": !spec.host_defined && count(status.nics ?? 0, "card"),
     "Hosts that have it": hostsOf(network),
@@ -77,9 +80,15 @@ function rowsOf({ status }: Network, check?: Schema["NetworkCheck"]) {
   const rows = Object.entries(status.hosts ?? {}).map(([host, { problem, warning }]) => {
     const probed = check?.hosts[host];
     const failure =
-      problem ?? probed?.problem ?? (probed?.missing && `nothing arrives from ${probed.missing.join(", ")}`);
+      problem ??
+      probed?.problem ??
+      (probed?.blocked && `guests get no ${probed.blocked.join(", no ")}`) ??
+      (probed?.missing && `nothing arrives from ${probed.missing.join(", ")}`);
     const small = check && probed?.mtu && probed.mtu < check.mtu && `packets of ${check.mtu} bytes are lost`;
-    const findings = [failure, small, warning, ...(probed?.firewall ?? [])].filter(Boolean).join("; ");
+    const remedies = probed?.remedies?.map((command) => `as root, run: ${command}`) ?? [];
+    const findings = [failure, small, !probed?.blocked && warning, ...(probed?.firewall ?? []), ...remedies]
+      .filter(Boolean)
+      .join("; ");
     return { host, probed, findings, state: failure ? "Failed" : findings ? "Warning" : "Ready" };
   });
   return rows.sort((a, b) => Number(!a.findings) - Number(!b.findings)).slice(0, HOSTS_MAX);

@@ -10,6 +10,7 @@ import { Table } from "../ui/Table";
 import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Findings, useDiagnosis } from "./overview/Attention";
+import { AddressRanges } from "./settings/AddressRanges";
 import { Isolation } from "./settings/Isolation";
 import { Notifiers } from "./settings/Notifiers";
 import { Policies } from "./settings/Policies";
@@ -34,6 +35,7 @@ export default function Settings(): ReactNode {
                   <div className="columns top">
                     <Policies cluster={cluster} />
                     <Isolation cluster={cluster} />
+                    <AddressRanges cluster={cluster} />
                     <Controllers />
                   </div>
                 ),

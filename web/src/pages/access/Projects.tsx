@@ -26,12 +26,14 @@ const specOf = (values: Values): Project["spec"] => ({
     vcpus: values.integer("vcpus"),
     mem_mib: values.mib("mem_mib"),
     storage_mib: values.mib("storage_mib"),
+    networks: values.integer("networks"),
+    floating_addresses: values.integer("floating_addresses"),
   },
   grants: { drivers: values.flag("drivers"), displays: values.flag("displays") },
 });
 
 function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
-  const { vms, vcpus, mem_mib, storage_mib } = spec.quota ?? {};
+  const { vms, vcpus, mem_mib, storage_mib, networks, floating_addresses } = spec.quota ?? {};
   const size = (value?: number | null): string => (typeof value === "number" ? exactMib(value) : "");
   return (
     <>
@@ -44,6 +46,22 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
       <Row>
         <Input name="mem_mib" label="Memory" placeholder="No limit" defaultValue={size(mem_mib)} />
         <Input name="storage_mib" label="Storage" placeholder="No limit" defaultValue={size(storage_mib)} />
+      </Row>
+      <Row>
+        <Input
+          name="networks"
+          label="Networks"
+          placeholder="No limit"
+          inputMode="numeric"
+          defaultValue={networks ?? ""}
+        />
+        <Input
+          name="floating_addresses"
+          label="Floating addresses"
+          placeholder="No limit"
+          inputMode="numeric"
+          defaultValue={floating_addresses ?? ""}
+        />
       </Row>
       <h3>Grants</h3>
       <Checkbox

@@ -20,6 +20,11 @@ export function portOf(values: Values): Schema["Nic"] {
   const list = (name: string): string[] | undefined => (values.text(name) ? values.list(name) : undefined);
   return {
     ip: values.optional("ip"),
+    prefix_len: values.integer("prefix_len"),
+    gateway: values.optional("gateway"),
+    dns: list("dns"),
+    floating: values.optional("floating"),
+    default_route: values.flag("default_route") || undefined,
     groups: list("groups"),
     publish: list("publish"),
     vlan: values.integer("vlan"),
@@ -70,13 +75,36 @@ export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode
   );
 }
 
+const StaticFields = ({ nic }: { nic: Schema["Nic"] }): ReactNode => (
+  <>
+    <Row>
+      <Input
+        name="prefix_len"
+        label="Prefix length"
+        inputMode="numeric"
+        placeholder="DHCP"
+        hint="cloud-init sets a static address at the next start."
+        defaultValue={nic.prefix_len ?? ""}
+      />
+      <Input name="gateway" label="Router" defaultValue={nic.gateway ?? ""} />
+    </Row>
+    <Input name="dns" label="DNS servers" defaultValue={nic.dns?.join(", ")} />
+  </>
+);
+
 /** The settings of a card that its managed network offers. */
 export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec"]; nic?: Schema["Nic"] }): ReactNode {
   const isLan = !!(network.bridge ?? network.uplink);
   return (
     <>
       <Row>
-        <Input name="ip" label="IPv4 address" placeholder="Automatic" defaultValue={nic.ip ?? ""} />
+        <Input
+          name="ip"
+          label="IPv4 address"
+          placeholder="Automatic"
+          hint={nic.mac ? "A running guest is cut off until it renews its lease or restarts." : undefined}
+          defaultValue={nic.ip ?? ""}
+        />
         <Input
           name="groups"
           label="Security groups"
@@ -84,14 +112,24 @@ export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec
           defaultValue={nic.groups?.join(", ")}
         />
       </Row>
-      {!isLan && !network.isolated && (
-        <Input
-          name="publish"
-          label="Published ports"
-          placeholder="30080:80"
-          hint="Ports of the VM's host that lead to the guest."
-          defaultValue={nic.publish?.join(", ")}
-        />
+      {!network.subnet && <StaticFields nic={nic} />}
+      {!isLan && !network.isolated && !network.no_subnet && (
+        <Row>
+          <Input
+            name="floating"
+            label="Floating address"
+            placeholder="None"
+            hint="auto, or an address of the cluster's range."
+            defaultValue={nic.floating ?? ""}
+          />
+          <Input
+            name="publish"
+            label="Published ports"
+            placeholder="30080:80"
+            hint="Ports of the VM's host that lead to the guest."
+            defaultValue={nic.publish?.join(", ")}
+          />
+        </Row>
       )}
       {isLan && !network.vlan && (
         <Row>
@@ -99,6 +137,12 @@ export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec
           <Input name="trunk" label="Tagged VLANs" placeholder="10,20-29" defaultValue={nic.trunk} />
         </Row>
       )}
+      <Checkbox
+        name="default_route"
+        label="Has the default route"
+        hint="Otherwise the first card with a router has it."
+        defaultChecked={nic.default_route}
+      />
       <Checkbox
         name="allow_spoofing"
         label="May send with other addresses"

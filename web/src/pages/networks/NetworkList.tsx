@@ -1,14 +1,16 @@
-import { Network as NetworkIcon } from "lucide-react";
+import { Network as NetworkIcon, Pencil } from "lucide-react";
 import type { ReactNode } from "react";
-import { useCan, type Can } from "../../api/account";
+import { ANYWHERE, useCan, type Can } from "../../api/account";
+import { useObject } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
+import { openDialog } from "../../ui/Dialog";
 import { None, ObjectLink, Status } from "../../ui/display";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
-import { NewNetwork } from "./NewNetwork";
+import { EditNetwork, NewNetwork } from "./networkForms";
 
 export type Network = Schema["Network"];
 
@@ -16,6 +18,7 @@ export function kindOf({ spec }: Network): string {
   if (spec.host_defined) return "Defined by agents";
   const lan = spec.bridge ?? spec.uplink;
   if (lan) return `${spec.vlan ? `VLAN ${spec.vlan}` : "LAN"} on ${lan}`;
+  if (spec.no_subnet) return "Overlay without a subnet";
   return spec.isolated ? "Isolated overlay" : "Overlay with NAT";
 }
 
@@ -28,19 +31,29 @@ export function hostsOf({ status }: Network): string {
   return `${hosts.filter(({ problem }) => !problem).length} of ${hosts.length}`;
 }
 
+/** The cluster also checks that a member's overlay is in the project range. */
+function may(can: Can, verb: "update" | "delete", { spec }: Network): boolean {
+  if (spec.project && !spec.bridge && !spec.uplink && can(verb, "Vm", spec.project)) return true;
+  return !spec.host_defined && can(verb, "Network", spec.project);
+}
+
 export const actionsOf = (network: Network, can: Can): Actions => [
-  !network.spec.host_defined &&
-    can("delete", "Network", network.spec.project) && {
-      ...deletion(network, "Its settings are lost."),
-      obstacle: network.status.nics ? "is in use" : undefined,
-    },
+  may(can, "update", network) && {
+    label: "Edit",
+    icon: Pencil,
+    run: () => openDialog(<EditNetwork network={network} />),
+  },
+  may(can, "delete", network) && {
+    ...deletion(network, "Its settings are lost."),
+    obstacle: network.status.nics ? "is in use" : undefined,
+  },
 ];
 
 export function NetworkList(): ReactNode {
   const can = useCan();
-  const tools = can("create", "Network") && can("operate", "Host") && (
-    <AddButton dialog={<NewNetwork />}>Create network</AddButton>
-  );
+  const hasRange = !!useObject("Cluster", "").data?.spec.networking?.project_range;
+  const mayCreate = (can("create", "Network") && can("operate", "Host")) || (hasRange && can("create", "Vm", ANYWHERE));
+  const tools = mayCreate && <AddButton dialog={<NewNetwork />}>Create network</AddButton>;
   return (
     <ObjectList
       noun="networks"

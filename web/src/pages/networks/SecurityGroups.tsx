@@ -1,5 +1,5 @@
 import { Minus, Plus, Shield } from "lucide-react";
-import type { ReactNode } from "react";
+import { useState, type ReactNode } from "react";
 import { ANYWHERE, currentProject, useCan, type Can } from "../../api/account";
 import { append, saveEdit } from "../../api/edit";
 import { create } from "../../api/objects";
@@ -23,8 +23,8 @@ type Rule = Schema["SecurityRule"];
 const RULES_SHOWN = 12;
 
 /** As the command line writes it. */
-const textOf = ({ direction, protocol, ports, group, subnet }: Rule): string =>
-  `${protocol}${ports ? `/${ports}` : ""} ${direction === "outbound" ? "to" : "from"} ${group ? `group ${group}` : (subnet ?? "anywhere")}`;
+const textOf = ({ direction, protocol, protocol_number, ports, group, subnet }: Rule): string =>
+  `${protocol === "other" ? `proto/${protocol_number}` : protocol}${ports ? `/${ports}` : ""} ${direction === "outbound" ? "to" : "from"} ${group ? `group ${group}` : (subnet ?? "anywhere")}`;
 
 const rulesOf = ({ spec }: Group): string[] => [...new Set(spec.rules?.map(textOf))];
 
@@ -45,12 +45,14 @@ function NewGroup(): ReactNode {
 }
 
 function AddRule({ group }: { group: Group }): ReactNode {
+  const [protocol, setProtocol] = useState("tcp");
   const save = async (values: Values): Promise<string> => {
     const peer = values.optional("peer");
     const rule: Rule = {
       direction: values.text("direction") as Rule["direction"],
       protocol: values.text("protocol") as Rule["protocol"],
       ports: values.optional("ports"),
+      protocol_number: values.integer("protocol_number"),
       [/[/:]|^[\d.]+$/.test(peer ?? "") ? "subnet" : "group"]: peer,
     };
     await append(group, "rules", () => [rule]);
@@ -65,8 +67,17 @@ function AddRule({ group }: { group: Group }): ReactNode {
         hint="The first outbound rule forbids all other outbound connections."
       />
       <Row>
-        <Select name="protocol" label="Protocol" options={["tcp", "udp", "icmp", "any"]} />
-        <Input name="ports" label="Ports" placeholder="All" />
+        <Select
+          name="protocol"
+          label="Protocol"
+          options={["tcp", "udp", "icmp", "any", "other"]}
+          onChange={({ target }) => setProtocol(target.value)}
+        />
+        {protocol === "other" ? (
+          <Input name="protocol_number" label="Protocol number" inputMode="numeric" required />
+        ) : (
+          <Input name="ports" label="Ports" placeholder="All" />
+        )}
       </Row>
       <Input
         name="peer"

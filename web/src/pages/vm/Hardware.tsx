@@ -191,16 +191,25 @@ function Nics({ vm, mayEdit }: Props): ReactNode {
       saveEdit(vm, { spec: { nics: [nic] } }, { spec: { nics: [{ ...nic, link_down: !nic.link_down }] } }),
       nic.link_down ? "Connected" : "Disconnected",
     );
-  const networks = useNetworks();
+  const networks = useNetworks().filter(
+    ({ spec }) => !spec.host_defined && (spec.project ?? projectOf(vm)) === projectOf(vm),
+  );
   const actionsOf = (nic: Schema["Nic"]): Actions => {
-    const network = networks.find(({ metadata, spec }) => metadata.name === networkOf(nic) && !spec.host_defined)?.spec;
+    const current = networkOf(nic);
     return [
-      !!network && { label: "Edit", icon: Pencil, run: () => openDialog(<EditNic {...{ vm, nic, network }} />) },
+      networks.some(({ metadata }) => metadata.name === current) && {
+        label: "Edit",
+        icon: Pencil,
+        run: () => openDialog(<EditNic {...{ vm, nic, networks, current }} />),
+      },
       { label: nic.link_down ? "Connect" : "Disconnect", icon: Network, run: () => toggleLink(nic) },
       { label: "Remove", icon: Trash2, run: () => remove(nic) },
     ];
   };
-  const ipOf = ({ mac }: Schema["Nic"]): ReactNode => vm.status.ports?.find((port) => port.mac === mac)?.ip ?? <None />;
+  const ipOf = ({ mac }: Schema["Nic"]): ReactNode => {
+    const port = vm.status.ports?.find((port) => port.mac === mac);
+    return port?.floating ? `${port.ip}, floating ${port.floating}` : (port?.ip ?? <None />);
+  };
   return (
     <Panel title="Network cards" actions={mayEdit && add("Add card", <AddNic vm={vm} />)} isFlush>
       {nics.length === 0 ? (

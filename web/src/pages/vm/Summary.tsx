@@ -31,6 +31,7 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
           {spec.guest_agent ? "None reported by the guest agent" : "Unknown without a guest agent"}
         </span>
       ),
+    "Floating addresses": status.ports?.flatMap(({ floating }) => floating ?? []).join(", "),
     "Published ports": status.published?.join(", "),
     "Missing networks": status.missing_networks?.join(", "),
     System: status.guest?.os,

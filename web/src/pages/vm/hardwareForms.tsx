@@ -1,4 +1,4 @@
-import type { ReactNode } from "react";
+import { useState, type ReactNode } from "react";
 import { append, saveEdit, type Fields } from "../../api/edit";
 import { startTask, useObject } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
@@ -247,19 +247,44 @@ export function AddNic({ vm }: { vm: Vm }): ReactNode {
   );
 }
 
+/** `networks` are the managed ones, and `current` is the name of the card's. */
 export function EditNic({
   vm,
   nic,
-  network,
+  networks,
+  current,
 }: {
   vm: Vm;
   nic: Schema["Nic"];
-  network: Schema["NetworkSpec"];
+  networks: Schema["Network"][];
+  current: string;
 }): ReactNode {
-  const read = (values: Values): Fields<Vm> => ({ spec: { nics: [{ mac: nic.mac, ...portOf(values) }] } });
+  const [name, setName] = useState(current);
+  const read = (values: Values): Fields<Vm> => {
+    const network = values.text("network");
+    return {
+      spec: {
+        nics: [
+          { mac: nic.mac, network: { network }, ip6: network === current ? nic.ip6 : undefined, ...portOf(values) },
+        ],
+      },
+    };
+  };
+  const { groups, publish, floating } = nic;
   return (
-    <EditDialog shape="box" title={`Edit the card ${nic.mac}`} object={vm} read={read}>
-      <PortFields network={network} nic={nic} />
+    <EditDialog title={`Edit the card ${nic.mac}`} object={vm} read={read}>
+      <Select
+        name="network"
+        label="Network"
+        options={networks.map(({ metadata }) => metadata.name)}
+        value={name}
+        onChange={({ target }) => setName(target.value)}
+      />
+      <PortFields
+        key={name}
+        network={networks.find(({ metadata }) => metadata.name === name)?.spec ?? {}}
+        nic={name === current ? nic : { groups, publish, floating }}
+      />
     </EditDialog>
   );
 }
