@@ -6,6 +6,7 @@
 mod long {
     mod hardware;
     mod login;
+    mod networks;
     mod readme;
 
     use std::path::PathBuf;

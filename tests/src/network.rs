@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::fleet::BOOT_LIMIT;
-use crate::{Fleet, console, eventually};
+use crate::{Background, Fleet, console, eventually};
 
 /// Runs a script of this machine in the network namespace of a process, and returns its output.
 pub fn beside(pid: impl Into<i64>, script: &str) -> anyhow::Result<String> {
@@ -92,5 +92,50 @@ impl Fleet {
         let monitor = self.vm(name)?.status.pid.context("no process")?;
         let children = std::fs::read_to_string(format!("/proc/{monitor}/task/{monitor}/children"))?;
         Ok(children.split_whitespace().next().map_or(Ok(monitor), str::parse)?)
+    }
+
+    /// The address with this last number on the hosts' LAN.
+    pub fn lan_address(&self, number: u8) -> anyhow::Result<String> {
+        let host = self.json(&["host", "show", "host-1"])?;
+        let (subnet, _) = host["status"]["capabilities"]["address"]
+            .as_str()
+            .and_then(|own| own.rsplit_once('.'))
+            .context("no address")?;
+        Ok(format!("{subnet}.{number}"))
+    }
+
+    /// The bridge of that LAN on this machine.
+    pub fn lan_bridge(&self) -> anyhow::Result<String> {
+        let listing =
+            beside(std::process::id(), &format!("ip -brief address show to {}/24", self.lan_address(0)?))?;
+        Ok(listing.split_whitespace().next().context("the hosts have no bridge")?.to_owned())
+    }
+
+    /// Another machine on that LAN: a process in a network namespace of its own, with its pid.
+    pub fn start_neighbour(&self) -> anyhow::Result<(Background, u32)> {
+        let file = self.scratch().join("neighbour");
+        let holder = Background::start(
+            Command::new("unshare")
+                .args(["--net", "sh", "-c", "echo $$ >$0; echo ready; read -r end"])
+                .arg(&file),
+        )?;
+        holder.wait_for("ready", BOOT_LIMIT)?;
+        let pid = std::fs::read_to_string(file)?.trim().parse()?;
+        beside(
+            std::process::id(),
+            &format!(
+                "ip link add lan{pid} up master {} type veth peer name eth0 netns {pid}",
+                self.lan_bridge()?
+            ),
+        )?;
+        beside(pid, &format!("ip link set eth0 up; ip address add {}/24 dev eth0", self.lan_address(250)?))?;
+        Ok((holder, pid))
+    }
+
+    /// Sets a floating range of one address, and returns that.
+    pub fn set_floating_range(&self) -> anyhow::Result<String> {
+        let address = self.lan_address(200)?;
+        self.line(&format!("cluster set --floating-range {address}-{address}"))?;
+        Ok(address)
     }
 }
