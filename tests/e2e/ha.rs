@@ -1,6 +1,7 @@
 //! Tests high availability with a real guest: it comes back within its forecast, with what it wrote, and is never stopped needlessly.
 
 mod bmc;
+mod floating;
 mod long;
 mod maintenance;
 mod nested;

@@ -151,6 +151,8 @@ fn there_are_ways_in(fleet: &Fleet) -> anyhow::Result<()> {
 #[test]
 fn real_qemu_a_domain_and_a_container_share_the_default_network() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu,lxc" })?;
+    // BusyBox has no client.
+    fleet.line("network set default --dhcp6=false")?;
     fleet.import_container()?;
     let listing = include_str!("../../proto/domain-xml/src/listing1.xml");
     let interface = listing
@@ -226,4 +228,63 @@ fn a_vm_waits_for_its_network_and_says_so() -> anyhow::Result<()> {
     }
     fleet.on_host("host-2", "ip link add br0 up type bridge")?;
     fleet.wait_phase("shop", VmPhase::Running, BOOT_LIMIT).map(drop)
+}
+
+#[test]
+fn members_create_overlays_within_range_and_quota() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    for line in [
+        "project create shop --networks 2 --floating-addresses 1",
+        "project create lab",
+        "user create dev",
+        "binding create dev --role operator --user dev --project shop",
+        "network create secret --project lab --subnet 10.128.0.0/24",
+    ] {
+        fleet.line(line)?;
+    }
+    let token = fleet.line("api-token create dev --user dev")?;
+    let as_member = |line: &str, expected: &str| {
+        let output = fleet
+            .command(&line.split(' ').collect::<Vec<_>>())?
+            .env("DUNLIN_API_TOKEN", token.trim())
+            .output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(text.contains(expected) && !text.contains("secret"), "{line}: {text}");
+        Ok(())
+    };
+    as_member("network create a --project shop", "not allowed")?;
+    fleet.line("cluster set --project-range 10.128.0.0/12 --floating-range 192.0.2.50-192.0.2.59")?;
+    [
+        ("network create a --project shop -o json", "10.128.1.0/24"),
+        ("network create b --project lab", "not allowed"),
+        ("network create b --project shop --subnet 10.1.0.0/24", "not allowed"),
+        ("network create b --project shop --bridge br0", "not allowed"),
+        ("network set a --subnet 10.128.0.0/23", "another project"),
+        ("network set a --subnet 10.132.0.0/16", "not allowed"),
+        ("network create b --project shop --no-subnet", "created"),
+        ("network create c --project shop", "may have 2 networks"),
+        ("network delete b", "deleted"),
+        ("vm create one --project shop --nic network=a --floating auto -o json", "192.0.2.50"),
+        ("vm create two --project shop --nic network=a --floating auto", "may have 1 floating"),
+    ]
+    .into_iter()
+    .try_for_each(|(line, expected)| as_member(line, expected))
+}
+
+#[test]
+fn a_change_that_waits_does_not_undo_later_ones() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    for line in [
+        "network create blue --subnet 10.90.0.0/24",
+        "network create red --subnet 10.91.0.0/24",
+        "security-group create web",
+        "vm create web --driver test --nic network=blue --publish 8080:80 --start --wait",
+        "vm set web --next --set-nic 0,network=red",
+        "vm set web --set-nic 0,groups=web,publish=none",
+    ] {
+        fleet.line(line)?;
+    }
+    let next = fleet.vm("web")?.spec.at_next_start().nics.remove(0);
+    assert_eq!((next.groups.len(), next.publish.len()), (1, 0));
+    shows(&fleet, "network delete red", "from its next start")
 }

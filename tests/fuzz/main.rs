@@ -69,6 +69,7 @@ pub(crate) const TARGETS: &[Target] = &[
     appliance::BOOT_LOADER,
     libvirt::DOCUMENTS,
     network::DHCP,
+    network::DHCP6,
     network::DNS,
     network::TEXTS,
 ];

@@ -5,17 +5,18 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 
 use dunlin_model::network::{
-    AddressRange, NetworkTable, PublishedPort, Ranges, SecurityRule, Subnet, VmPorts,
+    AddressRange, Floating, NetworkTable, PublishedPort, Ranges, Reservation, SecurityRule, Subnet, VmPorts,
 };
 use dunlin_network::dns::{self, Resolution};
-use dunlin_network::{Attachment, dhcp};
+use dunlin_network::{Attachment, dhcp, dhcp6};
 use serde_json::json;
 
 use crate::Target;
 
 static NIC: LazyLock<Attachment> = LazyLock::new(|| {
     let port = json!({"network": "blue", "mac": "52:54:00:00:00:02", "ip": "10.90.0.2", "ip6": "fd00::2"});
-    let network = json!({"vni": 1, "spec": {"subnet": "10.90.0.0/24", "subnet6": "fd00::/64"}});
+    let network =
+        json!({"vni": 1, "spec": {"subnet": "10.90.0.0/24", "subnet6": "fd00::/64", "dhcp6": true}});
     serde_json::from_value(json!({"vm": uuid::Uuid::nil(), "name": "web", "port": port, "network": network}))
         .expect("it is valid")
 });
@@ -53,6 +54,27 @@ pub(crate) const DHCP: Target = Target {
     },
 };
 
+/// A solicit and a renewal, without the headers. A response has the id of its request, and fits into any MTU.
+pub(crate) const DHCP6: Target = Target {
+    name: "dhcp6",
+    seeds: &[
+        b"\x01xid\0\x01\0\x04duid\0\x0e\0\0\0\x03\0\x0ciaid\0\0\0\0\0\0\0\0",
+        b"\x05xid\0\x01\0\x04duid\0\x03\0\x28iaidT1T1T2T2\0\x05\0\x18sixteen bytes...lifetime",
+    ],
+    words: &["\0\x01", "\0\x02\0\x0a", "\0\x03", "\0\x05\0\0", "\0\x0e\0\0", "\x04", "\x0b"],
+    run: |message| {
+        let Ok(length) = u16::try_from(message.len() + 8).map(u16::to_be_bytes) else { return false };
+        let ip = [&[0x86, 0xdd, 0x60, 0, 0, 0][..], &length, &[17, 1], &[0xfe; 32]].concat();
+        let headers = [&[0x33; 6][..], &NIC.port.mac.0, &ip, &[2, 0x22, 2, 0x23], &length, &[0, 0]].concat();
+        let response = dhcp6::respond(&NIC, &[&headers, message].concat());
+        response
+            .inspect(|response| {
+                assert!(response.len() < 1_280 && response[headers.len()..][1..4] == message[1..4])
+            })
+            .is_some()
+    },
+};
+
 /// Most mutations change the length, and would not get past the headers of IP and UDP.
 fn with_true_lengths(frame: &[u8]) -> Option<Vec<u8>> {
     let (mut frame, payload) = (frame.to_vec(), frame.len().checked_sub(HEADER_BYTES)?);
@@ -76,10 +98,11 @@ pub(crate) const DNS: Target = Target {
         let networks = [(port.network.clone(), network)].into();
         let table = NetworkTable {
             networks,
-            vms: [(vm, VmPorts { name, ports: vec![port] })].into(),
+            vms: [(vm, VmPorts { name, ports: vec![port], project: None })].into(),
             ..NetworkTable::default()
         };
-        let resolve = |message: &[u8]| dns::resolve(&table, &NIC.port.network, message);
+        let resolve =
+            |message: &[u8]| dns::resolve(&table, (&NIC.port.network, [10, 90, 0, 2].into()), message);
         let Some(Resolution::Respond(response) | Resolution::Forward { failure: response }) = resolve(query)
         else {
             return false;
@@ -99,6 +122,9 @@ pub(crate) const TEXTS: Target = Target {
         b"10.0.0.1-10.0.0.9",
         b"8080:80/udp",
         b"1,5-9",
+        b"proto/112",
+        b"auto",
+        b"10.0.0.5=52:54:00:00:00:05=vip",
     ],
     words: &[" from ", " to ", "group ", "/", "-", ",", ":", "65535", "0", "anywhere"],
     run: |bytes| {
@@ -109,6 +135,8 @@ pub(crate) const TEXTS: Target = Target {
             reads_back::<AddressRange>,
             reads_back::<PublishedPort>,
             reads_back::<Ranges>,
+            reads_back::<Floating>,
+            reads_back::<Reservation>,
         ];
         readers.map(|reader| reader(&text)).contains(&true)
     },

@@ -1,4 +1,4 @@
-//! Pings that a guest loses in a migration: on an overlay with a security group, and between two QEMUs on one bridge.
+//! Pings that a guest loses in a migration: on an overlay with a security group, at a floating address, and between two QEMUs on one bridge.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
@@ -32,6 +32,14 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let ours =
         (0..MOVES).map(|_| lost(client, "10.78.0.3", || fleet.line("vm migrate mover --wait").map(drop)));
     let ours = ours.collect::<Result<Vec<_>, _>>()?;
+    let ((_machine, outside), address) = (fleet.start_neighbour()?, fleet.set_floating_range()?);
+    fleet.line("vm set mover --floating auto")?;
+    eventually(&address, BOOT_LIMIT, || {
+        beside(outside, &format!("ping -c 1 -W 1 {address}")).map_err(|e| e.to_string())
+    })?;
+    let floating =
+        (0..MOVES).map(|_| lost(outside, &address, || fleet.line("vm migrate mover --wait").map(drop)));
+    let floating = floating.collect::<Result<Vec<_>, _>>()?;
     fleet.line("vm delete mover --wait")?;
 
     beside(
@@ -52,6 +60,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     for (name, (median, worst)) in [
         ("QEMU by hand on a bridge", median_and_worst(theirs)),
         ("overlay, with a group", median_and_worst(ours)),
+        ("floating address, from the LAN", median_and_worst(floating)),
     ] {
         println!("| {name} | {median} | {worst} |");
     }

@@ -82,3 +82,23 @@ fn containers_lose_no_packet_while_their_agents_restart() -> anyhow::Result<()> 
     ensure!(pings.wait()?.success(), "pings were lost");
     Ok(())
 }
+
+#[test]
+fn a_restore_gets_its_floating_address_back_on_a_renumbered_network() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+    pool::share(&fleet, "nas", 1)?;
+    let [first, second] = [fleet.lan_address(200)?, fleet.lan_address(201)?];
+    fleet.line(&format!("cluster set --floating-range {first}-{second}"))?;
+    for line in [
+        "vm create other --nic network=default --floating auto",
+        "vm create web --mem-mib 32 --disk empty=1,pool=nas --nic network=default,ip=10.78.0.50 --floating auto",
+        "vm backup web --to nas --wait",
+        "vm delete other web --wait",
+        "network set default --subnet 10.93.0.0/24",
+        "vm restore web --backup latest",
+    ] {
+        fleet.line(line)?;
+    }
+    assert_eq!(fleet.line("vm ip -4 web")?, format!("10.93.0.2\n{second}\n"));
+    Ok(())
+}

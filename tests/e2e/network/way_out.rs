@@ -51,6 +51,8 @@ fn guests_reach_what_the_machine_reaches_until_down() -> anyhow::Result<()> {
         let fleet = Fleet::start_with_way_out(options, machine)?;
         drop(first);
         fleet.import_container()?;
+        // BusyBox has no client.
+        fleet.line("network set default --dhcp6=false")?;
         let guest = fleet.start_container("web", "--nic network=default")?;
         SERVERS.into_iter().try_for_each(|server| until_reaches(guest, server, true))?;
         let answer = beside(guest, &format!("busybox nslookup -type=a {WEB_HOST} 10.78.0.1"))?;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use dunlin_model::network::{NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
+use dunlin_model::network::{
+    HostNetworking, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts,
+};
 use dunlin_model::vm::{Nic, NicNetwork};
 use dunlin_model::{HostId, VmId};
 use dunlin_network::{Config, Mode, Networks};
@@ -84,9 +86,16 @@ impl Lab {
                 "link set eth0 up; address add {address}/24 dev eth0; address add 2001:db8::{n}/64 dev eth0"
             ));
             let other_addresses = [format!("2001:db8::{n}").parse().unwrap()].into();
-            table
-                .hosts
-                .insert(HostId(vm(n).0), NetworkPeer { address, other_addresses, networks: [].into() });
+            table.hosts.insert(
+                HostId(vm(n).0),
+                NetworkPeer {
+                    address,
+                    other_addresses,
+                    networks: [].into(),
+                    networking: Default::default(),
+                    floating: [].into(),
+                },
+            );
             let config = Config {
                 file: files.path().join(n.to_string()),
                 address,
@@ -113,6 +122,14 @@ impl Lab {
         }
     }
 
+    /// Passes on what a host reports, as soon as that is complete.
+    pub(crate) fn relay(&mut self, host: usize, is_complete: fn(&HostNetworking) -> bool) {
+        let report = self.hosts[host].call(async |networks| networks.report());
+        self.table.hosts.values_mut().nth(host).unwrap().networking =
+            eventually("a report", || Some(report.borrow().networking.clone()).filter(is_complete));
+        self.send();
+    }
+
     pub(crate) fn network(&mut self, name: &str, spec: Value) {
         let vni = u32::try_from(self.table.networks.len()).unwrap() + 1;
         self.table
@@ -134,7 +151,11 @@ impl Lab {
         port["mac"] = json!(format!("52:54:00:00:00:{number:02x}"));
         self.table.vms.insert(
             vm(number),
-            VmPorts { name: format!("vm{number}").parse().unwrap(), ports: vec![from_value(port).unwrap()] },
+            VmPorts {
+                name: format!("vm{number}").parse().unwrap(),
+                ports: vec![from_value(port).unwrap()],
+                project: None,
+            },
         );
         self.send();
     }

@@ -15,7 +15,7 @@ pub(crate) fn with_blue() -> Lab {
 }
 
 /// A port with 10.90.0.NUMBER, and the IPv6 address that follows from its MAC address.
-fn port(number: u8, mut settings: Value) -> Value {
+pub(crate) fn port(number: u8, mut settings: Value) -> Value {
     (settings["network"], settings["ip"]) = (json!("blue"), json!(format!("10.90.0.{number}")));
     settings["ip6"] = json!(format!("fd00:90::5054:ff:fe00:{number}"));
     settings
@@ -26,7 +26,7 @@ pub(crate) fn on_blue(lab: &mut Lab, number: u8, host: usize, settings: Value) -
 }
 
 /// The server sends, which no rule of the client allows. It is more than a window, so that older entries of conntrack do not fit.
-fn carries([client, server]: &mut [TcpStream; 2]) {
+pub(crate) fn carries([client, server]: &mut [TcpStream; 2]) {
     for _ in 0..64 {
         server.write_all(&[7; 8_192]).unwrap();
         client.read_exact(&mut [0; 8_192]).unwrap();
