@@ -19,7 +19,15 @@ pub(crate) fn of(spec: &VmSpec, attachment_of: impl Fn(&Nic) -> Option<Attachmen
     let routing = Nic::with_default_route(nics());
     let entry =
         |(index, (nic, network))| (format!("nic{index}"), ethernet(nic, network, routing == Some(index)));
-    let ethernets: Map<_, _> = nics().enumerate().map(entry).collect();
+    let mut ethernets: Map<_, _> = nics().enumerate().map(entry).collect();
+    // By default it follows from the machine id, so a clone would get the lease of its original. An older NIC keeps its lease.
+    for (index, _) in attachments
+        .iter()
+        .enumerate()
+        .filter(|(_, nic)| nic.as_ref().is_some_and(|nic| nic.port.default_route.is_some()))
+    {
+        ethernets[&format!("nic{index}")]["dhcp-identifier"] = json!("mac");
+    }
     SeedNetwork { config: format!("{:#}\n", json!({ "version": 2, "ethernets": ethernets })), follows_nics }
 }
 

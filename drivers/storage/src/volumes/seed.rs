@@ -40,6 +40,7 @@ RequiredForOnline=no
 [Network]
 DHCP=ipv4
 [DHCPv4]
+ClientIdentifier=mac
 RouteMetric=2048
 UseDomains=yes
 UseMTU=yes

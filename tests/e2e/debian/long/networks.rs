@@ -132,12 +132,14 @@ fn the_examples_work() -> anyhow::Result<()> {
             run_section(&fleet, section)?;
             check_by_ssh(&fleet, "web", check)?;
         }
+        let lease = fleet.ok(&["vm", "ssh", "web", "--", "ip -br address | grep -o '10.0.0.[0-9]*/'"])?;
         fleet.line("vm shutdown web --wait")?;
         fleet.line("vm clone web copy --wait")?;
         run_section(&fleet, AFTER_A_RESTART.0)?;
         fleet.line("vm start web --wait")?;
-        check_by_ssh(&fleet, "web", AFTER_A_RESTART.1)?;
         fleet.line("vm start copy --wait")?;
+        check_by_ssh(&fleet, "web", AFTER_A_RESTART.1)?;
+        check_by_ssh(&fleet, "copy", &format!("has 0 {lease}"))?;
         check_by_ssh(
             &fleet,
             "copy",
