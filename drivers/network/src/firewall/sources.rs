@@ -24,7 +24,7 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan, tracking: Tracking) {
     // Between guests, only security groups need connections to be tracked.
     let is_untracked =
         |network: &NetworkOrder| network.spec.is_overlay() && !with_groups.contains(&network.vni);
-    for (interface, Attachment { port, network, .. }) in attachments {
+    for (interface, Attachment { vm, port, network, .. }) in attachments {
         let mut rules = services(port, &network.spec, is_untracked(network));
         if port.allow_spoofing && network.spec.has_gateway() {
             ruleset.addresses(BRIDGE, "protected", &plan.protected);
@@ -32,7 +32,15 @@ pub(super) fn add(ruleset: &mut Ruleset, plan: &Plan, tracking: Tracking) {
         } else if !port.allow_spoofing
             && (network.spec.has_gateway() || network.spec.filter || !port.groups.is_empty())
         {
-            rules.extend(own_addresses(port, &network.spec));
+            let siblings = attachments.values().filter(|other| {
+                (other.vm, other.network.vni, &other.port.groups) == (*vm, network.vni, &port.groups)
+                    && other.port.mac != port.mac
+            });
+            rules.extend(own_addresses(
+                port,
+                &siblings.map(|other| &other.port).collect::<Vec<_>>(),
+                &network.spec,
+            ));
         }
         ruleset.chain(BRIDGE, &format!("from_{interface}"), rules);
     }
@@ -100,14 +108,21 @@ fn foreign_addresses(plan: &Plan, spec: &NetworkSpec) -> Vec<String> {
     rules
 }
 
-/// On a LAN, a version of IP in which the NIC has no known address is not restricted.
-fn own_addresses(port: &Port, spec: &NetworkSpec) -> Vec<String> {
+/// On a LAN, a version of IP in which the NIC has no known address is not restricted. `siblings` are the guest's other NICs on the network
+/// that are in the same groups: Linux sends with their addresses on this one too.
+fn own_addresses(port: &Port, siblings: &[&Port], spec: &NetworkSpec) -> Vec<String> {
     let mac = port.mac;
     let mut rules = vec![format!("ether saddr != {mac} drop")];
     if spec.subnet.is_none() {
         rules.extend(
             ["ether type ip udp dport 68 drop", "ip saddr 0.0.0.0 udp dport 67 accept"].map(str::to_owned),
         );
+    }
+    for ip in siblings.iter().filter_map(|other| other.ip) {
+        rules.extend([
+            format!("ip saddr {ip} accept"),
+            format!("arp saddr ether {mac} arp saddr ip {ip} accept"),
+        ]);
     }
     match port.ip {
         Some(ip) => rules.extend([
@@ -130,6 +145,7 @@ fn own_addresses(port: &Port, spec: &NetworkSpec) -> Vec<String> {
         None if spec.is_lan() => rules.push("ether type ip6 accept".to_owned()),
         None => {}
     }
+    rules.extend(siblings.iter().filter_map(|other| Some(format!("ip6 saddr {} accept", other.ip6?))));
     // QEMU announces a migrated guest by RARP.
     rules.extend(["ether type 0x8035 accept", "drop"].map(str::to_owned));
     rules

@@ -252,3 +252,17 @@ fn a_host_says_why_it_lacks_a_network() {
     lab.hosts[0].namespace.ip("link add br1 up type bridge");
     lab.hosts[0].reports("typo", "problem: \"\"");
 }
+
+#[test]
+fn two_nics_of_a_guest_share_their_addresses() {
+    let mut lab = with_blue();
+    let (guest, other) = (on_blue(&mut lab, 2, 0, json!({})), on_blue(&mut lab, 3, 0, json!({})));
+    let second = port(9, json!({"mac": "52:54:00:00:00:09"}));
+    lab.table.vms.get_mut(&vm(2)).unwrap().ports.push(serde_json::from_value(second).unwrap());
+    lab.send();
+    let nic =
+        serde_json::from_value(json!({"mac": "52:54:00:00:00:09", "network": {"network": "blue"}})).unwrap();
+    lab.hosts[0].call(async |networks| networks.attach("tap9", vm(2), &nic).await).unwrap();
+    guest.ip("address add 10.90.0.9/32 dev lo");
+    other.connect("10.90.0.9:80", &guest);
+}
