@@ -100,7 +100,9 @@ fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
         let is_ours = format!("udp dport {VXLAN_PORT} @th,96,24 {vnis}");
         let probe_mac = PROBE_MAC.to_string().replace(':', "");
         sent.extend(topology.probes().next().map(|_| format!("{is_ours} @th,128,48 0x{probe_mac} {TRACE}")));
-        received.clone_from(&sent);
+        // br_netfilter shows the frames between guests here too.
+        received.push("ct state untracked accept".to_owned());
+        received.extend(sent.iter().cloned());
         if let Some(vnis) =
             list(topology.overlays().filter(|network| network.spec.is_encrypted()).map(|network| network.vni))
         {
