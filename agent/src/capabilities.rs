@@ -41,7 +41,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         disk_free_mib: disk_free_mib - disk_free_mib % DISK_STEP_MIB,
         address: host.config.address.clone(),
         networks,
-        managed_networks: managed.networks,
+        managed_networks: host.networks.missing_bridges().chain(managed.networks).collect(),
         other_addresses: managed.other_addresses,
         networking: managed.networking,
         closed_ports_problem: managed.closed_ports_problem,

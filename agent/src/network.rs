@@ -14,7 +14,7 @@ use dunlin_drivers::hypervisor::LaunchNic;
 use dunlin_model::Name;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::DEFAULT_NETWORK;
+use dunlin_model::network::{DEFAULT_NETWORK, HostNetwork};
 use dunlin_model::vm::{Nic, NicNetwork};
 use dunlin_network::{Mode, Networks};
 use thiserror::Error;
@@ -41,6 +41,9 @@ pub(crate) enum NetworkError {
         /// The network that the NIC names.
         name: Name,
     },
+    /// The bridge of a network of the configuration does not exist.
+    #[error("there is no bridge {0}, which the agent's --network names")]
+    NoBridge(String),
     /// A managed network cannot take the NIC.
     #[error("managed network: {0}")]
     Managed(#[from] dunlin_network::Error),
@@ -111,6 +114,20 @@ impl HostNetworks {
         Ok(Self { defined: config.networks.clone(), managed })
     }
 
+    /// A warning for each network of the configuration whose bridge does not exist.
+    pub(crate) fn missing_bridges(&self) -> impl Iterator<Item = (Name, HostNetwork)> {
+        self.defined.iter().filter_map(|(name, network)| match network {
+            Network::Bridge(bridge) if !is_there(bridge) => Some((
+                name.clone(),
+                HostNetwork {
+                    warning: NetworkError::NoBridge(bridge.clone()).to_string(),
+                    ..HostNetwork::default()
+                },
+            )),
+            _ => None,
+        })
+    }
+
     fn resolve(&self, record: &Record, index: usize, nic: &Nic) -> Result<Option<Tap>, NetworkError> {
         let Some(port) = self.managed.find(record.vm, nic) else {
             return resolve(&self.defined, record, index, nic);
@@ -171,6 +188,9 @@ impl HostNetworks {
         nic: &Nic,
     ) -> Result<LaunchNic, NetworkError> {
         let Some(tap) = self.resolve(record, index, nic)? else { return Ok(LaunchNic::User) };
+        if let Some(bridge) = tap.bridge.clone().filter(|bridge| !is_there(bridge)) {
+            return Err(NetworkError::NoBridge(bridge));
+        }
         let was_there = is_there(&tap.interface);
         if !was_there {
             let is_qemu = record

@@ -10,7 +10,7 @@ use dunlin_model::network::NetworkCheck;
 use dunlin_model::vm::VmPhase;
 use dunlin_tests::fleet::{BOOT_LIMIT, guest_dir};
 use dunlin_tests::network::beside;
-use dunlin_tests::{Fleet, FleetOptions, eventually};
+use dunlin_tests::{Background, Fleet, FleetOptions, eventually};
 
 /// Limit for a change to reach the hosts.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -287,4 +287,18 @@ fn a_change_that_waits_does_not_undo_later_ones() -> anyhow::Result<()> {
     let next = fleet.vm("web")?.spec.at_next_start().nics.remove(0);
     assert_eq!((next.groups.len(), next.publish.len()), (1, 0));
     shows(&fleet, "network delete red", "from its next start")
+}
+
+#[test]
+fn doctor_names_the_missing_bridge_of_an_agent() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    let line = format!(
+        "agent --name extra --driver test --network lan=bridge:nosuchbr9 --controller {} --data-dir",
+        fleet.endpoints()?[0]
+    );
+    let mut agent = fleet.command(&line.split(' ').collect::<Vec<_>>())?;
+    let _agent = Background::start(
+        agent.arg(fleet.scratch().join("extra")).env("DUNLIN_TOKEN", fleet.line("token create")?.trim()),
+    )?;
+    shows(&fleet, "doctor", "there is no bridge nosuchbr9")
 }

@@ -15,7 +15,7 @@ const NAMED_MAX: usize = 5;
 const FULL_PERCENT: usize = 90;
 
 pub(super) fn networks(state: &State, found: &mut Vec<Finding>) {
-    for network in state.networks().filter(|network| !network.spec.host_defined) {
+    for network in state.networks() {
         let name = &network.metadata.name;
         on_hosts(state, network, found);
         let (used, all) =
@@ -101,7 +101,10 @@ fn on_hosts(state: &State, network: &Network, found: &mut Vec<Finding>) {
         alike.entry(finding).or_default().push(&host.metadata.name);
     }
     for ((grade, text), hosts) in alike {
-        let advice = format!("hosts notice a repair by themselves; `dunlin network check {name}` tests it");
+        let mut advice = "hosts notice a repair by themselves".to_owned();
+        advice.extend(
+            (!network.spec.host_defined).then(|| format!("; `dunlin network check {name}` tests it")),
+        );
         say(
             found,
             grade,
