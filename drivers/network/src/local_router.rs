@@ -6,7 +6,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use dunlin_model::network::Subnet;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Error;
-use crate::dns::server::{Server, resolvers};
+use crate::dns::server::{GATEWAY_PORT, Server, resolvers};
 use crate::firewall::{TABLE, masquerade};
 use crate::forwarding::{self, BRIDGES_SET, GROUP, GUARD_HOOK, Guard};
 use crate::netlink::Netfilter;
@@ -109,12 +109,27 @@ impl LocalRouter {
         relays.retain(|resolver, _| wanted.contains(resolver));
         wanted.retain(|resolver| resolver.is_loopback() && !relays.contains_key(resolver));
         for resolver in wanted {
+            self.redirect_tcp(resolver).await?;
             let start = |namespace: &PathBuf| {
                 let action = format!("relay DNS on {resolver} in {}", namespace.display());
                 let server = Server::relay(namespace, resolver).map_err(Error::system(action))?;
                 Ok(AbortOnDropHandle::new(tokio::spawn(Arc::new(server).run())))
             };
             relays.insert(resolver, self.namespaces.iter().map(start).collect::<Result<_, Error>>()?);
+        }
+        Ok(())
+    }
+
+    /// Leads the hosts' TCP connections for this resolver to the port of its relay.
+    async fn redirect_tcp(&self, resolver: IpAddr) -> Result<(), Error> {
+        let ip = if resolver.is_ipv4() { "ip" } else { "ip6" };
+        let rule =
+            format!("{ip} daddr {resolver} tcp dport 53 dnat to {}", SocketAddr::new(resolver, GATEWAY_PORT));
+        let script = format!(
+            "table {ip} {TABLE}_relay {{\nchain sent {{\ntype nat hook output priority -110;\n{rule}\n}}\n}}\n"
+        );
+        for name in self.namespaces.iter().filter_map(|file| file.file_name()?.to_str()) {
+            IP.run(&["netns", "exec", name, "nft", "--file", "-"], &script).await?;
         }
         Ok(())
     }

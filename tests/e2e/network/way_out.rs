@@ -57,6 +57,7 @@ fn guests_reach_what_the_machine_reaches_until_down() -> anyhow::Result<()> {
         SERVERS.into_iter().try_for_each(|server| until_reaches(guest, server, true))?;
         let answer = beside(guest, &format!("busybox nslookup -type=a {WEB_HOST} 10.78.0.1"))?;
         ensure!(answer.contains("192.0.2.1"), "{answer}");
+        fleet.on_host("host-1", "nc.openbsd -z 127.0.0.53 53 && ! ss -Hltn | grep ':53 '")?;
         on_machine("nft flush ruleset")?;
         until_reaches(guest, SERVERS[0], true)?;
 

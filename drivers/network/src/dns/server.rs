@@ -69,7 +69,7 @@ impl Server {
     ) -> io::Result<Self> {
         Self::new(
             Role::Gateway { network, desired, resolv_conf },
-            listen(Some(bridge), (address, GATEWAY_PORT).into())?,
+            listen(Some(bridge), address, GATEWAY_PORT)?,
         )
     }
 
@@ -78,7 +78,7 @@ impl Server {
         let namespace = std::fs::File::open(namespace)?;
         let inside = || {
             rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
-            listen(None, (resolver, PORT).into())
+            listen(None, resolver, PORT)
         };
         let sockets = std::thread::scope(|scope| scope.spawn(inside).join());
         Self::new(Role::Relay(resolver), sockets.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
@@ -164,9 +164,10 @@ pub(crate) async fn resolvers(resolv_conf: &Path) -> Vec<IpAddr> {
     text.lines().filter_map(resolver).take(UPSTREAMS_MAX).collect()
 }
 
-/// The sockets for UDP and TCP.
-fn listen(interface: Option<&str>, address: SocketAddr) -> io::Result<[Socket; 2]> {
-    let bound = |kind: Type| {
+/// The sockets for UDP and TCP. Only the first can share port 53 with a server on all addresses.
+fn listen(interface: Option<&str>, address: IpAddr, udp_port: u16) -> io::Result<[Socket; 2]> {
+    let bound = |kind: Type, port| {
+        let address = SocketAddr::new(address, port);
         let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
         socket.set_reuse_address(true)?;
         // An IPv6 address cannot be bound otherwise until the bridge has a carrier.
@@ -174,7 +175,7 @@ fn listen(interface: Option<&str>, address: SocketAddr) -> io::Result<[Socket; 2
         socket.bind_device(interface.map(str::as_bytes))?;
         socket.bind(&address.into()).map(|()| socket)
     };
-    let (udp, tcp) = (bound(Type::DGRAM)?, bound(Type::STREAM)?);
+    let (udp, tcp) = (bound(Type::DGRAM, udp_port)?, bound(Type::STREAM, GATEWAY_PORT)?);
     tcp.listen(BACKLOG_MAX)?;
     Ok([udp, tcp])
 }
