@@ -236,7 +236,7 @@ fn members_create_overlays_within_range_and_quota() -> anyhow::Result<()> {
     for line in [
         "project create shop --networks 2 --floating-addresses 1",
         "project create lab",
-        "user create dev",
+        "user create dev --no-password",
         "binding create dev --role operator --user dev --project shop",
         "network create secret --project lab --subnet 10.128.0.0/24",
     ] {
