@@ -69,7 +69,7 @@ pub(crate) const DHCP6: Target = Target {
         let response = dhcp6::respond(&NIC, &[&headers, message].concat());
         response
             .inspect(|response| {
-                assert!(response.len() < 1_280 && response[headers.len()..][1..4] == message[1..4])
+                assert!(response.len() < 1_280 && response[headers.len()..][1..4] == message[1..4]);
             })
             .is_some()
     },
