@@ -38,7 +38,7 @@ fn on_host(lab: &Lab, script: &str) {
 #[test]
 fn rules_that_reject_are_found() {
     let setup = "nft add table inet site; for hook in input forward; do
-        nft \"add chain inet site $hook { type filter hook $hook priority 10; ct state established accept; reject; }\"; done";
+        nft \"add chain inet site $hook { type filter hook $hook priority 10; ct state established accept; icmpv6 type { 135, 136 } accept; reject; }\"; done";
     check(with_blue(), (setup, "run: nft"), &["DNS", "NAT"], on_host);
 }
 
