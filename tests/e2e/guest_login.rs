@@ -101,7 +101,7 @@ fn real_qemu_ssh_waits_for_a_guest_that_boots() -> anyhow::Result<()> {
     };
     let early = waiting(&["--stdio"])?;
     fleet.wait_output("web", &format!("seed meta-data:   - \"{KEY}\""))?;
-    fleet.wait_output("web", "seed vendor-data:   name: \"ops\"")?;
+    fleet.wait_output("web", "seed vendor-data:       name: \"ops\"")?;
     fleet.wait_address("web")?;
 
     let wrong_state = i32::from(ErrorCode::WrongState.exit());
