@@ -2,6 +2,9 @@
 //!
 //! All this is made before a command is proposed, and is part of the command, so that `apply` needs no randomness.
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use dunlin_model::hex;
 use dunlin_model::vm::Mac;
 use dunlin_pki::Sha256;
@@ -33,9 +36,13 @@ pub fn random_uuid() -> Uuid {
     uuid::Builder::from_random_bytes(random()).into_uuid()
 }
 
-/// A new hardware address.
+/// A new hardware address. Writes that are under way together cannot see each other's addresses in the state, so these are not drawn at
+/// random: from a random start, an odd stride passes all 2^24 before one repeats.
 pub fn mac() -> Mac {
-    let [a, b, c] = random();
+    static SEQUENCE: LazyLock<(AtomicU32, u32)> =
+        LazyLock::new(|| (u32::from_le_bytes(random()).into(), u32::from_le_bytes(random()) | 1));
+    let (next, stride) = &*SEQUENCE;
+    let [_, a, b, c] = next.fetch_add(*stride, Ordering::Relaxed).to_be_bytes();
     let [x, y, z] = MAC_PREFIX;
     Mac([x, y, z, a, b, c])
 }
@@ -76,5 +83,12 @@ mod tests {
         assert_eq!(mac().to_string().parse::<Mac>().map(|mac| mac.0[0] & 1), Ok(0));
         assert_eq!(secret().len(), 64);
         assert_eq!(sha256_hex("abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+    }
+
+    /// Random ones would have some 300 duplicates.
+    #[test]
+    fn hardware_addresses_do_not_repeat() {
+        let macs: std::collections::BTreeSet<Mac> = std::iter::repeat_with(mac).take(100_000).collect();
+        assert_eq!(macs.len(), 100_000);
     }
 }
