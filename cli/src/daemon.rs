@@ -21,8 +21,10 @@ pub(crate) use self::config::own_member;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::trace::{Sender, Traces};
 
-/// Threads of a controller: one for the API and sessions, and one so that raft never waits for them.
-const CONTROLLER_THREADS: usize = 2;
+/// A controller has a worker thread for each core, and at least so many: one slow call must not hold up the sessions.
+const CONTROLLER_THREADS_MIN: usize = 2;
+/// Most worker threads. All writes pass one log, and a large machine has its cores for guests.
+const CONTROLLER_THREADS_MAX: usize = 16;
 /// Threads of an agent for blocking work, such as copying an image with `qemu-img`. More would only compete for the disk.
 const AGENT_BLOCKING_THREADS_MAX: usize = 8;
 /// Stack of an agent's blocking threads. Small, because their calls are not deep and it counts as resident memory.
@@ -48,8 +50,9 @@ pub(crate) fn controller(
     logs: Option<&str>,
     collector: Option<&str>,
 ) -> Result<(), Failure> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(CONTROLLER_THREADS).enable_all().build();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = cores.clamp(CONTROLLER_THREADS_MIN, CONTROLLER_THREADS_MAX);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
     let runtime = runtime.map_err(Failure::io("starting the runtime"))?;
     let sender = Sender { service: "dunlin-controller", instance: args.id.to_string(), root: None };
     let collector = collector.map(|endpoint| (endpoint, sender));
