@@ -180,8 +180,7 @@ impl Snapshot {
         self.count_use(host, false);
         self.rooms[host.at()].used = used;
         self.count_use(host, true);
-        self.rooms[host.at()].free = self.host(host).total.minus(used);
-        self.touch(host, What::Host, 1);
+        self.refresh(host);
     }
 
     /// Adds a VM without a host. If there is one with the same UID, it is updated.

@@ -42,6 +42,12 @@ impl Snapshot {
         *arriving_mib = arriving_mib.saturating_add(taken_mib);
     }
 
+    /// Undoes [`Snapshot::bring_disks`].
+    pub fn forget_disks(&mut self, host: HostIdx, taken_mib: u64) {
+        let arriving_mib = &mut self.rooms[host.at()].arriving_mib;
+        *arriving_mib = arriving_mib.saturating_sub(taken_mib);
+    }
+
     /// Free space on a host for more disks, MiB. `fills` includes the space that is normally kept free. None if the host does not report
     /// it.
     #[must_use]

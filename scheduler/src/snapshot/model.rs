@@ -317,32 +317,37 @@ impl Snapshot {
             let entry = HostEntry::from_model(host, &snapshot.policy);
             snapshot.add_host(&entry);
         }
-        let capabilities: BTreeMap<HostId, &HostCapabilities> =
-            hosts.iter().map(|host| (host.metadata.uid, &*host.status.capabilities)).collect();
+        let by_uid: BTreeMap<HostId, &Host> = hosts.iter().map(|host| (host.metadata.uid, *host)).collect();
         for (host, vm) in guests {
-            let Some((known, host)) = capabilities.get(&host).zip(snapshot.find_host(host)) else { continue };
-            let location = Location { host, nodes: NodeSet::default() };
-            let vm = snapshot.find_vm(vm.metadata.uid).unwrap_or_else(|| {
-                let at = snapshot.add_vm(&VmEntry::on(vm, known));
-                snapshot.pin(at, snapshot.pins(vm));
-                at
-            });
-            match snapshot.vm(vm).at {
-                None => snapshot.put(vm, location),
-                Some(at) if at.host != host => snapshot.hold(vm, location),
-                Some(_) => {}
+            if let Some(host) = by_uid.get(&host) {
+                snapshot.add_guest(vm, host);
             }
         }
-        // The replicated state is authoritative for the capacity that was promised.
-        for host in hosts {
-            let Some(at) = snapshot.find_host(host.metadata.uid) else { continue };
-            let reserved = host.status.reserved;
-            snapshot.set_used(
-                at,
-                Amounts::new(reserved.cpus * 1_000, snapshot.policy.headroom.taken_mib(reserved)),
-            );
-        }
+        hosts.into_iter().for_each(|host| snapshot.set_reserved(host));
         snapshot
+    }
+
+    /// Places a VM on its host. If it is on another one already, it migrates to this one.
+    pub fn add_guest(&mut self, vm: &Vm, host: &Host) {
+        let Some(at) = self.find_host(host.metadata.uid) else { return };
+        let location = Location { host: at, nodes: NodeSet::default() };
+        let vm = self.find_vm(vm.metadata.uid).unwrap_or_else(|| {
+            let added = self.add_vm(&VmEntry::on(vm, &host.status.capabilities));
+            self.pin(added, self.pins(vm));
+            added
+        });
+        match self.vm(vm).at {
+            None => self.put(vm, location),
+            Some(first) if first.host != at => self.hold(vm, location),
+            Some(_) => {}
+        }
+    }
+
+    /// Sets what a host has promised. The replicated state is authoritative for that, not the sum over its VMs.
+    pub fn set_reserved(&mut self, host: &Host) {
+        let Some(at) = self.find_host(host.metadata.uid) else { return };
+        let reserved = host.status.reserved;
+        self.set_used(at, Amounts::new(reserved.cpus * 1_000, self.policy.headroom.taken_mib(reserved)));
     }
 
     /// The hosts to which the VM is bound: the one that its spec names, and those with its saved memory or its disks.
