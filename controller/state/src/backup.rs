@@ -41,7 +41,7 @@ const UNFINISHED_MAX: usize = SNAPSHOTS_MAX;
 const ROTATING_MAX: usize = 10_000;
 
 impl Plain for Backup {
-    /// Some two dozen for each VM of a large cluster. Only their number is counted one by one.
+    /// Each is in the memory of every controller, with the spec of its VM.
     const COUNT_MAX: usize = 50_000;
 
     /// Old backups expire only when a new one is complete, so there has to be room for that one.

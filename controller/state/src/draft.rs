@@ -22,7 +22,8 @@ use uuid::Uuid;
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
 use crate::{
-    Rejected, State, Typed, addresses, claims, own_names, owners, ports, protection, reason, usage, vm_ids,
+    Rejected, State, Typed, addresses, claims, lookup, own_names, owners, ports, protection, reason, usage,
+    vm_ids,
 };
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
@@ -230,14 +231,13 @@ impl<'a> Draft<'a> {
                 created: self.state.time,
             };
             self.put(Event { metadata, spec, status: EventStatus {} });
-            self.state.event_count += 1;
         }
         // The history does not contain the removal of old events, since nobody waits for it.
-        while self.state.event_count > EVENTS_MAX {
+        for _ in EVENTS_MAX..self.state.count(Kind::Event) {
             let oldest = self.state.objects_of(Kind::Event).next().cloned();
             let Some(oldest) = oldest else { return };
             self.state.objects.remove(&(Kind::Event, oldest.uid()));
-            self.state.event_count -= 1;
+
             self.reindex(Some(&oldest), None);
         }
     }
@@ -269,6 +269,7 @@ impl<'a> Draft<'a> {
         if let Some(new) = new {
             self.index_hosts(new, true);
         }
+        lookup::follow(self.state, old, new);
         let before = old.and_then(|object| claim(self.state, object));
         let after = new.and_then(|object| claim(self.state, object));
         if before != after {
@@ -351,7 +352,7 @@ pub(crate) fn is_active(object: &Object) -> bool {
 
 /// Refuses another object of a kind that already has as many as it may have.
 pub(crate) fn refuse_more(state: &State, kind: Kind, most: usize) -> Result<(), Rejected> {
-    if state.objects_of(kind).count() < most {
+    if state.count(kind) < most {
         return Ok(());
     }
     let noun = kind.to_string().to_ascii_lowercase();

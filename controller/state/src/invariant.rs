@@ -11,6 +11,7 @@ use dunlin_model::{Identity, Incarnation, Kind, Object, TaskId};
 use crate::addresses::ByMac;
 use crate::claims::{self, Claim, Claims};
 use crate::draft::is_active;
+use crate::lookup::{self, Lookups};
 use crate::own_names::{self, OwnNames};
 use crate::reserve::{hosts_of, recount};
 use crate::rules::LabelIndex;
@@ -127,8 +128,9 @@ fn indexes(state: &State) -> Result<(), String> {
     let promised = crate::usage::pools::recount(&usage);
     ensure(promised == *state.promised, || "what is promised of pools is miscounted".to_owned())?;
     check_rights(state)?;
-    let events = state.objects_of(Kind::Event).count();
-    ensure(events == state.event_count, || "events are miscounted".to_owned())
+    let mut anew = State { lookups: Lookups::default(), ..state.clone() };
+    state.objects.values().for_each(|object| lookup::follow(&mut anew, None, Some(object)));
+    ensure(anew.lookups == state.lookups, || "the index for lookups is wrong".to_owned())
 }
 
 /// Roles, users and projects that bindings and API tokens name exist, and no hash is left of a removed password or token.

@@ -21,12 +21,12 @@ use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{Vm, VmSpec};
-use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, PoolId, Secret, VmId, VolumeId};
+use dunlin_model::{ErrorCode, Invalid, Level, Name, PoolId, Secret, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State};
+use crate::{Lookup, Rejected, State};
 pub(crate) use local::discard_on;
 pub(crate) use luns::seen_luns;
 use luns::sizes_of_luns;
@@ -314,7 +314,7 @@ pub(crate) fn emptied_of(state: &State, vm: &Vm) -> BTreeSet<Name> {
     let names_it = |other: &Vm| {
         other.metadata.uid != vm.metadata.uid && other.spec.paths().any(|path| path.contains(&uid))
     };
-    if !pools.is_empty() && state.vms().any(names_it) { BTreeSet::new() } else { pools }
+    if !pools.is_empty() && state.vms_with_paths().any(names_it) { BTreeSet::new() } else { pools }
 }
 
 /// Has the files of a deleted volume, backup or VM removed from these pools. No process uses them any more.
@@ -362,16 +362,19 @@ pub(crate) fn settle(draft: &mut Draft) {
     let open: Vec<Pool> = draft.state.pools().filter(has_work).cloned().collect();
     for mut pool in open {
         let marked = pool.status.prepared_by;
-        let seen = || draft.state.hosts().filter_map(|host| Some((host, seen_by(host, &pool)?)));
+        let state = &*draft.state;
         // A host with another marker than the first one has other storage under that path.
-        let is_same = |seen: &HostPool| marked.is_none() || seen.prepared_by == marked;
-        let able = || seen().filter(|(_, seen)| seen.problem.is_empty() && is_same(seen));
-        let prepared_by = marked.or_else(|| able().find_map(|(_, seen)| seen.prepared_by));
-        let up = || able().filter(|(host, _)| host.status.phase == HostPhase::Up);
-        let discarded: BTreeSet<Uuid> = up().flat_map(|(_, seen)| &seen.discarded).copied().collect();
-        let stays = pool.status.keeper.filter(|id| up().any(|(host, _)| host.metadata.uid == *id));
-        let first = || up().map(|(host, _)| (&host.metadata.name, host.metadata.uid)).min();
-        let keeper = stays.or_else(|| first().map(|(_, id): (&Name, HostId)| id));
+        let is_sound =
+            |seen: &&HostPool| seen.problem.is_empty() && (marked.is_none() || seen.prepared_by == marked);
+        let report = |host| seen_by(host, &pool).filter(is_sound);
+        let prepared_by = marked.or_else(|| state.hosts().find_map(|host| report(host)?.prepared_by));
+        let is_able =
+            |host: &&Host| host.status.phase == HostPhase::Up && seen_by(host, &pool).iter().any(is_sound);
+        let reports = state.lookup(Lookup::Discarded).filter(is_able).filter_map(report);
+        let discarded: BTreeSet<Uuid> = reports.flat_map(|seen| &seen.discarded).copied().collect();
+        let stays = pool.status.keeper.and_then(|id| state.host(id)).filter(is_able);
+        let first = || state.hosts().filter(is_able).min_by_key(|host| &host.metadata.name);
+        let keeper = stays.or_else(first).map(|host| host.metadata.uid);
         (pool.status.prepared_by, pool.status.keeper) = (prepared_by, keeper);
         pool.status.discard.retain(|owner| !discarded.contains(owner));
         draft.put(pool);

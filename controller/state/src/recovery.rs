@@ -114,7 +114,7 @@ fn look_at(draft: &mut Draft<'_>, stage: &mut State, asked: Asked<'_>, find: &Po
 /// Refuses a find if a VM has one of its files by path: both would write to it.
 fn refuse_named(state: &State, find: &PoolFind) -> Result<(), Rejected> {
     let folder = find.uid().to_string();
-    let named = state.vms().find(|vm| vm.spec.paths().any(|path| path.contains(&folder)));
+    let named = state.vms_with_paths().find(|vm| vm.spec.paths().any(|path| path.contains(&folder)));
     let message = |vm: &Vm| format!("VM {} has a file of it by its path", vm.metadata.name);
     named.map_or(Ok(()), |vm| Err(Rejected::new(ErrorCode::InUse, message(vm))))
 }

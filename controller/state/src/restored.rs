@@ -15,7 +15,7 @@ use dunlin_model::task::TaskPhase;
 use dunlin_model::template::Template;
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase, VmStatus};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ClusterId, ErrorCode, Identity, Incarnation, Kind, Level, Name, Object, Timestamp};
+use dunlin_model::{ClusterId, ErrorCode, Identity, Incarnation, Level, Name, Object, Timestamp};
 
 use crate::command::{Command, MigrationEvent, Stamp};
 use crate::state::Fence;
@@ -113,7 +113,7 @@ impl State {
             // In another cluster these VMs never ran, so none has to wait for a host to report it.
             cluster.status.restored_at = same_cluster.then_some(floor);
             cluster.metadata.revision = self.revision;
-            self.objects.insert((Kind::Cluster, cluster.metadata.uid.0), Arc::new(Object::Cluster(cluster)));
+            self.replace(cluster.into());
         }
         self.cordon_hosts();
         self
@@ -151,7 +151,7 @@ impl State {
             }
             if self.vm(uid).is_some_and(|before| before.status != vm.status) {
                 vm.metadata.revision = self.revision;
-                self.objects.insert((Kind::Vm, uid.0), Arc::new(Object::Vm(vm)));
+                self.replace(vm.into());
             }
         }
     }
@@ -165,7 +165,7 @@ impl State {
             // A host that never had a session runs nothing.
             host.status.unheard = self.level() >= Level::HOST_LOSSES && host.status.session > 0;
             host.metadata.revision = self.revision;
-            self.objects.insert((Kind::Host, host.metadata.uid.0), Arc::new(Object::Host(host)));
+            self.replace(host.into());
         }
     }
 
@@ -176,7 +176,7 @@ impl State {
         for mut volume in volumes {
             volume.status.made = true;
             volume.metadata.revision = self.revision;
-            self.objects.insert((Kind::Volume, volume.metadata.uid.0), Arc::new(Object::Volume(volume)));
+            self.replace(volume.into());
         }
     }
 
@@ -251,6 +251,14 @@ impl State {
     }
 
     fn take_in(&mut self, object: Object) {
-        crate::snapshot::insert(self, Arc::new(object));
+        crate::snapshot::insert(self, &Arc::new(object));
+    }
+
+    /// For changes that concern no other index than that for lookups.
+    fn replace(&mut self, object: Object) {
+        let (key, new) = ((object.kind(), object.uid()), Arc::new(object));
+        let old = self.objects.get(&key).cloned();
+        self.objects.insert(key, Arc::clone(&new));
+        crate::lookup::follow(self, old.as_deref(), Some(&new));
     }
 }

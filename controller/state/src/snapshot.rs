@@ -147,7 +147,7 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
             (state.index, state.time, state.revision) = (index, time, revision);
             state.history = History::starting_at(revision);
         }
-        Line::Object(object) => insert(state, object),
+        Line::Object(object) => insert(state, &object),
         Line::Fence(vm, fence) => state.fences.insert(vm, fence),
         Line::Order(task, order) => state.orders.insert(task, order),
         Line::Token(sha256, token) => state.tokens.insert(sha256, token),
@@ -164,26 +164,26 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-pub(crate) fn insert(state: &mut State, object: Arc<Object>) {
+pub(crate) fn insert(state: &mut State, object: &Arc<Object>) {
     let key = (object.kind(), object.uid());
-    for host in hosts_of(&object) {
-        match &*object {
+    for host in hosts_of(object) {
+        match &**object {
             Object::Vm(vm) => state.by_host.insert((host, vm.metadata.uid)),
             Object::Migration(m) => state.moves.insert((host, m.metadata.uid)),
             _ => {}
         }
     }
-    if let Object::Snapshot(snapshot) = &*object {
+    if let Object::Snapshot(snapshot) = &**object {
         state.kept.insert((snapshot.spec.vm, snapshot.metadata.uid));
     }
-    if is_active(&object) {
+    if is_active(object) {
         state.active.insert(key);
     }
-    state.labels.follow(None, Some(&object));
-    addresses::follow(&mut state.macs, None, Some(&object));
-    crate::claims::follow(&mut state.claims, None, Some(&object));
-    own_names::follow(&mut state.own_names, None, Some(&object));
-    state.event_count += usize::from(key.0 == Kind::Event);
+    state.labels.follow(None, Some(object));
+    addresses::follow(&mut state.macs, None, Some(object));
+    crate::claims::follow(&mut state.claims, None, Some(object));
+    own_names::follow(&mut state.own_names, None, Some(object));
     state.names.insert((key.0, Listed(object.name().clone())), key.1);
-    state.objects.insert(key, object);
+    state.objects.insert(key, Arc::clone(object));
+    crate::lookup::follow(state, None, Some(object));
 }

@@ -18,11 +18,15 @@ use crate::addresses::ByMac;
 use crate::answers::Answers;
 use crate::changes::History;
 use crate::claims::Claims;
+use crate::lookup::Lookups;
+pub use crate::orders::OrderFor;
+use crate::orders::Orders;
 use crate::own_names::OwnNames;
 use crate::owners::Owners;
 use crate::rules::LabelIndex;
 use crate::tracked::{Tracked, TrackedSet, TrackedWhole, Undo};
 use crate::trust::Trust;
+use crate::visits;
 
 /// All objects of the cluster and what belongs to them. Cloning is O(1) and gives a snapshot that never changes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,10 +52,9 @@ pub struct State {
     pub(crate) macs: ByMac,
     /// VMs by what their ports hold.
     pub(crate) claims: Claims,
-    /// Number of events among the objects.
-    pub(crate) event_count: usize,
+    pub(crate) lookups: Lookups,
     pub(crate) fences: Tracked<VmId, Fence>,
-    pub(crate) orders: Tracked<TaskId, OrderFor>,
+    pub(crate) orders: Orders,
     pub(crate) tokens: Tracked<String, Token>,
     pub(crate) trust: TrackedWhole<Trust>,
     /// The last numeric id that a VM was given.
@@ -94,17 +97,6 @@ pub struct Fence {
     pub highest: Incarnation,
     /// The incarnation that runs, or ran, on the source of the VM's last migration.
     pub source: Incarnation,
-}
-
-/// The process that a one-shot act, such as a reboot, was ordered for. It is done to no other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OrderFor {
-    /// The VM.
-    pub vm: VmId,
-    /// The host that runs the process.
-    pub host: HostId,
-    /// The incarnation of the process.
-    pub incarnation: Incarnation,
 }
 
 /// Role and expiry of an unused join token. The token itself is not stored, only its hash.
@@ -218,6 +210,7 @@ impl State {
     /// The object of that kind and uid.
     #[must_use]
     pub fn object(&self, kind: Kind, uid: Uuid) -> Option<&Arc<Object>> {
+        visits::record();
         self.objects.get(&(kind, uid))
     }
 
@@ -242,13 +235,13 @@ impl State {
 
     /// All objects of a kind, by uid. Events come in the order in which they happened.
     pub fn objects_of(&self, kind: Kind) -> impl DoubleEndedIterator<Item = &Arc<Object>> {
-        self.objects.range(whole(kind)).map(|(_, object)| object)
+        self.objects.range(whole(kind)).map(|(_, object)| object).inspect(|_| visits::record())
     }
 
     /// The object of that type and uid.
     #[must_use]
     pub fn get<T: Typed>(&self, id: T::Id) -> Option<&T> {
-        T::of(self.objects.get(&(T::KIND, T::raw(id)))?)
+        T::of(self.object(T::KIND, T::raw(id))?)
     }
 
     /// The object of that type and name.
@@ -259,7 +252,7 @@ impl State {
 
     /// Every object of that type, by uid.
     pub fn all<T: Typed>(&self) -> impl DoubleEndedIterator<Item = &T> {
-        self.objects.range(whole(T::KIND)).filter_map(|(_, object)| T::of(object))
+        self.objects_of(T::KIND).filter_map(|object| T::of(object))
     }
 
     /// VMs bound to a host: only these may run there.
@@ -292,6 +285,11 @@ impl State {
     /// Tasks that are not over.
     pub fn active_tasks(&self) -> impl Iterator<Item = &Task> {
         self.active_uids(Kind::Task).filter_map(|uid| self.task(TaskId(uid)))
+    }
+
+    /// Tasks whose act a host was ordered to do.
+    pub fn host_tasks(&self, host: HostId) -> impl Iterator<Item = &Task> {
+        self.orders.of_host(host).filter_map(|task| self.task(task))
     }
 
     /// Uids of the active objects of a kind; see `is_active` in `draft`.
@@ -336,7 +334,20 @@ impl State {
     }
 
     fn each_tracked(&mut self, act: fn(&mut dyn Undo)) {
-        let Self { objects, names, by_host, moves, kept, own_names, active, labels, macs, claims, .. } = self;
+        let Self {
+            objects,
+            names,
+            by_host,
+            moves,
+            kept,
+            own_names,
+            active,
+            labels,
+            macs,
+            claims,
+            lookups,
+            ..
+        } = self;
         let Self {
             fences,
             orders,
@@ -351,10 +362,10 @@ impl State {
             ..
         } = self;
         let [carried, avoided] = labels.tracked();
-        let all: [&mut dyn Undo; 21] = [
-            objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, orders,
-            trust, tokens, owners, passwords, bearers, usage, promised, claims, last_vm_id,
+        let all: [&mut dyn Undo; 20] = [
+            objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, trust,
+            tokens, owners, passwords, bearers, usage, promised, claims, last_vm_id,
         ];
-        all.into_iter().for_each(act);
+        all.into_iter().chain(orders.tracked()).chain(lookups.tracked()).for_each(act);
     }
 }

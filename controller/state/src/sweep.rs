@@ -65,10 +65,6 @@ impl State {
             || self.count(Kind::Recommendation) > ENDED_RECOMMENDATIONS_MAX + SWEEP_SLACK
                 && ended_recommendations(self).len() > ENDED_RECOMMENDATIONS_MAX + SWEEP_SLACK
     }
-
-    fn count(&self, kind: Kind) -> usize {
-        self.objects_of(kind).count()
-    }
 }
 
 pub(crate) fn sweep(draft: &mut Draft) {

@@ -4,6 +4,7 @@
 //! backups, snapshots and tasks that were made from it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::event::EventLevel;
@@ -12,7 +13,7 @@ use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 
 use crate::draft::{Draft, refuse_stale};
 use crate::vm::refuse_deleting;
-use crate::{Rejected, State, ha};
+use crate::{Lookup, Rejected, State, ha};
 
 /// The kinds of objects that can contain the name of a VM. Volumes do too, but follow their VMs by themselves.
 const REFERRING: [Kind; 7] =
@@ -28,12 +29,23 @@ pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) ->
     vm.metadata.name = to.clone();
     draft.event(EventLevel::Normal, "VmRenamed", &vm, format!("it was called {}", before.metadata.name));
     draft.put(vm);
-    let all = REFERRING.into_iter().flat_map(|kind| draft.state.objects_of(kind));
+    let all = REFERRING.into_iter().flat_map(|kind| candidates(draft.state, kind, &before));
     let changed: Vec<Object> = all.filter_map(|object| with_new_name(object, &before, to)).collect();
     changed.into_iter().for_each(|object| draft.put(object));
     // Another VM may have been waiting for one of this name.
     let after = before.spec.ha.as_ref().map(|ha| &ha.after);
     after.map_or(Ok(()), |after| ha::refuse_circle(draft.state, &before.spec.project, after, to))
+}
+
+/// At least those objects of a kind that refer to the VM.
+fn candidates<'a>(state: &'a State, kind: Kind, vm: &Vm) -> Vec<&'a Arc<Object>> {
+    match kind {
+        Kind::Backup | Kind::Migration | Kind::Task => {
+            state.lookup_objects(kind, Lookup::About(vm.metadata.uid.0)).collect()
+        }
+        Kind::Vm => state.lookup_objects(kind, Lookup::Project(vm.spec.project.clone())).collect(),
+        _ => state.objects_of(kind).collect(),
+    }
 }
 
 /// Refuses while work is under way that has taken the old name along.

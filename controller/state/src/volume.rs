@@ -273,7 +273,7 @@ fn refuse_held(state: &State, volume: &Volume, what: &str) -> Result<(), Rejecte
     let (name, uid) = (&volume.metadata.name, volume.metadata.uid.to_string());
     let held = volume.status.vms.first().map(|holder| disks::volume::why(state, holder, name));
     let by_path = || {
-        let named = state.vms().find(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
+        let named = state.vms_with_paths().find(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
         named.map(|vm| format!("VM {} names its file by its path", vm.metadata.name))
     };
     let Some(why) = held.or_else(by_path) else { return Ok(()) };

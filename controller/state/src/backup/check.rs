@@ -5,7 +5,7 @@
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus, CheckedBackup, CheckedBackups};
 use dunlin_model::event::EventLevel;
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::{BackupId, ErrorCode, Level, Name, PoolId, TaskId, Timestamp};
+use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Timestamp};
 
 use super::named;
 use crate::draft::Draft;
@@ -118,7 +118,7 @@ fn adopted(
     found: &Backup,
 ) -> Result<Option<Backup>, Rejected> {
     let is_doomed = draft.state.pools().any(|pool| pool.status.discard.contains(&one.uid.0));
-    if is_doomed || draft.state.backups().count() >= Backup::COUNT_MAX {
+    if is_doomed || draft.state.count(Kind::Backup) >= Backup::COUNT_MAX {
         return Ok(None);
     }
     let name = match draft.state.backup_named(&found.metadata.name) {

@@ -11,7 +11,7 @@ use dunlin_model::{Kind, Name, PoolId, Timestamp, VmId};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State};
+use crate::{Lookup, Rejected, State};
 
 impl State {
     /// Has the schedule a selector that matches no VM? That is often a typing error.
@@ -31,15 +31,15 @@ fn expired<'a>(
     vm: Option<VmId>,
     next: Option<Timestamp>,
 ) -> Vec<&'a Backup> {
-    let Some(pool) = state.pool_named(&like.pool) else { return Vec::new() };
+    let Some((pool, vm)) = state.pool_named(&like.pool).zip(vm) else { return Vec::new() };
     let schedule = like.schedule.as_ref();
     let plan = schedule.map_or(pool.spec.backups.as_ref(), |name| pool.spec.schedules.get(name));
     let Some(keep) = plan.map(|plan| plan.keep) else { return Vec::new() };
     let is_one = |backup: &&Backup| {
         let is_of_schedule = backup.spec.expires && backup.spec.schedule.as_ref() == schedule;
-        is_of_schedule && backup.spec.pool == like.pool && backup.status.vm == vm
+        is_of_schedule && backup.spec.pool == like.pool
     };
-    let mut ours: Vec<&Backup> = state.backups().filter(is_one).collect();
+    let mut ours: Vec<&Backup> = state.lookup(Lookup::About(vm.0)).filter(is_one).collect();
     let ready = ours.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
     let taken = ready.filter_map(|backup| Some((backup.status.taken?, backup.spec.utc_offset_min)));
     let kept = keep.kept(&taken.chain(next.map(|at| (at, like.utc_offset_min))).collect());

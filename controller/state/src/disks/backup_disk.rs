@@ -6,7 +6,7 @@ use dunlin_model::backup::{Backup, BackupPhase};
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat, DiskSource, Vm, VmPhase, VmSpec};
 use dunlin_model::{Invalid, Level, Name};
 
-use crate::{Rejected, State};
+use crate::{Lookup, Rejected, State};
 
 /// Had the spec this disk before?
 fn had(before: Option<&VmSpec>, disk: &Disk) -> bool {
@@ -95,6 +95,5 @@ pub(crate) fn keep_named(vm: &mut Vm, spec: &VmSpec) {
 
 /// A VM with a disk that is still to be made from this backup.
 pub(crate) fn awaiting<'a>(state: &'a State, backup: &Name) -> Option<&'a Vm> {
-    let waits = |vm: &&Vm| vm.status.restoring.contains(backup) && vm.status.phase != VmPhase::Deleting;
-    state.vms().find(waits)
+    state.lookup::<Vm>(Lookup::Restoring(backup.clone())).find(|vm| vm.status.phase != VmPhase::Deleting)
 }

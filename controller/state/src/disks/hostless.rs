@@ -9,7 +9,7 @@ use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{HostId, Level, Name};
 
 use super::had_host;
-use crate::State;
+use crate::{Lookup, State};
 
 impl State {
     /// Is the VM off, with all that it has on storage that hosts share?
@@ -79,8 +79,6 @@ impl State {
 
     /// The same for all VMs, each with its VM.
     pub fn all_stand_ins(&self) -> impl Iterator<Item = (HostId, &Vm)> {
-        let mut last = None;
-        let vms = self.kept.iter().map(|(vm, _)| *vm).filter(move |vm| last.replace(*vm) != Some(*vm));
-        vms.filter_map(|vm| self.vm(vm)).flat_map(|vm| self.stand_ins(vm).map(move |host| (host, vm)))
+        self.lookup(Lookup::OffWithSnapshots).flat_map(|vm| self.stand_ins(vm).map(move |host| (host, vm)))
     }
 }

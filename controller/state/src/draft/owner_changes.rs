@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use dunlin_model::{Kind, Object, Revision, VmId};
 
-use crate::State;
 use crate::changes::{Change, Owner, Transfer};
+use crate::{Lookup, State};
 
 /// The change of an object. `before` is the object as it was, if it had another project or name then.
 pub(super) fn change(
@@ -43,14 +43,8 @@ fn dependents<'a>(state: &'a State, object: &Object) -> impl Iterator<Item = &'a
         _ => &[],
     };
     let uid = object.uid();
-    // Snapshots have an index, and there are few of the others: ended ones are swept.
     let snapshots =
         state.snapshots_of(VmId(uid)).filter_map(|kept| state.object(Kind::Snapshot, kept.metadata.uid.0));
-    let others = kinds.iter().flat_map(|kind| state.objects_of(*kind)).filter(move |other| match &***other {
-        Object::Migration(migration) => migration.spec.vm.0 == uid,
-        Object::Task(task) => task.spec.uid == uid,
-        Object::Recommendation(found) => found.spec.vm.0 == uid,
-        _ => false,
-    });
+    let others = kinds.iter().flat_map(move |kind| state.lookup_objects(*kind, Lookup::About(uid)));
     snapshots.chain(others)
 }

@@ -9,7 +9,7 @@ use dunlin_model::volume::Volume;
 use dunlin_model::{Invalid, Name};
 
 use super::seen_by;
-use crate::{Rejected, State};
+use crate::{Lookup, Rejected, State};
 
 /// Refuses a target that another pool has, because nothing would keep the volumes of both apart.
 pub(super) fn refuse_shared_target(state: &State, pool: &Pool) -> Result<(), Rejected> {
@@ -34,7 +34,7 @@ impl State {
         if pool.spec.iscsi.is_none() {
             return Vec::new();
         }
-        let here = self.volumes().filter(|volume| volume.spec.pool == pool.metadata.name);
+        let here = self.lookup::<Volume>(Lookup::Lun).filter(|volume| volume.spec.pool == pool.metadata.name);
         let volumes: BTreeMap<u16, &Name> =
             here.filter_map(|volume| Some((volume.spec.lun?, &volume.metadata.name))).collect();
         let named = |lun: &Lun| {
@@ -46,7 +46,8 @@ impl State {
 
     /// The volume that a LUN of a pool is.
     pub(crate) fn volume_of_lun(&self, pool: &Name, number: u16) -> Option<&Volume> {
-        self.volumes().find(|volume| volume.spec.lun == Some(number) && volume.spec.pool == *pool)
+        self.lookup::<Volume>(Lookup::Lun)
+            .find(|volume| volume.spec.lun == Some(number) && volume.spec.pool == *pool)
     }
 }
 
@@ -78,5 +79,5 @@ pub(super) fn resized(state: &State) -> Vec<Volume> {
         volume.metadata.generation = volume.metadata.generation.next();
         Some(volume)
     };
-    state.volumes().filter_map(resized).collect()
+    state.lookup(Lookup::Lun).filter_map(resized).collect()
 }

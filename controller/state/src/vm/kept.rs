@@ -90,7 +90,10 @@ fn remover(state: &State, vm: &Vm, disk: &Name) -> Result<HostId, Rejected> {
         return Err(Invalid::new("spec.act.disk", problem, allowed).into());
     };
     let files = [".", "+"].map(|next| format!("{}/{disk}{next}", vm.metadata.uid));
-    if state.vms().any(|other| other.spec.paths().any(|path| files.iter().any(|file| path.contains(file)))) {
+    if state
+        .vms_with_paths()
+        .any(|other| other.spec.paths().any(|path| files.iter().any(|file| path.contains(file))))
+    {
         let message = format!("a VM has the file of disk {disk} by its path; remove it from that VM first");
         return Err(Rejected::new(ErrorCode::InUse, message));
     }

@@ -116,7 +116,7 @@ fn a_vm_keeps_only_what_it_has() {
     let revert = Write::CreateTask { uid: TaskId(uid("revert")), name: name("revert"), spec: task };
     let may_revert = |fleet: &Fleet| {
         let mut state = fleet.state.clone();
-        snapshot::insert(&mut state, snapshot.clone().into());
+        snapshot::insert(&mut state, &snapshot.clone().into());
         state.asked(&revert).allow(&grants(fleet, "t-ada"), &state).map_err(|refused| refused.code)
     };
     assert_eq!(may_revert(&fleet), Ok(()));

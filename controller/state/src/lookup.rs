@@ -1,0 +1,196 @@
+//! An index of objects by what they are searched for, and their numbers, so that no event costs a scan of the cluster.
+//!
+//! It is derived from the objects and never stored, so a new [`Lookup`] needs no feature level. Results come in the order of their uids, as
+//! those of a scan do.
+
+use std::sync::Arc;
+
+use dunlin_model::backup::BackupPhase;
+use dunlin_model::host::Host;
+use dunlin_model::snapshot::SnapshotPhase;
+use dunlin_model::vm::{Vm, VncPort};
+use dunlin_model::{HostId, Kind, Name, Object, VmId, listing};
+use uuid::Uuid;
+
+use crate::tracked::{Tracked, TrackedSet, Undo};
+use crate::{State, Typed};
+
+/// What objects are searched for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lookup {
+    /// VMs in a project.
+    Project(Name),
+    /// VMs in a phase, by its number. Also backups that are being made.
+    Phase(usize),
+    /// Backups, migrations, recommendations and tasks, by the uid of the object that they are about.
+    About(Uuid),
+    /// Backups by the name of their VM.
+    VmName(Name),
+    /// VMs that need this backup until they run.
+    Restoring(Name),
+    /// VMs that name a file by its path.
+    Paths,
+    /// VMs with a start order.
+    StartOrder,
+    /// VMs whose display has a fixed port.
+    FixedDisplay,
+    /// VMs that have snapshots and no host.
+    OffWithSnapshots,
+    /// Snapshots that are being deleted, and that only this host has.
+    DoomedOn(HostId),
+    /// Migrations that have copied disks.
+    CopiedDisks,
+    /// Volumes that are LUNs.
+    Lun,
+    /// Hosts whose lease is revoked in a storage pool.
+    Revoked,
+    /// Hosts that report a problem of a storage pool.
+    PoolProblem,
+    /// Hosts that report files which they have removed from a storage pool.
+    Discarded,
+}
+
+/// Kind, project or None for all, and phase.
+type Counted = (Kind, Option<Name>, Option<usize>);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Lookups {
+    entries: TrackedSet<(Kind, Lookup, Uuid)>,
+    /// Without zeros.
+    counts: Tracked<Counted, usize>,
+}
+
+impl Lookups {
+    pub(crate) fn tracked(&mut self) -> [&mut dyn Undo; 2] {
+        [&mut self.entries, &mut self.counts]
+    }
+
+    fn count(&mut self, object: &Object, change: isize) {
+        for project in object.project().cloned().map(Some).into_iter().chain([None]) {
+            let key = (object.kind(), project, listing::phase(object));
+            match self.counts.get(&key).copied().unwrap_or(0).saturating_add_signed(change) {
+                0 => drop(self.counts.remove(&key)),
+                count => self.counts.insert(key, count),
+            }
+        }
+    }
+}
+
+/// Updates the index after a change of an object, which is already stored.
+pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Object>) {
+    let Some(object) = new.or(old) else { return };
+    let index = &mut state.lookups;
+    let entry = |lookup: &Lookup| (object.kind(), lookup.clone(), object.uid());
+    let [had, has] = [old, new].map(|object| object.map(lookups).unwrap_or_default());
+    had.iter().filter(|one| !has.contains(one)).for_each(|one| index.entries.remove(&entry(one)));
+    has.iter().filter(|one| !had.contains(one)).for_each(|one| index.entries.insert(entry(one)));
+
+    let [was, is] = [old, new].map(|object| object.map(|object| (object.project(), listing::phase(object))));
+    if was != is {
+        old.into_iter().for_each(|old| index.count(old, -1));
+        new.into_iter().for_each(|new| index.count(new, 1));
+    }
+    match object {
+        Object::Vm(vm) => follow_snapshots(state, vm.metadata.uid),
+        Object::Snapshot(snapshot) => follow_snapshots(state, snapshot.spec.vm),
+        _ => {}
+    }
+}
+
+/// The one lookup that depends on two kinds of objects.
+fn follow_snapshots(state: &mut State, vm: VmId) {
+    let entry = (Kind::Vm, Lookup::OffWithSnapshots, vm.0);
+    if state.snapshots_of(vm).next().is_some() && state.vm(vm).is_some_and(|vm| vm.status.host.is_none()) {
+        state.lookups.entries.insert(entry);
+    } else if state.lookups.entries.contains(&entry) {
+        // A removal copies shared nodes even if it finds nothing.
+        state.lookups.entries.remove(&entry);
+    }
+}
+
+fn lookups(object: &Object) -> Vec<Lookup> {
+    match object {
+        Object::Vm(vm) => of_vm(vm),
+        Object::Host(host) => of_host(host),
+        Object::Backup(backup) => present([
+            backup.status.vm.map(|vm| Lookup::About(vm.0)),
+            Some(Lookup::VmName(backup.spec.vm_name.clone())),
+            (backup.status.phase == BackupPhase::Creating)
+                .then_some(Lookup::Phase(BackupPhase::Creating as usize)),
+        ]),
+        Object::Migration(migration) => present([
+            Some(Lookup::About(migration.spec.vm.0)),
+            migration
+                .status
+                .figures
+                .is_some_and(|figures| figures.disk_bytes > 0)
+                .then_some(Lookup::CopiedDisks),
+        ]),
+        Object::Snapshot(snapshot) if snapshot.status.phase == SnapshotPhase::Deleting => {
+            present([snapshot.status.host.map(Lookup::DoomedOn)])
+        }
+        Object::Recommendation(recommendation) => vec![Lookup::About(recommendation.spec.vm.0)],
+        Object::Task(task) => vec![Lookup::About(task.spec.uid)],
+        Object::Volume(volume) if volume.spec.lun.is_some() => vec![Lookup::Lun],
+        _ => Vec::new(),
+    }
+}
+
+fn of_vm(vm: &Vm) -> Vec<Lookup> {
+    let mut all = present([
+        Some(Lookup::Project(vm.spec.project.clone())),
+        Some(Lookup::Phase(vm.status.phase as usize)),
+        vm.spec.paths().next().is_some().then_some(Lookup::Paths),
+        vm.spec.start_order.is_some().then_some(Lookup::StartOrder),
+        vm.spec.vnc.as_ref().is_some_and(|vnc| vnc.port != VncPort::Auto).then_some(Lookup::FixedDisplay),
+    ]);
+    all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
+    all
+}
+
+fn of_host(host: &Host) -> Vec<Lookup> {
+    let pools = &host.status.capabilities.pools;
+    present([
+        (!host.status.lease.revoked_in.is_empty()).then_some(Lookup::Revoked),
+        pools.values().any(|seen| !seen.problem.is_empty()).then_some(Lookup::PoolProblem),
+        pools.values().any(|seen| !seen.discarded.is_empty()).then_some(Lookup::Discarded),
+    ])
+}
+
+fn present<const N: usize>(lookups: [Option<Lookup>; N]) -> Vec<Lookup> {
+    lookups.into_iter().flatten().collect()
+}
+
+impl State {
+    /// The objects of a kind that a lookup finds.
+    pub fn lookup_objects(&self, kind: Kind, lookup: Lookup) -> impl Iterator<Item = &Arc<Object>> {
+        let range = (kind, lookup.clone(), Uuid::nil())..=(kind, lookup, Uuid::max());
+        self.lookups.entries.range(range).filter_map(|(kind, _, uid)| self.object(*kind, *uid))
+    }
+
+    /// The objects of a type that a lookup finds.
+    pub fn lookup<T: Typed>(&self, lookup: Lookup) -> impl Iterator<Item = &T> {
+        self.lookup_objects(T::KIND, lookup).filter_map(|object| T::of(object))
+    }
+
+    /// The VMs that name a file by its path.
+    pub fn vms_with_paths(&self) -> impl Iterator<Item = &Vm> {
+        self.lookup(Lookup::Paths)
+    }
+
+    /// The number of objects of a kind.
+    #[must_use]
+    pub fn count(&self, kind: Kind) -> usize {
+        self.count_by_phase(kind, None).map(|(_, count)| count).sum()
+    }
+
+    /// The same for each phase that has any, in one project or in all.
+    pub fn count_by_phase(
+        &self,
+        kind: Kind,
+        project: Option<Name>,
+    ) -> impl Iterator<Item = (Option<usize>, usize)> {
+        let range = (kind, project.clone(), None)..=(kind, project, Some(usize::MAX));
+        self.lookups.counts.range(range).map(|((.., phase), count)| (*phase, *count))
+    }
+}
