@@ -13,13 +13,8 @@ use dunlin_state::State;
 pub fn is_awaited(state: &State, host: HostId, told: Option<&DesiredSet>) -> bool {
     let mut migrations = state.host_migrations(host);
     migrations.any(|migration| migration.status.phase != MigrationPhase::Planned)
-        || moves_disk(state, host)
+        || state.host_tasks(host).any(|task| matches!(task.spec.act, Act::MoveDisk { .. }))
         || state.host_vms(host).any(|vm| is_to_start(vm, told))
-}
-
-fn moves_disk(state: &State, host: HostId) -> bool {
-    let mut moves = state.active_tasks().filter(|task| matches!(task.spec.act, Act::MoveDisk { .. }));
-    moves.any(|task| state.order_of(task.metadata.uid).is_some_and(|order| order.host == host))
 }
 
 /// Has the host not been told of this start yet?

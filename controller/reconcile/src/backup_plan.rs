@@ -2,7 +2,7 @@
 //!
 //! What is started follows from the state and the hour, and the uids contain nothing random: so a new leader starts nothing twice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
 use dunlin_model::backup_plan::{BackupPlan, DEFAULT_SCHEDULE, ScheduleStatus};
@@ -11,11 +11,11 @@ use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::vm::{Disk, DiskSource, Vm, VmPhase};
 use dunlin_model::{
-    BackupId, Generation, Incarnation, Labels, Level, Metadata, Name, Revision, Timestamp, VmId,
+    BackupId, Generation, Incarnation, Labels, Level, Metadata, Name, PoolId, Revision, Timestamp, VmId,
 };
 use dunlin_state::answers::ANSWER_LIFETIME_MS;
 use dunlin_state::command::ObjectWrite;
-use dunlin_state::{Command, Stamp, State, Write, apply};
+use dunlin_state::{Command, Lookup, Stamp, State, Write, apply};
 use uuid::Uuid;
 
 use super::backup_upkeep::{self, RETRY_MS, TRIES_MAX};
@@ -25,19 +25,50 @@ use super::drain::uid_of;
 pub(super) const LOOK_EVERY_MS: u64 = 10_000;
 /// Number of running backups on one host: as many as it makes at the same time. The snapshot of one that has to wait keeps growing.
 const PER_HOST_MAX: usize = 2;
-/// Number of backups started at once: the leader has other things to do at midnight, too.
-const BEGUN_MAX: usize = 8;
+/// Number of backups started in one step: a quarter of the proposals that a leader has under way.
+const BEGUN_MAX: usize = 128;
+/// Number of overdue VMs that a pool lists: they are one write.
+const OVERDUE_MAX: usize = 1_000;
 /// Number of missed turns after which a backup counts as overdue: one may fail, and be made with the next.
 const OVERDUE_TURNS: u64 = 2;
 /// Number of skipped VMs that a schedule lists: those of all schedules of a pool are one write.
 const SKIPPED_MAX: usize = 500;
 
-/// The backups that exist, and those that are being started.
+/// Pool, schedule and VM of a backup that is due.
+type Due = (PoolId, Option<Name>, VmId);
+
+/// Backups that are due, by the host whose other backups they wait for. Without it they would wait for the next search.
+#[derive(Debug, Default)]
+pub(super) struct Queue(BTreeMap<Option<Name>, VecDeque<Due>>);
+
+impl Queue {
+    /// Starts backups on the hosts that have finished others.
+    pub(super) fn step(&mut self, state: &State, now: Timestamp, commands: &mut Vec<Command>) {
+        if self.0.is_empty() {
+            return;
+        }
+        let mut look = Look::new(state, now);
+        self.0.retain(|host, waiting| {
+            while !look.must_wait(host.as_ref())
+                && let Some((pool, schedule, vm)) = waiting.pop_front()
+            {
+                look.resume(pool, schedule.as_ref(), vm);
+            }
+            !waiting.is_empty()
+        });
+        for (host, waiting) in look.queue.0 {
+            self.0.entry(host).or_default().extend(waiting);
+        }
+        commands.extend(look.begun.into_values());
+    }
+}
+
+/// The backups that are being made, and those that are being started.
 struct Look<'a> {
     state: &'a State,
     now: Timestamp,
-    /// Backups by storage pool and VM.
-    made: BTreeMap<(&'a Name, VmId), Vec<&'a Backup>>,
+    /// The backups that have to wait.
+    queue: Queue,
     /// Number of running backups by host.
     busy: BTreeMap<Name, usize>,
     /// VMs that are being backed up, to any pool.
@@ -75,13 +106,14 @@ enum Standing {
     Skipped(String),
 }
 
-pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
+/// Searches all schedules. Returns the backups that could not be started yet.
+pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) -> Queue {
     let is_planned = |pool: &&Pool| {
         pool.spec.plans().next().is_some() || pool.status.planned.is_some() || !pool.status.overdue.is_empty()
     };
     let pools: Vec<&Pool> = state.pools().filter(is_planned).collect();
     if pools.is_empty() {
-        return;
+        return Queue::default();
     }
     let mut look = Look::new(state, now);
     for pool in pools {
@@ -105,6 +137,7 @@ pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
         commands.extend(due.and_then(|due| backup_upkeep::reclaim(state, now, pool, *due)));
     }
     commands.extend(look.begun.into_values());
+    look.queue
 }
 
 impl<'a> Schedule<'a> {
@@ -153,18 +186,22 @@ impl<'a> Schedule<'a> {
 
 impl<'a> Look<'a> {
     fn new(state: &'a State, now: Timestamp) -> Self {
-        let mut made: BTreeMap<(&Name, VmId), Vec<&Backup>> = BTreeMap::new();
         let (mut busy, mut under_way) = (BTreeMap::<Name, usize>::new(), BTreeSet::new());
-        for backup in state.backups() {
-            if let Some(vm) = backup.status.vm {
-                made.entry((&backup.spec.pool, vm)).or_default().push(backup);
-            }
-            if let (BackupPhase::Creating, Some(host)) = (backup.status.phase, &backup.status.host_name) {
+        for backup in state.lookup::<Backup>(Lookup::Phase(BackupPhase::Creating as usize)) {
+            if let Some(host) = &backup.status.host_name {
                 *busy.entry(host.clone()).or_default() += 1;
                 under_way.extend(backup.status.vm);
             }
         }
-        Self { state, now, made, busy, under_way, begun: BTreeMap::new(), full: BTreeMap::new() }
+        Self {
+            state,
+            now,
+            queue: Queue::default(),
+            busy,
+            under_way,
+            begun: BTreeMap::new(),
+            full: BTreeMap::new(),
+        }
     }
 
     /// Starts the backups of a schedule that are due, and returns its status. Adds the VMs whose backups are overdue, and why.
@@ -174,8 +211,7 @@ impl<'a> Look<'a> {
         status.selects_nothing = state.selects_no_vm(schedule.plan);
         let mut before = std::mem::take(&mut status.skipped);
         for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(vm)) {
-            let (name, key) = (&vm.metadata.name, (&schedule.pool.metadata.name, vm.metadata.uid));
-            let made = self.made.get(&key).cloned().unwrap_or_default();
+            let (name, made) = (&vm.metadata.name, backups_of(state, schedule.pool, vm));
             let skipped = match self.look_at(schedule, vm, &made) {
                 Standing::Served => None,
                 Standing::Waits => before.remove(name).or_else(|| missed_turn(schedule, &made)),
@@ -184,7 +220,7 @@ impl<'a> Look<'a> {
             let good = made.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);
             let taken = good.filter_map(|backup| backup.status.taken);
             let since = taken.fold(schedule.since.max(vm.metadata.created), Timestamp::max);
-            if self.now.millis_since(since) > schedule.overdue_ms {
+            if self.now.millis_since(since) > schedule.overdue_ms && overdue.len() < OVERDUE_MAX {
                 overdue.insert(name.clone(), skipped.clone().unwrap_or_else(|| "none was made".to_owned()));
             }
             if let Some(why) = skipped.filter(|_| status.skipped.len() < SKIPPED_MAX) {
@@ -230,28 +266,35 @@ impl<'a> Look<'a> {
 
     /// Starts a backup, unless it has to wait or would be refused.
     fn begin(&mut self, schedule: &Schedule<'a>, vm: &Vm, tries: usize) -> Standing {
-        if self.begun.len() >= BEGUN_MAX
-            || self.begun.contains_key(&vm.metadata.uid)
-            || vm.status.host_name.as_ref().is_some_and(|host| self.is_busy(host))
-        {
+        if self.begun.contains_key(&vm.metadata.uid) {
             return Standing::Waits;
+        }
+        if self.must_wait(vm.status.host_name.as_ref()) {
+            return self.enqueue(vm.status.host_name.clone(), schedule, vm);
         }
         let (pool, uid) = (schedule.pool, self.uid(schedule, vm, tries));
         let write =
             Write::Object(ObjectWrite::Create { uid, object: Box::new(schedule.backup(vm, uid).into()) });
-        let command = Command::Write { key: format!("backup-{uid}"), write };
+        let key = format!("backup-{uid}");
+        let command = Command::Write { key: key.clone(), write };
         // This avoids proposing every few seconds what would be refused.
-        let mut then = self.state.clone();
+        let mut then = self.state.for_dry_run();
         if let Err(refused) = apply(&mut then, &Stamp { index: 0, time: self.now }, &command) {
             return Standing::Skipped(refused.message);
         }
-        // If it is not there, it was made before, and somebody has deleted it.
-        let Some(begun) = then.backup(BackupId(uid)) else { return Standing::Served };
+        // If the write has an answer, the backup was made before, and somebody has deleted it.
+        let Some(begun) = then.backup(BackupId(uid)).filter(|_| self.state.answer(&key).is_none()) else {
+            return Standing::Served;
+        };
         if let Some(host) = begun.status.host_name.clone() {
-            if self.is_busy(&host) {
-                return Standing::Waits;
+            if self.must_wait(Some(&host)) {
+                return self.enqueue(Some(host), schedule, vm);
             }
-            if self.state.hosts_of_pool(pool).get(&host).is_some_and(HostPool::is_full) {
+            let seen = self
+                .state
+                .host_named(&host)
+                .and_then(|host| host.status.capabilities.pools.get(&pool.metadata.name));
+            if seen.is_some_and(HostPool::is_full) {
                 self.full.insert(&pool.metadata.name, schedule.due);
                 return Standing::Skipped(format!("storage pool {} is full", pool.metadata.name));
             }
@@ -276,8 +319,28 @@ impl<'a> Look<'a> {
         ])
     }
 
-    fn is_busy(&self, host: &Name) -> bool {
-        self.busy.get(host).is_some_and(|backups| *backups >= PER_HOST_MAX)
+    /// Has this step, or this host, no room for another backup?
+    fn must_wait(&self, host: Option<&Name>) -> bool {
+        let running = host.and_then(|host| self.busy.get(host));
+        self.begun.len() >= BEGUN_MAX || running.is_some_and(|backups| *backups >= PER_HOST_MAX)
+    }
+
+    fn enqueue(&mut self, host: Option<Name>, schedule: &Schedule<'_>, vm: &Vm) -> Standing {
+        let entry = (schedule.pool.metadata.uid, schedule.name.clone(), vm.metadata.uid);
+        self.queue.0.entry(host).or_default().push_back(entry);
+        Standing::Waits
+    }
+
+    /// Starts a backup from the queue, if it is still due. The next search reports one that is skipped.
+    fn resume(&mut self, pool: PoolId, schedule: Option<&Name>, vm: VmId) {
+        let Some((pool, vm)) = self.state.pool(pool).zip(self.state.vm(vm)) else { return };
+        let wanted = schedule.map_or(DEFAULT_SCHEDULE, Name::as_str);
+        let Some((name, plan)) = pool.spec.plans().find(|(name, _)| name.as_str() == wanted) else { return };
+        if has_data(vm)
+            && LabelSelector::parse(&plan.vms).is_ok_and(|selector| selector.matches(&vm.metadata.labels))
+        {
+            self.look_at(&Schedule::of(pool, &name, plan, self.now), vm, &backups_of(self.state, pool, vm));
+        }
     }
 }
 
@@ -304,4 +367,9 @@ fn named(vm: &Vm, due: Timestamp, uid: Uuid) -> Name {
     let (date, time) = digits.split_at_checked(8).unwrap_or((&digits, ""));
     let tail = format!("{date}-{time}-{:08x}", uid.as_fields().0);
     Name::with_tail(vm.metadata.name.as_str(), &tail).expect("digits and dashes can end a name")
+}
+
+fn backups_of<'a>(state: &'a State, pool: &Pool, vm: &Vm) -> Vec<&'a Backup> {
+    let all = state.lookup::<Backup>(Lookup::About(vm.metadata.uid.0));
+    all.filter(|backup| backup.spec.pool == pool.metadata.name).collect()
 }

@@ -371,3 +371,23 @@ fn a_pool_is_verified_by_its_schedule() {
     fleet.now += DAY_MS / 2;
     assert_eq!(upkeep(&mut fleet), verifies);
 }
+
+#[test]
+fn a_queued_backup_starts_when_its_host_is_free_and_only_if_still_selected() {
+    for (selector, expected) in [("", 1), ("tier=prod", 0)] {
+        let (mut fleet, mut commands) = (fleet(), Vec::new());
+        report(&mut fleet, "");
+        let mut queue = backup_plan::step(&fleet.state, Timestamp(fleet.now), &mut commands);
+        fleet.all_ok(&commands);
+        let mut resume = |fleet: &mut Fleet| {
+            let mut commands = Vec::new();
+            queue.step(&fleet.state, Timestamp(fleet.now), &mut commands);
+            fleet.all_ok(&commands);
+            commands.len()
+        };
+        assert_eq!(resume(&mut fleet), 0);
+        make_of(&mut fleet, "v10");
+        change(&mut fleet, |spec| spec.backups.as_mut().unwrap().vms = selector.to_owned());
+        assert_eq!([resume(&mut fleet), resume(&mut fleet), look(&mut fleet)], [expected, 0, 0]);
+    }
+}

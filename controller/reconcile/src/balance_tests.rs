@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::{Observed, balance};
 use crate::advise::{BalanceGoal, FleetView, balance_plan};
+use crate::mirror::Mirror;
 
 const START_MS: u64 = 1_800_000_000_000;
 
@@ -21,6 +22,10 @@ pub(super) struct Fleet {
     pub(super) state: State,
     pub(super) observed: Observed,
     index: u64,
+    /// Follows every test, and is compared with a rebuild.
+    mirror: Option<Mirror>,
+    /// Whether that and the invariants are checked after each command. Both read every object.
+    pub(super) is_checked: bool,
     pub(super) now: u64,
 }
 
@@ -64,7 +69,8 @@ impl Fleet {
     /// Places each guest on the host whose number `on` returns.
     pub(super) fn placed(mode: BalanceMode, on: fn(u64) -> u64) -> Self {
         let observed = Observed::new(Timestamp(START_MS));
-        let mut fleet = Self { state: State::new(), observed, index: 0, now: START_MS };
+        let mut fleet =
+            Self { state: State::new(), observed, index: 0, mirror: None, is_checked: true, now: START_MS };
         let uid = ClusterId(Uuid::from_u128(9));
         fleet.ok(&Command::FoundCluster {
             uid,
@@ -93,7 +99,14 @@ impl Fleet {
             apply(&mut self.state, &stamp, command)
                 .unwrap_or_else(|refused| panic!("{refused}: {command:?}"));
         }
+        if !self.is_checked {
+            return;
+        }
         invariant::check(&self.state).unwrap();
+        let (state, observed, now) = (&self.state, &self.observed, Timestamp(self.now));
+        self.mirror
+            .get_or_insert_with(|| Mirror::new(state, observed, now))
+            .assert_like_rebuild(state, observed, now);
     }
 
     pub(super) fn write(&mut self, write: Write) {

@@ -12,7 +12,7 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::Migration;
 use dunlin_model::vm::Vm;
-use dunlin_model::{HostId, Object, VmId};
+use dunlin_model::{HostId, Object, PoolId, VmId};
 use dunlin_state::State;
 
 use super::Observed;
@@ -78,6 +78,10 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
                 let vm = backup.status.vm.into_iter();
                 hosts.extend(vm.flat_map(|vm| stand_ins(before, vm).chain(stand_ins(now, vm))));
             }
+            // Every backup that expires changes its pool.
+            Object::Pool(pool) if is_same_for_all(before, now, pool.metadata.uid) => {
+                hosts.extend([before, now].into_iter().flat_map(|state| of_pool(state, pool.metadata.uid)));
+            }
             Object::Image(_) | Object::Pool(_) => return Concerned::All,
             // The keeper of each storage pool writes there what the templates are.
             Object::Template(_) => hosts.extend(now.pools().filter_map(|pool| pool.status.keeper)),
@@ -120,4 +124,20 @@ fn of_vm(vm: &Vm) -> impl Iterator<Item = HostId> {
 
 fn of_migration(migration: &Migration) -> impl Iterator<Item = HostId> {
     [migration.status.from, migration.status.to].into_iter().flatten()
+}
+
+/// Is that part of a pool unchanged which all hosts are sent?
+fn is_same_for_all(before: &State, now: &State, pool: PoolId) -> bool {
+    before.pool(pool).zip(now.pool(pool)).is_some_and(|(old, new)| {
+        (&old.metadata.name, &old.spec, old.status.prepared_by)
+            == (&new.metadata.name, &new.spec, new.status.prepared_by)
+    })
+}
+
+/// The hosts that work in a pool for the cluster.
+fn of_pool(state: &State, pool: PoolId) -> impl Iterator<Item = HostId> {
+    state
+        .pool(pool)
+        .into_iter()
+        .flat_map(|pool| pool.status.discard_on.values().copied().chain(pool.status.keeper))
 }

@@ -122,7 +122,7 @@ fn assignments(
 
 /// All files that VMs name by their paths. Few VMs do, and only a host that is to remove something needs them.
 fn named_paths(state: &State) -> Vec<(VmId, &str)> {
-    let stays = state.vms().filter(|vm| vm.status.phase != VmPhase::Deleting);
+    let stays = state.vms_with_paths().filter(|vm| vm.status.phase != VmPhase::Deleting);
     stays.flat_map(|vm| vm.spec.paths().map(move |path| (vm.metadata.uid, path))).collect()
 }
 
@@ -390,7 +390,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
         let (of_backup, backup) = backup::order(state, task).unzip();
         // What the act needs may be deleted together with its VM.
         let is_lost = (act.is_of_backups() && backup.is_none()) || disk_move::is_lost(state, task);
-        (order.host == host && *act != Act::Drain).then(|| ActOrder {
+        (*act != Act::Drain).then(|| ActOrder {
             task: state.id_on_host(task),
             vm: order.vm,
             incarnation: order.incarnation,
@@ -402,7 +402,7 @@ fn acts(state: &State, host: HostId) -> Vec<ActOrder> {
             pool: snapshot::discard_pool(state, task).or_else(|| snapshot::save_pool(state, task)).cloned(),
         })
     };
-    state.active_tasks().filter_map(order).chain(snapshot::removals(state, host)).collect()
+    state.host_tasks(host).filter_map(order).chain(snapshot::removals(state, host)).collect()
 }
 
 fn images(

@@ -19,7 +19,7 @@ use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{HostId, MigrationId, Name, TaskId, Timestamp, VmId};
 use dunlin_scheduler::evacuate::{Evacuation, Evacuee, Misfit, depart};
 use dunlin_scheduler::waves::{Step, location};
-use dunlin_state::{Command, State, Write};
+use dunlin_state::{Command, Lookup, State, Write};
 use uuid::Uuid;
 
 use super::convergence::percent;
@@ -331,9 +331,8 @@ fn since(task: &Task, host: HostId, migration: &Migration) -> bool {
 
 /// Drain migrations of this VM that had a destination and ended without moving it, since the task began.
 fn failures<'a>(state: &'a State, task: &'a Task, vm: &'a Vm) -> impl Iterator<Item = &'a Migration> {
-    state.migrations().filter(|m| {
-        m.spec.vm == vm.metadata.uid
-            && m.spec.cause == MigrationCause::Drain
+    state.lookup::<Migration>(Lookup::About(vm.metadata.uid.0)).filter(|m| {
+        m.spec.cause == MigrationCause::Drain
             && m.status.phase.is_terminal()
             && m.status.to.is_some()
             && since(task, HostId(task.spec.uid), m)

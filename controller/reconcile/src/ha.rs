@@ -4,6 +4,6 @@ pub(crate) mod confirm;
 mod monitor;
 pub(crate) mod order;
 pub(crate) mod restart;
-mod storage;
+pub(crate) mod storage;
 
 pub use monitor::{Action, BOOT_MS, Monitor};

@@ -3,8 +3,10 @@
 //! That alone starts no VM elsewhere, because nobody knows that it has ended: see [`crate::ha`]. `show_host_down` in
 //! `controller/state/src/reason.rs` decides what VMs show meanwhile.
 
-use dunlin_model::Timestamp;
+use std::collections::BTreeSet;
+
 use dunlin_model::host::HostPhase;
+use dunlin_model::{HostId, Kind, Timestamp};
 use dunlin_state::{Command, State};
 
 use super::Observed;
@@ -16,14 +18,25 @@ pub(super) const SESSION_GRACE_MS: u64 = 8_000;
 /// of the queue as Down, with their VMs, would slow them further.
 const RETURN_PER_HOST_MS: u64 = 12;
 
-pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands: &mut Vec<Command>) {
-    let return_ms = SESSION_GRACE_MS.max(RETURN_PER_HOST_MS * state.hosts().count() as u64);
-    for host in state.hosts().filter(|host| host.status.phase == HostPhase::Up) {
+/// Checks these hosts. Returns those that are Up without a session, since time alone makes them Down.
+pub(super) fn step(
+    state: &State,
+    observed: &Observed,
+    now: Timestamp,
+    hosts: &BTreeSet<HostId>,
+    commands: &mut Vec<Command>,
+) -> BTreeSet<HostId> {
+    let return_ms = SESSION_GRACE_MS.max(RETURN_PER_HOST_MS * state.count(Kind::Host) as u64);
+    let mut absent = BTreeSet::new();
+    for host in
+        hosts.iter().filter_map(|uid| state.host(*uid)).filter(|host| host.status.phase == HostPhase::Up)
+    {
         let (uid, session) = (host.metadata.uid, host.status.session);
         let held = observed.host(uid).is_some_and(|view| view.session >= session);
         if held {
             continue;
         }
+        absent.insert(uid);
         let lost_at = observed.lost_at(uid);
         let away_ms = now.millis_since(lost_at);
         let grace_ms = if lost_at == observed.since() { return_ms } else { SESSION_GRACE_MS };
@@ -32,4 +45,5 @@ pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands:
             commands.push(Command::CloseSession { host: uid, session, message });
         }
     }
+    absent
 }

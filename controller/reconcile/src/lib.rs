@@ -21,6 +21,8 @@ mod balance_tests;
 mod catalog;
 pub mod concern;
 mod convergence;
+#[cfg(test)]
+mod cost_tests;
 pub mod desired;
 mod disk_move;
 #[cfg(test)]

@@ -10,10 +10,9 @@ use dunlin_model::{HostId, Object, Timestamp, VmId};
 use dunlin_state::{Command, HaChange, State};
 
 use super::observed::{HostView, Observed};
-use super::placement::{Batch, Waiting};
+use super::placement::Placement;
 use super::{
-    after_restore, backup_plan, backup_repeat, backup_upkeep, ha, host, image, migration, placement,
-    snapshot, task, vm,
+    after_restore, backup_plan, backup_repeat, backup_upkeep, ha, host, image, migration, snapshot, task, vm,
 };
 
 /// Interval of work that only time brings and nobody waits for, and of the checks after a restore, ms.
@@ -26,11 +25,12 @@ pub struct Memory {
     last: Option<(State, Observed)>,
     /// VMs for which a command was proposed that had no effect.
     again: BTreeSet<VmId>,
-    /// VMs that wait for a host.
-    waiting: Waiting,
-    batch: Option<Batch>,
+    /// Hosts to check in the next step.
+    hosts: BTreeSet<HostId>,
+    pub(crate) placement: Placement,
     /// VMs that are being deleted. Any host may still have something of them.
     leaving: BTreeSet<VmId>,
+    backups: backup_plan::Queue,
     tidied: Timestamp,
     /// When due backups and unneeded images were last looked for.
     planned: Timestamp,
@@ -49,13 +49,19 @@ impl Memory {
     pub fn tend(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
         let mut commands = Vec::new();
         let vms = self.turn(state, observed);
-        host::step(state, observed, now, &mut commands);
+        let hosts = std::mem::take(&mut self.hosts);
+        self.hosts = host::step(state, observed, now, &hosts, &mut commands);
         vm::step(state, observed, &vms, &mut commands);
-        ha::confirm::step(state, observed, &vms, &mut commands);
+        ha::confirm::step(state, observed, &hosts, &vms, &mut commands);
+        self.hosts.extend(commands.iter().filter_map(|command| match command {
+            Command::Ha(HaChange::ConfirmLease { host, .. }) => Some(*host),
+            _ => None,
+        }));
         migration::step(state, observed, now, &mut commands);
         task::step(state, observed, now, &mut commands);
         snapshot::step(state, observed, &mut commands);
-        if now.millis_since(self.tidied) >= TIDY_EVERY_MS {
+        let tidies = now.millis_since(self.tidied) >= TIDY_EVERY_MS;
+        if tidies {
             self.tidied = now;
             after_restore::step(state, observed, &mut commands);
             backup_upkeep::step(state, now, &mut commands);
@@ -65,16 +71,17 @@ impl Memory {
         }
         if now.millis_since(self.planned) >= backup_plan::LOOK_EVERY_MS {
             self.planned = now;
-            backup_plan::step(state, now, &mut commands);
+            self.backups = backup_plan::step(state, now, &mut commands);
             image::step(state, now, &mut commands);
+        } else if tidies {
+            self.backups.step(state, now, &mut commands);
         }
         commands
     }
 
     /// Binds VMs that wait for a host. Call it with the state that `tend` was last called with.
     pub fn place(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
-        let mut commands = Vec::new();
-        placement::step(state, observed, now, (&mut self.waiting, &mut self.batch), &mut commands);
+        let mut commands = self.placement.step(state, observed, now);
         for command in &mut commands {
             if let Some(interruption) = backup_repeat::before_start(state, observed, command) {
                 self.again(&std::mem::replace(command, interruption));
@@ -91,30 +98,32 @@ impl Memory {
             Command::Ha(HaChange::ConfirmGuest { guest, .. }) => drop(self.again.insert(guest.vm)),
             // VMs that found no room beside this one may have some now.
             Command::BindVm { .. } => {
-                self.batch = None;
-                self.waiting.clear();
+                self.placement.batch = None;
+                self.placement.waiting.clear();
             }
-            Command::ExplainPending { vm, .. } => self.waiting.retry(*vm),
+            Command::ExplainPending { vm, .. } => self.placement.waiting.retry(*vm),
             // Everything else is checked in every step.
             _ => {}
         }
     }
 
-    /// The VMs that may have changed, or whose reports have.
+    /// The VMs that may have changed, or whose reports have. Notes such hosts too.
     fn turn(&mut self, state: &State, observed: &Observed) -> BTreeSet<VmId> {
         let last = self.last.replace((state.clone(), observed.clone()));
         if last.as_ref().is_some_and(|(_, seen)| observed.since_then(seen).any(has_come)) {
-            self.waiting.clear();
+            self.placement.waiting.clear();
         }
         let found = last.as_ref().and_then(|(before, seen)| changed(before, state, seen, observed));
         let mut vms = match found {
-            Some(found) => {
-                self.waiting.follow(last.as_ref().map(|(before, _)| before), state);
+            Some((found, hosts)) => {
+                self.hosts.extend(hosts);
+                self.placement.waiting.follow(last.as_ref().map(|(before, _)| before), state);
                 found
             }
             None => {
                 *self = Self {
                     last: self.last.take(),
+                    hosts: state.hosts().map(|host| host.metadata.uid).collect(),
                     tidied: self.tidied,
                     planned: self.planned,
                     ..Self::default()
@@ -126,7 +135,7 @@ impl Memory {
         vms.append(&mut self.again);
         for uid in &vms {
             let vm = state.vm(*uid);
-            self.waiting.look(*uid, vm);
+            self.placement.waiting.look(*uid, vm);
             if vm.is_some_and(|vm| vm.status.phase == VmPhase::Deleting) {
                 self.leaving.insert(*uid);
             } else {
@@ -138,18 +147,24 @@ impl Memory {
     }
 }
 
-/// The VMs that may have changed. None if too much has changed to say.
-fn changed(before: &State, now: &State, seen: &Observed, sees: &Observed) -> Option<BTreeSet<VmId>> {
+/// The VMs and hosts that may have changed. None if too much has changed to say.
+fn changed(
+    before: &State,
+    now: &State,
+    seen: &Observed,
+    sees: &Observed,
+) -> Option<(BTreeSet<VmId>, BTreeSet<HostId>)> {
     if before.level() != now.level() {
         return None;
     }
-    let mut vms = BTreeSet::new();
+    let (mut vms, mut hosts) = (BTreeSet::new(), BTreeSet::new());
     for change in now.changes_after(before.revision()).ok()? {
         match &*change.object {
             Object::Vm(vm) => drop(vms.insert(vm.metadata.uid)),
             Object::Migration(migration) => drop(vms.insert(migration.spec.vm)),
             Object::Host(host) => {
                 let uid = host.metadata.uid;
+                hosts.insert(uid);
                 let sight =
                     |state: &State| state.host(uid).map(|host| (host.status.session, host.status.phase));
                 if sight(before) != sight(now) {
@@ -160,12 +175,13 @@ fn changed(before: &State, now: &State, seen: &Observed, sees: &Observed) -> Opt
         }
     }
     for (host, old, new) in sees.since_then(seen) {
+        hosts.insert(host);
         match (old, new) {
-            (Some(old), Some(new)) if counts_as(old, new) => vms.extend(differing(old, new)),
+            (Some(old), Some(new)) if counts_as(old, new) => vms.extend(old.changed_vms(new)),
             _ => vms.extend(of_host(now, host)),
         }
     }
-    Some(vms)
+    Some((vms, hosts))
 }
 
 fn of_host(state: &State, host: HostId) -> impl Iterator<Item = VmId> {
@@ -181,10 +197,4 @@ fn has_come((_, old, new): (HostId, Option<&HostView>, Option<&HostView>)) -> bo
 /// Do two reports of a host differ only in single VMs?
 fn counts_as(a: &HostView, b: &HostView) -> bool {
     (a.session, a.complete, a.taken) == (b.session, b.complete, b.taken) && a.lease == b.lease
-}
-
-fn differing(a: &HostView, b: &HostView) -> impl Iterator<Item = VmId> {
-    let new = b.vms.iter().filter(|(vm, seen)| a.vms.get(*vm) != Some(*seen));
-    let gone = a.vms.keys().filter(|vm| !b.vms.contains_key(*vm));
-    new.map(|(vm, _)| *vm).chain(gone.copied())
 }

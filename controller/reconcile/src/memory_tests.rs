@@ -301,7 +301,7 @@ mod long {
     }
 }
 
-/// A storm of starts takes several steps on one snapshot. They bind no VM twice, wait for the hosts' reports, notice a lost host, and
+/// A storm of starts is bound host by host in several steps. They bind no VM twice, wait for the hosts' reports, notice a lost host, and
 /// explain what finds no room.
 #[test]
 fn a_storm_of_starts_is_placed_in_steps() {
@@ -325,6 +325,7 @@ fn a_storm_of_starts_is_placed_in_steps() {
         commands.iter().filter(|command| matches!(command, Command::BindVm { .. })).count()
     };
     assert_eq!([step(&mut fleet), step(&mut fleet), step(&mut fleet)], [256, 256, 0]);
+    assert_eq!(fleet.state.hosts().filter(|host| host.status.reserved.vms > 0).count(), 26);
     for number in (100..900).filter(|number| fleet.state.vm(vm(*number)).unwrap().status.host.is_some()) {
         let status = &fleet.state.vm(vm(number)).unwrap().status;
         let report = Report { vms: vec![runs(number, status.incarnation.0)], ..Report::default() };

@@ -1,17 +1,20 @@
 //! The cluster as the scheduler sees it, from the replicated state and the hosts' reports.
 
+mod kept;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::migration::{MigrationOutcome, MigrationPhase, MigrationStatus};
+use dunlin_model::migration::{Migration, MigrationOutcome, MigrationPhase, MigrationStatus};
 use dunlin_model::observed::{ObservedVm, SendProgress, SendState};
 use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::{Level, Name, Timestamp, VmId};
-use dunlin_scheduler::snapshot::{HostEntry, HostState};
+use dunlin_scheduler::snapshot::{HostEntry, HostIdx, HostState, VmIdx};
 use dunlin_scheduler::{Request, Snapshot};
-use dunlin_state::State;
+use dunlin_state::{Lookup, State};
 
+pub(crate) use self::kept::Mirror;
 use super::Observed;
 
 /// This long after a disk has arrived on a host, ms, the free room that the host reports takes it into account: it looks twice a minute.
@@ -32,34 +35,39 @@ pub(crate) fn of(state: &State, observed: &Observed, now: Timestamp) -> Snapshot
     snapshot.revision = state.revision().0;
     snapshot.now_ms = now.0;
     let known: Vec<_> = snapshot.vms().map(|(at, row)| (at, row.uid)).collect();
-    let asks_for_room = state.level() >= Level::DISK_ROOM;
     for (at, vm) in known {
         snapshot.observe_vm(at, observed.loads().of(vm));
-        if state.vm(vm).is_some_and(|vm| vm.spec.placement.no_balancing) {
-            snapshot.exempt_from_balancing(at);
-        }
-        if let Some(why) = state.held(vm) {
-            snapshot.tie(at, why);
-        }
-        let Some(seen) = report_of(state, observed, vm) else { continue };
-        if !seen.disk_bytes.is_empty() {
-            snapshot.set_local_disk(at, seen.disk_bytes.values().sum::<u64>() >> 20);
-        }
-        if let Some(taken_mib) = seen.taken_mib.filter(|_| asks_for_room) {
-            snapshot.set_disks(at, taken_mib);
-            snapshot.set_sent(at, sent_mib(state, now, (seen, taken_mib)));
-        }
+        describe_vm(state, observed, now, &mut snapshot, at);
     }
-    if asks_for_room {
-        count_arrivals(state, observed, now, &mut snapshot);
+    for (host, taken_mib) in arrivals(state, observed, now, &snapshot) {
+        snapshot.bring_disks(host, taken_mib);
     }
-    lay_out_images(state, &mut snapshot);
+    lay_out_images(state, state.hosts(), &mut snapshot);
     for (vm, at) in moved(state) {
         if let Some(found) = snapshot.find_vm(vm) {
             snapshot.set_moved(found, Some(at.0));
         }
     }
     snapshot
+}
+
+/// Adds what keeps a VM from migrating, and the sizes of its disks.
+fn describe_vm(state: &State, observed: &Observed, now: Timestamp, snapshot: &mut Snapshot, at: VmIdx) {
+    let vm = snapshot.vm(at).uid;
+    if state.vm(vm).is_some_and(|vm| vm.spec.placement.no_balancing) {
+        snapshot.exempt_from_balancing(at);
+    }
+    if let Some(why) = state.held(vm) {
+        snapshot.tie(at, why);
+    }
+    let Some(seen) = report_of(state, observed, vm) else { return };
+    if !seen.disk_bytes.is_empty() {
+        snapshot.set_local_disk(at, seen.disk_bytes.values().sum::<u64>() >> 20);
+    }
+    if let Some(taken_mib) = seen.taken_mib.filter(|_| state.level() >= Level::DISK_ROOM) {
+        snapshot.set_disks(at, taken_mib);
+        snapshot.set_sent(at, sent_mib(state, now, (seen, taken_mib)));
+    }
 }
 
 /// Has a host count as up or as down, whatever it is now.
@@ -109,13 +117,12 @@ pub(crate) fn close_other_cpus(state: &State, snapshot: &Snapshot, vm: &Vm, requ
 }
 
 /// Hosts report their images by hash, and VMs need them by name.
-fn lay_out_images(state: &State, snapshot: &mut Snapshot) {
+fn lay_out_images<'a>(state: &State, hosts: impl Iterator<Item = &'a Host>, snapshot: &mut Snapshot) {
     let names: Vec<(&str, &Name)> =
         state.images().map(|image| (image.spec.sha256.as_str(), &image.metadata.name)).collect();
-    let hosts: Vec<_> = snapshot.hosts().map(|(at, row)| (at, row.uid)).collect();
-    for (at, host) in hosts {
-        let Some(has) = state.host(host).map(|host| &host.status.capabilities.images) else { continue };
-        let here = names.iter().filter(|(sha256, _)| has.contains(*sha256));
+    for host in hosts {
+        let Some(at) = snapshot.find_host(host.metadata.uid) else { continue };
+        let here = names.iter().filter(|(sha256, _)| host.status.capabilities.images.contains(*sha256));
         snapshot.set_images(at, &here.map(|(_, name)| name.to_string()).collect::<Vec<_>>());
     }
 }
@@ -151,10 +158,14 @@ fn copied_ms(status: &MigrationStatus, by: Timestamp) -> u64 {
     began.map_or(0, |(_, at)| by.millis_since(*at))
 }
 
-/// Subtracts disks that have just arrived on a host from its free room, as far as the host has not done that yet. They take
+/// Disks that have just arrived on hosts, MiB, as far as these have not subtracted them from their free room yet. They take
 /// what was sent at most: more is sent if the guest writes meanwhile, and some hypervisors count empty parts.
-fn count_arrivals(state: &State, observed: &Observed, now: Timestamp, snapshot: &mut Snapshot) {
-    for migration in state.migrations() {
+fn arrivals(state: &State, observed: &Observed, now: Timestamp, snapshot: &Snapshot) -> Vec<(HostIdx, u64)> {
+    let mut arrivals = Vec::new();
+    if state.level() < Level::DISK_ROOM {
+        return arrivals;
+    }
+    for migration in state.lookup::<Migration>(Lookup::CopiedDisks) {
         let status = &migration.status;
         let Some((_, ended)) = status.history.last() else { continue };
         let has_come = match status.phase {
@@ -167,9 +178,10 @@ fn count_arrivals(state: &State, observed: &Observed, now: Timestamp, snapshot: 
             let sent_mib = figures.disk_bytes.div_ceil(1 << 20);
             let taken_mib = report_of(state, observed, migration.spec.vm).and_then(|seen| seen.taken_mib);
             let came_mib = taken_mib.map_or(sent_mib, |taken_mib| taken_mib.min(sent_mib));
-            snapshot.bring_disks(to, uncounted_mib(came_mib, copied_ms(status, *ended)));
+            arrivals.push((to, uncounted_mib(came_mib, copied_ms(status, *ended))));
         }
     }
+    arrivals
 }
 
 /// When VMs last changed hosts, oldest first. Migrations that are no longer stored are too old to matter.

@@ -221,11 +221,6 @@ impl Observed {
         }
     }
 
-    /// The hosts that have reported about their lease daemon.
-    pub(crate) fn lease_reports(&self) -> impl Iterator<Item = (HostId, &HostView, &LeaseReport)> {
-        self.hosts.iter().filter_map(|(host, view)| Some((*host, &**view, view.lease.as_deref()?)))
-    }
-
     /// Stores what a host has measured of its guests, at `at_ms` of its own clock. Returns whether that gave a load.
     pub fn measured(&mut self, host: HostId, at_ms: u64, samples: &[Measured], now: Timestamp) -> bool {
         self.loads.forget(now);
@@ -320,6 +315,13 @@ impl HostView {
     #[must_use]
     pub fn vm(&self, vm: VmId) -> Option<&ObservedVm> {
         self.vms.get(&vm).map(|seen| &**seen)
+    }
+
+    /// The VMs that a later view reports otherwise, or not at all.
+    pub(crate) fn changed_vms(&self, later: &Self) -> impl Iterator<Item = VmId> {
+        let new = later.vms.iter().filter(|(vm, seen)| self.vms.get(*vm) != Some(*seen));
+        let gone = self.vms.keys().filter(|vm| !later.vms.contains_key(*vm));
+        new.map(|(vm, _)| *vm).chain(gone.copied())
     }
 }
 

@@ -7,23 +7,24 @@ mod destinations;
 mod start_order;
 mod waiting;
 
-use dunlin_model::Timestamp;
+use std::collections::BTreeSet;
+
 use dunlin_model::migration::{Migration, MigrationPhase};
 use dunlin_model::task::Act;
 use dunlin_model::vm::{LOST_WITH_HOST, Vm};
-use dunlin_scheduler::snapshot::HostState;
+use dunlin_model::{Timestamp, VmId};
 use dunlin_scheduler::{HostIdx, Placer, Reason, Request, Snapshot, Standby, keep_spare, place};
 use dunlin_state::{Command, State};
 
 use super::ha::{order, restart};
-use super::observed::Sight;
+use super::mirror::Mirror;
 use super::unknown_guests::objection;
 use super::{Observed, backup_repeat, mirror, record};
-pub(super) use batch::Batch;
+use batch::Batch;
 pub use clone_host::suits_clone;
 pub(crate) use destinations::asked_by;
 use start_order::Turns;
-pub(super) use waiting::Waiting;
+use waiting::Waiting;
 
 /// Number of VMs that get a host in one step, or are told that there is none: as many as fit into one log batch. The rest
 /// follow in the next step. A VM that asks for the same as one that was refused costs next to nothing, and does not count.
@@ -36,58 +37,45 @@ const NEW_MS: u64 = 10_000;
 /// From this many hosts times VMs on, the VMs of one snapshot are placed by an index. It gives fewer details about hosts that do not fit.
 const INDEXED_FROM: usize = 10_000;
 
-/// Finds hosts for VMs that wait, except those that were tried in vain, and destinations for migrations.
-pub(super) fn step(
-    state: &State,
-    observed: &Observed,
-    now: Timestamp,
-    (waiting, batch): (&mut Waiting, &mut Option<Batch>),
-    commands: &mut Vec<Command>,
-) {
-    let before = commands.len();
-    *batch = batch.take().and_then(|batch| batch.step(state, observed, now, commands));
-    if batch.is_some() || commands.len() > before {
-        return;
-    }
-    let (pending, delayed) = in_order(state, observed, now, waiting, commands);
-    let planned: Vec<&Migration> = state
-        .active_migrations()
-        .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
-        .collect();
-    if pending.is_empty() && planned.is_empty() {
-        return;
-    }
-    let mut places = Places::new(state, observed, now, pending.len());
-    // A VM that has no place now may have one as soon as all hosts have reported. So it is not told that there is none, and is tried again.
-    let early = !places.unheard.is_empty() && now.millis_since(observed.since()) < NEW_MS;
-    let mut holders = holders(state, delayed);
-    // What finds no room beside these may find some without any change that `waiting` follows.
-    let has_holders = !holders.is_empty();
-    let (before, mut pending) = (commands.len(), pending.into_iter());
-    while !places.is_step_full(commands.len() - before)
-        && let Some(vm) = pending.next()
-    {
-        while let Some(holder) = holders.pop_if(|holder| precedence(holder) < precedence(vm)) {
-            // It is told that there is no room when its turn has come.
-            let _ = restart::reserve(&mut places.snapshot, state, holder);
-            places.placer = None;
-        }
-        let (reason, message) = match obstacle(state, observed, vm) {
-            Some(obstacle) => obstacle,
-            None => match places.bind(state, vm, commands) {
-                Some(_) if early => continue,
-                Some((_, reason, message)) => (reason.clone(), message.clone()),
-                None => continue,
-            },
+/// What placement keeps from one step to the next.
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    pub(super) waiting: Waiting,
+    pub(super) batch: Option<Batch>,
+    pub(super) mirror: Option<Mirror>,
+}
+
+impl Placement {
+    /// Finds hosts for VMs that wait, except those that were tried in vain, and destinations for migrations.
+    pub(super) fn step(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
+        let mut commands = Vec::new();
+        self.batch = self.batch.take().and_then(|batch| batch.step(state, observed, now, &mut commands));
+        let (pending, delayed) = match self.batch.is_none() && commands.is_empty() {
+            true => in_order(state, observed, now, &mut self.waiting, &mut commands),
+            false => (Vec::new(), Vec::new()),
         };
-        commands.extend(waiting.explain(vm, reason, message, now));
-        if !has_holders {
-            waiting.refused(vm);
+        let planned: Vec<&Migration> = state
+            .active_migrations()
+            .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
+            .collect();
+        if pending.is_empty() && planned.is_empty() {
+            return commands;
         }
-    }
-    destinations::reserve_all(state, observed, planned, &places.unheard, &mut places.snapshot, commands);
-    if places.refusals.is_empty() && !has_holders {
-        *batch = Batch::new(places, &commands[before..], pending, state, now);
+        self.mirror.iter_mut().for_each(|mirror| mirror.update(state, observed, now));
+        let mirror = self.mirror.get_or_insert_with(|| Mirror::new(state, observed, now));
+        let mut places = Places::new(mirror, pending.len());
+        let (holders, mut pending) = (holders(state, delayed), pending.into_iter());
+        let has_holders = !holders.is_empty();
+        let mut starts = places.start(state, observed, now, (&mut pending, holders), &mut self.waiting);
+        let mut moves = Vec::new();
+        destinations::reserve_all(state, observed, planned, &places.unheard, places.snapshot, &mut moves);
+        if !has_holders && starts.iter().filter_map(batch::binding).count() == PLACED_PER_STEP_MAX {
+            places.plan_ahead(state, observed, pending, &mut starts);
+            self.batch =
+                Batch::new(std::mem::take(&mut starts), state, now).step(state, observed, now, &mut starts);
+        }
+        commands.extend(starts.into_iter().chain(moves));
+        commands
     }
 }
 
@@ -175,50 +163,105 @@ fn maintenance(state: &State, vm: &Vm) -> Option<(String, String)> {
     Some(("PoolMaintenance".to_owned(), format!("storage pool {name} is in maintenance")))
 }
 
-/// The hosts that are up in the snapshot, and that cannot be seen now.
-fn unheard(snapshot: &Snapshot, state: &State, observed: &Observed) -> Vec<HostIdx> {
-    snapshot
-        .hosts()
-        .filter(|(_, row)| row.state == HostState::Up)
-        .filter(|(_, row)| !matches!(observed.sight(state, row.uid), Sight::Seen(_)))
-        .map(|(host, _)| host)
-        .collect()
-}
-
 /// A request that was refused in this step, with reason and message. The same request gets the same answer.
 type Refusal = (Request, String, String);
 
 /// The hosts, with the room that is left in this step.
 #[derive(Debug)]
-struct Places {
-    snapshot: Snapshot,
+struct Places<'a> {
+    snapshot: &'a mut Snapshot,
+    /// The VMs whose rows this step has changed.
+    planned: &'a mut BTreeSet<VmId>,
     placer: Option<Placer>,
-    /// Hosts that are up but have not reported. One may be dead already, and a VM that is bound to it would wait for it.
     unheard: Vec<HostIdx>,
     standby: Standby,
-    /// The cost of `standby` before this step.
-    spent: usize,
+    /// The cost of `standby` for the first VM, which has to look at all hosts.
+    first_cost: Option<usize>,
     refusals: Vec<Refusal>,
 }
 
-impl Places {
-    fn new(state: &State, observed: &Observed, now: Timestamp, vms: usize) -> Self {
-        let snapshot = mirror::of(state, observed, now);
-        let unheard = unheard(&snapshot, state, observed);
+impl<'a> Places<'a> {
+    fn new(mirror: &'a mut Mirror, vms: usize) -> Self {
+        let (unheard, Mirror { snapshot, planned, .. }) = (mirror.unheard(), mirror);
         let placer = (snapshot.host_count() * vms >= INDEXED_FROM).then(Placer::new);
-        Self { snapshot, placer, unheard, standby: Standby::default(), spent: 0, refusals: Vec::new() }
+        Self {
+            snapshot,
+            planned,
+            placer,
+            unheard,
+            standby: Standby::default(),
+            first_cost: None,
+            refusals: Vec::new(),
+        }
     }
 
-    /// Is a step with so many commands over?
-    fn is_step_full(&self, commands: usize) -> bool {
-        self.refusals.len().max(commands) >= PLACED_PER_STEP_MAX
-            || self.standby.cost() - self.spent >= STANDBY_COST_MAX
+    /// Binds as many VMs as one step takes, or says why they wait.
+    fn start<'v>(
+        &mut self,
+        state: &State,
+        observed: &Observed,
+        now: Timestamp,
+        (pending, mut holders): (&mut impl Iterator<Item = &'v Vm>, Vec<&Vm>),
+        waiting: &mut Waiting,
+    ) -> Vec<Command> {
+        // A VM that has no place now may have one as soon as all hosts have reported. So it is not told that there is none, and is tried again.
+        let early = !self.unheard.is_empty() && now.millis_since(observed.since()) < NEW_MS;
+        // What finds no room beside these may find some without any change that `waiting` follows.
+        let has_holders = !holders.is_empty();
+        let mut commands = Vec::new();
+        while self.refusals.len().max(commands.len()) < PLACED_PER_STEP_MAX
+            && self.has_time()
+            && let Some(vm) = pending.next()
+        {
+            while let Some(holder) = holders.pop_if(|holder| precedence(holder) < precedence(vm)) {
+                // It is told that there is no room when its turn has come.
+                let _ = restart::reserve(self.snapshot, state, holder);
+                self.planned.insert(holder.metadata.uid);
+                self.placer = None;
+            }
+            let (reason, message) = match obstacle(state, observed, vm) {
+                Some(obstacle) => obstacle,
+                None => match self.bind(state, vm, &mut commands) {
+                    Some(_) if early => continue,
+                    Some((_, reason, message)) => (reason.clone(), message.clone()),
+                    None => continue,
+                },
+            };
+            commands.extend(waiting.explain(vm, reason, message, now));
+            if !has_holders {
+                waiting.refused(vm);
+            }
+        }
+        commands
+    }
+
+    /// Adds bindings for later steps, up to the first VM that cannot start. That one may still find room if the plan is dropped.
+    fn plan_ahead<'v>(
+        &mut self,
+        state: &State,
+        observed: &Observed,
+        pending: impl Iterator<Item = &'v Vm>,
+        bindings: &mut Vec<Command>,
+    ) {
+        for vm in pending.take(batch::BINDINGS_MAX - bindings.len()) {
+            if !self.has_time()
+                || obstacle(state, observed, vm).is_some()
+                || self.bind(state, vm, bindings).is_some()
+            {
+                return;
+            }
+        }
+    }
+
+    /// May this step spend more on keeping room for failures?
+    fn has_time(&self) -> bool {
+        self.first_cost.is_none_or(|first| self.standby.cost() - first < STANDBY_COST_MAX)
     }
 
     /// Closes the hosts on which the restart of the VM has failed or would fail, if another one can take it.
     fn avoid_failed_hosts(&self, state: &State, vm: &Vm, request: &mut Request) {
         let Some(outage) = vm.status.open_outage() else { return };
-        let mut avoided = restart::port_rivals(&self.snapshot, state, vm);
+        let mut avoided = restart::port_rivals(self.snapshot, state, vm);
         let failed = outage.failed_on.iter().filter_map(|name| state.host_named(name));
         avoided.extend(failed.filter_map(|host| self.snapshot.find_host(host.metadata.uid)));
         if avoided.is_empty() {
@@ -228,16 +271,17 @@ impl Places {
         avoiding.closed.extend(avoided);
         avoiding.closed.sort_unstable();
         avoiding.closed.dedup();
-        if place(&self.snapshot, &avoiding).host().is_some() {
+        if place(self.snapshot, &avoiding).host().is_some() {
             *request = avoiding;
         }
     }
 
     /// Binds a VM to a host, or says why there is none for it.
     fn bind(&mut self, state: &State, vm: &Vm, commands: &mut Vec<Command>) -> Option<&Refusal> {
+        self.planned.insert(vm.metadata.uid);
         let mut request = self.snapshot.start(&mirror::to_be_started(state, vm));
         (request.closed, request.closed_for) = (self.unheard.clone(), Reason::Unheard);
-        mirror::close_other_cpus(state, &self.snapshot, vm, &mut request);
+        mirror::close_other_cpus(state, self.snapshot, vm, &mut request);
         self.avoid_failed_hosts(state, vm, &mut request);
         let anybody = Request { vm: None, ..request.clone() };
         let known = self.refusals.iter().position(|(refused, ..)| *refused == anybody);
@@ -245,10 +289,11 @@ impl Places {
             Some(at) => at,
             None => {
                 let decision = match &mut self.placer {
-                    Some(placer) => placer.decide(&self.snapshot, &request),
-                    None => place(&self.snapshot, &request),
+                    Some(placer) => placer.decide(self.snapshot, &request),
+                    None => place(self.snapshot, &request),
                 };
-                let decision = keep_spare(&mut self.snapshot, &request, decision, &mut self.standby);
+                let decision = keep_spare(self.snapshot, &request, decision, &mut self.standby);
+                self.first_cost.get_or_insert(self.standby.cost());
                 if let Some((host, location)) = decision.host().zip(decision.location()) {
                     self.snapshot.accept(&request, location);
                     let (uid, generation) = (vm.metadata.uid, vm.metadata.generation);

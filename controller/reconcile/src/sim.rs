@@ -284,6 +284,9 @@ impl World {
         if self.index != self.checked {
             self.checked = self.index;
             invariant::check(&self.state).unwrap_or_else(|broken| self.fail(&broken));
+            if let Some(mirror) = &mut self.memory.placement.mirror {
+                mirror.assert_like_rebuild(&self.state, &self.observed, Timestamp(self.now));
+            }
         }
         let mut running: BTreeMap<VmId, HostId> = BTreeMap::new();
         for host in &self.hosts {

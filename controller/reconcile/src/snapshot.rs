@@ -3,12 +3,14 @@
 //! Only the host that was told ends such a task, or removes a snapshot, because nobody else can say what is on its disks.
 //! While it is away they wait. When an admin has removed it, they are over.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
-use dunlin_model::snapshot::Snapshot;
+use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::SavedState;
 use dunlin_model::{HostId, Name, TaskId, VmId};
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, Lookup, State};
 
 use super::backup;
 use super::observed::{HostView, Observed, Sight};
@@ -40,8 +42,7 @@ pub(super) fn save_pool<'a>(state: &'a State, task: &Task) -> Option<&'a Name> {
 
 /// The snapshots that a host is to remove.
 pub(super) fn removals(state: &State, host: HostId) -> impl Iterator<Item = ActOrder> {
-    let here = state.doomed_snapshots().filter(move |snapshot| state.snapshot_host(snapshot) == Some(host));
-    here.filter_map(|snapshot| {
+    doomed_on(state, host).into_values().filter_map(|snapshot| {
         let vm = state.vm(snapshot.spec.vm)?;
         Some(ActOrder {
             task: removal(snapshot),
@@ -55,6 +56,19 @@ pub(super) fn removals(state: &State, host: HostId) -> impl Iterator<Item = ActO
             pool: None,
         })
     })
+}
+
+/// A snapshot is on the host that it names, or else on that of its VM. Any host may stand in for a VM that is off.
+fn doomed_on(state: &State, host: HostId) -> BTreeMap<TaskId, &Snapshot> {
+    if state.doomed_snapshots().next().is_none() {
+        return BTreeMap::new();
+    }
+    let vms = state.host_vms(host).chain(state.lookup(Lookup::OffWithSnapshots));
+    vms.flat_map(|vm| state.snapshots_of(vm.metadata.uid))
+        .chain(state.lookup(Lookup::DoomedOn(host)))
+        .filter(|one| one.status.phase == SnapshotPhase::Deleting && state.snapshot_host(one) == Some(host))
+        .map(|one| (removal(one), one))
+        .collect()
 }
 
 /// Removes snapshots from the state of which no host has anything left.

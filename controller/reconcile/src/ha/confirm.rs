@@ -3,17 +3,24 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::vm::Vm;
-use dunlin_model::{Level, VmId};
+use dunlin_model::{HostId, Level, VmId};
 use dunlin_state::{Command, HaChange, State};
 
 use crate::Observed;
 
-/// Checks all hosts, and these VMs.
-pub(crate) fn step(state: &State, observed: &Observed, vms: &BTreeSet<VmId>, commands: &mut Vec<Command>) {
+/// Checks these hosts and VMs.
+pub(crate) fn step(
+    state: &State,
+    observed: &Observed,
+    hosts: &BTreeSet<HostId>,
+    vms: &BTreeSet<VmId>,
+    commands: &mut Vec<Command>,
+) {
     if state.level() < Level::HIGH_AVAILABILITY {
         return;
     }
-    for (host, view, report) in observed.lease_reports() {
+    for (host, view) in hosts.iter().filter_map(|host| Some((*host, observed.host(*host)?))) {
+        let Some(report) = &view.lease else { continue };
         let known = state.host(host).filter(|known| known.status.session == view.session);
         let Some(lease) = known.map(|known| &known.status.lease).filter(|lease| !lease.is_revoked()) else {
             continue;

@@ -6,9 +6,9 @@ use dunlin_model::Timestamp;
 use dunlin_model::host::HostPhase;
 use dunlin_model::observed::Process;
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_state::State;
 use dunlin_state::protection::STARTS_PER_HOST;
 use dunlin_state::vm::STARTS_AFTER;
+use dunlin_state::{Lookup, State};
 
 use crate::Observed;
 
@@ -73,8 +73,7 @@ pub(crate) fn is_restart(vm: &Vm) -> bool {
 pub(crate) fn restart_slots(state: &State, now: Timestamp) -> usize {
     let hosts =
         state.hosts().filter(|host| host.status.phase == HostPhase::Up && !host.spec.cordoned).count();
-    let is_under_way = |vm: &&Vm| {
-        vm.status.phase == VmPhase::Starting && now.millis_since(vm.status.since) < PACED_MS && is_restart(vm)
-    };
-    (hosts.max(1) * STARTS_PER_HOST).saturating_sub(state.active_vms().filter(is_under_way).count())
+    let is_under_way = |vm: &&Vm| now.millis_since(vm.status.since) < PACED_MS && is_restart(vm);
+    let starting = state.lookup(Lookup::Phase(VmPhase::Starting as usize));
+    (hosts.max(1) * STARTS_PER_HOST).saturating_sub(starting.filter(is_under_way).count())
 }

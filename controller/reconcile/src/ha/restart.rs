@@ -6,7 +6,7 @@ use dunlin_model::VmId;
 use dunlin_model::host::Host;
 use dunlin_model::vm::{Vm, VncPort};
 use dunlin_scheduler::{HostIdx, Reason, Snapshot, place};
-use dunlin_state::State;
+use dunlin_state::{Lookup, State};
 
 use super::order::rank;
 
@@ -40,7 +40,11 @@ pub(crate) fn port_rivals(snapshot: &Snapshot, state: &State, vm: &Vm) -> Vec<Ho
         other.status.host != vm.status.host
             && other.spec.vnc.as_ref().is_some_and(|vnc| (vnc.port, &vnc.listen) == (own.port, &own.listen))
     };
-    state.active_vms().filter(is_rival).filter_map(|other| snapshot.find_host(other.status.host?)).collect()
+    state
+        .lookup(Lookup::FixedDisplay)
+        .filter(is_rival)
+        .filter_map(|other| snapshot.find_host(other.status.host?))
+        .collect()
 }
 
 /// The VMs of a host that are taken from it if it fails, in the order in which they get room.
@@ -73,13 +77,12 @@ pub(crate) fn count_stranded(snapshot: &mut Snapshot, state: &State) -> usize {
 
 /// The VMs that are about to need another host: their lease is revoked, or their host ends them for lost storage.
 pub(crate) fn leaving(state: &State) -> impl Iterator<Item = &Vm> {
-    let revoked = state.hosts().filter(|host| !host.status.lease.revoked_in.is_empty()).flat_map(|host| {
+    let revoked = state.lookup::<Host>(Lookup::Revoked).flat_map(|host| {
         let is_revoked =
             |vm: &&Vm| vm.status.lease.iter().any(|lease| host.status.lease.revoked_in.contains(&lease.pool));
         restarted(state, host).into_iter().filter(is_revoked)
     });
-    let has_lost_pool =
-        |host: &&Host| host.status.capabilities.pools.values().any(|seen| !seen.problem.is_empty());
-    let troubled = state.hosts().filter(has_lost_pool).flat_map(|host| state.host_vms(host.metadata.uid));
+    let troubled =
+        state.lookup::<Host>(Lookup::PoolProblem).flat_map(|host| state.host_vms(host.metadata.uid));
     revoked.chain(troubled.filter(|vm| vm.status.is_evicted()))
 }

@@ -6,7 +6,7 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{HostId, Name, Timestamp};
 use dunlin_state::protection::{Barrier, POOL_LOST_MS};
-use dunlin_state::{HaChange, State};
+use dunlin_state::{HaChange, Lookup, State};
 
 use super::{order, restart};
 use crate::{Observed, mirror};
@@ -27,7 +27,7 @@ struct Loss {
 
 /// The pools that hosts have lost.
 #[derive(Debug, Default)]
-pub(super) struct LostPools {
+pub(crate) struct LostPools {
     losses: BTreeMap<(HostId, Name), Loss>,
     /// Room is not looked for before then.
     place_at_ms: u64,
@@ -35,7 +35,7 @@ pub(super) struct LostPools {
 
 impl LostPools {
     /// The evictions that are due. A guest that could start nowhere else is left to wait for its storage.
-    pub(super) fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<HaChange> {
+    pub(crate) fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<HaChange> {
         let mut due = self.due(state, now_ms);
         if due.is_empty() || now_ms < self.place_at_ms {
             return Vec::new();
@@ -43,7 +43,7 @@ impl LostPools {
         self.place_at_ms = now_ms + PLACE_EVERY_MS;
         let mut snapshot = mirror::of(state, &Observed::default(), time);
         let waiting =
-            state.active_vms().filter(|vm| vm.status.phase == VmPhase::Pending && order::is_restart(vm));
+            state.lookup::<Vm>(Lookup::Phase(VmPhase::Pending as usize)).filter(|vm| order::is_restart(vm));
         for earlier in waiting.chain(restart::leaving(state)) {
             // One that has no room takes none.
             let _ = restart::reserve(&mut snapshot, state, earlier);
@@ -62,22 +62,24 @@ impl LostPools {
     /// The VMs that have been without a pool for long enough, each with that time.
     fn due<'a>(&mut self, state: &'a State, now_ms: u64) -> Vec<(&'a Vm, u64)> {
         let (mut before, mut due) = (std::mem::take(&mut self.losses), Vec::new());
-        for host in
-            state.hosts().filter(|host| host.status.phase == HostPhase::Up && host.status.reserved.vms > 0)
+        let mut is_elsewhere = BTreeMap::new();
+        let troubled = state.lookup::<Host>(Lookup::PoolProblem);
+        for host in troubled.filter(|host| host.status.phase == HostPhase::Up && host.status.reserved.vms > 0)
         {
             let lost = host.status.capabilities.pools.iter().filter(|(_, seen)| !seen.problem.is_empty());
             for (pool, _) in lost {
                 let key = (host.metadata.uid, pool.clone());
-                let loss = match state.hosts().any(|other| can_take_over(state, other, pool)) {
+                let search = || state.hosts().any(|other| can_take_over(state, other, pool));
+                let loss = match is_elsewhere.entry(pool).or_insert_with(search) {
                     true => before.remove(&key).unwrap_or(Loss { since_ms: now_ms, limit_ms: POOL_LOST_MS }),
                     false => Loss { since_ms: now_ms, limit_ms: RECOVERY_MS },
                 };
                 self.losses.insert(key, loss);
                 let lost_ms = now_ms - loss.since_ms;
-                let vms = state
-                    .host_vms(host.metadata.uid)
-                    .filter(|vm| lost_ms >= loss.limit_ms && is_evictable(state, vm, pool));
-                due.extend(vms.map(|vm| (vm, lost_ms)));
+                if lost_ms >= loss.limit_ms {
+                    let vms = state.host_vms(host.metadata.uid).filter(|vm| is_evictable(state, vm, pool));
+                    due.extend(vms.map(|vm| (vm, lost_ms)));
+                }
             }
         }
         due

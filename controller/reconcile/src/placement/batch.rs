@@ -1,60 +1,51 @@
-//! The rest of a storm of starts, placed in further steps on the snapshot of its first one.
+//! The bindings of a storm of starts. They are planned together and proposed host by host, so that a host gets its VMs in one desired set.
 //!
-//! A snapshot costs time for every VM of the cluster, so one for each step would make a storm quadratic. An old snapshot only ever binds
-//! VMs, which `apply` checks again. Whatever finds no host in it is tried on a new one.
+//! `apply` checks each binding again. If it refuses one, or one is out of date, the rest are planned anew.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use dunlin_model::vm::Vm;
-use dunlin_model::{HostId, Object, Revision, Timestamp, VmId};
+use dunlin_model::vm::VmPhase;
+use dunlin_model::{Generation, HostId, Object, Revision, Timestamp, VmId};
 use dunlin_state::{Command, State};
 
-use super::{PLACED_PER_STEP_MAX, Places, obstacle, unheard};
+use super::{PLACED_PER_STEP_MAX, obstacle};
+use crate::ha::order;
 use crate::observed::Observed;
 
-/// A snapshot is used for so long at most, ms: loads and free disk space change without a write.
+/// Most bindings that are planned together. Migrations wait for their next step meanwhile.
+pub(super) const BINDINGS_MAX: usize = 8_192;
+/// A plan is followed for so long at most, ms: other VMs may have come to their turn, and hosts may never report.
 const AGE_MAX_MS: u64 = 10_000;
-/// In a large cluster it is used for so long for each host, ms. A storm takes longer there and each snapshot costs more, so with a fixed
-/// age their cost would be quadratic.
-const AGE_PER_HOST_MS: u64 = 40;
 /// The next step waits while more VMs than this are bound and not reported yet. Otherwise a storm floods the leader with reports, its pings
 /// are late, and agents give up their sessions.
 const UNREPORTED_MAX: usize = PLACED_PER_STEP_MAX;
 
-/// VMs that wait for their step, and the room that those before them have left.
+/// Bindings that wait for their step.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    places: Places,
-    /// Each with its revision: one that has changed since is left to the next batch.
-    queue: VecDeque<(VmId, Revision)>,
+    queue: VecDeque<Command>,
     /// VMs that were bound, and that their hosts have not reported yet.
     unreported: Vec<(VmId, HostId)>,
+    /// Those of the hosts when the plan was made.
+    generations: BTreeMap<HostId, Generation>,
     begun: Timestamp,
-    age_max_ms: u64,
-    /// The state of the last step.
-    state: State,
+    /// The revision of the last step.
+    revision: Revision,
 }
 
 impl Batch {
-    /// `commands` are those of the first step. None if no VM is left.
-    pub(super) fn new<'a>(
-        places: Places,
-        commands: &[Command],
-        rest: impl Iterator<Item = &'a Vm>,
-        state: &State,
-        now: Timestamp,
-    ) -> Option<Self> {
-        let queue: VecDeque<_> = rest.map(|vm| (vm.metadata.uid, vm.metadata.revision)).collect();
-        let age_max_ms = AGE_MAX_MS.max(AGE_PER_HOST_MS * places.snapshot.host_count() as u64);
-        let unreported = bound(commands).collect();
-        (!queue.is_empty()).then(|| Self {
-            places,
-            queue,
-            unreported,
+    pub(super) fn new(mut bindings: Vec<Command>, state: &State, now: Timestamp) -> Self {
+        bindings.sort_by_cached_key(|command| {
+            binding(command).map(|(vm, host)| (state.vm(vm).map(order::rank), host))
+        });
+        let generations = state.hosts().map(|host| (host.metadata.uid, host.metadata.generation)).collect();
+        Self {
+            queue: bindings.into(),
+            generations,
+            unreported: Vec::new(),
             begun: now,
-            age_max_ms,
-            state: state.clone(),
-        })
+            revision: state.revision(),
+        }
     }
 
     /// Binds the next VMs, unless the hosts are behind. Returns the batch unless it has ended, or is out of date.
@@ -65,7 +56,7 @@ impl Batch {
         now: Timestamp,
         commands: &mut Vec<Command>,
     ) -> Option<Self> {
-        if !self.follow(state) || now.millis_since(self.begun) > self.age_max_ms {
+        if !self.follow(state) || now.millis_since(self.begun) > AGE_MAX_MS {
             return None;
         }
         self.unreported.retain(|(vm, host)| {
@@ -75,45 +66,46 @@ impl Batch {
         if self.unreported.len() > UNREPORTED_MAX {
             return Some(self);
         }
-        self.places.unheard = unheard(&self.places.snapshot, state, observed);
-        self.places.spent = self.places.standby.cost();
-        let before = commands.len();
-        while !self.places.is_step_full(commands.len() - before) {
-            let (uid, revision) = self.queue.pop_front()?;
-            let Some(vm) = state.vm(uid).filter(|vm| vm.metadata.revision == revision) else { continue };
-            if obstacle(state, observed, vm).is_some() || self.places.bind(state, vm, commands).is_some() {
+        for _ in 0..PLACED_PER_STEP_MAX {
+            let command = self.queue.pop_front()?;
+            let (vm, host) = binding(&command)?;
+            let may_start = state.vm(vm).is_some_and(|vm| {
+                vm.status.phase == VmPhase::Pending && obstacle(state, observed, vm).is_none()
+            });
+            if !may_start || observed.sight(state, host).view().is_none() {
                 return None;
             }
+            self.unreported.push((vm, host));
+            commands.push(command);
         }
-        self.unreported.extend(bound(&commands[before..]));
         Some(self)
     }
 
-    /// Follows the changes since the last step. False if the snapshot must know one, or if one must not wait for the batch.
+    /// Follows the changes since the last step. False if the plan must know one, or if a VM must get its room first.
     fn follow(&mut self, state: &State) -> bool {
-        let last = std::mem::replace(&mut self.state, state.clone());
-        let Ok(mut changes) = state.changes_after(last.revision()) else { return false };
+        let Ok(mut changes) = state.changes_after(std::mem::replace(&mut self.revision, state.revision()))
+        else {
+            return false;
+        };
+        let last = self.queue.back().and_then(|command| state.vm(binding(command)?.0)).map(order::rank);
         changes.all(|change| match &*change.object {
-            Object::Vm(vm) => vm.spec.ha.is_none() || vm.status.host.is_some(),
-            Object::Host(host) => {
-                let Some(before) = last.host(host.metadata.uid).filter(|_| !change.deleted) else {
-                    return false;
-                };
-                // Not at once: hosts come and go when the leader is overloaded, and a snapshot for each would keep it so.
-                if before.status.phase != host.status.phase {
-                    self.age_max_ms = AGE_MAX_MS;
-                }
-                before.metadata.generation == host.metadata.generation
+            Object::Vm(vm) if vm.status.phase == VmPhase::Pending => {
+                !order::is_restart(vm) && Some(order::rank(vm)) >= last
             }
-            Object::Cluster(_) | Object::Migration(_) => false,
+            Object::Vm(vm) => !vm.status.is_evicted(),
+            Object::Host(host) => {
+                let is_edited = self.generations.get(&host.metadata.uid) != Some(&host.metadata.generation);
+                !is_edited && host.status.lease.revoked_in.is_empty()
+            }
+            Object::Cluster(_) => false,
             _ => true,
         })
     }
 }
 
-fn bound(commands: &[Command]) -> impl Iterator<Item = (VmId, HostId)> {
-    commands.iter().filter_map(|command| match command {
+pub(super) fn binding(command: &Command) -> Option<(VmId, HostId)> {
+    match command {
         Command::BindVm { vm, host, .. } => Some((*vm, *host)),
         _ => None,
-    })
+    }
 }

@@ -6,11 +6,13 @@ use dunlin_state::{Command, State};
 
 use super::Places;
 use crate::Observed;
+use crate::mirror::Mirror;
 
 /// Whether `host` can take the clone now. If the clone has preferences, the host must also be the scheduler's first choice.
 #[must_use]
 pub fn suits_clone(state: &State, observed: &Observed, now: Timestamp, clone: &Vm, host: HostId) -> bool {
-    let mut places = Places::new(state, observed, now, 1);
+    let mut mirror = Mirror::new(state, observed, now);
+    let mut places = Places::new(&mut mirror, 1);
     // Clones that wait for this host can go nowhere else.
     for earlier in
         state.active_vms().filter(|vm| vm.status.host.is_none() && vm.status.copies_on() == Some(host))

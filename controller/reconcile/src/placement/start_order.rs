@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use dunlin_model::observed::Process;
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{Name, Timestamp};
-use dunlin_state::State;
 use dunlin_state::vm::START_ORDER;
+use dunlin_state::{Lookup, State};
 
 use crate::observed::{Observed, Sight};
 
@@ -34,7 +34,8 @@ impl<'a> Turns<'a> {
     pub(super) fn new(state: &'a State, observed: &Observed, pending: &[&Vm], now: Timestamp) -> Self {
         let mut projects: BTreeMap<&Name, BTreeMap<u32, Vec<&Vm>>> = BTreeMap::new();
         if pending.iter().any(|vm| vm.spec.start_order.is_some()) {
-            for (vm, start) in state.active_vms().filter_map(|vm| Some((vm, vm.spec.start_order.as_ref()?))) {
+            let ordered = state.lookup::<Vm>(Lookup::StartOrder);
+            for (vm, start) in ordered.filter_map(|vm| Some((vm, vm.spec.start_order.as_ref()?))) {
                 projects.entry(&vm.spec.project).or_default().entry(start.order).or_default().push(vm);
             }
         }
