@@ -49,6 +49,11 @@ impl FieldPath {
         collect(object, &self.0, &mut found);
         found
     }
+
+    /// Is this the path with that text?
+    pub(crate) fn is(&self, text: &str) -> bool {
+        self.0.iter().eq(text.split('.'))
+    }
 }
 
 fn collect<'v>(value: &'v Value, path: &[String], found: &mut Vec<&'v Value>) {

@@ -80,6 +80,15 @@ impl FieldSelector {
         self.0.is_empty()
     }
 
+    /// The one value that matching objects have in this field, if the selector names one.
+    #[must_use]
+    pub fn required(&self, field: &str) -> Option<&str> {
+        self.0.iter().find_map(|(path, test)| match test {
+            Test::In(values) if path.is(field) && values.len() == 1 => values.first().map(String::as_str),
+            _ => None,
+        })
+    }
+
     /// Does this object, given as JSON, match? In a list one matching item is enough.
     #[must_use]
     pub fn matches(&self, object: &Value) -> bool {

@@ -125,7 +125,7 @@ impl Api {
             page_token: asked.page_token,
             consistency,
         };
-        let page = lists::list(&self.node, &call, &query, |listed| item(listed, level)).await?;
+        let page = lists::list(&self.node, &call, &query, move |listed| item(listed, level)).await?;
         let mut answer = v1::ListResponse {
             revision: page.revision.0,
             more: page.next.is_some(),

@@ -125,7 +125,8 @@ pub async fn diagnose(node: &Node, call: &Call, asker_now: Option<Timestamp>) ->
         async move { Member { id, votes, report: report(node, call, id, endpoint).await } }
     });
     let members = join_all(ask).await;
-    Ok(doctor::judge(&node.replica.read(), &members, clock::now(), asker_ahead_ms))
+    let (view, now) = (node.replica.read(), clock::now());
+    node.scan(move || doctor::judge(&view, &members, now, asker_ahead_ms)).await
 }
 
 async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> Option<ControllerReport> {

@@ -1,13 +1,17 @@
 //! Lists of objects: filtered, searched, sorted and counted. Each page is from one revision, and has only what the caller may see.
 
+mod candidates;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dunlin_model::fields::Projection;
 use dunlin_model::listing::{self, Search, Sort};
+use dunlin_model::rights::Verb;
 use dunlin_model::selector::{FieldSelector, LabelSelector};
-use dunlin_model::{Fault, Invalid, Name, Object, Revision};
-use dunlin_state::State;
-use dunlin_state::rights::Grants;
+use dunlin_model::{Fault, Invalid, Kind, Name, Object, Revision};
+use dunlin_raft::fleet::View;
+use dunlin_state::rights::{Grants, Scope};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -52,11 +56,11 @@ pub enum Listed {
 
 /// One page of a list: of the newest revision, or of that at which the list was begun. `write` writes an object in the format in which it
 /// will be sent, and returns its length in bytes as well, since that decides where the page ends.
-pub async fn list<Item>(
-    node: &Node,
+pub async fn list<Item: Send + 'static>(
+    node: &Arc<Node>,
     call: &Call,
     query: &ListQuery,
-    write: impl Fn(Listed) -> (Item, usize) + Send,
+    write: impl Fn(Listed) -> (Item, usize) + Send + 'static,
 ) -> Result<Page<Item>, Fault> {
     let (view, after) = if query.page_token.is_empty() {
         (leader::view(node, call, query.consistency).await?, None)
@@ -68,23 +72,10 @@ pub async fn list<Item>(
     // Later pages show what is allowed now, not what was allowed when the list was begun.
     let rights_as_of = if after.is_some() { node.replica.read() } else { view.clone() };
     let grants = reader(node, &call.caller, &rights_as_of, query.kind, "")?;
+    let sees_all = grants.sees_all(query.kind);
     let listing =
-        Listing { node, state: &view, sees_all: grants.sees_all(query.kind), grants, query, wanted };
-    let (objects, totals) = listing.objects(after.as_ref());
-    let (mut items, mut bytes, revision) = (Vec::new(), 0, view.revision());
-    for object in objects.iter().take(listing.wanted.limit) {
-        let (item, length) = write(listing.item(object));
-        bytes += length;
-        if bytes > PAGE_BYTES_MAX && !items.is_empty() {
-            break;
-        }
-        items.push(item);
-    }
-    let next = (items.len() < objects.len()).then(|| {
-        node.pages.keep(&view);
-        pages::token(query, &Place { revision, after: objects[items.len() - 1].name().clone() })
-    });
-    Ok(Page { revision, items, next, totals })
+        Listing { node: Arc::clone(node), state: view, sees_all, grants, query: query.clone(), wanted };
+    node.scan(move || listing.page(after.as_ref(), write)).await
 }
 
 /// A query, parsed.
@@ -115,68 +106,116 @@ impl Wanted {
         })
     }
 
-    fn is_in_phase(&self, object: &Object) -> bool {
-        self.phases.is_empty() || listing::phase(object).is_some_and(|phase| self.phases.contains(&phase))
+    fn is_in_phase(&self, phase: Option<usize>) -> bool {
+        self.phases.is_empty() || phase.is_some_and(|phase| self.phases.contains(&phase))
     }
 }
 
 /// One query of one caller, at one revision.
-struct Listing<'a> {
-    node: &'a Node,
-    state: &'a State,
+struct Listing {
+    node: Arc<Node>,
+    state: View,
     grants: Grants,
     sees_all: bool,
-    query: &'a ListQuery,
+    query: ListQuery,
     wanted: Wanted,
 }
 
-impl<'a> Listing<'a> {
+impl Listing {
+    fn page<Item>(&self, after: Option<&Name>, write: impl Fn(Listed) -> (Item, usize)) -> Page<Item> {
+        let (objects, totals) = self.objects(after);
+        let (mut items, mut bytes, revision) = (Vec::new(), 0, self.state.revision());
+        for object in objects.iter().take(self.wanted.limit) {
+            let (item, length) = write(self.item(object));
+            bytes += length;
+            if bytes > PAGE_BYTES_MAX && !items.is_empty() {
+                break;
+            }
+            items.push(item);
+        }
+        let next = (items.len() < objects.len()).then(|| {
+            self.node.pages.keep(&self.state);
+            pages::token(&self.query, &Place { revision, after: objects[items.len() - 1].name().clone() })
+        });
+        Page { revision, items, next, totals }
+    }
+
     /// The objects of the page that follows the one called `after`, and one more if there is another page.
-    fn objects(&self, after: Option<&Name>) -> (Vec<&'a Object>, Option<Totals>) {
-        let (query, wanted, mut buffer) = (self.query, &self.wanted, String::new());
+    fn objects(&self, after: Option<&Name>) -> (Vec<&Object>, Option<Totals>) {
+        let (query, wanted, mut buffer) = (&self.query, &self.wanted, String::new());
         let skip = if after.is_some() { 0 } else { usize::try_from(query.offset).unwrap_or(usize::MAX) };
-        if query.sort.is_empty() && !query.totals {
-            // The index has this order, so the work ends with the page.
+        let (needed, known) = (skip.saturating_add(wanted.limit + 1), self.known_totals());
+        let must_count = query.totals && known.is_none();
+        let (count, candidates) = match candidates::by_field(&self.state, query.kind, wanted) {
+            Some(few) => (0, few),
+            None => candidates::by_project_or_phase(
+                &self.state,
+                query,
+                if must_count { &[] } else { &wanted.phases },
+            ),
+        };
+        // In the order of names the work ends with the page, after about `needed * all / count` objects.
+        let are_dense = needed.saturating_mul(self.state.count(query.kind)) < count.saturating_mul(count);
+        if ["", "name"].contains(&query.sort.as_str()) && !must_count && are_dense {
             let by_name = self.state.objects_by_name(query.kind, after).map(|object| &**object);
-            let found =
-                by_name.filter(|object| wanted.is_in_phase(object) && self.matches(object, &mut buffer));
-            return (found.skip(skip).take(wanted.limit + 1).collect(), None);
+            let found = by_name.filter(|object| {
+                wanted.is_in_phase(listing::phase(object)) && self.matches(object, &mut buffer)
+            });
+            return (found.skip(skip).take(wanted.limit + 1).collect(), known);
         }
         let last = after.and_then(|name| self.state.object_named(query.kind, name));
-        let names = listing::phases(query.kind);
-        let (mut total, mut counts) = (0, vec![0; names.len()]);
+        let mut counts = BTreeMap::new();
         // One pass, because most of the time goes into fetching each object from memory.
-        let found = self.state.objects_of(query.kind).map(|object| &**object).filter(|object| {
+        let found = candidates.map(|object| &**object).filter(|object| {
             if !self.matches(object, &mut buffer) {
                 return false;
             }
-            listing::phase(object).into_iter().for_each(|phase| counts[phase] += 1);
-            let is_in_phase = wanted.is_in_phase(object);
-            total += u64::from(is_in_phase);
-            is_in_phase && last.is_none_or(|last| wanted.sort.compare(object, last).is_gt())
+            let phase = listing::phase(object);
+            *counts.entry(phase).or_default() += 1;
+            wanted.is_in_phase(phase) && last.is_none_or(|last| wanted.sort.compare(object, last).is_gt())
         });
-        let first = smallest(found, wanted.sort, skip.saturating_add(wanted.limit + 1));
-        let phases = names.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect();
-        (
-            sorted_part(first, wanted.sort, skip, wanted.limit + 1),
-            query.totals.then_some(Totals { total, phases }),
-        )
+        let page = sorted_part(smallest(found, wanted.sort, needed), wanted.sort, skip, wanted.limit + 1);
+        (page, if must_count { Some(self.totals(counts.into_iter())) } else { known })
+    }
+
+    /// The totals, if they are requested and the state has them: for whole projects and phases that the caller sees.
+    fn known_totals(&self) -> Option<Totals> {
+        let (query, wanted) = (&self.query, &self.wanted);
+        let project = (!query.project.is_empty()).then(|| query.project.parse::<Name>()).transpose().ok()?;
+        let sees_project = |project| {
+            query.kind == Kind::Vm && self.grants.may(Verb::Read, Kind::Vm, Scope::Project(project))
+        };
+        let is_whole = query.labels.is_empty()
+            && query.search.is_empty()
+            && wanted.labels.is_any()
+            && wanted.fields.is_any();
+        (query.totals && is_whole && (self.sees_all || project.as_ref().is_some_and(sees_project)))
+            .then(|| self.totals(self.state.count_by_phase(query.kind, project.clone())))
+    }
+
+    fn totals(&self, by_phase: impl Iterator<Item = (Option<usize>, usize)>) -> Totals {
+        let (names, mut totals) = (listing::phases(self.query.kind), Totals::default());
+        for (phase, count) in by_phase {
+            totals.total += if self.wanted.is_in_phase(phase) { count as u64 } else { 0 };
+            totals.phases.extend(phase.map(|phase| (names[phase], count as u64)));
+        }
+        totals
     }
 
     /// Whether the caller sees the object, and it passes all filters but that for phases. The cheap ones come first.
     fn matches(&self, object: &Object, buffer: &mut String) -> bool {
-        let (query, wanted, labels) = (self.query, &self.wanted, object.labels());
+        let (query, wanted, labels) = (&self.query, &self.wanted, object.labels());
         query.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && wanted.labels.matches(labels)
             && (query.project.is_empty()
                 || object.project().is_some_and(|project| project.as_str() == query.project))
-            && (self.sees_all || self.grants.sees(self.state, object))
+            && (self.sees_all || self.grants.sees(&self.state, object))
             && wanted.search.matches(object, buffer)
             && (wanted.fields.is_any() || wanted.fields.matches(&json(&self.shown(object))))
     }
 
     fn shown(&self, object: &Object) -> Object {
-        show(self.node, self.state, &self.grants, object)
+        show(&self.node, &self.state, &self.grants, object)
     }
 
     fn item(&self, object: &Object) -> Listed {

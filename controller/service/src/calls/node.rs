@@ -20,6 +20,7 @@ use crate::clock::ClusterTime;
 use crate::config::Config;
 use crate::correlation::CorrelationIds;
 use crate::disk_reserve::DiskReserve;
+use crate::fault;
 use crate::hosts::{HostReports, Meters, NetworkUpdates, Sessions};
 use crate::login::{Attempts, Passwords, Provider};
 use crate::trust::Keys;
@@ -38,6 +39,8 @@ const READINESS_MAX: usize = 4;
 
 /// Questions to the scheduler that are answered at once. Each takes a core, and members of any project may ask.
 const ADVICE_MAX: usize = 2;
+/// Scans that run at once: one for every second core, and at least so many, so that a long one does not hold up all lists.
+const SCANS_MIN: usize = 2;
 
 /// One controller.
 #[derive(Debug)]
@@ -82,6 +85,8 @@ pub struct Node {
     pub voter_change: Semaphore,
     /// One permit for each question that the scheduler is answering.
     pub advice: Arc<Semaphore>,
+    /// One permit for each scan of the state.
+    scans: Arc<Semaphore>,
     /// Cancelled when the controller stops.
     pub closing: CancellationToken,
 }
@@ -96,6 +101,7 @@ impl Node {
     ) -> Self {
         let disk_reserve = DiskReserve::new(&config.data_dir);
         let time = Arc::clone(&keys.time);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let reports = HostReports::new(config.id, Arc::clone(&time));
         Self {
             config,
@@ -123,6 +129,7 @@ impl Node {
             readiness: Semaphore::new(READINESS_MAX),
             voter_change: Semaphore::new(1),
             advice: Arc::new(Semaphore::new(ADVICE_MAX)),
+            scans: Arc::new(Semaphore::new(SCANS_MIN.max(cores / 2))),
             closing: CancellationToken::new(),
         }
     }
@@ -132,6 +139,20 @@ impl Node {
     pub async fn news(&self) -> Option<View> {
         let _permit = self.news.acquire().await.ok()?;
         tokio::time::timeout(NEWS_TIMEOUT, self.replica.linearizable()).await.ok()?.ok()
+    }
+
+    /// Runs work that may read every object on a thread of its own, where it delays no lease or ping. Further callers wait.
+    pub(super) async fn scan<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        // The thread holds the permit, because it goes on when the caller gives up.
+        let permit = Arc::clone(&self.scans).acquire_owned().await.map_err(fault::internal)?;
+        let thread = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        thread.await.map_err(fault::internal)
     }
 
     /// All controllers, with the endpoints of their APIs. Until the state lists them, these are the endpoints that they joined with.

@@ -140,8 +140,8 @@ pub async fn watch(
         _place: place,
     };
     if watching.has_selector() {
-        let matching = watching.objects().filter(|object| watching.matches(&watching.show(object)));
-        watching.shown = matching.map(|object| object.uid()).collect();
+        let node = Arc::clone(&watching.node);
+        watching = node.scan(|| watching.with_matching_objects()).await?;
     }
     Ok(futures_util::stream::unfold(watching, Watching::next))
 }
@@ -168,6 +168,14 @@ async fn begin_after(
 }
 
 impl Watching {
+    fn with_matching_objects(mut self) -> Self {
+        let matching = self
+            .objects()
+            .filter(|object| self.labels.matches(object.labels()) && self.matches(&self.show(object)));
+        self.shown = matching.map(|object| object.uid()).collect();
+        self
+    }
+
     async fn next(mut self) -> Option<(Result<WatchEvent, Fault>, Self)> {
         loop {
             if let Some(event) = self.queue.pop_front() {
