@@ -11,6 +11,7 @@ pub(crate) mod files;
 mod guard;
 pub(crate) mod link;
 pub mod order;
+pub(crate) mod simulated;
 pub mod table;
 
 use std::time::Duration;

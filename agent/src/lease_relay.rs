@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::ha::lease::LeaseReport;
 use tokio::time::Instant;
 
 use crate::host::Host;
 use crate::lease::link::exchange;
 use crate::lease::order::{GuestProcess, Order, Request};
+use crate::lease::simulated::{self, Simulated};
 use crate::metrics;
 
 /// How often the daemon is asked when nothing happens. With highly available VMs every grant is passed on before that.
@@ -21,23 +23,36 @@ const MISSING_AFTER: Duration = Duration::from_secs(3);
 /// Runs until the agent ends.
 pub(crate) async fn run(host: Arc<Host>) {
     let leases = &host.leases;
+    if !host.config.qemu {
+        simulated::until_needed(leases, &host.config.data_dir).await;
+    }
+    let mut simulated = Simulated::default();
     let (mut orders, mut grants) = (leases.order.subscribe(), leases.grant.subscribe());
     let mut failing_since: Option<Instant> = None;
     loop {
         let order = orders.borrow_and_update().clone();
         let request = Request {
-            processes: processes(&host, order.as_ref()),
+            processes: processes(&host, order.as_ref(), DriverName::Qemu),
             order,
             grant: *grants.borrow_and_update(),
         };
-        let response = exchange(&host.config.data_dir, &request).await;
+        simulated.take(&request, &processes(&host, request.order.as_ref(), DriverName::Test));
+        let mut poll_in = POLL_EVERY;
+        let response = if host.config.qemu {
+            exchange(&host.config.data_dir, &request).await.map(|report| simulated.add_to(report))
+        } else {
+            if let Some(order) = &request.order {
+                poll_in = simulated.beat(order).await;
+            }
+            Ok(simulated.report())
+        };
         failing_since = response.is_err().then(|| failing_since.unwrap_or_else(Instant::now));
         let is_missing = failing_since.is_some_and(|since| since.elapsed() >= MISSING_AFTER);
         if let Some(report) = response.ok().or_else(|| is_missing.then(LeaseReport::default)) {
             metrics::GUARDED.set(report.guests.len() as u64);
             leases.report.send_if_modified(|known| known.replace(report.clone()) != Some(report));
         }
-        let pause = if failing_since.is_some() && !is_missing { RETRY_EVERY } else { POLL_EVERY };
+        let pause = if failing_since.is_some() && !is_missing { RETRY_EVERY } else { poll_in };
         tokio::select! {
             _ = orders.changed() => {}
             _ = grants.changed() => {}
@@ -47,10 +62,12 @@ pub(crate) async fn run(host: Arc<Host>) {
     }
 }
 
-fn processes(host: &Host, order: Option<&Order>) -> Vec<GuestProcess> {
+fn processes(host: &Host, order: Option<&Order>, driver: DriverName) -> Vec<GuestProcess> {
     let process = |vm| {
-        let guest = host.vms.look(vm)?.guest.filter(|guest| !guest.has_ended())?;
-        Some(GuestProcess { vm, incarnation: guest.incarnation, pid: guest.pid? })
+        let look = host.vms.look(vm).filter(|look| look.driver == Some(driver))?;
+        let guest = look.guest.filter(|guest| !guest.has_ended())?;
+        let pid = if driver == DriverName::Test { 0 } else { guest.pid? };
+        Some(GuestProcess { vm, incarnation: guest.incarnation, pid })
     };
     order.into_iter().flat_map(Order::leased).filter_map(process).collect()
 }

@@ -260,7 +260,7 @@ fn begin_tasks(host: &Arc<Host>) {
     host.spawn(storage_tasks::backup_collection::run(Arc::clone(host)));
     host.spawn(storage_tasks::record_keeping::run(Arc::clone(host)));
     host.spawn(storage_tasks::base_collection::run(Arc::clone(host)));
-    if host.config.qemu {
+    if host.config.qemu || host.config.test.is_some() {
         host.spawn(lease_relay::run(Arc::clone(host)));
     }
 }

@@ -166,7 +166,7 @@ fn pieces(share: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// A pool has several schedules, which are listed with their next runs. A selector that matches nothing and a skipped backup are told
-/// at once. The driver `test` cannot make backups.
+/// at once. The driver `libvirt` cannot make backups.
 #[test]
 fn schedules_say_when_they_run_and_what_they_skip() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
@@ -184,7 +184,7 @@ fn schedules_say_when_they_run_and_what_they_skip() -> anyhow::Result<()> {
     ensure!(listed.contains("sat at 03:00 Asia/Tokyo  Sat ") && listed.contains(" 03:00 JST"), "{listed}");
 
     let made =
-        run("vm create web --driver test --mem-mib 64 --disk empty=8 --label tier=prod --start --wait")?;
+        run("vm create web --driver libvirt --mem-mib 64 --disk path=/srv/web.qcow2 --label tier=prod")?;
     ensure!(made.status == 0, "{}", made.stderr);
     eventually("the skipped backup is told, and the pool verified", FOLLOW_LIMIT, || {
         let said = |line| run(line).map(|output| output.stdout).map_err(|e| e.to_string());

@@ -8,6 +8,7 @@ mod nested;
 mod power_saving;
 mod promises;
 mod redfish;
+mod simulated;
 mod site;
 
 use self::bmc::SimulatedBmc;

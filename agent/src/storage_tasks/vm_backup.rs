@@ -5,6 +5,7 @@ mod earlier;
 mod firmware;
 mod leftovers;
 mod making;
+mod reader;
 mod search;
 
 use std::path::PathBuf;

@@ -18,7 +18,7 @@ pub(crate) mod plan;
 use std::collections::BTreeMap;
 
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupStatus};
-use dunlin_model::capabilities::{DriverName, unsupported};
+use dunlin_model::capabilities::unsupported;
 use dunlin_model::event::EventLevel;
 use dunlin_model::network::Floating;
 use dunlin_model::pool::Pool;
@@ -188,7 +188,7 @@ fn await_attempt(draft: &mut Draft<'_>, mut backup: Backup, attempt: u32, why: &
 /// The VM with the disks that its guest has, and what a backup stores about it.
 fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
     let (vm, unattached) = disks::in_process::as_it_runs(state, vm);
-    let mut left_out = left_out(&vm)?;
+    let mut left_out = left_out(state, &vm)?;
     left_out
         .extend(unattached.into_iter().map(|disk| (disk, "not attached to the running VM yet".to_owned())));
     let mut then = vm.spec.clone();
@@ -216,8 +216,8 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
 }
 
 /// The disks that a backup will not have, each with the reason. Refuses a VM of which it would have none.
-fn left_out(vm: &Vm) -> Result<BTreeMap<Name, String>, Rejected> {
-    if vm.spec.driver != DriverName::Qemu {
+fn left_out(state: &State, vm: &Vm) -> Result<BTreeMap<Name, String>, Rejected> {
+    if !state.can_protect(vm.spec.driver) {
         return Err(Rejected::new(ErrorCode::Unsupported, unsupported(vm.spec.driver, "backup")));
     }
     let left_out = vm.spec.left_out();

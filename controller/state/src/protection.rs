@@ -240,13 +240,19 @@ impl State {
         }
     }
 
+    /// Can VMs of this driver be highly available, and have backups?
+    pub(crate) fn can_protect(&self, driver: DriverName) -> bool {
+        driver == DriverName::Qemu
+            || driver == DriverName::Test && self.level() >= Level::SIMULATED_PROTECTION
+    }
+
     /// What keeps a VM with this spec from being highly available on any host.
     pub(crate) fn gap_in_spec(&self, spec: &VmSpec) -> Option<Gap> {
         if spec.ha.is_none() {
             return Some(Gap::NotAsked);
         }
         let gaps = [
-            (spec.driver != DriverName::Qemu).then_some(Gap::Driver(spec.driver)),
+            (!self.can_protect(spec.driver)).then_some(Gap::Driver(spec.driver)),
             (spec.restart == RestartPolicy::Never).then_some(Gap::NeverRestarted),
             spec.placement.host.clone().map(Gap::Pinned),
             self.left_behind(spec, spec.disks.iter()),

@@ -42,7 +42,8 @@ use tokio::sync::broadcast;
 
 use crate::error::{DriverError, DriverErrorKind};
 use crate::hypervisor::{
-    Adjustment, Device, DeviceName, DriverResult, Guest, Hypervisor, Launch, Notice, SnapshotParts, Terms,
+    Adjustment, Device, DeviceName, DriverResult, Guest, Hypervisor, Launch, Notice, SnapshotDisk,
+    SnapshotParts, Terms,
 };
 use crate::picture;
 pub use config::SimConfig;
@@ -412,6 +413,11 @@ impl Hypervisor for SimDriver {
     async fn drop_snapshot(&self, vm: VmId, parts: SnapshotParts) -> DriverResult<()> {
         self.power(DriverPower::Snapshot, "drop_snapshot")?;
         self.remove_snapshot(vm, &parts)
+    }
+
+    /// A simulated guest never writes, so its disks are always as they were.
+    async fn check_snapshot_disk(&self, vm: VmId, _: SnapshotDisk) -> DriverResult<()> {
+        self.host.fault(vm, "check_snapshot_disk")
     }
 
     async fn migrate_out(&self, vm: VmId, endpoint: Endpoint, terms: Terms) -> DriverResult<()> {

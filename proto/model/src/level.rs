@@ -262,6 +262,8 @@ impl Level {
     /// NICs have floating and static addresses, and one of a VM has its default route. Overlays have DHCPv6 and encryption, or no subnet.
     /// Networks have reservations, change while their VMs are off, and are made by members. Rules name protocols by number.
     pub const MORE_NETWORKING: Self = Self(5);
+    /// Simulated guests can be highly available, and have backups.
+    pub const SIMULATED_PROTECTION: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

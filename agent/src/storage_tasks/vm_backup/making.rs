@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{LaunchDisk, SnapshotDisk, SnapshotSource};
-use dunlin_drivers::nbd::NbdDisk;
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupStatus};
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
 use dunlin_model::vm::Disk;
 use dunlin_storage::backups::{BackupError, MAKING_MAX, Manifest, Progress, Store, in_background};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::earlier::BUSY_TRIES_MAX;
+use super::reader::Reader;
 use crate::host::Host;
 
 /// Data that is stored between two checks of the free space in the pool, bytes: far less than is kept free, and a second of work.
@@ -199,16 +200,19 @@ impl Making<'_> {
     }
 
     /// Opens the disk as it is in the snapshot.
-    async fn open(&self, disk: &SnapshotDisk) -> Result<NbdDisk, BackupError> {
+    async fn open(&self, disk: &SnapshotDisk) -> Result<Reader, BackupError> {
+        if self.snapshot.driver == DriverName::Test {
+            let path = disk.path.clone();
+            return durable::in_time(move || Reader::simulated(&path)).await.map_err(BackupError::Disk);
+        }
         let (driver, mut tries) = (self.driver()?, 0);
         loop {
             let sockets = self.host.volumes.sockets();
             let served = driver.read_snapshot_disk(self.order.vm, disk.clone(), sockets).await;
             match served {
                 Err(busy) if busy.kind == DriverErrorKind::Busy && tries < BUSY_TRIES_MAX => tries += 1,
-                served => {
-                    return served.map_err(|source| BackupError::Driver { disk: disk.name.clone(), source });
-                }
+                Err(source) => return Err(BackupError::Driver { disk: disk.name.clone(), source }),
+                Ok(served) => return Ok(Reader::Served(Box::new(served))),
             }
             self.pause().await?;
         }
