@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use dunlin_proto::v1;
 use dunlin_tests::{Fleet, FleetOptions, eventually};
 
 use super::backup::{back_up_to, no_snapshot_is_left};
@@ -83,5 +84,36 @@ fn it_discards_the_earlier_disk(fleet: &Fleet, file: &Path) -> anyhow::Result<()
         "{} is still there",
         file.display()
     );
+    Ok(())
+}
+
+/// The VM's status may change at any time between the leader's reading it and the commit. Labels stand in for that here. They are fewer
+/// than the tries of one write.
+#[test]
+fn a_restore_is_not_refused_because_the_vm_changes_meanwhile() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "test" })?;
+    dunlin_tests::pool::share(&fleet, "share", 1)?;
+    fleet.line("vm create web --driver test --mem-mib 64 --disk pool=share,size=8 --start --wait")?;
+    back_up_to(&fleet, "share")?;
+    no_snapshot_is_left(&fleet)?;
+    fleet.line("vm destroy web --wait")?;
+    let (endpoint, dialer) = (fleet.endpoints()?.remove(0), fleet.dialer()?);
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let mut api =
+            v1::fleet_client::FleetClient::new(dunlin_tests::client::lazy(Some(&dialer), &endpoint)?);
+        let (mut first, mut second) = (api.clone(), api.clone());
+        let label = |key: &str| v1::PatchRequest {
+            kind: v1::Kind::Vm.into(),
+            name: "web".to_owned(),
+            patch: serde_json::json!({"metadata": {"labels": {key: "yes"}}}).to_string(),
+            ..Default::default()
+        };
+        let restore =
+            v1::RestoreRequest { vm: "web".to_owned(), backup: "latest".to_owned(), ..Default::default() };
+        tokio::try_join!(first.patch(label("a")), second.patch(label("b")), api.restore(restore))?;
+        anyhow::Ok(())
+    })?;
+    let vm = fleet.vm("web")?;
+    ensure!(vm.metadata.labels.len() == 2 && vm.spec.disks[0].name.as_str() != "vda", "{vm:?}");
     Ok(())
 }

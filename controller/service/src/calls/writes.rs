@@ -155,12 +155,19 @@ impl Deletion {
 pub struct Written(pub Option<Box<Object>>);
 
 impl Ask {
-    /// Whether it is merged with the stored object, and made again when that has changed meanwhile.
-    fn merges(&self) -> bool {
+    /// Whether it is made again after this refusal. A caller who has named no revision is not told that one is stale.
+    fn is_retried_after(&self, code: ErrorCode) -> bool {
+        let is_stale = code == ErrorCode::StaleRevision;
         match self {
-            Self::Patch(asked) => asked.revision == Revision(0),
-            Self::Apply(asked) => asked.revision == Revision(0),
-            _ => false,
+            // If the object did not exist before, but does now, that is a change too.
+            Self::Patch(Patched { revision, .. }) | Self::Apply(Applied { revision, .. }) => {
+                *revision == Revision(0) && (is_stale || code == ErrorCode::AlreadyExists)
+            }
+            Self::Delete(Deletion { revision, .. }) | Self::SetPower { revision, .. } => {
+                *revision == Revision(0) && is_stale
+            }
+            Self::Update(_) => false,
+            _ => is_stale,
         }
     }
 
@@ -277,12 +284,7 @@ pub(super) async fn carry_out(
     loop {
         let write = |state: &State| ask.write(caller, options, state, &observed);
         match commit::commit(node, caller, options.key.clone(), options.dry_run, write).await {
-            // If the object did not exist before, but does now, that is a change too.
-            Err(Fault { code: ErrorCode::StaleRevision | ErrorCode::AlreadyExists, .. })
-                if ask.merges() && tries < MERGE_TRIES_MAX =>
-            {
-                tries += 1;
-            }
+            Err(fault) if ask.is_retried_after(fault.code) && tries < MERGE_TRIES_MAX => tries += 1,
             settled => return Ok(written(node, caller, settled?)),
         }
     }

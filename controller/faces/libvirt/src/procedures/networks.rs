@@ -15,7 +15,7 @@ use dunlin_libvirt_wire::types as wire;
 use dunlin_libvirt_wire::types::Counted;
 use dunlin_model::network::{Network, NetworkSpec, NetworkStatus};
 use dunlin_model::{Kind, Labels, Metadata, NetworkId};
-use dunlin_service::calls::writes::{Ask, Deletion};
+use dunlin_service::calls::writes::{Ask, Deletion, Patched};
 use uuid::Uuid;
 
 use super::guests::address;
@@ -104,7 +104,10 @@ async fn define(session: Session, call: NetworkDefineXml) -> Result<wire::Networ
         .networks()
         .find(|network| network.metadata.name == name && !network.spec.host_defined)
     {
-        Some(stored) => Ask::Update(Network { spec: redefined(spec, &stored), ..stored.into_owned() }.into()),
+        Some(stored) => {
+            let after = Network { spec: redefined(spec, &stored), ..Network::clone(&stored) };
+            Ask::Patch(Patched::between(&stored.into_owned().into(), &after.into()))
+        }
         None => {
             let (metadata, project) = (
                 Metadata::new(name.clone(), NetworkId(Uuid::nil()), Labels::new()),

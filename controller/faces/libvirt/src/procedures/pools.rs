@@ -18,7 +18,7 @@ use dunlin_model::pool::{Pool, PoolStatus};
 use dunlin_model::pool_kind::PoolKind;
 use dunlin_model::{Kind, Labels, Metadata, Name, PoolId};
 use dunlin_service::calls::inventory::Inventory;
-use dunlin_service::calls::writes::Ask;
+use dunlin_service::calls::writes::{Ask, Patched};
 use uuid::Uuid;
 
 use super::lists::{count, counted, first, passes, passes_always_on};
@@ -170,8 +170,9 @@ async fn build(session: Session, pool: wire::Pool) -> Result<()> {
     if let Some(mut stored) = without_directory(&inventory, &target) {
         let any =
             || hosts_up(&inventory).into_iter().min().or_else(|| stored.status.hosts.keys().next().cloned());
+        let before = stored.clone().into();
         stored.spec.create_on = session.options()?.host.clone().or_else(any);
-        session.write(Ask::Update(stored.into())).await?;
+        session.write(Ask::Patch(Patched::between(&before, &stored.into()))).await?;
     }
     until_ready(session, pool).await
 }

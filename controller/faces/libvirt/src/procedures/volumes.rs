@@ -15,7 +15,7 @@ use dunlin_model::vm::{DiskFormat, Vm, VmPhase};
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
 use dunlin_model::workflow::VolumeCopy;
 use dunlin_model::{Fault, Kind, Labels, Metadata, Name, VmId, VolumeId};
-use dunlin_service::calls::writes::Ask;
+use dunlin_service::calls::writes::{Ask, Patched};
 use dunlin_service::calls::{blobs, volume_content};
 use dunlin_service::hosts::UploadData;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -166,8 +166,9 @@ async fn complete_definitions(session: &Session, view: &View<'_>, volume: &Name)
 
 pub(super) async fn grow(session: &Session, item: Item<'_>, size_mib: u64) -> Result<()> {
     let mut volume = writable(item)?;
+    let before = volume.clone().into();
     if std::mem::replace(&mut volume.spec.size_mib, size_mib) != size_mib {
-        session.write(Ask::Update(volume.into())).await?;
+        session.write(Ask::Patch(Patched::between(&before, &volume.into()))).await?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Becomes, UploadQuery, upload};
 use crate::caller::Caller;
-use crate::calls::writes::{self, Ask, Deletion};
+use crate::calls::writes::{self, Ask, Deletion, Patched};
 use crate::calls::{CALL_DEADLINE, Call, Node, blobs, inventory};
 use crate::disk_reserve::IMAGE_RESERVE_BYTES;
 use crate::hosts::{UploadData, UploadPart};
@@ -70,8 +70,9 @@ pub async fn replace(
     if let Err(fault) = write(deletion(old.metadata.uid)).await {
         return write(deletion(new.metadata.uid)).await.and(Err(fault));
     }
+    let staged = new.clone().into();
     new.metadata.name = old.called().clone();
-    write(Ask::Update(new.into())).await.map(drop)
+    write(Ask::Patch(Patched::between(&staged, &new.into()))).await.map(drop)
 }
 
 fn spec_for(old: &VolumeSpec, size_bytes: u64, head: &[u8]) -> VolumeSpec {

@@ -35,6 +35,17 @@ pub struct Patched {
     pub revision: Revision,
 }
 
+impl Patched {
+    /// The patch that makes the changes between two versions of an object, whatever else has happened to it since.
+    pub fn between(before: &Object, after: &Object) -> Self {
+        let mut patch = merge::difference(&before.intent(), &after.intent());
+        if after.name() != before.name() {
+            patch["metadata"]["name"] = after.name().as_str().into();
+        }
+        Self { kind: before.kind(), name: before.uid().to_string(), patch, revision: Revision(0) }
+    }
+}
+
 /// A document to apply. Its field manager owns its fields afterwards.
 #[derive(Clone, Debug)]
 pub struct Applied {
