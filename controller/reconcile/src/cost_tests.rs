@@ -8,6 +8,7 @@ use dunlin_model::cluster::BalanceMode;
 use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationPhase, MigrationSpec};
 use dunlin_model::observed::Report;
 use dunlin_model::snapshot::SnapshotSize;
+use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::VmPhase;
 use dunlin_model::{BackupId, Kind, Labels, MigrationId, PoolId, TaskId, Timestamp, document};
 use dunlin_state::command::ObjectWrite;
@@ -232,4 +233,21 @@ fn a_pool_that_is_down_everywhere_costs_the_same_for_each_host() {
         visits_of(|| drop(LostPools::default().step(&leader.fleet.state, Timestamp(leader.fleet.now), 0)))
     });
     assert!(small >= HOSTS && large <= 10 * small, "{small}, {large}");
+}
+
+#[test]
+fn a_drain_that_waits_for_its_migrations_costs_the_same() {
+    let [small, large] = [HOSTS, 10 * HOSTS].map(|hosts| {
+        let mut leader = Leader::new(hosts);
+        let (uid, spec) = (
+            TaskId(Uuid::from_u128(6)),
+            TaskSpec { act: Act::Drain, kind: Kind::Host, uid: host(4).0, name: name("h4") },
+        );
+        leader.write(Write::CreateTask { uid, name: name("drain"), spec });
+        (0..3).for_each(|_| leader.step());
+        let state = &leader.fleet.state;
+        assert_eq!(state.migrations_on(host(4)), state.migrations_per_host());
+        visits_of(|| leader.step())
+    });
+    assert!(large < small + 4 * HOSTS, "{small}, {large}");
 }

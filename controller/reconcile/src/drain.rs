@@ -144,7 +144,9 @@ fn drain_host(
     let slots = slots(state, host, &left);
     let (mut begun, mut lasts_s) = (0, None);
     let mut misfits: Vec<&Misfit> = Vec::new();
-    if !left.ready.is_empty() {
+    // A plan reads the whole cluster. Without a free slot it would only give the first estimate, or the VMs that fit nowhere.
+    let needs_plan = slots > 0 || now.eta_s.is_none() || now.stuck > left.fixed.len() as u64;
+    if !left.ready.is_empty() && needs_plan {
         let moves = begin(state, plan, task, &left, slots);
         (begun, lasts_s) = (moves.len(), Some(plan.lasts_s(host)));
         commands.extend(moves);

@@ -71,17 +71,18 @@ type Outlook = Result<RestartBound, String>;
 pub(super) struct Outlooks<'a> {
     fleet: &'a FleetView<'a>,
     snapshot: Option<Snapshot>,
+    census: Option<Census>,
     by_host: BTreeMap<HostId, BTreeMap<VmId, Outlook>>,
 }
 
 impl<'a> Outlooks<'a> {
     pub(super) const fn new(fleet: &'a FleetView<'a>) -> Self {
-        Self { fleet, snapshot: None, by_host: BTreeMap::new() }
+        Self { fleet, snapshot: None, census: None, by_host: BTreeMap::new() }
     }
 
     /// The same with the room that this snapshot has.
     pub(super) const fn with(fleet: &'a FleetView<'a>, snapshot: Snapshot) -> Self {
-        Self { fleet, snapshot: Some(snapshot), by_host: BTreeMap::new() }
+        Self { fleet, snapshot: Some(snapshot), census: None, by_host: BTreeMap::new() }
     }
 
     /// None if the VM has no host.
@@ -91,14 +92,38 @@ impl<'a> Outlooks<'a> {
         if let Some(gap) = fleet.state.gap(vm) {
             return Some(Err(format!("{gap}: {}", gap.advice())));
         }
-        let make = || of_host(fleet, self.snapshot.get_or_insert_with(|| usable_room(fleet)), host);
+        let census = *self.census.get_or_insert_with(|| Census::of(fleet, fleet.state.hosts()));
+        let make = || of_host(fleet, self.snapshot.get_or_insert_with(|| usable_room(fleet)), host, census);
         self.by_host.entry(host.metadata.uid).or_insert_with(make).get(&vm.metadata.uid).cloned()
     }
 }
 
-fn of_host(fleet: &FleetView<'_>, snapshot: &mut Snapshot, host: &Host) -> BTreeMap<VmId, Outlook> {
+/// How many hosts count for the majority that fencing needs, and how many of those the leader hears.
+#[derive(Clone, Copy)]
+struct Census {
+    expected: usize,
+    heard: usize,
+}
+
+impl Census {
+    fn of<'a>(fleet: &FleetView<'_>, hosts: impl IntoIterator<Item = &'a Host>) -> Self {
+        let expected: Vec<&Host> = hosts.into_iter().filter(|host| fleet.state.is_expected(host)).collect();
+        let heard = expected
+            .iter()
+            .filter(|host| host.status.phase == HostPhase::Up && !is_unheard(fleet, host))
+            .count();
+        Self { expected: expected.len(), heard }
+    }
+}
+
+fn of_host(
+    fleet: &FleetView<'_>,
+    snapshot: &mut Snapshot,
+    host: &Host,
+    census: Census,
+) -> BTreeMap<VmId, Outlook> {
     let (state, bounds) = (fleet.state, fleet.state.restart_bounds(host, leader_change(fleet, host)));
-    if let Some(why) = obstacle(fleet, host) {
+    if let Some(why) = obstacle(fleet, host, census) {
         return bounds.into_keys().map(|vm| (vm, Err(why.clone()))).collect();
     }
     let stranded = restart::stranded(snapshot, state, host);
@@ -204,7 +229,7 @@ fn lease_pool_problem(fleet: &FleetView<'_>, host: &Host, vm: &Vm) -> Option<Str
 }
 
 /// Why this host would not be fenced at all.
-fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
+fn obstacle(fleet: &FleetView<'_>, host: &Host, census: Census) -> Option<String> {
     let (state, name) = (fleet.state, &host.metadata.name);
     if let Some(why) = state.suspension(fleet.now) {
         return Some(why);
@@ -223,14 +248,9 @@ fn obstacle(fleet: &FleetView<'_>, host: &Host) -> Option<String> {
         );
         return Some(format!("the controllers would lose their quorum with host {name}: {advice}"));
     }
-    let expected: Vec<&Host> = state.hosts().filter(|other| state.is_expected(other)).collect();
-    let left = expected.iter().filter(|other| {
-        other.status.phase == HostPhase::Up
-            && !is_unheard(fleet, other)
-            && other.metadata.uid != host.metadata.uid
-    });
+    let left = census.heard - Census::of(fleet, [host]).heard;
     // If no other host is expected, the VMs lack room, which is the better reason.
-    (expected.len() > 1 && left.count() * 2 < expected.len())
+    (census.expected > 1 && left * 2 < census.expected)
         .then(|| format!("more than half of the hosts would be silent with {name}: bring the others back, or run `dunlin host confirm-off`"))
 }
 
