@@ -21,9 +21,10 @@ use self::stack::Stack;
 pub(crate) use self::storage::{resolve_storage, watch_mounts};
 pub(crate) use self::throttle::throttle_guests;
 use crate::closed::Closed;
-use crate::desired::{self, Desired, Report};
+use crate::desired::{Desired, Report};
 use crate::links::Links;
 use crate::plan::{Plan, Topology};
+use crate::stored::{Journal, Write};
 use crate::{Error, floating};
 
 /// How soon a flushed firewall or a removed link is noticed. It takes four system calls.
@@ -32,7 +33,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 /// The same after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How long names of VMs on other hosts may be missing from the file. Each would otherwise rewrite it on every host.
+/// How long names of VMs on other hosts may be missing from the file. Each would otherwise cost an fsync on every host.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of one host.
@@ -89,8 +90,14 @@ pub(crate) async fn run(shared: &Shared) {
     let mut changes = shared.desired.subscribe();
     // Until then the host is left alone, and needs none of the programs.
     drop(changes.wait_for(|desired| has_work(desired, shared.config.mode)).await);
-    let mut converger =
-        Converger { shared, stack: None, stored: None, store_at: None, review_at: Instant::now() };
+    let mut converger = Converger {
+        shared,
+        stack: None,
+        stored: None,
+        journal: None,
+        store_at: None,
+        review_at: Instant::now(),
+    };
     loop {
         converger.round().await;
         loop {
@@ -122,6 +129,7 @@ struct Converger<'a> {
     stack: Option<Stack>,
     /// The plan that follows from the file.
     stored: Option<Plan>,
+    journal: Option<Journal>,
     store_at: Option<Instant>,
     review_at: Instant,
 }
@@ -193,12 +201,15 @@ impl Converger<'_> {
     async fn store(&mut self, plan: &Plan) -> Result<(), Error> {
         let Shared { config, desired, report, .. } = self.shared;
         (self.store_at, self.stored) = (None, None);
-        let (path, content) = (config.file.clone(), desired::encode(&desired.borrow(), &report.borrow()));
-        crate::error::blocking(&format!("write {}", config.file.display()), move || {
-            desired::store(&path, &content)
-        })
-        .await?;
-        self.stored = Some(plan.clone());
+        let mut planned = None;
+        desired.send_if_modified(|desired| {
+            planned = Some(Write::of(desired, &report.borrow(), self.journal.take()));
+            false
+        });
+        let ((write, journal), path) = (planned.expect("the closure has run"), config.file.clone());
+        crate::error::blocking(&format!("write {}", config.file.display()), move || write.carry_out(&path))
+            .await?;
+        (self.stored, self.journal) = (Some(plan.clone()), Some(journal));
         Ok(())
     }
 }

@@ -1,10 +1,7 @@
-//! What this host is to have: the leader's table and the NICs of its own guests. A file keeps it for the next agent.
+//! What this host is to have: the leader's table and the NICs of its own guests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
 
 use dunlin_model::network::{
     ClosedServer, ClosedService, HostNetwork, HostNetworking, NetworkChange, NetworkOrder, NetworkTable,
@@ -14,8 +11,8 @@ use dunlin_model::vm::Mac;
 use dunlin_model::{Name, VmId};
 use serde::{Deserialize, Serialize};
 
-/// Version of the file.
-const VERSION: u32 = 1;
+/// Most changes that wait for the journal. Beyond that the whole table is hardly larger.
+const UNSTORED_MAX: usize = 8_192;
 
 /// A NIC of a guest on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +57,9 @@ pub(crate) struct Desired {
     pub(crate) generation: u64,
     pub(crate) digest: u64,
     pub(crate) table: NetworkTable,
+    /// The changes of the table since it was stored. None: it has to be stored whole.
+    #[serde(skip)]
+    pub(crate) unstored: Option<Vec<NetworkChange>>,
     /// The addresses of those controllers that are known by a name.
     pub(crate) resolved: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The addresses of storage servers that are known by a name. Empty: no lookup has succeeded.
@@ -98,6 +98,11 @@ impl Desired {
             matches!(change, NetworkChange::Closed { .. } | NetworkChange::BmcAddresses { .. })
         };
         let has_bmcs = update.complete || update.changes.iter().any(is_of_bmcs);
+        self.unstored
+            .take_if(|unstored| update.complete || unstored.len() + update.changes.len() > UNSTORED_MAX);
+        if let Some(unstored) = &mut self.unstored {
+            unstored.extend_from_slice(&update.changes);
+        }
         self.table.update(update);
         if has_bmcs {
             self.update_bmc_addresses();
@@ -140,37 +145,4 @@ pub(crate) fn find(table: &NetworkTable, vm: VmId, matches: impl Fn(&Port) -> bo
     let port = entry.ports.iter().find(|port| matches(port))?.clone();
     let network = table.networks.get(&port.network)?.clone();
     Some(Attachment { vm, name: entry.name.clone(), port, network })
-}
-
-#[derive(Serialize, Deserialize)]
-struct Stored<D, R> {
-    version: u32,
-    desired: D,
-    report: R,
-}
-
-pub(crate) fn encode(desired: &Desired, report: &Report) -> Vec<u8> {
-    serde_json::to_vec(&Stored { version: VERSION, desired, report }).expect("all keys are strings")
-}
-
-/// Replaces the file, completely or not at all. Only its owner can read it.
-pub(crate) fn store(path: &Path, content: &[u8]) -> io::Result<()> {
-    let partial = path.with_extension("new");
-    let mut file =
-        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-    file.write_all(content)?;
-    file.sync_data()?;
-    std::fs::rename(partial, path)
-}
-
-/// Without a file, this host has never had a managed network.
-pub(crate) fn load(path: &Path) -> io::Result<(Desired, Report)> {
-    let stored: Stored<Desired, Report> = match std::fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
-        content => serde_json::from_slice(&content?)?,
-    };
-    if stored.version > VERSION {
-        return Err(io::Error::other("it was written by a newer release"));
-    }
-    Ok((stored.desired, stored.report))
 }

@@ -31,6 +31,7 @@ mod plan;
 mod probe;
 mod readiness;
 mod servers;
+mod stored;
 mod sysctl;
 mod tool;
 mod wireguard;

@@ -29,7 +29,7 @@ pub struct Networks(Shared);
 impl Networks {
     /// Reads what the last agent has stored.
     pub fn open(config: Config) -> io::Result<Self> {
-        let (desired, report) = desired::load(&config.file)?;
+        let (desired, report) = crate::stored::load(&config.file)?;
         Ok(Self(Shared {
             config,
             desired: watch::Sender::new(desired),

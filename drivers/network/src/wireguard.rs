@@ -12,7 +12,7 @@ use crate::kernel::Kernel;
 use crate::names::WIREGUARD;
 use crate::plan::Topology;
 use crate::tool::{IP, WG};
-use crate::{Error, desired, sysctl};
+use crate::{Error, stored, sysctl};
 
 /// The unique local /64 of the hosts inside the tunnel.
 const PREFIX: u128 = 0xfd64_756e_6c69_6e00 << 64;
@@ -73,6 +73,6 @@ async fn private_key(file: &Path) -> Result<String, Error> {
     }
     let (key, path) = (WG.run(&["genkey"], "").await?, file.to_owned());
     let text = String::from_utf8_lossy(&key).into_owned();
-    blocking(&format!("write {}", file.display()), move || desired::store(&path, &key)).await?;
+    blocking(&format!("write {}", file.display()), move || stored::replace(&path, &key)).await?;
     Ok(text)
 }

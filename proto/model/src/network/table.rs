@@ -74,7 +74,7 @@ pub struct NetworkPeer {
 }
 
 /// The new value of one entry. None removes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkChange {
     /// A network.
     Network { name: Name, value: Option<NetworkOrder> },
