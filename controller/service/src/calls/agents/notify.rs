@@ -9,6 +9,8 @@ use crate::calls::Node;
 
 /// Least time between two messages about networks, which go to every host: changes that come together are sent together.
 const NETWORKS_PAUSE: Duration = Duration::from_millis(50);
+/// The same for each session, if that is longer: a large cluster sends 500 such messages a second at most.
+const NETWORKS_PAUSE_PER_SESSION: Duration = Duration::from_millis(2);
 
 /// Wakes sessions as long as this controller leads: the caller drops it when that ends. It also ends when the controller stops.
 pub async fn notify(node: &Node) {
@@ -21,7 +23,8 @@ async fn of_networks(node: &Node) {
     while views.changed().await.is_ok() {
         let view = views.borrow_and_update().clone();
         if node.networks.publish(&view) {
-            tokio::time::sleep(NETWORKS_PAUSE).await;
+            let sessions = u32::try_from(node.sessions.count()).unwrap_or(u32::MAX);
+            tokio::time::sleep(NETWORKS_PAUSE.max(NETWORKS_PAUSE_PER_SESSION * sessions)).await;
         }
     }
 }
