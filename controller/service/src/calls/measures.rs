@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dunlin_model::backup::Backup;
 use dunlin_model::ha::condition::ConditionKind;
 use dunlin_model::host::Host;
 use dunlin_model::migration::Migration;
@@ -80,6 +81,7 @@ fn render(node: &Node) -> String {
         phases::<Vm>(&view, "Vm", |vm| vm.status.phase.to_string()),
         phases::<Migration>(&view, "Migration", |migration| migration.status.phase.to_string()),
         phases::<Task>(&view, "Task", |task| task.status.phase.to_string()),
+        phases::<Backup>(&view, "Backup", |backup| backup.status.phase.to_string()),
     ];
     metrics::OBJECTS
         .set_all(all.iter().flatten().map(|(phase, count, kind)| (vec![*kind, phase.as_str()], *count)));
