@@ -16,6 +16,7 @@ mod cases;
 mod circles;
 mod facts;
 mod layering;
+mod limits;
 mod metrics;
 mod rules;
 mod tree;
