@@ -77,6 +77,21 @@ impl State {
         )
     }
 
+    /// The IPv4 addresses that are held on a network, in order, from this one on.
+    pub(crate) fn addresses_from(
+        &self,
+        network: &Name,
+        first: Ipv4Addr,
+    ) -> impl Iterator<Item = Ipv4Addr> + use<'_> {
+        let key = |ip: Ipv4Addr, vm| (Claim::Address(network.clone(), ip.into()), VmId(vm));
+        self.claims.range(key(first, Uuid::nil())..=key(Ipv4Addr::BROADCAST, Uuid::max())).filter_map(
+            |(claim, _)| match claim {
+                Claim::Address(_, IpAddr::V4(ip)) => Some(*ip),
+                _ => None,
+            },
+        )
+    }
+
     /// The VM of each floating address.
     pub fn vms_with_floating(&self) -> impl Iterator<Item = VmId> + use<'_> {
         self.holders_between(Claim::Floating(Ipv4Addr::UNSPECIFIED), Claim::Floating(Ipv4Addr::BROADCAST))

@@ -223,11 +223,16 @@ impl<'a> Allocation<'a> {
             .chain(network.spec.dns.iter().copied())
             .chain(network.spec.reserved.iter().map(|one| one.ip))
             .collect();
-        let is_free = |ip: &Ipv4Addr| {
-            !reserved.contains(ip)
-                && self.state.holders(&Claim::Address(name.clone(), (*ip).into())).next().is_none()
+        let search = |from: Ipv4Addr, count: usize| {
+            let mut held = self.state.addresses_from(name, from).peekable();
+            (from..=last).take(count).find(|ip| {
+                while held.next_if(|held| held < ip).is_some() {}
+                held.peek() != Some(ip) && !reserved.contains(ip)
+            })
         };
-        let found = (first..=last).take(ORDERED_MAX).chain(hashed..=last).chain(first..hashed).find(is_free);
+        let found = search(first, ORDERED_MAX)
+            .or_else(|| search(hashed, usize::MAX))
+            .or_else(|| search(first, usize::MAX));
         let message = || format!("ip: all addresses of network {name} are in use, from {first} to {last}");
         found.map(Some).ok_or_else(|| Rejected::new(ErrorCode::WrongState, message()))
     }
