@@ -106,22 +106,21 @@ async fn drain_plan(session: &Session, hosts: Vec<String>) -> Result<(), Failure
     output::advice::drain(session.format, &plan.try_into()?)
 }
 
-/// Starts all drains before it waits for one, so that the VMs of one host do not move to another one that is drained too. Starts none if a
+/// Starts all drains at the same time, so that the VMs of one host do not move to another one that is drained too. Starts none if a
 /// name does not exist.
 async fn drain(session: &Session, names: Vec<String>, wait: WaitArgs) -> Result<(), Failure> {
     let mut hosts = Vec::new();
     for name in names {
         hosts.push(session.fleet.get(Kind::Host, &name).await?);
     }
-    let mut tasks = Vec::new();
-    for host in hosts {
-        let begun =
-            session.fleet.start_task(Kind::Host, host.name().as_str(), Act::Drain, &idempotency_key()).await;
+    let (mut tasks, mut refusal) = (Vec::new(), None);
+    for begun in futures_util::future::join_all(hosts.iter().map(|host| begin_drain(session, host))).await {
         let (task, what) = match begun {
-            Err(fault) if fault.code == ErrorCode::WrongState => {
-                (drain_of(session, &host).await?.ok_or(fault)?, "(drain) is already running")
+            Ok(begun) => begun,
+            Err(failure) => {
+                refusal.get_or_insert(failure);
+                continue;
             }
-            begun => (begun?, "(drain) started"),
         };
         if wait.wait {
             output::remark(&format!("task {} {what}", task.name()));
@@ -130,10 +129,21 @@ async fn drain(session: &Session, names: Vec<String>, wait: WaitArgs) -> Result<
             output::done(session.format, what, &task)?;
         }
     }
+    refusal.map_or(Ok(()), Err)?;
     for task in tasks {
         follow_task(session, task, Act::Drain.as_str(), wait).await?;
     }
     Ok(())
+}
+
+/// Returns the task, and what to say about it.
+async fn begin_drain(session: &Session, host: &Object) -> Result<(Object, &'static str), Failure> {
+    match session.fleet.start_task(Kind::Host, host.name().as_str(), Act::Drain, &idempotency_key()).await {
+        Err(fault) if fault.code == ErrorCode::WrongState => {
+            Ok((drain_of(session, host).await?.ok_or(fault)?, "(drain) is already running"))
+        }
+        begun => Ok((begun?, "(drain) started")),
+    }
 }
 
 /// The task that is draining the host now.
