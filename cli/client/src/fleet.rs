@@ -33,6 +33,10 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Longest time for one attempt that transfers an image. Controllers allow the same: enough for 2 GiB at 10 MiB/s, and more.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
+/// Longest time for one attempt with a batch of writes: more than a controller works on it, so that it never has the same batch twice.
+const BATCH_TRY_TIMEOUT: Duration = Duration::from_secs(12);
+/// The same with all retries. Earlier batches may keep the cluster busy for minutes, which is no reason to stop halfway.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
 /// After this time without an answer the user is informed.
 const REMARK_AFTER: Duration = Duration::from_secs(3);
 
@@ -45,6 +49,7 @@ pub struct Fleet {
     endpoints: Vec<String>,
     channels: Vec<Channel>,
     try_timeout: Duration,
+    request_timeout: Duration,
     credentials: Credentials,
     on_delay: OnDelay,
     on_warning: fn(&str),
@@ -106,6 +111,7 @@ impl Fleet {
             endpoints,
             channels,
             try_timeout: TRY_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
             credentials,
             on_delay: |_, _| {},
             on_warning: |_| {},
@@ -149,6 +155,12 @@ impl Fleet {
     #[must_use]
     pub fn for_transfers(&self) -> Self {
         Self { try_timeout: TRANSFER_TIMEOUT, ..self.clone() }
+    }
+
+    /// The same client with the patience that one of many batches of writes needs.
+    #[must_use]
+    pub fn for_batches(&self) -> Self {
+        Self { try_timeout: BATCH_TRY_TIMEOUT, request_timeout: BATCH_TIMEOUT, ..self.clone() }
     }
 
     /// Sends a request of the service `Fleet` to one controller after the other, until one gives an answer that is not about a problem of
@@ -272,7 +284,7 @@ impl Fleet {
             if foreign > 0 && foreign == self.channels.len() {
                 return Err(self.unanswered(fault));
             }
-            let left = REQUEST_TIMEOUT.saturating_sub(began.elapsed());
+            let left = self.request_timeout.saturating_sub(began.elapsed());
             if left <= RETRY_PAUSE {
                 return Err(self.unanswered(fault));
             }

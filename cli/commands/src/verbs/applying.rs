@@ -127,6 +127,7 @@ async fn together(
     let requests = asked.iter_mut().flatten().map(|asked| std::mem::take(&mut asked.request)).collect();
     let fleet = match documents {
         [document] if document.kind == Kind::Image => session.fleet.for_transfers(),
+        _ if known.stored.is_some() => session.fleet.for_batches(),
         _ => session.fleet.clone(),
     };
     let mut answers = send(&fleet, requests).await.into_iter();
