@@ -39,7 +39,7 @@ use storage::{backup_pause, disk_move, incremental_backup, linked_clone, shared_
 
 type Bench = fn() -> anyhow::Result<()>;
 
-const ALL: [(&str, Bench); 34] = [
+const ALL: [(&str, Bench); 35] = [
     ("start", start::run),
     ("migration", migration::run),
     ("drain", drain::run),
@@ -65,6 +65,7 @@ const ALL: [(&str, Bench); 34] = [
     ("sparse-import", storage::import::sparse),
     ("hosts", hosts::run),
     ("scale", hosts::scale::run),
+    ("working-day", hosts::working_day::run),
     ("network-throughput", network::throughput::run),
     ("network-changes", network::changes::run),
     ("network-scale", hosts::networks::run),

@@ -9,6 +9,7 @@ pub(crate) mod networks;
 mod play;
 mod report;
 pub(crate) mod scale;
+pub(crate) mod working_day;
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -114,7 +115,7 @@ impl Bed {
         Ok(Self { fleet, hosts, runtime, api, folder: tempfile::tempdir_in("/dev/shm")? })
     }
 
-    /// One token for each host, one per line.
+    /// A line for each host, with its number and its token.
     fn tokens(&self) -> anyhow::Result<String> {
         self.tokens_of(0..self.hosts)
     }
@@ -126,8 +127,7 @@ impl Bed {
             for number in numbers {
                 let idempotency_key = format!("token-{number}");
                 let ask = v1::CreateTokenRequest { idempotency_key, ttl_s: 3_600, ..Default::default() };
-                lines += &api.create_token(ask).await?.into_inner().token;
-                lines.push('\n');
+                lines += &format!("{number} {}\n", api.create_token(ask).await?.into_inner().token);
             }
             Ok(lines)
         })

@@ -17,14 +17,16 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Size of each host, with just enough room for its guests.
 const SIZE: SimulatedHost = SimulatedHost { cpus: 64, mem_mib: 64 << 10 };
 
-/// Starts a host for every token in the input, until the input ends.
+/// Starts a host for every number and token in the input, until the input ends.
 pub(crate) fn play(folder: &Path, endpoints: &str) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(DISK_THREADS)
         .enable_all()
         .build()?;
-    for (number, token) in std::io::stdin().lock().lines().enumerate() {
-        let config = config(folder, endpoints, number, Secret::new(token?))?;
+    for line in std::io::stdin().lock().lines() {
+        let line = line?;
+        let (number, token) = line.split_once(' ').context("a number and a token")?;
+        let config = config(folder, endpoints, number.parse()?, Secret::new(token.to_owned()))?;
         // Restarted like a service, because an agent ends if the controller is too busy to let it join.
         runtime.spawn(async move {
             while dunlin_agent::run(config.clone(), std::future::pending()).await.is_err() {
@@ -43,7 +45,8 @@ fn config(folder: &Path, endpoints: &str, number: usize, token: Secret) -> anyho
         token: Some(token),
         name: format!("played-{number}").parse().context("a name")?,
         labels: Labels::new(),
-        address: "127.0.0.1".to_owned(),
+        // A host with the address of the controllers would count as their machine.
+        address: format!("127.1.{}.{}", number / 250, 1 + number % 250),
         qemu: false,
         libvirt: None,
         libvirt_peer: None,

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
+use std::ops::Range;
 use std::path::PathBuf;
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -44,12 +46,7 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let first = bed.fleet.leader()?;
     let leader = bed.fleet.controller(first)?;
     let alone_kib = leader.rss_kib()?;
-    let mut agents = bed.start("play-hosts", "")?;
-    for joined in (0..hosts).step_by(JOINS_MAX) {
-        let all = hosts.min(joined + JOINS_MAX);
-        agents.stdin.as_mut().context("its input")?.write_all(bed.tokens_of(joined..all)?.as_bytes())?;
-        await_metric(&bed, first, "dunlin_sessions", all)?;
-    }
+    let mut agents = join(&bed, first, 0..hosts)?;
     std::thread::sleep(CALM);
     let (idle_kib, idle_us, began) = (leader.rss_kib()?, cpu_us(&[leader.pid])?, apply(&bed, vms)?);
     let applied_s = began.elapsed().as_secs_f64();
@@ -76,6 +73,23 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     Ok(agents.wait().map(drop)?)
 }
 
+/// Starts these hosts in one process, and waits for their sessions. Those with lower numbers have theirs already.
+pub(super) fn join(bed: &Bed, leader: u64, hosts: Range<usize>) -> anyhow::Result<Child> {
+    let mut agents = bed.start("play-hosts", "")?;
+    for joined in hosts.clone().step_by(JOINS_MAX) {
+        let all = hosts.end.min(joined + JOINS_MAX);
+        agents.stdin.as_mut().context("its input")?.write_all(bed.tokens_of(joined..all)?.as_bytes())?;
+        await_metric(bed, leader, "dunlin_sessions", all)?;
+    }
+    Ok(agents)
+}
+
+pub(super) fn connect(bed: &Bed) -> anyhow::Result<dunlin_client::Fleet> {
+    let options =
+        ConnectOptions { contexts: bed.fleet.scratch().join("contexts.yaml"), ..ConnectOptions::default() };
+    Ok(bed.runtime.block_on(async { options.connect() })?.fleet)
+}
+
 /// Applies a file of VMs that are to run. Returns when the command began.
 fn apply(bed: &Bed, vms: usize) -> anyhow::Result<Instant> {
     let spec = json!({"driver": "test", "mem_mib": 64, "power": "running"});
@@ -90,12 +104,8 @@ fn apply(bed: &Bed, vms: usize) -> anyhow::Result<Instant> {
 }
 
 /// Seconds from the death of the leader until the next write is acknowledged, and until every agent has a session again.
-fn kill_leader(bed: &Bed, leader: u64) -> anyhow::Result<(f64, f64)> {
-    let contexts = bed.fleet.scratch().join("contexts.yaml");
-    let client = bed
-        .runtime
-        .block_on(async { ConnectOptions { contexts, ..ConnectOptions::default() }.connect() })?
-        .fleet;
+pub(super) fn kill_leader(bed: &Bed, leader: u64) -> anyhow::Result<(f64, f64)> {
+    let client = connect(bed)?;
     let write = |number: usize| {
         let object = Some(new_vm(&format!("w{number}")));
         let request = v1::CreateRequest { idempotency_key: idempotency_key(), object, dry_run: false };
@@ -131,11 +141,11 @@ fn kill_leader(bed: &Bed, leader: u64) -> anyhow::Result<(f64, f64)> {
     Ok((write_s, back_s))
 }
 
-fn socket(bed: &Bed, controller: u64) -> PathBuf {
+pub(super) fn socket(bed: &Bed, controller: u64) -> PathBuf {
     bed.fleet.dir().join(format!("controller-{controller}/data/admin.sock"))
 }
 
-fn await_metric(bed: &Bed, controller: u64, name: &str, expected: usize) -> anyhow::Result<()> {
+pub(super) fn await_metric(bed: &Bed, controller: u64, name: &str, expected: usize) -> anyhow::Result<()> {
     let (socket, began) = (socket(bed, controller), Instant::now());
     loop {
         let polled = Instant::now();
