@@ -8,8 +8,10 @@ use anyhow::Context;
 use dunlin_agent::{Config, SimulatedHost};
 use dunlin_model::{Labels, Level, Secret};
 
-/// Threads that wait for the disk. Each of a thousand joining hosts writes a few files.
-const DISK_THREADS: usize = 16;
+/// Hosts that share a thread. A real agent has one to itself; among hundreds on one runtime, some wait for seconds and lose their sessions.
+const HOSTS_PER_THREAD: usize = 4;
+/// Threads that wait for the disk, for those hosts.
+const DISK_THREADS: usize = 4;
 /// Time between two starts. Each join needs two handshakes and some synced files.
 const BETWEEN: Duration = Duration::from_millis(10);
 /// Time until an agent that has ended is started again.
@@ -19,11 +21,11 @@ const SIZE: SimulatedHost = SimulatedHost { cpus: 64, mem_mib: 64 << 10 };
 
 /// Starts a host for every number and token in the input, until the input ends.
 pub(crate) fn play(folder: &Path, endpoints: &str) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .max_blocking_threads(DISK_THREADS)
-        .enable_all()
-        .build()?;
-    for line in std::io::stdin().lock().lines() {
+    let mut runtime = new_thread()?;
+    for (started, line) in std::io::stdin().lock().lines().enumerate() {
+        if started > 0 && started.is_multiple_of(HOSTS_PER_THREAD) {
+            runtime = new_thread()?;
+        }
         let line = line?;
         let (number, token) = line.split_once(' ').context("a number and a token")?;
         let config = config(folder, endpoints, number.parse()?, Secret::new(token.to_owned()))?;
@@ -36,6 +38,17 @@ pub(crate) fn play(folder: &Path, endpoints: &str) -> anyhow::Result<()> {
         std::thread::sleep(BETWEEN);
     }
     Ok(())
+}
+
+/// A runtime on a thread that ends with the process.
+fn new_thread() -> anyhow::Result<tokio::runtime::Handle> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(DISK_THREADS)
+        .enable_all()
+        .build()?;
+    let handle = runtime.handle().clone();
+    std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+    Ok(handle)
 }
 
 fn config(folder: &Path, endpoints: &str, number: usize, token: Secret) -> anyhow::Result<Config> {
