@@ -24,6 +24,11 @@ pub const PING_EVERY: Duration = Duration::from_secs(2);
 /// would have to wait for them.
 const PING_MOMENTS: u32 = 10;
 
+/// How long routine work waits for more of its kind, for each open session. A small cluster hardly waits.
+const BATCH_PER_SESSION: Duration = Duration::from_millis(1);
+/// The longest such wait: half of the shortest time between two renewals of a lease.
+const BATCH_MAX: Duration = Duration::from_millis(200);
+
 /// An open session.
 #[derive(Clone, Debug)]
 pub struct SessionHandle {
@@ -93,6 +98,18 @@ impl Sessions {
                 hosts.iter().filter_map(|host| handles.get(host)).for_each(|handle| handle.wake.notify_one());
             }
         }
+    }
+
+    /// How long routine work of sessions may wait, to be done together.
+    pub fn batch_window(&self) -> Duration {
+        BATCH_MAX.min(BATCH_PER_SESSION * u32::try_from(self.count().max(1)).unwrap_or(u32::MAX))
+    }
+
+    /// The end of the current window, which is the same for all sessions.
+    pub fn next_batch(&self) -> Instant {
+        let (now, window) = (Instant::now(), self.batch_window());
+        let passed_ns = (now - self.began).as_nanos() % window.as_nanos();
+        now + window.saturating_sub(Duration::from_nanos(u64::try_from(passed_ns).unwrap_or(0)))
     }
 
     /// When to ping a host next. Every further ping follows after [`PING_EVERY`].

@@ -16,6 +16,7 @@ use dunlin_reconcile::{is_awaited, is_news};
 use dunlin_state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -31,6 +32,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// Least time between two desired sets, and the delay of one that nobody waits for: changes that come together are sent together.
 const DESIRED_PAUSE: Duration = Duration::from_millis(5);
+
+/// How long a session waits for the commit of capabilities. Its pings and leases wait with it, and an agent gives up after 7 s.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why a session ends.
 #[derive(Debug)]
@@ -81,6 +85,8 @@ pub struct HostSession<'a> {
     capabilities: HostCapabilities,
     /// The feature level at which the state is known to contain it. None: not known.
     stored: Option<Level>,
+    /// A proposal to store it that has taken longer than [`STORE_WAIT_MAX`].
+    storing: Option<JoinHandle<()>>,
     /// The desired set that was sent last.
     sent: Option<DesiredSet>,
     /// When the last desired set was sent.
@@ -105,6 +111,7 @@ impl<'a> HostSession<'a> {
             views: node.replica.watch(),
             capabilities: opened.capabilities.clone(),
             stored: None,
+            storing: None,
             sent: None,
             sent_at: None,
             trusted: None,
@@ -161,6 +168,8 @@ impl<'a> HostSession<'a> {
     pub fn renew_lease(&self, renewal: LeaseRenewal) -> BoxFuture<'a, Option<LeaseRenewal>> {
         let (node, host) = (self.node, self.opened.host);
         Box::pin(async move {
+            // Reads that begin together share one round to the followers.
+            tokio::time::sleep_until(node.sessions.next_batch()).await;
             let view = node.replica.linearizable().await.ok()?;
             let lease = &view.host(host)?.status.lease;
             (lease.epoch == renewal.epoch && !lease.is_revoked()).then_some(renewal)
@@ -193,7 +202,7 @@ impl<'a> HostSession<'a> {
     /// Stores what the host reports about itself, unless the state has all of it that the feature level allows.
     pub async fn store_capabilities(&mut self) {
         let level = self.views.borrow().level();
-        if self.stored == Some(level) {
+        if self.stored == Some(level) || self.storing.as_ref().is_some_and(|storing| !storing.is_finished()) {
             return;
         }
         let Opened { host, session, term, .. } = *self.opened;
@@ -206,9 +215,14 @@ impl<'a> HostSession<'a> {
         }
         // The next call sees whether it was stored: the change wakes this session.
         let command = Command::SetCapabilities { host, session, capabilities };
-        if let Err(error) = self.node.replica.propose_in_term(term, &command).await {
-            tracing::debug!(%error, "capabilities were not stored");
-        }
+        let replica = self.node.replica.clone();
+        let mut storing = tokio::spawn(async move {
+            if let Err(error) = replica.propose_in_term(term, &command).await {
+                tracing::debug!(%host, %error, "capabilities were not stored");
+            }
+        });
+        self.stored = None;
+        self.storing = tokio::time::timeout(STORE_WAIT_MAX, &mut storing).await.is_err().then_some(storing);
     }
 
     /// Whether to check for something to send although nothing has woken this session. During a migration that is always so, because what
@@ -224,7 +238,8 @@ impl<'a> HostSession<'a> {
         if is_awaited(&view, self.opened.host, self.sent.as_ref()) {
             self.sent_at.map_or(now, |sent_at| now.max(sent_at + DESIRED_PAUSE))
         } else {
-            now + DESIRED_PAUSE
+            let batched_at = self.sent_at.map_or(now, |sent_at| sent_at + self.node.sessions.batch_window());
+            batched_at.max(now + DESIRED_PAUSE)
         }
     }
 
