@@ -35,6 +35,7 @@ const LAYERS: &[Layer] = &[
             "serde",
             "serde_json",
             "serde_path_to_error",
+            "smol_str",
             "strsim",
             "uuid",
             "thiserror",

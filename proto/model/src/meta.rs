@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::SmolStr;
 
 use crate::{Generation, Invalid, Revision};
 
@@ -23,19 +23,16 @@ pub const LABEL_MAX: usize = 253;
 
 /// An object's name: unique within its kind, 1 to 63 of `A-Z a-z 0-9 . _ -`, beginning with a letter or digit.
 ///
-/// Stored inline, without an allocation: names are keys of the largest maps in the state, whose nodes are copied and compared all the time.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Name {
-    length: u8,
-    /// ASCII, filled up with zeros after `length`.
-    bytes: [u8; NAME_MAX],
-}
+/// A copy never allocates: names are keys of the largest maps in the state, whose nodes are copied all the time. They sort by text; see
+/// also [`Name::cmp_in_lists`].
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Name(SmolStr);
 
 impl Name {
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(self.as_bytes()).expect("only ASCII gets in")
+        &self.0
     }
 
     /// The name `text-tail`, with `text` shortened if necessary. Refuses a text with which no name can begin.
@@ -44,14 +41,10 @@ impl Name {
         format!("{head}-{tail}").parse()
     }
 
-    fn as_bytes(&self) -> &[u8] {
-        &self.bytes[..usize::from(self.length)]
-    }
-
     /// Order for lists: by text, but numbers in names are compared as numbers, so that `web-2` comes before `web-10`.
     #[must_use]
     pub fn cmp_in_lists(&self, other: &Self) -> Ordering {
-        let (a, b) = (self.as_bytes(), other.as_bytes());
+        let (a, b) = (self.0.as_bytes(), other.0.as_bytes());
         let same = a.iter().zip(b).take_while(|(a, b)| a == b).count();
         // If two names differ within a number, the whole number has to be compared.
         let begins = a[..same].iter().rposition(|c| !c.is_ascii_digit()).map_or(0, |at| at + 1);
@@ -95,36 +88,10 @@ impl FromStr for Name {
         let allowed = "1 to 63 of A-Z a-z 0-9 . _ - beginning with a letter or digit";
         let body = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-');
         let head = text.bytes().next().is_some_and(|c| c.is_ascii_alphanumeric());
-        if let Ok(length) = u8::try_from(text.len())
-            && head
-            && text.len() <= NAME_MAX
-            && text.bytes().all(body)
-        {
-            let mut bytes = [0; NAME_MAX];
-            bytes[..text.len()].copy_from_slice(text.as_bytes());
-            return Ok(Self { length, bytes });
+        if head && text.len() <= NAME_MAX && text.bytes().all(body) {
+            return Ok(Self(text.into()));
         }
         Err(Invalid::new("name", format!("{text:?} is not a name"), allowed))
-    }
-}
-
-/// By text; see also [`Name::cmp_in_lists`].
-impl Ord for Name {
-    fn cmp(&self, other: &Self) -> Ordering {
-        // Names contain no zero bytes, so a shorter name sorts before a longer one that begins with it.
-        self.bytes.cmp(&other.bytes)
-    }
-}
-
-impl PartialOrd for Name {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Hash for Name {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.as_bytes().hash(state);
     }
 }
 
