@@ -57,6 +57,11 @@ const COMMIT_PATIENCE: Duration = Duration::from_millis(10);
 /// How long a message may take that only says what is committed. Each heartbeat says it too.
 const NEWS_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// How long one snapshot chunk may take.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The last chunk also waits until the whole snapshot is installed, at this speed or more.
+const INSTALLED_BYTES_PER_S: u64 = 4 << 20;
+
 /// How long that message waits for an entry that says it too: whoever keeps writing has the next entry by then, and whoever
 /// reads from a follower does not notice the delay.
 const COMMIT_PAUSE: Duration = Duration::from_millis(2);
@@ -370,7 +375,12 @@ impl RaftNetwork<Types> for Peer {
             data: request.data,
             done: request.done,
         };
-        let response = self.other.install_snapshot(message).await.map_err(|status| self.failed(&status))?;
+        let installing =
+            Duration::from_secs(if request.done { request.offset / INSTALLED_BYTES_PER_S } else { 0 });
+        let response = tokio::time::timeout(CHUNK_TIMEOUT + installing, self.other.install_snapshot(message))
+            .await
+            .unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("a snapshot chunk got no response")))
+            .map_err(|status| self.failed(&status))?;
         match response.into_inner().result {
             Some(Answer::Vote(vote)) => Ok(InstallSnapshotResponse { vote: vote_from_wire(vote) }),
             Some(Answer::Mismatch(_)) => {

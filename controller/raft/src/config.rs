@@ -105,7 +105,7 @@ impl Default for Timers {
     }
 }
 
-/// When a snapshot is taken, and how much log is kept behind it.
+/// When a snapshot is taken at the earliest, and how much log is kept behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     /// A snapshot every so many log entries (an entry carries up to some hundreds of commands).
@@ -116,8 +116,34 @@ pub struct SnapshotPolicy {
     pub keep_entries: u64,
 }
 
+/// A snapshot waits until the log has grown by one byte for so many of the last one. Its cost for each write then stays the same, however
+/// large the state is, and replaying that log takes about as long as reading the snapshot.
+const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 8;
+
+impl SnapshotPolicy {
+    /// Is a snapshot due after so many entries and bytes, if the last one had this size?
+    pub(super) const fn is_due(&self, entries: u64, bytes: u64, last_bytes: u64) -> bool {
+        (entries >= self.every_entries || bytes >= self.every_bytes)
+            && bytes >= last_bytes / SNAPSHOT_BYTES_PER_LOG_BYTE
+    }
+}
+
 impl Default for SnapshotPolicy {
     fn default() -> Self {
         Self { every_entries: 10_000, every_bytes: 64 << 20, keep_entries: 1_000 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_state_is_written_less_often() {
+        let is_due = |entries, log_mib: u64, last_mib: u64| {
+            SnapshotPolicy::default().is_due(entries, log_mib << 20, last_mib << 20)
+        };
+        assert_eq!([is_due(9_999, 2, 1), is_due(10_000, 2, 1), is_due(500, 64, 1)], [false, true, true]);
+        assert_eq!([is_due(500_000, 127, 1_024), is_due(500_000, 128, 1_024)], [false, true]);
     }
 }

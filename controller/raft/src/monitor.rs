@@ -11,7 +11,9 @@ use openraft::error::Fatal;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::SnapshotPolicy;
 use super::backlog::Backlog;
+use super::snapshot::SnapshotDir;
 use super::state_machine::Pending;
 use super::types::{Raft, RaftMetrics};
 use super::{Config, Leader, Machine, StopReason};
@@ -33,6 +35,7 @@ pub(super) fn watch<M: Machine>(
     raft: &Raft,
     pending: Arc<Pending<M>>,
     bytes_since_snapshot: Arc<AtomicU64>,
+    snapshots: SnapshotDir,
     backlog: &Backlog,
     config: &Config,
 ) -> (watch::Receiver<Leadership>, watch::Receiver<Option<StopReason>>) {
@@ -44,7 +47,8 @@ pub(super) fn watch<M: Machine>(
         leadership,
         stopped,
         bytes_since_snapshot,
-        every_bytes: config.snapshots.every_bytes,
+        snapshots,
+        policy: config.snapshots,
         silence_ms: config.timers.election_max_ms + config.timers.election_min_ms,
         backlog: backlog.clone(),
         period: Duration::from_millis(config.timers.heartbeat_ms),
@@ -59,7 +63,8 @@ struct Monitor<M: Machine> {
     leadership: watch::Sender<Leadership>,
     stopped: watch::Sender<Option<StopReason>>,
     bytes_since_snapshot: Arc<AtomicU64>,
-    every_bytes: u64,
+    snapshots: SnapshotDir,
+    policy: SnapshotPolicy,
     /// A leader that no quorum has answered for this long, ms, no longer counts as one.
     silence_ms: u64,
     backlog: Backlog,
@@ -153,7 +158,10 @@ impl<M: Machine> Monitor<M> {
     }
 
     async fn ask_for_snapshot(&self) {
-        if self.bytes_since_snapshot.load(Ordering::Relaxed) >= self.every_bytes {
+        let RaftMetrics { last_applied, snapshot, .. } = *self.raft.metrics().borrow();
+        let [applied, covered] = [last_applied, snapshot].map(|id| id.map_or(0, |id| id.index));
+        let bytes = self.bytes_since_snapshot.load(Ordering::Relaxed);
+        if self.policy.is_due(applied.saturating_sub(covered), bytes, self.snapshots.bytes()) {
             // A stopped core is noticed by the loop.
             drop(self.raft.trigger().snapshot().await);
         }

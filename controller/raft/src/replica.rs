@@ -37,8 +37,8 @@ use crate::metrics;
 /// Snapshot bytes in one message.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
-/// How long one snapshot chunk may take. The last one includes decoding and installing the whole snapshot.
-const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The core's limit for one snapshot chunk. The client sets a shorter one, by the size of the snapshot.
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Entries sent to a follower in one message at most; their bytes are bounded by the log store.
 const SEND_ENTRIES: u64 = 256;
@@ -208,7 +208,8 @@ impl<M: Machine> Replica<M> {
         tokio::spawn(LeaderWatch { raft: raft.clone(), me, network: network.clone(), last_heard }.run());
         let (proposals, slots) = start_proposer(&raft, &pending, &config);
         let changes = stores::name(&raft, &identity, &network, &view, config.deadline);
-        let (leadership, stopped) = monitor::watch(&raft, pending, bytes_since_snapshot, &backlog, &config);
+        let (leadership, stopped) =
+            monitor::watch(&raft, pending, bytes_since_snapshot, snapshots.clone(), &backlog, &config);
         let running = Mutex::new(Some(Closing { server: running, snapshots, log: closed }));
         let deadline = config.deadline;
         let inner = Inner {
@@ -483,7 +484,8 @@ fn core_config(config: &Config) -> Result<openraft::Config, OpenError> {
         install_snapshot_timeout: u64::try_from(SNAPSHOT_CHUNK_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
         max_payload_entries: SEND_ENTRIES,
         replication_lag_threshold: CAUGHT_UP_ENTRIES,
-        snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshots.every_entries),
+        // The monitor triggers them.
+        snapshot_policy: openraft::SnapshotPolicy::Never,
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         max_in_snapshot_log_to_keep: config.snapshots.keep_entries,
         purge_batch_size: (config.snapshots.keep_entries / 4).max(1),

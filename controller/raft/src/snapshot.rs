@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dunlin_proto::v1 as wire;
@@ -23,12 +24,14 @@ pub(super) struct SnapshotDir {
     path: PathBuf,
     /// Locked while a snapshot is published. True once none may be published any more.
     closed: Arc<Mutex<bool>>,
+    /// The size of the current snapshot.
+    bytes: Arc<AtomicU64>,
 }
 
 impl SnapshotDir {
     /// Creates the folder, and removes files that a crash has left incomplete.
     pub(super) fn open(path: PathBuf) -> Result<Self, StoreError> {
-        let dir = Self { path, closed: Arc::default() };
+        let dir = Self { path, closed: Arc::default(), bytes: Arc::default() };
         dir.prepare().map_err(|source| dir.error("prepare", source))?;
         Ok(dir)
     }
@@ -39,9 +42,16 @@ impl SnapshotDir {
             let item = item?;
             if item.path().extension().is_some_and(|extension| extension == "tmp") {
                 fs::remove_file(item.path())?;
+            } else if is_snapshot(&item.path()) {
+                self.bytes.fetch_max(item.metadata()?.len(), Ordering::Relaxed);
             }
         }
         Ok(())
+    }
+
+    /// The size of the current snapshot, or 0. Does not block.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// The newest snapshot's file, by the log index in its name.
@@ -58,8 +68,8 @@ impl SnapshotDir {
 
     /// A name for a temporary file, never used before in this process.
     pub(super) fn temporary(&self) -> PathBuf {
-        static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
-        let next = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let next = NEXT.fetch_add(1, Ordering::Relaxed);
         self.path.join(format!("{next}.tmp"))
     }
 
@@ -105,6 +115,7 @@ impl SnapshotDir {
         ));
         let publish = || -> io::Result<()> {
             File::open(temporary)?.sync_all()?;
+            self.bytes.store(fs::metadata(temporary)?.len(), Ordering::Relaxed);
             fs::rename(temporary, &path)?;
             File::open(&self.path)?.sync_all()?;
             for item in fs::read_dir(&self.path)? {
