@@ -5,8 +5,10 @@
 
 use dunlin_model::numbers::plural;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
+use dunlin_model::vm::Vm;
+use dunlin_model::volume::Volume;
 use dunlin_model::{Kind, Name, TaskId, Timestamp, VolumeId};
-use dunlin_state::{Command, State, Write};
+use dunlin_state::{Command, Lookup, State, Write};
 
 use super::drain::uid_of;
 use super::observed::Observed;
@@ -109,10 +111,12 @@ fn left_in(state: &State, from: &Name, to: &Name, bandwidth_mib_s: u64) -> Vec<T
         let act = Act::MoveDisk { disk: disk.clone(), pool: Some(to.clone()), host: None, bandwidth_mib_s };
         TaskSpec { act, kind, uid, name: name.clone() }
     };
-    let volumes = state.volumes().filter(|volume| volume.spec.pool == *from);
+    let volumes = state.lookup::<Volume>(Lookup::InPool(from.clone()));
     let volumes = volumes.map(|volume| &volume.metadata);
     let volumes = volumes.map(|volume| spec(Kind::Volume, volume.uid.0, &volume.name, &volume.name));
-    let disks = state.vms().flat_map(|vm| vm.spec.disks.iter().map(move |disk| (&vm.metadata, disk)));
+    let disks = state
+        .lookup::<Vm>(Lookup::InPool(from.clone()))
+        .flat_map(|vm| vm.spec.disks.iter().map(move |disk| (&vm.metadata, disk)));
     let own = disks.filter(|(_, disk)| disk.volume().is_none() && disk.pool.as_ref() == Some(from));
     let disks = own.map(|(vm, disk)| spec(Kind::Vm, vm.uid.0, &vm.name, &disk.name));
     volumes.chain(disks).collect()

@@ -13,6 +13,7 @@
 
 mod attempt;
 pub(crate) mod check;
+mod of_vm;
 pub(crate) mod plan;
 
 use std::collections::BTreeMap;
@@ -40,14 +41,21 @@ const UNFINISHED_MAX: usize = SNAPSHOTS_MAX;
 /// Room beyond the limit for scheduled backups that replace older ones: two at a time on each of a thousand hosts, and those that failed.
 const ROTATING_MAX: usize = 10_000;
 
+/// The limit of release 0.4, which holds until all controllers have the higher one.
+const EARLIER_LIMIT: usize = 50_000;
+
+fn limit(state: &State) -> usize {
+    if state.level() >= Level::MANY_BACKUPS { Backup::COUNT_MAX } else { EARLIER_LIMIT }
+}
+
 impl Plain for Backup {
-    /// Each is in the memory of every controller, with the spec of its VM.
-    const COUNT_MAX: usize = 50_000;
+    /// Forty for each of 50,000 VMs. Each is in the memory of every controller.
+    const COUNT_MAX: usize = 2_000_000;
 
     /// Old backups expire only when a new one is complete, so there has to be room for that one.
     fn count_max(&self, state: &State) -> usize {
         let rotates = state.level() >= Level::BACKUP_ROTATION && plan::replaces_another(state, self);
-        Self::COUNT_MAX + if rotates { ROTATING_MAX } else { 0 }
+        limit(state) + if rotates { ROTATING_MAX } else { 0 }
     }
 
     fn check(&self, state: &State) -> Result<(), Rejected> {
@@ -204,7 +212,7 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
         // The VM may be meant to run nevertheless: see `BackupStatus::was_off`.
         then.power = Power::Stopped;
     }
-    let status = BackupStatus {
+    let mut status = BackupStatus {
         vm: Some(vm.metadata.uid),
         project: Some(vm.spec.project.clone()),
         vm_spec: Some(then),
@@ -212,6 +220,7 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
         left_out,
         ..BackupStatus::default()
     };
+    state.share_spec(&mut status);
     Ok((vm, status))
 }
 

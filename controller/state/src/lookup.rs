@@ -9,10 +9,11 @@ use dunlin_model::backup::BackupPhase;
 use dunlin_model::host::Host;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::vm::{Vm, VncPort};
-use dunlin_model::{HostId, Kind, Name, Object, VmId, listing};
+use dunlin_model::{HostId, Kind, Name, Object, Timestamp, VmId, listing};
 use uuid::Uuid;
 
-use crate::tracked::{Tracked, TrackedSet, Undo};
+use crate::disks::{network_disk, volume};
+use crate::tracked::{Tracked, TrackedSet, TrackedWhole, Undo};
 use crate::{State, Typed};
 
 /// What objects are searched for.
@@ -24,12 +25,18 @@ pub enum Lookup {
     Phase(usize),
     /// Backups, migrations, recommendations and tasks, by the uid of the object that they are about.
     About(Uuid),
+    /// Backups by their VM and when they were created.
+    Created(VmId, Timestamp),
     /// Backups by the name of their VM.
     VmName(Name),
     /// VMs that need this backup until they run.
     Restoring(Name),
     /// VMs that name a file by its path.
     Paths,
+    /// VMs with a disk in this storage pool, and its volumes.
+    InPool(Name),
+    /// VMs and snapshots with a disk on the network, by a hash of its URL.
+    Url(u64),
     /// VMs with a start order.
     StartOrder,
     /// VMs whose display has a fixed port.
@@ -58,11 +65,13 @@ pub(crate) struct Lookups {
     entries: TrackedSet<(Kind, Lookup, Uuid)>,
     /// Without zeros.
     counts: Tracked<Counted, usize>,
+    /// Almost every decision reads its feature level.
+    pub(crate) cluster: TrackedWhole<Option<Arc<Object>>>,
 }
 
 impl Lookups {
-    pub(crate) fn tracked(&mut self) -> [&mut dyn Undo; 2] {
-        [&mut self.entries, &mut self.counts]
+    pub(crate) fn tracked(&mut self) -> [&mut dyn Undo; 3] {
+        [&mut self.entries, &mut self.counts, &mut self.cluster]
     }
 
     fn count(&mut self, object: &Object, change: isize) {
@@ -91,6 +100,7 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
         new.into_iter().for_each(|new| index.count(new, 1));
     }
     match object {
+        Object::Cluster(_) => *state.lookups.cluster = state.object(Kind::Cluster, object.uid()).cloned(),
         Object::Vm(vm) => follow_snapshots(state, vm.metadata.uid),
         Object::Snapshot(snapshot) => follow_snapshots(state, snapshot.spec.vm),
         _ => {}
@@ -114,6 +124,7 @@ fn lookups(object: &Object) -> Vec<Lookup> {
         Object::Host(host) => of_host(host),
         Object::Backup(backup) => present([
             backup.status.vm.map(|vm| Lookup::About(vm.0)),
+            backup.status.vm.map(|vm| Lookup::Created(vm, backup.metadata.created)),
             Some(Lookup::VmName(backup.spec.vm_name.clone())),
             (backup.status.phase == BackupPhase::Creating)
                 .then_some(Lookup::Phase(BackupPhase::Creating as usize)),
@@ -126,12 +137,18 @@ fn lookups(object: &Object) -> Vec<Lookup> {
                 .is_some_and(|figures| figures.disk_bytes > 0)
                 .then_some(Lookup::CopiedDisks),
         ]),
-        Object::Snapshot(snapshot) if snapshot.status.phase == SnapshotPhase::Deleting => {
-            present([snapshot.status.host.map(Lookup::DoomedOn)])
+        Object::Snapshot(snapshot) => {
+            let doomed = snapshot.status.host.filter(|_| snapshot.status.phase == SnapshotPhase::Deleting);
+            volume::then(snapshot)
+                .filter_map(network_disk::lookup)
+                .chain(doomed.map(Lookup::DoomedOn))
+                .collect()
         }
         Object::Recommendation(recommendation) => vec![Lookup::About(recommendation.spec.vm.0)],
         Object::Task(task) => vec![Lookup::About(task.spec.uid)],
-        Object::Volume(volume) if volume.spec.lun.is_some() => vec![Lookup::Lun],
+        Object::Volume(volume) => {
+            present([Some(Lookup::InPool(volume.spec.pool.clone())), volume.spec.lun.map(|_| Lookup::Lun)])
+        }
         _ => Vec::new(),
     }
 }
@@ -144,6 +161,9 @@ fn of_vm(vm: &Vm) -> Vec<Lookup> {
         vm.spec.start_order.is_some().then_some(Lookup::StartOrder),
         vm.spec.vnc.as_ref().is_some_and(|vnc| vnc.port != VncPort::Auto).then_some(Lookup::FixedDisplay),
     ]);
+    let in_process = vm.status.built.iter().flat_map(|built| &built.disks);
+    all.extend(vm.spec.disks.iter().chain(in_process).filter_map(network_disk::lookup));
+    all.extend(vm.spec.disks.iter().filter_map(|disk| disk.pool.clone()).map(Lookup::InPool));
     all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
     all
 }
@@ -171,6 +191,16 @@ impl State {
     /// The objects of a type that a lookup finds.
     pub fn lookup<T: Typed>(&self, lookup: Lookup) -> impl Iterator<Item = &T> {
         self.lookup_objects(T::KIND, lookup).filter_map(|object| T::of(object))
+    }
+
+    /// The same for all lookups from `first` to `last`, in their order.
+    pub(crate) fn lookup_range<T: Typed>(
+        &self,
+        first: Lookup,
+        last: Lookup,
+    ) -> impl DoubleEndedIterator<Item = &T> {
+        let range = (T::KIND, first, Uuid::nil())..=(T::KIND, last, Uuid::max());
+        self.lookups.entries.range(range).filter_map(|(.., uid)| self.get(T::id(*uid)))
     }
 
     /// The VMs that name a file by its path.

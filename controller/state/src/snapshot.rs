@@ -147,7 +147,12 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
             (state.index, state.time, state.revision) = (index, time, revision);
             state.history = History::starting_at(revision);
         }
-        Line::Object(object) => insert(state, &object),
+        Line::Object(mut object) => {
+            if let Some(Object::Backup(backup)) = Arc::get_mut(&mut object) {
+                state.share_spec(&mut backup.status);
+            }
+            insert(state, &object);
+        }
         Line::Fence(vm, fence) => state.fences.insert(vm, fence),
         Line::Order(task, order) => state.orders.insert(task, order),
         Line::Token(sha256, token) => state.tokens.insert(sha256, token),

@@ -198,7 +198,7 @@ impl State {
     /// The cluster object. None before `FoundCluster`.
     #[must_use]
     pub fn cluster(&self) -> Option<&Cluster> {
-        self.all::<Cluster>().next()
+        Cluster::of(self.lookups.cluster.as_ref()?)
     }
 
     /// The cluster's feature level.

@@ -264,6 +264,8 @@ impl Level {
     pub const MORE_NETWORKING: Self = Self(5);
     /// Simulated guests can be highly available, and have backups.
     pub const SIMULATED_PROTECTION: Self = Self(5);
+    /// A cluster can have more than 50,000 backups.
+    pub const MANY_BACKUPS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

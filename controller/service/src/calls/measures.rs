@@ -3,17 +3,13 @@
 
 use std::sync::Arc;
 
-use dunlin_model::backup::Backup;
 use dunlin_model::ha::condition::ConditionKind;
 use dunlin_model::host::Host;
-use dunlin_model::migration::Migration;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::pool_room::PoolRoom;
 use dunlin_model::rights::Verb;
-use dunlin_model::task::Task;
-use dunlin_model::vm::Vm;
-use dunlin_model::{Fault, Kind};
+use dunlin_model::{Fault, Kind, listing};
 use dunlin_raft::metrics as raft;
 use dunlin_state::rights::Scope;
 use dunlin_state::{State, Typed};
@@ -34,6 +30,15 @@ fn phases<'a, T: Typed + 'a>(
         *counts.entry(phase(object)).or_default() += 1;
     }
     counts.into_iter().map(|(phase, count)| (phase, count, kind)).collect()
+}
+
+/// The same from the counters of the state.
+fn counted(state: &State, kind: Kind, label: &'static str) -> Vec<(String, u64, &'static str)> {
+    let names = listing::phases(kind);
+    state
+        .count_by_phase(kind, None)
+        .filter_map(|(phase, count)| Some((names[phase?].to_owned(), count as u64, label)))
+        .collect()
 }
 
 /// The media type, and all metrics as text.
@@ -78,10 +83,10 @@ fn render(node: &Node) -> String {
             Some(standby) if !standby.is_overdue(node.time.now()) => "Standby".to_owned(),
             _ => format!("{:?}", host.status.phase),
         }),
-        phases::<Vm>(&view, "Vm", |vm| vm.status.phase.to_string()),
-        phases::<Migration>(&view, "Migration", |migration| migration.status.phase.to_string()),
-        phases::<Task>(&view, "Task", |task| task.status.phase.to_string()),
-        phases::<Backup>(&view, "Backup", |backup| backup.status.phase.to_string()),
+        counted(&view, Kind::Vm, "Vm"),
+        counted(&view, Kind::Migration, "Migration"),
+        counted(&view, Kind::Task, "Task"),
+        counted(&view, Kind::Backup, "Backup"),
     ];
     metrics::OBJECTS
         .set_all(all.iter().flatten().map(|(phase, count, kind)| (vec![*kind, phase.as_str()], *count)));

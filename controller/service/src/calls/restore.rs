@@ -96,7 +96,13 @@ fn seen_vm<'a>(state: &'a State, grants: &Grants, text: &str) -> Option<&'a Vm> 
 fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a Backup, Fault> {
     let (vm, now) = (&asked.vm, seen_vm(state, grants, &asked.vm));
     if asked.backup == LATEST {
-        let seen = state.backups().filter(|backup| sees(state, grants, Kind::Backup, backup.metadata.uid.0));
+        let own = now
+            .map(|now| now.metadata.uid)
+            .into_iter()
+            .chain(vm.parse().ok())
+            .flat_map(|uid| state.backups_of(uid));
+        let named = vm.parse().into_iter().flat_map(|name| state.lookup(dunlin_state::Lookup::VmName(name)));
+        let seen = own.chain(named).filter(|backup| sees(state, grants, Kind::Backup, backup.metadata.uid.0));
         return newest(vm, now, seen).ok_or_else(|| {
             let message =
                 format!("VM {vm} has no backup that can be restored; `dunlin vm backups` lists all backups");

@@ -9,8 +9,7 @@ use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Times
 
 use super::named;
 use crate::draft::Draft;
-use crate::plain::Plain;
-use crate::{Rejected, State, act};
+use crate::{Rejected, State, Typed as _, act};
 
 /// Storing a backup takes a day at most, ms: if an older one was not found, it is missing.
 const MAKING_MAX_MS: u64 = 24 * 3_600_000;
@@ -118,7 +117,7 @@ fn adopted(
     found: &Backup,
 ) -> Result<Option<Backup>, Rejected> {
     let is_doomed = draft.state.pools().any(|pool| pool.status.discard.contains(&one.uid.0));
-    if is_doomed || draft.state.count(Kind::Backup) >= Backup::COUNT_MAX {
+    if is_doomed || draft.state.count(Kind::Backup) >= super::limit(draft.state) {
         return Ok(None);
     }
     let name = match draft.state.backup_named(&found.metadata.name) {
@@ -129,6 +128,7 @@ fn adopted(
     let spec = BackupSpec { pool: pool.clone(), ..found.spec.clone() };
     let mut adopted = Backup { metadata, spec, status: found.status.clone() };
     adopted.status.phase = BackupPhase::Ready;
+    draft.state.share_spec(&mut adopted.status);
     let message = format!("VM {}: found in storage pool {pool}", adopted.spec.vm_name);
     draft.event(EventLevel::Normal, "BackupFound", &adopted, message);
     draft.put(adopted.clone());
@@ -142,13 +142,15 @@ fn miss(draft: &mut Draft<'_>, pool: &Name, begun: Timestamp, checked: &CheckedB
     let is_missing = |backup: &&Backup| {
         let uid = backup.metadata.uid;
         checked.after.is_none_or(|after| uid > after)
-            && !is_past(uid)
             && backup.spec.pool == *pool
             && backup.status.phase == BackupPhase::Ready
             && checked.backups.iter().all(|one| one.uid != uid)
             && was_there(state, backup, begun)
     };
-    let missing: Vec<Backup> = state.backups().filter(is_missing).cloned().collect();
+    let from = (Kind::Backup, checked.after.map_or(uuid::Uuid::nil(), |after| after.0));
+    let later = state.objects.range(from..).map_while(|(_, object)| Backup::of(object));
+    let missing: Vec<Backup> =
+        later.take_while(|backup| !is_past(backup.metadata.uid)).filter(is_missing).cloned().collect();
     for backup in missing {
         damage(draft, backup, MISSING);
     }

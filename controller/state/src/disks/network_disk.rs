@@ -1,13 +1,17 @@
 //! Keeps several VMs from having the same disk on the network. Its server lets every host write to it.
 
+use std::collections::BTreeSet;
+
+use dunlin_model::fnv::Fnv;
 use dunlin_model::iscsi::IscsiTarget;
 use dunlin_model::pool::Pool;
+use dunlin_model::snapshot::Snapshot;
 use dunlin_model::vm::{Disk, NetworkDisk, Vm, VmSpec};
 use dunlin_model::volume::Volume;
 use dunlin_model::{Invalid, VmId};
 
 use super::volume::then;
-use crate::{Rejected, State};
+use crate::{Lookup, Rejected, State};
 
 /// Refuses a disk that another VM has in its spec, in its process or in a backup that is being read, unless both only read it.
 pub(crate) fn refuse_taken(state: &State, own: VmId, spec: &VmSpec) -> Result<(), Rejected> {
@@ -26,7 +30,12 @@ pub(crate) fn refuse_taken(state: &State, own: VmId, spec: &VmSpec) -> Result<()
             return Err(Invalid::new(field, problem, "another disk, or source.volume").into());
         }
     }
-    for other in state.vms().filter(|other| other.metadata.uid != own) {
+    let mut others = BTreeSet::new();
+    for url in ours.iter().filter_map(|(_, disk)| lookup(disk)) {
+        others.extend(state.lookup::<Vm>(url.clone()).map(|vm| vm.metadata.uid));
+        others.extend(state.lookup::<Snapshot>(url).map(|snapshot| snapshot.spec.vm));
+    }
+    for other in others.into_iter().filter(|other| *other != own).filter_map(|other| state.vm(other)) {
         let clash =
             |(_, disk): &&(usize, &Disk)| disks_of(state, other).any(|theirs| disk.clashes_with(theirs));
         if let Some((index, _)) = ours.iter().find(clash) {
@@ -40,6 +49,11 @@ pub(crate) fn refuse_taken(state: &State, own: VmId, spec: &VmSpec) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Finds the others that have this disk, if it is on the network.
+pub(crate) fn lookup(disk: &Disk) -> Option<Lookup> {
+    Some(Lookup::Url(Fnv::of(disk.network()?.to_string().as_bytes())))
 }
 
 /// The volume that is the same LUN as a disk which is named by its URL.

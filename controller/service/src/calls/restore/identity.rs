@@ -23,7 +23,7 @@ impl Plan<'_> {
         let (state, then) = (self.state, &self.backup.status);
         let is_stranger = state.hosts().flat_map(|host| &host.status.strangers).any(|guest| guest.vm == uid);
         // With its uid the VM would share events, files and the count of backups with that project.
-        let mut same_vm = state.backups().map(|other| &other.status).filter(|other| other.vm == Some(uid));
+        let mut same_vm = state.backups_of(uid).map(|other| &other.status);
         let has_moved = same_vm.any(|other| other.taken > then.taken && other.project != then.project);
         if is_stranger || has_moved || state.vm(uid).is_some() || state.object(Kind::Volume, uid.0).is_some()
         {
