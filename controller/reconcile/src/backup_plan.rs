@@ -11,7 +11,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::vm::{Disk, DiskSource, Vm, VmPhase};
 use dunlin_model::{
-    BackupId, Generation, Incarnation, Labels, Level, Metadata, Name, PoolId, Revision, Timestamp, VmId,
+    BackupId, Generation, Incarnation, Kind, Labels, Level, Metadata, Name, PoolId, Revision, Timestamp, VmId,
 };
 use dunlin_state::answers::ANSWER_LIFETIME_MS;
 use dunlin_state::command::ObjectWrite;
@@ -22,7 +22,9 @@ use super::backup_upkeep::{self, RETRY_MS, TRIES_MAX};
 use super::drain::uid_of;
 
 /// Interval of the search for due backups, ms: nobody needs a backup to the second.
-pub(super) const LOOK_EVERY_MS: u64 = 10_000;
+const LOOK_EVERY_MS: u64 = 10_000;
+/// The same for each VM, if that is longer: the search reads them all.
+const LOOK_MS_PER_VM: u64 = 2;
 /// Number of running backups on one host: as many as it makes at the same time. The snapshot of one that has to wait keeps growing.
 const PER_HOST_MAX: usize = 2;
 /// Number of backups started in one step: a quarter of the proposals that a leader has under way.
@@ -106,6 +108,11 @@ enum Standing {
     Skipped(String),
 }
 
+/// Time from one search to the next, ms.
+pub(super) fn interval_ms(state: &State) -> u64 {
+    LOOK_EVERY_MS.max(LOOK_MS_PER_VM * state.count(Kind::Vm) as u64)
+}
+
 /// Searches all schedules. Returns the backups that could not be started yet.
 pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) -> Queue {
     let is_planned = |pool: &&Pool| {
@@ -163,6 +170,22 @@ impl<'a> Schedule<'a> {
         backup.spec.expires && backup.spec.schedule == self.name
     }
 
+    /// The backups of a VM in the pool, back to the last good one of this schedule. Older ones decide nothing.
+    fn recent_backups(&self, state: &'a State, vm: &Vm) -> Vec<&'a Backup> {
+        let mut recent = Vec::new();
+        for backup in
+            state.backups_of(vm.metadata.uid).filter(|backup| backup.spec.pool == self.pool.metadata.name)
+        {
+            recent.push(backup);
+            // One that was found in the pool is older than its object.
+            let is_made_here = backup.status.taken >= Some(backup.metadata.created);
+            if is_made_here && self.has_made(backup) && backup.status.phase == BackupPhase::Ready {
+                break;
+            }
+        }
+        recent
+    }
+
     /// The backup of a VM that is due.
     fn backup(&self, vm: &Vm, uid: Uuid) -> Backup {
         let metadata = Metadata {
@@ -211,7 +234,7 @@ impl<'a> Look<'a> {
         status.selects_nothing = state.selects_no_vm(schedule.plan);
         let mut before = std::mem::take(&mut status.skipped);
         for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(vm)) {
-            let (name, made) = (&vm.metadata.name, backups_of(state, schedule.pool, vm));
+            let (name, made) = (&vm.metadata.name, schedule.recent_backups(state, vm));
             let skipped = match self.look_at(schedule, vm, &made) {
                 Standing::Served => None,
                 Standing::Waits => before.remove(name).or_else(|| missed_turn(schedule, &made)),
@@ -230,7 +253,7 @@ impl<'a> Look<'a> {
         status
     }
 
-    /// Starts the backup of a VM if it is due. `made`: its backups in the pool.
+    /// Starts the backup of a VM if it is due. `made`: its recent backups in the pool.
     fn look_at(&mut self, schedule: &Schedule<'a>, vm: &Vm, made: &[&Backup]) -> Standing {
         let is_good =
             |backup: &&Backup| matches!(backup.status.phase, BackupPhase::Ready | BackupPhase::Creating);
@@ -339,7 +362,8 @@ impl<'a> Look<'a> {
         if has_data(vm)
             && LabelSelector::parse(&plan.vms).is_ok_and(|selector| selector.matches(&vm.metadata.labels))
         {
-            self.look_at(&Schedule::of(pool, &name, plan, self.now), vm, &backups_of(self.state, pool, vm));
+            let schedule = Schedule::of(pool, &name, plan, self.now);
+            self.look_at(&schedule, vm, &schedule.recent_backups(self.state, vm));
         }
     }
 }
@@ -367,9 +391,4 @@ fn named(vm: &Vm, due: Timestamp, uid: Uuid) -> Name {
     let (date, time) = digits.split_at_checked(8).unwrap_or((&digits, ""));
     let tail = format!("{date}-{time}-{:08x}", uid.as_fields().0);
     Name::with_tail(vm.metadata.name.as_str(), &tail).expect("digits and dashes can end a name")
-}
-
-fn backups_of<'a>(state: &'a State, pool: &Pool, vm: &Vm) -> Vec<&'a Backup> {
-    let all = state.lookup::<Backup>(Lookup::About(vm.metadata.uid.0));
-    all.filter(|backup| backup.spec.pool == pool.metadata.name).collect()
 }

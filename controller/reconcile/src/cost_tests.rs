@@ -10,7 +10,7 @@ use dunlin_model::observed::Report;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::VmPhase;
-use dunlin_model::{BackupId, Kind, Labels, MigrationId, PoolId, TaskId, Timestamp, document};
+use dunlin_model::{Kind, Labels, MigrationId, PoolId, TaskId, Timestamp, document};
 use dunlin_state::command::ObjectWrite;
 use dunlin_state::{Command, Seen, Write, visits};
 use serde_json::{Value, json};
@@ -137,19 +137,23 @@ impl Leader {
 
     /// The backup of the round before expires.
     fn back_up(&mut self, number: u64, round: u64) {
-        let uid = |round: u64| Uuid::from_u64_pair(number, round << 32);
-        let spec = json!({"vm_name": format!("v{number}"), "pool": "nas", "expires": true});
-        self.create(Kind::Backup, uid(round), &format!("b{number}-{round}"), &spec);
+        self.make_backup(number, round, true);
+        assert!(self.fleet.state.backup_named(&name(&format!("b{number}-{}", round - 1))).is_none());
+    }
+
+    fn make_backup(&mut self, number: u64, round: u64, expires: bool) {
+        let uid = Uuid::from_u64_pair(number, round << 32);
+        let spec = json!({"vm_name": format!("v{number}"), "pool": "nas", "expires": expires});
+        self.create(Kind::Backup, uid, &format!("b{number}-{round}"), &spec);
         let snapshot = self.fleet.state.snapshots_of(vm(number)).next().unwrap();
         for command in [
             Command::SnapshotTaken { task: snapshot.status.task.unwrap(), size: SnapshotSize::default() },
-            Command::BackupMade { task: TaskId(uid(round)), figures: BackupFigures::default() },
+            Command::BackupMade { task: TaskId(uid), figures: BackupFigures::default() },
             Command::ForgetSnapshot { snapshot: snapshot.metadata.uid },
         ] {
             self.commit(&command);
             self.step();
         }
-        assert!(self.fleet.state.backup(BackupId(uid(round - 1))).is_none());
     }
 
     fn migrate(&mut self) {
@@ -250,4 +254,42 @@ fn a_drain_that_waits_for_its_migrations_costs_the_same() {
         visits_of(|| leader.step())
     });
     assert!(large < small + 4 * HOSTS, "{small}, {large}");
+}
+
+#[test]
+fn the_drain_of_a_large_cluster_follows_its_plan_for_a_while() {
+    let mut leader = Leader::new(10 * HOSTS);
+    let spec = TaskSpec { act: Act::Drain, kind: Kind::Host, uid: host(4).0, name: name("h4") };
+    leader.fleet.write(Write::CreateTask { uid: TaskId(Uuid::from_u128(6)), name: name("drain"), spec });
+    let (Fleet { state, observed, now, .. }, mut plan) = (&leader.fleet, None);
+    let [first, kept, expired] = [0, 100, 1_000].map(|later_ms| {
+        visits_of(|| {
+            crate::task::step(state, observed, Timestamp(now + later_ms), &mut plan, &mut Vec::new());
+        })
+    });
+    assert!(
+        kept < 10 * HOSTS * VMS_PER_HOST && kept < first && expired == first,
+        "{first}, {kept}, {expired}"
+    );
+}
+
+#[test]
+fn old_backups_cost_no_time_in_the_search_and_no_memory_for_their_specs() {
+    let mut leader = Leader::new(HOSTS);
+    let search = |fleet: &Fleet| {
+        visits_of(|| drop(crate::backup_plan::step(&fleet.state, Timestamp(fleet.now), &mut Vec::new())))
+    };
+    let with_one = search(&leader.fleet);
+    (10..40).for_each(|round| leader.make_backup(FIRST, round, false));
+    leader.fleet.now += 1;
+    leader.back_up(FIRST, 2);
+    assert_eq!(search(&leader.fleet), with_one);
+
+    let mut stored = Vec::new();
+    dunlin_state::snapshot::encode(&leader.fleet.state, &mut stored).unwrap();
+    for state in [dunlin_state::snapshot::decode(&mut &stored[..]).unwrap(), leader.fleet.state] {
+        let specs: Vec<_> =
+            state.backups_of(vm(FIRST)).filter_map(|backup| backup.status.vm_spec.as_deref()).collect();
+        assert!(specs.len() == 31 && specs.iter().all(|spec| std::ptr::eq(*spec, specs[0])));
+    }
 }

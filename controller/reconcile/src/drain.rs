@@ -6,9 +6,7 @@
 //! The scheduler plans the destinations for all hosts that are being drained at this moment, just as for `--dry-run`: VMs
 //! go where the cluster's policy wants them, as long as the rest still fits after that. A VM that fits nowhere does not
 //! hold up the others, and moves as soon as there is room. Until then the task says which one and why.
-//! Nothing is remembered here: the state has what was done, so a new leader continues where the old one stopped.
-
-use std::cell::LazyCell;
+//! Only the plan is remembered, briefly. The state has what was done, so a new leader continues where the old one stopped.
 
 use dunlin_model::fnv::Fnv;
 use dunlin_model::migration::{Migration, MigrationCause, MigrationPhase, MigrationSpec};
@@ -34,6 +32,9 @@ const WAITS: &[&str] = &["", "Budget", "SourceDown"];
 const PLANNED_MAX_MS: u64 = 10_000;
 /// The progress within a migration counts once that is this old, ms: each percent of a drain is a write to the log.
 const SHOWN_AFTER_MS: u64 = 5_000;
+
+/// A plan reads the whole cluster, so it is followed for this long for each full hundred VMs, ms, and [`PLANNED_MAX_MS`] at most.
+const PLAN_MS_PER_100_VMS: u64 = 100;
 
 /// What is left on a host that is being drained.
 #[derive(Debug, Default)]
@@ -63,28 +64,30 @@ pub(super) fn step(
     observed: &Observed,
     now: Timestamp,
     drains: &[&Task],
+    kept: &mut Option<Plan>,
     commands: &mut Vec<Command>,
 ) {
-    let plan = LazyCell::new(|| {
-        let open = drains.iter().filter(|task| !task.status.cancel);
-        Plan::new(state, observed, now, open.map(|task| HostId(task.spec.uid)))
-    });
+    let hosts: Vec<HostId> =
+        drains.iter().filter(|task| !task.status.cancel).map(|task| HostId(task.spec.uid)).collect();
+    kept.take_if(|plan| plan.hosts != hosts || now >= plan.expires);
     for task in drains {
-        drain_host(state, observed, now, task, &plan, commands);
+        drain_host(state, observed, now, task, (kept, &hosts), commands);
     }
 }
 
 /// The destinations of everything on the hosts that are being drained. Computed once for all drains of a step, and only if
 /// one of them has something to start.
 #[derive(Debug)]
-struct Plan {
+pub(super) struct Plan {
+    hosts: Vec<HostId>,
+    expires: Timestamp,
     evacuation: Evacuation,
 }
 
 impl Plan {
-    fn new(state: &State, observed: &Observed, now: Timestamp, hosts: impl Iterator<Item = HostId>) -> Self {
+    fn new(state: &State, observed: &Observed, now: Timestamp, drained: &[HostId]) -> Self {
         let mut snapshot = mirror::of(state, observed, now);
-        let hosts: Vec<_> = hosts.filter_map(|host| snapshot.find_host(host)).collect();
+        let hosts: Vec<_> = drained.iter().filter_map(|host| snapshot.find_host(*host)).collect();
         // Migrations that were started, but have no reserved room yet, count as if they had arrived: what is planned now comes after them.
         for migration in state.active_migrations().filter(|m| m.status.phase == MigrationPhase::Planned) {
             let to = migration.spec.to.as_ref().and_then(|to| snapshot.host_named(to));
@@ -94,7 +97,12 @@ impl Plan {
                 snapshot.hold(vm, location);
             }
         }
-        Self { evacuation: depart(&snapshot, &hosts, &levelling::budgets(state)) }
+        let lasts_ms = PLANNED_MAX_MS.min(snapshot.vm_slots() as u64 / 100 * PLAN_MS_PER_100_VMS);
+        Self {
+            hosts: drained.to_vec(),
+            expires: Timestamp(now.0 + lasts_ms),
+            evacuation: depart(&snapshot, &hosts, &levelling::budgets(state)),
+        }
     }
 
     /// VMs of this host with their destinations, in the order in which they move.
@@ -121,7 +129,7 @@ fn drain_host(
     observed: &Observed,
     time: Timestamp,
     task: &Task,
-    plan: &LazyCell<Plan, impl FnOnce() -> Plan>,
+    (kept, drained): (&mut Option<Plan>, &[HostId]),
     commands: &mut Vec<Command>,
 ) {
     let host = HostId(task.spec.uid);
@@ -147,6 +155,7 @@ fn drain_host(
     // A plan reads the whole cluster. Without a free slot it would only give the first estimate, or the VMs that fit nowhere.
     let needs_plan = slots > 0 || now.eta_s.is_none() || now.stuck > left.fixed.len() as u64;
     if !left.ready.is_empty() && needs_plan {
+        let plan = &*kept.get_or_insert_with(|| Plan::new(state, observed, time, drained));
         let moves = begin(state, plan, task, &left, slots);
         (begun, lasts_s) = (moves.len(), Some(plan.lasts_s(host)));
         commands.extend(moves);

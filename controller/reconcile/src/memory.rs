@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 
 use dunlin_model::vm::VmPhase;
 use dunlin_model::{HostId, Object, Timestamp, VmId};
-use dunlin_state::{Command, HaChange, State};
+use dunlin_state::{Command, HaChange, State, Write};
 
 use super::observed::{HostView, Observed};
 use super::placement::Placement;
 use super::{
-    after_restore, backup_plan, backup_repeat, backup_upkeep, ha, host, image, migration, snapshot, task, vm,
+    after_restore, backup_plan, backup_repeat, backup_upkeep, drain, ha, host, image, migration, snapshot,
+    task, vm,
 };
 
 /// Interval of work that only time brings and nobody waits for, and of the checks after a restore, ms.
@@ -31,6 +32,7 @@ pub struct Memory {
     /// VMs that are being deleted. Any host may still have something of them.
     leaving: BTreeSet<VmId>,
     backups: backup_plan::Queue,
+    drains: Option<drain::Plan>,
     tidied: Timestamp,
     /// When due backups and unneeded images were last looked for.
     planned: Timestamp,
@@ -58,7 +60,7 @@ impl Memory {
             _ => None,
         }));
         migration::step(state, observed, now, &mut commands);
-        task::step(state, observed, now, &mut commands);
+        task::step(state, observed, now, &mut self.drains, &mut commands);
         snapshot::step(state, observed, &mut commands);
         let tidies = now.millis_since(self.tidied) >= TIDY_EVERY_MS;
         if tidies {
@@ -69,7 +71,7 @@ impl Memory {
                 commands.push(Command::Sweep);
             }
         }
-        if now.millis_since(self.planned) >= backup_plan::LOOK_EVERY_MS {
+        if now.millis_since(self.planned) >= backup_plan::interval_ms(state) {
             self.planned = now;
             self.backups = backup_plan::step(state, now, &mut commands);
             image::step(state, now, &mut commands);
@@ -102,6 +104,7 @@ impl Memory {
                 self.placement.waiting.clear();
             }
             Command::ExplainPending { vm, .. } => self.placement.waiting.retry(*vm),
+            Command::Write { write: Write::CreateMigration { .. }, .. } => self.drains = None,
             // Everything else is checked in every step.
             _ => {}
         }

@@ -13,7 +13,13 @@ use super::{Observed, backup, disk_move, drain, pool_drain, reboot, snapshot};
 /// leader, is back by then. Whoever waits should know after minutes, not days.
 pub(super) const HOST_DOWN_MAX_MS: u64 = 120_000;
 
-pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands: &mut Vec<Command>) {
+pub(super) fn step(
+    state: &State,
+    observed: &Observed,
+    now: Timestamp,
+    plan: &mut Option<drain::Plan>,
+    commands: &mut Vec<Command>,
+) {
     let mut drains = Vec::new();
     // BMCs, maintenance and workflows have loops of their own.
     let is_for_hosts = |task: &&Task| {
@@ -46,7 +52,7 @@ pub(super) fn step(state: &State, observed: &Observed, now: Timestamp, commands:
             _ => commands.extend(act(state, observed, task)),
         }
     }
-    drain::step(state, observed, now, &drains, commands);
+    drain::step(state, observed, now, &drains, plan, commands);
 }
 
 /// What a task reports while its host is Down: that it waits, and in the end that it has failed. None if the host is not Down.

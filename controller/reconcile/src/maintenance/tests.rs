@@ -47,7 +47,7 @@ fn settle(fleet: &mut Fleet, silent: &[ControllerId]) -> String {
         let mut commands = step(&fleet.view(), silent);
         commands.iter().for_each(|command| fleet.ok(command));
         let of_maintenance = commands.len();
-        crate::task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut commands);
+        crate::task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut None, &mut commands);
         commands[of_maintenance..].iter().for_each(|command| fleet.ok(command));
         fleet.carry_through();
         if commands.is_empty() {
