@@ -15,6 +15,8 @@ use crate::desired::{Desired, Report};
 
 /// Version of the file.
 const VERSION: u32 = 1;
+/// How many times as large as the file the journal may grow. It is read only when an agent starts.
+const JOURNAL_PER_FILE: usize = 8;
 
 #[derive(Serialize, Deserialize)]
 struct Whole<D, R> {
@@ -39,7 +41,7 @@ pub(crate) struct Journal {
     id: u128,
     /// What the file has besides the table.
     local: Vec<u8>,
-    /// It grows to the size of the file at most.
+    /// The file is rewritten once this is used up.
     room_bytes: usize,
 }
 
@@ -56,16 +58,16 @@ impl Write {
         let local = local_part(desired, report);
         if let Some((changes, journal)) = desired.unstored.replace(Vec::new()).zip(journal)
             && journal.local == local
+            && journal.room_bytes > 0
         {
             let mut line = encode(&Line { id: journal.id, digest: desired.digest, changes });
             line.push(b'\n');
-            if let Some(room_bytes) = journal.room_bytes.checked_sub(line.len()) {
-                return (Self::Append(line), Journal { room_bytes, ..journal });
-            }
+            let room_bytes = journal.room_bytes.saturating_sub(line.len());
+            return (Self::Append(line), Journal { room_bytes, ..journal });
         }
         let id = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         let content = encode(&Whole { version: VERSION, id, desired, report });
-        let journal = Journal { id, local, room_bytes: content.len() };
+        let journal = Journal { id, local, room_bytes: content.len() * JOURNAL_PER_FILE };
         (Self::Replace(content), journal)
     }
 
