@@ -99,7 +99,7 @@ async fn lead_term(node: &Node, term: u64) {
         let mut busy = Duration::ZERO;
         // Commands that guests wait for are proposed before hosts are chosen for new guests.
         for (turn, places) in [(Memory::tend as Turn, false), (Memory::place, true)] {
-            if places && !proposals.has_room_for_placements() {
+            if places && !proposals.may_place(node.sessions.backpressure.placement_pause(began), began) {
                 break;
             }
             let (commands, took);
@@ -211,6 +211,8 @@ struct Proposals {
     in_flight: usize,
     /// How many of those bind a VM.
     binding: usize,
+    /// When VMs were last bound, and how many.
+    placed: Option<(Instant, usize)>,
     /// To be proposed next: why waiting VMs were refused the chosen host again.
     explanations: Vec<Command>,
 }
@@ -230,8 +232,14 @@ enum Standing {
 
 impl Proposals {
     /// Not while VMs are being bound: they would be placed a second time, and their room given to others.
-    const fn has_room_for_placements(&self) -> bool {
-        self.binding == 0 && self.in_flight + PLACED_PER_STEP_MAX <= IN_FLIGHT_MAX
+    /// `pause` is that after a full step: a single start holds up hardly anything.
+    fn may_place(&self, pause: Duration, now: Instant) -> bool {
+        let has_paused = |(at, vms): (Instant, usize)| {
+            (now - at).as_millis() * PLACED_PER_STEP_MAX as u128 >= pause.as_millis() * vms as u128
+        };
+        self.placed.is_none_or(has_paused)
+            && self.binding == 0
+            && self.in_flight + PLACED_PER_STEP_MAX <= IN_FLIGHT_MAX
     }
 
     /// Whether a command may be proposed now. If so, it counts as under way, under the key that is returned.
@@ -246,7 +254,10 @@ impl Proposals {
         };
         self.known.insert(key.clone(), Standing::InFlight { backoff });
         self.in_flight += 1;
-        self.binding += usize::from(matches!(command, Command::BindVm { .. }));
+        if matches!(command, Command::BindVm { .. }) {
+            self.binding += 1;
+            self.placed = Some((now, self.binding));
+        }
         Some(key)
     }
 
@@ -338,6 +349,14 @@ mod tests {
         proposals.settle(key, command, &refused, now);
         proposals.next_retry(now + FORGET_AFTER * 2);
         assert!(proposals.known.is_empty(), "what is no longer planned is forgotten");
+    }
+
+    #[test]
+    fn placements_pause_in_proportion_to_the_last_step() {
+        let (now, pause) = (Instant::now(), Duration::from_secs(4));
+        let proposals = Proposals { placed: Some((now, PLACED_PER_STEP_MAX / 4)), ..Proposals::default() };
+        assert!(proposals.may_place(Duration::ZERO, now));
+        assert_eq!([5, 4].map(|share| proposals.may_place(pause, now + pause / share)), [false, true]);
     }
 
     /// A VM that is refused its host again and again is told why.

@@ -1,5 +1,6 @@
 //! Serves an open session: sends reports as soon as something has changed, and takes in desired sets, which wakes the workers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::{Assignment, DesiredSet};
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::Act;
-use dunlin_model::{ErrorCode, Fault, HostId};
+use dunlin_model::{ErrorCode, Fault, HostId, Invalid};
 use dunlin_pki::KeyPair;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::v1::to_agent::Message as Down;
@@ -47,7 +48,7 @@ impl Agent {
         if let Err(error) = self.identity.remember(&welcome.controllers) {
             tracing::warn!(%error, "could not store the list of controllers");
         }
-        let mut heard = Instant::now();
+        let (mut heard, mut assigned) = (Instant::now(), Assigned::default());
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
         let lease_uplink = leases::uplink(&self.host, &outgoing);
@@ -76,9 +77,11 @@ impl Agent {
             self.host.vms.hear_leader(true);
             // None: a newer controller has sent something that this agent does not know.
             let Some(message) = message else { continue };
-            if let Some(end) = self.receive(message, &outgoing, &endpoint, &channel) {
+            if let Some(end) = self.receive(message, &mut assigned, &outgoing, &endpoint, &channel) {
                 return end;
             }
+            // Otherwise a backlog of messages keeps this thread from sending pongs and renewals.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -86,12 +89,16 @@ impl Agent {
     fn receive(
         &self,
         message: Down,
+        assigned: &mut Assigned,
         outgoing: &mpsc::Sender<v1::FromAgent>,
         endpoint: &str,
         channel: &Channel,
     ) -> Option<End> {
         match message {
-            Down::Desired(set) => take_in(&self.host, self.identity.host, set),
+            Down::Desired(set) => take_in(&self.host, self.identity.host, assigned.read(set, &[])),
+            Down::DesiredDelta(v1::DesiredDelta { set, unchanged }) => {
+                take_in(&self.host, self.identity.host, assigned.read(set.unwrap_or_default(), &unchanged));
+            }
             Down::Ping(ping) => {
                 self.agents.fetch_max(ping.agents, Ordering::Relaxed);
                 // If the queue is full, the messages in it show that this agent is alive.
@@ -146,18 +153,37 @@ impl Agent {
     }
 }
 
-/// Takes in a desired set. One that cannot be read, or is for another host, changes nothing. If only the assignment of one VM cannot be
-/// read, that VM is left alone as if it were not named, and the others are not held up.
-pub(crate) fn take_in(host: &Arc<Host>, id: HostId, mut set: v1::DesiredSet) {
-    let assignments = std::mem::take(&mut set.assignments);
-    let mut set: DesiredSet = match set.try_into() {
+/// The assignments of a session's last desired set, by the uids of their VMs as the leader writes them.
+#[derive(Default)]
+pub(crate) struct Assigned(BTreeMap<String, Box<Assignment>>);
+
+impl Assigned {
+    /// Reads the next set. If only the assignment of one VM cannot be read, that VM is left alone as if it were not named, and the others
+    /// are not held up.
+    pub(crate) fn read(
+        &mut self,
+        mut set: v1::DesiredSet,
+        unchanged: &[String],
+    ) -> Result<DesiredSet, Invalid> {
+        let changed =
+            set.assignments.drain(..).filter_map(|one| Some((one.vm.clone(), readable(one)?.into())));
+        self.0 = unchanged.iter().filter_map(|vm| self.0.remove_entry(vm)).chain(changed).collect();
+        Ok(DesiredSet {
+            assignments: self.0.values().map(|one| Assignment::clone(one)).collect(),
+            ..set.try_into()?
+        })
+    }
+}
+
+/// Takes in a desired set. One that cannot be read, or is for another host, changes nothing.
+pub(crate) fn take_in(host: &Arc<Host>, id: HostId, set: Result<DesiredSet, Invalid>) {
+    let mut set = match set {
         Ok(set) => set,
         Err(refusal) => {
             tracing::error!(%refusal, "ignored a desired set that could not be read");
             return;
         }
     };
-    set.assignments = assignments.into_iter().filter_map(readable).collect();
     let order = Order::of(&set);
     let (generation, pools) = (set.generation, std::mem::take(&mut set.pools));
     let (volumes, backups) = (std::mem::take(&mut set.volumes), std::mem::take(&mut set.backups));

@@ -278,6 +278,7 @@ impl Agent {
             capabilities: Some(capabilities.into()),
             level: self.host.config.level.0,
             network_digest: self.host.networks.managed.digest(),
+            takes_deltas: true,
         }
     }
 }

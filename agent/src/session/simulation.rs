@@ -59,7 +59,7 @@ impl Agent {
 
     /// Takes in a desired set from the leader.
     pub fn take_in(&self, set: v1::DesiredSet) {
-        take_in(&self.host, self.id, set);
+        take_in(&self.host, self.id, super::live::Assigned::default().read(set, &[]));
     }
 
     /// The next report, if there is anything to report.

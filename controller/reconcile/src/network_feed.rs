@@ -1,32 +1,60 @@
-//! Derives the [`NetworkTable`] from the state, once for all hosts, and keeps its last changes for their sessions.
+//! Derives the table of networks from the state, once for all hosts, and gives each the part that its guests need.
 
 mod closed;
+mod topics;
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{
-    ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts,
-};
-use dunlin_model::{HostId, Kind, Level, Object, Revision};
+use dunlin_model::network::{ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, NetworkUpdate, VmPorts};
+use dunlin_model::{HostId, Kind, Level, Object, Revision, VmId};
 use dunlin_state::State;
 
 use self::closed::ClosedServers;
+use self::topics::{TopicTable, Topics};
+use crate::{HostView, is_newer_than_backup};
 
-/// Most changes that are kept. A host that has missed more is sent the whole table, which is hardly larger then.
-const RECENT_MAX: usize = 8_192;
+/// The VMs whose networks and security groups a host needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Guests {
+    /// These.
+    Known(BTreeSet<VmId>),
+    /// Any: the cluster was restored, and does not know the NICs of some guest.
+    Unknown,
+}
+
+impl Guests {
+    /// Those that a host reports, and those that it is assigned.
+    pub fn of(state: &State, view: &HostView, assigned: impl Iterator<Item = VmId>) -> Self {
+        if view.vms.values().any(|seen| is_newer_than_backup(state, seen)) {
+            return Self::Unknown;
+        }
+        Self::Known(view.vms.keys().copied().chain(assigned).collect())
+    }
+}
+
+/// What an agent has been sent.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    digest: u64,
+    /// None in a new session. If the agent has other topics than it needs, its digest is unknown, and it gets a whole table.
+    topics: Option<Topics>,
+}
+
+impl Subscription {
+    /// For an agent that opens a session with this digest.
+    #[must_use]
+    pub const fn new(digest: u64) -> Self {
+        Self { digest, topics: None }
+    }
+}
 
 /// The table as of some revision.
 #[derive(Debug, Default)]
 pub struct NetworkFeed {
     revision: Revision,
-    table: NetworkTable,
-    /// Depends only on the content of the table, so a new leader has the same. It is 0 for an empty one.
-    digest: u64,
+    table: TopicTable,
     changes: u64,
-    /// The last changes, each with the digest before it.
-    recent: VecDeque<(u64, NetworkChange)>,
     parts: Parts,
     closed: ClosedServers,
     /// What this controller has looked up, also while the table does not need it.
@@ -54,61 +82,61 @@ impl Parts {
 }
 
 impl NetworkFeed {
+    /// Has it caught up with this state, or a newer one?
+    #[must_use]
+    pub fn has_seen(&self, state: &State) -> bool {
+        state.revision() <= self.revision
+    }
+
     /// Catches up with a state, unless it has seen a newer one.
     pub fn advance(&mut self, state: &State) {
-        if state.revision() <= self.revision {
+        if self.has_seen(state) {
             return;
         }
-        let (digest, changes) = (self.digest, self.changes);
         let parts = Parts::of(state);
         match state.changes_after(self.revision) {
             Ok(changes) if parts == self.parts => self.follow(state, changes.map(|change| &*change.object)),
             _ => self.rebuild(state, parts),
         }
         self.revision = state.revision();
-        self.changes = changes + u64::from(self.digest != digest);
     }
 
     /// Takes in what the name of a BMC resolves to. Empty: no BMC has that name any more.
     pub fn set_bmc_addresses(&mut self, name: String, value: BTreeSet<IpAddr>) {
-        let digest = self.digest;
         self.bmc_addresses.remove(&name);
         self.bmc_addresses.extend((!value.is_empty()).then(|| (name.clone(), value.clone())));
         if self.parts.closed_servers {
             self.set(NetworkChange::BmcAddresses { name, value });
         }
-        self.changes += u64::from(self.digest != digest);
     }
 
-    /// How often the table has changed. Unlike the digest, this also tells of a change that was undone.
+    /// How often the table has changed.
     #[must_use]
     pub const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The message for a host whose table has this digest. None: it is up to date.
+    /// The message that a host with these guests lacks, if any, and its subscription once it has that.
     #[must_use]
-    pub fn update_from(&self, digest: u64) -> Option<NetworkUpdate> {
-        if digest == self.digest {
-            return None;
-        }
-        let first = self.recent.iter().rposition(|(before, _)| *before == digest);
-        let changes = match first {
-            Some(first) => self.recent.range(first..).map(|(_, change)| change.clone()).collect(),
-            None => self.table.clone().into_changes(),
+    pub fn update(&self, sent: &Subscription, guests: &Guests) -> (Option<NetworkUpdate>, Subscription) {
+        let needs = match guests {
+            Guests::Known(vms) => self.table.topics_for(vms),
+            Guests::Unknown => self.table.all_topics(),
         };
-        Some(NetworkUpdate { complete: first.is_none(), changes, digest: self.digest })
+        let update = self.table.update((sent.topics.as_ref().unwrap_or(&needs), sent.digest), &needs);
+        let digest = update.as_ref().map_or(sent.digest, |update| update.digest);
+        (update, Subscription { digest, topics: Some(needs) })
     }
 
     fn rebuild(&mut self, state: &State, parts: Parts) {
-        let bmc_addresses = std::mem::take(self).bmc_addresses;
-        self.parts = parts;
+        let Self { bmc_addresses, changes, .. } = std::mem::take(self);
+        (self.parts, self.changes) = (parts, changes + 1);
         let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host, Kind::Pool];
         self.follow(state, kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object));
         for (name, value) in bmc_addresses {
             self.set_bmc_addresses(name, value);
         }
-        self.recent.clear();
+        self.table.forget_recent();
     }
 
     /// Sets the entries that depend on these objects to what the state says now.
@@ -153,24 +181,8 @@ impl NetworkFeed {
     }
 
     fn set(&mut self, change: NetworkChange) {
-        let undo = self.table.apply(change.clone());
-        if undo == change {
-            return;
-        }
-        let before = self.digest;
-        self.digest = before.wrapping_sub(hash(&undo)).wrapping_add(hash(&change));
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back((before, change));
+        self.changes += u64::from(self.table.set(change));
     }
-}
-
-/// Sums of FNV hashes of similar texts collide, so the hash is mixed once more.
-fn hash(change: &NetworkChange) -> u64 {
-    let mut sum = Fnv::default();
-    serde_json::to_writer(&mut sum, change).expect("entries have string keys");
-    Fnv::of(&sum.0.to_le_bytes())
 }
 
 fn entry(state: &State, object: &Object) -> Option<NetworkChange> {

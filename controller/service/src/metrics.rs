@@ -22,6 +22,7 @@ dunlin_metrics::table! {
     SESSION_DESIRED_SETS = Counter("dunlin_session_desired_sets_total", "Desired sets sent to agents.");
     SESSION_NETWORK_UPDATES = Counter("dunlin_session_network_updates_total", "Updates of networks sent to agents.");
     SESSION_NETWORK_BYTES = Counter("dunlin_session_network_bytes_total", "Size of those updates.");
+    WRITES_DELAYED = Counter("dunlin_writes_delayed_total", "Calls that were slowed because pings of agents were late.");
     RECONCILE = Histogram("dunlin_reconcile_seconds", "Time of one pass of the leader's control loop.");
     RECONCILE_PROPOSED = Family(
         "dunlin_reconcile_proposals_total", "Proposals of the control loop, by outcome.", ["outcome"], Counter

@@ -143,6 +143,7 @@ impl FakeAgent {
             capabilities: Some(self.capabilities.clone().to_wire()),
             level: self.level.0,
             network_digest: 0,
+            takes_deltas: false,
         };
         to.send(v1::FromAgent { message: Some(from_agent::Message::Hello(hello)) }).await.unwrap();
         let from = gate(&self.keyring, endpoint).session(ReceiverStream::new(stream)).await?.into_inner();
@@ -189,6 +190,9 @@ impl FakeAgent {
                     self.seen.lock().unwrap().desired = Some(desired);
                     reported = now;
                     link.report(false, changed, gone, generation).await;
+                }
+                to_agent::Message::DesiredDelta(_) => {
+                    panic!("this agent takes no deltas, like that of release 0.4")
                 }
                 to_agent::Message::Ping(ping) => link.pong(ping.nonce).await,
                 to_agent::Message::Threads(_)

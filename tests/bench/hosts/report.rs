@@ -122,6 +122,7 @@ impl Host {
             capabilities: Some(capabilities.into()),
             level: Level::NEWEST.0,
             network_digest: 0,
+            takes_deltas: false,
         }))
         .await?;
         let mut from =

@@ -259,16 +259,21 @@ impl Session<'_> {
                 let migration = read(migration, "migration").map_err(nonsense)?;
                 self.host.take_flows(migration, read(flows, "flows").map_err(nonsense)?);
             }
-            Some(from_agent::Message::Pong(pong)) => self.compare_clocks(&pong),
+            Some(from_agent::Message::Pong(pong)) => self.take_pong(&pong),
             // A newer agent has sent a message that this release does not know. It is a sign of life all the same.
             None => {}
         }
         Ok(())
     }
 
-    /// Compares the clocks, if the agent answers the last ping with its time.
-    fn compare_clocks(&self, pong: &v1::Pong) {
-        if let Some((_, asked)) = self.pinged.filter(|(nonce, _)| *nonce == pong.nonce && pong.now_ms > 0) {
+    /// Notes the round trip, and compares the clocks if the agent answers the last ping with its time.
+    fn take_pong(&mut self, pong: &v1::Pong) {
+        let Some((nonce, asked)) = self.pinged else { return };
+        if nonce != pong.nonce {
+            return self.host.take_round_trip(PING_EVERY);
+        }
+        self.host.take_round_trip(asked.elapsed());
+        if pong.now_ms > 0 {
             self.host.compare_clocks(pong.now_ms, asked);
         }
     }
@@ -289,6 +294,10 @@ fn to_message(order: Order) -> to_agent::Message {
             message
         }
         Order::Desired(desired) => to_agent::Message::Desired((*desired).to_wire()),
+        Order::DesiredDelta(set, unchanged) => to_agent::Message::DesiredDelta(v1::DesiredDelta {
+            set: Some((*set).to_wire()),
+            unchanged: unchanged.to_wire(),
+        }),
     }
 }
 

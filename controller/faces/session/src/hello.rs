@@ -59,6 +59,7 @@ fn said(hello: v1::Hello) -> Hello {
         instance: hello.instance,
         version: hello.agent_version,
         network_digest: hello.network_digest,
+        takes_deltas: hello.takes_deltas,
         // A release from before there were feature levels sends 0.
         level: Level(hello.level.max(Level::OLDEST.0)),
         capabilities: read(hello.capabilities.map(v1::HostCapabilities::known), "capabilities"),

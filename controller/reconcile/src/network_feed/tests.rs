@@ -2,14 +2,31 @@
 
 use dunlin_model::cluster::BalanceMode;
 use dunlin_model::migration::{MigrationCause, MigrationLimits, MigrationSpec};
-use dunlin_model::network::{NetworkChange, NetworkTable};
+use dunlin_model::network::{NetworkChange, NetworkTable, NetworkUpdate};
 use dunlin_model::{Kind, MigrationId, document};
 use dunlin_state::command::{ObjectWrite, Write};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::NetworkFeed;
+use super::{Guests, NetworkFeed, Subscription};
 use crate::balance_tests::{Fleet, host, vm};
+
+/// The feed as a host sees it that needs all of it, in a new session.
+impl NetworkFeed {
+    fn update_from(&self, digest: u64) -> Option<NetworkUpdate> {
+        self.update(&Subscription::new(digest), &Guests::Unknown).0
+    }
+
+    fn digest(&self) -> u64 {
+        self.update_from(0).unwrap().digest
+    }
+
+    fn table(&self) -> NetworkTable {
+        let mut table = NetworkTable::default();
+        table.update(self.update_from(0).unwrap());
+        table
+    }
+}
 
 fn create(fleet: &mut Fleet, kind: Kind, uid: u128, spec: &Value) {
     let object = document::object(kind, &json!({"metadata": {"name": "blue"}, "spec": spec})).unwrap().into();
@@ -54,16 +71,31 @@ fn changes_add_up_to_the_table_of_a_new_leader() {
         let mut of_new_leader = NetworkFeed::default();
         feed.advance(&fleet.state);
         of_new_leader.advance(&fleet.state);
-        assert_eq!(of_new_leader.update_from(feed.digest), None);
+        assert_eq!(of_new_leader.update_from(feed.digest()), None);
         for (digest, mut table) in earlier.clone() {
             let update = feed.update_from(digest).unwrap();
-            assert_eq!(update.complete, digest == 0);
+
             table.update(update);
-            assert_eq!(table, of_new_leader.table);
+            assert_eq!(table, of_new_leader.table());
         }
-        earlier.push((feed.digest, of_new_leader.table));
+        earlier.push((feed.digest(), of_new_leader.table()));
     }
-    assert_eq!([0, 1, 2].map(|number| feed.table.hosts[&host(number)].networks.len()), [0, 1, 1]);
+    assert_eq!([0, 1, 2].map(|number| feed.table().hosts[&host(number)].networks.len()), [0, 1, 1]);
+}
+
+#[test]
+fn a_host_hears_only_of_the_networks_of_its_guests() {
+    let (mut fleet, mut feed) = (Fleet::new(BalanceMode::Off), NetworkFeed::default());
+    create(&mut fleet, Kind::Network, 70, &json!({"subnet": "10.90.0.0/24"}));
+    start(&mut fleet, 4, 0);
+    feed.advance(&fleet.state);
+    let guests = [4, 0].map(|number| Guests::Known([vm(number)].into()));
+    let hosts = guests.map(|guests| (feed.update(&Subscription::new(0), &guests).1, guests));
+    start(&mut fleet, 5, 1);
+    feed.advance(&fleet.state);
+    let [on_it, elsewhere] = hosts.map(|(sent, guests)| feed.update(&sent, &guests).0);
+    assert!(matches!(on_it.unwrap().changes[..], [NetworkChange::Vm { .. }, NetworkChange::Host { .. }]));
+    assert_eq!(elsewhere, None);
 }
 
 fn set_closed_ports(fleet: &mut Fleet, closed_ports: bool) {
@@ -91,9 +123,9 @@ fn hosts_hear_of_a_server_once_and_only_while_ports_are_closed() {
 
     set_closed_ports(&mut fleet, true);
     feed.advance(&fleet.state);
-    let NetworkTable { closed, bmc_addresses, open_to_guests, hosts, .. } = &feed.table;
+    let NetworkTable { closed, bmc_addresses, open_to_guests, hosts, .. } = &feed.table();
     assert_eq!([closed.len(), bmc_addresses.len(), open_to_guests.len(), hosts.len()], [1, 1, 1, 0]);
-    let digest = feed.digest;
+    let digest = feed.digest();
     create_with_disk(&mut fleet, 5);
     feed.advance(&fleet.state);
     assert_eq!(feed.update_from(digest), None);
@@ -101,7 +133,7 @@ fn hosts_hear_of_a_server_once_and_only_while_ports_are_closed() {
     for (number, remaining) in [(4, 1), (5, 0)] {
         let changes = feed.closed.set(vm(number).0, [].into());
         changes.into_iter().for_each(|change| feed.set(change));
-        assert_eq!(feed.table.closed.len(), remaining);
+        assert_eq!(feed.table().closed.len(), remaining);
     }
 }
 

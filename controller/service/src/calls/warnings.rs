@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_model::task::Act;
-use dunlin_model::vm::Vm;
+use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{Fault, HostId, Kind};
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::advise::exposure;
@@ -14,7 +14,8 @@ use super::writes::Ask;
 use super::{access, advice, reads};
 use crate::caller::Caller;
 
-/// Most active VMs of a cluster whose writes get warnings. Each one takes a forecast for all VMs; larger clusters rely on the events.
+/// Most active VMs of a cluster whose writes get warnings. Each one takes a forecast for all VMs; larger clusters rely on the events, and
+/// so do overloaded ones.
 const VMS_MAX: usize = 2_000;
 /// How long a response waits for its warning.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -26,8 +27,10 @@ pub(super) async fn around<T>(
     asks: &[&Ask],
     write: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
-    let before =
-        asks.iter().any(|ask| may_expose(ask)).then(|| node.replica.read()).filter(|view| is_checked(view));
+    let is_calm = node.sessions.backpressure.placement_pause(tokio::time::Instant::now()).is_zero();
+    let before = (is_calm && asks.iter().any(|ask| may_expose(ask)))
+        .then(|| node.replica.read())
+        .filter(|view| is_checked(view));
     let written = write.await?;
     if let Some(before) = before.filter(|before| before.revision() != node.replica.read().revision()) {
         let going_off = asks.iter().find_map(|ask| going_off(&before, ask));
@@ -37,7 +40,10 @@ pub(super) async fn around<T>(
 }
 
 fn is_checked(state: &State) -> bool {
-    state.active_vms().nth(VMS_MAX).is_none() && state.active_vms().any(|vm| vm.status.lease.is_some())
+    let off = [VmPhase::Stopped, VmPhase::Saved, VmPhase::Failed].map(|phase| Some(phase as usize));
+    let active = state.count_by_phase(Kind::Vm, None).filter(|(phase, _)| !off.contains(phase));
+    active.map(|(_, count)| count).sum::<usize>() <= VMS_MAX
+        && state.active_vms().any(|vm| vm.status.lease.is_some())
 }
 
 async fn warn(node: &Node, caller: &Caller, before: View, going_off: Option<HostId>) {

@@ -3,6 +3,7 @@
 //! Does not know who may ask for what. What agents ask of the leader is in [`crate::calls::agents`].
 
 mod agent;
+mod backpressure;
 mod meters;
 mod networks;
 mod reports;
@@ -12,6 +13,7 @@ pub use agent::{
     Agent, ConsoleOrder, ConsolePart, ConsoleParts, DiskCopy, DiskOrder, DiskPart, DiskParts, Typed,
     UploadData, UploadPart, UploadParts, UploadState, not_connected,
 };
+pub use backpressure::Backpressure;
 pub use meters::{Measurements, Meters};
 pub use networks::NetworkUpdates;
 pub use reports::HostReports;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use dunlin_model::network::NetworkUpdate;
-use dunlin_reconcile::network_feed::NetworkFeed;
+use dunlin_reconcile::network_feed::{Guests, NetworkFeed, Subscription};
 use dunlin_state::State;
 use tokio::sync::watch;
 
-/// The feed, and a signal of its own: its changes concern every host, but no desired set.
+/// The feed, and a signal of its own: its changes may concern any host, but no desired set.
 #[derive(Debug, Default)]
 pub struct NetworkUpdates {
-    feed: Mutex<NetworkFeed>,
+    feed: RwLock<NetworkFeed>,
     published: watch::Sender<u64>,
 }
 
@@ -24,7 +24,7 @@ impl NetworkUpdates {
 
     /// Takes in what the names of BMCs resolve to, and signals the sessions if that is news.
     pub fn set_bmc_addresses(&self, found: impl IntoIterator<Item = (String, BTreeSet<IpAddr>)>) {
-        let mut feed = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut feed = self.feed.write().unwrap_or_else(PoisonError::into_inner);
         for (name, addresses) in found {
             feed.set_bmc_addresses(name, addresses);
         }
@@ -36,9 +36,14 @@ impl NetworkUpdates {
         self.published.subscribe()
     }
 
-    /// What brings a host with this digest to this state, or to a newer one.
-    pub fn update_from(&self, state: &State, digest: u64) -> Option<NetworkUpdate> {
-        self.at(state).update_from(digest)
+    /// What brings a host to this state, or to a newer one.
+    pub fn update(
+        &self,
+        state: &State,
+        sent: &Subscription,
+        guests: &Guests,
+    ) -> (Option<NetworkUpdate>, Subscription) {
+        self.at(state).update(sent, guests)
     }
 
     fn signal(&self, feed: &NetworkFeed) -> bool {
@@ -46,9 +51,11 @@ impl NetworkUpdates {
         self.published.send_if_modified(|published| std::mem::replace(published, changes) != changes)
     }
 
-    fn at(&self, state: &State) -> MutexGuard<'_, NetworkFeed> {
-        let mut feed = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
-        feed.advance(state);
-        feed
+    fn at(&self, state: &State) -> RwLockReadGuard<'_, NetworkFeed> {
+        let read = || self.feed.read().unwrap_or_else(PoisonError::into_inner);
+        if !read().has_seen(state) {
+            self.feed.write().unwrap_or_else(PoisonError::into_inner).advance(state);
+        }
+        read()
     }
 }

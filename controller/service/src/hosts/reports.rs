@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::observed::{Report, UnmanagedVm};
 use dunlin_model::{ControllerId, HostId, Timestamp};
@@ -10,7 +9,7 @@ use dunlin_state::State;
 use tokio::sync::watch;
 
 use crate::clock::ClusterTime;
-use dunlin_reconcile::{Measured, News, Observed, desired_set};
+use dunlin_reconcile::{Measured, News, Observed};
 
 /// The reports of all hosts.
 #[derive(Debug)]
@@ -117,11 +116,6 @@ impl HostReports {
     /// Everything that is reported now.
     pub fn snapshot(&self) -> Arc<Observed> {
         Arc::clone(&self.lock().observed)
-    }
-
-    /// What a host should be doing. None while its agent has not reported everything.
-    pub fn desired_set(&self, state: &State, host: HostId) -> Option<DesiredSet> {
-        desired_set(state, &self.snapshot(), host, self.time.now())
     }
 
     /// Notifies of new reports.

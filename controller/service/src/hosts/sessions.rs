@@ -10,6 +10,7 @@ use dunlin_model::{Fault, HostId, Level};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::Backpressure;
 use super::agent::{Agent, not_connected};
 use crate::mint;
 use dunlin_reconcile::Concerned;
@@ -64,6 +65,7 @@ pub struct AgentSeen {
 /// All sessions of agents with this controller.
 #[derive(Debug)]
 pub struct Sessions {
+    pub backpressure: Backpressure,
     handles: Mutex<BTreeMap<HostId, SessionHandle>>,
     numbers: AtomicU64,
     began: Instant,
@@ -71,7 +73,12 @@ pub struct Sessions {
 
 impl Default for Sessions {
     fn default() -> Self {
-        Self { handles: Mutex::default(), numbers: AtomicU64::default(), began: Instant::now() }
+        Self {
+            backpressure: Backpressure::default(),
+            handles: Mutex::default(),
+            numbers: AtomicU64::default(),
+            began: Instant::now(),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What every host knows about managed networks. The leader sends it once, and then only the entries that change.
+//! What a host knows about managed networks. The leader sends it once, and then only the entries that change.
 
 use core::net::{IpAddr, Ipv4Addr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,9 @@ use crate::{HostId, Name, VmId};
 pub struct NetworkTable {
     /// The networks.
     pub networks: BTreeMap<Name, NetworkOrder>,
-    /// The security groups.
+    /// The security groups of this host's guests.
     pub groups: BTreeMap<Name, SecurityGroupSpec>,
-    /// The VMs with ports. Where they run is left out: the kernel learns that.
+    /// The VMs on their networks, and in the groups that their rules name. Where they run is left out: the kernel learns that.
     pub vms: BTreeMap<VmId, VmPorts>,
     /// All hosts.
     pub hosts: BTreeMap<HostId, NetworkPeer>,
@@ -63,7 +63,7 @@ pub struct NetworkPeer {
     pub address: IpAddr,
     /// Its other addresses, which guests must not reach either.
     pub other_addresses: BTreeSet<IpAddr>,
-    /// The networks whose broadcasts it needs.
+    /// The networks whose broadcasts it needs, of those that this host uses.
     pub networks: BTreeSet<Name>,
     /// What it has reported.
     #[serde(default, skip_serializing_if = "HostNetworking::is_empty")]

@@ -29,6 +29,8 @@ pub struct Hello {
     pub capabilities: Result<HostCapabilities, Invalid>,
     /// Identifies the table of networks that the agent has.
     pub network_digest: u64,
+    /// Whether a desired set may leave out unchanged assignments.
+    pub takes_deltas: bool,
 }
 
 /// A session that is open.
@@ -44,6 +46,8 @@ pub struct Opened {
     pub capabilities: HostCapabilities,
     /// Identifies the table of networks that the agent has.
     pub network_digest: u64,
+    /// Whether a desired set may leave out unchanged assignments.
+    pub takes_deltas: bool,
 }
 
 impl Opened {
@@ -88,6 +92,7 @@ pub async fn open(
             peer,
             capabilities,
             network_digest: hello.network_digest,
+            takes_deltas: hello.takes_deltas,
         }),
         Err(fault) => {
             node.sessions.leave(host, &handle);

@@ -10,9 +10,10 @@ use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
 use dunlin_model::network::{Flow, NetworkUpdate};
 use dunlin_model::observed::{Report, UnmanagedVm};
-use dunlin_model::{ErrorCode, Fault, Level, MigrationId};
+use dunlin_model::{ErrorCode, Fault, Level, MigrationId, VmId};
 use dunlin_raft::fleet::{View, controllers};
-use dunlin_reconcile::{is_awaited, is_news};
+use dunlin_reconcile::network_feed::{Guests, Subscription};
+use dunlin_reconcile::{desired_set, is_awaited, is_news};
 use dunlin_state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -72,6 +73,8 @@ pub enum Order {
     /// Correlation ids of the commands that led to objects, by the uid of the object.
     CorrelationIds(BTreeMap<Uuid, String>),
     Desired(Box<DesiredSet>),
+    /// A desired set without the assignments of these VMs, which are as in the one before.
+    DesiredDelta(Box<DesiredSet>, Vec<VmId>),
     Networks(NetworkUpdate),
 }
 
@@ -95,8 +98,11 @@ pub struct HostSession<'a> {
     trusted: Option<u64>,
     /// The controllers that the agent was given when the session opened.
     controllers: Vec<Controller>,
-    /// Identifies the table of networks that the agent has been sent.
-    network_digest: u64,
+    networks: Subscription,
+    /// Whose networks the host needs. None until it has reported its guests.
+    guests: Option<Guests>,
+    /// The shortest round trip of a ping.
+    fastest: Duration,
     /// The correlation ids that were sent last.
     correlation_ids: BTreeMap<Uuid, String>,
     /// When it was last checked whether there is something to send.
@@ -116,7 +122,9 @@ impl<'a> HostSession<'a> {
             sent_at: None,
             trusted: None,
             controllers: node.controllers(),
-            network_digest: opened.network_digest,
+            networks: Subscription::new(opened.network_digest),
+            guests: None,
+            fastest: Duration::MAX,
             correlation_ids: BTreeMap::new(),
             looked: Instant::now(),
         }
@@ -174,6 +182,12 @@ impl<'a> HostSession<'a> {
             let lease = &view.host(host)?.status.lease;
             (lease.epoch == renewal.epoch && !lease.is_revoked()).then_some(renewal)
         })
+    }
+
+    /// Notes how long the agent took to answer a ping.
+    pub fn take_round_trip(&mut self, took: Duration) {
+        self.fastest = self.fastest.min(took);
+        self.node.sessions.backpressure.record(took.saturating_sub(self.fastest), Instant::now());
     }
 
     /// Notes how far the agent's clock is ahead. The agent said `now_ms` when it was asked at `asked`.
@@ -256,11 +270,15 @@ impl<'a> HostSession<'a> {
             }
             self.trusted = Some(view.trust().epoch());
         }
+        let (observed, host) = (self.node.reports.snapshot(), self.opened.host);
+        let Some(desired) = desired_set(&view, &observed, host, self.node.time.now()) else { return Ok(()) };
+        // The agent may still be working on the last set.
+        let assigned = self.sent.iter().chain([&desired]).flat_map(|set| &set.assignments).map(|one| one.vm);
+        self.guests = observed.host(host).map(|reports| Guests::of(&view, reports, assigned));
         // First, because a VM that starts needs its ports.
         if !self.send_networks(&mut say) {
             return Err(not_receiving());
         }
-        let Some(desired) = self.node.reports.desired_set(&view, self.opened.host) else { return Ok(()) };
         if self.sent.as_ref().is_some_and(|sent| !is_news(&view, sent, &desired)) {
             return Ok(());
         }
@@ -272,7 +290,7 @@ impl<'a> HostSession<'a> {
         if !fresh.is_empty() && say(Order::CorrelationIds(fresh)) {
             self.correlation_ids = correlation_ids;
         }
-        if !say(Order::Desired(Box::new(desired.clone()))) {
+        if !say(self.order_for(desired.clone())) {
             return Err(not_receiving());
         }
         metrics::SESSION_DESIRED_SETS.inc();
@@ -280,14 +298,27 @@ impl<'a> HostSession<'a> {
         Ok(())
     }
 
+    fn order_for(&self, mut set: DesiredSet) -> Order {
+        let Some(sent) = self.sent.as_ref().filter(|_| self.opened.takes_deltas) else {
+            return Order::Desired(set.into());
+        };
+        let unchanged = set.assignments.extract_if(.., |one| {
+            sent.assignments
+                .binary_search_by_key(&one.vm, |old| old.vm)
+                .is_ok_and(|at| sent.assignments[at] == *one)
+        });
+        let unchanged = unchanged.map(|one| one.vm).collect();
+        Order::DesiredDelta(set.into(), unchanged)
+    }
+
     /// Sends what has changed about networks. Returns whether the host is up to date now.
     pub fn send_networks(&mut self, say: impl FnOnce(Order) -> bool) -> bool {
         let view = self.views.borrow().clone();
-        let Some(update) = self.node.networks.update_from(&view, self.network_digest) else { return true };
-        let digest = update.digest;
-        let is_sent = say(Order::Networks(update));
+        let Some(guests) = &self.guests else { return true };
+        let (update, subscription) = self.node.networks.update(&view, &self.networks, guests);
+        let is_sent = update.is_none_or(|update| say(Order::Networks(update)));
         if is_sent {
-            self.network_digest = digest;
+            self.networks = subscription;
         }
         is_sent
     }

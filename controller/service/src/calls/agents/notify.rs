@@ -7,7 +7,7 @@ use dunlin_reconcile::{Concerned, concerned};
 
 use crate::calls::Node;
 
-/// Least time between two messages about networks, which go to every host: changes that come together are sent together.
+/// Least time between two messages about networks, which may go to every host: changes that come together are sent together.
 const NETWORKS_PAUSE: Duration = Duration::from_millis(50);
 /// The same for each session, if that is longer: a large cluster sends 500 such messages a second at most.
 const NETWORKS_PAUSE_PER_SESSION: Duration = Duration::from_millis(2);

@@ -1,0 +1,80 @@
+//! Notices from the round trips of pings that the leader or most agents are overloaded, and says how long new work should wait.
+//!
+//! The median counts, so a few sick or distant hosts slow nobody down. Neither do lost hosts, which answer no ping.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::metrics;
+
+/// Number of pings whose median counts.
+const SAMPLES: usize = 32;
+/// Older pings say nothing. A cluster of fewer than seven hosts has too few in this time, and is never slowed.
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(8);
+/// A busy machine delays pings by this much without any harm.
+const HARMLESS: Duration = Duration::from_millis(50);
+/// The pause as a multiple of the delay beyond that.
+const PAUSE_PER_DELAY: u32 = 16;
+/// Longest pause after a full step of placements. Restarts and migrations wait for it too.
+const PLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Longest pause before a write, well below the timeouts of clients.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The delays of the last pings.
+#[derive(Debug, Default)]
+pub struct Backpressure(Mutex<VecDeque<(Instant, Duration)>>);
+
+impl Backpressure {
+    /// Notes how much longer a ping took than the fastest of its session.
+    pub fn record(&self, delay: Duration, now: Instant) {
+        let mut delays = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        delays.truncate(SAMPLES - 1);
+        delays.push_front((now, delay));
+    }
+
+    /// How long to wait after a full step of placements. Zero unless there is overload.
+    pub fn placement_pause(&self, now: Instant) -> Duration {
+        PLACEMENT_PAUSE_MAX.min(self.median(now).saturating_sub(HARMLESS) * PAUSE_PER_DELAY)
+    }
+
+    /// Holds a caller's write back while there is overload.
+    pub async fn admit_write(&self) {
+        let pause = WRITE_PAUSE_MAX.min(self.placement_pause(Instant::now()));
+        if !pause.is_zero() {
+            metrics::WRITES_DELAYED.inc();
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn median(&self, now: Instant) -> Duration {
+        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if samples.get(SAMPLES - 1).is_none_or(|(oldest, _)| now - *oldest > SAMPLE_AGE_MAX) {
+            return Duration::ZERO;
+        }
+        let mut delays: [Duration; SAMPLES] = std::array::from_fn(|at| samples[at].1);
+        *delays.select_nth_unstable(SAMPLES / 2).1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_waits_only_while_most_pings_are_late() {
+        let (pressure, now) = (Backpressure::default(), Instant::now());
+        let pause_ms_after = |pings: usize, delay_ms: u64| {
+            (0..pings).for_each(|_| pressure.record(Duration::from_millis(delay_ms), now));
+            pressure.placement_pause(now).as_millis()
+        };
+        assert_eq!(pause_ms_after(8, 3_000), 0, "too few");
+        assert_eq!(pause_ms_after(24, 40), 0, "a minority");
+        assert_eq!(pause_ms_after(20, 150), 1_600);
+        assert_eq!(pause_ms_after(20, 3_000), 5_000);
+        assert_eq!(pressure.placement_pause(now + 2 * SAMPLE_AGE_MAX), Duration::ZERO, "the hosts are gone");
+        assert_eq!(pause_ms_after(20, 1), 0);
+    }
+}
