@@ -39,7 +39,7 @@ use storage::{backup_pause, disk_move, incremental_backup, linked_clone, shared_
 
 type Bench = fn() -> anyhow::Result<()>;
 
-const ALL: [(&str, Bench); 35] = [
+const ALL: [(&str, Bench); 37] = [
     ("start", start::run),
     ("migration", migration::run),
     ("drain", drain::run),
@@ -50,6 +50,7 @@ const ALL: [(&str, Bench); 35] = [
     ("disk-move", disk_move::run),
     ("backup-pause", backup_pause::run),
     ("incremental-backup", incremental_backup::run),
+    ("backup-month", storage::backup_month::run),
     ("linked-clone", linked_clone::run),
     ("agent-rss", agent_rss::run),
     ("writes", writes::run),
@@ -65,6 +66,7 @@ const ALL: [(&str, Bench); 35] = [
     ("sparse-import", storage::import::sparse),
     ("hosts", hosts::run),
     ("scale", hosts::scale::run),
+    ("scale-nics", hosts::scale::with_nics),
     ("working-day", hosts::working_day::run),
     ("network-throughput", network::throughput::run),
     ("network-changes", network::changes::run),

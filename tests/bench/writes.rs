@@ -1,6 +1,7 @@
 //! Writes through three controllers with fsync, alternating with etcd on the same machine.
 
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -197,9 +198,11 @@ fn create_many() -> Vec<u8> {
     v1::CreateManyRequest { idempotency_key: key, objects, dry_run: false }.encode_to_vec()
 }
 
-/// Three members of Debian's etcd on the loopback interface, with fsync.
+/// Three members of Debian's etcd on the loopback interface, with fsync. They use TLS among themselves, and for the measured writes.
 pub(crate) struct Etcd {
+    tls: Arc<rustls::ClientConfig>,
     pub(crate) members: Vec<Child>,
+    /// Without TLS.
     pub(crate) endpoints: Vec<String>,
     arguments: Vec<Vec<String>>,
 }
@@ -210,23 +213,26 @@ impl Etcd {
         if Command::new("etcd").arg("--version").output().is_err() {
             return Ok(None);
         }
-        let url = |member: u16, peer: u16| format!("http://127.0.0.1:{}", 23_790 + member * 2 + peer);
-        let initial: Vec<_> = (0..3).map(|m| format!("m{m}={}", url(m, 1))).collect();
+        let tls = certify(scratch)?;
+        let file = |name: &str| scratch.join(name).display().to_string();
+        let initial: Vec<_> = (0..3).map(|m| format!("m{m}={}", url(m, Listener::Peer))).collect();
         let arguments = (0..3).map(|m| {
             let data = scratch.join(format!("etcd-{m}")).display().to_string();
             let words = [
                 ("--name", format!("m{m}")),
                 ("--initial-cluster", initial.join(",")),
                 ("--data-dir", data),
-                ("--listen-client-urls", url(m, 0)),
-                ("--advertise-client-urls", url(m, 0)),
-                ("--listen-peer-urls", url(m, 1)),
-                ("--initial-advertise-peer-urls", url(m, 1)),
+                ("--listen-client-urls", format!("{},{}", url(m, Listener::Plain), url(m, Listener::Tls))),
+                ("--cert-file", file("etcd.crt")),
+                ("--key-file", file("etcd.key")),
+                ("--advertise-client-urls", url(m, Listener::Plain)),
+                ("--listen-peer-urls", url(m, Listener::Peer)),
+                ("--initial-advertise-peer-urls", url(m, Listener::Peer)),
             ];
             words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect()
         });
-        let endpoints = (0..3).map(|m| url(m, 0)).collect();
-        let mut etcd = Self { members: Vec::new(), endpoints, arguments: arguments.collect() };
+        let endpoints = (0..3).map(|m| url(m, Listener::Plain)).collect();
+        let mut etcd = Self { tls, members: Vec::new(), endpoints, arguments: arguments.collect() };
         for member in 0..3 {
             let child = etcd.spawn(member)?;
             etcd.members.push(child);
@@ -238,7 +244,7 @@ impl Etcd {
     fn spawn(&self, member: usize) -> anyhow::Result<Child> {
         // If the benchmark is killed, its members end too: `setpriv` tells the kernel to do that, and then becomes etcd.
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "etcd"]).args(&self.arguments[member]);
+        command.args(["--pdeathsig", "KILL", "etcd", "--peer-auto-tls"]).args(&self.arguments[member]);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Ok(command.spawn()?)
     }
@@ -260,11 +266,39 @@ impl Etcd {
     fn measure(&self, callers: usize, batch: bool) -> anyhow::Result<Figures> {
         let path = if batch { "/etcdserverpb.KV/Txn" } else { "/etcdserverpb.KV/Put" };
         let make: fn() -> Vec<u8> = if batch { txn } else { put };
-        let target = Target { endpoint: self.endpoints[self.leader()?].clone(), tls: None, path };
+        let target =
+            Target { endpoint: url(self.leader()?, Listener::Tls), tls: Some(Arc::clone(&self.tls)), path };
         let servers: Vec<i32> =
             self.members.iter().filter_map(|member| i32::try_from(member.id()).ok()).collect();
         Figures::measure(&target, callers, batch, make, &servers)
     }
+}
+
+#[derive(Clone, Copy)]
+enum Listener {
+    Plain,
+    Tls,
+    Peer,
+}
+
+fn url(member: usize, listener: Listener) -> String {
+    let scheme = if matches!(listener, Listener::Plain) { "http" } else { "https" };
+    format!("{scheme}://127.0.0.1:{}", 23_790 + member * 3 + listener as usize)
+}
+
+/// Writes a certificate for the name that the load generator calls. Returns the configuration of a client that trusts it.
+fn certify(scratch: &std::path::Path) -> anyhow::Result<Arc<rustls::ClientConfig>> {
+    let made = rcgen::generate_simple_self_signed(["controller.invalid".to_owned()])?;
+    std::fs::write(scratch.join("etcd.crt"), made.cert.pem())?;
+    std::fs::write(scratch.join("etcd.key"), made.signing_key.serialize_pem())?;
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(made.cert.der().clone())?;
+    let builder =
+        rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let mut config =
+        builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(config.into())
 }
 
 impl Drop for Etcd {

@@ -47,10 +47,10 @@ const STRETCH: Duration = Duration::from_secs(20);
 /// Time until everything has settled: the longest backoff of a refused proposal, and the samples after a start.
 const CALM: Duration = Duration::from_secs(10);
 /// Limit for a thousand joins, or twenty thousand starts, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_secs(900);
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    let hosts = std::env::var("DUNLIN_HOSTS").ok().and_then(|text| text.parse().ok()).unwrap_or(HOSTS);
+    let hosts = chosen_hosts().unwrap_or(HOSTS);
     let bed = Bed::new(hosts)?;
     println!("| the leader, and {hosts} hosts | messages/s | CPU us/message | % of a core | RSS MiB |");
     println!("| --- | --- | --- | --- | --- |");
@@ -82,6 +82,10 @@ pub(crate) fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
+fn chosen_hosts() -> Option<usize> {
+    std::env::var("DUNLIN_HOSTS").ok()?.parse().ok()
+}
+
 /// CPU time of a process in us per second, and its memory, KiB.
 fn play_figures(child: &Child) -> anyhow::Result<(f64, u64)> {
     let process = Process { pid: i32::try_from(child.id())?, words: Vec::new() };
@@ -93,6 +97,7 @@ fn play_figures(child: &Child) -> anyhow::Result<(f64, u64)> {
 /// Controllers, and a client for the first.
 struct Bed {
     fleet: Fleet,
+    endpoints: Vec<String>,
     hosts: usize,
     runtime: Runtime,
     api: FleetClient<Channel>,
@@ -108,11 +113,10 @@ impl Bed {
     fn with_controllers(controllers: u8, hosts: usize) -> anyhow::Result<Self> {
         let fleet = Fleet::start(FleetOptions { controllers, hosts: 0, drivers: "test" })?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let endpoint = fleet.endpoints()?.remove(0);
-        let dialer = fleet.dialer()?;
-        let api = runtime.block_on(async { client::lazy(Some(&dialer), &endpoint) })?;
+        let (endpoints, dialer) = (fleet.endpoints()?, fleet.dialer()?);
+        let api = runtime.block_on(async { client::lazy(Some(&dialer), &endpoints[0]) })?;
         let api = FleetClient::new(api).max_decoding_message_size(64 << 20);
-        Ok(Self { fleet, hosts, runtime, api, folder: tempfile::tempdir_in("/dev/shm")? })
+        Ok(Self { fleet, endpoints, hosts, runtime, api, folder: tempfile::tempdir_in("/dev/shm")? })
     }
 
     /// A line for each host, with its number and its token.
@@ -136,11 +140,7 @@ impl Bed {
     /// Starts this program as `part` with this input. The process ends when its input ends.
     fn start(&self, part: &str, input: &str) -> anyhow::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
-        command
-            .arg(part)
-            .arg(self.folder.path())
-            .arg(self.fleet.endpoints()?.join(","))
-            .stdin(Stdio::piped());
+        command.arg(part).arg(self.folder.path()).arg(self.endpoints.join(",")).stdin(Stdio::piped());
         let mut child = command.spawn()?;
         child.stdin.as_mut().context("its input")?.write_all(input.as_bytes())?;
         Ok(child)

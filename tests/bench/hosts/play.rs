@@ -9,7 +9,7 @@ use dunlin_agent::{Config, SimulatedHost};
 use dunlin_model::{Labels, Level, Secret};
 
 /// Hosts that share a thread. A real agent has one to itself; among hundreds on one runtime, some wait for seconds and lose their sessions.
-const HOSTS_PER_THREAD: usize = 4;
+pub(super) const HOSTS_PER_THREAD: usize = 4;
 /// Threads that wait for the disk, for those hosts.
 const DISK_THREADS: usize = 4;
 /// Time between two starts. Each join needs two handshakes and some synced files.

@@ -3,42 +3,47 @@
 //! It fails if a VM is restarted or moved, or if an acknowledged write is lost.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use dunlin_client::{ConnectOptions, idempotency_key};
 use dunlin_model::{Kind, Object};
 use dunlin_proto::v1;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Bed, CALM, LIMIT, VMS_PER_HOST, counted};
+use super::play::HOSTS_PER_THREAD;
+use super::{Bed, CALM, LIMIT, VMS_PER_HOST, chosen_hosts, counted};
 use crate::writes::{cpu_us, new_vm};
 
 /// Numbers of hosts. `DUNLIN_HOSTS` names another one.
 const SIZES: [usize; 3] = [250, 1_000, 2_500];
-/// Hosts that join at a time: a cluster keeps at most 1,024 unused tokens.
-const JOINS_MAX: usize = 1_000;
+/// The same for the comparison of VMs with and without NICs.
+const NIC_HOSTS: usize = 600;
+/// Requests for each kind of page, and its rows.
+const PAGES: (usize, u32) = (101, 20);
+/// Hosts that join at a time.
+const JOINS_MAX: usize = 100;
 /// Writes before the leader's death, and after it.
 const WRITES: usize = 50;
 /// Pause between two readings of metrics, which cost time for each VM.
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// In a large cluster the pause is so many times as long as a reading.
 const PAUSE_PER_POLL: u32 = 8;
+/// The metric of running VMs.
+const RUNNING: &str = "dunlin_objects{kind=\"Vm\",phase=\"Running\"}";
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let heads =
         ["hosts", "VMs", "`apply` s", "all run, s", "leader's CPU, us a VM", "leader's KiB a host", "a VM"];
     println!(
-        "| {} | sessions lost | first write after `kill -9`, s | all agents back, s |",
+        "| {} | sessions lost | first write after `kill -9`, s | all agents back, s | a page by project, host, phase, ms |",
         heads.join(" | ")
     );
-    println!("{}|", "| --- ".repeat(heads.len() + 3));
-    let only = std::env::var("DUNLIN_HOSTS").ok().and_then(|text| text.parse().ok());
-    only.map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(measure)
+    println!("{}|", "| --- ".repeat(heads.len() + 4));
+    chosen_hosts().map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(measure)
 }
 
 fn measure(hosts: usize) -> anyhow::Result<()> {
@@ -46,12 +51,12 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let first = bed.fleet.leader()?;
     let leader = bed.fleet.controller(first)?;
     let alone_kib = leader.rss_kib()?;
-    let mut agents = join(&bed, first, 0..hosts)?;
+    let _agents = join(&bed, first, 0..hosts)?;
     std::thread::sleep(CALM);
-    let (idle_kib, idle_us, began) = (leader.rss_kib()?, cpu_us(&[leader.pid])?, apply(&bed, vms)?);
+    let (idle_kib, idle_us, began) = (leader.rss_kib()?, cpu_us(&[leader.pid])?, apply(&bed, vms, &[])?);
     let applied_s = began.elapsed().as_secs_f64();
     let follower = first % 3 + 1;
-    await_metric(&bed, follower, "dunlin_objects{kind=\"Vm\",phase=\"Running\"}", vms)?;
+    await_metric(&bed, follower, RUNNING, vms)?;
     let (running_s, vm_us) = (began.elapsed().as_secs_f64(), (cpu_us(&[leader.pid])? - idle_us) / vms as f64);
     std::thread::sleep(CALM);
     let per =
@@ -65,20 +70,84 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
         );
     }
     await_metric(&bed, last, "dunlin_sessions", hosts)?;
+    let pages = pages_ms(&bed)?;
     let (write_s, back_s) = kill_leader(&bed, last)?;
     println!(
-        "| {hosts} | {vms} | {applied_s:.1} | {running_s:.1} | {vm_us:.0} | {host_kib:.0} | {vm_kib:.1} | {lost} | {write_s:.2} | {back_s:.1} |"
+        "| {hosts} | {vms} | {applied_s:.1} | {running_s:.1} | {vm_us:.0} | {host_kib:.0} | {vm_kib:.1} | {lost} | {write_s:.2} | {back_s:.1} | {pages:.1?} |"
     );
-    agents.kill()?;
-    Ok(agents.wait().map(drop)?)
+    Ok(())
 }
 
-/// Starts these hosts in one process, and waits for their sessions. Those with lower numbers have theirs already.
-pub(super) fn join(bed: &Bed, leader: u64, hosts: Range<usize>) -> anyhow::Result<Child> {
-    let mut agents = bed.start("play-hosts", "")?;
+/// A storm of VMs that are all on one overlay and in one security group, beside one without NICs.
+pub(crate) fn with_nics() -> anyhow::Result<()> {
+    let (hosts, mut bare_s) = (chosen_hosts().unwrap_or(NIC_HOSTS), None);
+    println!(
+        "| NICs of each VM, on {hosts} hosts | all run, s | ratio | leader's CPU, s | sessions lost |\n{}|",
+        "| --- ".repeat(5)
+    );
+    for nics in [vec![], vec![json!({"network": {"network": "all"}, "groups": ["all"]})]] {
+        let bed = Bed::with_controllers(3, hosts)?;
+        bed.fleet.line("network create all --subnet 10.0.0.0/16")?;
+        bed.fleet.ok(&["security-group", "create", "all", "--allow", "any from all"])?;
+        let leader = bed.fleet.leader()?;
+        let (_agents, pid) = (join(&bed, leader, 0..hosts)?, bed.fleet.controller(leader)?.pid);
+        std::thread::sleep(CALM);
+        let (idle_us, began) = (cpu_us(&[pid])?, apply(&bed, hosts * VMS_PER_HOST, &nics)?);
+        await_metric(&bed, leader % 3 + 1, RUNNING, hosts * VMS_PER_HOST)?;
+        let (took_s, cpu_s) = (began.elapsed().as_secs_f64(), (cpu_us(&[pid])? - idle_us) / 1e6);
+        let lost = counted(&socket(&bed, leader), "dunlin_session_ended_total")? as u64;
+        println!(
+            "| {} | {took_s:.1} | {:.2} | {cpu_s:.1} | {lost} |",
+            nics.len(),
+            took_s / *bare_s.get_or_insert(took_s)
+        );
+    }
+    Ok(())
+}
+
+/// The median time for a page of VMs with totals, by project, by host and by phase.
+fn pages_ms(bed: &Bed) -> anyhow::Result<Vec<f64>> {
+    let median = |filter: v1::ListRequest| {
+        let (count, limit) = PAGES;
+        let request = v1::ListRequest { kind: v1::Kind::Vm.into(), limit, totals: true, ..filter };
+        let times = (0..count).map(|_| {
+            let began = Instant::now();
+            let page = bed.runtime.block_on(bed.api.clone().list(request.clone()))?;
+            ensure!(!page.get_ref().objects.is_empty(), "no VM matches {request:?}");
+            Ok(began.elapsed().as_secs_f64() * 1e3)
+        });
+        Ok(crate::median_and_worst(times.collect::<Result<_, _>>()?).0)
+    };
+    let filters = [
+        v1::ListRequest { project: "default".into(), ..Default::default() },
+        v1::ListRequest { field_selector: "status.host_name=played-0".into(), ..Default::default() },
+        v1::ListRequest { phase: "Running".into(), ..Default::default() },
+    ];
+    filters.into_iter().map(median).collect()
+}
+
+/// The processes that play some hosts. They are killed when this is dropped.
+pub(super) struct Agents(Vec<Child>);
+
+impl Drop for Agents {
+    fn drop(&mut self) {
+        self.0.iter_mut().for_each(|process| drop(process.kill()));
+        self.0.iter_mut().for_each(|process| drop(process.wait()));
+    }
+}
+
+/// Starts these hosts, and waits for their sessions. Those with lower numbers have theirs already.
+///
+/// Few share a process. Otherwise a low-priority thread of one agent holds up all others while it has a lock on their memory.
+pub(super) fn join(bed: &Bed, leader: u64, hosts: Range<usize>) -> anyhow::Result<Agents> {
+    let mut agents = Agents(Vec::new());
     for joined in hosts.clone().step_by(JOINS_MAX) {
         let all = hosts.end.min(joined + JOINS_MAX);
-        agents.stdin.as_mut().context("its input")?.write_all(bed.tokens_of(joined..all)?.as_bytes())?;
+        for first in (joined..all).step_by(HOSTS_PER_THREAD) {
+            agents
+                .0
+                .push(bed.start("play-hosts", &bed.tokens_of(first..all.min(first + HOSTS_PER_THREAD))?)?);
+        }
         await_metric(bed, leader, "dunlin_sessions", all)?;
     }
     Ok(agents)
@@ -91,8 +160,8 @@ pub(super) fn connect(bed: &Bed) -> anyhow::Result<dunlin_client::Fleet> {
 }
 
 /// Applies a file of VMs that are to run. Returns when the command began.
-fn apply(bed: &Bed, vms: usize) -> anyhow::Result<Instant> {
-    let spec = json!({"driver": "test", "mem_mib": 64, "power": "running"});
+fn apply(bed: &Bed, vms: usize, nics: &[Value]) -> anyhow::Result<Instant> {
+    let spec = json!({"driver": "test", "mem_mib": 64, "power": "running", "nics": nics});
     let items: Vec<_> = (0..vms)
         .map(|n| json!({"kind": "Vm", "metadata": {"name": format!("g{n}")}, "spec": spec}))
         .collect();

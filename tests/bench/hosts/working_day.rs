@@ -14,7 +14,7 @@ use dunlin_model::vm::{VmPhase, VmStatus};
 use dunlin_model::{Kind, Name, Object};
 
 use super::scale::{await_metric, connect, join, kill_leader, socket};
-use super::{Bed, STRETCH, VMS_PER_HOST, counted};
+use super::{Bed, STRETCH, VMS_PER_HOST, chosen_hosts, counted};
 use crate::writes::cpu_us;
 
 /// Numbers of hosts. `DUNLIN_HOSTS` names another one.
@@ -27,8 +27,7 @@ const LOST_ONE_IN: usize = 20;
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    let only = std::env::var("DUNLIN_HOSTS").ok().and_then(|text| text.parse().ok());
-    only.map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(play)
+    chosen_hosts().map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(play)
 }
 
 fn play(hosts: usize) -> anyhow::Result<()> {
@@ -36,10 +35,11 @@ fn play(hosts: usize) -> anyhow::Result<()> {
     let bed = Bed::with_controllers(3, hosts)?;
     events::create_networks(&bed.fleet)?;
     let (leader, survivors) = (bed.fleet.leader()?, hosts - hosts / LOST_ONE_IN);
-    let mut agents = join(&bed, leader, 0..survivors)?;
-    let mut doomed = join(&bed, leader, survivors..hosts)?;
+    let _agents = join(&bed, leader, 0..survivors)?;
+    let doomed = join(&bed, leader, survivors..hosts)?;
     let client = connect(&bed)?;
-    let mut day = Day { bed, client, leader, idle_cores: 0.0, vms: BTreeMap::new(), lost_hosts: 0 };
+    let mut day =
+        Day { bed, client, leader, idle_cores: 0.0, vms: BTreeMap::new(), lost_hosts: 0, lost_sessions: 0 };
     day.create_pools()?;
     println!("\n| {hosts} hosts, {} VMs | count | s | leader's CPU, s | ms each |", hosts * VMS_PER_HOST);
     println!("| --- | --- | --- | --- | --- |");
@@ -50,7 +50,7 @@ fn play(hosts: usize) -> anyhow::Result<()> {
     day.event("open portals: pages", 0..0, Day::browse)?;
     day.event("drain of a rack: VMs", 0..RACK_HOSTS, |day| day.drain(0..RACK_HOSTS))?;
     day.lost_hosts = hosts - survivors;
-    day.event("loss of hosts: restarts", survivors..hosts, |day| day.lose(survivors..hosts, &mut doomed))?;
+    day.event("loss of hosts: restarts", survivors..hosts, |day| day.lose(survivors..hosts, doomed))?;
     day.event("round of backups", 0..0, Day::back_up)?;
     day.event("pool down everywhere: hosts", 0..0, Day::interrupt_pool)?;
     let rss_mib = day.bed.fleet.controller(leader)?.rss_kib()? >> 10;
@@ -59,8 +59,9 @@ fn play(hosts: usize) -> anyhow::Result<()> {
     println!(
         "\nThe leader had {rss_mib} MiB. After its death: the first write in {write_s:.2} s, all agents back in {back_s:.1} s."
     );
-    agents.kill()?;
-    Ok(agents.wait().map(drop)?)
+
+    ensure!(day.lost_sessions == 0, "{} sessions were lost without cause", day.lost_sessions);
+    Ok(())
 }
 
 /// The cluster, and what is known about it between two events.
@@ -72,6 +73,8 @@ struct Day {
     idle_cores: f64,
     vms: BTreeMap<Name, VmStatus>,
     lost_hosts: usize,
+    /// Sessions that no played fault has ended. They fail the day only at its end, so that the other events are still measured.
+    lost_sessions: usize,
 }
 
 impl Day {
@@ -107,11 +110,10 @@ impl Day {
     fn check(&mut self, vacated: Range<usize>) -> anyhow::Result<()> {
         ensure!(self.bed.fleet.leader()? == self.leader, "the leader has changed");
         let ended = counted(&socket(&self.bed, self.leader), "dunlin_session_ended_total")? as usize;
-        ensure!(
-            ended == self.lost_hosts,
-            "{ended} sessions have ended, but {} hosts were lost",
-            self.lost_hosts
-        );
+        if ended > self.lost_hosts + self.lost_sessions {
+            self.lost_sessions = ended - self.lost_hosts;
+            println!("| sessions lost without cause so far | {} | | | |", self.lost_sessions);
+        }
         let (moved, now) = (self.vms_on(vacated), self.list_vms()?);
         for (name, before) in &self.vms {
             let is_expected = |after: &VmStatus| match moved.contains(name) {

@@ -1,5 +1,6 @@
 //! Benchmarks of storage pools, compared with QEMU and libvirt using the same disks.
 
+pub(crate) mod backup_month;
 pub(crate) mod backup_pause;
 pub(crate) mod disk_move;
 pub(crate) mod full_clone;

@@ -1,7 +1,6 @@
 //! The events of the day. Each returns how many things it has done.
 
 use std::ops::Range;
-use std::process::Child;
 use std::time::Duration;
 
 use dunlin_client::watch_request;
@@ -12,6 +11,7 @@ use dunlin_tests::{Fleet, client, pool};
 use serde_json::{Value, json};
 use v1::fleet_client::FleetClient;
 
+use super::super::scale::Agents;
 use super::super::{LIMIT, STRETCH, VMS_PER_HOST};
 use super::{Day, host_name};
 
@@ -99,15 +99,14 @@ impl Day {
         Ok(self.vms_on(rack).len())
     }
 
-    /// Kills the process that plays these hosts, and waits until their VMs run elsewhere.
-    pub(super) fn lose(&self, hosts: Range<usize>, agents: &mut Child) -> anyhow::Result<usize> {
+    /// Kills the processes that play these hosts, and waits until their VMs run elsewhere.
+    pub(super) fn lose(&self, hosts: Range<usize>, agents: Agents) -> anyhow::Result<usize> {
         let mut down = self.vms_on(hosts);
         let count = down.len();
         self.bed.runtime.block_on(async {
             let revision = self.client.list(Kind::Cluster, false).await?.revision;
             let mut changes = self.client.watch(watch_request(Kind::Vm, revision)).await?;
-            agents.kill()?;
-            agents.wait()?;
+            drop(agents);
             while !down.is_empty() {
                 let Object::Vm(vm) = tokio::time::timeout(LIMIT, changes.next()).await??.object else {
                     continue;
