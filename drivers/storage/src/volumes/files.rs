@@ -60,10 +60,11 @@ impl VolumeVerbs for Files {
         // VMs that only read a volume may create it at the same time, and must not delete each other's drafts.
         let name = volume.disk.volume().map(|_| format!("{VOLUME}+{vm}.{}", volume.disk.format.as_str()));
         let begin = move |file: &Path| match name {
-            Some(name) => place::begin(&file.with_file_name(name)),
-            None => place::begin(file),
+            Some(name) => place::Draft::begin(&file.with_file_name(name)),
+            None => place::Draft::begin(file),
         };
-        Ok(Volume { path: with_file(volume, begin).await?, ..volume.clone() })
+        let path = with_file(volume, begin).await?.supersede().await.map_err(|e| volume.io_error(e))?;
+        Ok(Volume { path, ..volume.clone() })
     }
 
     async fn create(&self, draft: &Volume, source: &Source) -> Result<(), VolumeError> {

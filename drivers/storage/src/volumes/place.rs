@@ -13,17 +13,49 @@ use uuid::Uuid;
 
 use crate::durable;
 
-/// Makes the folder of a disk, and returns the path to write the disk to. Removes half-made files of the same disk: an earlier try that
-/// still writes to one cannot give it the name any more.
-pub(super) fn begin(disk: &Path) -> io::Result<PathBuf> {
-    let folder = disk.parent().unwrap_or(disk);
-    fs::create_dir_all(folder)?;
-    let begins = format!("{}.", disk.file_name().unwrap_or_default().to_string_lossy());
-    for entry in fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()? {
-        let is_its = entry.file_name().to_string_lossy().starts_with(&begins);
-        if is_its && durable::is_half_made(&entry.path()) {
-            durable::remove(&entry.path())?;
-        }
+/// A new try to write a disk.
+pub(super) struct Draft {
+    path: PathBuf,
+    /// The half-made files that the disk had when this try began.
+    earlier: Vec<PathBuf>,
+}
+
+impl Draft {
+    /// Makes the folder of a disk. Removes nothing: on slow storage this may still run when its caller has given up and tried again.
+    pub(super) fn begin(disk: &Path) -> io::Result<Self> {
+        let folder = disk.parent().unwrap_or(disk);
+        fs::create_dir_all(folder)?;
+        let begins = format!("{}.", disk.file_name().unwrap_or_default().to_string_lossy());
+        let entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+        let its = entries.iter().filter(|entry| entry.file_name().to_string_lossy().starts_with(&begins));
+        let earlier = its.map(fs::DirEntry::path).filter(|path| durable::is_half_made(path)).collect();
+        Ok(Self { path: durable::half_made(&folder.join(format!("{begins}{}", Uuid::new_v4()))), earlier })
     }
-    Ok(durable::half_made(&folder.join(format!("{begins}{}", Uuid::new_v4()))))
+
+    /// Removes the files of earlier tries, which then cannot become the disk. Returns the path to write to.
+    pub(super) async fn supersede(self) -> io::Result<PathBuf> {
+        for file in self.earlier {
+            durable::in_time(move || durable::remove(&file)).await?;
+        }
+        Ok(self.path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_try_that_was_given_up_leaves_the_file_of_the_next_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let begin = || Draft::begin(&folder.path().join("vda.raw")).unwrap();
+        let slow = begin();
+        let next = begin().supersede().await.unwrap();
+        fs::write(&next, "").unwrap();
+        drop(begin());
+        slow.supersede().await.unwrap();
+        assert!(next.exists());
+        begin().supersede().await.unwrap();
+        assert!(!next.exists());
+    }
 }
