@@ -33,7 +33,7 @@ const TIGHT: [(usize, u64, u64, u64, bool); 6] = [
     (250, 80, 6, 16, true),
 ];
 
-/// The first two of those clusters are also played with memory that is so full, percent.
+/// The first three of those clusters are also played with memory that is so full, percent.
 const MEM_PERCENTS: [u64; 3] = [65, 90, 98];
 
 /// vCPUs per CPU, percent. So high that the hosts run out of CPU time before they run out of vCPUs.
@@ -84,7 +84,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         compare(&draw, "", "")?;
     }
     let bursting = bursting(&trace);
-    let full = TIGHT[..2].iter().flat_map(|tight| MEM_PERCENTS.map(|percent| (*tight, Some(percent))));
+    let full = TIGHT[..3].iter().flat_map(|tight| MEM_PERCENTS.map(|percent| (*tight, Some(percent))));
     for ((count, percent, seed, cpus, bursts), mem_percent) in
         TIGHT.map(|tight| (tight, None)).into_iter().chain(full)
     {
@@ -235,11 +235,23 @@ fn uid(number: usize) -> HostId {
     HostId(uid.0)
 }
 
+/// The memory of equal hosts that these VMs fill to `percent`, if none gets more than half of a host.
+fn host_mib(sizes_mib: &[u64], hosts: u64, percent: u64) -> u64 {
+    let needed = |each_mib: u64| {
+        sizes_mib.iter().map(|mib| (each_mib / 2).min(*mib)).sum::<u64>() * 100 / percent / hosts
+    };
+    let mut each_mib = u64::MAX;
+    while needed(each_mib) < each_mib {
+        each_mib = needed(each_mib);
+    }
+    each_mib
+}
+
 /// Draws VMs, and hosts until the mean demand is `percent` of their capacity. The VMs are placed by the real scheduler by their size,
 /// because nothing has been measured yet.
 fn drawn(draw: &Draw<'_>) -> anyhow::Result<(Snapshot, Series)> {
     let Draw { trace, shapes, overcommit_percent, count, percent, seed, mem_percent } = *draw;
-    let vms = trace.draw(count, seed);
+    let mut vms = trace.draw(count, seed);
     let day = |drawn: &dunlin_scheduler::replay::trace::Drawn| &trace.vms[drawn.vm].days[drawn.day];
     let demand: u64 = vms.iter().map(|vm| mean(day(vm))).sum();
     let mut fleet =
@@ -249,8 +261,14 @@ fn drawn(draw: &Draw<'_>) -> anyhow::Result<(Snapshot, Series)> {
     while hosts.iter().map(|(cpus, _)| cpus * 1_000).sum::<u64>() * percent / 100 < demand {
         hosts.push(shapes[dice.below(shapes.len())]);
     }
-    let needed_mib: u64 = vms.iter().map(|vm| trace.vms[vm.vm].mem_mib).sum();
-    let each_mib = mem_percent.map(|percent| needed_mib * 100 / percent / hosts.len() as u64);
+    let fitting =
+        vms.iter().map(|vm| &trace.vms[vm.vm]).filter(|vm| hosts.iter().any(|(cpus, _)| vm.cpus <= *cpus));
+    let sizes_mib: Vec<u64> = fitting.map(|vm| vm.mem_mib).collect();
+    let each_mib = mem_percent.map(|percent| host_mib(&sizes_mib, hosts.len() as u64, percent));
+    if each_mib.is_some() {
+        // In any other order the large ones find no room, and the hosts stay emptier.
+        vms.sort_by_key(|vm| std::cmp::Reverse(trace.vms[vm.vm].mem_mib));
+    }
     for (cpus, mem_mib) in hosts {
         let physical = Amounts::new(cpus * 1_000, each_mib.unwrap_or(mem_mib));
         let number = fleet.host_slots() + 1;
@@ -261,7 +279,8 @@ fn drawn(draw: &Draw<'_>) -> anyhow::Result<(Snapshot, Series)> {
     let mut series = Series::new();
     for (number, drawn) in vms.iter().enumerate() {
         let vm = &trace.vms[drawn.vm];
-        let demand = Demand { amounts: Amounts::new(vm.cpus * 1_000, vm.mem_mib), ..Demand::default() };
+        let mem_mib = each_mib.map_or(vm.mem_mib, |each_mib| vm.mem_mib.min(each_mib / 2));
+        let demand = Demand { amounts: Amounts::new(vm.cpus * 1_000, mem_mib), ..Demand::default() };
         let name = format!("vm-{number}").parse()?;
         let vm = fleet.add_vm(&VmEntry::new(VmId(uid(1_000_000 + number).0), name, demand));
         match place(&fleet, &Request::start(&fleet, vm)).location() {

@@ -18,9 +18,13 @@ const REFUGES_MAX: usize = 8;
 /// Most VMs that make room for one. More would take longer than the loads can be foreseen.
 const DEPARTURES_MAX: usize = 2;
 
+/// Each migration of a chain must gain so many times what a single one must. A full cluster has a chain for almost every passing peak.
+const LEAST_GAIN_FACTOR: u64 = 25;
+
 /// Migrations of which only the last one gains, with the gain of all.
 struct Chain {
     moves: Vec<Choice>,
+    /// For each migration.
     net_cpu_ms: u64,
 }
 
@@ -70,8 +74,9 @@ impl Search {
         let gain_cpu_ms = gain_milli.saturating_mul(self.horizon_s());
         moves.push(Choice { gain_milli, gain_cpu_ms, ..last? });
         let cost_cpu_ms = moves.iter().map(|choice| choice.cost.cpu_ms).sum();
-        self.is_worth(gain_milli / moves.len() as u64, gain_cpu_ms, cost_cpu_ms)
-            .then(|| Chain { moves, net_cpu_ms: gain_cpu_ms.saturating_sub(cost_cpu_ms) })
+        let count = moves.len() as u64;
+        self.is_worth(gain_milli / count / LEAST_GAIN_FACTOR, gain_cpu_ms, cost_cpu_ms)
+            .then(|| Chain { moves, net_cpu_ms: gain_cpu_ms.saturating_sub(cost_cpu_ms) / count })
     }
 
     /// The migration away from the step's destination that frees the most of the memory which it lacks, at the least loss. None if it lacks
