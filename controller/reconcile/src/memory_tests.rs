@@ -324,16 +324,25 @@ fn a_storm_of_starts_is_placed_in_steps() {
         fleet.all_ok(&commands);
         commands.iter().filter(|command| matches!(command, Command::BindVm { .. })).count()
     };
-    assert_eq!([step(&mut fleet), step(&mut fleet), step(&mut fleet)], [256, 256, 0]);
+    let report_all = |fleet: &mut Fleet| {
+        for number in (100..900).filter(|number| fleet.state.vm(vm(*number)).unwrap().status.host.is_some()) {
+            let status = &fleet.state.vm(vm(number)).unwrap().status;
+            let report = Report { vms: vec![runs(number, status.incarnation.0)], ..Report::default() };
+            fleet.observed.take_in(status.host.unwrap(), 1, report);
+        }
+    };
+    assert_eq!([step(&mut fleet), step(&mut fleet)], [256, 0]);
+    report_all(&mut fleet);
+    assert_eq!([step(&mut fleet), step(&mut fleet), step(&mut fleet)], [0, 256, 0]);
     assert_eq!(fleet.state.hosts().filter(|host| host.status.reserved.vms > 0).count(), 26);
-    for number in (100..900).filter(|number| fleet.state.vm(vm(*number)).unwrap().status.host.is_some()) {
-        let status = &fleet.state.vm(vm(number)).unwrap().status;
-        let report = Report { vms: vec![runs(number, status.incarnation.0)], ..Report::default() };
-        fleet.observed.take_in(status.host.unwrap(), 1, report);
-    }
+    report_all(&mut fleet);
     let before = fleet.state.host_vms(host(39)).count();
     fleet.ok(&Command::CloseSession { host: host(39), session: 1, message: String::new() });
-    let _ = [step(&mut fleet), step(&mut fleet), step(&mut fleet)];
+    // Starts that take long hold up no others.
+    for _ in 0..4 {
+        fleet.now += 11_000;
+        step(&mut fleet);
+    }
     // Each host has room for 20 VMs.
     assert_eq!(fleet.state.vms().filter(|vm| vm.status.host.is_some()).count(), 39 * 20 + before);
     assert!(fleet.state.vms().all(|vm| vm.status.host.is_some() || vm.status.message.contains("39 hosts")));

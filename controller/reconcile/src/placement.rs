@@ -64,12 +64,15 @@ impl Placement {
         self.mirror.iter_mut().for_each(|mirror| mirror.update(state, observed, now));
         let mirror = self.mirror.get_or_insert_with(|| Mirror::new(state, observed, now));
         let mut places = Places::new(mirror, pending.len());
+        let has_restarts = pending.iter().any(|vm| order::is_restart(vm));
         let (holders, mut pending) = (holders(state, delayed), pending.into_iter());
         let has_holders = !holders.is_empty();
         let mut starts = places.start(state, observed, now, (&mut pending, holders), &mut self.waiting);
         let mut moves = Vec::new();
         destinations::reserve_all(state, observed, planned, &places.unheard, places.snapshot, &mut moves);
-        if !has_holders && starts.iter().filter_map(batch::binding).count() == PLACED_PER_STEP_MAX {
+        let bound = starts.iter().filter_map(batch::binding).count();
+        let must_wait = !has_restarts && bound == starts.len() && batch::must_wait(state, now, bound);
+        if !has_holders && (bound == PLACED_PER_STEP_MAX || must_wait) {
             places.plan_ahead(state, observed, pending, &mut starts);
             self.batch =
                 Batch::new(std::mem::take(&mut starts), state, now).step(state, observed, now, &mut starts);

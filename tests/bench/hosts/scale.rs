@@ -215,7 +215,7 @@ pub(super) fn socket(bed: &Bed, controller: u64) -> PathBuf {
 }
 
 pub(super) fn await_metric(bed: &Bed, controller: u64, name: &str, expected: usize) -> anyhow::Result<()> {
-    let (socket, began) = (socket(bed, controller), Instant::now());
+    let (socket, began, mut last) = (socket(bed, controller), Instant::now(), 0);
     loop {
         let polled = Instant::now();
         let found = counted(&socket, name)? as usize;
@@ -223,6 +223,12 @@ pub(super) fn await_metric(bed: &Bed, controller: u64, name: &str, expected: usi
             return Ok(());
         }
         ensure!(began.elapsed() < LIMIT, "{name} is {found}, not {expected}");
+        if name == RUNNING && std::mem::replace(&mut last, found) == found {
+            ensure!(
+                counted(&socket, &RUNNING.replace("Running", "Failed"))? as usize == 0,
+                "VMs have failed"
+            );
+        }
         std::thread::sleep(POLL_PAUSE.max(polled.elapsed() * PAUSE_PER_POLL));
     }
 }

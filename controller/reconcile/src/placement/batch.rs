@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dunlin_model::vm::VmPhase;
+use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{Generation, HostId, Object, Revision, Timestamp, VmId};
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, Lookup, State};
 
 use super::{PLACED_PER_STEP_MAX, obstacle};
 use crate::ha::order;
@@ -16,16 +16,16 @@ use crate::observed::Observed;
 pub(super) const BINDINGS_MAX: usize = 8_192;
 /// A plan is followed for so long at most, ms: other VMs may have come to their turn, and hosts may never report.
 const AGE_MAX_MS: u64 = 10_000;
-/// The next step waits while more VMs than this are bound and not reported yet. Otherwise a storm floods the leader with reports, its pings
-/// are late, and agents give up their sessions.
-const UNREPORTED_MAX: usize = PLACED_PER_STEP_MAX;
+/// Most VMs that start at a time. More would flood shared storage with new disks and the leader with reports, and none would start sooner.
+const STARTING_MAX: usize = PLACED_PER_STEP_MAX + 64;
+/// A start that takes longer waits for something of its own, such as an image, and no longer holds up others, ms.
+const START_COUNTS_MS: u64 = 10_000;
 
 /// Bindings that wait for their step.
 #[derive(Debug)]
 pub(crate) struct Batch {
     queue: VecDeque<Command>,
-    /// VMs that were bound, and that their hosts have not reported yet.
-    unreported: Vec<(VmId, HostId)>,
+
     /// Those of the hosts when the plan was made.
     generations: BTreeMap<HostId, Generation>,
     begun: Timestamp,
@@ -39,13 +39,7 @@ impl Batch {
             binding(command).map(|(vm, host)| (state.vm(vm).map(order::rank), host))
         });
         let generations = state.hosts().map(|host| (host.metadata.uid, host.metadata.generation)).collect();
-        Self {
-            queue: bindings.into(),
-            generations,
-            unreported: Vec::new(),
-            begun: now,
-            revision: state.revision(),
-        }
+        Self { queue: bindings.into(), generations, begun: now, revision: state.revision() }
     }
 
     /// Binds the next VMs, unless the hosts are behind. Returns the batch unless it has ended, or is out of date.
@@ -59,11 +53,7 @@ impl Batch {
         if !self.follow(state) || now.millis_since(self.begun) > AGE_MAX_MS {
             return None;
         }
-        self.unreported.retain(|(vm, host)| {
-            let is_bound = state.vm(*vm).is_some_and(|vm| vm.status.host == Some(*host));
-            is_bound && observed.sight(state, *host).view().is_some_and(|view| view.vm(*vm).is_none())
-        });
-        if self.unreported.len() > UNREPORTED_MAX {
+        if must_wait(state, now, self.queue.len().min(PLACED_PER_STEP_MAX)) {
             return Some(self);
         }
         for _ in 0..PLACED_PER_STEP_MAX {
@@ -75,7 +65,6 @@ impl Batch {
             if !may_start || observed.sight(state, host).view().is_none() {
                 return None;
             }
-            self.unreported.push((vm, host));
             commands.push(command);
         }
         Some(self)
@@ -101,6 +90,14 @@ impl Batch {
             _ => true,
         })
     }
+}
+
+/// Would too many VMs be starting with so many more?
+pub(super) fn must_wait(state: &State, now: Timestamp, more: usize) -> bool {
+    let starting = state.lookup::<Vm>(Lookup::Phase(VmPhase::Starting as usize));
+    more > 0
+        && starting.filter(|vm| now.millis_since(vm.status.since) < START_COUNTS_MS).count() + more
+            > STARTING_MAX
 }
 
 pub(super) fn binding(command: &Command) -> Option<(VmId, HostId)> {
