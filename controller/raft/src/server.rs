@@ -73,7 +73,8 @@ pub(super) fn start(
     gone: mpsc::UnboundedSender<u64>,
 ) -> Running {
     let (stop, stopped) = oneshot::channel::<()>();
-    let incoming = ReceiverStream::new(accept(listener, wire)).map(move |stream| {
+    let (peers, accepting) = accept(listener, wire);
+    let incoming = ReceiverStream::new(peers).map(move |stream| {
         let stream = stream?;
         let peer = Caller { proved: stream.proved(), spoken: Arc::default() };
         Ok::<_, io::Error>(Connection { stream, peer, gone: gone.clone() })
@@ -88,6 +89,7 @@ pub(super) fn start(
         if let Err(error) = serving.await {
             tracing::error!(%error, "the raft transport stopped");
         }
+        drop(accepting.await);
     });
     Running { stop, task }
 }

@@ -18,6 +18,7 @@ use rustix::net::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -102,10 +103,13 @@ impl PeerStream {
     }
 }
 
-/// Accepts connections, and returns those that have passed the handshake.
-pub(super) fn accept(listener: TcpListener, wire: Option<Wire>) -> mpsc::Receiver<io::Result<PeerStream>> {
+/// Accepts connections, and returns those that have passed the handshake. Once the receiver is dropped, the task frees the port and ends.
+pub(super) fn accept(
+    listener: TcpListener,
+    wire: Option<Wire>,
+) -> (mpsc::Receiver<io::Result<PeerStream>>, JoinHandle<()>) {
     let (done, peers) = mpsc::channel(DONE_MAX);
-    tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         let refusals = Arc::new(Refusals::default());
         loop {
             let taken = tokio::select! {
@@ -138,7 +142,7 @@ pub(super) fn accept(listener: TcpListener, wire: Option<Wire>) -> mpsc::Receive
             });
         }
     });
-    peers
+    (peers, task)
 }
 
 /// The last refusal that was logged, so that a caller who tries ten times a second is logged once.
