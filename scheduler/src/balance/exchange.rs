@@ -21,6 +21,9 @@ const DEPARTURES_MAX: usize = 2;
 /// Each migration of a chain must gain so many times what a single one must. A full cluster has a chain for almost every passing peak.
 const LEAST_GAIN_FACTOR: u64 = 25;
 
+/// That does not apply to a host whose VMs want so much of its CPUs in the long term, percent. Small chains may be its only way out.
+const LASTING_OVERLOAD_PERCENT: u64 = 125;
+
 /// Migrations of which only the last one gains, with the gain of all.
 struct Chain {
     moves: Vec<Choice>,
@@ -75,8 +78,15 @@ impl Search {
         moves.push(Choice { gain_milli, gain_cpu_ms, ..last? });
         let cost_cpu_ms = moves.iter().map(|choice| choice.cost.cpu_ms).sum();
         let count = moves.len() as u64;
-        self.is_worth(gain_milli / count / LEAST_GAIN_FACTOR, gain_cpu_ms, cost_cpu_ms)
+        self.is_worth(gain_milli / count / self.least_gain_factor(hot), gain_cpu_ms, cost_cpu_ms)
             .then(|| Chain { moves, net_cpu_ms: gain_cpu_ms.saturating_sub(cost_cpu_ms) / count })
+    }
+
+    fn least_gain_factor(&self, hot: HostIdx) -> u64 {
+        let host = &self.table.hosts[hot.at()];
+        let lasts =
+            host.demand.mean_milli > host.capacity_milli.saturating_mul(LASTING_OVERLOAD_PERCENT) / 100;
+        if lasts { 1 } else { LEAST_GAIN_FACTOR }
     }
 
     /// The migration away from the step's destination that frees the most of the memory which it lacks, at the least loss. None if it lacks

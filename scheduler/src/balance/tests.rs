@@ -118,6 +118,23 @@ fn room_is_made_where_no_single_move_fits() {
     assert!(reason.contains("v4 makes room on h2 for v1"), "{reason}");
 }
 
+#[test]
+fn a_small_exchange_is_made_only_against_lasting_overload() {
+    let with_demand = |milli: u64| {
+        let mut fleet = packing_fleet();
+        let [hot, cool] = [19, 18].map(|gib| add_host(&mut fleet, 8, gib));
+        add_vm(&mut fleet, hot, (1, 2), (600, 600), None);
+        add_idle_vm(&mut fleet, cool, 1, 1);
+        for (host, milli) in [(hot, milli / 2), (hot, milli / 2), (cool, 10), (cool, 10)] {
+            let pinned = add_vm(&mut fleet, host, (8, 8), (milli, milli), None);
+            fleet.exempt_from_balancing(pinned);
+        }
+        waves(&plan(&fleet))
+    };
+    assert_eq!(with_demand(8_400), [""; 0]);
+    assert_eq!(with_demand(12_000), ["v2>h1", "v1>h2"]);
+}
+
 /// Something else has taken the host's memory, which only the pressure shows.
 #[test]
 fn a_host_whose_vms_wait_for_memory_is_relieved() {
