@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::{ClusterId, Name, PoolId};
-use dunlin_storage::backups::{Progress, in_background};
 use dunlin_storage::durable;
 use dunlin_storage::pools::VOLUMES;
 use dunlin_storage::pools::pool_record::firmware::FIRMWARE_FILE;
 use dunlin_storage::pools::pool_record::{self, Entry, Owner, PoolRecord, Records};
-use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::host::Host;
@@ -63,8 +61,8 @@ async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
                 Err(_) => false,
                 Ok(directory) => {
                     let pool = Pool { name: name.clone(), cluster, volumes: directory.join(VOLUMES) };
-                    let work = move |_: &Progress| Ok(write(&pool, &records, left));
-                    let written = in_background(&CancellationToken::new(), &|_| (), work).await;
+                    // Not at low priority: on a busy host that thread would starve while it holds locks that starts need.
+                    let written = durable::on_own_thread(move || Ok(write(&pool, &records, left))).await;
                     written.is_ok_and(|written| kept.take(&name, written))
                 }
             };
