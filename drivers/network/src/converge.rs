@@ -14,7 +14,7 @@ use std::time::Duration;
 use dunlin_model::Name;
 use dunlin_model::network::{ClosedService, HostNetwork};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::controllers::resolve_controllers;
 use self::stack::Stack;
@@ -35,6 +35,10 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// How long names of VMs on other hosts may be missing from the file. Each would otherwise cost an fsync on every host.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
+/// A plan reads all VMs in the table. So changes that no guest here waits for are collected for this long for each of them.
+const PAUSE_PER_VM: Duration = Duration::from_micros(250);
+/// The longest such pause, which delays changed rules.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of one host.
 #[derive(Clone, Debug)]
@@ -100,6 +104,7 @@ pub(crate) async fn run(shared: &Shared) {
     };
     loop {
         converger.round().await;
+        collect_changes(shared).await;
         loop {
             tokio::select! {
                 _ = changes.changed() => {
@@ -114,6 +119,17 @@ pub(crate) async fn run(shared: &Shared) {
             }
         }
     }
+}
+
+/// Pauses between two rounds, unless somebody waits for the next one, or a floating address may have to follow its guest.
+async fn collect_changes(shared: &Shared) {
+    let (mut desired, done) = (shared.desired.subscribe(), shared.outcome.borrow().generation);
+    let vms = u32::try_from(desired.borrow().table.vms.len()).unwrap_or(u32::MAX);
+    let pause = PAUSE_MAX.min(PAUSE_PER_VM * vms);
+    let is_urgent = |desired: &Desired| {
+        desired.generation > done || desired.attachments.values().any(|nic| nic.port.floating.is_some())
+    };
+    drop(timeout(pause, desired.wait_for(is_urgent)).await);
 }
 
 fn has_work(desired: &Desired, mode: Mode) -> bool {
@@ -267,9 +283,10 @@ fn add_losses(report: &mut Report, desired: &Desired) {
         ))
     });
     let throttled = desired.throttled.iter().filter_map(|address| {
-let port = desired.table.ports().find(|port| port.addresses().any(|own| own == *address))?;
-Some((&port.network, format!("{address} cannot open more connections: it is filling the host's conntrack table (nf_conntrack_max)")))
-});
+        let port = desired.table.ports().find(|port| port.addresses().any(|own| own == *address))?;
+        let why = "it is filling the host's conntrack table (nf_conntrack_max)";
+        Some((&port.network, format!("{address} cannot open more connections: {why}")))
+    });
     for (name, loss) in
         desired.blocked.iter().map(|(name, text)| (name, text.clone())).chain(conflicts).chain(throttled)
     {

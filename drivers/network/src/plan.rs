@@ -158,9 +158,9 @@ fn members(
     rules: &BTreeMap<Name, Vec<SecurityRule>>,
 ) -> BTreeMap<Name, BTreeSet<IpAddr>> {
     let named = rules.values().flatten().filter_map(|rule| rule.group.clone());
-    let mut members: BTreeMap<_, _> = named.map(|name| (name, BTreeSet::new())).collect();
+    let mut members: BTreeMap<_, _> = named.map(|name| (name, Vec::new())).collect();
     if members.is_empty() {
-        return members;
+        return BTreeMap::new();
     }
     for (port, group) in table.ports().flat_map(|port| port.groups.iter().map(move |group| (port, group))) {
         let Some(addresses) = members.get_mut(group) else { continue };
@@ -168,7 +168,8 @@ fn members(
             table.networks.get(&port.network).and_then(|network| network.spec.subnet6?.slaac(port.mac));
         addresses.extend(port.addresses().chain(slaac.map(IpAddr::V6)));
     }
-    members
+    // Much faster than inserting them one by one.
+    members.into_iter().map(|(group, addresses)| (group, addresses.into_iter().collect())).collect()
 }
 
 fn published(table: &NetworkTable) -> BTreeSet<(Transport, IpAddr, u16)> {
