@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::Kind;
 use dunlin_reconcile::advise::FleetView;
 use dunlin_reconcile::maintenance;
 use dunlin_reconcile::power_saving::PowerPlanner;
@@ -16,6 +17,8 @@ use tokio::task::JoinError;
 const MAINTENANCE_PERIOD: Duration = Duration::from_millis(500);
 /// Pause between two steps of power saving: short beside the minutes that a host takes to boot.
 const POWER_PERIOD: Duration = Duration::from_secs(3);
+/// A step reads every VM, so a large cluster pauses this long for each.
+const POWER_PERIOD_PER_VM: Duration = Duration::from_micros(500);
 
 /// Continues the maintenance that is under way, as long as this controller leads in `term`: the caller drops it when that ends.
 pub(crate) async fn maintain(node: &Node, term: u64) {
@@ -42,7 +45,8 @@ pub(crate) async fn maintain(node: &Node, term: u64) {
 pub(crate) async fn save_power(node: &Node, term: u64) {
     let mut kept = PowerPlanner::default();
     loop {
-        tokio::time::sleep(POWER_PERIOD).await;
+        let vms = u32::try_from(node.replica.read().count(Kind::Vm)).unwrap_or(u32::MAX);
+        tokio::time::sleep(POWER_PERIOD.max(POWER_PERIOD_PER_VM * vms)).await;
         let mut planner = std::mem::take(&mut kept);
         match on_own_thread(node, move |fleet| (planner.step(fleet), planner)).await {
             Ok((commands, planner)) => {
