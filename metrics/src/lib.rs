@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 pub use family::{Cell, Family};
 pub use histogram::{Histogram, Timing};
-pub use process::process;
+pub use process::{machine_memory_bytes, process, resident_bytes};
 
 /// Declares the metrics of a crate: a static for each, and `ALL` of them.
 ///

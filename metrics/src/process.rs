@@ -18,10 +18,8 @@ static ALL: &[&dyn Metric] = &[&BUILD, &RESIDENT, &FILES, &THREADS];
 pub fn process(version: &str) -> &'static [&'static dyn Metric] {
     BUILD.set_all([(vec![version], 1)]);
     // A value that cannot be read stays as it was.
-    if let Some(pages) =
-        std::fs::read_to_string("/proc/self/statm").ok().and_then(|text| resident_pages(&text))
-    {
-        RESIDENT.set(pages * PAGE_BYTES);
+    if let Some(bytes) = resident_bytes() {
+        RESIDENT.set(bytes);
     }
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
         FILES.set(files.count() as u64);
@@ -32,6 +30,19 @@ pub fn process(version: &str) -> &'static [&'static dyn Metric] {
     ALL
 }
 
-fn resident_pages(statm: &str) -> Option<u64> {
-    statm.split_whitespace().nth(1)?.parse().ok()
+/// The memory of this process that is in RAM.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    Some(second_field("/proc/self/statm")? * PAGE_BYTES)
+}
+
+/// The RAM of this machine.
+#[must_use]
+pub fn machine_memory_bytes() -> Option<u64> {
+    // The first line is `MemTotal: 123 kB`.
+    Some(second_field("/proc/meminfo")? << 10)
+}
+
+fn second_field(file: &str) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.split_whitespace().nth(1)?.parse().ok()
 }

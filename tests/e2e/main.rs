@@ -54,6 +54,7 @@ mod network_disk;
 mod observe;
 mod operations;
 mod outside;
+mod overload;
 mod pool;
 mod pool_faults;
 mod pool_room;

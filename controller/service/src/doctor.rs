@@ -12,6 +12,7 @@ mod isolation;
 mod networks;
 mod notifiers;
 mod pools;
+mod sizing;
 #[cfg(test)]
 mod tests;
 mod vms;
@@ -23,11 +24,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 16] = [
+const CHECKS: [(&str, &str); 17] = [
     ("quorum", "every controller answers, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the disks of the log are fast enough"),
     ("space", "there is enough free disk space"),
+    ("sizing", "the controllers keep up with the cluster, and have enough memory"),
     ("certificate", "certificates are valid and renewed in time"),
     ("version", "controllers and agents run the same release, at its highest feature level"),
     ("host", "the agent of every host is connected and answers"),
@@ -89,6 +91,11 @@ pub struct ControllerReport {
     pub disk_hangs_ms: u64,
     /// Why its audit log cannot be written; empty while it can.
     pub audit_trouble: String,
+    pub resident_bytes: u64,
+    /// 0 if unknown.
+    pub machine_memory_bytes: u64,
+    /// How long it has been slowing new work; 0 if it is not.
+    pub overloaded_ms: u64,
     pub free_bytes: u64,
     pub certificate: Option<Timestamp>,
     /// When the operator's own certificate ends.
@@ -118,7 +125,9 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     clocks::log_time(state, now, &mut found);
     for member in members {
         if let Some(report) = &member.report {
-            controllers::controller(&format!("controller {}", member.id), report, now, &mut found);
+            let about = format!("controller {}", member.id);
+            controllers::controller(&about, report, now, &mut found);
+            sizing::controller(&about, report, &mut found);
         }
     }
     controllers::releases(state, members, &mut found);
@@ -130,6 +139,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
+    sizing::backups(state, &mut found);
     notifiers::notifiers(state, &mut found);
     isolation::isolation(state, &mut found);
     for (check, fine) in CHECKS {

@@ -44,8 +44,12 @@ const ROTATING_MAX: usize = 10_000;
 /// The limit of release 0.4, which holds until all controllers have the higher one.
 const EARLIER_LIMIT: usize = 50_000;
 
-fn limit(state: &State) -> usize {
-    if state.level() >= Level::MANY_BACKUPS { Backup::COUNT_MAX } else { EARLIER_LIMIT }
+impl State {
+    /// The most backups that the cluster holds at its feature level.
+    #[must_use]
+    pub fn backups_max(&self) -> usize {
+        if self.level() >= Level::MANY_BACKUPS { Backup::COUNT_MAX } else { EARLIER_LIMIT }
+    }
 }
 
 impl Plain for Backup {
@@ -55,7 +59,7 @@ impl Plain for Backup {
     /// Old backups expire only when a new one is complete, so there has to be room for that one.
     fn count_max(&self, state: &State) -> usize {
         let rotates = state.level() >= Level::BACKUP_ROTATION && plan::replaces_another(state, self);
-        limit(state) + if rotates { ROTATING_MAX } else { 0 }
+        state.backups_max() + if rotates { ROTATING_MAX } else { 0 }
     }
 
     fn check(&self, state: &State) -> Result<(), Rejected> {

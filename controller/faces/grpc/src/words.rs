@@ -260,6 +260,9 @@ impl Of<Inspection> for v1::Inspection {
             lost_store: seen.lost_store,
             disk_hangs_ms: seen.disk_hangs_ms,
             audit_trouble: seen.audit_trouble,
+            resident_bytes: seen.resident_bytes,
+            machine_memory_bytes: seen.machine_memory_bytes,
+            overloaded_ms: seen.overloaded_ms,
         }
     }
 }
@@ -297,6 +300,9 @@ impl Of<v1::Inspection> for Inspection {
             lost_store: seen.lost_store,
             disk_hangs_ms: seen.disk_hangs_ms,
             audit_trouble: seen.audit_trouble,
+            resident_bytes: seen.resident_bytes,
+            machine_memory_bytes: seen.machine_memory_bytes,
+            overloaded_ms: seen.overloaded_ms,
         }
     }
 }

@@ -45,6 +45,11 @@ pub struct Inspection {
     pub disk_hangs_ms: u64,
     /// Why its audit log cannot be written; empty while it can.
     pub audit_trouble: String,
+    pub resident_bytes: u64,
+    /// 0 if unknown.
+    pub machine_memory_bytes: u64,
+    /// How long it has been slowing new work; 0 if it is not.
+    pub overloaded_ms: u64,
 }
 
 /// An agent as its session shows it.
@@ -83,6 +88,7 @@ fn own(node: &Node) -> Inspection {
         mem_used_mib: node.meters.load(host.0).map_or(0, |load| load.mem_mib),
     });
     let leads = node.leading().is_some();
+    let overloaded = node.sessions.backpressure.overloaded_for(tokio::time::Instant::now());
     let hangs = raft.disk_hangs.map_or(0, |hangs| u64::try_from(hangs.as_millis()).unwrap_or(u64::MAX));
     Inspection {
         controller: node.config.id,
@@ -106,6 +112,9 @@ fn own(node: &Node) -> Inspection {
         lost_store: raft.lost_store,
         disk_hangs_ms: hangs,
         audit_trouble: node.audit.trouble(),
+        resident_bytes: dunlin_metrics::resident_bytes().unwrap_or(0),
+        machine_memory_bytes: dunlin_metrics::machine_memory_bytes().unwrap_or(0),
+        overloaded_ms: u64::try_from(overloaded.as_millis()).unwrap_or(u64::MAX),
     }
 }
 
@@ -152,6 +161,9 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         syncs: seen.syncs,
         disk_hangs_ms: seen.disk_hangs_ms,
         audit_trouble: seen.audit_trouble,
+        resident_bytes: seen.resident_bytes,
+        machine_memory_bytes: seen.machine_memory_bytes,
+        overloaded_ms: seen.overloaded_ms,
         lost_store: seen.lost_store,
         free_bytes: seen.free_bytes,
         certificate: seen.certificate_expires,

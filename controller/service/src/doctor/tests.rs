@@ -53,6 +53,18 @@ fn each_trouble_is_found() {
     check(&|report| (report.sync_p99_us, report.syncs) = (Some(800_000), 12), "disk", Grade::Warning);
     check(&|report| report.disk_hangs_ms = 1_000, "disk", Grade::Error);
     check(&|report| report.lost_store = true, "disk", Grade::Error);
+    check(&|report| report.overloaded_ms = 3_000, "sizing", Grade::Fine);
+    check(&|report| report.overloaded_ms = 60_000, "sizing", Grade::Warning);
+    check(
+        &|report| (report.resident_bytes, report.machine_memory_bytes) = (3 << 30, 8 << 30),
+        "sizing",
+        Grade::Fine,
+    );
+    check(
+        &|report| (report.resident_bytes, report.machine_memory_bytes) = (3 << 30, 4 << 30),
+        "sizing",
+        Grade::Warning,
+    );
     check(&|report| report.audit_trouble = "its disk is full".into(), "disk", Grade::Error);
     check(&|report| report.free_bytes = 500 << 20, "space", Grade::Warning);
     check(&|report| report.free_bytes = 1 << 20, "space", Grade::Error);

@@ -3,7 +3,7 @@
 //! The median counts, so a few sick or distant hosts slow nobody down. Neither do lost hosts, which answer no ping.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -25,19 +25,36 @@ const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The delays of the last pings.
 #[derive(Debug, Default)]
-pub struct Backpressure(Mutex<VecDeque<(Instant, Duration)>>);
+pub struct Backpressure(Mutex<Pings>);
+
+#[derive(Debug, Default)]
+struct Pings {
+    /// The newest first.
+    delays: VecDeque<(Instant, Duration)>,
+    /// When a ping last found no overload.
+    calm_at: Option<Instant>,
+}
 
 impl Backpressure {
     /// Notes how much longer a ping took than the fastest of its session.
     pub fn record(&self, delay: Duration, now: Instant) {
-        let mut delays = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        delays.truncate(SAMPLES - 1);
-        delays.push_front((now, delay));
+        let mut pings = self.pings();
+        if pings.excess(now).is_zero() {
+            pings.calm_at = Some(now);
+        }
+        pings.delays.truncate(SAMPLES - 1);
+        pings.delays.push_front((now, delay));
     }
 
     /// How long to wait after a full step of placements. Zero unless there is overload.
     pub fn placement_pause(&self, now: Instant) -> Duration {
-        PLACEMENT_PAUSE_MAX.min(self.median(now).saturating_sub(HARMLESS) * PAUSE_PER_DELAY)
+        PLACEMENT_PAUSE_MAX.min(self.pings().excess(now) * PAUSE_PER_DELAY)
+    }
+
+    /// How long the present overload has lasted. Zero if there is none.
+    pub fn overloaded_for(&self, now: Instant) -> Duration {
+        let pings = self.pings();
+        pings.calm_at.filter(|_| !pings.excess(now).is_zero()).map_or(Duration::ZERO, |calm_at| now - calm_at)
     }
 
     /// Holds a caller's write back while there is overload.
@@ -49,13 +66,20 @@ impl Backpressure {
         }
     }
 
-    fn median(&self, now: Instant) -> Duration {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn pings(&self) -> MutexGuard<'_, Pings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Pings {
+    /// The median delay beyond what is harmless.
+    fn excess(&self, now: Instant) -> Duration {
+        let samples = &self.delays;
         if samples.get(SAMPLES - 1).is_none_or(|(oldest, _)| now - *oldest > SAMPLE_AGE_MAX) {
             return Duration::ZERO;
         }
         let mut delays: [Duration; SAMPLES] = std::array::from_fn(|at| samples[at].1);
-        *delays.select_nth_unstable(SAMPLES / 2).1
+        delays.select_nth_unstable(SAMPLES / 2).1.saturating_sub(HARMLESS)
     }
 }
 
@@ -75,6 +99,8 @@ mod tests {
         assert_eq!(pause_ms_after(20, 150), 1_600);
         assert_eq!(pause_ms_after(20, 3_000), 5_000);
         assert_eq!(pressure.placement_pause(now + 2 * SAMPLE_AGE_MAX), Duration::ZERO, "the hosts are gone");
+        assert_eq!(pressure.overloaded_for(now + HARMLESS), HARMLESS);
         assert_eq!(pause_ms_after(20, 1), 0);
+        assert_eq!(pressure.overloaded_for(now + HARMLESS), Duration::ZERO);
     }
 }

@@ -117,7 +117,7 @@ fn adopted(
     found: &Backup,
 ) -> Result<Option<Backup>, Rejected> {
     let is_doomed = draft.state.pools().any(|pool| pool.status.discard.contains(&one.uid.0));
-    if is_doomed || draft.state.count(Kind::Backup) >= super::limit(draft.state) {
+    if is_doomed || draft.state.count(Kind::Backup) >= draft.state.backups_max() {
         return Ok(None);
     }
     let name = match draft.state.backup_named(&found.metadata.name) {
