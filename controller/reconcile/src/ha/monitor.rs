@@ -9,6 +9,7 @@
 //! That happens for each storage pool of the host's protected VMs. A new leader repeats the step that the state shows, with fresh timers.
 
 mod attempt;
+mod witnesses;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use dunlin_state::protection::{Barrier, has_credible_bmc};
 use dunlin_state::{HaChange, State};
 
 use self::attempt::{Attempt, Pulse, RETRY_MS};
+use self::witnesses::Witnesses;
 use super::storage::LostPools;
 
 /// The time that a machine gets to shut down or to boot before its power is cut, ms. Large servers take minutes for their self-test.
@@ -54,6 +56,7 @@ pub struct Monitor {
     heard_ms: BTreeMap<HostId, u64>,
     held_until_ms: u64,
     attempts: Attempts,
+    witnesses: Witnesses,
     powered_ms: BTreeMap<HostId, u64>,
     lost_pools: LostPools,
     /// When the steps that need no haste were last taken.
@@ -92,6 +95,7 @@ impl Monitor {
         let may_fence = self.has_majority(state, now_ms)
             && !self.is_held(now_ms)
             && state.ha_settings().suspension(time).is_none();
+        self.witnesses = Witnesses::default();
         let tends = now_ms >= self.tended_ms + RETRY_MS;
         let (mut before, mut actions) = (std::mem::take(&mut self.attempts), Vec::new());
         for host in state.hosts().filter(|host| host.status.lease.daemon.is_some()) {
@@ -248,17 +252,14 @@ impl Monitor {
         writes: bool,
         now_ms: u64,
     ) -> Option<Action> {
-        let is_able = |other: &&Host| {
-            other.metadata.uid != host.metadata.uid
-                && self.is_heard_since(other, now_ms.saturating_sub(ALIVE_MS))
-                && state.has_pool(other, pool)
-        };
-        let mut able: Vec<&Host> = state.hosts().filter(is_able).collect();
-        // One that has died in the same moment was heard longer ago than the others.
-        able.sort_by_key(|other| self.silent_ms(other, now_ms));
+        let chosen = self.witnesses.choose(host.metadata.uid, pool, attempt.failures(), || {
+            let alive = self.heard_ms.iter().filter(|(_, at_ms)| **at_ms >= now_ms.saturating_sub(ALIVE_MS));
+            let able = alive
+                .filter(|(other, _)| state.host(**other).is_some_and(|other| state.has_pool(other, pool)));
+            able.map(|(other, at_ms)| (now_ms.saturating_sub(*at_ms), *other)).collect()
+        });
         self.requests += 1;
-        let chosen = attempt.failures().checked_rem(able.len());
-        let Some((chosen, pool_uid)) = chosen.zip(state.pool_named(pool).map(|pool| pool.metadata.uid))
+        let Some((witness, pool_uid)) = chosen.zip(state.pool_named(pool).map(|pool| pool.metadata.uid))
         else {
             attempt.pause(now_ms);
             return None;
@@ -268,7 +269,7 @@ impl Monitor {
         let lease = &host.status.lease;
         let revoke = if writes { (lease.confirmed_epoch..=lease.epoch).collect() } else { Vec::new() };
         let request = WitnessRequest { host: host.metadata.uid, pool: pool.clone(), pool_uid, revoke };
-        Some(Action::Witness { id: self.requests, witness: able[chosen].metadata.uid, request })
+        Some(Action::Witness { id: self.requests, witness, request })
     }
 }
 
