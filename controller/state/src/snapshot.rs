@@ -147,11 +147,13 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
             (state.index, state.time, state.revision) = (index, time, revision);
             state.history = History::starting_at(revision);
         }
-        Line::Object(mut object) => {
-            if let Some(Object::Backup(backup)) = Arc::get_mut(&mut object) {
+        Line::Object(parsed) => {
+            // The parser leaves room for four items in every list. A clone has none to spare.
+            let mut object = Object::clone(&parsed);
+            if let Object::Backup(backup) = &mut object {
                 state.share_spec(&mut backup.status);
             }
-            insert(state, &object);
+            insert(state, &Arc::new(object));
         }
         Line::Fence(vm, fence) => state.fences.insert(vm, fence),
         Line::Order(task, order) => state.orders.insert(task, order),

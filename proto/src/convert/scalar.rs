@@ -194,8 +194,13 @@ impl<M: Wire<W>, W> Wire<Vec<W>> for Vec<M> {
         self.into_iter().map(M::to_wire).collect()
     }
 
+    /// Without `collect`, which would keep room for four items where most lists have one.
     fn from_wire(wire: Vec<W>) -> Result<Self, Invalid> {
-        wire.into_iter().enumerate().map(|(index, item)| at(index, M::from_wire(item))).collect()
+        let mut items = Self::with_capacity(wire.len());
+        for (index, item) in wire.into_iter().enumerate() {
+            items.push(at(index, M::from_wire(item))?);
+        }
+        Ok(items)
     }
 }
 
