@@ -1,6 +1,6 @@
 //! Checks the storage pools for as long as the agent runs, so that the leader places VMs only where their disks are.
 //!
-//! A process that touches a share whose server is gone waits for it, and cannot be interrupted. So the checks are programs of their own,
+//! A process that touches a share whose server is gone waits for it, and cannot be interrupted. So each check begins with a program of its own,
 //! one at a time for each pool, and nobody waits for them longer than [`ANSWER_MAX`]. The [kind of the pool](dunlin_storage::pool_kinds)
 //! says what there is to check.
 
@@ -19,7 +19,7 @@ use crate::host::Host;
 use watches::Watches;
 
 /// A directory that takes longer is away: a healthy share answers in milliseconds, and a busy one in a second.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Checks every pool again and again, and one at once when its order changes.
 pub(crate) async fn run(host: Arc<Host>) {

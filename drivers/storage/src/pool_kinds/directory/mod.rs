@@ -85,14 +85,16 @@ pub(super) fn in_steps(free_mib: u64, total_mib: u64) -> u64 {
     free_mib - free_mib % (total_mib / FREE_STEPS).max(1)
 }
 
+/// A thread will do, since [`size`] has just shown that the storage answers.
 async fn read_marker(path: &Path) -> Result<Option<Marker>, String> {
     let file = path.join(MARKER);
-    match run("cat", &["--"], &file).await {
-        Ok(text) => serde_json::from_str(&text)
+    let name = file.display().to_string();
+    match durable::on_own_thread(move || std::fs::read(file)).await {
+        Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
-            .map_err(|e| format!("{} is not the marker of a pool: {e}", file.display())),
-        Err(why) if why.contains("No such file") => Ok(None),
-        Err(why) => Err(why),
+            .map_err(|e| format!("{name} is not the marker of a pool: {e}")),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("{name}: {error}")),
     }
 }
 
