@@ -28,6 +28,7 @@ use super::plan::Start;
 use super::start::may_pass;
 use crate::host::Host;
 use crate::journal::{Record, Saved};
+use crate::storage_tasks::pool_watch;
 use crate::vm_table::Look;
 
 /// Tries to take a snapshot of a VM that is busy. After that the user may rather try again later.
@@ -72,6 +73,9 @@ impl Host {
 
     /// A disk that the VM had when a snapshot was taken, as the driver opens it; or why it is not here.
     pub(crate) async fn disk_of(&self, vm: VmId, record: &Record, disk: &Disk) -> Result<LaunchDisk, String> {
+        if let Some(pool) = &disk.pool {
+            self.environment.within(pool_watch::ANSWER_MAX, self.pools.until_checked(pool)).await;
+        }
         let volume = self.volumes.locate(&self.pools, vm, disk).map_err(|e| e.to_string())?;
         if volume.network.is_some() {
             return Ok(volume.into_launch_disk());

@@ -313,11 +313,17 @@ impl<'a> Look<'a> {
             if self.must_wait(Some(&host)) {
                 return self.enqueue(Some(host), schedule, vm);
             }
-            let seen = self
-                .state
-                .host_named(&host)
-                .and_then(|host| host.status.capabilities.pools.get(&pool.metadata.name));
-            if seen.is_some_and(HostPool::is_full) {
+            let pools = self.state.host_named(&host).map(|host| &host.status.capabilities.pools);
+            let seen = |pool: &Name| pools?.get(pool);
+            // Each failure would use up one of the tries of this turn.
+            let mut read =
+                vm.spec.disks.iter().filter(|disk| !disk.read_only).filter_map(|disk| disk.pool.as_ref());
+            if let Some(lost) = read.find(|pool| seen(pool).is_some_and(|seen| !seen.problem.is_empty())) {
+                return Standing::Skipped(format!(
+                    "host {host} cannot use storage pool {lost}, which has its disks"
+                ));
+            }
+            if seen(&pool.metadata.name).is_some_and(HostPool::is_full) {
                 self.full.insert(&pool.metadata.name, schedule.due);
                 return Standing::Skipped(format!("storage pool {} is full", pool.metadata.name));
             }

@@ -391,3 +391,31 @@ fn a_queued_backup_starts_when_its_host_is_free_and_only_if_still_selected() {
         assert_eq!([resume(&mut fleet), resume(&mut fleet), look(&mut fleet)], [expected, 0, 0]);
     }
 }
+
+#[test]
+fn a_backup_waits_for_the_pool_with_the_disks() {
+    let mut fleet = fleet();
+    let (uid, mut disks) = (Uuid::from_u128(8), pool(&fleet).clone());
+    disks.metadata.name = name("disks");
+    disks.spec = PoolSpec { path: "/srv/disks".to_owned(), ..PoolSpec::default() };
+    fleet.write(Write::Object(ObjectWrite::Create { uid, object: Box::new(disks.into()) }));
+    report(&mut fleet, "");
+    let report_disks = |fleet: &mut Fleet, problem: &str| {
+        let mut capabilities =
+            HostCapabilities::clone(&fleet.state.host(host(0)).unwrap().status.capabilities);
+        let seen = HostPool {
+            uid: PoolId(uid),
+            problem: problem.to_owned(),
+            ..capabilities.pools[&name("nas")].clone()
+        };
+        capabilities.pools.insert(name("disks"), seen);
+        fleet.ok(&Command::SetCapabilities { host: host(0), session: 1, capabilities });
+    };
+    report_disks(&mut fleet, "");
+    let disk = Disk { pool: Some(name("disks")), ..Disk::new(name("vda"), DiskSource::EmptyMib(8)) };
+    fleet.begin(13, 0, VmSpec { disks: vec![disk], ..VmSpec::new(256) });
+    report_disks(&mut fleet, "it does not answer");
+    assert_eq!((make_all(&mut fleet), skipped(&fleet).len()), (3, 1));
+    report_disks(&mut fleet, "");
+    assert_eq!(look(&mut fleet), 1);
+}

@@ -193,6 +193,12 @@ impl Pools {
         orders.by_name.iter().find(|found| is_in(found.1)).map(|(name, _)| name.clone())
     }
 
+    /// Waits until this agent has checked a pool for the first time, whatever it has found.
+    pub async fn until_checked(&self, pool: &Name) {
+        let is_shared = !is_local(pool) && self.orders.borrow().by_name.contains_key(pool);
+        drop(self.seen.subscribe().wait_for(|seen| !is_shared || seen.contains_key(pool)).await);
+    }
+
     /// The directory of a pool, or why this host has not got the pool.
     pub fn directory(&self, pool: &Name) -> Result<PathBuf, String> {
         let orders = self.orders.borrow();
@@ -251,6 +257,17 @@ mod tests {
             damage_met: None,
         };
         pools.note(&fast(), seen);
+    }
+
+    #[test]
+    fn a_new_agent_waits_for_the_first_check_of_a_pool() {
+        let pools = Pools::default();
+        let is_checked = || futures_util::FutureExt::now_or_never(pools.until_checked(&fast())).is_some();
+        assert!(is_checked(), "there is no such pool");
+        tell(&pools, 3, Some(HOST));
+        assert!(!is_checked());
+        see(&pools, None, "it is away");
+        assert!(is_checked());
     }
 
     /// A pool that this host can use.
