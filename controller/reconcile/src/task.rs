@@ -58,7 +58,8 @@ pub(super) fn step(
 /// What a task reports while its host is Down: that it waits, and in the end that it has failed. None if the host is not Down.
 fn host_down(state: &State, task: &Task, now: Timestamp) -> Option<Option<Command>> {
     let drains = matches!(task.spec.act, Act::Drain);
-    if drains && task.status.cancel {
+    // High availability may have emptied the host.
+    if drains && (task.status.cancel || state.host_vms(HostId(task.spec.uid)).next().is_none()) {
         return None;
     }
     let id = if drains {
