@@ -96,10 +96,11 @@ async fn lead_term(node: &Node, term: u64) {
         for command in std::mem::take(&mut proposals.explanations) {
             propose(node, term, command, &mut memory, &mut proposals, &mut settling);
         }
+        memory.pause_starts(proposals.is_pausing(node.sessions.backpressure.placement_pause(began), began));
         let mut busy = Duration::ZERO;
         // Commands that guests wait for are proposed before hosts are chosen for new guests.
         for (turn, places) in [(Memory::tend as Turn, false), (Memory::place, true)] {
-            if places && !proposals.may_place(node.sessions.backpressure.placement_pause(began), began) {
+            if places && !proposals.may_place() {
                 break;
             }
             let (commands, took);
@@ -232,14 +233,15 @@ enum Standing {
 
 impl Proposals {
     /// Not while VMs are being bound: they would be placed a second time, and their room given to others.
+    const fn may_place(&self) -> bool {
+        self.binding == 0 && self.in_flight + PLACED_PER_STEP_MAX <= IN_FLIGHT_MAX
+    }
+
     /// `pause` is that after a full step: a single start holds up hardly anything.
-    fn may_place(&self, pause: Duration, now: Instant) -> bool {
-        let has_paused = |(at, vms): (Instant, usize)| {
-            (now - at).as_millis() * PLACED_PER_STEP_MAX as u128 >= pause.as_millis() * vms as u128
-        };
-        self.placed.is_none_or(has_paused)
-            && self.binding == 0
-            && self.in_flight + PLACED_PER_STEP_MAX <= IN_FLIGHT_MAX
+    fn is_pausing(&self, pause: Duration, now: Instant) -> bool {
+        self.placed.is_some_and(|(at, vms)| {
+            (now - at).as_millis() * (PLACED_PER_STEP_MAX as u128) < pause.as_millis() * vms as u128
+        })
     }
 
     /// Whether a command may be proposed now. If so, it counts as under way, under the key that is returned.
@@ -355,8 +357,8 @@ mod tests {
     fn placements_pause_in_proportion_to_the_last_step() {
         let (now, pause) = (Instant::now(), Duration::from_secs(4));
         let proposals = Proposals { placed: Some((now, PLACED_PER_STEP_MAX / 4)), ..Proposals::default() };
-        assert!(proposals.may_place(Duration::ZERO, now));
-        assert_eq!([5, 4].map(|share| proposals.may_place(pause, now + pause / share)), [false, true]);
+        assert!(!proposals.is_pausing(Duration::ZERO, now));
+        assert_eq!([5, 4].map(|share| proposals.is_pausing(pause, now + pause / share)), [true, false]);
     }
 
     /// A VM that is refused its host again and again is told why.

@@ -81,6 +81,11 @@ impl Memory {
         commands
     }
 
+    /// Has starts wait, or go on. Restarts after a failure and migrations never wait.
+    pub const fn pause_starts(&mut self, is_paused: bool) {
+        self.placement.is_paused = is_paused;
+    }
+
     /// Binds VMs that wait for a host. Call it with the state that `tend` was last called with.
     pub fn place(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
         let mut commands = self.placement.step(state, observed, now);

@@ -4,8 +4,11 @@ use dunlin_model::cluster::{BalanceMode, ClusterSpec};
 use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::observed::{EndCause, ObservedVm, Process, Report, SavedFile};
 use dunlin_model::pool::{Pool, PoolSpec, PoolStatus};
+use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Disk, DiskSource, Halt, HaltCause, Power, SavedState, VmSpec};
-use dunlin_model::{Generation, Incarnation, Labels, Metadata, Name, PoolId, Revision, Timestamp, VmId};
+use dunlin_model::{
+    Generation, Incarnation, Kind, Labels, Metadata, Name, PoolId, Revision, TaskId, Timestamp, VmId,
+};
 use dunlin_state::command::ObjectWrite;
 use dunlin_state::{Command, Seen, Write};
 use uuid::Uuid;
@@ -319,6 +322,14 @@ fn a_storm_of_starts_is_placed_in_steps() {
         fleet.write(Write::CreateVms { vms: (first..first + 400).map(new).collect() });
     }
     let mut memory = Memory::default();
+    memory.pause_starts(true);
+    assert!(
+        memory
+            .step(&fleet.state, &fleet.observed, Timestamp(fleet.now))
+            .iter()
+            .all(|command| !matches!(command, Command::BindVm { .. }))
+    );
+    memory.pause_starts(false);
     let mut step = |fleet: &mut Fleet| {
         let commands = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
         fleet.all_ok(&commands);
@@ -346,4 +357,19 @@ fn a_storm_of_starts_is_placed_in_steps() {
     // Each host has room for 20 VMs.
     assert_eq!(fleet.state.vms().filter(|vm| vm.status.host.is_some()).count(), 39 * 20 + before);
     assert!(fleet.state.vms().all(|vm| vm.status.host.is_some() || vm.status.message.contains("39 hosts")));
+}
+
+#[test]
+fn the_drain_of_a_lost_host_waits_only_for_its_vms() {
+    let phase_on = |number: u64| {
+        let mut fleet = Fleet::new(BalanceMode::Off);
+        let (uid, name) = (TaskId(Uuid::from_u128(90)), format!("h{number}").parse().unwrap());
+        let spec = TaskSpec { act: Act::Drain, kind: Kind::Host, uid: host(number).0, name };
+        fleet.write(Write::CreateTask { uid, name: "drain".parse().unwrap(), spec });
+        fleet.ok(&Command::CloseSession { host: host(number), session: 1, message: String::new() });
+        let commands = Memory::default().step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
+        fleet.all_ok(&commands);
+        (fleet.state.host_vms(host(number)).count() > 0, fleet.state.task(uid).unwrap().status.phase)
+    };
+    assert_eq!([0, 2].map(phase_on), [(true, TaskPhase::Running), (false, TaskPhase::Succeeded)]);
 }

@@ -43,13 +43,17 @@ pub(super) struct Placement {
     pub(super) waiting: Waiting,
     pub(super) batch: Option<Batch>,
     pub(super) mirror: Option<Mirror>,
+    pub(super) is_paused: bool,
 }
 
 impl Placement {
     /// Finds hosts for VMs that wait, except those that were tried in vain, and destinations for migrations.
     pub(super) fn step(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
         let mut commands = Vec::new();
-        self.batch = self.batch.take().and_then(|batch| batch.step(state, observed, now, &mut commands));
+        self.batch = self
+            .batch
+            .take()
+            .and_then(|batch| batch.step(state, observed, now, self.is_paused, &mut commands));
         let (pending, delayed) = match self.batch.is_none() && commands.is_empty() {
             true => in_order(state, observed, now, &mut self.waiting, &mut commands),
             false => (Vec::new(), Vec::new()),
@@ -71,11 +75,17 @@ impl Placement {
         let mut moves = Vec::new();
         destinations::reserve_all(state, observed, planned, &places.unheard, places.snapshot, &mut moves);
         let bound = starts.iter().filter_map(batch::binding).count();
-        let must_wait = !has_restarts && bound == starts.len() && batch::must_wait(state, now, bound);
+        let must_wait =
+            !has_restarts && bound == starts.len() && batch::must_wait(state, now, self.is_paused, bound);
         if !has_holders && (bound == PLACED_PER_STEP_MAX || must_wait) {
             places.plan_ahead(state, observed, pending, &mut starts);
-            self.batch =
-                Batch::new(std::mem::take(&mut starts), state, now).step(state, observed, now, &mut starts);
+            self.batch = Batch::new(std::mem::take(&mut starts), state, now).step(
+                state,
+                observed,
+                now,
+                self.is_paused,
+                &mut starts,
+            );
         }
         commands.extend(starts.into_iter().chain(moves));
         commands

@@ -48,12 +48,16 @@ impl Batch {
         state: &State,
         observed: &Observed,
         now: Timestamp,
+        is_paused: bool,
         commands: &mut Vec<Command>,
     ) -> Option<Self> {
         if !self.follow(state) || now.millis_since(self.begun) > AGE_MAX_MS {
             return None;
         }
-        if must_wait(state, now, self.queue.len().min(PLACED_PER_STEP_MAX)) {
+        let is_restart =
+            |command| binding(command).and_then(|(vm, _)| state.vm(vm)).is_some_and(order::is_restart);
+        let is_paused = is_paused && !self.queue.iter().take(PLACED_PER_STEP_MAX).any(is_restart);
+        if must_wait(state, now, is_paused, self.queue.len().min(PLACED_PER_STEP_MAX)) {
             return Some(self);
         }
         for _ in 0..PLACED_PER_STEP_MAX {
@@ -92,12 +96,11 @@ impl Batch {
     }
 }
 
-/// Would too many VMs be starting with so many more?
-pub(super) fn must_wait(state: &State, now: Timestamp, more: usize) -> bool {
+/// Are starts paused, or would too many VMs be starting with so many more?
+pub(super) fn must_wait(state: &State, now: Timestamp, is_paused: bool, more: usize) -> bool {
     let starting = state.lookup::<Vm>(Lookup::Phase(VmPhase::Starting as usize));
-    more > 0
-        && starting.filter(|vm| now.millis_since(vm.status.since) < START_COUNTS_MS).count() + more
-            > STARTING_MAX
+    let recent = starting.filter(|vm| now.millis_since(vm.status.since) < START_COUNTS_MS);
+    more > 0 && (is_paused || recent.count() + more > STARTING_MAX)
 }
 
 pub(super) fn binding(command: &Command) -> Option<(VmId, HostId)> {

@@ -82,18 +82,18 @@ impl Question {
         }
         match self {
             Self::Write(options, ask) => answer!(async {
-                node.sessions.backpressure.admit_write().await;
+                node.sessions.backpressure.admit_writes(1).await;
                 workflows::rehearse(node, caller, options, ask).await?;
                 let write = writes::carry_out(node, caller, options, ask);
                 warnings::around(node, caller, &[ask], write).await
             }),
             Self::WriteEach(asked) => answer!(async {
-                node.sessions.backpressure.admit_write().await;
+                node.sessions.backpressure.admit_writes(asked.len()).await;
                 let asks: Vec<&Ask> = asked.iter().map(|(_, ask)| ask).collect();
                 warnings::around(node, caller, &asks, each::carry_out(node, caller, asked)).await
             }),
             Self::CreateVms(asked) => answer!(async {
-                node.sessions.backpressure.admit_write().await;
+                node.sessions.backpressure.admit_writes(asked.vms.len()).await;
                 many::make_all(node, caller, asked).await
             }),
             Self::CreateJoinToken(asked) => answer!(join_tokens::make(node, caller, asked)),

@@ -18,8 +18,10 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(8);
 const HARMLESS: Duration = Duration::from_millis(50);
 /// The pause as a multiple of the delay beyond that.
 const PAUSE_PER_DELAY: u32 = 16;
-/// Longest pause after a full step of placements. Restarts and migrations wait for it too.
-const PLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Longest pause after a full step of placements. Starts go on slowly however long the overload lasts.
+const PLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// So many writes wait as long as a step of placements: one call of `dunlin apply`.
+const WRITES_PER_PAUSE: u32 = 64;
 /// Longest pause before a write, well below the timeouts of clients.
 const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -57,9 +59,10 @@ impl Backpressure {
         pings.calm_at.filter(|_| !pings.excess(now).is_zero()).map_or(Duration::ZERO, |calm_at| now - calm_at)
     }
 
-    /// Holds a caller's write back while there is overload.
-    pub async fn admit_write(&self) {
-        let pause = WRITE_PAUSE_MAX.min(self.placement_pause(Instant::now()));
+    /// Holds a call with so many writes back while there is overload.
+    pub async fn admit_writes(&self, count: usize) {
+        let share = u32::try_from(count).unwrap_or(u32::MAX);
+        let pause = WRITE_PAUSE_MAX.min(self.placement_pause(Instant::now()) / WRITES_PER_PAUSE * share);
         if !pause.is_zero() {
             metrics::WRITES_DELAYED.inc();
             tokio::time::sleep(pause).await;
@@ -97,7 +100,7 @@ mod tests {
         assert_eq!(pause_ms_after(8, 3_000), 0, "too few");
         assert_eq!(pause_ms_after(24, 40), 0, "a minority");
         assert_eq!(pause_ms_after(20, 150), 1_600);
-        assert_eq!(pause_ms_after(20, 3_000), 5_000);
+        assert_eq!(pause_ms_after(20, 3_000), 30_000);
         assert_eq!(pressure.placement_pause(now + 2 * SAMPLE_AGE_MAX), Duration::ZERO, "the hosts are gone");
         assert_eq!(pressure.overloaded_for(now + HARMLESS), HARMLESS);
         assert_eq!(pause_ms_after(20, 1), 0);

@@ -37,6 +37,9 @@ const DESIRED_PAUSE: Duration = Duration::from_millis(5);
 /// How long a session waits for the commit of capabilities. Its pings and leases wait with it, and an agent gives up after 7 s.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// No distance explains a slower ping. A session that opens during an overload must not take that for normal.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+
 /// Why a session ends.
 #[derive(Debug)]
 pub enum End {
@@ -124,7 +127,7 @@ impl<'a> HostSession<'a> {
             controllers: node.controllers(),
             networks: Subscription::new(opened.network_digest),
             guests: None,
-            fastest: Duration::MAX,
+            fastest: ROUND_TRIP_MAX,
             correlation_ids: BTreeMap::new(),
             looked: Instant::now(),
         }
