@@ -28,6 +28,11 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("VMs in one `CreateMany`", "controller/service/src/calls/many.rs", "MANY_MAX"),
     ("VMs in one `ha forecast`", "proto/model/src/ha/forecast.rs", "FORECAST_VMS_MAX"),
     ("events that are kept", "controller/state/src/draft.rs", "EVENTS_MAX"),
+    (
+        "warnings among them that normal events do not displace",
+        "controller/state/src/draft.rs",
+        "WARNINGS_KEPT",
+    ),
     ("finished tasks that are kept", "controller/state/src/sweep.rs", "ENDED_TASKS_MAX"),
     ("changes that a watch can fall behind", "controller/state/src/changes.rs", "CHANGES_MAX"),
 ];

@@ -28,6 +28,8 @@ use crate::{
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
 pub(crate) const EVENTS_MAX: usize = 4_096;
+/// So many warnings stay however many normal events follow. A night of backups would otherwise erase its own failures.
+const WARNINGS_KEPT: usize = 1_024;
 
 type Key = (Kind, Uuid);
 
@@ -234,8 +236,13 @@ impl<'a> Draft<'a> {
         }
         // The history does not contain the removal of old events, since nobody waits for it.
         for _ in EVENTS_MAX..self.state.count(Kind::Event) {
-            let oldest = self.state.objects_of(Kind::Event).next().cloned();
-            let Some(oldest) = oldest else { return };
+            let state = &*self.state;
+            let oldest =
+                match state.level() >= Level::KEPT_WARNINGS && *state.lookups.warnings <= WARNINGS_KEPT {
+                    true => state.lookup_objects(Kind::Event, lookup::Lookup::Routine).next(),
+                    false => state.objects_of(Kind::Event).next(),
+                };
+            let Some(oldest) = oldest.cloned() else { return };
             self.state.objects.remove(&(Kind::Event, oldest.uid()));
 
             self.reindex(Some(&oldest), None);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use dunlin_model::backup::BackupPhase;
+use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::vm::{Vm, VncPort};
@@ -55,6 +56,8 @@ pub enum Lookup {
     PoolProblem,
     /// Hosts that report files which they have removed from a storage pool.
     Discarded,
+    /// Events that are no warnings.
+    Routine,
 }
 
 /// Kind, project or None for all, and phase.
@@ -67,11 +70,13 @@ pub(crate) struct Lookups {
     counts: Tracked<Counted, usize>,
     /// Almost every decision reads its feature level.
     pub(crate) cluster: TrackedWhole<Option<Arc<Object>>>,
+    /// The number of events that are warnings.
+    pub(crate) warnings: TrackedWhole<usize>,
 }
 
 impl Lookups {
-    pub(crate) fn tracked(&mut self) -> [&mut dyn Undo; 3] {
-        [&mut self.entries, &mut self.counts, &mut self.cluster]
+    pub(crate) fn tracked(&mut self) -> [&mut dyn Undo; 4] {
+        [&mut self.entries, &mut self.counts, &mut self.cluster, &mut self.warnings]
     }
 
     fn count(&mut self, object: &Object, change: isize) {
@@ -101,6 +106,10 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
     }
     match object {
         Object::Cluster(_) => *state.lookups.cluster = state.object(Kind::Cluster, object.uid()).cloned(),
+        Object::Event(event) if event.spec.level == EventLevel::Warning => {
+            *state.lookups.warnings =
+                *state.lookups.warnings + usize::from(new.is_some()) - usize::from(old.is_some());
+        }
         Object::Vm(vm) => follow_snapshots(state, vm.metadata.uid),
         Object::Snapshot(snapshot) => follow_snapshots(state, snapshot.spec.vm),
         _ => {}
@@ -145,6 +154,7 @@ fn lookups(object: &Object) -> Vec<Lookup> {
                 .collect()
         }
         Object::Recommendation(recommendation) => vec![Lookup::About(recommendation.spec.vm.0)],
+        Object::Event(event) if event.spec.level == EventLevel::Normal => vec![Lookup::Routine],
         Object::Task(task) => vec![Lookup::About(task.spec.uid)],
         Object::Volume(volume) => {
             present([Some(Lookup::InPool(volume.spec.pool.clone())), volume.spec.lun.map(|_| Lookup::Lun)])

@@ -3,6 +3,7 @@
 mod backups;
 mod clones;
 mod disk_moves;
+mod events;
 mod firmware;
 mod image_sizes;
 mod kept;

@@ -266,6 +266,8 @@ impl Level {
     pub const SIMULATED_PROTECTION: Self = Self(5);
     /// A cluster can have more than 50,000 backups.
     pub const MANY_BACKUPS: Self = Self(5);
+    /// Normal events do not displace the last warnings.
+    pub const KEPT_WARNINGS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]
