@@ -14,6 +14,7 @@ use super::call::{CALLS_MAX, Call};
 use super::others::Others;
 use super::pages::Pages;
 use super::streams::Streams;
+use super::warnings::ForecastBudget;
 use crate::audit::Audit;
 use crate::blob::{BlobStore, Receipts};
 use crate::clock::ClusterTime;
@@ -77,6 +78,7 @@ pub struct Node {
     pub streams: Streams,
     /// States that are kept because somebody reads a list from them page by page.
     pub pages: Pages,
+    pub(super) forecasts: ForecastBudget,
     /// Correlation ids of the commands that led to objects.
     pub correlation_ids: CorrelationIds,
     /// One permit for each check of readiness.
@@ -125,6 +127,7 @@ impl Node {
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             streams: Streams::default(),
             pages: Pages::default(),
+            forecasts: ForecastBudget::default(),
             correlation_ids: CorrelationIds::default(),
             readiness: Semaphore::new(READINESS_MAX),
             voter_change: Semaphore::new(1),

@@ -1,5 +1,6 @@
 //! Adds a warning to the response of a write that has ended the protection of VMs.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dunlin_model::task::Act;
@@ -8,6 +9,7 @@ use dunlin_model::{Fault, HostId, Kind};
 use dunlin_raft::fleet::View;
 use dunlin_reconcile::advise::exposure;
 use dunlin_state::State;
+use tokio::time::Instant;
 
 use super::node::Node;
 use super::writes::Ask;
@@ -16,9 +18,30 @@ use crate::caller::Caller;
 
 /// Most active VMs of a cluster whose writes get warnings. Each one takes a forecast for all VMs; larger clusters rely on the events, and
 /// so do overloaded ones.
-const VMS_MAX: usize = 2_000;
+const VMS_MAX: u32 = 2_000;
 /// How long a response waits for its warning.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Writes of VMs get a forecast for one VM in this time, on average. That takes a twentieth of a CPU.
+const INTERVAL_PER_VM: Duration = Duration::from_millis(1);
+/// How far a burst of them may run ahead of that rate: several writes in the largest cluster.
+const BURST: Duration = Duration::from_secs(8);
+
+/// Limits the forecasts for a script that writes one VM after the other. Holds the time until which it is spent.
+#[derive(Debug, Default)]
+pub(super) struct ForecastBudget(Mutex<Option<Instant>>);
+
+impl ForecastBudget {
+    fn take(&self, vms: u32, now: Instant) -> bool {
+        let mut spent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = spent.unwrap_or(now).max(now) + INTERVAL_PER_VM * vms;
+        let is_left = until <= now + BURST;
+        if is_left {
+            *spent = Some(until);
+        }
+        is_left
+    }
+}
 
 /// Runs `write`, which makes these writes, and warns the caller about the VMs that were protected before and are not now.
 pub(super) async fn around<T>(
@@ -27,10 +50,7 @@ pub(super) async fn around<T>(
     asks: &[&Ask],
     write: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
-    let is_calm = node.sessions.backpressure.placement_pause(tokio::time::Instant::now()).is_zero();
-    let before = (is_calm && asks.iter().any(|ask| may_expose(ask)))
-        .then(|| node.replica.read())
-        .filter(|view| is_checked(view));
+    let before = Some(node.replica.read()).filter(|view| is_checked(node, view, asks));
     let written = write.await?;
     if let Some(before) = before.filter(|before| before.revision() != node.replica.read().revision()) {
         let going_off = asks.iter().find_map(|ask| going_off(&before, ask));
@@ -39,10 +59,16 @@ pub(super) async fn around<T>(
     Ok(written)
 }
 
-fn is_checked(state: &State) -> bool {
+fn is_checked(node: &Node, state: &State, asks: &[&Ask]) -> bool {
+    let (now, mut kinds) = (Instant::now(), asks.iter().filter_map(|ask| exposing_kind(ask)).peekable());
+    if kinds.peek().is_none() || !node.sessions.backpressure.placement_pause(now).is_zero() {
+        return false;
+    }
     let off = [VmPhase::Stopped, VmPhase::Saved, VmPhase::Failed].map(|phase| Some(phase as usize));
     let active = state.count_by_phase(Kind::Vm, None).filter(|(phase, _)| !off.contains(phase));
-    active.map(|(_, count)| count).sum::<usize>() <= VMS_MAX
+    let vms = u32::try_from(active.map(|(_, count)| count).sum::<usize>()).unwrap_or(u32::MAX);
+    vms <= VMS_MAX
+        && (kinds.any(|kind| kind != Kind::Vm) || node.forecasts.take(vms, now))
         && state.active_vms().any(|vm| vm.status.lease.is_some())
 }
 
@@ -57,21 +83,35 @@ async fn warn(node: &Node, caller: &Caller, before: View, going_off: Option<Host
     }
 }
 
-fn may_expose(ask: &Ask) -> bool {
+/// The kind of object that is written, if that can end the protection of VMs.
+fn exposing_kind(ask: &Ask) -> Option<Kind> {
     let kind = match ask {
         Ask::Create(object) | Ask::Update(object) => object.kind(),
         Ask::Patch(patched) => patched.kind,
         Ask::Apply(applied) => applied.kind,
-        Ask::Delete(deletion) => return deletion.kind == Kind::Host,
-        Ask::StartTask { kind, .. } => return matches!(kind, Kind::Host | Kind::Pool),
+        Ask::Delete(deletion) if deletion.kind == Kind::Host => Kind::Host,
+        Ask::StartTask { kind: kind @ (Kind::Host | Kind::Pool), .. } => *kind,
         Ask::SetPower { .. } => Kind::Vm,
-        _ => return false,
+        _ => return None,
     };
-    matches!(kind, Kind::Vm | Kind::Host | Kind::Pool | Kind::Network | Kind::Cluster)
+    matches!(kind, Kind::Vm | Kind::Host | Kind::Pool | Kind::Network | Kind::Cluster).then_some(kind)
 }
 
 fn going_off(state: &State, ask: &Ask) -> Option<HostId> {
     let Ask::StartTask { name, act: Act::Power { action, .. }, .. } = ask else { return None };
     let host = reads::find(state, Kind::Host, name).ok()?;
     action.switches_off().then(|| HostId(host.uid()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_gets_a_burst_of_forecasts_and_then_a_few() {
+        let (budget, now) = (ForecastBudget::default(), Instant::now());
+        let granted =
+            |after_s| (0..100).filter(|_| budget.take(1_000, now + Duration::from_secs(after_s))).count();
+        assert_eq!([0, 2, 3_600].map(granted), [8, 2, 8]);
+    }
 }
