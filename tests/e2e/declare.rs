@@ -86,6 +86,13 @@ fn a_fleet_is_as_its_files_say() -> anyhow::Result<()> {
     run(&["get", "vm", "-l", "app!=web"], "", 0)?;
     run(&["get", "vm", "--field-selector", "status.fase=x"], "", 2)?;
     run(&["get", "pod"], "", 2)?;
+    for (selector, is_listed) in [("spec.project=default", true), ("spec.project!=default", false)] {
+        assert_eq!(
+            fleet.ok(&["get", "vm", "--field-selector", selector])?.contains("web"),
+            is_listed,
+            "{selector}"
+        );
+    }
 
     // Errors name the file and the field, and a refused file changes nothing.
     let misspelt = "kind: Vm\nmetadata: {name: new}\nspec: {mem_mib: 64, cpsu: 1}\n";

@@ -20,7 +20,7 @@ use super::leader;
 use super::list_query::ListQuery;
 use super::node::Node;
 use super::pages::{self, Place};
-use super::reads::{json, reader, show};
+use super::reads::{json, reader, selectable, show};
 
 /// Most objects in one answer. For more, a client asks for the next page.
 const PAGE_MAX: usize = 1_000;
@@ -211,7 +211,7 @@ impl Listing {
                 || object.project().is_some_and(|project| project.as_str() == query.project))
             && (self.sees_all || self.grants.sees(&self.state, object))
             && wanted.search.matches(object, buffer)
-            && (wanted.fields.is_any() || wanted.fields.matches(&json(&self.shown(object))))
+            && (wanted.fields.is_any() || wanted.fields.matches(&selectable(&self.shown(object))))
     }
 
     fn shown(&self, object: &Object) -> Object {

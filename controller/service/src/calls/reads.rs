@@ -168,6 +168,15 @@ pub(super) fn reader(
     Ok(grants)
 }
 
+/// An object as field selectors see it: with its project even if that is the default one, which JSON leaves out.
+pub(super) fn selectable(object: &Object) -> Value {
+    let mut value = json(object);
+    if let Object::Vm(_) | Object::Volume(_) | Object::SecurityGroup(_) = object {
+        value["spec"]["project"] = serde_json::json!(object.project());
+    }
+    value
+}
+
 /// An object as JSON.
 pub fn json(object: &Object) -> Value {
     serde_json::to_value(object).expect("objects have string keys")

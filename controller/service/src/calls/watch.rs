@@ -23,7 +23,7 @@ use super::access;
 use super::call::Call;
 use super::leader::{self, Consistency};
 use super::node::Node;
-use super::reads::{json, reader, show};
+use super::reads::{reader, selectable, show};
 use super::streams;
 use crate::caller::Caller;
 use crate::metrics;
@@ -324,7 +324,8 @@ impl Watching {
 
     /// Takes the object as it is shown: fields that the client may not see must not be found by guessing either.
     fn matches(&self, shown: &Object) -> bool {
-        self.labels.matches(shown.labels()) && (self.fields.is_any() || self.fields.matches(&json(shown)))
+        self.labels.matches(shown.labels())
+            && (self.fields.is_any() || self.fields.matches(&selectable(shown)))
     }
 }
 
