@@ -28,10 +28,16 @@ pub enum HostVerb {
     Show { name: String },
     /// Show the past load of a host: CPU, memory, disks and network
     Stats(StatsArgs),
-    /// Stop placing new VMs on a host
-    Cordon { name: String },
-    /// Place new VMs on a host again
-    Uncordon { name: String },
+    /// Stop placing new VMs on hosts
+    Cordon {
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+    /// Place new VMs on hosts again
+    Uncordon {
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
     /// Change the rack, zone, taints, resources, labels or BMC of a host
     Set(Box<HostSetArgs>),
     /// Read or switch the power of a host through its BMC
@@ -79,8 +85,8 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
         HostVerb::List(args) => listing::run(session, Kind::Host, &args).await,
         HostVerb::Show { name } => driver::host(session, &session.fleet.get(Kind::Host, &name).await?),
         HostVerb::Stats(args) => load::stats(session, Kind::Host, &args).await,
-        HostVerb::Cordon { name } => cordon(session, &name, true, "cordoned").await,
-        HostVerb::Uncordon { name } => cordon(session, &name, false, "uncordoned").await,
+        HostVerb::Cordon { names } => cordon(session, &names, true, "cordoned").await,
+        HostVerb::Uncordon { names } => cordon(session, &names, false, "uncordoned").await,
         HostVerb::Set(args) => host_set::run(session, *args).await,
         HostVerb::Power(verb) => host_power::power(session, verb).await,
         HostVerb::Fence(host_power::OffArgs { name, force }) => {
@@ -162,13 +168,16 @@ pub async fn show(session: &Session, kind: Kind, name: &str) -> Result<(), Failu
     output::object(session.format, &session.fleet.get(kind, name).await?)
 }
 
-async fn cordon(session: &Session, name: &str, cordoned: bool, what: &str) -> Result<(), Failure> {
+async fn cordon(session: &Session, names: &[String], cordoned: bool, what: &str) -> Result<(), Failure> {
     let edit = |object: &mut Object| {
         if let Object::Host(Host { spec, .. }) = object {
             spec.cordoned = cordoned;
         }
     };
-    output::done(session.format, what, &session.fleet.update(Kind::Host, name, edit).await?)
+    for name in names {
+        output::done(session.format, what, &session.fleet.update(Kind::Host, name, edit).await?)?;
+    }
+    Ok(())
 }
 
 /// Deletes one object of any kind, and returns its last state.
