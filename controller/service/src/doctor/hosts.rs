@@ -39,8 +39,7 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
         }
         if host.status.phase != HostPhase::Up {
             let minutes = now.0.saturating_sub(host.status.since.0) / 60_000;
-            let what =
-                format!("has been {:?} for {minutes} minutes: {}", host.status.phase, host.status.message);
+            let what = format!("has been {:?} for {minutes} min: {}", host.status.phase, host.status.message);
             let advice = "check that the machine is on, and that its agent runs and can reach a controller; if it is off, `dunlin host confirm-off NAME` starts its VMs on shared storage elsewhere; if it is off for good, run `dunlin host remove NAME --force`";
             say(found, Grade::Error, "host", &about, what, advice);
             continue;

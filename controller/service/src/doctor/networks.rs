@@ -22,7 +22,7 @@ pub(super) fn networks(state: &State, found: &mut Vec<Finding>) {
             (state.vms_on_network(name).count(), network.spec.assignable().map_or(0, Iterator::count));
         // One address may be that of the gateway.
         if all > 0 && used > 0 && (used + 1) * 100 >= all * FULL_PERCENT {
-            let what = format!("it has {used} NICs, and only {all} addresses");
+            let what = format!("it has {used} NICs, and only {all} addresses for them and the gateway");
             say(
                 found,
                 Grade::Warning,
