@@ -356,16 +356,10 @@ impl Slots {
         None
     }
 
-    /// Number of smallest slots in this room.
-    fn count(&self, room: Amounts) -> u64 {
-        let pairs = self.unit.each().into_iter().zip(room.each()).filter(|((_, unit), _)| *unit > 0);
-        pairs.map(|((_, unit), (_, room))| room / unit).min().unwrap_or(0)
-    }
-
     fn prove(&self, snapshot: &Snapshot, takers: &[HostIdx], failures: usize) -> bool {
         let mut rooms = vec![0_u64; snapshot.host_slots()];
         for host in takers {
-            rooms[host.at()] = self.count(snapshot.room(*host).free);
+            rooms[host.at()] = self.unit.count_in(snapshot.room(*host).free);
         }
         // For each host, the VMs of each size; later the VMs of at least that size, counted in slots of that size.
         let mut needs = vec![[0_u64; SIZES_MAX]; snapshot.host_slots()];

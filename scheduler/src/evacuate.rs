@@ -30,7 +30,7 @@ use crate::budget::{Budgets, Link};
 use crate::distrust;
 use crate::filter;
 use crate::request::Request;
-use crate::snapshot::{HostIdx, Level, Load, Location, Snapshot, VmIdx, Want};
+use crate::snapshot::{Amounts, HostIdx, Level, Load, Location, Snapshot, VmIdx, Want};
 use crate::waves::{Step, location, waves};
 
 /// Most branches of the search for a better assignment. Enough for every cluster that is small enough to check by hand.
@@ -301,7 +301,10 @@ impl Table {
         // A VM that fits on no host, even without the others, certainly does not fit. If that is so for all that are left over, the result
         // is certain.
         let hopeless = |vm: &VmIdx| !self.targets.iter().any(|host| self.fits(*vm, *host));
-        if greedy.left.iter().all(hopeless) {
+        // A drain searches on, for the most VMs that can leave.
+        if greedy.left.iter().all(hopeless)
+            || self.way == Way::Restart && self.lacks_room(&units, greedy.left[0])
+        {
             return Assignment { certainty: Certainty::DoesNotFit, ..greedy };
         }
         let mut search = Depth { branches: 0, best: usize::MAX, locations: Vec::new(), whole: true };
@@ -314,6 +317,19 @@ impl Table {
             return self.answer(&units, certainty);
         }
         greedy
+    }
+
+    /// Does counting prove that they do not fit: in total, or those that are at least as large as `sample`? A search ends only for a few VMs.
+    fn lacks_room(&self, units: &[Vec<VmIdx>], sample: VmIdx) -> bool {
+        let amounts = |vm: &VmIdx| self.fleet.profile(self.fleet.vm(*vm).profile).amounts;
+        let needs = || units.iter().flatten().map(amounts);
+        let rooms = || self.targets.iter().map(|host| self.fleet.room(*host).free);
+        let slot = amounts(&sample);
+        let slots: u64 = rooms().map(|room| slot.count_in(room)).sum();
+        !needs()
+            .fold(Amounts::default(), Amounts::plus)
+            .fits(&rooms().fold(Amounts::default(), Amounts::plus))
+            || needs().map(|need| slot.count_in(need)).sum::<u64>() > slots
     }
 
     /// Groups of VMs that have to be on one host together, the largest first.

@@ -2,7 +2,7 @@
 //! all of their VMs could start elsewhere.
 //!
 //! This filter is evaluated last, after all others and the scores, because it looks at the whole cluster for each host. So only the best
-//! few hosts are checked. A VM is refused only if it is proven that the room would be missing.
+//! few hosts are checked. A VM is refused unless places are found; where there are too many sets of hosts, only the fullest are tried.
 
 mod standby;
 
@@ -164,6 +164,25 @@ mod tests {
             format!("nowhere | SpareHosts | 0 fit | 1 host: {why}; {memory}")
         );
         assert_eq!(decide("cpus=1 mem=4G", 1, false), "h3 | NoHosts | 3 fit | ");
+    }
+
+    #[test]
+    fn room_is_kept_on_hosts_with_too_many_vms_for_a_search() {
+        let started = |spare: u32| {
+            let text: String = (0..7).map(|host| format!("host h{host} cpus=64 mem=62G\n")).collect();
+            let mut snapshot = fleet::read("fleet", text.as_bytes(), Policy::spread()).unwrap();
+            let mut standby = Standby::default();
+            let start = || {
+                let request = ask(&mut snapshot, "cpus=1 mem=4G", spare);
+                let location = place_with_spare(&mut snapshot, &request, &mut standby).location()?;
+                snapshot.accept(&request, location);
+                Some(())
+            };
+            let count = std::iter::from_fn(start).count();
+            assert_eq!(crate::admit::admit(&snapshot, spare + 1).answer, crate::admit::Answer::No);
+            count
+        };
+        assert_eq!([0, 1, 2].map(started), [105, 90, 75]);
     }
 
     /// With rules between VMs, all hosts have to be evaluated once. After that, only changes are.

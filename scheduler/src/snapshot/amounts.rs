@@ -99,6 +99,12 @@ impl Amounts {
         self.with(Self::default(), |amount, _| amount.saturating_mul(count))
     }
 
+    /// How many times it fits into `room`. 0 if it is empty itself.
+    pub(crate) fn count_in(self, room: Self) -> u64 {
+        let pairs = self.each().into_iter().zip(room.each());
+        pairs.filter_map(|((_, unit), (_, room))| room.checked_div(unit)).min().unwrap_or(0)
+    }
+
     /// Is each amount at most that in `room`?
     #[must_use]
     pub const fn fits(&self, room: &Self) -> bool {

@@ -66,7 +66,7 @@ impl Standby {
         self.cost
     }
 
-    /// Hosts that certainly must not fail together, if any `failures` hosts may. None if there are none.
+    /// Hosts for whose VMs no places are found, if any `failures` hosts may fail. None if there are none.
     pub(super) fn gap(&mut self, snapshot: &Snapshot, failures: u32) -> Option<Gap> {
         let (hosts, size) = at_stake(snapshot, failures);
         self.cost += LOOK_COST;
@@ -89,8 +89,13 @@ impl Standby {
                 let found = table.assign();
                 fleet = table.restore();
                 self.cost += 1;
-                if found.certainty == Certainty::DoesNotFit {
-                    return Some(gap(snapshot, &set, &found.left[..1], true));
+                if found.certainty != Certainty::Fits {
+                    return Some(gap(
+                        snapshot,
+                        &set,
+                        &found.left[..1],
+                        found.certainty == Certainty::DoesNotFit,
+                    ));
                 }
                 self.shown.insert(set, Restart::new(snapshot, &found));
             }
