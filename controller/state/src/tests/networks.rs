@@ -265,3 +265,16 @@ fn a_nic_that_changes_its_network_keeps_its_groups_and_ways_in() {
     let expected: dunlin_model::vm::Nic = serde_json::from_value(nic("blue", 1, settings)).unwrap();
     assert_eq!(fleet.state.reverted_spec(&spec(&fleet), &then).nics, [expected]);
 }
+
+#[test]
+fn a_vm_that_has_moved_since_a_backup_is_adopted_with_its_address() {
+    let mut fleet = Fleet::new(2);
+    create(&mut fleet, Kind::Network, "blue", &json!({"subnet": "10.90.0.0/24"})).unwrap();
+    let before = set_nics(&mut fleet, 1, &[nic("blue", 1, json!({}))]).unwrap();
+    run(&mut fleet, 1);
+    let vm = fleet.state.vm(vm_id(1)).unwrap().clone();
+    let (name, spec, continues) =
+        (vm.metadata.name, vm.spec.into_inner(), Some(dunlin_model::Incarnation(9)));
+    fleet.write_ok(Write::AdoptVm { uid: vm_id(1), name, spec, host: host_id(1), continues });
+    assert_eq!(ports(&fleet, 1), before);
+}

@@ -8,7 +8,7 @@
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::{Adoption, Disk, DiskSource, Power, Vm, VmPhase, VmSpec, VmStatus};
-use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Metadata, Name, VmId};
+use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Metadata, Name, VmId};
 
 use super::write::check_spec;
 use super::{VmEvent, enter, fresh_incarnation, skip_incarnations};
@@ -37,6 +37,9 @@ pub(crate) fn adopt(
     let host = running_on(draft, host)?;
     let spec = checked_spec(draft.state, (uid, name), behind.as_ref(), spec)?;
     draft.answer(Kind::Vm, uid.0);
+    // The guest goes on with the addresses that the backup has for it.
+    let known = behind.as_ref().filter(|_| draft.state.level() >= Level::MORE_NETWORKING);
+    let ports = known.map(|vm| vm.status.ports.clone()).unwrap_or_default();
     let metadata = match behind {
         Some(Vm { metadata, .. }) => Metadata { generation: metadata.generation.next(), ..metadata },
         None => draft.new_metadata::<Vm, _>(uid, uid.0, name, &Labels::new())?,
@@ -45,7 +48,7 @@ pub(crate) fn adopt(
     make_known(draft, host.clone(), uid);
     // A guest that this cluster started is not adopted, but continues under a new incarnation.
     let adoption = continues.is_none().then_some(Adoption::Asked);
-    let status = VmStatus { since: draft.now(), adoption, continues, ..VmStatus::default() };
+    let status = VmStatus { since: draft.now(), adoption, continues, ports, ..VmStatus::default() };
     let vm = Vm { metadata, spec: spec.into(), status };
     if continues.is_some() && vm.spec.power == Power::Stopped {
         adopt_disks(draft, vm, &host);
