@@ -96,7 +96,8 @@ async fn lead_term(node: &Node, term: u64) {
         for command in std::mem::take(&mut proposals.explanations) {
             propose(node, term, command, &mut memory, &mut proposals, &mut settling);
         }
-        memory.pause_starts(proposals.is_pausing(node.sessions.backpressure.placement_pause(began), began));
+        proposals.is_paused = proposals.is_pausing(node.sessions.backpressure.placement_pause(began), began);
+        memory.pause_starts(proposals.is_paused);
         let mut busy = Duration::ZERO;
         // Commands that guests wait for are proposed before hosts are chosen for new guests.
         for (turn, places) in [(Memory::tend as Turn, false), (Memory::place, true)] {
@@ -214,6 +215,8 @@ struct Proposals {
     binding: usize,
     /// When VMs were last bound, and how many.
     placed: Option<(Instant, usize)>,
+    /// Only restarts are being bound. They do not end the pause.
+    is_paused: bool,
     /// To be proposed next: why waiting VMs were refused the chosen host again.
     explanations: Vec<Command>,
 }
@@ -258,7 +261,9 @@ impl Proposals {
         self.in_flight += 1;
         if matches!(command, Command::BindVm { .. }) {
             self.binding += 1;
-            self.placed = Some((now, self.binding));
+            if !self.is_paused {
+                self.placed = Some((now, self.binding));
+            }
         }
         Some(key)
     }

@@ -36,6 +36,7 @@ pub struct Memory {
     tidied: Timestamp,
     /// When due backups and unneeded images were last looked for.
     planned: Timestamp,
+    are_starts_paused: bool,
 }
 
 impl Memory {
@@ -83,12 +84,12 @@ impl Memory {
 
     /// Has starts wait, or go on. Restarts after a failure and migrations never wait.
     pub const fn pause_starts(&mut self, is_paused: bool) {
-        self.placement.is_paused = is_paused;
+        self.are_starts_paused = is_paused;
     }
 
     /// Binds VMs that wait for a host. Call it with the state that `tend` was last called with.
     pub fn place(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
-        let mut commands = self.placement.step(state, observed, now);
+        let mut commands = self.placement.step(state, observed, now, self.are_starts_paused);
         for command in &mut commands {
             if let Some(interruption) = backup_repeat::before_start(state, observed, command) {
                 self.again(&std::mem::replace(command, interruption));
@@ -133,6 +134,7 @@ impl Memory {
                     last: self.last.take(),
                     hosts: state.hosts().map(|host| host.metadata.uid).collect(),
                     tidied: self.tidied,
+                    are_starts_paused: self.are_starts_paused,
                     planned: self.planned,
                     ..Self::default()
                 };

@@ -43,21 +43,25 @@ pub(super) struct Placement {
     pub(super) waiting: Waiting,
     pub(super) batch: Option<Batch>,
     pub(super) mirror: Option<Mirror>,
-    pub(super) is_paused: bool,
 }
 
 impl Placement {
     /// Finds hosts for VMs that wait, except those that were tried in vain, and destinations for migrations.
-    pub(super) fn step(&mut self, state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
+    pub(super) fn step(
+        &mut self,
+        state: &State,
+        observed: &Observed,
+        now: Timestamp,
+        is_paused: bool,
+    ) -> Vec<Command> {
         let mut commands = Vec::new();
-        self.batch = self
-            .batch
-            .take()
-            .and_then(|batch| batch.step(state, observed, now, self.is_paused, &mut commands));
-        let (pending, delayed) = match self.batch.is_none() && commands.is_empty() {
+        self.batch =
+            self.batch.take().and_then(|batch| batch.step(state, observed, now, is_paused, &mut commands));
+        let (mut pending, delayed) = match self.batch.is_none() && commands.is_empty() {
             true => in_order(state, observed, now, &mut self.waiting, &mut commands),
             false => (Vec::new(), Vec::new()),
         };
+        pending.retain(|vm| !is_paused || order::is_restart(vm));
         let planned: Vec<&Migration> = state
             .active_migrations()
             .filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel)
@@ -75,15 +79,14 @@ impl Placement {
         let mut moves = Vec::new();
         destinations::reserve_all(state, observed, planned, &places.unheard, places.snapshot, &mut moves);
         let bound = starts.iter().filter_map(batch::binding).count();
-        let must_wait =
-            !has_restarts && bound == starts.len() && batch::must_wait(state, now, self.is_paused, bound);
+        let must_wait = !has_restarts && bound == starts.len() && batch::must_wait(state, now, bound);
         if !has_holders && (bound == PLACED_PER_STEP_MAX || must_wait) {
             places.plan_ahead(state, observed, pending, &mut starts);
             self.batch = Batch::new(std::mem::take(&mut starts), state, now).step(
                 state,
                 observed,
                 now,
-                self.is_paused,
+                is_paused,
                 &mut starts,
             );
         }

@@ -25,7 +25,7 @@ const START_COUNTS_MS: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct Batch {
     queue: VecDeque<Command>,
-
+    has_restarts: bool,
     /// Those of the hosts when the plan was made.
     generations: BTreeMap<HostId, Generation>,
     begun: Timestamp,
@@ -39,7 +39,9 @@ impl Batch {
             binding(command).map(|(vm, host)| (state.vm(vm).map(order::rank), host))
         });
         let generations = state.hosts().map(|host| (host.metadata.uid, host.metadata.generation)).collect();
-        Self { queue: bindings.into(), generations, begun: now, revision: state.revision() }
+        let has_restarts =
+            bindings.iter().filter_map(|command| state.vm(binding(command)?.0)).any(order::is_restart);
+        Self { queue: bindings.into(), has_restarts, generations, begun: now, revision: state.revision() }
     }
 
     /// Binds the next VMs, unless the hosts are behind. Returns the batch unless it has ended, or is out of date.
@@ -54,10 +56,12 @@ impl Batch {
         if !self.follow(state) || now.millis_since(self.begun) > AGE_MAX_MS {
             return None;
         }
-        let is_restart =
-            |command| binding(command).and_then(|(vm, _)| state.vm(vm)).is_some_and(order::is_restart);
-        let is_paused = is_paused && !self.queue.iter().take(PLACED_PER_STEP_MAX).any(is_restart);
-        if must_wait(state, now, is_paused, self.queue.len().min(PLACED_PER_STEP_MAX)) {
+
+        // Restarts are then planned without the others.
+        if is_paused {
+            return (!self.has_restarts).then_some(self);
+        }
+        if must_wait(state, now, self.queue.len().min(PLACED_PER_STEP_MAX)) {
             return Some(self);
         }
         for _ in 0..PLACED_PER_STEP_MAX {
@@ -96,11 +100,11 @@ impl Batch {
     }
 }
 
-/// Are starts paused, or would too many VMs be starting with so many more?
-pub(super) fn must_wait(state: &State, now: Timestamp, is_paused: bool, more: usize) -> bool {
+/// Would too many VMs be starting with so many more?
+pub(super) fn must_wait(state: &State, now: Timestamp, more: usize) -> bool {
     let starting = state.lookup::<Vm>(Lookup::Phase(VmPhase::Starting as usize));
     let recent = starting.filter(|vm| now.millis_since(vm.status.since) < START_COUNTS_MS);
-    more > 0 && (is_paused || recent.count() + more > STARTING_MAX)
+    more > 0 && recent.count() + more > STARTING_MAX
 }
 
 pub(super) fn binding(command: &Command) -> Option<(VmId, HostId)> {

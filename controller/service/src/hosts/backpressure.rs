@@ -12,6 +12,10 @@ use crate::metrics;
 
 /// Number of pings whose median counts.
 const SAMPLES: usize = 32;
+/// Most pings that count within a [`MOMENT`]. In a large cluster one good moment would otherwise hide a lasting overload.
+const SAMPLES_AT_ONCE: usize = 10;
+/// So the samples span at least one round of pings.
+const MOMENT: Duration = Duration::from_millis(700);
 /// Older pings say nothing. A cluster of fewer than seven hosts has too few in this time, and is never slowed.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(8);
 /// A busy machine delays pings by this much without any harm.
@@ -41,6 +45,9 @@ impl Backpressure {
     /// Notes how much longer a ping took than the fastest of its session.
     pub fn record(&self, delay: Duration, now: Instant) {
         let mut pings = self.pings();
+        if pings.delays.get(SAMPLES_AT_ONCE - 1).is_some_and(|(at, _)| now - *at < MOMENT) {
+            return;
+        }
         if pings.excess(now).is_zero() {
             pings.calm_at = Some(now);
         }
@@ -92,18 +99,27 @@ mod tests {
 
     #[test]
     fn work_waits_only_while_most_pings_are_late() {
-        let (pressure, now) = (Backpressure::default(), Instant::now());
+        let (pressure, now) = (Backpressure::default(), std::cell::Cell::new(Instant::now()));
+        let gap = Duration::from_millis(100);
         let pause_ms_after = |pings: usize, delay_ms: u64| {
-            (0..pings).for_each(|_| pressure.record(Duration::from_millis(delay_ms), now));
-            pressure.placement_pause(now).as_millis()
+            for _ in 0..pings {
+                now.set(now.get() + gap);
+                pressure.record(Duration::from_millis(delay_ms), now.get());
+            }
+            pressure.placement_pause(now.get()).as_millis()
         };
         assert_eq!(pause_ms_after(8, 3_000), 0, "too few");
         assert_eq!(pause_ms_after(24, 40), 0, "a minority");
-        assert_eq!(pause_ms_after(20, 150), 1_600);
+        assert_eq!(pause_ms_after(16, 150), 1_600);
         assert_eq!(pause_ms_after(20, 3_000), 30_000);
-        assert_eq!(pressure.placement_pause(now + 2 * SAMPLE_AGE_MAX), Duration::ZERO, "the hosts are gone");
-        assert_eq!(pressure.overloaded_for(now + HARMLESS), HARMLESS);
+        (0..100).for_each(|_| pressure.record(Duration::ZERO, now.get()));
+        assert_eq!(pressure.overloaded_for(now.get()), 20 * gap, "one good moment does not end it");
+        assert_eq!(
+            pressure.placement_pause(now.get() + 2 * SAMPLE_AGE_MAX),
+            Duration::ZERO,
+            "the hosts are gone"
+        );
         assert_eq!(pause_ms_after(20, 1), 0);
-        assert_eq!(pressure.overloaded_for(now + HARMLESS), Duration::ZERO);
+        assert_eq!(pressure.overloaded_for(now.get()), Duration::ZERO);
     }
 }
