@@ -31,12 +31,30 @@ export const mib = (value: number): string => bytes(value * MIB);
 export const exactMib = (value: number): string =>
   value > 0 && value % 1024 === 0 ? `${value / 1024} GiB` : `${value} MiB`;
 
-/** Reads `512`, `2G` or `1,5 GiB`. A number alone is in MiB, as on the command line. */
-export function parseMib(text: string): number | undefined {
+export const SIZE_UNITS = ["MiB", "GiB", "TiB"] as const;
+export type SizeUnit = (typeof SIZE_UNITS)[number];
+
+const mibPer = (unit: SizeUnit): number => 1024 ** SIZE_UNITS.indexOf(unit);
+
+/** A size in the largest unit of which it is a whole number, so that saving a form changes nothing. */
+export function exactSize(sizeMib: number): [number, SizeUnit] {
+  const unit = SIZE_UNITS.filter((unit) => sizeMib % mibPer(unit) === 0).at(-1) ?? "MiB";
+  return [sizeMib / mibPer(unit), unit];
+}
+
+/** Splits `2G` or `1,5 GiB` into the amount and the unit. */
+export function typedUnit(text: string): [string, SizeUnit] | undefined {
+  const [, amount = "", letter] = /^([\d.,]+)\s*([mgt])(?:i?b)?$/i.exec(text.normalize("NFKC").trim()) ?? [];
+  const unit = SIZE_UNITS.find((unit) => unit[0] === letter?.toUpperCase());
+  return unit && [amount, unit];
+}
+
+/** Reads `512`, `2G` or `1,5 GiB`. A number alone is in `shownUnit`. */
+export function parseMib(text: string, shownUnit: SizeUnit = "MiB"): number | undefined {
+  const [amount, unit] = typedUnit(text) ?? [text.normalize("NFKC").trim(), shownUnit];
   // Three digits after a comma may be thousands, so they are refused.
-  const match = /^(\d+(?:\.\d+|,\d{1,2})?)\s*(?:([mgt])(?:i?b)?)?$/i.exec(text.normalize("NFKC").trim());
-  if (!match?.[1]) return undefined;
-  return Math.round(Number(match[1].replace(",", ".")) * 1024 ** "mgt".indexOf((match[2] ?? "m").toLowerCase()));
+  if (!/^\d+(\.\d+|,\d{1,2})?$/.test(amount)) return undefined;
+  return Math.round(Number(amount.replace(",", ".")) * mibPer(unit));
 }
 
 export function duration(seconds: number): string {

@@ -115,7 +115,7 @@ export function FormDialog({ title, shape, onSubmit, ...form }: DialogProps & Fo
   );
 }
 
-interface FieldProps {
+export interface FieldProps {
   name: string;
   label: string;
   hint?: string;
@@ -127,7 +127,7 @@ type ControlProps = Pick<ComponentProps<"input">, "id" | "name" | "aria-invalid"
   "data-paths": string;
 };
 
-function Field({
+export function Field({
   name,
   label,
   hint,

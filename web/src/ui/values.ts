@@ -1,6 +1,6 @@
 // Parses what was typed into a form, or refuses it by field.
 
-import { parseMib } from "../format";
+import { parseMib, SIZE_UNITS } from "../format";
 import { parseLabels, parseNames } from "./quoting";
 
 export class InputError extends Error {
@@ -12,11 +12,14 @@ export class InputError extends Error {
   }
 }
 
+/** The name of the control that holds the unit of a size. */
+export const unitField = (name: string): string => `${name}-unit`;
+
 export class Values {
   private readonly data: FormData;
 
-  constructor(form: HTMLFormElement) {
-    this.data = new FormData(form);
+  constructor(form: HTMLFormElement | FormData) {
+    this.data = form instanceof FormData ? form : new FormData(form);
   }
 
   /** Exactly as typed, for passwords and documents. */
@@ -68,7 +71,8 @@ export class Values {
   }
 
   mib(name: string): number | undefined {
-    const size = parseMib(this.text(name));
+    const unit = SIZE_UNITS.find((unit) => unit === this.raw(unitField(name)));
+    const size = parseMib(this.text(name), unit);
     if (size !== undefined || !this.text(name)) return size;
     throw new InputError(name, "enter a size, such as 512 MiB or 20 GiB");
   }

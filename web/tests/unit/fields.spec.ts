@@ -1,5 +1,5 @@
 import { expect, test } from "@playwright/test";
-import { exactMib, parseMib } from "../../src/format";
+import { exactSize, parseMib } from "../../src/format";
 import { withVerbs } from "../../src/pages/access/permissions";
 import { keepText, timesText } from "../../src/pages/storage/schedule";
 import { labelsText, namesText, parseLabels, parseNames } from "../../src/ui/quoting";
@@ -21,7 +21,13 @@ test("labels are read as people type them, or refused", () => {
 });
 
 test("sizes survive a field", () => {
-  for (const size of [0, 1, 1023, 1024, 1537, 4_194_303]) expect(parseMib(exactMib(size))).toBe(size);
+  for (const size of [0, 1, 1023, 1024, 1537, 4_194_303, 4_194_304])
+    expect(parseMib(exactSize(size).join(" "))).toBe(size);
+});
+
+test("a size is in the unit beside its field, unless it has its own", () => {
+  const sizes = ["32", "1,5", "512m", "2 TB", "３２", "1,024", "-1", "2 KiB", ""].map((text) => parseMib(text, "GiB"));
+  expect(sizes).toEqual([32_768, 1536, 512, 2_097_152, 32_768, undefined, undefined, undefined, undefined]);
 });
 
 test("a role's rules change only for the kind that was edited", () => {

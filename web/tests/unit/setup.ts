@@ -1,0 +1,16 @@
+// What modules of the portal expect of a browser when they are loaded. Import this before them.
+
+import { Values } from "../../src/ui/values";
+
+Object.assign(globalThis, {
+  location: new URL("https://portal.test/"),
+  localStorage: { getItem: () => null, setItem: () => undefined },
+  addEventListener: () => undefined,
+});
+
+/** A form with these controls. A checked box is `"on"`, and a list is several controls of one name. */
+export function form(controls: Record<string, string | string[]>) {
+  const data = new FormData();
+  for (const [name, values] of Object.entries(controls)) for (const value of [values].flat()) data.append(name, value);
+  return new Values(data);
+}
