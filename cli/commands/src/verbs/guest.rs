@@ -16,20 +16,20 @@ use crate::output::{self, table};
 
 #[derive(Debug, Subcommand)]
 pub enum GuestVerb {
-    /// Check whether the guest agent answers, and how fast
+    /// Check whether the guest agent responds, and how quickly
     Ping { name: String },
     /// Show what the guest agent reports about the guest
     Info { name: String },
-    /// List the network interfaces of the guest and their addresses
+    /// List the guest's network interfaces and their addresses
     Addresses { name: String },
-    /// Flush and freeze the file systems of the guest, for one minute at most
+    /// Flush and freeze the guest's file systems for up to one minute
     Freeze { name: String },
-    /// Thaw the file systems of the guest
+    /// Thaw the guest's file systems
     Thaw { name: String },
     /// Run a program in the guest and return its output and exit status
     Exec {
         name: String,
-        /// Seconds to wait for the program to end, 1 to 300; it keeps running after that
+        /// Seconds to wait for the program to exit, 1 to 300; it keeps running after that
         #[arg(long, default_value_t = 60, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 300"))]
         timeout_s: u64,
         /// Program to run and its arguments; not interpreted by a shell

@@ -9,16 +9,16 @@ use crate::args::whole;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct HaFlags {
-    /// Restart the VM on another host when its own fails; the other --ha flags imply this
+    /// Restart the VM elsewhere if its host fails; the other --ha flags imply this
     #[arg(long)]
     ha: bool,
-    /// Priority of that restart, 0 to 100: higher ones come first [default: 50]
+    /// HA restart priority, 0 to 100; higher priorities restart first [default: 50]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 100"))]
     ha_priority: Option<u32>,
-    /// VMs that have to run before this one is started, instead of those named before; '' for none
+    /// VMs that must be running before this one starts, replacing the current list; '' for none
     #[arg(long, value_name = "VM", value_delimiter = ',')]
     ha_after: Option<Vec<String>>,
-    /// Storage pool through which its host renews the lease [default: that of its first disk in a shared directory]
+    /// Storage pool through which the VM's host renews its lease [default: the pool of its first disk in a shared directory]
     #[arg(long, value_name = "POOL")]
     ha_lease_pool: Option<Name>,
     /// Add a watchdog device, which resets the VM if its guest hangs; the guest has to start it

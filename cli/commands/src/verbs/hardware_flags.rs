@@ -9,13 +9,13 @@ use crate::args::key_value;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct HardwareFlags {
-    /// Devices that the firmware tries first: names of disks and drives, and net0, net1... for network boot; or none
+    /// Boot order: disk and drive names, and net0, net1... for network boot; or none
     #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
     boot_order: Option<Vec<String>>,
     /// Serial number of a disk; empty for none
     #[arg(long, value_name = "DISK=TEXT", value_parser = key_value)]
     disk_serial: Vec<(String, String)>,
-    /// Text that the guest reads in SMBIOS: manufacturer, product, version, serial, sku or family; empty for none
+    /// SMBIOS string shown to the guest: manufacturer, product, version, serial, sku or family; empty for none
     #[arg(long, value_name = "KEY=TEXT", value_parser = key_value)]
     smbios: Vec<(String, String)>,
 }

@@ -35,15 +35,15 @@ pub enum ImageVerb {
     /// Import an image from a file or an http(s) URL
     Import {
         name: dunlin_model::Name,
-        /// File, or http:// or https:// URL; also compressed, an OVA, or in another format that qemu-img converts
+        /// File, or http:// or https:// URL; may be compressed, an OVA, or any other format that qemu-img can convert
         source: String,
-        /// Image format: raw takes the file as it is, qcow2 and vmdk refuse others [default: what the file is]
+        /// Image format: raw imports the file as is; qcow2 and vmdk reject other formats [default: auto-detect]
         #[arg(long)]
         format: Option<String>,
-        /// Storage pool that keeps the image; an interrupted import continues when it is started again [default: the controllers keep it]
+        /// Storage pool for the image; run an interrupted import again to resume it [default: stored on the controllers]
         #[arg(long)]
         pool: Option<Name>,
-        /// Have a host fetch the URL, in a task that outlives this command; needs the right `fetch` on Host [default: this machine fetches it]
+        /// Have a host fetch the URL, in a task that outlives this command; requires the `fetch` permission on Host [default: this machine fetches it]
         #[arg(long)]
         remote: bool,
         /// With --remote: refuse the download unless it has this SHA-256
@@ -52,16 +52,16 @@ pub enum ImageVerb {
         #[command(flatten)]
         new: NewImageArgs,
     },
-    /// Create an image from a disk of a snapshot; the VM of the snapshot keeps running
+    /// Create an image from a disk in a snapshot; the VM keeps running
     Create {
         name: dunlin_model::Name,
-        /// Name of the snapshot, or VM/NAME if several VMs have one of this name
+        /// Name of the snapshot, or VM/NAME if the name is ambiguous
         #[arg(long)]
         snapshot: String,
-        /// Name of the disk [default: the only disk of the snapshot]
+        /// Name of the disk [default: the snapshot's only disk]
         #[arg(long, default_value = "", hide_default_value = true)]
         disk: String,
-        /// Storage pool that keeps the image; its data do not leave the storage [default: the controllers keep it]
+        /// Storage pool for the image; the data never leaves the storage [default: stored on the controllers]
         #[arg(long)]
         pool: Option<Name>,
         #[command(flatten)]
@@ -79,10 +79,10 @@ pub enum ImageVerb {
 /// What every new image has, wherever its data come from.
 #[derive(Debug, Args)]
 pub struct NewImageArgs {
-    /// Project that alone can see and use the image [default: none; every project can]
+    /// Restrict the image to this project [default: available to all projects]
     #[arg(long)]
     project: Option<Name>,
-    /// Label of the image
+    /// Label to set on the image
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
 }

@@ -18,19 +18,19 @@ enum Switch {
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct IsolationFlags {
-    /// Switch --host-grants, --token-limits and --closed-ports together. They are on in new clusters
+    /// Toggle --host-grants, --token-limits and --closed-ports together. They are on in new clusters
     #[arg(long, ignore_case = true)]
     isolation: Option<Switch>,
-    /// Members need a grant (`project set --grant`) for drivers that do not isolate, and for displays on a host's address or a chosen port
+    /// Members need a grant (`project set --grant`) for non-isolating drivers, and for displays on a host's address or a chosen port
     #[arg(long, ignore_case = true)]
     host_grants: Option<Switch>,
-    /// API tokens cannot create credentials that outlive them, nor change the password of their user
+    /// API tokens cannot create credentials that outlive them or change their user's password
     #[arg(long, ignore_case = true)]
     token_limits: Option<Switch>,
-    /// Guests cannot reach the storage ports of the servers of storage pools, nor BMCs
+    /// Block guest access to BMCs and to the storage ports of pool servers
     #[arg(long, ignore_case = true)]
     closed_ports: Option<Switch>,
-    /// Addresses and subnets that guests may reach despite --closed-ports, instead of those given before; or none
+    /// Addresses and subnets that guests may reach despite --closed-ports, replacing the current list; or none
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     open_to_guests: Option<Vec<String>>,
 }

@@ -7,7 +7,7 @@ use super::vm_flags::set;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct LifecycleFlags {
-    /// A short description in one line; '' for none
+    /// One-line description; '' for none
     #[arg(long, value_name = "TEXT")]
     title: Option<String>,
     /// Notes about the VM; '' for none
@@ -16,16 +16,16 @@ pub(super) struct LifecycleFlags {
     /// What happens when the guest reboots [default: restart]
     #[arg(long, value_enum, value_name = "ACTION")]
     on_reboot: Option<OnReboot>,
-    /// Delete the VM with its own disks when its guest ends
+    /// Delete the VM and its own disks when the guest stops
     #[arg(long)]
     transient: bool,
-    /// Start the VM again when its host is back from a failure, even with --restart never
+    /// Restart the VM when its host recovers from a failure, even with --restart never
     #[arg(long)]
     autostart: bool,
     /// Refuse to delete the VM until `vm set --no-protect`
     #[arg(long)]
     protect: bool,
-    /// Place among VMs that start together: lower numbers start first, and the next waits S seconds after this one runs
+    /// Position in the start order: lower numbers start first, and the next VM waits S seconds after this one is running
     #[arg(long, value_name = "N[,delay=S]", allow_hyphen_values = true, value_parser = start_order)]
     start_order: Option<StartOrder>,
 }

@@ -12,13 +12,13 @@ pub(super) struct MigrationFlags {
     /// Maximum planned downtime when a drain or the balancer migrates a VM, ms, 1 to 60000
     #[arg(long = "migration-downtime-ms", allow_negative_numbers = true, value_parser = whole::<u64>("1 to 60000"))]
     downtime_ms: Option<u64>,
-    /// Maximum speed of each such migration, MiB/s; 0 for no limit
+    /// Bandwidth limit per drain or balancer migration, MiB/s; 0 for no limit
     #[arg(long = "migration-bandwidth-mib-s", allow_negative_numbers = true, value_parser = whole::<u64>("0 to 1048576"))]
     bandwidth_mib_s: Option<u64>,
-    /// What such a migration does if the guest writes memory faster than it can be sent: throttle, give-up or post-copy
+    /// What a drain or balancer migration does if the guest writes memory faster than it can be sent: throttle, give-up or post-copy
     #[arg(long = "migration-when-stuck")]
     when_stuck: Option<String>,
-    /// Most connections over which such a migration sends memory, 1 to 16
+    /// Maximum number of memory streams per drain or balancer migration, 1 to 16
     #[arg(long = "migration-streams", allow_negative_numbers = true, value_parser = whole::<u32>("1 to 16"))]
     streams: Option<u32>,
 }

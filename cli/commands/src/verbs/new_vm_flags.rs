@@ -30,7 +30,7 @@ pub struct NewVmFlags {
     ///
     /// One source:
     ///   image=NAME          a copy of an image
-    ///   empty=SIZE          as in 20G; a number alone is in MiB
+    ///   empty=SIZE          e.g. 20G; a plain number means MiB
     ///   volume=NAME         a volume, which outlives the VM
     ///   backup=BACKUP/DISK  a disk from a backup
     ///   path=/ON/HOST       a file or device; add shared if all hosts have it
@@ -48,7 +48,7 @@ pub struct NewVmFlags {
     ///   iops=N, mib-s=N     limits; also read-iops=, write-iops=, read-mib-s=, write-mib-s=
     #[arg(long = "disk", value_name = "SOURCE[,KEY=VALUE]", verbatim_doc_comment)]
     disks: Vec<String>,
-    /// CD-ROM drive with an image, with a file on the host, or without a medium: image:NAME, /PATH or empty
+    /// CD-ROM drive containing an image, a file on the host, or no media: image:NAME, /PATH or empty
     #[arg(long = "cd", value_name = "[NAME=]MEDIUM")]
     cds: Vec<String>,
     /// Network card: user, network=NAME or tap=INTERFACE; then model=virtio|e1000|e1000e|rtl8139|vmxnet3, mac=, and limits:
@@ -60,22 +60,22 @@ pub struct NewVmFlags {
     ports: PortFlags,
     #[command(flatten)]
     hardware: HardwareFlags,
-    /// File with public SSH keys for the guest's default user, such as ~/.ssh/id_ed25519.pub; can be repeated
+    /// File containing public SSH keys for the guest's default user, such as ~/.ssh/id_ed25519.pub; can be repeated
     #[arg(long = "ssh-key", value_name = "FILE")]
     ssh_keys: Vec<PathBuf>,
-    /// Name that cloud-init gives the guest's default user; `vm ssh` logs in as this user [default: that of the image]
+    /// Name that cloud-init gives the guest's default user; `vm ssh` logs in as this user [default: the image's default user]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// File with cloud-init user data: a cloud-config or a script
+    /// File containing cloud-init user data: a cloud-config or a script
     #[arg(long, value_name = "FILE")]
     user_data: Option<PathBuf>,
-    /// File with the cloud-init network configuration
+    /// File containing the cloud-init network configuration
     #[arg(long, value_name = "FILE")]
     network_config: Option<PathBuf>,
-    /// File with a configuration for Ignition (Fedora CoreOS, Flatcar), in JSON
+    /// Ignition config file in JSON (Fedora CoreOS, Flatcar)
     #[arg(long, value_name = "FILE")]
     pub ignition: Option<PathBuf>,
-    /// File that the firmware hands to the guest (QEMU's fw_cfg): its name there, and a text file with its content
+    /// File to pass to the guest through firmware (QEMU's fw_cfg): the entry name, and a text file with its content
     #[arg(long = "fw-cfg", value_name = "opt/NAME=FILE", value_parser = key_value)]
     fw_cfg: Vec<(String, String)>,
     #[command(flatten)]

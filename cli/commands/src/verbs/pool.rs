@@ -27,29 +27,29 @@ use crate::wait;
 
 #[derive(Debug, Subcommand)]
 pub enum PoolVerb {
-    /// Create a storage pool in a directory that hosts share, or of the LUNs of an iSCSI target
+    /// Create a storage pool from a shared directory or an iSCSI target's LUNs
     Create(Box<CreateArgs>),
-    /// Change the description of a storage pool, its server, its limits, or its schedules of backups and verifications
+    /// Change a storage pool's description, server, limits, or backup and verification schedules
     Set(Box<SetArgs>),
     /// List storage pools
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show one storage pool
     Show { name: String },
-    /// Show how much space of a storage pool was used in the past
+    /// Show a storage pool's space usage history
     Stats(StatsArgs),
-    /// List the schedules of backups and verifications, with their next runs
+    /// List backup and verification schedules with their next run times
     Schedules {
-        /// Only those of this storage pool
+        /// Only this storage pool's schedules
         name: Option<String>,
     },
-    /// Free the space of deleted and failed backups in a storage pool now; backups that are being made go on
+    /// Reclaim space from deleted and failed backups in a storage pool now; running backups are not affected
     Reclaim {
         name: String,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Read all backups in a storage pool, mark damaged ones, and add those that the cluster does not know; fails if any is damaged
+    /// Read all backups in a storage pool, mark damaged ones, and register any unknown to the cluster; fails if any is damaged
     Verify {
         name: String,
         /// Do not read the data: only add unknown backups, and mark those whose files are missing
@@ -58,10 +58,10 @@ pub enum PoolVerb {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Move all volumes and disks of VMs in a storage pool to another one, while the VMs run; its backups and images stay
+    /// Move all volumes and VM disks to another storage pool while the VMs keep running; backups and images are not moved
     Drain {
         name: String,
-        /// Storage pool to move them to
+        /// Destination storage pool
         #[arg(long)]
         to: Name,
         #[command(flatten)]
@@ -69,7 +69,7 @@ pub enum PoolVerb {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Create VMs, volumes, images and templates again that are in a storage pool and that the cluster does not know; the VMs are stopped
+    /// Recover VMs, volumes, images and templates found in a storage pool but unknown to the cluster; recovered VMs are left stopped
     Recover(RecoverArgs),
     /// Delete a storage pool
     Delete { name: String },
@@ -80,27 +80,27 @@ pub struct CreateArgs {
     name: Name,
     #[command(flatten)]
     place: Place,
-    /// Mount options in addition to the usual ones or in place of them, as in vers=4.1,sec=krb5p
+    /// Mount options that extend or override the defaults, e.g. vers=4.1,sec=krb5p
     #[arg(long, value_name = "OPTIONS", requires = "nfs")]
     mount_options: Option<String>,
-    /// User with which hosts log in to the iSCSI target, by CHAP
+    /// CHAP user name for the iSCSI target
     #[arg(long, requires = "iscsi", requires = "password_file")]
     user: Option<String>,
-    /// File with the password of that user
+    /// File containing the user's password
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
     /// Description
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
-    /// Take the directory over from another cluster, which can then no longer use it; `pool recover` creates the VMs in it
-    /// again, and `pool verify` adds its backups
+    /// Take the directory over from another cluster, which can then no longer use it; `pool recover` recovers its VMs, and
+    /// `pool verify` adds its backups
     #[arg(long)]
     adopt: bool,
-    /// Declare that file locks in the directory hold between hosts and shut out one that has lost them; highly available VMs then need
-    /// no BMC. That is assumed with --nfs
+    /// Declare that the directory's file locks work across hosts and block a host that has lost its locks; highly available VMs then
+    /// need no BMC. Implied by --nfs
     #[arg(long, conflicts_with = "iscsi")]
     trust_locks: bool,
-    /// For how long the storage keeps the locks of a dead host, s; only for forecasts [default: 90 with --nfs, else 0]
+    /// Seconds that the storage holds a failed host's locks; used only for forecasts [default: 90 with --nfs, otherwise 0]
     #[arg(long, conflicts_with = "iscsi")]
     lock_timeout_s: Option<u32>,
 }
@@ -109,11 +109,11 @@ pub struct CreateArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct Place {
-    /// Absolute path of the directory, the same on every host: mount the share there first, unless --nfs names it [default with --nfs:
+    /// Absolute path of the directory, the same on every host: mount the share there first, unless you use --nfs [default with --nfs:
     /// /var/lib/dunlin-pools/NAME]
     #[arg(long)]
     path: Option<String>,
-    /// Share of an NFS server, which the hosts mount at the path
+    /// NFS export for the hosts to mount at the pool's path
     #[arg(long, value_name = "SERVER:/EXPORT")]
     nfs: Option<NfsShare>,
     /// iSCSI target whose LUNs are the volumes of the pool
@@ -150,13 +150,13 @@ pub struct SetArgs {
     room: RoomArgs,
     #[command(flatten)]
     server: ServerArgs,
-    /// Take the pool out of use (on), or back into use (off). VMs that need it wait meanwhile
+    /// Enter (on) or leave (off) maintenance mode. VMs that need the pool wait until it is back in service
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     maintenance: Option<bool>,
-    /// Whether file locks in the directory hold between hosts and shut out one that has lost them; highly available VMs then need no BMC
+    /// Whether the directory's file locks work across hosts and block a host that has lost its locks; highly available VMs then need no BMC
     #[arg(long, value_name = "on|off", value_parser = on_off, num_args = 0..=1, default_missing_value = "on")]
     trust_locks: Option<bool>,
-    /// For how long the storage keeps the locks of a dead host, s; only for forecasts
+    /// Seconds that the storage holds a failed host's locks; used only for forecasts
     #[arg(long)]
     lock_timeout_s: Option<u32>,
 }

@@ -15,16 +15,16 @@ use crate::{output, wait};
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
     name: String,
-    /// Name or UID of a VM to create again with its volumes, in place of everything; can be repeated
+    /// Recover only this VM (name or UID) and its volumes; can be repeated
     #[arg(long = "vm", value_name = "VM")]
     vms: Vec<Name>,
-    /// New name for that VM, if its own is taken
+    /// New name for the recovered VM, if the original is taken
     #[arg(long = "as", value_name = "NAME", requires = "vms")]
     rename: Option<Name>,
-    /// Also create VMs again of which disks are missing, without these disks, and templates without versions whose images are missing
+    /// Also recover incomplete VMs and templates, skipping missing disks and template versions whose images are missing
     #[arg(long)]
     without_missing_disks: bool,
-    /// Create nothing; only list what is there and what is wrong with it
+    /// Only list what was found and any problems, without recovering anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -7,10 +7,10 @@ use super::vm_flags::set;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomArgs {
-    /// How much may be promised to volumes and disks of VMs, in percent of the pool's size, as in 150%; none for no limit
+    /// Maximum space provisioned to volumes and VM disks, as a percentage of pool size, e.g. 150%; none for no limit
     #[arg(long, value_name = "PERCENT", allow_negative_numbers = true, value_parser = percent)]
     overcommit: Option<Percent>,
-    /// Report the pool as nearly full when more of it is used than this, 1% to 99%; none for the default, 85%
+    /// Report the pool as nearly full when usage exceeds this threshold, 1% to 99%; none for the default, 85%
     #[arg(long, value_name = "PERCENT", allow_negative_numbers = true, value_parser = percent)]
     alarm: Option<Percent>,
 }

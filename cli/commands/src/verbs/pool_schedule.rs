@@ -17,43 +17,43 @@ use crate::output::{self, table};
 
 #[derive(Debug, Args)]
 pub(super) struct ScheduleArgs {
-    /// Schedule of backups that the --backup-* flags and --keep change; it is added if it is new [default: the one called default]
+    /// Backup schedule that the --backup-* flags and --keep apply to; created if it does not exist [default: the one named default]
     #[arg(long, value_name = "NAME")]
     schedule: Option<Name>,
-    /// Remove a schedule of backups; its backups stay
+    /// Remove a backup schedule; its backups are kept
     #[arg(long, value_name = "NAME")]
     remove_schedule: Vec<Name>,
-    /// Hours between two backups of a VM into this pool, 1 to 720; 0 to stop backups by schedule
+    /// Hours between backups of each VM to this pool, 1 to 720; 0 disables scheduled backups
     #[arg(long, value_name = "HOURS", allow_negative_numbers = true, value_parser = whole::<u32>("0 to 720"))]
     backup_every: Option<u32>,
     /// Time of day at which backups are due [default: 00:00]
     #[arg(long, value_name = "HH:MM")]
     backup_at: Option<TimeOfDay>,
-    /// Weekdays on which backups are due, as in mon-fri,sun [default: all]
+    /// Days of the week to run backups, e.g. mon-fri,sun [default: all]
     #[arg(long, value_name = "DAYS", value_parser = weekdays)]
     backup_days: Option<BTreeSet<Weekday>>,
-    /// Time zone of the schedule of backups, as in Europe/Berlin [default: UTC]
+    /// Time zone of the backup schedule, e.g. Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     backup_time_zone: Option<String>,
-    /// Back up only VMs with these labels, as in tier=prod [default: all VMs]
+    /// Back up only VMs with these labels, e.g. tier=prod [default: all VMs]
     #[arg(long, value_name = "SELECTOR")]
     backup_vms: Option<String>,
-    /// Backups by schedule to keep of each VM, as in latest=3,daily=7,weekly=4,monthly=6,yearly=2 [default: all]
+    /// Scheduled backups to keep per VM, e.g. latest=3,daily=7,weekly=4,monthly=6,yearly=2 [default: all]
     #[arg(long, value_name = "RULES", value_parser = keep_rules)]
     keep: Option<KeepRules>,
-    /// Maximum speed at which each backup by schedule reads disks, MiB/s; 0 for no limit [default: 0]
+    /// Disk read limit for each scheduled backup, MiB/s; 0 for no limit [default: 0]
     #[arg(long, value_name = "MIB_S", allow_negative_numbers = true, value_parser = whole::<u64>("0 and up"))]
     backup_bandwidth_mib_s: Option<u64>,
-    /// Hours between two verifications of all backups, 1 to 720; 0 to stop verifications by schedule
+    /// Hours between verifications of all backups, 1 to 720; 0 disables scheduled verification
     #[arg(long, value_name = "HOURS", allow_negative_numbers = true, value_parser = whole::<u32>("0 to 720"))]
     verify_every: Option<u32>,
     /// Time of day at which a verification is due [default: 00:00]
     #[arg(long, value_name = "HH:MM")]
     verify_at: Option<TimeOfDay>,
-    /// Weekdays on which a verification is due, as in sun [default: all]
+    /// Days of the week to verify backups, e.g. sun [default: all]
     #[arg(long, value_name = "DAYS", value_parser = weekdays)]
     verify_days: Option<BTreeSet<Weekday>>,
-    /// Time zone of the schedule of verifications [default: UTC]
+    /// Time zone of the verification schedule [default: UTC]
     #[arg(long, value_name = "ZONE")]
     verify_time_zone: Option<String>,
 }

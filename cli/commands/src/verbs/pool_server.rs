@@ -14,20 +14,20 @@ use crate::failure::Failure;
 /// What is known of the server otherwise than until now.
 #[derive(Debug, Args)]
 pub(super) struct ServerArgs {
-    /// Share of an NFS server to mount in place of the present one, as soon as no process uses that any more
+    /// New NFS export; it is mounted as soon as the current one is no longer in use
     #[arg(long, value_name = "SERVER:/EXPORT")]
     nfs: Option<NfsShare>,
-    /// Mount options in addition to the usual ones or in place of them, as in vers=4.1,sec=krb5p; '' for the usual ones. They count from
-    /// the next mount on
+    /// Mount options that extend or override the defaults, e.g. vers=4.1,sec=krb5p; '' restores the defaults. Takes effect at the next
+    /// mount
     #[arg(long, value_name = "OPTIONS")]
     mount_options: Option<String>,
-    /// Address at which the iSCSI target answers now
+    /// New address of the iSCSI target
     #[arg(long, value_name = "iscsi://HOST[:PORT]/TARGET")]
     iscsi: Option<IscsiTarget>,
-    /// User with which hosts log in to the iSCSI target, by CHAP
+    /// CHAP user name for the iSCSI target
     #[arg(long, requires = "password_file")]
     user: Option<String>,
-    /// File with the password of that user
+    /// File containing the user's password
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
 }

@@ -28,13 +28,13 @@ pub(super) const KEYS: [&str; 13] = [
 
 #[derive(Debug, Args)]
 pub(super) struct PortFlags {
-    /// Forward a port of the VM's host to its first network card on a named network, as in 8080:80 or 5353:53/udp
+    /// Forward a host port to the VM's first network card on a named network, e.g. 8080:80 or 5353:53/udp
     #[arg(long, value_name = "HOST:GUEST", value_delimiter = ',')]
     publish: Vec<PublishedPort>,
     /// Put all network cards on named networks into this security group
     #[arg(long = "security-group", value_name = "NAME", value_delimiter = ',')]
     security_groups: Vec<Name>,
-    /// Give its first network card on a named network an address on the hosts' LAN that follows the VM: auto, an address, or none
+    /// Assign a floating address on the hosts' LAN to the VM's first network card on a named network: auto, an address, or none
     #[arg(long, value_name = "ADDRESS")]
     floating: Option<String>,
 }

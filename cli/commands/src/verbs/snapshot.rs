@@ -30,21 +30,21 @@ pub enum SnapshotVerb {
     },
     /// Show one snapshot and the VM's configuration at that time
     Show {
-        /// Name of the snapshot, or VM/NAME if several VMs have one of this name
+        /// Name of the snapshot, or VM/NAME if the name is ambiguous
         name: String,
     },
-    /// Download a disk of a snapshot as a compressed qcow2 file, while the VM runs
+    /// Download a disk from a snapshot as a compressed qcow2 file, while the VM runs
     Download(DownloadArgs),
     /// Revert a VM to a snapshot; everything written since is lost
     Revert {
-        /// Name of the snapshot, or VM/NAME if several VMs have one of this name
+        /// Name of the snapshot, or VM/NAME if the name is ambiguous
         name: String,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Delete snapshots and free their space; the VMs stay as they are
+    /// Delete snapshots and free their space; the VMs are not affected
     Delete {
-        /// Names of the snapshots, or VM/NAME if several VMs have one of this name
+        /// Names of the snapshots, or VM/NAME if the name is ambiguous
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
@@ -56,7 +56,7 @@ pub enum SnapshotVerb {
 pub struct CreateArgs {
     /// Name of the VM
     vm: String,
-    /// Name of the snapshot [default: made from the name of the VM]
+    /// Name of the snapshot [default: derived from the VM name]
     name: Option<Name>,
     /// Include the VM's memory: the VM is paused while it is written, and continues from there after a revert
     #[arg(long)]
@@ -67,7 +67,7 @@ pub struct CreateArgs {
     /// Description of the snapshot
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
-    /// Label of the snapshot
+    /// Label to set on the snapshot
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     #[command(flatten)]

@@ -17,11 +17,11 @@ const TRIES_MAX: usize = 3;
 
 #[derive(Debug, Args)]
 pub struct DownloadArgs {
-    /// Name of the snapshot, or VM/NAME if several VMs have one of this name
+    /// Name of the snapshot, or VM/NAME if the name is ambiguous
     snapshot: String,
-    /// File to write, or - for standard output; an interrupted download continues when it is started again
+    /// File to write, or - for standard output; run an interrupted download again to resume it
     file: PathBuf,
-    /// Name of the disk [default: the only disk of the snapshot]
+    /// Name of the disk [default: the snapshot's only disk]
     #[arg(long, default_value = "", hide_default_value = true)]
     disk: String,
 }

@@ -26,14 +26,14 @@ const SNAPSHOT_WAIT: WaitArgs = WaitArgs { wait: true, wait_s: 300, since: None 
 
 #[derive(Debug, Subcommand)]
 pub enum TemplateVerb {
-    /// Create a template from a VM, or the next version of one that exists; the VM keeps running
+    /// Create a template from a VM, or add a version to an existing template; the VM keeps running
     Create(Box<TemplateCreateArgs>),
     /// List templates
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show one template with all its versions
     Show { name: String },
-    /// Delete a template and its images; VMs that were made from it stay
+    /// Delete a template and its images; VMs created from it are kept
     Delete {
         name: String,
         /// Delete only this version
@@ -48,19 +48,19 @@ pub struct TemplateCreateArgs {
     /// VM to make the template from
     #[arg(long)]
     vm: String,
-    /// Project that alone can see and use the template [default: the one that it has; a new template is public]
+    /// Restrict the template to this project [default: unchanged; a new template is public]
     #[arg(long)]
     project: Option<Name>,
-    /// Storage pool that keeps the images of the disks [default: that of each disk; the controllers keep images of disks without one]
+    /// Storage pool for the disk images [default: each disk's pool, or the controllers for disks without one]
     #[arg(long)]
     pool: Option<Name>,
-    /// Freeze the guest's file systems through the guest agent for a moment, so that they are consistent in the template
+    /// Briefly freeze the guest's file systems through the guest agent so that they are consistent in the template
     #[arg(long)]
     quiesce: bool,
-    /// Leave this disk out
+    /// Exclude this disk
     #[arg(long = "without-disk", value_name = "DISK")]
     without_disks: Vec<Name>,
-    /// Description of the template [default: the one that it has]
+    /// Description of the template [default: unchanged]
     #[arg(long)]
     description: Option<String>,
 }

@@ -36,9 +36,9 @@ pub enum VmVerb {
     Create(Box<VmCreateArgs>),
     /// Create a copy of a VM with the data on its disks; the VM keeps running
     Clone(Box<VmCloneArgs>),
-    /// Create VMs with their disks from files of VMware, VirtualBox, oVirt or Proxmox VE
+    /// Import VMs and their disks from VMware, VirtualBox, oVirt or Proxmox VE files
     Import(Box<VmImportArgs>),
-    /// Write a VM with its disks to an OVA; the VM keeps running
+    /// Export a VM and its disks to an OVA; the VM keeps running
     Export(VmExportArgs),
     /// List VMs
     #[command(visible_alias = "ls")]
@@ -59,7 +59,7 @@ pub enum VmVerb {
     },
     /// Start VMs, or restore them if they were saved
     Start(VmChoice),
-    /// Shut down VMs through their guest agents, or their power buttons if no agent answers
+    /// Shut down VMs through their guest agents, or their power buttons if no agent responds
     #[command(visible_alias = "stop")]
     Shutdown {
         #[command(flatten)]
@@ -68,10 +68,10 @@ pub enum VmVerb {
         #[arg(long, default_value_t = 60, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
         timeout_s: u64,
     },
-    /// Force VMs off immediately; they stay, with their disks, but a saved VM loses its saved memory
+    /// Force VMs off immediately; the VMs and their disks are kept, but a saved VM loses its saved memory
     #[command(visible_alias = "power-off")]
     Destroy(VmEndChoice),
-    /// Shut down a VM and start it again, with the changes that wait for a restart
+    /// Shut down a VM and start it again, applying any pending changes
     #[command(visible_alias = "restart")]
     Reboot {
         #[command(flatten)]
@@ -90,27 +90,27 @@ pub enum VmVerb {
     Save(VmChoice),
     /// Start a saved VM from its saved memory, or restore a VM from a backup
     Restore(RestoreArgs),
-    /// Back up the disks and the configuration of VMs while they run; for the state of the cluster see `dunlin backup`
+    /// Back up VM disks and configuration without downtime; for the cluster state see `dunlin backup`
     Backup(BackupArgs),
-    /// List backups of one VM or of all VMs, the oldest first
+    /// List backups of one VM or of all VMs, oldest first
     Backups(BackupsArgs),
-    /// Delete backups; `pool reclaim` frees their space at once
+    /// Delete backups; `pool reclaim` frees their space immediately
     DeleteBackup {
         /// Names of the backups, as `vm backups` lists them
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Change VMs, while they run where possible; what is not given stays as it is
+    /// Change VM settings, live where possible; unspecified settings are left unchanged
     Set(Box<VmSetArgs>),
-    /// Give a VM another name, also while it runs; its UUID, disks, addresses, snapshots and backups stay
+    /// Rename a VM, even while it is running; it keeps its UUID, disks, addresses, snapshots and backups
     Rename(RenameArgs),
-    /// Eject the media of all CD-ROM drives of a VM; for one drive see `vm set --eject`
+    /// Eject the media from all of a VM's CD-ROM drives; for one drive see `vm set --eject`
     Eject {
         name: String,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// List the disks of a VM, also those that were removed from it or replaced by a restore, and are kept
+    /// List a VM's disks, including those kept after being removed or replaced by a restore
     Disks {
         /// Name of the VM
         name: String,
@@ -126,16 +126,16 @@ pub enum VmVerb {
     },
     /// Migrate a VM to another host, running or not, or its disks to other storage
     Migrate(VmMigrateArgs),
-    /// Start managing a guest that already runs on a host; it keeps running
+    /// Start managing a guest that is already running on a host; it keeps running
     Adopt(VmAdoptArgs),
     /// Stop managing an adopted VM; it keeps running
     Release(VmActArgs),
-    /// Stop VMs and delete them with their disks; their volumes stay
+    /// Stop VMs and delete them with their disks; their volumes are kept
     #[command(visible_alias = "rm")]
     Delete {
         #[command(flatten)]
         vms: VmEndChoice,
-        /// Also delete the volumes that a VM alone has and writes to, such as those of an import
+        /// Also delete writable volumes attached only to this VM, such as imported disks
         #[arg(long)]
         with_volumes: bool,
     },
@@ -154,7 +154,7 @@ pub enum VmVerb {
         #[arg(long, short = 'f')]
         follow: bool,
     },
-    /// Show the past load of a VM: CPU, memory, disks and network
+    /// Show a VM's usage history: CPU, memory, disks and network
     Stats(StatsArgs),
     /// Query and control a VM through its guest agent
     #[command(subcommand)]

@@ -28,7 +28,7 @@ const REMOVAL_MAX_S: u64 = 30;
 pub struct BackupArgs {
     #[command(flatten)]
     vms: VmChoice,
-    /// Storage pool to store the backup in; only data that it does not have yet is added
+    /// Storage pool to store the backup in; only new data is written
     #[arg(long = "to", value_name = "POOL")]
     pool: Name,
     /// Description of the backup
@@ -50,17 +50,17 @@ pub struct BackupsArgs {
 pub struct RestoreArgs {
     #[command(flatten)]
     pub act: VmActArgs,
-    /// Restore the VM from this backup, or from the newest one that is complete (`latest`). Without --as it must be stopped or deleted; if
-    /// it is stopped, it gets new disks and its present disks are kept
+    /// Restore the VM from this backup, or from the newest complete one (`latest`). Without --as, the VM must be stopped or deleted; a
+    /// stopped VM gets new disks, and its current disks are kept
     #[arg(long)]
     pub backup: Option<Name>,
     /// Create a new VM with this name from the backup
     #[arg(long = "as", value_name = "NAME", requires = "backup")]
     rename: Option<Name>,
-    /// Storage pool for the restored disks [default: where they were]
+    /// Storage pool for the restored disks [default: their original location]
     #[arg(long, requires = "backup")]
     pool: Option<Name>,
-    /// Label of the VM, besides those that it has or, if it is created, had in the backup
+    /// Label to add to the VM's current labels or, for a new VM, to those in the backup
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value, requires = "backup")]
     labels: Vec<(String, String)>,
     /// Start the VM immediately; its disks are written first

@@ -24,7 +24,7 @@ pub struct VmChoice {
     /// All VMs with these labels: a=b, a!=b, 'a in (b,c)', a, '!a'; separate several with commas
     #[arg(long, short = 'l')]
     selector: Option<String>,
-    /// All VMs with these field values, as in status.phase=Running
+    /// All VMs with these field values, e.g. status.phase=Running
     #[arg(long)]
     field_selector: Option<String>,
     #[command(flatten)]

@@ -48,22 +48,22 @@ pub struct VmCloneArgs {
     /// Copy the VM as it was in this snapshot [default: as it is now]
     #[arg(long)]
     snapshot: Option<String>,
-    /// Freeze the guest's file systems through the guest agent for a moment, so that they are consistent in the copy
+    /// Briefly freeze the guest's file systems through the guest agent so that they are consistent in the copy
     #[arg(long, conflicts_with = "snapshot")]
     quiesce: bool,
-    /// Leave this disk out
+    /// Exclude this disk
     #[arg(long = "without-disk", value_name = "DISK")]
     without_disks: Vec<Name>,
-    /// Storage pool for the disks [default: that of each disk]
+    /// Storage pool for the disks [default: same as each source disk]
     #[arg(long)]
     pool: Option<Name>,
-    /// Store only what changes from now on; all linked clones of one snapshot share the rest, in a storage pool
+    /// Store only changes; all linked clones of a snapshot share its base data in a storage pool
     #[arg(long)]
     linked: bool,
-    /// Project of the new VM [default: that of the VM]
+    /// Project for the new VM [default: same as the source VM]
     #[arg(long)]
     project: Option<Name>,
-    /// Label of the new VM, besides those of the VM
+    /// Label to add to those copied from the source VM
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// Start the new VM immediately

@@ -21,24 +21,24 @@ use crate::{cloud_init, text, wait};
 
 #[derive(Debug, Args)]
 pub struct VmCreateArgs {
-    /// Name of the VM; not needed if the file or the XML has one, and used instead of that
+    /// Name of the VM; overrides the name in the file or XML, and is optional if there is one
     pub name: Option<dunlin_model::Name>,
     /// YAML or JSON file with the VM, or only its spec; - for standard input
     #[arg(long, short = 'f', conflicts_with = "xml")]
     pub file: Option<PathBuf>,
-    /// File with libvirt domain XML; - for standard input
+    /// File containing libvirt domain XML; - for standard input
     #[arg(long)]
     pub xml: Option<PathBuf>,
-    /// Template to make the VM from, or one version of it, as in web:2 [default version: the last one]
+    /// Template to make the VM from, or one version of it, e.g. web:2 [default version: the latest]
     #[arg(long, value_name = "NAME[:VERSION]", conflicts_with_all = ["file", "xml"])]
     pub template: Option<String>,
-    /// Copy the template's disks whole, instead of linking them to the images in their storage pool
+    /// Make full copies of the template's disks instead of linking them to the images in their storage pool
     #[arg(long, requires = "template")]
     pub full: bool,
-    /// Leave out what the XML has and VMs cannot have, such as devices of a host, and list it
+    /// Skip and list unsupported XML elements, such as host devices
     #[arg(long, requires = "xml")]
     pub ignore_unsupported: bool,
-    /// Trust the XML: read the files and fetch the URLs that it names for the guest, as this machine can reach them
+    /// Trust the XML: read the files and fetch the URLs that it references for the guest, using this machine's access
     #[arg(long, requires = "xml")]
     pub trust: bool,
     #[command(flatten)]

@@ -28,10 +28,10 @@ const INPUT_BYTES: usize = 64 << 10;
 pub struct DisplayArgs {
     /// Name of the VM
     name: String,
-    /// Address and port to listen on; whoever can connect there can use the display, except guests on a loopback address
+    /// Address and port to listen on; anyone who can connect can use the display, but guests are blocked on a loopback address
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// Start no viewer: only print the address, and serve it until interrupted
+    /// Do not start a viewer; print the address and serve the display until interrupted
     #[arg(long)]
     no_viewer: bool,
 }

@@ -30,10 +30,10 @@ pub struct VmExportArgs {
     vm: String,
     /// The OVA to write [default: NAME.ova]
     file: Option<PathBuf>,
-    /// Format of the disks in it
+    /// Disk format inside the OVA
     #[arg(long, value_enum, ignore_case = true, default_value_t = ExportFormat::Vmdk)]
     format: ExportFormat,
-    /// Freeze the guest's file systems through the guest agent for a moment, so that they are consistent in the copy
+    /// Briefly freeze the guest's file systems through the guest agent so that they are consistent in the copy
     #[arg(long)]
     quiesce: bool,
 }

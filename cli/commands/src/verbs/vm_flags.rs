@@ -16,34 +16,34 @@ use crate::args::{key_value, once, whole};
 
 #[derive(Debug, Default, Args)]
 pub struct VmFlags {
-    /// Memory, in MiB or as in 2G [default of a new VM: 512]
+    /// Memory, in MiB or with a unit, e.g. 2G [default for a new VM: 512]
     #[arg(long, visible_alias = "memory", allow_negative_numbers = true, value_parser = memory_mib)]
     mem_mib: Option<u64>,
-    /// Number of vCPUs [default of a new VM: 1]
+    /// Number of vCPUs [default for a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     cpus: Option<u32>,
-    /// Most vCPUs that the VM can get while it runs; 0: no hot-plug
+    /// Maximum number of vCPUs for hot-plug; 0 disables hot-plug
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 288"))]
     max_cpus: Option<u32>,
-    /// Most memory that the VM can get while it runs, in MiB or as in 16G; 0: no hot-plug
+    /// Maximum memory for hot-plug, in MiB or with a unit, e.g. 16G; 0 disables hot-plug
     #[arg(long, visible_alias = "max-memory", allow_negative_numbers = true, value_parser = memory_mib)]
     max_mem_mib: Option<u64>,
-    /// Weight against other VMs on a busy host, up to 10000; 0: 100 for each vCPU
+    /// CPU weight relative to other VMs on a busy host, up to 10000; 0 means 100 per vCPU
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 10000"))]
     cpu_shares: Option<u32>,
-    /// Most CPU time of all vCPUs together, in CPUs, as in 1.5; 0: no limit
+    /// Limit on total vCPU time, in CPUs, e.g. 1.5; 0 for no limit
     #[arg(long, value_name = "CPUS", allow_negative_numbers = true, value_parser = cpus_milli)]
     cpu_limit: Option<u64>,
-    /// Number of sockets that the vCPUs are divided into [default of a new VM: 1]
+    /// Number of sockets that the vCPUs are divided into [default for a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     sockets: Option<u32>,
-    /// Number of threads of each core [default of a new VM: 1]
+    /// Number of threads per core [default for a new VM: 1]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 288"))]
     threads: Option<u32>,
-    /// Number of threads of the hypervisor that serve the disks on virtio and scsi; 0: by the number of disks and vCPUs [default of a new VM: 0]
+    /// Number of I/O threads for virtio and scsi disks; 0 derives it from the number of disks and vCPUs [default for a new VM: 0]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 16"))]
     io_threads: Option<u32>,
-    /// CPUs of the host that the VM may use, such as 0-3,8; '' for all [default of a new VM: all]
+    /// Host CPUs that the VM may use, such as 0-3,8; '' for all [default for a new VM: all]
     #[arg(long, value_name = "CPUS")]
     cpu_affinity: Option<CpuList>,
     /// Hypervisor driver: qemu, lxc, uml, libvirt or test
@@ -52,7 +52,7 @@ pub struct VmFlags {
     /// Project that the VM belongs to
     #[arg(long)]
     project: Option<dunlin_model::Name>,
-    /// Acceleration of the vCPUs: any, kvm or tcg
+    /// CPU accelerator: any, kvm or tcg
     #[arg(long)]
     accel: Option<String>,
     /// Machine type: q35, pc or microvm
@@ -61,7 +61,7 @@ pub struct VmFlags {
     /// CPU architecture: x86_64 or i686
     #[arg(long)]
     arch: Option<String>,
-    /// CPU model: x86-64-v2, x86-64-v2-aes, x86-64-v3, x86-64-v4, or as QEMU names it
+    /// CPU model: x86-64-v2, x86-64-v2-aes, x86-64-v3, x86-64-v4, or a QEMU model name
     #[arg(long)]
     cpu_model: Option<String>,
     /// Kernel to boot: name of an image, or absolute path on the host
@@ -73,7 +73,7 @@ pub struct VmFlags {
     /// Kernel command line
     #[arg(long, requires = "kernel")]
     cmdline: Option<String>,
-    /// Floppy drive with an image, or with a file on the host, which the guest can only read: image:NAME or /PATH
+    /// Read-only floppy drive containing an image or a file on the host: image:NAME or /PATH
     #[arg(long, value_name = "DISK")]
     floppy: Option<String>,
     /// Device that the firmware tries to boot first: disk or cdrom
@@ -82,34 +82,34 @@ pub struct VmFlags {
     /// Add a channel for a guest agent; =exec also allows running programs in the guest through it
     #[arg(long, value_name = "USE", num_args = 0..=1, require_equals = true, default_missing_value = "ask")]
     guest_agent: Option<String>,
-    /// Use UEFI firmware; its variables are stored on the VM's host, or in this file, which every host must reach
+    /// Use UEFI firmware; its variables are stored on the VM's host, or in this file, which must be accessible from every host
     #[arg(long, value_name = "VARIABLES", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     uefi: Option<String>,
     /// Use UEFI firmware with secure boot and Microsoft's keys
     #[arg(long)]
     secure_boot: bool,
-    /// Operating system of the guest: windows, linux or other. windows sets Hyper-V features, local time and a generation id
+    /// Guest operating system: windows, linux or other. windows sets Hyper-V features, local time and a generation ID
     #[arg(long)]
     os: Option<String>,
-    /// Add a VM generation id, which changes when the VM is reverted, restored or cloned
+    /// Add a VM generation ID, which changes when the VM is reverted, restored or cloned
     #[arg(long)]
     generation_id: bool,
     /// Add a TPM 2.0 device
     #[arg(long)]
     tpm: bool,
-    /// Time that the hardware clock shows when the VM starts: utc or local [default of a new VM: utc]
+    /// Hardware clock setting at VM start: utc or local [default for a new VM: utc]
     #[arg(long)]
     clock: Option<String>,
-    /// Add a device that gives the VM random numbers
+    /// Add a random number generator device
     #[arg(long)]
     rng: bool,
     /// Add a VNC display on this port, or auto for the first free one from 5900
     #[arg(long, value_name = "PORT")]
     vnc: Option<String>,
-    /// Address on the host that the VNC display listens on [default of a new display: 127.0.0.1]
+    /// Address on the host that the VNC display listens on [default for a new display: 127.0.0.1]
     #[arg(long, requires = "vnc")]
     vnc_listen: Option<String>,
-    /// Password of the VNC display, 1 to 8 bytes [env: DUNLIN_VNC_PASSWORD]
+    /// VNC password, 1 to 8 bytes [env: DUNLIN_VNC_PASSWORD]
     #[arg(long, requires = "vnc")]
     vnc_password: Option<String>,
     /// Same as --vnc-password, but hidden from other users of this machine; ignored without a display
@@ -131,14 +131,14 @@ pub struct VmFlags {
     /// Never run on the same host as another VM with this label
     #[arg(long = "apart-from", value_name = "KEY=VALUE", value_parser = key_value)]
     apart_from: Vec<(String, String)>,
-    /// Affinity to other VMs: apart or together, then with=KEY=VALUE, over=host|rack|zone, weight=1 to 100 (required without a
-    /// weight)
+    /// Affinity to other VMs: apart or together, then with=KEY=VALUE, over=host|rack|zone, weight=1 to 100 (without a weight
+    /// the rule is mandatory)
     #[arg(long = "rule", value_name = "WISH[,KEY=VALUE]")]
     rules: Vec<String>,
     /// Never migrate the VM to balance the load; a drain still does
     #[arg(long)]
     no_balancing: bool,
-    /// If the VM cannot leave a host that is to be maintained, shut it down and start it afterwards
+    /// If the VM cannot be migrated for host maintenance, shut it down and restart it afterwards
     #[arg(long)]
     shut_down_for_maintenance: bool,
     /// Allow hosts with this taint
@@ -150,13 +150,13 @@ pub struct VmFlags {
     /// Number of devices or licences that the VM needs from its host: device/NAME or licence/NAME; 0 for none
     #[arg(long = "resource", value_name = "KIND/NAME=COUNT", value_parser = resource)]
     resources: Vec<(String, u64)>,
-    /// Label of the VM
+    /// Label to set on the VM
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
     /// Test driver: time from start to running, ms
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 and up"))]
     sim_boot_ms: Option<u64>,
-    /// Test driver: memory that the guest writes, MiB/s
+    /// Test driver: memory dirty rate, MiB/s
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 and up"))]
     sim_dirty_mib_s: Option<u64>,
     /// Test driver: CPU demand, percent of one vCPU

@@ -34,46 +34,46 @@ use crate::wait;
 
 #[derive(Debug, Args)]
 pub struct VmImportArgs {
-    /// An OVA; a .ovf, a .vmx or a configuration of Proxmox VE, with its disks beside it; or a vzdump backup, also compressed; - reads the standard input
+    /// An OVA; a .ovf, .vmx or Proxmox VE config with its disks alongside; or a vzdump backup, optionally compressed; - reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Name of the VM [default: the one in the file]
     #[arg(long)]
     name: Option<Name>,
-    /// Storage pool for the disks [default: the only shared one, or else local]
+    /// Storage pool for the disks [default: the only shared one, otherwise local]
     #[arg(long)]
     pool: Option<Name>,
-    /// Host for disks in the pool local [default: the one with the most free space]
+    /// Host for disks in the local pool [default: the one with the most free space]
     #[arg(long)]
     host: Option<Name>,
-    /// The network or storage pool for a network or storage of the file, as in 'VM Network=lan', vmbr0.20=office or local-lvm=fast
+    /// Map a source network or storage to a network or storage pool, e.g. 'VM Network=lan', vmbr0.20=office or local-lvm=fast
     #[arg(long, value_name = "OLD=NEW", value_parser = mapping)]
     map: Vec<(String, Name)>,
-    /// Deployment option of an OVF, such as small or large [default: its own default]
+    /// OVF deployment option, such as small or large [default: the OVF's default]
     #[arg(long, value_name = "ID")]
     configuration: Option<String>,
-    /// Give the VM a new UUID and new MAC addresses, so that it can run beside the original
+    /// Give the VM a new UUID and new MAC addresses, so that it can run alongside the original
     #[arg(long)]
     new_identity: bool,
     /// Give the VM a new UUID, but keep its MAC addresses: for clones that had the same UUID
     #[arg(long)]
     new_uuid: bool,
-    /// Folder with the disks [default: that of the file]
+    /// Directory containing the disks [default: the file's directory]
     #[arg(long, value_name = "FOLDER")]
     disks: Option<PathBuf>,
-    /// Trust the file: read the disks that it names anywhere on this machine, and on a node of Proxmox VE in its storages
+    /// Trust the file: read the disks that it references from anywhere on this machine, including Proxmox VE storage when run on a node
     #[arg(long)]
     trust: bool,
-    /// Project of the VM and its volumes [default: default]
+    /// Project for the VM and its volumes [default: default]
     #[arg(long)]
     project: Option<Name>,
-    /// Label of the VM
+    /// Label to set on the VM
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
     /// Start the VM immediately
     #[arg(long)]
     start: bool,
-    /// Only show the VM and what is left out; the disks are not needed
+    /// Only show the VM and what would be skipped; the disks are not needed
     #[arg(long)]
     pub dry_run: bool,
     #[command(flatten)]

@@ -30,7 +30,7 @@ pub struct VmMigrateArgs {
     pub downtime_ms: u64,
     #[command(flatten)]
     pub speed: SpeedArgs,
-    /// Give up if a live migration takes longer than this many seconds, 1 to 86400 [default: when it makes no more progress]
+    /// Give up if a live migration takes longer than this many seconds, 1 to 86400 [default: when it stops making progress]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("1 to 86400"))]
     pub timeout_s: Option<u64>,
     /// What to do if the guest writes memory faster than it can be sent: throttle slows the guest down, give-up leaves it on its

@@ -12,9 +12,9 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub struct RenameArgs {
-    /// Present name of the VM
+    /// Current name of the VM
     name: String,
-    /// Its new name
+    /// New name
     new_name: Name,
 }
 

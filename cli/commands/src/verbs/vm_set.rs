@@ -24,37 +24,37 @@ pub struct VmSetArgs {
     /// Add a disk, as with --disk of `vm create`
     #[arg(long = "add-disk", value_name = "SOURCE[,KEY=VALUE]")]
     add_disks: Vec<String>,
-    /// Remove a disk; its data is kept until the VM is deleted, and is back if a disk of that name is added again
+    /// Remove a disk; its data is kept until the VM is deleted, and is reattached if a disk of that name is added again
     #[arg(long = "remove-disk", value_name = "NAME")]
     remove_disks: Vec<Name>,
-    /// Grow a disk to this size, as in vda=40G, or by it, as in vda=+10G (a number alone is in MiB), whether or not the VM runs; the guest
-    /// has to grow its file system itself
+    /// Grow a disk to a size (vda=40G) or by an amount (vda=+10G), even while the VM is running; a plain number means MiB. The guest must
+    /// grow its own file system
     #[arg(long = "disk-size", value_name = "NAME=SIZE", value_parser = disk_size)]
     disk_sizes: Vec<(Name, Growth)>,
-    /// Set the limits of a disk, replacing all it had: iops=, mib-s=, and each with read- or write-; a name alone removes them
+    /// Replace a disk's I/O limits: iops= and mib-s=, optionally prefixed with read- or write-; give only the name to remove them
     #[arg(long = "disk-limit", value_name = "NAME,KEY=RATE", value_parser = disk_limits)]
     disk_limits: Vec<(Name, DiskLimits)>,
-    /// Set the limits of a network card, replacing all it had, by its index from 0: in-mib-s= to the guest, out-mib-s= from it;
-    /// an index alone removes them
+    /// Replace a network card's bandwidth limits, by zero-based index: in-mib-s= to the guest, out-mib-s= from it; give only the index
+    /// to remove them
     #[arg(long = "nic-limit", value_name = "INDEX,KEY=RATE", value_parser = nic_limits)]
     nic_limits: Vec<(usize, NicLimits)>,
-    /// Insert a medium into a CD-ROM drive, as with --cd of `vm create`; a new drive appears at the next start
+    /// Insert media into a CD-ROM drive, as with --cd of `vm create`; a new drive appears at the next start
     #[arg(long = "cd", value_name = "NAME=MEDIUM")]
     cds: Vec<String>,
-    /// Eject the medium of a CD-ROM drive
+    /// Eject the media from a CD-ROM drive
     #[arg(long = "eject", value_name = "NAME")]
     ejects: Vec<Name>,
     /// Add a network card, as with --nic of `vm create`
     #[arg(long = "add-nic", value_name = "KIND[,KEY=VALUE]")]
     add_nics: Vec<String>,
-    /// Remove a network card, by its index from 0
+    /// Remove a network card, by zero-based index
     #[arg(long = "remove-nic", value_name = "INDEX")]
     remove_nics: Vec<usize>,
-    /// Change a network card on a managed network, by its index from 0: network=, ip=, ip6=, groups=, publish=, allow-spoofing=, vlan=,
+    /// Change a network card on a managed network, by zero-based index: network=, ip=, ip6=, groups=, publish=, allow-spoofing=, vlan=,
     /// floating=, gateway=, dns=, default-route= and trunk= as with --nic; the value none removes a setting
     #[arg(long = "set-nic", value_name = "INDEX,KEY=VALUE")]
     set_nics: Vec<String>,
-    /// Leave the running machine as it is, and make the changes at its next start
+    /// Apply the changes at the next start, leaving the running VM unchanged
     #[arg(long)]
     next: bool,
     #[command(flatten)]

@@ -41,13 +41,13 @@ pub struct IpArgs {
 
 #[derive(Debug, Args)]
 pub struct SshArgs {
-    /// The VM, and the user in it [default: the --user of `vm create`]
+    /// VM to connect to, and the user to log in as [default: the --user of `vm create`]
     #[arg(value_name = "[USER@]VM")]
     target: String,
-    /// Start no ssh, but connect stdin and stdout to the guest's port 22, for ProxyCommand
+    /// Instead of running ssh, connect stdin and stdout to the guest's port 22, for ProxyCommand
     #[arg(long, conflicts_with = "arguments")]
     stdio: bool,
-    /// Wait at most this many seconds for a guest that boots; 0 tries once
+    /// Wait at most this many seconds for the guest to boot; 0 tries once
     #[arg(
         long,
         default_value_t = BOOT_WAIT_S,

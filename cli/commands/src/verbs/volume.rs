@@ -23,59 +23,59 @@ use crate::output::{self, Surroundings};
 pub enum VolumeVerb {
     /// Create a volume in a storage pool
     Create(VolumeCreateArgs),
-    /// Create a volume from a file of this machine, or from a URL
+    /// Create a volume from a local file or a URL
     Upload(VolumeUploadArgs),
-    /// Download a volume to a qcow2 file; no running VM may write to it
+    /// Download a volume to a qcow2 file; it must not be writable by a running VM
     Download(VolumeDownloadArgs),
-    /// Copy a volume with its data; no running VM may write to it
+    /// Copy a volume with its data; it must not be writable by a running VM
     Copy {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
         /// Name of the copy
         new_name: Name,
-        /// Storage pool of the copy [default: that of the volume]
+        /// Storage pool for the copy [default: same as the source volume]
         #[arg(long)]
         pool: Option<Name>,
-        /// Host that is to have the copy, in the pool local [default: that of the volume]
+        /// Host for the copy, in the local pool [default: same as the source volume]
         #[arg(long)]
         host: Option<Name>,
-        /// Project of the copy [default: that of the volume]
+        /// Project for the copy [default: same as the source volume]
         #[arg(long)]
         project: Option<Name>,
     },
-    /// List volumes and the VMs that have them
+    /// List volumes and the VMs they are attached to
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show one volume
     Show {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
     },
-    /// Change the description or the labels of a volume, or whether several VMs may write to it at the same time
+    /// Change a volume's description, labels, or whether multiple VMs may write to it at once
     Set(VolumeSetArgs),
-    /// Grow a volume, whether or not its VM runs; the guest has to grow its file system itself
+    /// Grow a volume, even while its VM is running; the guest must grow its own file system
     Grow {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
-        /// New size, as in 40G; a number alone is in MiB
+        /// New size, e.g. 40G; a plain number means MiB
         #[arg(long, value_parser = size_mib)]
         size: u64,
     },
-    /// Rename a volume, whether or not its VM runs; its VMs and their snapshots keep it under the new name
+    /// Rename a volume, even while its VM is running; its VMs and their snapshots are updated to use the new name
     Rename {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
         /// New name of the volume
         new_name: Name,
     },
-    /// Move a volume to another storage pool, whether or not its VM runs
+    /// Move a volume to another storage pool, even while its VM is running
     Move {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
-        /// Storage pool to move the volume to, or `local` for the storage of a host
+        /// Storage pool to move the volume to, or `local` for a host's own storage
         #[arg(long)]
         pool: Name,
-        /// Host to move the volume to, with --pool local, if its VM is tied to no other [default: the host of its VM]
+        /// Host to move the volume to, with --pool local, unless its VM is pinned to another host [default: its VM's host]
         #[arg(long)]
         host: Option<Name>,
         #[command(flatten)]
@@ -83,21 +83,21 @@ pub enum VolumeVerb {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Attach a volume to a VM, while it runs where possible
+    /// Attach a volume to a VM, live where possible
     Attach(VolumeAttachArgs),
-    /// Detach a volume from a VM, while it runs where possible; its data stays
+    /// Detach a volume from a VM, live where possible; its data is kept
     Detach {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
-        /// VM to detach the volume from [default: the one that has it]
+        /// VM to detach the volume from [default: the one it is attached to]
         #[arg(long)]
         vm: Option<String>,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Delete a volume that no VM has, with all its data
+    /// Delete an unattached volume and all its data
     Delete {
-        /// Name of the volume, or POOL/NAME if several pools have one of this name
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
         name: String,
     },
 }
@@ -105,16 +105,16 @@ pub enum VolumeVerb {
 #[derive(Debug, Args)]
 pub struct VolumeCreateArgs {
     name: Name,
-    /// Storage pool of the volume
+    /// Storage pool for the volume
     #[arg(long)]
     pool: Name,
-    /// Host that is to have the volume, in the pool local [default: the host of its first VM]
+    /// Host for the volume, in the local pool [default: the host of its first VM]
     #[arg(long)]
     host: Option<Name>,
-    /// Size, as in 20G; a number alone is in MiB
+    /// Size, e.g. 20G; a plain number means MiB
     #[arg(long, value_parser = size_mib, required_unless_present = "lun")]
     size: Option<u64>,
-    /// Number of the LUN that the volume is to be, in a pool of LUNs; it keeps its data
+    /// LUN number to use, in an iSCSI pool; existing data is kept
     #[arg(long)]
     lun: Option<u16>,
     /// Image to make the volume from [default: the volume is empty]
@@ -130,16 +130,16 @@ pub struct VolumeCreateArgs {
     /// raw, or --lun
     #[arg(long)]
     shareable: bool,
-    /// Size of the sectors that guests see, bytes: 512 or 4096 [default: 512; with --shareable 4096; a LUN has its own]
+    /// Sector size presented to guests, in bytes: 512 or 4096 [default: 512, or 4096 with --shareable; a LUN uses its own]
     #[arg(long, value_name = "BYTES", value_parser = whole::<u32>("512 or 4096"))]
     sector: Option<u32>,
-    /// Project of the volume; only VMs of the same project can have it
+    /// Project for the volume; only VMs in the same project can use it
     #[arg(long, default_value = "default")]
     project: Name,
     /// Description
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
-    /// Label of the volume
+    /// Label to set on the volume
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
 }
@@ -175,12 +175,12 @@ pub(super) fn new_volume(name: Name, labels: Labels, spec: VolumeSpec) -> Volume
 
 #[derive(Debug, Args)]
 pub struct VolumeSetArgs {
-    /// Name of the volume, or POOL/NAME if several pools have one of this name
+    /// Name of the volume, or POOL/NAME if the name is ambiguous
     name: String,
     /// New description
     #[arg(long)]
     description: Option<String>,
-    /// Let several VMs write to the volume at the same time (on), or only one (off). No VM with the volume may run meanwhile
+    /// Let several VMs write to the volume at the same time (on), or only one (off). All VMs using the volume must be stopped
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     shareable: Option<bool>,
     /// Set a label
@@ -205,15 +205,15 @@ impl VolumeSetArgs {
 
 #[derive(Debug, Args)]
 pub struct VolumeAttachArgs {
-    /// Name of the volume, or POOL/NAME if several pools have one of this name
+    /// Name of the volume, or POOL/NAME if the name is ambiguous
     name: String,
     /// VM to attach the volume to
     #[arg(long)]
     vm: String,
-    /// The VM can only read the volume; several VMs can have it so
+    /// Attach read-only; multiple VMs can share a volume this way
     #[arg(long)]
     read_only: bool,
-    /// Bus of the disk: virtio, sata or ide
+    /// Disk bus: virtio, sata or ide
     #[arg(long, default_value = "virtio")]
     bus: String,
     #[command(flatten)]

@@ -36,40 +36,40 @@ use crate::output::{self, progress::Progress};
 #[derive(Debug, Args)]
 pub struct VolumeUploadArgs {
     name: Name,
-    /// File, or http:// or https:// URL; also compressed, an OVA, or in another format that qemu-img converts. An interrupted upload
-    /// continues when it is started again
+    /// File, or http:// or https:// URL; may be compressed, an OVA, or any other format that qemu-img can convert. Run an
+    /// interrupted upload again to resume it
     source: String,
-    /// Storage pool of the volume
+    /// Storage pool for the volume
     #[arg(long)]
     pool: Name,
-    /// Host that is to have the volume, in the pool local
+    /// Host for the volume, in the local pool
     #[arg(long)]
     host: Option<Name>,
-    /// Size, as in 20G; a number alone is in MiB [default: that of the disk in the file]
+    /// Size, e.g. 20G; a plain number means MiB [default: the size of the source disk]
     #[arg(long, value_parser = size_mib)]
     size: Option<u64>,
     /// Format of the volume's file: qcow2 or raw; only VMs with qcow2 disks can have snapshots
     #[arg(long, default_value = "qcow2")]
     format: String,
-    /// Size of the sectors that guests see, bytes: 4096 for a disk that had such where the file comes from [default: 512]
+    /// Sector size presented to guests, in bytes; use 4096 if the source disk had 4K sectors [default: 512]
     #[arg(long, value_name = "BYTES", value_parser = whole::<u32>("512 or 4096"))]
     sector: Option<u32>,
-    /// Project of the volume; only VMs of the same project can have it
+    /// Project for the volume; only VMs in the same project can use it
     #[arg(long, default_value = "default")]
     project: Name,
     /// Description
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
-    /// Label of the volume
+    /// Label to set on the volume
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value)]
     labels: Vec<(String, String)>,
 }
 
 #[derive(Debug, Args)]
 pub struct VolumeDownloadArgs {
-    /// Name of the volume, or POOL/NAME if several pools have one of this name
+    /// Name of the volume, or POOL/NAME if the name is ambiguous
     name: String,
-    /// File to write, or - for standard output; an interrupted download continues when it is started again
+    /// File to write, or - for standard output; run an interrupted download again to resume it
     file: PathBuf,
 }
 

@@ -14,7 +14,7 @@ pub(super) struct WithoutFlags {
     /// Remove the floppy drive
     #[arg(long, conflicts_with = "floppy")]
     no_floppy: bool,
-    /// Remove the channel for a guest agent
+    /// Remove the guest agent channel
     #[arg(long, conflicts_with = "guest_agent")]
     no_guest_agent: bool,
     /// Use BIOS firmware instead of UEFI
@@ -23,13 +23,13 @@ pub(super) struct WithoutFlags {
     /// Use UEFI firmware without secure boot
     #[arg(long, conflicts_with = "secure_boot")]
     no_secure_boot: bool,
-    /// Remove the VM generation id
+    /// Remove the VM generation ID
     #[arg(long, conflicts_with_all = ["generation_id", "os"])]
     no_generation_id: bool,
     /// Remove the TPM device
     #[arg(long, conflicts_with = "tpm")]
     no_tpm: bool,
-    /// Remove the device that gives the VM random numbers
+    /// Remove the random number generator device
     #[arg(long, conflicts_with = "rng")]
     no_rng: bool,
     /// Remove the watchdog device
@@ -38,10 +38,10 @@ pub(super) struct WithoutFlags {
     /// Do not restart the VM when its host fails
     #[arg(long, conflicts_with_all = ["ha", "ha_priority", "ha_after", "ha_lease_pool"])]
     no_ha: bool,
-    /// Keep the VM when its guest ends
+    /// Keep the VM when its guest stops
     #[arg(long, conflicts_with = "transient")]
     no_transient: bool,
-    /// Let the restart policy alone decide whether the VM starts again when its host is back
+    /// Let the restart policy alone decide whether the VM restarts when its host recovers
     #[arg(long, conflicts_with = "autostart")]
     no_autostart: bool,
     /// Allow the VM to be deleted
@@ -50,19 +50,19 @@ pub(super) struct WithoutFlags {
     /// Remove the start order
     #[arg(long, conflicts_with = "start_order")]
     no_start_order: bool,
-    /// Discard the changes that wait for the next start
+    /// Discard changes pending for the next start
     #[arg(long, conflicts_with = "next")]
     no_next: bool,
-    /// Run on any host again that the placement rules allow
+    /// Unpin the VM so that it can run on any host that the placement rules allow
     #[arg(long, conflicts_with = "host")]
     no_host: bool,
     /// Let the balancer migrate the VM again
     #[arg(long, conflicts_with = "no_balancing")]
     balancing: bool,
-    /// Let the VM block the maintenance of a host that it cannot leave
+    /// Let the VM block host maintenance if it cannot be migrated
     #[arg(long, conflicts_with = "shut_down_for_maintenance")]
     no_shut_down_for_maintenance: bool,
-    /// Remove all placement rules, also those of --host and --resource; then the rules in this command are added
+    /// Remove all placement rules, including --host and --resource, before adding any given in this command
     #[arg(long)]
     no_placement: bool,
 }
