@@ -43,8 +43,8 @@ const GLOBAL: &str = "Global options";
 #[derive(Debug, Parser)]
 #[command(name = "dunlin", version = env!("DUNLIN_VERSION"), about, max_term_width = 110)]
 pub(crate) struct Cli {
-    /// Controllers to connect to; the first one that answers is used: https://host:port[,https://host:port...] or unix:SOCKET
-    /// [env: DUNLIN_ENDPOINT]
+    /// Controllers to connect to; the first one that responds is used: https://host:port[,https://host:port...] or
+    /// unix:SOCKET [env: DUNLIN_ENDPOINT]
     #[arg(long, short = 'e', global = true, value_delimiter = ',', help_heading = GLOBAL)]
     pub(crate) endpoint: Vec<String>,
     /// Context to use instead of the current one
@@ -53,7 +53,7 @@ pub(crate) struct Cli {
     /// Output format
     #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table, help_heading = GLOBAL)]
     pub(crate) output: Format,
-    /// OpenTelemetry collector that receives traces over gRPC, as in http://127.0.0.1:4317 [env: DUNLIN_OTLP_ENDPOINT]
+    /// OpenTelemetry collector that receives traces over gRPC, e.g. http://127.0.0.1:4317 [env: DUNLIN_OTLP_ENDPOINT]
     #[arg(long, global = true, value_name = "URL", hide_short_help = true, help_heading = GLOBAL)]
     pub(crate) otlp_endpoint: Option<String>,
     #[command(subcommand)]
@@ -62,14 +62,14 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Noun {
-    /// Found a cluster, with this machine as its first controller and host
+    /// Create a cluster with this machine as its first controller and host
     ///
-    /// Checks the machine, writes the options of the services to /etc/dunlin, starts them, and creates a context for you and the network
+    /// Checks the machine, writes the service options to /etc/dunlin, starts them, and creates a context for you and the network
     /// `default`. After an interruption, run it again.
     Init(InitArgs),
     /// Join this machine to a cluster, as a host, a controller or both
     ///
-    /// Checks the machine, writes the options of the services to /etc/dunlin, starts them, and waits until the controller votes and the
+    /// Checks the machine, writes the service options to /etc/dunlin, starts them, and waits until the controller is a voter and the
     /// host is up. After an interruption, run it again with the same token.
     Join(JoinArgs),
     /// Run a controller (daemon), or manage the cluster's controllers
@@ -78,7 +78,7 @@ pub(crate) enum Noun {
     Agent(AgentArgs),
     /// Run the lease daemon of this host, which freezes highly available VMs when the host is cut off (daemon)
     LeaseDaemon(LeaseDaemonArgs),
-    /// Keep the way out of a cluster on this machine open; `up` starts it (daemon)
+    /// Provide outbound NAT for a local cluster; started by `up` (daemon)
     #[command(hide = true)]
     NatDaemon(NatDaemonArgs),
     /// Start a whole cluster on this machine: controllers and agents
@@ -93,7 +93,7 @@ pub(crate) enum Noun {
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
     /// networks, storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
-    /// Use the cluster from virsh, virt-manager and other clients of libvirt
+    /// Use the cluster from virsh, virt-manager and other libvirt clients
     #[command(subcommand)]
     Libvirt(dunlin_commands::verbs::libvirt::LibvirtVerb),
     /// Open the portal in a browser, logged in as the current context
@@ -144,10 +144,10 @@ pub(crate) enum Noun {
     /// Manage images: disks, kernels and initrds to start VMs from
     #[command(subcommand)]
     Image(ImageVerb),
-    /// Manage storage pools: directories that hosts share, or LUNs of an iSCSI target, for disks of VMs
+    /// Manage storage pools: shared directories or iSCSI LUNs that hold VM disks
     #[command(subcommand)]
     Pool(PoolVerb),
-    /// Manage volumes: disks in storage pools that stay when their VMs are deleted
+    /// Manage volumes: disks in storage pools that persist when their VMs are deleted
     #[command(subcommand)]
     Volume(VolumeVerb),
     /// Manage VMs and containers
@@ -159,13 +159,13 @@ pub(crate) enum Noun {
     /// Manage networks: overlays across all hosts, and LANs with VLANs
     #[command(subcommand)]
     Network(dunlin_commands::verbs::network::NetworkVerb),
-    /// Manage security groups, the firewall rules of network cards
+    /// Manage security groups: firewall rules for network cards
     #[command(subcommand, visible_alias = "sg")]
     SecurityGroup(dunlin_commands::verbs::security_group::SecurityGroupVerb),
-    /// Manage notifiers, which send events to a webhook or by mail
+    /// Manage notifiers, which send events to a webhook or by email
     #[command(subcommand)]
     Notifier(dunlin_commands::verbs::notifier::NotifierVerb),
-    /// Manage templates: the configuration and the disks that new VMs are made from, in versions
+    /// Manage templates: versioned configurations and disks for creating VMs
     #[command(subcommand)]
     Template(TemplateVerb),
     /// Show and cancel live migrations, current and past
@@ -177,34 +177,34 @@ pub(crate) enum Noun {
     /// Show events: what happened in the cluster
     #[command(subcommand)]
     Event(EventVerb),
-    /// Save the whole state of the cluster to one file; for the disks of VMs see `vm backup`
+    /// Save the entire cluster state to one file; for VM disks see `vm backup`
     Backup(BackupArgs),
     /// Restore a backup into the data directory of a new cluster's first controller
     Restore(RestoreArgs),
-    /// Balance the load of the hosts by live migration
+    /// Balance load across hosts by live migration
     #[command(subcommand)]
     Balance(BalanceVerb),
-    /// Show what happens to VMs if their hosts die, or suspend high availability
+    /// Show what happens to VMs if their hosts fail, or suspend high availability
     #[command(subcommand)]
     Ha(HaVerb),
     /// Show objects of any kind
     Get(GetArgs),
-    /// Create or update objects from files; fields never set in them stay as they are
+    /// Create or update objects from files; fields never set in them are left unchanged
     Apply(ApplyArgs),
     /// Show what `apply` would change
     Diff(DocumentArgs),
-    /// Delete the objects that files name
+    /// Delete the objects defined in files
     Delete(DeleteArgs),
     /// Explain why a VM, host or migration is in its current state
     Explain(ExplainArgs),
     /// Replay recorded VM requests or load under a policy, or plan a Ganeti cluster
     Simulate(SimulateArgs),
-    /// Manage contexts, which say what cluster `dunlin` connects to by default
+    /// Manage contexts, which determine which cluster `dunlin` connects to by default
     #[command(subcommand)]
     Context(ContextVerb),
     /// Print shell completions
     Completions {
-        /// The shell that they are for
+        /// Shell to generate completions for
         shell: clap_complete::Shell,
     },
     /// Print the table of public error codes

@@ -15,7 +15,7 @@ use dunlin_commands::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup file that `backup` wrote
+    /// Backup file written by `backup`
     file: PathBuf,
     /// First controller of the restored cluster: ID=API_ADDRESS/RAFT_ADDRESS
     #[arg(long, value_name = "ID=API/RAFT", required_unless_present = "check")]

@@ -23,7 +23,7 @@ pub struct WaitArgs {
     /// Wait until the operation is done and show its progress
     #[arg(long)]
     pub wait: bool,
-    /// Stop waiting after this many seconds; the operation goes on
+    /// Stop waiting after this many seconds; the operation continues
     #[arg(
         long,
         default_value_t = 300,
@@ -50,7 +50,7 @@ pub struct ListArgs {
     /// Only objects with these labels: a=b, a!=b, 'a in (b,c)', a, '!a'; separate several with commas
     #[arg(long, short = 'l', default_value = "", hide_default_value = true)]
     pub selector: String,
-    /// Only objects with these field values, as in status.phase=Running
+    /// Only objects with these field values, e.g. status.phase=Running
     #[arg(long, default_value = "", hide_default_value = true)]
     pub field_selector: String,
     /// Only objects with all these words in their name, labels or main fields, such as host and addresses
@@ -62,7 +62,7 @@ pub struct ListArgs {
         conflicts_with = "watch"
     )]
     pub search: String,
-    /// Sort by name, created, phase, project, host, cpus or memory; with - in front, in reverse
+    /// Sort by name, created, phase, project, host, cpus or memory; prefix with - to reverse
     #[arg(
         long,
         value_name = "KEY",
@@ -80,7 +80,7 @@ pub struct ListArgs {
     /// Keep watching and print every change
     #[arg(long, short = 'w')]
     pub watch: bool,
-    /// Read the local copy of the controller that answers, which may be out of date
+    /// Read from the responding controller's local copy, which may be out of date
     #[arg(long)]
     pub stale: bool,
     /// In a list by time, the time of the oldest object to show.

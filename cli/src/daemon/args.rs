@@ -27,10 +27,10 @@ pub(crate) struct DaemonArgs {
     /// Address to listen on for the other controllers
     #[arg(long, default_value = "127.0.0.1:7401")]
     pub(crate) raft_listen: std::net::SocketAddr,
-    /// Controller of the cluster: ID=API_ADDRESS/RAFT_ADDRESS; give one for each controller, this one included
+    /// Cluster member: ID=API_ADDRESS/RAFT_ADDRESS; give one for each controller, this one included
     #[arg(long = "member", value_name = "ID=API/RAFT", required = true)]
     pub(crate) members: Vec<MemberArg>,
-    /// Wait to be added to an existing cluster by `controller add`, and form none; give this controller only as --member
+    /// Wait to be added to an existing cluster by `controller add` instead of forming a new one; list only this controller as --member
     #[arg(long)]
     pub(crate) join: bool,
     /// One-time token for joining an existing cluster; needed for the first start only [env: DUNLIN_TOKEN]
@@ -51,19 +51,19 @@ pub(crate) struct DaemonArgs {
     /// Claim that lists the groups of a user
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     pub(crate) oidc_groups_claim: String,
-    /// Your own certificate for browsers, with its chain, as PEM; it is served under its DNS names, and read again when it changes
+    /// Your own certificate for browsers, with its chain, as PEM; it is served under its DNS names, and reloaded when it changes
     #[arg(long, value_name = "FILE", requires = "public_key")]
     pub(crate) public_certificate: Option<PathBuf>,
-    /// Private key of that certificate, as PEM
+    /// Private key for --public-certificate, as PEM
     #[arg(long, value_name = "FILE", requires = "public_certificate")]
     pub(crate) public_key: Option<PathBuf>,
-    /// Address to listen on for libvirt's clients with qemu+tls://, as in 0.0.0.0:16514 [default: none]
+    /// Address to listen on for libvirt clients using qemu+tls://, e.g. 0.0.0.0:16514 [default: none]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) libvirt_listen: Option<std::net::SocketAddr>,
-    /// Answer qemu:///system on this machine, unless a libvirt daemon does
+    /// Serve qemu:///system on this machine, unless a libvirt daemon does
     #[arg(long)]
     pub(crate) libvirt_system: bool,
-    /// Ports on which libvirt's viewers reach displays, unencrypted, as in 5900-5999 [default: none]
+    /// Ports for unencrypted display connections from libvirt viewers, e.g. 5900-5999 [default: none]
     #[arg(long, value_name = "PORTS")]
     pub(crate) libvirt_display_ports: Option<dunlin_model::network::Ranges>,
     /// Controllers of the cluster to join, when joining with a token
@@ -72,7 +72,7 @@ pub(crate) struct DaemonArgs {
     /// Name of the cluster: set when it is created and checked at every later start [default for a new cluster: dunlin]
     #[arg(long)]
     pub(crate) cluster: Option<dunlin_model::Name>,
-    /// Format of the logs on standard error
+    /// Log format on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
     /// Same as --log-format json
@@ -81,7 +81,7 @@ pub(crate) struct DaemonArgs {
     /// Highest feature level to support, if lower than this release's own; for testing rolling upgrades
     #[arg(long, hide = true, default_value_t = dunlin_model::Level::NEWEST.0)]
     pub(crate) level: u32,
-    /// Detach from the session of the terminal; used by `up`
+    /// Detach from the terminal session; used by `up`
     #[arg(long, hide = true)]
     pub(crate) own_session: bool,
 }
@@ -108,7 +108,7 @@ pub(crate) struct AgentArgs {
     /// Address at which other hosts reach this one, for overlay networks and migrations
     #[arg(long, default_value = "127.0.0.1")]
     pub(crate) address: std::net::IpAddr,
-    /// Address on which this host receives migrations, to keep them on a network of their own [default: --address]
+    /// Address on which this host receives migrations, to keep them on a dedicated network [default: --address]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) migration_address: Option<std::net::IpAddr>,
     /// Hypervisor drivers to enable
@@ -117,26 +117,26 @@ pub(crate) struct AgentArgs {
     /// Network for VMs, and how this host provides it: NAME=user or NAME=bridge:INTERFACE; replaces the default one
     #[arg(long = "network", value_name = "NAME=KIND", value_parser = key_value, default_value = "default=user")]
     pub(crate) networks: Vec<(String, String)>,
-    /// Never change links or firewall for managed networks; VMs on those do not run here
+    /// Never change interfaces or firewall rules for managed networks; VMs on such networks cannot run here
     #[arg(long)]
     pub(crate) no_managed_networks: bool,
-    /// Maximum size of the image cache, MiB; the least recently used images are removed first, but none that a VM here needs
+    /// Maximum size of the image cache, MiB; the least recently used images are removed first, unless a VM on this host needs them
     #[arg(long, default_value_t = 20_480, value_parser = clap::value_parser!(u64).range(..=1 << 30))]
     pub(crate) image_cache_mib: u64,
-    /// The program of QEMU for the qemu driver [default: qemu-system-x86_64 in PATH, or else /usr/libexec/qemu-kvm]
+    /// QEMU executable for the qemu driver [default: qemu-system-x86_64 in PATH, otherwise /usr/libexec/qemu-kvm]
     #[arg(long, value_name = "PATH")]
     pub(crate) qemu_program: Option<std::path::PathBuf>,
     /// Program that `dunlin host maintain` runs on this host once it is drained, to patch or reboot it
     #[arg(long, value_name = "PATH", env = "DUNLIN_MAINTENANCE_PROGRAM")]
     pub(crate) maintenance_program: Option<PathBuf>,
-    /// URI of the libvirt daemon for the libvirt driver, as in qemu:///system; also enables that driver
+    /// URI of the libvirt daemon for the libvirt driver, e.g. qemu:///system; also enables that driver
     #[arg(long, value_name = "URI")]
     pub(crate) libvirt_uri: Option<String>,
-    /// URI at which agents of other hosts reach that daemon for migrations; ADDRESS in it stands for the value of --address
-    /// [default: TLS at that address]
+    /// URI that other hosts' agents use to reach this libvirt daemon for migrations; ADDRESS is replaced by the value of
+    /// --address [default: TLS at that address]
     #[arg(long, value_name = "URI")]
     pub(crate) libvirt_peer_uri: Option<String>,
-    /// Loopback address to serve this host's metrics and health on, as in 127.0.0.1:7490 [default: not served]
+    /// Loopback address to serve this host's metrics and health on, e.g. 127.0.0.1:7490 [default: not served]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics_listen: Option<std::net::SocketAddr>,
     /// Number of CPUs that the test driver simulates
@@ -145,7 +145,7 @@ pub(crate) struct AgentArgs {
     /// Memory that the test driver simulates, MiB
     #[arg(long, default_value_t = 65_536)]
     pub(crate) sim_mem_mib: u64,
-    /// Format of the logs on standard error
+    /// Log format on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
     /// Same as --log-format json
@@ -154,7 +154,7 @@ pub(crate) struct AgentArgs {
     /// Highest feature level to support, if lower than this release's own; for testing rolling upgrades
     #[arg(long, hide = true, default_value_t = dunlin_model::Level::NEWEST.0)]
     pub(crate) level: u32,
-    /// Detach from the session of the terminal; used by `up`
+    /// Detach from the terminal session; used by `up`
     #[arg(long, hide = true)]
     pub(crate) own_session: bool,
 }
@@ -164,29 +164,29 @@ pub(crate) struct LeaseDaemonArgs {
     /// Data directory of this host's agent
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
-    /// Watchdog that resets this machine if the daemon fails while it guards guests, such as /dev/watchdog; ignored if it does not exist
+    /// Watchdog that resets this machine if the daemon fails while protecting guests, such as /dev/watchdog; ignored if it does not exist
     #[arg(long, value_name = "DEVICE")]
     pub(crate) watchdog: Option<PathBuf>,
-    /// Format of the logs on standard error
+    /// Log format on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
-    /// Detach from the session of the terminal; used by `up`
+    /// Detach from the terminal session; used by `up`
     #[arg(long, hide = true)]
     pub(crate) own_session: bool,
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum AgentVerb {
-    /// Shut down all guests of this host, after its agent was stopped
+    /// Shut down all guests on this host after its agent has been stopped
     ///
-    /// The service dunlin-guests does this when the machine is shut down. The guests start again with the agent. Give the options of
-    /// the agent before this command.
+    /// The dunlin-guests service runs this at system shutdown. The guests restart when the agent does. Put the agent's options
+    /// before this command.
     StopGuests {
-        /// Seconds that guests have to shut down; those that are still on are then powered off
-        /// [env: DUNLIN_SHUTDOWN_TIMEOUT_S] [default: 120]
+        /// Seconds to wait for guests to shut down before forcing them off [env: DUNLIN_SHUTDOWN_TIMEOUT_S]
+        /// [default: 120]
         #[arg(long, value_parser = clap::value_parser!(u64).range(..=SHUTDOWN_TIMEOUT_MAX_S))]
         timeout_s: Option<u64>,
-        /// The same, from the options of the service
+        /// The same timeout, set in the service options
         #[arg(
             long,
             hide = true,

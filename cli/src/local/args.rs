@@ -29,7 +29,7 @@ pub(crate) struct UpArgs {
     /// First three octets of the /24 network between the namespaces [default: a free one, 10.77.0 first]
     #[arg(long)]
     pub(crate) subnet: Option<String>,
-    /// Give the namespaces of the hosts no way out, and leave the forwarding and the firewall of this machine alone
+    /// Give the host namespaces no external connectivity, and leave this machine's forwarding and firewall unchanged
     #[arg(long)]
     pub(crate) isolated: bool,
     /// Name of the context to create [default: local]
@@ -57,7 +57,7 @@ pub(crate) struct DownArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct NatDaemonArgs {
-    /// Its folder in the directory of the cluster
+    /// The daemon's subdirectory in the cluster directory
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
 }

@@ -17,10 +17,10 @@ use crate::{output, wait};
 pub struct VmAdoptArgs {
     /// Name of the guest as `vm list --unmanaged` shows it, or its UID
     pub name: String,
-    /// Host of the guest; needed if several hosts have one of that name
+    /// Host of the guest; needed if several hosts have a guest with that name
     #[arg(long, default_value = "", hide_default_value = true)]
     pub host: String,
-    /// New name for the VM [default: its present name]
+    /// New name for the VM [default: its current name]
     #[arg(long = "as", default_value = "", hide_default_value = true)]
     pub rename: String,
     /// Project that the VM will belong to [default: default]

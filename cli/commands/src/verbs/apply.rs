@@ -56,7 +56,7 @@ impl DocumentArgs {
 pub struct ApplyArgs {
     #[command(flatten)]
     documents: DocumentArgs,
-    /// Apply the other objects too if one is refused, and list every refusal
+    /// If an object is rejected, apply the rest and list every error
     #[arg(long, conflicts_with = "all_or_none")]
     keep_going: bool,
     /// Check every object first, and apply none if one would be refused

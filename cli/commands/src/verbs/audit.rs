@@ -30,10 +30,10 @@ pub enum AuditVerb {
 
 #[derive(Debug, Args)]
 pub struct AuditListArgs {
-    /// Only entries of this user; ada also finds the certificate admin/ada
+    /// Only entries by this user; ada also matches the certificate admin/ada
     #[arg(long, default_value = "")]
     user: String,
-    /// Only entries with this verb or act, as in create, login or power-off
+    /// Only entries with this verb or action, e.g. create, login or power-off
     #[arg(long, default_value = "")]
     verb: String,
     /// Only entries with this outcome: ok, an error code, or missing
@@ -42,7 +42,7 @@ pub struct AuditListArgs {
     /// Only entries about this VM, its snapshots, backups, migrations and tasks
     #[arg(long)]
     vm: Option<Name>,
-    /// Only entries since this time, as in 2026-11-23T10:00:00Z, or since this long ago, as in 2h or 30m
+    /// Only entries since this time or within this period, e.g. 2026-11-23T10:00:00Z, 2h or 30m
     #[arg(long)]
     since: Option<String>,
     /// Maximum number of entries, 1 to 2000; the newest are listed

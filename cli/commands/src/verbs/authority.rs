@@ -18,15 +18,15 @@ pub enum CaVerb {
     Init {
         /// Directory to create, with a subdirectory for each controller; move its tls directory into that controller's --data-dir
         dir: PathBuf,
-        /// Controller of the cluster: ID=API_ADDRESS/RAFT_ADDRESS; give one for each controller
+        /// Cluster member: ID=API_ADDRESS/RAFT_ADDRESS; give one for each controller
         #[arg(long = "member", value_name = "ID=API/RAFT", required = true)]
         members: Vec<MemberArg>,
     },
-    /// Show the trusted authorities and who holds certificates from them
+    /// Show the trusted CAs and who holds certificates from them
     Show,
-    /// Create a new authority that signs from now on; the old one is removed once unused
+    /// Create a new signing CA; the old one is removed once it is no longer in use
     Rotate {
-        /// Instead, remove this old authority now; whoever has no newer certificate loses access
+        /// Instead, remove this old CA now; anyone without a newer certificate loses access
         #[arg(long, value_name = "ID")]
         drop: Option<String>,
     },

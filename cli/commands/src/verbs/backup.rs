@@ -15,9 +15,9 @@ use crate::part::Part;
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
-    /// File to write, or - for standard output; it contains the authority's key, hashes of secrets, and passwords of displays and disks
+    /// File to write, or - for standard output; it contains the CA key, hashed secrets, and display and disk passwords
     file: PathBuf,
-    /// Back up the copy of the controller that answers, without the leader; for a cluster that has lost its quorum
+    /// Back up the responding controller's local copy, bypassing the leader; for a cluster that has lost quorum
     #[arg(long)]
     stale: bool,
 }

@@ -18,10 +18,10 @@ use crate::output::{self, Surroundings};
 pub enum BalanceVerb {
     /// Show what the balancer would move now, or why no move is worth it
     Plan {
-        /// Balancing level, 1 to 5: the higher, the smaller the gain that is worth a move [default: the cluster's setting]
+        /// Balancing level, 1 to 5: higher levels migrate VMs for smaller gains [default: the cluster's setting]
         #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 5"))]
         level: Option<u32>,
-        /// Empty hosts so that they can be switched off, instead of balancing the load
+        /// Evacuate hosts so that they can be switched off, instead of balancing the load
         #[arg(long)]
         consolidate: bool,
     },
@@ -29,10 +29,10 @@ pub enum BalanceVerb {
     Apply {
         /// Names of the recommendations
         names: Vec<String>,
-        /// Balancing level, 1 to 5: the higher, the smaller the gain that is worth a move [default: the cluster's setting]
+        /// Balancing level, 1 to 5: higher levels migrate VMs for smaller gains [default: the cluster's setting]
         #[arg(long, conflicts_with = "names", allow_negative_numbers = true, value_parser = whole::<u32>("1 to 5"))]
         level: Option<u32>,
-        /// Empty hosts so that they can be switched off, instead of balancing the load
+        /// Evacuate hosts so that they can be switched off, instead of balancing the load
         #[arg(long, conflicts_with = "names")]
         consolidate: bool,
     },

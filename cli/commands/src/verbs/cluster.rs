@@ -26,18 +26,18 @@ use crate::output::{self, Surroundings};
 pub enum ClusterVerb {
     /// Show the cluster and its leader
     Show,
-    /// Change the settings of the cluster
+    /// Change cluster settings
     Set(Box<ClusterSetArgs>),
     /// List the scheduler's scores and filters, with the weight of each score
     Policy,
-    /// Find the CPU model that VMs can have on every host, as used by `set --cpu-baseline auto`
+    /// Find the CPU model that every host supports, as used by `set --cpu-baseline auto`
     Baseline,
     /// Raise the feature level once all controllers and agents support the next one
     Upgrade {
         /// Feature level to raise the cluster to [default: the highest that any controller supports]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         to: Option<u32>,
-        /// Upgrade even if hosts are offline and it is unknown what level their agents support
+        /// Upgrade even if hosts are offline and their agents' feature level is unknown
         #[arg(long)]
         force: bool,
         /// Only check whether the level could be raised
@@ -53,25 +53,25 @@ pub struct ClusterSetArgs {
     /// Placement policy for new VMs: spread, pack or power_saving
     #[arg(long)]
     placement: Option<String>,
-    /// Weight of a score, 0 to 100, in place of the policy's own; none to go back to that. `cluster policy` lists the scores
+    /// Override the policy's weight for a score, 0 to 100; none restores the default. `cluster policy` lists the scores
     #[arg(long = "weight", value_name = "SCORE=WEIGHT", value_parser = key_value)]
     weights: Vec<(String, String)>,
-    /// Filters to disable, instead of those disabled before; none to enable all
+    /// Filters to disable, replacing the current list; none to enable all
     #[arg(long, value_name = "FILTER", value_delimiter = ',')]
     without: Option<Vec<String>>,
-    /// vCPUs that may be allocated, in percent of the physical CPUs, 100 to 10000
+    /// vCPUs that may be allocated, as a percentage of physical CPUs, 100 to 10000
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("100 to 10000"))]
     cpu_overcommit_percent: Option<u32>,
-    /// Memory that may be allocated, in percent of the physical memory, 100 to 1000
+    /// Memory that may be allocated, as a percentage of physical memory, 100 to 1000
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("100 to 1000"))]
     mem_overcommit_percent: Option<u32>,
     /// Memory reserved on each host, MiB
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 to 1048576"))]
     host_reserve_mib: Option<u64>,
-    /// Share of its memory that each host keeps if that is more, 0 to 50 percent
+    /// Percentage of memory reserved on each host, 0 to 50; the larger of the two reserves applies
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 50"))]
     host_reserve_percent: Option<u32>,
-    /// Memory that each VM takes on its host beyond that of its guest, MiB, 0 to 4096
+    /// Host memory overhead per VM, on top of guest memory, MiB, 0 to 4096
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u64>("0 to 4096"))]
     vm_overhead_mib: Option<u64>,
     /// Maximum number of simultaneous migrations per host, 1 to 64
@@ -83,28 +83,28 @@ pub struct ClusterSetArgs {
     /// Encryption of live migrations: required or off
     #[arg(long)]
     migration_tls: Option<String>,
-    /// CPU model of VMs that do not name one, from their next start on: a model, auto for the best one that all hosts support, or
-    /// none for each host's own
+    /// Default CPU model for VMs, effective at their next start: a model, auto for the best one that all hosts support, or none
+    /// for each host's own
     #[arg(long, value_name = "MODEL")]
     cpu_baseline: Option<String>,
-    /// Number of hosts that may fail while their VMs still fit on the others, 0 to 64
+    /// Number of host failures to reserve capacity for, 0 to 64
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("0 to 64"))]
     spare_hosts: Option<u32>,
-    /// For how long a host may run highly available VMs without reaching a controller or their storage: default (15s), short (6s) for
+    /// How long a host may run highly available VMs without reaching a controller or their storage: default (15s), short (6s) for
     /// good networks, or 6s to 120s. A shorter lease makes restarts quicker
     #[arg(long, value_name = "TIME", value_parser = super::ha::lease_s)]
     ha_lease: Option<u32>,
     /// Balancer mode: off, recommend or auto
     #[arg(long)]
     balance: Option<String>,
-    /// Balancing level, 1 to 5: the higher, the smaller the gain that is worth a move
+    /// Balancing level, 1 to 5: higher levels migrate VMs for smaller gains
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 5"))]
     balance_level: Option<u32>,
-    /// When the mode auto migrates VMs, as in 22:00-06:00 (UTC) or 'sat,sun 00:00-24:00 Europe/Berlin'; always for no limit. At other times
-    /// it only recommends
+    /// When auto mode may migrate VMs, e.g. 22:00-06:00 (UTC) or 'sat,sun 00:00-24:00 Europe/Berlin'; always for no limit. Outside these
+    /// hours it only makes recommendations
     #[arg(long, value_name = "HOURS")]
     balance_hours: Option<String>,
-    /// Switch hosts with a BMC off after they have been empty for this long, as in 30m, and on again when they are needed; or never
+    /// Power off hosts that have a BMC once they have been empty this long, e.g. 30m, or never; they are powered on again when needed
     #[arg(long, value_name = "TIME")]
     power_off_after: Option<String>,
     /// Number of empty hosts that stay on for new VMs while others are switched off, 0 to 1000

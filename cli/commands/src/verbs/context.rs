@@ -30,7 +30,7 @@ pub enum ContextVerb {
     },
     /// Switch to a context
     Use { name: String },
-    /// Show the current context, or that of --context, and your identity in it
+    /// Show the current context, or the one given by --context, and your identity in it
     Show,
     /// Become an admin with a token and create a context for it
     Join(JoinArgs),

@@ -19,10 +19,10 @@ pub enum ControllerVerb {
     /// List the controllers as the leader sees them
     #[command(visible_alias = "ls")]
     List,
-    /// Add a controller that runs with --join
+    /// Add a controller that was started with --join
     ///
-    /// The controller first copies the state as a learner, and then gets a vote. Repeat the command to continue after an
-    /// interruption.
+    /// The controller first copies the state as a learner, and then becomes a voter. Repeat the command to continue
+    /// after an interruption.
     Add {
         /// ID of the new controller, never used before
         #[arg(value_parser = whole::<u64>("1 and up"))]
@@ -40,24 +40,24 @@ pub enum ControllerVerb {
         /// ID of the new controller, never used before
         #[arg(value_parser = whole::<u64>("1 and up"))]
         id: u64,
-        /// Address of the new controller for clients and agents: host:port
+        /// New controller's address for clients and agents: host:port
         api: String,
-        /// Address of the new controller for the other controllers: host:port
+        /// New controller's address for the other controllers: host:port
         raft: String,
-        /// Replace it even if it still answers or too few of the others do
+        /// Replace it even if it still responds or too few of the others do
         #[arg(long)]
         force: bool,
     },
-    /// Remove a controller; the leader hands over its leadership first
+    /// Remove a controller; if it is the leader, it transfers leadership first
     Remove {
         /// ID of the controller
         #[arg(value_parser = whole::<u64>("1 and up"))]
         id: u64,
-        /// Remove it even if too few of the others answer
+        /// Remove it even if too few of the others respond
         #[arg(long)]
         force: bool,
     },
-    /// Transfer the leadership to another controller
+    /// Transfer leadership to another controller
     Transfer {
         /// ID of the new leader [default: the controller with the most complete log]
         #[arg(value_parser = whole::<u64>("1 and up"))]

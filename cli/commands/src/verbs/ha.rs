@@ -17,18 +17,18 @@ const SUSPENSION_MAX_S: u64 = 7 * 86_400;
 
 #[derive(Debug, Subcommand)]
 pub enum HaVerb {
-    /// Show for how long each VM can be away if its host dies now, or why it is not protected
+    /// Show how long each VM could be down if its host failed now, or why it is not protected
     Forecast {
         /// Only this VM
         vm: Option<String>,
     },
-    /// Fence no host automatically for a while, as during work on the network
+    /// Suspend automatic fencing, e.g. during network maintenance
     Suspend {
-        /// For how long, up to 7 days: 90s, 30m, 2h or 1d
+        /// Duration, up to 7 days, e.g. 90s, 30m, 2h or 1d
         #[arg(long = "for", value_name = "TIME", value_parser = suspension_s)]
         for_s: u64,
     },
-    /// End a suspension
+    /// Resume automatic fencing
     Resume,
 }
 

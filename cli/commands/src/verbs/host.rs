@@ -26,31 +26,31 @@ pub enum HostVerb {
     List(ListArgs),
     /// Show one host and the capabilities that its agent probed
     Show { name: String },
-    /// Show the past load of a host: CPU, memory, disks and network
+    /// Show a host's usage history: CPU, memory, disks and network
     Stats(StatsArgs),
     /// Stop placing new VMs on hosts
     Cordon {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Place new VMs on hosts again
+    /// Resume placing new VMs on hosts
     Uncordon {
         #[arg(required = true)]
         names: Vec<String>,
     },
     /// Change the rack, zone, taints, resources, labels or BMC of a host
     Set(Box<HostSetArgs>),
-    /// Read or switch the power of a host through its BMC
+    /// Query or control a host's power through its BMC
     #[command(subcommand)]
     Power(PowerVerb),
-    /// Cut the power of a host through its BMC, whatever runs there; its VMs on shared storage then start on other hosts
+    /// Force a host off through its BMC, regardless of what is running on it; its VMs on shared storage then start on other hosts
     Fence(host_power::OffArgs),
-    /// Declare that a host which is down is switched off; its VMs on shared storage then start on other hosts
+    /// Confirm that an unreachable host is powered off; its VMs on shared storage then start on other hosts
     ///
-    /// Only if you have seen that it is off: otherwise its VMs may run twice. The host stays in the cluster, and rejoins by itself.
+    /// Use this only after verifying that the host is off, or its VMs may end up running twice. The host stays in the cluster and rejoins automatically.
     ConfirmOff {
         name: String,
-        /// Also while its heartbeat goes on: its lease is then revoked, and its VMs start elsewhere when that has run out
+        /// Proceed even if the host is still sending heartbeats; its lease is revoked, and its VMs start elsewhere once it expires
         #[arg(long)]
         force: bool,
     },
@@ -73,7 +73,7 @@ pub enum HostVerb {
     /// Remove a host from the cluster
     Remove {
         name: String,
-        /// Remove it although it has VMs. Only if the machine is off for good: its VMs can then start on other hosts, and what is stored
+        /// Remove the host even if it has VMs. Use only if it is permanently off: its VMs can then start on other hosts, and data stored
         /// only there is lost
         #[arg(long)]
         force: bool,

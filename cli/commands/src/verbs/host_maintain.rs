@@ -13,22 +13,22 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub struct MaintainArgs {
-    /// Names of hosts
+    /// Host names
     #[arg(required_unless_present_any = ["selector", "all"])]
     names: Vec<Name>,
-    /// The hosts with these labels, as in rack=r1; rack and zone count as labels
+    /// Select hosts with these labels, e.g. rack=r1; rack and zone count as labels
     #[arg(long, short = 'l', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     selector: Option<String>,
     /// All hosts
     #[arg(long, conflicts_with_all = ["names", "selector"])]
     all: bool,
-    /// Most hosts in one wave; waves are narrower if capacity or high availability need that
+    /// Maximum number of hosts per wave; waves are smaller if capacity or high availability requires it
     #[arg(long, default_value_t = WAVE_MAX, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 100"))]
     width: u32,
-    /// How long a host may take from the start of its program until it is healthy, as in 30m [default: 1h]
+    /// Time allowed for a host to become healthy after its maintenance program starts, e.g. 30m [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = timeout_s)]
     timeout: Option<u64>,
-    /// Also machines without which the controllers have no quorum
+    /// Include machines that the controllers need for quorum
     #[arg(long)]
     force: bool,
     /// Only show the plan

@@ -18,39 +18,39 @@ const WAIT_S: u64 = 420;
 
 #[derive(Debug, Subcommand)]
 pub enum PowerVerb {
-    /// Show whether the power is on, and so check the BMC
+    /// Show the power state; this also tests the BMC
     Status { name: String },
-    /// Switch the power on
+    /// Power on a host
     On { name: String },
-    /// Cut the power of a host that has no VMs, or is down
+    /// Force off a host that has no VMs or is down
     Off(OffArgs),
-    /// Shut down a host that has no VMs, as by its power button; after five minutes the power is cut
+    /// Shut down a host that has no VMs, as if its power button were pressed; it is forced off after five minutes
     Shutdown(OffArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct OffArgs {
     pub(super) name: String,
-    /// Even if the controllers lose their quorum with this machine
+    /// Proceed even if the controllers would lose quorum
     #[arg(long)]
     pub(super) force: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct BmcFlags {
-    /// BMC through which controllers switch the power: ipmi://HOST[:PORT], or https://HOST[:PORT][/PATH] for Redfish
+    /// BMC address for power control: ipmi://HOST[:PORT], or https://HOST[:PORT][/PATH] for Redfish
     #[arg(long, value_name = "ADDRESS", requires = "bmc_user", requires = "bmc_password_file")]
     bmc: Option<String>,
-    /// User at the BMC
+    /// BMC user name
     #[arg(long, value_name = "USER", requires = "bmc")]
     bmc_user: Option<String>,
-    /// File with the password of that user
+    /// File containing the user's password
     #[arg(long, value_name = "FILE", requires = "bmc")]
     bmc_password_file: Option<PathBuf>,
-    /// Redfish: file with the BMC's own certificate, or the authority that has issued it, PEM [default: the authorities that the controllers' machines trust]
+    /// Redfish: PEM file containing the BMC's certificate or its issuing CA [default: the controllers' system trust store]
     #[arg(long, value_name = "FILE", requires = "bmc")]
     bmc_ca: Option<PathBuf>,
-    /// Redfish: accept any certificate, and http://; only for a network that others cannot access
+    /// Redfish: skip certificate verification and allow http://; use only on an isolated network
     #[arg(long, requires = "bmc", conflicts_with = "bmc_ca")]
     bmc_insecure: bool,
     /// IPMI: cipher suite, such as 3 or 17 [default: the best one that the BMC offers]
@@ -59,7 +59,7 @@ pub(super) struct BmcFlags {
     /// IPMI: privilege level of the user [default: administrator]
     #[arg(long, value_name = "LEVEL", requires = "bmc", ignore_case = true)]
     bmc_privilege: Option<Privilege>,
-    /// UUID that the BMC has to report for its machine [default: the one in the host's firmware]
+    /// System UUID that the BMC must report [default: the one in the host's firmware]
     #[arg(long, value_name = "UUID", requires = "bmc")]
     bmc_machine_uuid: Option<uuid::Uuid>,
     /// Remove the BMC

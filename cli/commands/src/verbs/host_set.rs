@@ -14,10 +14,10 @@ use crate::output;
 #[derive(Debug, Args)]
 pub struct HostSetArgs {
     name: String,
-    /// Rack of the host; none to clear it
+    /// The host's rack; none to clear it
     #[arg(long)]
     rack: Option<String>,
-    /// Zone of the host; none to clear it
+    /// The host's zone; none to clear it
     #[arg(long)]
     zone: Option<String>,
     /// Add a taint, so that only VMs that tolerate it are placed on the host
@@ -26,7 +26,7 @@ pub struct HostSetArgs {
     /// Remove a taint
     #[arg(long = "untaint", value_name = "KEY")]
     untaint: Vec<String>,
-    /// Set how many devices or licences of a kind the host has; 0 for none any more
+    /// Set how many devices or licences of a kind the host has; 0 removes the resource
     #[arg(long = "resource", value_name = "KIND/NAME=COUNT", value_parser = resource)]
     resources: Vec<(String, u64)>,
     /// Set a label

@@ -42,13 +42,13 @@ pub struct UriArgs {
     /// Show only this project, and create VMs and volumes in it
     #[arg(long)]
     project: Option<Name>,
-    /// List only the VMs of this host, and tie new ones to it
+    /// List only VMs on this host, and pin new ones to it
     #[arg(long)]
     host: Option<Name>,
-    /// Storage pool that stands for libvirt's pool `default` [default: a shared one, or else local]
+    /// Storage pool to use as libvirt's `default` pool [default: a shared one, otherwise local]
     #[arg(long)]
     pool: Option<Name>,
-    /// How clients connect [default: tls if the context has a certificate and the controller a port for it, or else ext]
+    /// How clients connect [default: tls if the context has a certificate and the controller has a libvirt port, otherwise ext]
     #[arg(long, value_enum)]
     transport: Option<Transport>,
 }
@@ -57,11 +57,11 @@ pub struct UriArgs {
 enum Transport {
     /// Directly to one controller, which needs --libvirt-listen
     Tls,
-    /// Through this program to any controller, on the port of the API
+    /// Through this program to any controller, on the API port
     Ext,
-    /// By the socket of a controller on this machine, as root
+    /// Through a local controller's socket, as root
     Unix,
-    /// By that socket, through SSH as root
+    /// Through a controller's socket over SSH, as root
     Ssh,
 }
 

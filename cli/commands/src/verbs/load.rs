@@ -42,7 +42,7 @@ pub struct TopArgs {
     /// Number of objects to show; 0 for up to 4096
     #[arg(long, default_value_t = 20)]
     limit: u32,
-    /// Show them again every five seconds
+    /// Refresh every five seconds
     #[arg(long, short = 'w')]
     watch: bool,
 }
@@ -50,7 +50,7 @@ pub struct TopArgs {
 #[derive(Debug, Args)]
 pub struct StatsArgs {
     name: String,
-    /// How far to go back, as in 30m, 12h or 90d; by the minute up to a day, by the hour up to 31 days, else by the day
+    /// How far back to go, e.g. 30m, 12h or 90d; samples are per minute up to a day, hourly up to 31 days, and daily beyond that
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = span_s)]
     since: u64,
 }

@@ -34,7 +34,7 @@ pub enum NetworkVerb {
     Create {
         /// Name of the network
         name: Name,
-        /// Only VMs of this project may use it; without --subnet it gets one from the cluster's project range [default: all]
+        /// Only VMs in this project may use it; without --subnet it gets one from the cluster's project range [default: all]
         #[arg(long)]
         project: Option<Name>,
         #[command(flatten)]
@@ -45,16 +45,16 @@ pub enum NetworkVerb {
     List(ListArgs),
     /// Show one network, and which hosts have it
     Show { name: String },
-    /// Change a network; the value none removes a setting. What its running guests would not survive is refused
+    /// Change a network; the value none removes a setting. Changes that would disrupt running guests are rejected
     Set {
         /// Name of the network
         name: String,
         #[command(flatten)]
         flags: Box<NetworkFlags>,
     },
-    /// Send probes between all hosts, and show reach, MTU and firewalls that are in the way
+    /// Send probes between all hosts and report reachability, MTU and blocking firewalls
     Check { name: String },
-    /// Delete a network that no network card is on
+    /// Delete a network that has no network cards attached
     Delete { name: String },
 }
 

@@ -18,7 +18,7 @@ use crate::output::{self, Surroundings};
 
 #[derive(Debug, Subcommand)]
 pub enum NotifierVerb {
-    /// Create a notifier; it sends a first event at once
+    /// Create a notifier; it sends an initial event immediately
     Create(Box<NotifierCreateArgs>),
     /// List notifiers
     #[command(visible_alias = "ls")]
@@ -37,7 +37,7 @@ pub struct NotifierCreateArgs {
     /// Post events to this URL
     #[arg(long, value_name = "URL", requires = "receiver")]
     webhook: Option<String>,
-    /// What the receiver expects [default: events]
+    /// Payload format [default: events]
     #[arg(
         long,
         value_name = "FORMAT",
@@ -49,34 +49,34 @@ pub struct NotifierCreateArgs {
     /// Add a header to each request, such as "Authorization: Bearer $(cat token)"; its value is stored as a secret
     #[arg(long = "header", value_name = "NAME: VALUE", requires = "webhook")]
     headers: Vec<String>,
-    /// File with the secret by which requests are signed, as from `echo whsec_$(openssl rand -base64 32)`
+    /// File containing the secret used to sign requests, e.g. from `echo whsec_$(openssl rand -base64 32)`
     #[arg(long, value_name = "FILE", requires = "webhook")]
     secret_file: Option<PathBuf>,
-    /// Mail events through this server: smtp://HOST[:PORT], or smtps://HOST[:PORT] for TLS from the start
+    /// Email events through this server: smtp://HOST[:PORT], or smtps://HOST[:PORT] for implicit TLS
     #[arg(long, value_name = "URL", requires_all = ["from", "to"])]
     smtp: Option<String>,
-    /// File with the mail server's own certificate, or the authority that has issued it, PEM; TLS is then required
+    /// PEM file containing the mail server's certificate or its issuing CA; makes TLS mandatory
     #[arg(long, value_name = "FILE", requires = "smtp")]
     smtp_ca: Option<PathBuf>,
-    /// Address of the sender
+    /// Sender address
     #[arg(long, value_name = "ADDRESS", requires = "smtp")]
     from: Option<String>,
-    /// Address of a recipient
+    /// Recipient address
     #[arg(long, value_name = "ADDRESS", requires = "smtp", value_delimiter = ',')]
     to: Vec<String>,
-    /// User at the mail server
+    /// SMTP user name
     #[arg(long, requires_all = ["smtp", "password_file"])]
     user: Option<String>,
-    /// File with the password of that user
+    /// File containing the user's password
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// Send all events [default: warnings, and the all-clears of high availability]
+    /// Send all events [default: warnings and HA recovery events]
     #[arg(long)]
     all_events: bool,
     /// Also send events with this reason, such as BackupMade
     #[arg(long = "reason", value_name = "REASON", conflicts_with = "all_events", value_delimiter = ',')]
     reasons: Vec<String>,
-    /// Send only the events of this project
+    /// Send only this project's events
     #[arg(long)]
     project: Option<Name>,
 }
@@ -85,12 +85,12 @@ pub struct NotifierCreateArgs {
 enum Receiver {
     /// The events as JSON, for programs; needs --secret-file
     Events,
-    /// An incoming webhook of Slack or Mattermost
+    /// A Slack or Mattermost incoming webhook
     #[value(alias = "mattermost")]
     Slack,
-    /// A workflow of Microsoft Teams
+    /// A Microsoft Teams workflow
     Teams,
-    /// A topic of ntfy
+    /// An ntfy topic
     Ntfy,
 }
 

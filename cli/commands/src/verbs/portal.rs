@@ -30,7 +30,7 @@ pub struct PortalArgs {
     /// Port on 127.0.0.1 to serve the portal on [default: any free one]
     #[arg(long)]
     port: Option<u16>,
-    /// Start no browser: only print the link
+    /// Print the link without opening a browser
     #[arg(long)]
     pub no_browser: bool,
 }

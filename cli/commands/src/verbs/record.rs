@@ -17,12 +17,12 @@ use crate::wait::{self, Verdict};
 
 #[derive(Debug, Subcommand)]
 pub enum RecordVerb {
-    /// List all, current and past
+    /// List current and past operations
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Show one
+    /// Show one operation
     Show { name: String },
-    /// Request cancellation of one
+    /// Request cancellation of an operation
     Cancel {
         name: String,
         #[command(flatten)]
@@ -34,9 +34,9 @@ pub enum RecordVerb {
 pub enum TaskVerb {
     #[command(flatten)]
     Record(RecordVerb),
-    /// Pause a maintenance after its current wave
+    /// Pause a maintenance run after its current wave
     Pause { name: String },
-    /// Resume a paused maintenance
+    /// Resume a paused maintenance run
     Resume { name: String },
 }
 
@@ -45,10 +45,10 @@ pub enum EventVerb {
     /// List events, oldest first
     #[command(visible_alias = "ls")]
     List {
-        /// Only events of this VM
+        /// Only events for this VM
         #[arg(long)]
         vm: Option<dunlin_model::Name>,
-        /// Only events since this time, as in 2026-11-23T10:00:00Z, or since this long ago, as in 2h or 30m
+        /// Only events since this time or within this period, e.g. 2026-11-23T10:00:00Z, 2h or 30m
         #[arg(long, conflicts_with = "sort")]
         since: Option<String>,
         #[command(flatten)]

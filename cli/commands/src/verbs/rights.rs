@@ -23,7 +23,7 @@ pub enum UserVerb {
         /// Full name, for display
         #[arg(long, default_value = "")]
         display_name: String,
-        /// Group of the user, for use in bindings
+        /// Group to add the user to, for use in bindings
         #[arg(long = "group")]
         groups: Vec<String>,
         /// Create the user without a password; the user cannot log in, but can have tokens
@@ -55,7 +55,7 @@ pub enum RoleVerb {
     /// Create a role
     Create {
         name: Name,
-        /// What the role allows: VERBS:KINDS, as in read,operate:Vm,Task; `any` for every verb or kind
+        /// What the role allows: VERBS:KINDS, e.g. read,operate:Vm,Task; `any` for every verb or kind
         #[arg(long = "allow", value_name = "VERBS:KINDS", required = true)]
         allow: Vec<String>,
     },
@@ -124,25 +124,25 @@ pub struct QuotaArgs {
     /// Maximum number of VMs, running or not; none for no limit
     #[arg(long)]
     vms: Option<String>,
-    /// Maximum number of vCPUs of all its VMs; none for no limit
+    /// Maximum number of vCPUs across all its VMs; none for no limit
     #[arg(long)]
     vcpus: Option<String>,
-    /// Maximum memory of all its VMs, MiB; none for no limit
+    /// Maximum memory across all its VMs, MiB; none for no limit
     #[arg(long)]
     mem_mib: Option<String>,
-    /// Maximum size of its volumes and of all disks created for its VMs, MiB; none for no limit
+    /// Maximum total size of its volumes and VM disks, MiB; none for no limit
     #[arg(long)]
     storage_mib: Option<String>,
-    /// Maximum size of those of them that are in a storage pool, as in share=500G; share=none for no limit
+    /// Maximum total size of its volumes and VM disks in one storage pool, e.g. share=500G; share=none for no limit
     #[arg(long = "quota-pool", value_name = "POOL=SIZE", value_parser = key_value)]
     quota_pools: Vec<(String, String)>,
-    /// Maximum number of its networks; none for no limit
+    /// Maximum number of networks; none for no limit
     #[arg(long)]
     networks: Option<String>,
-    /// Maximum number of floating addresses of all its VMs; none for no limit
+    /// Maximum number of floating addresses across all its VMs; none for no limit
     #[arg(long)]
     floating_addresses: Option<String>,
-    /// What its members may use of hosts, instead of what they could before: drivers (that do not isolate: lxc, uml), displays (on a
+    /// Host features that its members may use, replacing the current grants: drivers (the non-isolating lxc and uml), displays (on a
     /// host's address or a chosen port), or none
     #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
     grants: Option<Vec<String>>,

@@ -21,12 +21,12 @@ const RULES: &str = "A rule is PROTOCOL[/PORTS] [from|to GROUP|SUBNET|anywhere]:
 
 #[derive(Debug, Subcommand)]
 pub enum SecurityGroupVerb {
-    /// Create a security group; its network cards accept only what its rules allow
+    /// Create a security group; network cards in it accept only the traffic that its rules allow
     #[command(after_help = RULES)]
     Create {
         /// Name of the group
         name: Name,
-        /// Project whose VMs can be in it
+        /// Project whose VMs can use the group
         #[arg(long, default_value = "default")]
         project: Name,
         /// Allow these connections
@@ -38,11 +38,11 @@ pub enum SecurityGroupVerb {
     List(ListArgs),
     /// Show one security group
     Show { name: String },
-    /// Add rules, also while VMs run
+    /// Add rules; they also apply to running VMs
     Allow(RuleArgs),
-    /// Remove rules; connections that are open stay so
+    /// Remove rules; established connections stay open
     Revoke(RuleArgs),
-    /// Delete a security group that no network card is in
+    /// Delete a security group that no network card uses
     Delete { name: String },
 }
 
@@ -51,7 +51,7 @@ pub enum SecurityGroupVerb {
 pub struct RuleArgs {
     /// Name of the group
     name: String,
-    /// Rules, each in quotes if it has several words
+    /// Rules; quote any that contain spaces
     #[arg(required = true, value_name = "RULE")]
     rules: Vec<SecurityRule>,
 }

@@ -42,10 +42,10 @@ const COLUMNS: [&str; 12] = [
 
 #[derive(Debug, Args)]
 pub struct SimulateArgs {
-    /// File with the hosts and VMs, one per line, in Ganeti's text format, or as a table of host sizes (CPU1,RAM1,...)
+    /// File containing the hosts and VMs, one per line, in Ganeti's text format, or as a table of host sizes (CPU1,RAM1,...)
     #[arg(long)]
     fleet: PathBuf,
-    /// File with the racks of the hosts, for a table of host sizes
+    /// File mapping hosts to racks, for use with a table of host sizes
     #[arg(long)]
     topology: Option<PathBuf>,
     /// VM requests to replay, in the format of Azure's or Huawei's traces, or a day of load (vm,timestamp,duration_ms,cpu_mhz);
@@ -55,7 +55,7 @@ pub struct SimulateArgs {
     /// For a load trace: file with the sizes of its VMs (vm,cpu_count,cpu_mhz_total,mem_mib)
     #[arg(long)]
     vms: Option<PathBuf>,
-    /// For a load trace: number of VMs to draw from it [default: as many as it has]
+    /// For a load trace: number of VMs to sample [default: the number in the trace]
     #[arg(long, allow_negative_numbers = true, value_parser = whole::<u32>("1 to 1000000"))]
     draw: Option<u32>,
     /// Policy: spread, pack, power-saving, or a YAML file; for a load trace: off, level-1 to level-5, or deviation-PERCENT
@@ -64,7 +64,7 @@ pub struct SimulateArgs {
     /// Second policy, to compare side by side
     #[arg(long)]
     versus: Option<String>,
-    /// Random seed for what the trace does not contain
+    /// Random seed for values missing from the trace
     #[arg(long, default_value_t = 1, allow_negative_numbers = true, value_parser = whole::<u64>("0 and up"))]
     seed: u64,
     /// VMs that may be moved per day to make room for others, per mille of all current VMs

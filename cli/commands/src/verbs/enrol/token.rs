@@ -29,13 +29,13 @@ pub enum TokenVerb {
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Create a token for `dunlin join`, with the addresses of the controllers: what the new machine becomes
+    /// Create a `dunlin join` token for this type of machine; it includes the controller addresses
     #[arg(long = "for", value_name = "MACHINE", ignore_case = true, conflicts_with = "role")]
     machine: Option<MachineRole>,
-    /// Seconds until the token expires, 1 to 604800 [default: 3600; with --for controller or both 900, and at most 3600]
+    /// Seconds until the token expires, 1 to 604800 [default: 3600; with --for controller or both: 900, maximum 3600]
     #[arg(long, visible_alias = "ttl", allow_negative_numbers = true, value_parser = whole::<u64>("1 to 604800"))]
     ttl_s: Option<u64>,
-    /// Create a token without addresses: what its holder joins as, host, controller or admin
+    /// Create a token without addresses for this role: host, controller or admin
     #[arg(long, default_value = "host")]
     role: Role,
 }
@@ -44,7 +44,7 @@ pub struct CreateArgs {
 enum MachineRole {
     /// Runs VMs
     Host,
-    /// Keeps the state of the cluster; the token is as powerful as an admin
+    /// Stores the cluster state; the token is equivalent to admin access
     Controller,
     /// A controller that also runs VMs
     Both,

@@ -9,34 +9,34 @@ use dunlin_model::network::{AddressRange, NetworkSpec, Networking, Ranges, Reser
 
 #[derive(Debug, Args)]
 pub struct NetworkFlags {
-    /// IPv4 subnet; on a LAN it switches DHCP on. Give an IPv6 /64 too in place of the unique local one of an overlay
+    /// IPv4 subnet; on a LAN this enables DHCP. Add an IPv6 /64 to replace an overlay's unique local prefix
     #[arg(long = "subnet", value_name = "ADDRESS/LENGTH", value_delimiter = ',')]
     subnets: Vec<Subnet>,
-    /// Addresses for network cards that ask for none [default: the whole subnet]
+    /// Address range for automatic assignment [default: the whole subnet]
     #[arg(long, value_name = "FIRST-LAST")]
     range: Option<OrNone<AddressRange>>,
-    /// Address of the router [default: the first of the subnet]
+    /// Gateway address [default: the first address in the subnet]
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<OrNone<Ipv4Addr>>,
-    /// MTU of the guests [default: 1450 on an overlay]
+    /// Guest MTU [default: 1450 on an overlay]
     #[arg(long, value_name = "BYTES")]
     mtu: Option<OrNone<u16>>,
-    /// DNS servers that DHCP names, or none [default: the gateway of an overlay]
+    /// DNS servers advertised by DHCP, or none [default: the gateway, on an overlay]
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     dns: Option<Vec<OrNone<Ipv4Addr>>>,
-    /// Keep an address back, or for the network card with this MAC address
+    /// Reserve an address, optionally for the network card with this MAC address
     #[arg(long, value_name = "ADDRESS[=MAC][=NAME]", value_delimiter = ',')]
     reserve: Vec<Reservation>,
     /// Remove a reservation
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     unreserve: Vec<Ipv4Addr>,
-    /// No way to the outside
+    /// Disable external connectivity
     #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     isolated: Option<bool>,
-    /// No IPv6
+    /// Disable IPv6
     #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     no_ipv6: Option<bool>,
-    /// Only carry frames, without gateway, DHCP, DNS and filters: for router VMs and restore drills
+    /// Layer 2 only, with no gateway, DHCP, DNS or filtering; for router VMs and restore drills
     #[arg(long, help_heading = "Overlay", conflicts_with = "subnets")]
     no_subnet: bool,
     /// Assign IPv6 addresses by DHCPv6; with false, guests derive them from their MAC address [default: true]
@@ -45,20 +45,20 @@ pub struct NetworkFlags {
     /// Encrypt the traffic between hosts with WireGuard
     #[arg(long, help_heading = "Overlay", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     encrypted: Option<bool>,
-    /// An existing bridge of the hosts
+    /// Existing bridge on the hosts
     #[arg(long, help_heading = "LAN", conflicts_with = "uplink")]
     bridge: Option<String>,
-    /// An interface of the hosts, on which they make a bridge
+    /// Host interface on which to create a bridge
     #[arg(long, help_heading = "LAN", value_name = "INTERFACE")]
     uplink: Option<String>,
-    /// VLAN of all network cards
+    /// VLAN ID for all network cards
     #[arg(long, help_heading = "LAN", conflicts_with = "trunk")]
     vlan: Option<OrNone<u16>>,
-    /// VLANs that network cards may choose, as in 10,20-29 [default: any, with the right to operate hosts]
+    /// VLANs that network cards may use, e.g. 10,20-29 [default: any, given permission to operate hosts]
     #[arg(long, help_heading = "LAN", value_name = "VLANS")]
     trunk: Option<Ranges>,
 
-    /// Guests can only send with their own addresses
+    /// Prevent guests from spoofing source addresses
     #[arg(long, help_heading = "LAN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     filter: Option<bool>,
 }
@@ -113,10 +113,10 @@ impl NetworkFlags {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct RangeFlags {
-    /// Unused addresses on the hosts' LAN that VMs can have as floating addresses, or none
+    /// Unused addresses on the hosts' LAN that VMs can use as floating addresses, or none
     #[arg(long, value_name = "FIRST-LAST")]
     floating_range: Option<OrNone<AddressRange>>,
-    /// Let members create overlays with subnets out of this one, or none
+    /// Let members create overlays with subnets from this range, or none
     #[arg(long, value_name = "SUBNET")]
     project_range: Option<OrNone<Subnet>>,
 }
