@@ -4,6 +4,7 @@ import { useLoads } from "../api/load";
 import { useObject } from "../api/objects";
 import type { Host } from "../api/types";
 import { count, mib, number, percent } from "../format";
+import { Prose } from "../remedies/Prose";
 import { Button } from "../ui/Button";
 import { Facts, Labels, Meter, ObjectLink, Status, Time, Usage } from "../ui/display";
 import { LoadGraphs } from "../ui/LoadGraphs";
@@ -16,7 +17,6 @@ import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
 import { actionsOf, drainAction } from "./hosts/actions";
 import { stateOfHost } from "./hosts/summaries";
-import { Prose } from "./overview/Attention";
 import { VmList } from "./vms/VmList";
 
 export default function HostPage(): ReactNode {
@@ -45,7 +45,7 @@ export default function HostPage(): ReactNode {
               (text) =>
                 text && (
                   <Notice key={text} tone="warning">
-                    <Prose text={text} />
+                    <Prose text={text} about={{ kind: "Host", name }} />
                   </Notice>
                 ),
             )}

@@ -4,7 +4,7 @@ import { CircleAlert, CircleCheck, X } from "lucide-react";
 import type { ReactNode } from "react";
 import { api, messageOf } from "../api/client";
 import { refreshAll } from "../api/live";
-import { capitalized } from "../format";
+import { Prose } from "../remedies/Prose";
 import { Store, useStore } from "../store";
 import { Button } from "./Button";
 
@@ -40,7 +40,7 @@ export function perform(write: Promise<unknown>, done: string): void {
   write
     .then(
       () => notify(done),
-      (error: unknown) => notify(capitalized(messageOf(error)), true),
+      (error: unknown) => notify(messageOf(error), true),
     )
     .finally(refreshAll);
 }
@@ -51,7 +51,7 @@ export function Toasts(): ReactNode {
       {useStore(toasts).map((toast) => (
         <div key={toast.text} className="toast">
           {toast.isError ? <CircleAlert className="bad" /> : <CircleCheck className="good" />}
-          <span>{toast.text}</span>
+          <span>{toast.isError ? <Prose text={toast.text} /> : toast.text}</span>
           <Button tone="quiet" icon={X} label="Dismiss" onClick={() => dismiss(toast)} />
         </div>
       ))}

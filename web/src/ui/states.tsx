@@ -4,7 +4,7 @@ import type { UseQueryResult } from "@tanstack/react-query";
 import { CircleAlert, CloudOff, Info, Lock, SearchX, TriangleAlert, type LucideIcon } from "lucide-react";
 import { Component, type ReactNode } from "react";
 import { hasCode, isPassing, messageOf } from "../api/client";
-import { capitalized } from "../format";
+import { Prose } from "../remedies/Prose";
 import { Button } from "./Button";
 
 export function Empty({
@@ -49,7 +49,7 @@ export function Skeleton(): ReactNode {
 }
 
 export function Failed({ error, retry }: { error: unknown; retry: () => void }): ReactNode {
-  const message = capitalized(messageOf(error));
+  const message = <Prose text={messageOf(error)} />;
   if (hasCode(error, "not_found"))
     return (
       <Empty icon={SearchX} title="Not found">

@@ -6,12 +6,12 @@ import { api, messageOf, result } from "../../api/client";
 import { create } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { count } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { Snippet } from "../../ui/Button";
 import { Status } from "../../ui/display";
 import { Panel } from "../../ui/Page";
 import { Skeleton } from "../../ui/states";
 import { useSettled } from "../../url";
-import { Prose } from "../overview/Attention";
 import { Remedies, Sentences } from "../vm/Placement";
 import type { Draft } from "./draft";
 

@@ -7,13 +7,13 @@ import { useCan } from "../../api/account";
 import { api, result } from "../../api/client";
 import type { Schema } from "../../api/types";
 import { count, percent } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { Button } from "../../ui/Button";
 import { ObjectLink, Usage } from "../../ui/display";
 import { Panel } from "../../ui/Page";
 import { Loaded } from "../../ui/states";
 import { Table } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
-import { Prose } from "../overview/Attention";
 import { Moves } from "./Drain";
 
 /** Planning takes the leader's time, and loads change slowly. */

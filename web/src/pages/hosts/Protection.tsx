@@ -8,6 +8,7 @@ import { saveEdit } from "../../api/edit";
 import { useObject } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { count } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { Button } from "../../ui/Button";
 import { confirm } from "../../ui/confirm";
 import { None, ObjectLink, Status } from "../../ui/display";
@@ -15,7 +16,6 @@ import { Panel } from "../../ui/Page";
 import { Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
 import { perform } from "../../ui/Toasts";
-import { Prose } from "../overview/Attention";
 
 /** Rows of the table. Unprotected VMs come first. */
 const VMS_MAX = 200;

@@ -7,6 +7,8 @@ import { useCan } from "../../api/account";
 import { api, messageOf, result } from "../../api/client";
 import type { List, Schema } from "../../api/types";
 import { capitalized, count } from "../../format";
+import { subjectOf } from "../../remedies/parse";
+import { Prose } from "../../remedies/Prose";
 import { Status } from "../../ui/display";
 import { Panel } from "../../ui/Page";
 
@@ -27,12 +29,6 @@ export function useDiagnosis(enabled = true): UseQueryResult<Schema["Diagnosis"]
     enabled,
   });
 }
-
-/** Messages of the API put commands between backticks. */
-export const Prose = ({ text }: { text: string }): ReactNode =>
-  capitalized(text)
-    .split("`")
-    .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part));
 
 function Problem({
   state,
@@ -69,7 +65,7 @@ export function Findings({ findings }: { findings: Finding[] }): ReactNode {
         title={`${capitalized((about || check).replace(/^vm /, "VM "))}:`}
         cause={found}
       >
-        <Prose text={advice} />
+        <Prose text={advice} about={subjectOf(about)} />
       </Problem>
     ));
 }

@@ -4,10 +4,10 @@ import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { useList } from "../../api/objects";
 import type { Vm } from "../../api/types";
+import { Prose } from "../../remedies/Prose";
 import { Notice } from "../../ui/states";
 import { MigrationNotice } from "../activity/Migrations";
 import { TaskNotices } from "../activity/Tasks";
-import { Prose } from "../overview/Attention";
 import { projectOf } from "../vms/facts";
 
 export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): ReactNode {

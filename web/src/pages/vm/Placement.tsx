@@ -5,9 +5,9 @@ import type { ReactNode } from "react";
 import { api, result } from "../../api/client";
 import { named } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
+import { Prose } from "../../remedies/Prose";
 import { Panel } from "../../ui/Page";
 import { Loaded } from "../../ui/states";
-import { Prose } from "../overview/Attention";
 
 export function Sentences({ title, items = [] }: { title?: string; items?: string[] }): ReactNode {
   return (

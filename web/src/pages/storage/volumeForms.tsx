@@ -1,0 +1,66 @@
+// The forms that change a volume, whether or not a VM is using it.
+
+import { useState, type ReactNode } from "react";
+import type { Fields } from "../../api/edit";
+import { startTask, useAll } from "../../api/objects";
+import type { Schema } from "../../api/types";
+import { exactMib, mib } from "../../format";
+import { EditDialog } from "../../ui/EditDialog";
+import { FormDialog, Input, Select } from "../../ui/Form";
+import { InputError, type Values } from "../../ui/values";
+import { useNames } from "../choices";
+
+type Volume = Schema["Volume"];
+
+export function GrowVolume({ volume }: { volume: Volume }): ReactNode {
+  const current = volume.spec.size_mib ?? 0;
+  const read = (values: Values): Fields<Volume> => {
+    const size_mib = values.mib("size_mib") ?? current;
+    if (size_mib < current) throw new InputError("size_mib", `a volume cannot shrink: enter at least ${mib(current)}`);
+    return { spec: { size_mib } };
+  };
+  return (
+    <EditDialog title={`Grow ${volume.metadata.name}`} submit="Grow" object={volume} read={read}>
+      <Input
+        name="size_mib"
+        label="Size"
+        hint="Afterwards, extend the file system in the guest."
+        defaultValue={exactMib(current)}
+        required
+      />
+    </EditDialog>
+  );
+}
+
+export const BandwidthField = (): ReactNode => (
+  <Input name="bandwidth_mib_s" label="Bandwidth limit, MiB/s" inputMode="numeric" placeholder="Unlimited" />
+);
+
+export function MoveVolume({ volume: { metadata, spec, status } }: { volume: Volume }): ReactNode {
+  const [hosts, [chosen, setChosen]] = [useNames("Host"), useState<string>()];
+  const pools = (useAll("Pool").data ?? [])
+    .filter((pool) => !pool.spec.local && !pool.spec.iscsi && pool.metadata.name !== spec.pool)
+    .map((pool) => pool.metadata.name);
+  const pool = chosen ?? pools[0] ?? "local";
+  const move = async (values: Values): Promise<string> => {
+    const [host, bandwidth_mib_s] = [values.optional("host"), values.integer("bandwidth_mib_s")];
+    await startTask("Volume", metadata.name, { move_disk: { disk: metadata.name, pool, host, bandwidth_mib_s } });
+    return `Moving ${metadata.name} to ${pool}`;
+  };
+  return (
+    <FormDialog title={`Move ${metadata.name}`} submit="Move" onSubmit={move}>
+      <Select
+        name="pool"
+        label="Storage pool"
+        hint={`It is in ${spec.pool} now. A VM that uses it keeps running.`}
+        options={[...pools, ["local", "Local storage of a host"]]}
+        value={pool}
+        onChange={({ target }) => setChosen(target.value)}
+      />
+      {pool === "local" && !status.vms?.length && hosts.length > 0 && (
+        <Select name="host" label="Host" options={hosts.filter((host) => host !== spec.host)} />
+      )}
+      <BandwidthField />
+    </FormDialog>
+  );
+}

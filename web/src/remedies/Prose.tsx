@@ -1,0 +1,41 @@
+// A message of the server, with buttons and links in place of the commands that it recommends.
+
+import type { ReactNode } from "react";
+import { Link } from "wouter";
+import { ANYWHERE, useCan } from "../api/account";
+import { capitalized } from "../format";
+import { closeDialog } from "../ui/Dialog";
+import { partsOf, type Subject } from "./parse";
+
+interface Props {
+  text: string;
+  about?: Subject;
+}
+
+/** Plain text needs no rights, which the login form could not read. */
+export const Prose = ({ text, about }: Props): ReactNode =>
+  /`|dunlin /.test(text) ? <WithRemedies text={text} about={about} /> : capitalized(text);
+
+function WithRemedies({ text, about }: Props): ReactNode {
+  const can = useCan();
+  return partsOf(text, about, (verb, kind) => can(verb, kind, ANYWHERE)).map((part, index) => {
+    if (typeof part === "string") return index === 0 ? capitalized(part) : part;
+    if ("code" in part) return <code key={index}>{part.code}</code>;
+    const { action, command, label, path } = part;
+    return action ? (
+      <button
+        key={index}
+        type="button"
+        className="button remedy"
+        title={command}
+        onClick={() => void import("./run").then(({ run }) => run(action, path, can))}
+      >
+        {label}
+      </button>
+    ) : (
+      <Link key={index} className="remedy" href={path} title={command} onClick={closeDialog}>
+        {label}
+      </Link>
+    );
+  });
+}
