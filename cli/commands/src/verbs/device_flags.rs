@@ -13,7 +13,7 @@ pub(super) fn parts<'a>(
     marks: &[&str],
 ) -> Result<Vec<(&'a str, &'a str)>, Invalid> {
     let refuse =
-        |problem: String| Invalid::new(flag, problem, "KEY=VALUE, each key once, with commas between");
+        |problem: String| Invalid::new(flag, problem, "KEY=VALUE, each key once, separated by commas");
     let mut found: Vec<(&str, &str)> = Vec::new();
     for part in text.split(',') {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
@@ -86,7 +86,7 @@ pub(super) fn nic_of(model: NicModel, text: &str) -> Result<Nic, Invalid> {
             }
             other => {
                 let allowed = "user, network=NAME or tap=INTERFACE; then model=, mac=, ip=, groups=A+B, publish=, vlan=, trunk=10+20";
-                return Err(Invalid::new("--nic", format!("{other:?} is not known in {text:?}"), allowed));
+                return Err(Invalid::new("--nic", format!("unknown key {other:?} in {text:?}"), allowed));
             }
         }
     }

@@ -93,7 +93,7 @@ impl GivenDisk {
             "shared" => self.shared = true,
             "ro" => self.read_only = true,
             "linked" => self.linked = true,
-            other => return Err(refuse(format!("{other:?} is not known in {text:?}"))),
+            other => return Err(refuse(format!("unknown key {other:?} in {text:?}"))),
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ fn refuse(problem: impl Into<String>) -> Invalid {
 }
 
 fn mib(text: &str) -> Result<u64, Invalid> {
-    size::mib(text).ok_or_else(|| refuse(format!("{text:?} is not a size in MiB, nor one with G or T")))
+    size::mib(text).ok_or_else(|| refuse(format!("{text:?} is not a size in MiB or with a G or T suffix")))
 }
 
 /// Parses a sector size, bytes. The spec checks which sizes are allowed.
@@ -247,7 +247,7 @@ mod tests {
             ("image=", "\"image\" has no value"),
             ("image=-a", "--disk image: \"-a\" is not a name"),
             ("volume=fast/logs,pool=share", "--disk volume: \"fast/logs\" is not a name"),
-            ("", "is not known"),
+            ("", "unknown key"),
         ] {
             let error = disk(text, 0).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

@@ -29,15 +29,15 @@ pub(super) async fn run(session: &Session, args: &VmMigrateArgs) -> Result<(), F
 async fn with_host(session: &Session, args: &VmMigrateArgs, to: &Name) -> Result<(), Failure> {
     let vm = vm::fetch(session, &args.name).await?;
     if !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
-        let allowed = "a VM that runs; without --to the disks of any VM move";
-        return Err(Invalid::new("--to", format!("VM {} does not run", args.name), allowed).into());
+        let allowed = "a running VM; without --to, any VM's disks can be moved";
+        return Err(Invalid::new("--to", format!("VM {} is not running", args.name), allowed).into());
     }
     let pool = args.pool.as_deref().unwrap_or_default();
     let disks_first = if pool == LOCAL_POOL {
         false
     } else {
         let Object::Pool(pool) = session.fleet.get(Kind::Pool, pool).await? else {
-            return Err(Failure::Local("the cluster answered with another kind".into()));
+            return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
         };
         let has_it = |host: &Name| pool.status.hosts.get(host).is_some_and(HostPool::is_ready);
         if !has_it(to) {
@@ -71,8 +71,7 @@ async fn move_disks(session: &Session, args: &VmMigrateArgs) -> Result<(), Failu
     }
     if disks.is_empty() {
         let problem = format!("VM {} has no disk that can be moved there", args.name);
-        let allowed =
-            "other storage; files given by their paths, disks on the network and LUNs stay where they are";
+        let allowed = "other storage; files given by path, network disks and LUNs cannot be moved";
         return Err(Invalid::new("--pool", problem, allowed).into());
     }
     let (mut tasks, mut refused) = (Vec::new(), Ok(()));

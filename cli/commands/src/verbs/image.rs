@@ -200,9 +200,8 @@ pub(super) fn done(session: &Session, what: &str, made: &Object) -> Result<(), F
     if matches!(session.format, Format::Table | Format::Wide) {
         output::remark(&match made.project() {
             Some(project) => format!("only project {project} can read it"),
-            None => {
-                "it is public: every project can read it; --project keeps a new one to one project".to_owned()
-            }
+            None => "it is public: every project can read it; --project restricts a new image to one project"
+                .to_owned(),
         });
     }
     Ok(())
@@ -219,7 +218,7 @@ pub(super) async fn refuse_taken(
         Ok(Object::Image(known)) if asked.is_some_and(|asked| is_same(&known.spec, asked)) => Ok(()),
         known => {
             known?;
-            let message = format!("an image called {name} exists");
+            let message = format!("an image called {name} already exists");
             Err(Fault::new(ErrorCode::AlreadyExists, message).into())
         }
     }
@@ -353,7 +352,7 @@ async fn judge(
     progress: &mut Progress,
 ) -> Result<Found, Failure> {
     if format == Some(ImageFormat::Raw) && import::has_own_format(&given) {
-        output::remark(&format!("{told} has a format of its own, and is taken as it is: the format is raw"));
+        output::remark(&format!("{told} has its own format and is imported as is: the format is raw"));
     }
     let left_out = if format == Some(ImageFormat::Raw) { None } else { settings_in(&given, told) };
     let workspace = Workspace { folder: &std::env::temp_dir(), on_step: &mut |step| progress.at(0, step) };
@@ -384,7 +383,7 @@ fn settings_in(given: &LocalFile, name: &str) -> Option<String> {
     let (firmware, disks) = (if spec.uefi.is_some() { "UEFI" } else { "BIOS" }, spec.disks.len());
     let settings =
         format!("vCPUs: {}, memory: {} MiB, firmware: {firmware}, disks: {disks}", spec.cpus, spec.mem_mib);
-    Some(format!("left out: the settings of the VM ({settings}); `dunlin vm import` takes all of it"))
+    Some(format!("left out: the VM settings ({settings}); `dunlin vm import` imports the whole VM"))
 }
 
 /// Is the source a URL and not a file?

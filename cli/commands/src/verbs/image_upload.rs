@@ -53,7 +53,7 @@ pub(super) async fn upload(
         tries += 1;
         match sent {
             Ok(info) if info.sha256 == spec.sha256 => return Ok(()),
-            Ok(_) => return Err(Failure::Local(format!("{} changed while it was read", spec.source))),
+            Ok(_) => return Err(Failure::Local(format!("{} changed while it was being read", spec.source))),
             Err(fault) if fault.code == ErrorCode::NoCapacity => return Err(fault.into()),
             Err(fault) if !fault.code.retryable() || tries == TRIES_MAX => return Err(fault.into()),
             Err(_) => {}

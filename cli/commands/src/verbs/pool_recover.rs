@@ -41,7 +41,7 @@ pub(super) async fn run(session: &Session, args: RecoverArgs) -> Result<(), Fail
     }
     let task = wait::until(&session.fleet, wait, task, wait::task_done).await?;
     let Object::Task(task) = task else {
-        return Err(Failure::Local("the cluster answered with another kind".into()));
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let found = task.status.recovery.map(|recovery| recovery.into_inner().found).unwrap_or_default();
     match session.format {

@@ -32,7 +32,7 @@ fn percent(text: &str) -> Result<Percent, String> {
     }
     match text.strip_suffix('%').unwrap_or(text).trim_end().parse::<u32>() {
         Ok(percent) => Ok(Percent(Some(percent))),
-        Err(_) => Err(format!("{text:?} is no share; allowed: a whole number of percent, or none")),
+        Err(_) => Err(format!("{text:?} is not a percentage; allowed: a whole percentage, or none")),
     }
 }
 

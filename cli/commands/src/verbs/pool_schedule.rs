@@ -112,9 +112,9 @@ impl ScheduleArgs {
         }
         let had = plan(before, self.schedule.as_ref());
         let has = self.changed_plan(had.cloned()).is_some();
-        let begin = "together with --backup-every, which begins one";
+        let begin = "together with --backup-every, which creates one";
         if self.backup_bandwidth_mib_s.is_some() && !has {
-            let problem = "is for backups by schedule, and the pool has no schedule";
+            let problem = "applies to scheduled backups, but the pool has no schedule";
             return Err(Invalid::new("--backup-bandwidth-mib-s", problem, begin));
         }
         match &self.schedule {
@@ -159,7 +159,7 @@ fn keep_rules(text: &str) -> Result<KeepRules, String> {
             "yearly" => &mut keep.yearly,
             _ => {
                 return Err(format!(
-                    "{rule:?} is no rule; allowed: latest, daily, weekly, monthly and yearly"
+                    "{rule:?} is not a retention rule; allowed: latest, daily, weekly, monthly and yearly"
                 ));
             }
         };

@@ -40,11 +40,11 @@ impl ServerArgs {
     /// Refuses an option for a server that the pool does not have.
     pub(super) fn refuse_other_kind(&self, pool: &PoolSpec) -> Result<(), Invalid> {
         if self.mount_options.is_some() && self.nfs.is_none() && pool.nfs.is_none() {
-            let problem = "is for NFS shares, and the pool is none";
+            let problem = "applies only to NFS pools";
             return Err(Invalid::new("--mount-options", problem, "a pool that was created with --nfs"));
         }
         if self.user.is_some() && self.iscsi.is_none() && pool.iscsi.is_none() {
-            let problem = "is for iSCSI targets, and the pool is none";
+            let problem = "applies only to iSCSI pools";
             return Err(Invalid::new("--user", problem, "a pool that was created with --iscsi"));
         }
         Ok(())

@@ -126,7 +126,7 @@ pub(super) fn new_snapshot(name: Name, labels: Labels, spec: SnapshotSpec) -> Sn
 
 async fn revert(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
     let Object::Snapshot(snapshot) = session.fleet.get(Kind::Snapshot, name).await? else {
-        return Err(Failure::Local("the cluster answered with another kind".into()));
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let vm = snapshot.spec.vm_name.to_string();
     let act = Act::Revert { snapshot: snapshot.metadata.name };

@@ -142,11 +142,11 @@ async fn take(
         Ask::SnapshotDisk(request) => client
             .download_snapshot_disk(request.clone())
             .await
-            .map_err(|status| unless_older(status, "read disks of snapshots out")),
+            .map_err(|status| unless_older(status, "export snapshot disks")),
         Ask::Volume(request) => client
             .download_volume(request.clone())
             .await
-            .map_err(|status| unless_older(status, "read volumes out")),
+            .map_err(|status| unless_older(status, "export volumes")),
     };
     let mut chunks: Streaming<v1::SnapshotDiskChunk> = session.fleet.call(call).await?;
     let mut copy = None;
@@ -174,5 +174,5 @@ async fn take(
     let has_all =
         |copy: &v1::DiskCopy| download.as_ref().is_none_or(|download| download.here().1 == copy.size_bytes);
     copy.filter(has_all)
-        .ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the connection ended too early").into())
+        .ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the connection closed prematurely").into())
 }

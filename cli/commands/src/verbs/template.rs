@@ -105,7 +105,7 @@ fn parse(text: &str) -> Result<(&str, Option<u32>), Invalid> {
 async fn fetch(session: &Session, name: &str) -> Result<Template, Failure> {
     match session.fleet.get(Kind::Template, name).await? {
         Object::Template(template) => Ok(template),
-        other => Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
+        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
     }
 }
 
@@ -157,7 +157,7 @@ async fn create(session: &Session, args: &TemplateCreateArgs) -> Result<Object, 
     let has_disks = original.spec.disks.iter().any(|disk| !copied.without_disks.contains(&disk.name));
     if has_disks && original.status.is_new() {
         let problem = format!("VM {} was never started, and has no disks yet", args.vm);
-        return Err(Invalid::new("--vm", problem, "a VM that was started once").into());
+        return Err(Invalid::new("--vm", problem, "a VM that has been started before").into());
     }
     // Problems are found before anything is copied.
     if has_disks {
@@ -211,7 +211,7 @@ fn refuse_full(template: &Template) -> Result<(), Fault> {
     let (name, versions) = (&template.metadata.name, &template.spec.versions);
     let Some(oldest) = versions.first().filter(|_| versions.len() >= VERSIONS_MAX) else { return Ok(()) };
     let message = format!(
-        "template {name} has {VERSIONS_MAX} versions, the most allowed; delete one, as in `dunlin template delete {name} --version {}`",
+        "template {name} has {VERSIONS_MAX} versions, the maximum; delete one, as in `dunlin template delete {name} --version {}`",
         oldest.number
     );
     Err(Fault::new(ErrorCode::WrongState, message))

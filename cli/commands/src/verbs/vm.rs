@@ -278,7 +278,7 @@ async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {
 pub async fn fetch(session: &Session, name: &str) -> Result<Vm, Failure> {
     match session.fleet.get(Kind::Vm, name).await? {
         Object::Vm(vm) => Ok(vm),
-        other => Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
+        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
     }
 }
 

@@ -116,7 +116,7 @@ fn time_of(object: &Object) -> Timestamp {
 
 pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs) -> Result<(), Failure> {
     let [vm] = &args.act.names[..] else {
-        let problem = format!("{} VMs were given, but a backup is of one VM", args.act.names.len());
+        let problem = format!("{} VMs were given, but a backup belongs to one VM", args.act.names.len());
         return Err(Invalid::new("--backup", problem, "one VM").into());
     };
     let text = |name: &Option<Name>| name.as_ref().map(ToString::to_string);

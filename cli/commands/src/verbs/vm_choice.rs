@@ -110,8 +110,8 @@ pub(super) fn confirm(plan: &str, yes: bool, objects: &str) -> Result<(), Failur
     }
     let (stdin, stderr) = (io::stdin(), io::stderr());
     if !stdin.is_terminal() || !stderr.is_terminal() {
-        let problem = format!("is missing, and there is no terminal to ask at; {plan}");
-        return Err(Invalid::new("--yes", problem, format!("--yes, if these {objects} are meant")).into());
+        let problem = format!("is missing, and there is no terminal to prompt on; {plan}");
+        return Err(Invalid::new("--yes", problem, format!("--yes, to confirm these {objects}")).into());
     }
     let agreed = ask(plan, &mut stdin.lock(), &mut stderr.lock()).map_err(Failure::io("asking"))?;
     if agreed { Ok(()) } else { Err(Failure::Local("nothing was done".to_owned())) }

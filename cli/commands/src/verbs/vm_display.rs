@@ -58,7 +58,7 @@ pub(super) async fn run(session: &Session, args: &DisplayArgs) -> Result<(), Fai
             if ended.map_err(Failure::io("waiting for the viewer"))?.success() {
                 return Ok(());
             }
-            Err(Failure::Local("the viewer has failed; use --no-viewer, and connect another one".into()))
+            Err(Failure::Local("the viewer failed; use --no-viewer, and connect another one".into()))
         }
     }
 }
@@ -98,7 +98,7 @@ async fn serve(session: &Session, vm: &str, listener: &TcpListener) -> Result<()
 /// Returns when the viewer or the display has closed the connection.
 async fn relay(session: &Session, vm: &str, mut viewer: TcpStream) -> Result<(), Failure> {
     let is_loopback = viewer.local_addr().is_ok_and(|own| own.ip().to_canonical().is_loopback());
-    if is_loopback && may_be_guest(&viewer).await.map_err(Failure::io("finding out who has connected"))? {
+    if is_loopback && may_be_guest(&viewer).await.map_err(Failure::io("identifying the connecting client"))? {
         return Ok(());
     }
     viewer.set_nodelay(true).map_err(Failure::io("setting up the connection"))?;

@@ -51,7 +51,7 @@ pub async fn run(session: &Session, args: &VmExportArgs) -> Result<(), Failure> 
     if matches!(vm.spec.driver, DriverName::Lxc | DriverName::Uml) {
         return Err(Fault::new(
             ErrorCode::Unsupported,
-            format!("a guest of the driver {} cannot be an OVA", vm.spec.driver),
+            format!("a guest using the {} driver cannot be exported as an OVA", vm.spec.driver),
         )
         .into());
     }
@@ -59,7 +59,7 @@ pub async fn run(session: &Session, args: &VmExportArgs) -> Result<(), Failure> 
     let file = args.file.clone().unwrap_or_else(|| format!("{}.ova", vm.metadata.name).into());
     if file.exists() {
         output::remark(&format!(
-            "warning: {} exists, and is replaced when the export is complete",
+            "warning: {} exists and will be replaced when the export is complete",
             file.display()
         ));
     }

@@ -373,8 +373,8 @@ pub(super) fn file_ref(flag: &str, text: &str) -> Result<FileRef, Invalid> {
         return Ok(FileRef::Path(text.to_owned()));
     }
     if super::image::is_url(text) {
-        let allowed = "the name of an image; `dunlin image import NAME URL` makes one of it";
-        return Err(Invalid::new(flag, format!("{text} is on the web"), allowed));
+        let allowed = "the name of an image; `dunlin image import NAME URL` creates one from a URL";
+        return Err(Invalid::new(flag, format!("{text} is a URL"), allowed));
     }
     named(flag, text).map(FileRef::Image).map_err(|e| Invalid {
         allowed: format!("an absolute path on the host, or an image's name: {}", e.allowed),

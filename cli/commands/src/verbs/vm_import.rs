@@ -158,7 +158,7 @@ fn options(args: &VmImportArgs) -> Result<Options, Invalid> {
     if args.name.is_some() && args.files.len() > 1 {
         return Err(Invalid::new(
             "--name",
-            "is given for several files",
+            "cannot be used with multiple files",
             "one file; or `dunlin vm rename` afterwards",
         ));
     }

@@ -70,7 +70,7 @@ async fn losses(session: &Session, vm: &Vm) -> Vec<String> {
         if network.spec.has_gateway() {
             let nat = if network.spec.has_nat() && port.floating.is_none() { " and through NAT" } else { "" };
             losses.push(format!(
-                "network {}: connections between guests stay open; those of `vm ssh`{nat} end",
+                "network {}: connections between guests stay open; connections through `vm ssh`{nat} are dropped",
                 port.network
             ));
         } else if !port.groups.is_empty() && port.ip.is_none() {
@@ -93,9 +93,9 @@ fn refuse_off(vm: &Vm) -> Result<(), Fault> {
     }
     let how = match vm.status.volumes_on {
         Some(_) => {
-            "tied to one host: start it, and migrate it then, or move its disks to a storage pool with --pool"
+            "tied to one host: start it and then migrate it, or move its disks to a storage pool with --pool"
         }
-        None => "on no host: it starts on any one that has its storage",
+        None => "not assigned to a host: it can start on any host that has its storage",
     };
     Err(Fault::new(ErrorCode::WrongState, format!("VM {name} is {phase}, and {how}")))
 }
@@ -131,7 +131,7 @@ fn migration(args: &VmMigrateArgs, vm: Vm, limits: MigrationLimits) -> Result<Mi
 /// Where the VM runs now, and the figures of its migration.
 fn summary(ended: &Object) -> Result<String, Failure> {
     let Object::Migration(Migration { spec, status, .. }) = ended else {
-        return Err(Failure::Local("the cluster answered with another kind".into()));
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let figures = status.figures.unwrap_or_default();
     let to = status.to_name.as_ref().map_or_else(|| "its destination".to_owned(), ToString::to_string);
@@ -169,6 +169,6 @@ mod tests {
         check(VmPhase::Running, true, "");
         check(VmPhase::Pending, false, "");
         check(VmPhase::Stopped, true, "web is Stopped, and tied to one host");
-        check(VmPhase::Failed, false, "web is Failed, and on no host");
+        check(VmPhase::Failed, false, "web is Failed, and not assigned to a host");
     }
 }

@@ -233,7 +233,7 @@ pub(super) async fn tell_restarts(session: &Session, changed: &[Object]) {
         } else {
             "stop and start it".to_owned()
         };
-        output::remark(&format!("vm {name} needs a restart for the change of {fields}: {how}"));
+        output::remark(&format!("vm {name} needs a restart to apply changes to {fields}: {how}"));
     }
 }
 
@@ -333,7 +333,7 @@ fn disk_size(text: &str) -> Result<(Name, Growth), String> {
         Some(by) => size::mib(by).map(Growth::ByMib),
         None => size::mib(mib).map(Growth::ToMib),
     };
-    let growth = growth.ok_or_else(|| format!("{mib:?} is not a size in MiB, nor one with G or T"))?;
+    let growth = growth.ok_or_else(|| format!("{mib:?} is not a size in MiB or with a G or T suffix"))?;
     Ok((name.parse().map_err(|e: Invalid| e.to_string())?, growth))
 }
 
@@ -344,9 +344,8 @@ fn limits<D: std::str::FromStr, L: Default>(
 ) -> Result<(D, L), String> {
     let mut parts = text.split(',');
     let device = parts.next().unwrap_or_default();
-    let device = device
-        .parse()
-        .map_err(|_| format!("{device:?} is neither the name of a disk nor the index of a network card"))?;
+    let device =
+        device.parse().map_err(|_| format!("{device:?} is neither a disk name nor a network card index"))?;
     let mut limits = L::default();
     for part in parts {
         let said = part.split_once('=').and_then(|(key, rate)| limit(&mut limits, key, rate.parse().ok()?));

@@ -74,7 +74,7 @@ pub(super) async fn ip(session: &Session, args: &IpArgs) -> Result<(), Failure> 
 
 fn no_address(vm: &Vm) -> Failure {
     let message = format!(
-        "no address of VM {} is known: that needs a network with a subnet, or a guest agent",
+        "no address is known for VM {}: this requires a network with a subnet, or a guest agent",
         vm.metadata.name
     );
     Fault::new(ErrorCode::WrongState, message).into()

@@ -166,7 +166,7 @@ fn refused(file: &str, error: XmlError) -> Invalid {
         XmlError::Unsupported { remarks } => {
             let list: String = remarks.iter().map(|remark| format!("\n  {remark}")).collect();
             let allowed = format!("a domain without it, or --ignore-unsupported to leave it out:{list}");
-            Invalid::new(file, "has what VMs cannot have", allowed)
+            Invalid::new(file, "uses unsupported features", allowed)
         }
         XmlError::Value { path, at, problem, allowed } => {
             Invalid::new(format!("{file}: {path} at {at}"), problem, allowed)
@@ -245,7 +245,7 @@ pub(super) fn refuse_untrusted(lacking: &[(Name, String)], trusts: bool) -> Resu
     if trusts || urls.is_empty() {
         return Ok(());
     }
-    let allowed = format!("--trust, if this machine may fetch {}", urls.join(", "));
+    let allowed = format!("--trust, to let this machine fetch {}", urls.join(", "));
     Err(Invalid::new("--xml", "has disks or media that are not on the public internet", allowed))
 }
 

@@ -253,7 +253,7 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
 async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Failure> {
     session.fleet.refuse_newer(Level::WORKFLOWS).await?;
     let Object::Volume(original) = session.fleet.get(Kind::Volume, name).await? else {
-        return Err(Failure::Local("the cluster answered with another kind".into()));
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let called = format!("{}/{}", copy.pool.as_ref().unwrap_or(&original.spec.pool), copy.name);
     let uid = original.metadata.uid.to_string();
@@ -301,14 +301,13 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
 
 async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArgs) -> Result<(), Failure> {
     let Object::Volume(volume) = session.fleet.get(Kind::Volume, name).await? else {
-        return Err(Failure::Local("the cluster answered with another kind".into()));
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let vm = holder(&volume, vm)?;
     let is_it = |disk: &Disk| disk.volume() == Some(&volume.metadata.name);
     if !vm::fetch(session, &vm).await?.spec.disks.iter().any(is_it) {
-        let problem = format!("no disk of VM {vm} is volume {name}");
-        let allowed =
-            "a VM with such a disk; what its guest or a snapshot still has is let go when that ends";
+        let problem = format!("volume {name} is not attached to VM {vm}");
+        let allowed = "a VM with this volume attached; a volume still held by its guest or a snapshot is released when that use ends";
         return Err(Invalid::new("--vm", problem, allowed).into());
     }
     let edit = |object: &mut Object| {
@@ -327,18 +326,20 @@ fn holder(volume: &Volume, typed: Option<String>) -> Result<String, Invalid> {
     match (typed, vms.as_slice()) {
         (Some(vm), _) => Ok(vm),
         (None, [only]) => Ok((*only).to_owned()),
-        (None, []) => {
-            Err(Invalid::new("volume detach", format!("no VM has volume {name}"), "a volume that a VM has"))
-        }
+        (None, []) => Err(Invalid::new(
+            "volume detach",
+            format!("volume {name} is not attached to any VM"),
+            "an attached volume",
+        )),
         (None, several) => {
-            let problem = format!("is missing, and several VMs have volume {name}");
+            let problem = format!("is required, because volume {name} is attached to several VMs");
             Err(Invalid::new("--vm", problem, several.join(", ")))
         }
     }
 }
 
 pub(super) fn size_mib(text: &str) -> Result<u64, String> {
-    size::mib(text).ok_or_else(|| format!("{text:?} is not a size in MiB, nor one with G or T"))
+    size::mib(text).ok_or_else(|| format!("{text:?} is not a size in MiB or with a G or T suffix"))
 }
 
 impl Columns for Volume {
@@ -403,7 +404,7 @@ mod tests {
         check(&["web"], None, Ok("web"));
         check(&["db", "web"], Some("db"), Ok("db"));
         check(&["db", "web"], None, Err("db, web"));
-        check(&[], None, Err("a volume that a VM has"));
+        check(&[], None, Err("an attached volume"));
     }
 
     /// A label that is set stands beside those that the volume has, unless it is the same.

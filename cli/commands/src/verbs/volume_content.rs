@@ -167,7 +167,7 @@ fn spec(args: &VolumeUploadArgs, file: ImageSpec, disk_mib: u64) -> Result<Volum
     if let Some(size_mib) = args.size.filter(|size_mib| *size_mib < disk_mib) {
         let problem =
             format!("{size_mib} MiB is less than the {disk_mib} MiB of the disk in {}", file.source);
-        return Err(Invalid::new("--size", problem, format!("{disk_mib} and more, or nothing")));
+        return Err(Invalid::new("--size", problem, format!("at least {disk_mib}, or omit it")));
     }
     let ImageSpec { format: said, sha256, size_bytes, source, .. } = file;
     let upload = Some(VolumeUpload { sha256, size_bytes, format: said.into(), source });
@@ -230,7 +230,7 @@ async fn call(
 ) -> Result<u64, Failure> {
     let ask = async |mut client: v1::fleet_client::FleetClient<_>| {
         let answers = client.upload_volume(tokio_stream::iter([asked.clone()])).await;
-        answers.map_err(|status| unless_older(status, "take volumes in"))
+        answers.map_err(|status| unless_older(status, "accept volume uploads"))
     };
     let answers = session.fleet.call(ask).await?;
     if let Some(made_bytes) = follow(answers, size_bytes, progress, received_bytes).await? {
@@ -242,7 +242,7 @@ async fn call(
     };
     let answers = session.fleet.call(send).await?;
     let made_bytes = follow(answers, size_bytes, progress, received_bytes).await?;
-    made_bytes.ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the connection ended too early").into())
+    made_bytes.ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the connection closed prematurely").into())
 }
 
 /// Handles one call to its end. Returns the size of the result. None: it is not complete.

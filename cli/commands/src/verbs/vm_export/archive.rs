@@ -84,7 +84,7 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            crate::output::remark(&format!("warning: {} is left: {error}", self.0.display()));
+            crate::output::remark(&format!("warning: {} was left behind: {error}", self.0.display()));
         }
     }
 }

@@ -50,7 +50,7 @@ impl<'a> SourceSnapshot<'a> {
         for object in fleet.select(listing::ask(Kind::Snapshot, &of_vm)?).await?.objects {
             if matches!(&object, Object::Snapshot(one) if one.spec.copy_before_write && one.status.backup.is_some())
             {
-                output::remark("waiting for the backup that is being made of the VM");
+                output::remark("waiting for the VM's running backup to finish");
                 wait::until(fleet, VM_WAIT, object, wait::gone).await?;
                 vm = self.settled(&vm).await?;
             }

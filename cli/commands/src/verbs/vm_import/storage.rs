@@ -50,7 +50,7 @@ impl Storage {
                     shared.iter().chain(&local).map(|pool| pool.metadata.name.as_str()).collect();
                 Err(Invalid::new(
                     "--pool",
-                    "is missing, and the cluster has several storage pools",
+                    "is required, because the cluster has several storage pools",
                     names.join(", "),
                 ))
             }

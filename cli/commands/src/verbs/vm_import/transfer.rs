@@ -51,7 +51,7 @@ pub(super) async fn survey(
             if let Some(bytes) = disk.size_bytes.filter(|bytes| *bytes >> 30 > has_bytes.div_ceil(1 << 30)) {
                 let (has, described) = (output::table::bytes(has_bytes), output::table::bytes(bytes));
                 output::remark(&format!(
-                    "warning: {} has a disk of {has}, not of {described} as described",
+                    "warning: {} contains a disk of {has}, but the descriptor says {described}",
                     survey.name()
                 ));
             }
@@ -78,8 +78,10 @@ async fn locate(
         let file = if let DiskData::Device(device) = &disk.data { source.device(device)? } else { 0 };
         match sources.iter_mut().find(|(earlier, _)| earlier.is_same(&source)) {
             Some((_, disks)) if disks.iter().any(|(_, earlier)| *earlier == file) => {
-                let allowed = "a file for each disk; those of the same name in folders that are named like their datastores";
-                return Err(Invalid::new(source.name(), "would be two disks of the VM", allowed).into());
+                let allowed = "a separate file for each disk; put files with the same name in folders named after their datastores";
+                return Err(
+                    Invalid::new(source.name(), "would be used for two of the VM's disks", allowed).into()
+                );
             }
             Some((_, disks)) => disks.push((disk.clone(), file)),
             None => sources.push((source, vec![(disk.clone(), file)])),
@@ -98,7 +100,7 @@ pub(super) fn on_thread<
 ) -> impl Future<Output = Result<T, Failure>> + use<T, F> {
     let ((sender, receiver), percent) = (oneshot::channel(), percent.clone());
     std::thread::spawn(move || drop(sender.send(work(&percent))));
-    async { Ok(receiver.await.map_err(|_| Failure::Local("reading the file has failed".to_owned()))??) }
+    async { Ok(receiver.await.map_err(|_| Failure::Local("reading the file failed".to_owned()))??) }
 }
 
 pub(super) async fn showing<T>(
@@ -178,7 +180,7 @@ pub(super) async fn complete<T>(
     let (produced, incomplete) = tokio::join!(produce, try_join_all(calls));
     let produced = produced?;
     if incomplete?.iter().any(Option::is_some) {
-        return Err(Fault::new(ErrorCode::Unavailable, "the connection ended too early").into());
+        return Err(Fault::new(ErrorCode::Unavailable, "the connection closed prematurely").into());
     }
     Ok(produced)
 }

@@ -51,7 +51,7 @@ pub(super) async fn upload(
         delete(session, &volumes).await;
     } else if !volumes.is_empty() {
         output::remark(&format!(
-            "the same command continues the import; `dunlin volume list -l {LABEL}={}` shows what is there",
+            "rerun the command to resume the import; `dunlin volume list -l {LABEL}={}` shows the volumes imported so far",
             plan.name
         ));
     }

@@ -101,7 +101,7 @@ impl<'a> BootWait<'a> {
         };
         let (vm, route) = self.retry(connect).await?;
         if matches!(&route, Route::Tunnel(tunnel) if tunnel.is_silent()) {
-            self.announce("it has sent no banner yet");
+            self.announce("it has not sent a banner yet");
         }
         Ok((vm, route))
     }
@@ -118,7 +118,7 @@ impl<'a> BootWait<'a> {
             if self.time_left().is_zero() {
                 let (name, seconds) = (self.name, self.limit.as_secs());
                 let message = format!(
-                    "the SSH server of VM {name} did not respond within {seconds} s: {}; `dunlin vm logs {name}` shows its boot",
+                    "the SSH server of VM {name} did not respond within {seconds} s: {}; `dunlin vm logs {name}` shows its boot output",
                     fault.message
                 );
                 return Err(Fault::new(fault.code, message).into());
