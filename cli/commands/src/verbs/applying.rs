@@ -353,7 +353,11 @@ fn refuse_pool(value: &Value) -> Result<(), Invalid> {
         return Ok(());
     }
     let allowed = "none; `dunlin image import NAME SOURCE --pool POOL` imports an image into a storage pool";
-    Err(Invalid::new("spec.pool", "the controllers keep an image that is made from a file or URL", allowed))
+    Err(Invalid::new(
+        "spec.pool",
+        "an image created from a file or URL is stored on the controllers",
+        allowed,
+    ))
 }
 
 #[cfg(test)]

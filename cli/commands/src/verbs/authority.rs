@@ -54,7 +54,7 @@ pub async fn run(session: &Session, verb: CaVerb) -> Result<(), Failure> {
             show(session.format, &found)
         }
         CaVerb::Revoke { identity } if identity.role() == Role::Host => {
-            let problem = "hosts are revoked by another command";
+            let problem = "hosts are revoked with a different command";
             Err(Invalid::new("IDENTITY", problem, "dunlin host revoke NAME").into())
         }
         CaVerb::Revoke { identity } => {

@@ -41,8 +41,8 @@ pub async fn run(session: &Session, args: &BackupArgs, check: Check) -> Result<(
     output::line(&format!("{}: {found}", args.file.display()))?;
     // `backup list` and `backup VM` are the first guesses for backups of VMs, and end here.
     output::remark(
-        "note: this file has the state of the cluster, with the authority's private key, and no disks; \
-         to back up VMs use `dunlin vm backup`, and to list their backups `dunlin vm backups`",
+        "note: this file contains the cluster state, including the CA's private key, but no disks; to \
+         back up VMs use `dunlin vm backup`, and to list their backups `dunlin vm backups`",
     );
     Ok(())
 }

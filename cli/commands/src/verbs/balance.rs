@@ -69,7 +69,7 @@ pub async fn run(session: &Session, verb: BalanceVerb) -> Result<(), Failure> {
 async fn apply(session: &Session, level: Option<u32>, consolidate: bool) -> Result<(), Failure> {
     let request = v1::ApplyBalanceRequest { idempotency_key: idempotency_key(), level, consolidate };
     let made = session.fleet.advise(async |mut client| client.apply_balance(request.clone()).await).await?;
-    let plan = made.plan.ok_or_else(|| Failure::Local("the cluster answered without a plan".into()))?;
+    let plan = made.plan.ok_or_else(|| Failure::Local("the cluster returned no plan".into()))?;
     output::advice::balance(session.format, &plan.try_into()?)?;
     if let (Format::Table | Format::Wide, count @ 1..) = (session.format, made.migrations.len()) {
         output::remark(&format!(

@@ -47,7 +47,7 @@ pub(super) async fn origin(
         Object::Snapshot(found) => {
             Ok((found.spec.vm_name, ClonedFrom::new(found.metadata.uid, disk.name.clone())))
         }
-        other => Err(Failure::Local(format!("the cluster answered with a {}", other.kind()))),
+        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
     }
 }
 

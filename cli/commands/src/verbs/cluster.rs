@@ -165,7 +165,7 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<(), Failure> {
         }
         ClusterVerb::Policy => {
             let Object::Cluster(cluster) = cluster else {
-                return Err(Failure::Local("the cluster answered with another kind".into()));
+                return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
             };
             policy(session.format, &cluster.spec)
         }
@@ -280,8 +280,8 @@ impl ClusterSetArgs {
         if given {
             return Ok(());
         }
-        let allowed = "one flag or more; `dunlin cluster set --help` lists them";
-        Err(Invalid::new("cluster set", "nothing to change was given", allowed))
+        let allowed = "at least one flag; `dunlin cluster set --help` lists them";
+        Err(Invalid::new("cluster set", "no changes were specified", allowed))
     }
 }
 
@@ -316,7 +316,7 @@ async fn found(session: &Session) -> Result<Baseline, Failure> {
 fn best(found: &Baseline) -> Result<&str, Invalid> {
     let none = || {
         let problem = "no host can run VMs with KVM, or the hosts have no CPU model in common";
-        Invalid::new("--cpu-baseline", problem, "a model's name, or none")
+        Invalid::new("--cpu-baseline", problem, "a model name, or none")
     };
     found.model.as_deref().ok_or_else(none)
 }

@@ -35,7 +35,7 @@ pub async fn interactive(session: &Session, vm: String) -> Result<(), Failure> {
     let (send, mut stream) = open(session, vm, ConsoleMode::Interactive, &Places::default()).await?;
     let terminal = RawTerminal::enter()?;
     if terminal.is_some() {
-        output::remark("connected; leave with Ctrl-]");
+        output::remark("connected; exit with Ctrl-]");
         // A raw terminal does not return to the first column at a line feed.
         let _ = std::io::stderr().write_all(b"\r");
     }

@@ -39,8 +39,7 @@ pub fn within(origin: &str, refusal: Invalid) -> Invalid {
 fn refuse_xml(text: &str, origin: &str) -> Result<(), Invalid> {
     let is_name = |c: char| c.is_ascii_alphabetic() || matches!(c, '?' | '!');
     if text.trim_start().strip_prefix('<').is_some_and(|rest| rest.starts_with(is_name)) {
-        let allowed =
-            "an object in YAML or JSON; a domain of libvirt is read by: dunlin vm create --xml FILE";
+        let allowed = "an object in YAML or JSON; for a libvirt domain, use: dunlin vm create --xml FILE";
         return Err(Invalid::new(origin, "is XML", allowed));
     }
     Ok(())

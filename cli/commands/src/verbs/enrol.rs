@@ -110,7 +110,7 @@ pub async fn join(args: JoinArgs, contexts: &Path) -> Result<(), Failure> {
     check_name(&args.context)?;
     let token: JoinToken = args.token.parse()?;
     if token.role != Role::Admin {
-        return Err(Invalid::new("--token", format!("it is {token}"), "a token for an admin").into());
+        return Err(Invalid::new("--token", format!("it is {token}"), "an admin token").into());
     }
     let endpoints: Vec<_> = args.endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, _>>()?;
     // Checked before the token is used up.

@@ -123,7 +123,7 @@ fn document(origin: String, value: Value, folder: PathBuf) -> Result<Document, I
     }
     let kind = dunlin_model::document::kind(&value).map_err(|e| within(&origin, e))?;
     if kind == Kind::Template {
-        let problem = "a file has the configuration of a template, and not its disks";
+        let problem = "a file holds only a template's configuration, not its disks";
         let allowed = "`dunlin template create NAME --vm VM`, which makes a template from a VM";
         return Err(Invalid::new(format!("{origin}: kind"), problem, allowed));
     }

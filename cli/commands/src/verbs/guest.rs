@@ -72,7 +72,7 @@ async fn ask(session: &Session, name: &str, question: GuestQuestion) -> Result<G
 }
 
 fn another(answer: &GuestAnswer) -> Failure {
-    Failure::Local(format!("unexpected answer from the cluster: {answer:?}"))
+    Failure::Local(format!("unexpected response from the cluster: {answer:?}"))
 }
 
 async fn ping(session: &Session, name: &str) -> Result<(), Failure> {

@@ -39,7 +39,7 @@ pub async fn run(session: &Session, verb: HaVerb) -> Result<(), Failure> {
             let until = Timestamp(Surroundings::at_this_moment().now.0 + for_s * 1_000);
             suspend(session, Some(until), &format!("has high availability suspended until {until}")).await
         }
-        HaVerb::Resume => suspend(session, None, "has high availability again").await,
+        HaVerb::Resume => suspend(session, None, "has high availability enabled again").await,
     }
 }
 

@@ -124,7 +124,6 @@ pub(super) async fn run(session: &Session, name: &str, act: Act) -> Result<(), F
 
 pub(super) fn read(file: &Path) -> Result<String, Failure> {
     let origin = file.display().to_string();
-    let unreadable =
-        |error: std::io::Error| Invalid::new(&origin, error.to_string(), "a file that can be read");
+    let unreadable = |error: std::io::Error| Invalid::new(&origin, error.to_string(), "a readable file");
     Ok(text::clean(std::fs::read(file).map_err(unreadable)?, &origin)?)
 }

@@ -64,7 +64,7 @@ pub(super) fn grants(texts: &[String]) -> Result<HostGrants, Invalid> {
             "drivers" => grants.drivers = true,
             "displays" => grants.displays = true,
             _ => {
-                let allowed = "drivers, displays, both with a comma between them, or none";
+                let allowed = "drivers, displays, both separated by a comma, or none";
                 return Err(Invalid::new("--grant", format!("{text:?} is not a grant"), allowed));
             }
         }

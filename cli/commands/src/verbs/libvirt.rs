@@ -75,7 +75,7 @@ pub(super) async fn run(session: &Session, verb: LibvirtVerb) -> Result<(), Fail
 }
 
 async fn uri(session: &Session, args: &UriArgs) -> Result<String, Failure> {
-    let older = |status| unless_older(status, "serve libvirt's clients");
+    let older = |status| unless_older(status, "serve libvirt clients");
     let v1::Listeners { host, tls_port, socket } = session
         .fleet
         .libvirt(async |mut client| client.get_listeners(v1::GetListenersRequest {}).await.map_err(older))

@@ -35,7 +35,9 @@ fn start_order(text: &str) -> Result<StartOrder, String> {
     let (order, delay_s) = text.split_once(",delay=").unwrap_or((&text, "0"));
     match (order.parse(), delay_s.strip_suffix('s').unwrap_or(delay_s).parse()) {
         (Ok(order), Ok(delay_s)) => Ok(StartOrder { order, delay_s }),
-        _ => Err("expected a whole number, and perhaps a delay in seconds, as in 2 or 2,delay=30".to_owned()),
+        _ => {
+            Err("expected a whole number and an optional delay in seconds, as in 2 or 2,delay=30".to_owned())
+        }
     }
 }
 

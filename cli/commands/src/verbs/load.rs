@@ -119,7 +119,7 @@ pub(super) async fn stats(session: &Session, kind: Kind, args: &StatsArgs) -> Re
     let points = history.points.iter().map(|point| (point.at.to_string(), point.load)).chain(now);
     let rows: Vec<_> = points.map(|(time, load)| [vec![time], cells(shown, &load)].concat()).collect();
     if rows.is_empty() {
-        return output::line("nothing was measured in this time");
+        return output::line("no data for this period");
     }
     output::line(columns(&[&["TIME"], heads(shown)].concat(), rows).trim_end())
 }

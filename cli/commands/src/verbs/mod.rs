@@ -131,7 +131,7 @@ pub fn open(
 ) -> Result<Session, Failure> {
     let endpoints = match (typed, context, around.endpoint.as_deref()) {
         ([_, ..], Some(context), _) => {
-            let problem = format!("{context:?} is given together with --endpoint");
+            let problem = format!("{context:?} cannot be combined with --endpoint");
             return Err(Invalid::new("--context", problem, "only one of the two").into());
         }
         ([_, ..], None, _) => typed.to_vec(),

@@ -81,7 +81,7 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
             if flags.changes_leases()
                 && matches!(&changed, Object::Network(network) if network.status.nics > 0)
             {
-                output::remark("running guests learn of this with their next lease, within ten minutes");
+                output::remark("running guests pick this up at their next DHCP renewal, within ten minutes");
             }
             output::done(session.format, "changed", &changed)
         }
@@ -106,7 +106,7 @@ pub async fn create(fleet: &Fleet, name: Name, spec: NetworkSpec) -> Result<Netw
         tokio::time::sleep(REPORT_INTERVAL).await;
         object = fleet.get(Kind::Network, network.metadata.name.as_str()).await?;
     }
-    Err(Failure::Local("the cluster answered with another kind".into()))
+    Err(Failure::Local("the cluster returned an object of the wrong kind".into()))
 }
 
 /// Each problem and warning once, with its hosts.

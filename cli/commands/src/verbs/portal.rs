@@ -47,7 +47,7 @@ pub(super) async fn run(session: &Session, args: &PortalArgs) -> Result<(), Fail
         Format::Json | Format::Yaml => output::value(session.format, &json!({"url": url}))?,
         Format::Table | Format::Wide => output::line(&url)?,
     }
-    output::remark("the link logs one browser in; the portal stays open until you press Ctrl-C");
+    output::remark("the link can be used to log in once; the portal stays open until you press Ctrl-C");
     if args.no_browser || open_browser(&url).is_err() {
         output::remark("open it in a browser; from another machine, forward its port with `ssh -L`");
     }
@@ -56,7 +56,8 @@ pub(super) async fn run(session: &Session, args: &PortalArgs) -> Result<(), Fail
 
 fn secret() -> Result<String, Failure> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|e| Failure::Local(format!("there are no random numbers: {e}")))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|e| Failure::Local(format!("cannot generate random numbers: {e}")))?;
     Ok(dunlin_model::hex::encode(&bytes))
 }
 

@@ -31,7 +31,7 @@ pub fn rule(text: &str) -> Result<Rule, Invalid> {
                 let weight = number.parse().map_err(|_| refuse(format!("{number:?} is not a weight")))?;
                 rule.weight = Some(weight);
             }
-            _ => return Err(refuse(format!("{part:?} is not known in {text:?}"))),
+            _ => return Err(refuse(format!("unknown option {part:?} in {text:?}"))),
         }
     }
     Ok(rule)

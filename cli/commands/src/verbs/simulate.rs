@@ -140,7 +140,7 @@ fn ganeti(args: &SimulateArgs, text: &str, format: Format) -> Result<(), Failure
         match known.bound(group) {
             0 => {}
             bound => output::remark(&format!(
-                "group {name}: {bound} instances are not moved, because their disks are on one node alone"
+                "group {name}: {bound} instances are not moved, because their disks are on a single node"
             )),
         }
         told.push(json!({
@@ -149,7 +149,7 @@ fn ganeti(args: &SimulateArgs, text: &str, format: Format) -> Result<(), Failure
         known = apply(&known, &plan);
     }
     for tag in known.unread_tags() {
-        output::remark(&format!("the tag {tag} is not followed: Ganeti's own tools count and plan with it"));
+        output::remark(&format!("the tag {tag} is ignored: Ganeti's own tools take it into account"));
     }
     if let Some(path) = &args.write {
         std::fs::write(path, known.write()).map_err(Failure::io(format!("writing {}", path.display())))?;
@@ -261,7 +261,7 @@ fn load(
         rules.push((name, simulate_load::rule(name)?));
     }
     let Some(sizes) = &args.vms else {
-        return Err(Invalid::new("--vms", "is missing", "the sizes of the VMs of this load").into());
+        return Err(Invalid::new("--vms", "is missing", "the VM sizes for this load trace").into());
     };
     let known = read_table(sizes)?;
     let trace = LoadTrace::read((&told(sizes), &known), (&told(path), samples)).map_err(bad)?;

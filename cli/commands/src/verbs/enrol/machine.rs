@@ -86,7 +86,7 @@ impl Admission {
             let advice = match fault.code {
                 ErrorCode::Unauthenticated => "; create another with `dunlin token create --for`",
                 ErrorCode::InvalidArgument => {
-                    "; controllers before release 0.4 choose no number: upgrade them"
+                    "; controllers before release 0.4 cannot assign controller IDs: upgrade them"
                 }
                 _ => "",
             };
@@ -94,7 +94,7 @@ impl Admission {
         })?;
         match credentials.identity.parse()? {
             Identity::Controller(id) => Ok(Self { id, credentials }),
-            other => Err(Failure::Local(format!("the cluster has sent the certificate of {other}"))),
+            other => Err(Failure::Local(format!("the cluster sent the certificate of {other}"))),
         }
     }
 

@@ -38,7 +38,7 @@ impl Guard {
     pub(super) fn judge(&self, path: &str, headers: &HeaderMap) -> Verdict {
         let host = headers.get(HOST).map(|host| [b"http://", host.as_bytes()].concat());
         if headers.get(ORIGIN).is_some_and(|origin| Some(origin.as_bytes()) != host.as_deref()) {
-            return Verdict::Refuse("The request comes from a page of another origin.");
+            return Verdict::Refuse("The request comes from a different origin.");
         }
         let mut cookies =
             headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
