@@ -76,7 +76,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         return output::line(&format!("{} is intact: {}", args.file.display(), described(&head)));
     };
     if member.id.0 == 0 {
-        return Err(Invalid::new("--member", "0 is not the ID of a controller", "1 and up").into());
+        return Err(Invalid::new("--member", "0 is not a valid controller ID", "1 and up").into());
     }
     let target = backup::Target {
         id: member.id,

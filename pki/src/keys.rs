@@ -53,7 +53,7 @@ impl PublicKey {
         if bytes.len() == PUBLIC_KEY_BYTES && bytes[0] == UNCOMPRESSED {
             return Ok(Self(bytes.to_vec()));
         }
-        let allowed = format!("an uncompressed point of P-256: {PUBLIC_KEY_BYTES} bytes beginning with 4");
+        let allowed = format!("an uncompressed P-256 point: {PUBLIC_KEY_BYTES} bytes beginning with 4");
         Err(Invalid::new("public_key", format!("{} bytes are not a public key", bytes.len()), allowed))
     }
 

@@ -49,7 +49,7 @@ pub use verify::{Refusal, Usage, Verified, fingerprint, pem_certificates, to_pem
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The library that makes certificates refused.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// A key or certificate cannot be read.
     #[error("{what} cannot be read: {problem}")]

@@ -32,7 +32,7 @@ impl OutsideTrust {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(pinned.iter().cloned());
             WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().map_err(|_| {
-                PkiError::Unreadable { what: "ca", problem: "it has no certificate in PEM".to_owned() }
+                PkiError::Unreadable { what: "ca", problem: "it has no PEM certificate".to_owned() }
             })?
         };
         Ok(Self { pinned, authorities, algorithms: provider().signature_verification_algorithms })

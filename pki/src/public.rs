@@ -90,7 +90,7 @@ fn load(files: &PublicFiles) -> Result<Loaded, PkiError> {
     let no_chain =
         |problem: &dyn std::fmt::Display| unreadable("the public certificate", &files.chain, problem);
     let chain = pem_certificates(&std::fs::read_to_string(&files.chain).map_err(|e| no_chain(&e))?)?;
-    let leaf = chain.first().ok_or_else(|| no_chain(&"it has no certificate in PEM"))?.clone();
+    let leaf = chain.first().ok_or_else(|| no_chain(&"it has no PEM certificate"))?.clone();
     let key = PrivateKeyDer::from_pem_file(&files.key);
     let key = key.map_err(|e| unreadable("the key of the public certificate", &files.key, &e))?;
     let mut config = ServerConfig::builder_with_provider(provider())

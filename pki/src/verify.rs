@@ -45,7 +45,7 @@ pub struct Verified {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// None was shown.
-    #[error("no certificate was shown")]
+    #[error("no certificate was presented")]
     Missing,
     /// It cannot be read, or does not look like those of a cluster.
     #[error("the certificate cannot be read: {0}")]
@@ -60,7 +60,7 @@ pub enum Refusal {
     #[error("the certificate is not valid for this use")]
     Usage,
     /// It has no identity that can be read.
-    #[error("the certificate has no identity of a cluster")]
+    #[error("the certificate has no cluster identity")]
     Nameless,
     /// It was revoked.
     #[error("the certificate of {0} was revoked")]

@@ -86,7 +86,7 @@ pub fn check_name(name: &str) -> Result<(), Invalid> {
     let strange = |c: char| c.is_whitespace() || c.is_control() || c == '/';
     // `NAME-ca.pem` contains the authorities of the context NAME.
     if name.is_empty() || name.starts_with('.') || name.ends_with("-ca") || name.chars().any(strange) {
-        let problem = format!("{name:?} is not a name for a context");
+        let problem = format!("{name:?} is not a valid context name");
         return Err(Invalid::new(
             "NAME",
             problem,

@@ -4,7 +4,7 @@ use dunlin_model::{ErrorCode, Fault};
 use dunlin_proto::is_unknown_call;
 
 /// The message for the user.
-const UNKNOWN: &str = "the controller has an older release, which does not know this request: upgrade it";
+const UNKNOWN: &str = "the controller has an older release, which does not support this request: upgrade it";
 
 /// The error with a helpful message if it comes from an older release, and otherwise unchanged.
 pub(crate) fn explained(fault: Fault, status: &tonic::Status) -> Fault {

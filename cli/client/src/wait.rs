@@ -164,7 +164,7 @@ fn why(vm: &Vm) -> String {
 }
 
 fn wrong_kind(object: &Object) -> Verdict {
-    Verdict::Missed(format!("the cluster answered with a {}", object.kind()))
+    Verdict::Missed(format!("the cluster returned a {}", object.kind()))
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ pub fn on_off(text: &str) -> Result<bool, String> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),
-        _ => Err(format!("{text:?} is neither; allowed: on and off")),
+        _ => Err(format!("{text:?} is not valid; allowed: on or off")),
     }
 }
 

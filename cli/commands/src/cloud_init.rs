@@ -29,7 +29,7 @@ const IN_BASE64: [&str; 5] = ["I2", "I3", "Iy", "Q29udGVudC", "H4sI"];
 const FORMATS: &str =
     "a first line with #cloud-config, #!, #include or ## template: jinja, or a MIME document";
 /// Required contents of a network configuration.
-const NETWORKS: &str = "YAML with `version: 2` and `ethernets:`, or with `version: 1` and a list `config:`";
+const NETWORKS: &str = "YAML with `version: 2` and `ethernets:`, or with `version: 1` and a `config:` list";
 /// Beginning of a gzip file.
 const GZIP: &[u8] = b"\x1f\x8b";
 /// A document is MIME if it states a MIME version within this many bytes.
@@ -70,7 +70,11 @@ pub fn read_ssh_keys(flag: &str, files: &[PathBuf]) -> Result<Vec<SshKey>, Inval
         let name = file.to_string_lossy();
         // A key in place of a file's name must not be repeated as a file that does not exist.
         if name.contains('\n') || name.contains(" AAAA") {
-            return Err(Invalid::new(flag, "is the text of a key", "the name of a file with public keys"));
+            return Err(Invalid::new(
+                flag,
+                "is a key, not a file name",
+                "the name of a file with public keys",
+            ));
         }
         for key in SshKey::read_all(&format!("{flag}: {name}"), &read(flag, file, SSH_KEYS_BYTES_MAX)?)? {
             if !keys.contains(&key) {
@@ -88,7 +92,7 @@ fn unpack(file: &Path, take: &dyn Fn(&mut dyn Read) -> io::Result<Vec<u8>>) -> i
     let bytes = gzip.stdout.take().map_or(Ok(Vec::new()), |mut printed| take(&mut printed));
     // If this side stops reading, the program is killed by a signal and has no exit status.
     match gzip.wait()?.code() {
-        Some(1) => Err(io::Error::other("it is damaged or cut off")),
+        Some(1) => Err(io::Error::other("it is damaged or truncated")),
         _ => bytes,
     }
 }
@@ -149,7 +153,7 @@ fn user_data(text: &str) -> Result<&str, Invalid> {
     };
     if head.starts_with(TEMPLATE) && !data.lines().skip(1).any(has_format) {
         return Err(refuse(
-            "is a template of nothing that cloud-init knows: line 2 has to be #cloud-config".to_owned(),
+            "is a template of a type unknown to cloud-init: line 2 must be #cloud-config".to_owned(),
         ));
     }
     // Formats with a dash after this word, such as archives, are lists or patches.
@@ -185,17 +189,17 @@ fn network_config(text: &str) -> Result<(), Invalid> {
     // netplan puts everything below a field `network`.
     let config = whole.get("network").unwrap_or(&whole);
     if let Some(mac) = text.lines().find_map(numeric_mac) {
-        return refuse(format!("has {mac} without quotes, which cloud-init takes for a number"));
+        return refuse(format!("has {mac} without quotes, which cloud-init reads as a number"));
     }
     let Some(sections) = config.as_object() else { return refuse("has no fields".to_owned()) };
     if config.get("config").and_then(Value::as_str) == Some("disabled") {
         return Ok(());
     }
     match config.get("version") {
-        None => refuse("says no version".to_owned()),
+        None => refuse("specifies no version".to_owned()),
         Some(version) if version.as_u64() == Some(1) => match config.get("config") {
             Some(Value::Array(_)) => Ok(()),
-            _ => refuse("has version 1 and no list `config:`".to_owned()),
+            _ => refuse("has version 1 but no `config:` list".to_owned()),
         },
         Some(version) if version.as_u64() == Some(2) => {
             let is_empty = |(name, section): &(&String, &Value)| {
@@ -271,7 +275,7 @@ mod tests {
         check("Content-Type: multipart/mixed\n\n", "begins with \"Content-Type");
         check("#cloud-config\nusers:\n\t- name: ada\n", "line 3 is indented with a tab");
         check("#cloud-config\nhello\n", "cannot be read as YAML");
-        check("## template: jinja\nusers: []\n", "line 2 has to be #cloud-config");
+        check("## template: jinja\nusers: []\n", "line 2 must be #cloud-config");
         check("I2Nsb3VkLWNvbmZpZwp1c2VyczogW10K\n", "`base64 -d` decodes it");
     }
 
@@ -289,7 +293,7 @@ mod tests {
         std::fs::write(&file, "#cloud-config\n").unwrap();
         let packed = Command::new("gzip").arg("-c").arg(&file).output().unwrap().stdout;
         assert_eq!(saved(&packed, 100), Ok("#cloud-config\n".to_owned()));
-        assert!(saved(&packed[..packed.len() - 9], 100).unwrap_err().contains("damaged or cut off"));
+        assert!(saved(&packed[..packed.len() - 9], 100).unwrap_err().contains("damaged or truncated"));
     }
 
     /// A network configuration has one of two formats, with or without a field `network` around it.
@@ -317,12 +321,12 @@ mod tests {
         check("auto eth0\niface eth0 inet dhcp\n", "has no fields");
         check("version: 2\nethernets:\n\teth0: {dhcp4: true}\n", "line 3 is indented with a tab");
         check("version: 2\nethernets:\neth0: {dhcp4: true}\n", "has nothing below `ethernets:`");
-        check("ethernets: {eth0: {dhcp4: true}}\n", "says no version");
+        check("ethernets: {eth0: {dhcp4: true}}\n", "specifies no version");
         let mac = "version: 2\nethernets: {a: {match: {macaddress: 52:54:00:12:34:56}}}\n";
         check(mac, "has 52:54:00:12:34:56 without quotes");
         check(&mac.replace("{macaddress: 52", "{macaddress: 92"), "has 92:54:00:12:34:56 without quotes");
         check("version: 3\n", "has version 3");
-        check("version: 1\n", "no list `config:`");
+        check("version: 1\n", "no `config:` list");
     }
 
     /// In a document with only some fields, only these are checked.

@@ -64,13 +64,13 @@ impl Download {
             return Ok(true);
         }
         if !is_hash(sha256) || offset > 0 {
-            return Err(Failure::Local("the controller sends something else than was asked for".to_owned()));
+            return Err(Failure::Local("the controller sent data that was not requested".to_owned()));
         }
         let before = self.here.take();
         self.here = Some(match &self.target {
             None if before.as_ref().is_some_and(|before| before.bytes > 0) => {
                 let why =
-                    "the copy was made anew after a part of it was written to standard output; start again";
+                    "the copy was recreated after part of it was written to standard output; start again";
                 return Err(Failure::Local(why.to_owned()));
             }
             None => Here::on_stdout(sha256)?,
@@ -89,7 +89,7 @@ impl Download {
     /// Appends data.
     pub fn write(&mut self, data: &[u8]) -> Result<(), Failure> {
         let Some(here) = &mut self.here else {
-            return Err(Failure::Local("the controller sends data of no file".to_owned()));
+            return Err(Failure::Local("the controller sent data without identifying the file".to_owned()));
         };
         here.file.write_all(data).map_err(Failure::io(format!("writing {}", here.place())))?;
         here.hash.update(data);

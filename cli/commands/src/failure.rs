@@ -94,8 +94,8 @@ fn advised(error: &ContextError) -> String {
 
 /// The error for users without an identity. Without a trusted authority no connection is tried.
 fn nobody() -> Fault {
-    let message = "you have no certificate or login for these controllers: create a context with `dunlin context join NAME URL... --token TOKEN`, \
-                   log in with `dunlin login USER --controller URL --authority FINGERPRINT`, or run `dunlin admin enroll --data-dir DIR` on the machine of a controller";
+    let message = "you have no certificate or login for these controllers: create a context with `dunlin context join NAME URL... --token TOKEN`, log in with `dunlin \
+                   login USER --controller URL --authority FINGERPRINT`, or run `dunlin admin enroll --data-dir DIR` on a controller machine";
     Fault::new(ErrorCode::Unauthenticated, message)
 }
 

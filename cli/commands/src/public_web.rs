@@ -18,7 +18,7 @@ const REDIRECTS_MAX: usize = 10;
 #[derive(Debug, Error)]
 pub(super) enum Closed {
     /// This address is not public.
-    #[error("{0} is not on the public internet: add --trust, if this machine may fetch it")]
+    #[error("{0} is not on the public internet: add --trust to let this machine fetch it")]
     Private(String),
     /// There were more than [`REDIRECTS_MAX`] redirects.
     #[error("too many redirects")]

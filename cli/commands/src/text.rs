@@ -14,8 +14,8 @@ use dunlin_model::Invalid;
 /// Files that contain a text in another format: how they begin, what they are, and what to give instead.
 const NO_TEXT: [(&[u8], &str, &str); 3] = [
     (b"\x1f\x8b", "is compressed with gzip", "the text itself, as `gzip -dc FILE` prints it"),
-    (b"PK\x03\x04", "is a zip file, as spreadsheets save their workbooks", "the table, saved as CSV"),
-    (b"\xd0\xcf\x11\xe0", "is a workbook of a spreadsheet", "the table, saved as CSV"),
+    (b"PK\x03\x04", "is a zip file, possibly a spreadsheet workbook", "the table, saved as CSV"),
+    (b"\xd0\xcf\x11\xe0", "is a spreadsheet workbook", "the table, saved as CSV"),
 ];
 
 /// Encodings that can be read.
@@ -56,7 +56,8 @@ fn utf8(bytes: Vec<u8>, origin: &str) -> Result<String, Invalid> {
         let byte = wrong.first().copied().unwrap_or_default();
         let problem = format!("is not UTF-8: line {line} has the byte 0x{byte:02x}");
         // Excel saves "CSV" in this encoding in Western Europe.
-        let allowed = "text saved as UTF-8; `iconv -f WINDOWS-1252 -t UTF-8 FILE` prints Western text so";
+        let allowed =
+            "text saved as UTF-8; `iconv -f WINDOWS-1252 -t UTF-8 FILE` converts Western European text";
         Err(Invalid::new(origin, problem, allowed))
     })
 }
@@ -67,7 +68,11 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16, origin: &str) -> Result<String,
     let text: Result<String, _> = char::decode_utf16(pairs.map(|pair| unit([pair[0], pair[1]]))).collect();
     match text {
         Ok(text) if !is_cut => Ok(text),
-        _ => Err(Invalid::new(origin, "is damaged: it begins as UTF-16 and does not go on so", ENCODINGS)),
+        _ => Err(Invalid::new(
+            origin,
+            "is damaged: it starts as UTF-16, but the rest is not valid UTF-16",
+            ENCODINGS,
+        )),
     }
 }
 
@@ -113,10 +118,10 @@ pub fn yaml_problem(error: &serde_norway::Error, text: &str) -> String {
     let is_json = first.is_some_and(|(line, _)| line.trim_start().starts_with(JSON));
     let cause = match first {
         Some((line, number)) if line.starts_with("```") => {
-            Some(format!("line {number} is a fence of Markdown, and no part of the text"))
+            Some(format!("line {number} is a Markdown code fence, not part of the text"))
         }
         Some((line, number)) if line.starts_with("//") => {
-            Some(format!("line {number} begins with //, and comments begin with #"))
+            Some(format!("line {number} begins with //, but comments begin with #"))
         }
         _ if is_json => None,
         _ => {
@@ -134,12 +139,12 @@ fn unseen(line: &str) -> Option<String> {
         other => format!("the character U+{:04X}", u32::from(other)),
     };
     if let Some(found) = line.chars().take_while(|c| c.is_whitespace()).find(strange) {
-        return Some(format!("is indented with {}, and YAML takes only spaces", told(found)));
+        return Some(format!("is indented with {}, but YAML allows only spaces", told(found)));
     }
     let behind = line.split(':').skip(1).filter_map(|rest| rest.chars().next());
     // In this place YAML accepts a tab too.
     let found = behind.filter(|c| *c != '\t').find(strange)?;
-    Some(format!("has {} behind a colon, and YAML takes only a space", told(found)))
+    Some(format!("has {} after a colon, but YAML allows only a space", told(found)))
 }
 
 #[cfg(test)]
@@ -204,15 +209,15 @@ mod tests {
             yaml_problem(&error, text)
         };
         assert!(
-            problem("a:\n\tb: 1\n").ends_with("line 2 is indented with a tab, and YAML takes only spaces")
+            problem("a:\n\tb: 1\n").ends_with("line 2 is indented with a tab, but YAML allows only spaces")
         );
         assert!(
             problem("a:\n  b: 1\n\u{a0} c: 1\n  d: 1\n")
                 .contains("line 3 is indented with the character U+00A0")
         );
         assert!(!problem("{\n\t\"a\": 1").contains("tab"));
-        assert!(problem("a:\u{a0}1\nb: 1\n").contains("line 1 has the character U+00A0 behind a colon"));
-        assert!(problem("\n```yaml\na: 1\n```\n").contains("line 2 is a fence of Markdown"));
+        assert!(problem("a:\u{a0}1\nb: 1\n").contains("line 1 has the character U+00A0 after a colon"));
+        assert!(problem("\n```yaml\na: 1\n```\n").contains("line 2 is a Markdown code fence"));
         assert!(problem("// 2026\n{\"a\": 1}").contains("comments begin with #"));
     }
 }

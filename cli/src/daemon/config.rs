@@ -78,7 +78,7 @@ pub(crate) fn own_member(args: &DaemonArgs) -> Result<MemberArg, Invalid> {
         return Err(Invalid::new("--member", problem, "one for every controller"));
     }
     if args.join && args.members.len() > 1 {
-        let problem = "names other controllers, which --join finds by itself";
+        let problem = "names other controllers, which --join discovers automatically";
         return Err(Invalid::new("--member", problem, "only this controller"));
     }
     Ok(me.clone())
@@ -119,7 +119,7 @@ fn network((name, kind): &(String, String)) -> Result<(Name, Network), Invalid> 
         _ => {
             return Err(Invalid::new(
                 "--network",
-                format!("{kind:?} is not a kind of network"),
+                format!("{kind:?} is not a network type"),
                 "user or bridge:INTERFACE",
             ));
         }

@@ -241,15 +241,15 @@ fn remark_difference(known: &FleetRecord, args: &UpArgs, dir: &Path) {
     let renamed = args.save_as.as_ref().is_some_and(|name| *name != known.context);
     if renamed || (controllers, hosts, port) != (args.controllers, args.hosts, args.port) {
         output::remark(&format!(
-            "{} already has a cluster of {controllers} controllers and {hosts} hosts, from port {port} on, in the context {}: it is started unchanged; \
-             for a different one, run `dunlin down` first or give another --dir",
+            "{} already has a cluster of {controllers} controllers and {hosts} hosts, starting at port {port}, in the context {}: it is started \
+             unchanged; for a different one, run `dunlin down` first or give another --dir",
             dir.display(),
             known.context
         ));
     }
     if args.isolated && known.has_way_out {
         output::remark(
-            "this cluster was created without --isolated, and keeps its way out until `dunlin down`",
+            "this cluster was created without --isolated, and keeps its external connectivity until `dunlin down`",
         );
     }
 }
@@ -262,7 +262,7 @@ fn plan(args: &UpArgs, dir: &Path) -> Result<FleetRecord, Failure> {
     let namespaces = root && args.namespaces != Namespaces::Never;
     if args.isolated && !namespaces {
         output::remark(
-            "--isolated needs namespaces: guests behind the hypervisor's NAT reach what this machine reaches",
+            "--isolated needs namespaces: guests behind the hypervisor's NAT can reach anything this machine can",
         );
     }
     // Without namespaces, no network is changed.

@@ -18,7 +18,7 @@ pub(crate) async fn create_default_network(fleet: &Fleet, subnet: Subnet) -> Res
         hosts.values().find(|host| !["", HostNetwork::UNREPORTED].contains(&host.problem.as_str()))
     {
         fleet.delete(Kind::Network, DEFAULT_NETWORK, false, &idempotency_key()).await?;
-        output::remark(&format!("guests on the network default will not reach each other: {}", host.problem));
+        output::remark(&format!("guests on the default network will not reach each other: {}", host.problem));
         return Ok(false);
     }
     Ok(true)

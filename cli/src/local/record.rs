@@ -52,9 +52,8 @@ impl FleetRecord {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(Failure::Io { what: format!("reading {}", path.display()), source }),
         };
-        let record: Self = serde_json::from_slice(&text).map_err(|e| {
-            Failure::Local(format!("{} is not a valid record of a cluster: {e}", path.display()))
-        })?;
+        let record: Self = serde_json::from_slice(&text)
+            .map_err(|e| Failure::Local(format!("{} is not a valid cluster record: {e}", path.display())))?;
         if record.version != VERSION {
             return Err(Failure::Local(format!(
                 "{} was written by another version of Dunlin",

@@ -14,7 +14,7 @@ pub(super) fn choose(asked: Option<&str>, routes: &str) -> Result<String, Invali
         Invalid::new(
             "--subnet",
             problem,
-            format!("the first three numbers of a free /24 network, as in {free}"),
+            format!("the first three octets of a free /24 network, as in {free}"),
         )
     };
     let Some(asked) = asked else {
@@ -23,7 +23,7 @@ pub(super) fn choose(asked: Option<&str>, routes: &str) -> Result<String, Invali
     };
     let numbers: Vec<_> = asked.split('.').map(str::parse::<u8>).collect();
     if numbers.len() != 3 || numbers.iter().any(Result::is_err) {
-        return Err(refuse(format!("{asked:?} is not three numbers")));
+        return Err(refuse(format!("{asked:?} is not three octets")));
     }
     match holder(asked, routes) {
         None => Ok(asked.to_owned()),

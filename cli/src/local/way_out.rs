@@ -19,7 +19,9 @@ pub(super) async fn open(plan: &FleetRecord, dir: &Path) -> Result<Option<Daemon
     match router(plan)?.set_up().await {
         Ok(chains) => chains.iter().for_each(|chain| output::remark(&firewall_advice(chain, &plan.bridge()))),
         Err(error) => {
-            output::remark(&format!("guests will reach nothing beyond this machine: {error}"));
+            output::remark(&format!(
+                "guests will not be able to reach anything beyond this machine: {error}"
+            ));
             return Ok(None);
         }
     }
@@ -39,8 +41,8 @@ pub(super) async fn close(plan: &FleetRecord) -> Result<(), Failure> {
 /// The work of the daemon with this folder.
 pub(crate) async fn keep_open(folder: &Path) -> Result<(), Failure> {
     let plan = folder.parent().map(FleetRecord::read).transpose()?.flatten().filter(|plan| plan.has_way_out);
-    let plan =
-        plan.ok_or_else(|| Failure::Local(format!("{} is in no cluster with NAT", folder.display())))?;
+    let plan = plan
+        .ok_or_else(|| Failure::Local(format!("{} is not part of a cluster with NAT", folder.display())))?;
     router(&plan)?.run().await.map_err(|error| Failure::Local(error.to_string()))
 }
 

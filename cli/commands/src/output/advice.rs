@@ -173,7 +173,7 @@ pub fn balance(format: Format, plan: &BalancePlan) -> Result<(), Failure> {
         }
         if !plan.moves.is_empty() {
             let change = pain(plan.pain_before_milli, plan.pain_after_milli);
-            let _ = writeln!(text, "overload of the hosts: {change} CPUs\n");
+            let _ = writeln!(text, "host overload: {change} CPUs\n");
             text.push_str(&moves(&plan.moves));
         }
         let row = |host: &dunlin_model::advice::HostLoad| {

@@ -152,7 +152,7 @@ fn shared(vm: &str, same: &SameMac) -> String {
     let other = match &same.vm {
         Some(other) if other.as_str() == vm => "used by another card of this VM".to_owned(),
         Some(other) => format!("used by vm {other}"),
-        None => "used by a VM of another project".to_owned(),
+        None => "used by a VM in another project".to_owned(),
     };
     format!(
         "warning: the MAC address {} of vm {vm} is also {other} on the network {}",

@@ -93,7 +93,7 @@ impl<'de> DeserializeSeed<'de> for Typed<'_> {
             (Yaml::Bool(_) | Yaml::Number(_), Place::Within(shape)) if shape.is_text() => {
                 let written = String::deserialize(deserializer)?;
                 if written.len() > NUMBER_BYTES_MAX {
-                    return Err(de::Error::custom("a text of so many digits needs quotes"));
+                    return Err(de::Error::custom("a string with this many digits must be quoted"));
                 }
                 Ok(written.into())
             }
