@@ -41,7 +41,7 @@ def test_an_iso_of_a_host_needs_no_pool(virsh):
     assert show("vm", "fresh")["status"]["phase"] == "Running"
     assert str(iso) in virsh("domblklist fresh")
     assert "1.00 MiB" in virsh(f"vol-info '{iso}'")
-    assert "file of a host" in virsh.refusal(f"vol-delete '{iso}'")
+    assert "file on a host" in virsh.refusal(f"vol-delete '{iso}'")
     assert list(iso.parent.iterdir()) == [iso]
     virsh.refusal(f"vol-info '{iso.parent}/other.iso'")
     Virsh(run("dunlin libvirt uri", DUNLIN_API_TOKEN=member("shop"))).refusal(f"vol-info '{iso}'")

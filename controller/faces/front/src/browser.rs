@@ -44,7 +44,7 @@ pub(super) fn refuse_foreign(request: &Request) -> Result<(), Fault> {
     if only_reads || browser_agrees || is_ours {
         return Ok(());
     }
-    Err(Fault::new(ErrorCode::Forbidden, "the request comes from a page of another origin; nothing was done"))
+    Err(Fault::new(ErrorCode::Forbidden, "the request comes from a different origin; nothing was done"))
 }
 
 #[cfg(test)]

@@ -148,7 +148,7 @@ writes! {
 /// The object in a request, still as a message of its kind. It is converted separately, so that an error names its field as in YAML.
 fn chosen(object: Option<v1::Object>) -> Result<Choice, Invalid> {
     let choice = object.and_then(|object| object.choice);
-    choice.ok_or_else(|| Invalid::new("object", "is missing", "an object of some kind"))
+    choice.ok_or_else(|| Invalid::new("object", "is missing", "an object with a kind"))
 }
 
 /// Reads a migration. It may have the name or the uid of its VM, and needs no name of its own.

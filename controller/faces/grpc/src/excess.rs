@@ -52,7 +52,7 @@ async fn checked(body: Body) -> Result<Vec<u8>, Status> {
     }
     if has_excess(&bytes) {
         return Err(Status::out_of_range(format!(
-            "the request has too many fields: the limit is {DIRECT_FIELDS_MAX} in one message, and {FIELDS_MAX} in all"
+            "the request has too many fields: the limit is {DIRECT_FIELDS_MAX} in one message, and {FIELDS_MAX} in total"
         )));
     }
     Ok(bytes)

@@ -210,7 +210,7 @@ impl Api {
 fn vm(object: v1::Object) -> Result<Vm, Invalid> {
     match object.choice {
         Some(Choice::Vm(vm)) => vm.try_into(),
-        _ => Err(Invalid::new("kind", "only VMs can be created several at a time", "Vm")),
+        _ => Err(Invalid::new("kind", "only VMs can be created in batches", "Vm")),
     }
 }
 

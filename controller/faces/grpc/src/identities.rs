@@ -107,7 +107,7 @@ impl Identities for Holders {
 
 /// The holder of the certificate that was shown. The gate lets nobody else call the methods that need one.
 fn peer<T>(request: &Request<T>) -> Result<Peer, Fault> {
-    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was shown");
+    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was presented");
     request.extensions().get::<Peer>().cloned().ok_or_else(missing)
 }
 

@@ -160,7 +160,7 @@ impl Others for Peers {
         let mut request = Request::new(v1::DownloadSnapshotDiskRequest::of(asked.clone()));
         mark(call, request.metadata_mut());
         let answer = fleet(self.own_channel(endpoint)?).download_snapshot_disk(request).await;
-        let answer = answer.map_err(|status| unless_older(&status, "read disks of snapshots out"))?;
+        let answer = answer.map_err(|status| unless_older(&status, "export snapshot disks"))?;
         let parts = answer.into_inner().map(|chunk| chunk.map(DiskPart::of).or_fault());
         Ok(Box::pin(parts))
     }
@@ -175,7 +175,7 @@ impl Others for Peers {
         let mut request = Request::new(v1::DownloadVolumeRequest { volume, sha256, offset, raw });
         mark(call, request.metadata_mut());
         let answer = fleet(self.own_channel(endpoint)?).download_volume(request).await;
-        let answer = answer.map_err(|status| unless_older(&status, "read volumes out"))?;
+        let answer = answer.map_err(|status| unless_older(&status, "export volumes"))?;
         let parts = answer.into_inner().map(|chunk| chunk.map(DiskPart::of).or_fault());
         Ok(Box::pin(parts))
     }
@@ -190,7 +190,7 @@ impl Others for Peers {
         let mut request = Request::new(volumes::messages(asked.clone(), data));
         mark(call, request.metadata_mut());
         let answer = fleet(self.own_channel(endpoint)?).upload_volume(request).await;
-        let answer = answer.map_err(|status| unless_older(&status, "take volumes in"))?;
+        let answer = answer.map_err(|status| unless_older(&status, "accept volume uploads"))?;
         Ok(Box::pin(answer.into_inner().map(|said| said.map(volumes::part).or_fault())))
     }
 

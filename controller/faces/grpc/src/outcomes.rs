@@ -66,7 +66,7 @@ pub(super) fn settled(theirs: v1::ApplyManyResponse) -> Result<Settled, Fault> {
             let name = read(name, "name").map_err(unreadable)?;
             Ok(Made::Named { name, revision: Revision(revision) })
         }
-        None => Err(unreadable("it says nothing of a document")),
+        None => Err(unreadable("the result for a document is missing")),
     };
     Settled::of(theirs.outcomes.into_iter().map(outcome).collect())
 }

@@ -23,7 +23,7 @@ use dunlin_service::hosts::{DiskCopy, DiskPart};
 
 /// The error for an answer of another controller that cannot be read.
 pub(super) fn unreadable(error: impl Display) -> Fault {
-    Fault::new(ErrorCode::Internal, format!("the answer of another controller cannot be read: {error}"))
+    Fault::new(ErrorCode::Internal, format!("cannot read another controller's response: {error}"))
 }
 
 /// The object of an answer, without what clients of that feature level cannot read; an empty message when there is none.

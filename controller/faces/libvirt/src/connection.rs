@@ -136,7 +136,7 @@ impl Reader<'_> {
             (PROGRAM_REMOTE, VERSION) => TABLE.begin(self.session, head.procedure, &body),
             (program, version) => Err(Error::new(
                 NO_SUPPORT,
-                format_args!("Dunlin has no program {program:#x} of version {version}"),
+                format_args!("Dunlin does not support program {program:#x} version {version}"),
             )),
         };
         let head = Head { kind: Kind::Reply, status: Status::Ok, ..head };

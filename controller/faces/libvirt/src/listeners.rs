@@ -35,7 +35,7 @@ const CONFIRMATION: u8 = 1;
 /// A port or socket cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    #[error("cannot listen for libvirt's clients on {0}")]
+    #[error("cannot listen for libvirt clients on {0}")]
     Port(SocketAddr, #[source] io::Error),
     #[error("cannot create {SYSTEM_DIR}")]
     Directory(#[source] io::Error),

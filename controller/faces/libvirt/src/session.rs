@@ -144,7 +144,7 @@ impl Session {
     /// A VM as it is after a write.
     pub(crate) fn reread(&self, vm: VmId) -> Result<Box<Vm>> {
         let found = self.inventory()?.get::<Vm>(vm.0).map(|vm| Box::new(vm.into_owned()));
-        found.ok_or_else(|| Error::new(NO_DOMAIN, "the domain was deleted meanwhile"))
+        found.ok_or_else(|| Error::new(NO_DOMAIN, "the domain was deleted in the meantime"))
     }
 
     /// Boxed, so that the way of a write is compiled once, and is not a part of every handler's future.
@@ -152,7 +152,7 @@ impl Session {
         Box::pin(async move {
             self.node().keys.admit_caller(self.identity())?;
             let written = writes::step(self.node(), self.identity(), dry_run, ask).await?;
-            written.ok_or_else(|| Fault::new(ErrorCode::NotFound, "the object was deleted meanwhile"))
+            written.ok_or_else(|| Fault::new(ErrorCode::NotFound, "the object was deleted in the meantime"))
         })
     }
 
@@ -210,7 +210,10 @@ impl Session {
         let late = |_| {
             Error::new(
                 TIMEOUT,
-                format_args!("not done after {} s; the cluster goes on with it", limit.as_secs()),
+                format_args!(
+                    "not finished after {} s; the operation continues in the background",
+                    limit.as_secs()
+                ),
             )
         };
         Ok(tokio::time::timeout(limit, inventory::until(self.node(), self.caller()?, check))

@@ -91,10 +91,9 @@ impl Table {
 
     /// Begins a call, if the state of the connection allows it. The service checks the rights of the caller.
     pub(crate) fn begin(&self, session: &Session, procedure: i32, body: &[u8]) -> Result<Begun> {
-        let (entry, handler) = self
-            .0
-            .get(&procedure)
-            .ok_or_else(|| Error::new(NO_SUPPORT, format_args!("Dunlin has no procedure {procedure}")))?;
+        let (entry, handler) = self.0.get(&procedure).ok_or_else(|| {
+            Error::new(NO_SUPPORT, format_args!("Dunlin does not support procedure {procedure}"))
+        })?;
         if let Some((_, permission)) = entry.right.split_once(':') {
             session.caller()?;
             let only_reads = matches!(permission, "getattr" | "read") || permission.starts_with("search");

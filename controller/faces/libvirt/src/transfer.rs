@@ -87,7 +87,7 @@ async fn upload(receiver: Receiver, frames: &mut mpsc::Receiver<Frame>) -> Resul
             };
             let is_broken = data.is_none();
             let broken = || {
-                stream::iter([Err(Fault::new(ErrorCode::Unavailable, "the upload was broken off"))]).boxed()
+                stream::iter([Err(Fault::new(ErrorCode::Unavailable, "the upload was interrupted"))]).boxed()
             };
             // The receiver reports its own failure, after it has cleaned up.
             let _ = sender.send(data.unwrap_or_else(broken)).await;

@@ -94,9 +94,8 @@ pub(super) fn part_of_file(incoming: &Incoming) -> Result<(u64, u64), Refused> {
     }
     let range = incoming.header(&CONTENT_RANGE).unwrap_or_default();
     let size_bytes = range.rsplit_once('/').and_then(|(_, size)| size.trim().parse().ok());
-    let missing = || {
-        Invalid::new(CONTENT_RANGE.name, "does not say the size of the file", "such as `bytes 0-999/5000`")
-    };
+    let missing =
+        || Invalid::new(CONTENT_RANGE.name, "does not specify the file size", "such as `bytes 0-999/5000`");
     let size_bytes = size_bytes.ok_or_else(missing)?;
     Ok((sent_from(range)?, size_bytes))
 }
@@ -108,7 +107,7 @@ pub(super) fn sent_from(range: &str) -> Result<u64, Fault> {
         None => range.split_once('-')?.0.parse().ok(),
     });
     first.ok_or_else(|| {
-        let problem = format!("{range:?} is not a range of bytes");
+        let problem = format!("{range:?} is not a byte range");
         Invalid::new(
             CONTENT_RANGE.name,
             problem,

@@ -34,8 +34,11 @@ fn connect(rest: &Rest, mut incoming: Incoming, mode: ConsoleMode) -> Served<'_>
         let Some(upgrade) = incoming.websocket().await else {
             // Browsers hide why a handshake has failed, so a page sends a plain request to find out.
             consoles::check(&rest.node, &call, &request).await?;
-            let invalid =
-                Invalid::new("Upgrade", "the request opens no websocket", "a websocket over HTTP/1.1");
+            let invalid = Invalid::new(
+                "Upgrade",
+                "the request is not a websocket upgrade",
+                "a websocket over HTTP/1.1",
+            );
             return Err(Refused::new(StatusCode::UPGRADE_REQUIRED, invalid.into()));
         };
         let (input, typed) = websocket::input();

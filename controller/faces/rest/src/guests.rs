@@ -47,7 +47,7 @@ async fn ask(rest: &Rest, incoming: &mut Incoming, question: GuestQuestion) -> R
 }
 
 fn another() -> Refused {
-    Fault::new(ErrorCode::Internal, "the answer of the guest does not match the request").into()
+    Fault::new(ErrorCode::Internal, "the guest's response does not match the request").into()
 }
 
 pub(super) fn look(rest: &Rest, mut incoming: Incoming) -> Served<'_> {

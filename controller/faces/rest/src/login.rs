@@ -140,12 +140,12 @@ pub(super) fn callback(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let refuse = |message: String| Refused::from(Fault::new(ErrorCode::Unauthenticated, message));
         let (secret, return_to) =
             incoming.cookie(FLOW_COOKIE).and_then(read_flow_cookie).ok_or_else(|| {
-                refuse("this browser has begun no login, or it took too long; log in again".to_owned())
+                refuse("no login was started in this browser, or it timed out; log in again".to_owned())
             })?;
         let (state, code) = (incoming.text(&STATE), incoming.text(&CODE));
         if code.is_empty() {
             return Err(refuse(format!(
-                "the identity provider has refused the login: {:?}",
+                "the identity provider refused the login: {:?}",
                 incoming.text(&ERROR)
             )));
         }

@@ -51,9 +51,9 @@ fn make() -> Value {
                 "content": {"application/problem+json": {"schema": problem}},
             }},
             "securitySchemes": {
-                "token": {"type": "http", "scheme": "bearer", "description": "An API token, or the token of a session."},
+                "token": {"type": "http", "scheme": "bearer", "description": "An API token or a session token."},
                 "session": {"type": "apiKey", "in": "cookie", "name": SESSION_COOKIE},
-                "certificate": {"type": "mutualTLS", "description": "The certificate of an admin."},
+                "certificate": {"type": "mutualTLS", "description": "An admin certificate."},
             },
         },
     })
@@ -67,7 +67,7 @@ fn probes() -> Map<String, Value> {
         (format!("/{id}"), json!({"get": operation}))
     };
     Map::from_iter([
-        probe("healthz", "Check whether this controller runs"),
+        probe("healthz", "Check whether this controller is running"),
         probe("readyz", "Check whether this controller can serve requests"),
     ])
 }

@@ -28,7 +28,7 @@ const fn header(name: &'static str, about: &'static str) -> Param {
 pub(super) const TIMEOUT: Param = query(
     "timeout",
     "string",
-    "Timeout of the request, such as `5s` or `500ms`. Without it, the limit of the service applies.",
+    "Request timeout, such as `5s` or `500ms`. Without it, the server's limit applies.",
 );
 pub(super) const DRY_RUN: Param =
     query("dry_run", "boolean", "Only check the request: return what would be stored, but store nothing.");
@@ -46,7 +46,7 @@ pub(super) const LABEL_SELECTOR: Param = query(
 );
 pub(super) const FIELD_SELECTOR: Param =
     query("field_selector", "string", "Select by fields in the same way, such as `status.phase=Running`.");
-pub(super) const LIMIT: Param = query("limit", "integer", "Largest number of objects on a page, 1 to 1000.");
+pub(super) const LIMIT: Param = query("limit", "integer", "Maximum number of objects per page, 1 to 1000.");
 pub(super) const PAGE_TOKEN: Param = query(
     "page_token",
     "string",
@@ -73,35 +73,37 @@ pub(super) const AFTER_REVISION: Param = query(
 pub(super) const SUMMARY: Param = query(
     "summary",
     "boolean",
-    "Send no objects, but at most once a second the kinds that have changed. By default this begins at the current revision.",
+    "Instead of objects, send only the kinds that have changed, at most once a second. By default this begins at the current revision.",
 );
 pub(super) const CONSOLIDATE: Param = query(
     "consolidate",
     "boolean",
-    "Empty hosts so that they can be switched off, instead of balancing the load.",
+    "Evacuate hosts so that they can be switched off, instead of balancing the load.",
 );
 pub(super) const LEVEL: Param =
-    query("level", "integer", "Level of the balancer, 1 to 5. The default is the setting of the cluster.");
+    query("level", "integer", "Balancing level, 1 to 5. Defaults to the cluster setting.");
 pub(super) const OFFSET: Param = query("offset", "integer", "Number of bytes to skip at the beginning.");
-pub(super) const IF_MATCH: Param =
-    header("If-Match", "Only if the object has one of these revisions (ETags). Otherwise the answer is 412.");
+pub(super) const IF_MATCH: Param = header(
+    "If-Match",
+    "Only if the object has one of these revisions (ETags). Otherwise the response is 412.",
+);
 pub(super) const IF_NONE_MATCH: Param = header(
     "If-None-Match",
-    "Only if the object has none of these revisions (ETags). Otherwise the answer is 304.",
+    "Only if the object has none of these revisions (ETags). Otherwise the response is 304.",
 );
 pub(super) const RANGE: Param =
-    header("Range", "`bytes=N-` skips so many bytes at the beginning. Other ranges are ignored.");
+    header("Range", "`bytes=N-` skips the first N bytes. Other ranges are ignored.");
 pub(super) const IF_RANGE: Param = header(
     "If-Range",
-    "ETag of the copy of which a part is there already. Of another copy everything is sent.",
+    "ETag of the partially downloaded copy. If it does not match, the whole file is sent.",
 );
 pub(super) const CONTENT_RANGE: Param = header(
     "Content-Range",
-    "`bytes FIRST-LAST/SIZE`: which part of the file is sent; without it, the whole. `bytes */SIZE` without data asks how much has arrived.",
+    "`bytes FIRST-LAST/SIZE`: which part of the file is sent; without it, the whole file. `bytes */SIZE` without data asks how much has arrived.",
 );
 pub(super) const IDEMPOTENCY_KEY: Param = header(
     "Idempotency-Key",
-    "1 to 64 characters. The same request with the same key is carried out once; repeats get the same answer.",
+    "1 to 64 characters. The same request with the same key is carried out once; repeats get the same response.",
 );
 pub(super) const LAST_EVENT_ID: Param =
     header("Last-Event-ID", "Id of the last event received. It takes precedence over `after_revision`.");
@@ -113,14 +115,14 @@ pub(super) const SEARCH: Param = query(
 pub(super) const SORT: Param = query(
     "sort",
     "string",
-    "`name` (the default), `created`, `phase`, `project`, `host`, `cpus` or `memory`; with a `-` in front, in reverse.",
+    "`name` (the default), `created`, `phase`, `project`, `host`, `cpus` or `memory`; prefix with `-` to reverse.",
 );
 pub(super) const PHASE: Param =
     query("phase", "string", "Only objects in these phases, such as `Running,Paused`.");
-pub(super) const PROJECT: Param = query("project", "string", "Only objects of this project.");
+pub(super) const PROJECT: Param = query("project", "string", "Only objects in this project.");
 pub(super) const SKIP: Param = query("offset", "integer", "Number of objects to skip at the beginning.");
 pub(super) const TOTALS: Param =
-    query("totals", "boolean", "Count the objects that match, in all and by phase.");
+    query("totals", "boolean", "Count the objects that match, in total and by phase.");
 pub(super) const FOLLOW: Param =
     query("follow", "boolean", "Keep sending new output, until the VM leaves its host.");
 pub(super) const RETURN_TO: Param = query(
@@ -130,15 +132,16 @@ pub(super) const RETURN_TO: Param = query(
 );
 pub(super) const CODE: Param = query("code", "string", "The authorization code.");
 pub(super) const STATE: Param = query("state", "string", "The state that was sent to the provider.");
-pub(super) const ERROR: Param = query("error", "string", "Why the provider has sent no code.");
-pub(super) const USER: Param = query("user", "string", "Only lines of this user.");
+pub(super) const ERROR: Param =
+    query("error", "string", "The error that the provider returned instead of a code.");
+pub(super) const USER: Param = query("user", "string", "Only lines for this user.");
 pub(super) const VERB: Param = query("verb", "string", "Only lines with this verb.");
 pub(super) const OUTCOME: Param =
     query("outcome", "string", "Only lines with this outcome: `ok`, or an error code.");
 pub(super) const OF_VM: Param =
     query("vm", "string", "Only lines about this VM, its snapshots, backups, migrations and tasks.");
 pub(super) const SINCE: Param = query("since", "string", "Only lines from this time on (RFC 3339).");
-pub(super) const LINES: Param = query("limit", "integer", "Largest number of lines, 1 to 2000.");
+pub(super) const LINES: Param = query("limit", "integer", "Maximum number of lines, 1 to 2000.");
 pub(super) const CONTROLLER: Param =
     query("controller", "integer", "Only the log of the controller with this number.");
 pub(super) const AFTER_LINE: Param = query(
@@ -151,16 +154,16 @@ pub(super) const NAMES: Param =
     query("names", "string", "Only objects with these names or uids, separated by commas.");
 pub(super) const BY: Param =
     query("by", "string", "Rank by `cpu` (the default), `memory`, `disk`, `network` or `space`.");
-pub(super) const TOP: Param = query("limit", "integer", "Largest number of objects, 1 to 4096.");
+pub(super) const TOP: Param = query("limit", "integer", "Maximum number of objects, 1 to 4096.");
 pub(super) const SPAN: Param =
     query("span_s", "integer", "How many seconds to go back. The default is an hour.");
 pub(super) const IMAGES: Param =
-    query("images", "boolean", "Delete its images too, as far as nothing uses them and the caller may.");
+    query("images", "boolean", "Also delete its images, if they are unused and the caller has permission.");
 pub(super) const VOLUMES: Param =
-    query("volumes", "boolean", "Delete the volumes too that it alone has and writes to.");
+    query("volumes", "boolean", "Also delete writable volumes attached only to this VM.");
 pub(super) const VERSION: Param = query("version", "integer", "Delete only this version.");
 pub(super) const UPLOAD: Param =
-    query("upload", "string", "A name that the caller chooses for the upload, by which it is continued.");
+    query("upload", "string", "A caller-chosen name for the upload, used to resume it.");
 pub(super) const FORMAT: Param =
     query("format", "string", "Format of the file: `raw` (the default), `qcow2` or `vmdk`.");
 pub(super) const OWNER: Param =

@@ -84,7 +84,7 @@ fn noun(kind: Kind) -> String {
     kind.to_string().to_ascii_lowercase()
 }
 
-const DELETED_SINCE: (u16, &str) = (204, "The request is a repeated one, and the object was deleted since.");
+const DELETED_SINCE: (u16, &str) = (204, "The request is a retry, and the object has since been deleted.");
 
 const WRITE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY];
 const CHANGE: &[&Param] = &[&DRY_RUN, &IDEMPOTENCY_KEY, &IF_MATCH];
@@ -234,7 +234,7 @@ fn act(
 }
 
 fn created(route: Route) -> Route {
-    Route { status: 201, other_statuses: &[(200, "A dry run has succeeded."), DELETED_SINCE], ..route }
+    Route { status: 201, other_statuses: &[(200, "The dry run succeeded."), DELETED_SINCE], ..route }
 }
 
 /// A route whose response has this status and no body.

@@ -68,7 +68,7 @@ type Tunnelled = Pin<Box<dyn Stream<Item = Result<v1::TunnelChunk, Status>> + Se
 
 /// The agent that calls. The gate in front lets nobody else call this service.
 fn peer<T>(request: &Request<T>) -> Result<Peer, Fault> {
-    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was shown");
+    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was presented");
     request.extensions().get::<Peer>().cloned().ok_or_else(missing)
 }
 

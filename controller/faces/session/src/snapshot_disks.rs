@@ -60,7 +60,7 @@ impl Incoming {
             return Ok(None);
         }
         let chunk = tokio::time::timeout(SILENCE_MAX, self.from_agent.message()).await;
-        let silence = format!("has said nothing for {} s", SILENCE_MAX.as_secs());
+        let silence = format!("has sent nothing for {} s", SILENCE_MAX.as_secs());
         let chunk = chunk.map_err(|_| self.rest.broken(&silence))?.or_fault()?;
         self.rest.read(chunk).map(Some)
     }
@@ -77,8 +77,7 @@ struct Rest {
 impl Rest {
     /// Reads a chunk. None is the end of the stream, and comes too early: after the last byte nobody reads on.
     fn read(&mut self, chunk: Option<v1::TunnelChunk>) -> Result<DiskPart, Fault> {
-        let chunk =
-            chunk.ok_or_else(|| self.broken("has ended the connection before everything was sent"))?;
+        let chunk = chunk.ok_or_else(|| self.broken("closed the connection before everything was sent"))?;
         if !chunk.error.is_empty() {
             let code = chunk.code.parse().unwrap_or(ErrorCode::WrongState);
             return Err(Fault::new(code, format!("host {}: {}", self.host, chunk.error)));

@@ -134,7 +134,7 @@ impl Incoming {
     async fn take(&mut self) -> Result<Option<UploadPart>, Fault> {
         let chunk = timeout(SILENCE_MAX, self.from_agent.message()).await;
         let silence = |_| {
-            let message = format!("host {} has said nothing for {} s", self.host, SILENCE_MAX.as_secs());
+            let message = format!("host {} has sent nothing for {} s", self.host, SILENCE_MAX.as_secs());
             Fault::new(ErrorCode::Unavailable, message)
         };
         chunk.map_err(silence)?.or_fault()?.map(|chunk| part(&self.host, chunk)).transpose()

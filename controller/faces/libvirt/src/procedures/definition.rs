@@ -208,7 +208,7 @@ fn undefine_refusal(view: &View<'_>, vm: &Vm, flags: u32) -> Option<String> {
             state::has_managed_save(vm) && !has(UNDEFINE_MANAGED_SAVE),
             "Refusing to undefine while domain managed save image exists".to_owned(),
         ),
-        (has_data && has_own_disks, would_lose("disks that are no volumes")),
+        (has_data && has_own_disks, would_lose("disks that are not volumes")),
         (has_nvram && has(UNDEFINE_KEEP_NVRAM), would_lose("UEFI variables")),
         (has_nvram && !has(UNDEFINE_NVRAM), "cannot undefine domain with nvram".to_owned()),
         (has_data && vm.spec.tpm && has(UNDEFINE_KEEP_TPM), would_lose("TPM")),

@@ -104,6 +104,6 @@ async fn addresses(session: Session, call: DomainInterfaceAddresses) -> Result<M
                 .into_iter()
                 .map(|one| interface(one.name, one.mac, one.addresses)),
         ),
-        _ => Err(Error::unsupported("the source of addresses has to be lease or agent")),
+        _ => Err(Error::unsupported("the address source must be lease or agent")),
     }
 }

@@ -10,7 +10,7 @@ pub(super) fn many<T>(items: impl IntoIterator<Item = T>) -> Result<Many<T>> {
     let items: Vec<T> = items.into_iter().take(DOMAINS_MAX + 1).collect();
     if items.len() > DOMAINS_MAX {
         return Err(Error::protocol(format_args!(
-            "libvirt's clients read at most {DOMAINS_MAX} objects in a list: narrow the URI with ?project= or ?host="
+            "libvirt clients read at most {DOMAINS_MAX} objects in a list: narrow the URI with ?project= or ?host="
         )));
     }
     Ok(List(items))

@@ -44,7 +44,7 @@ pub(super) fn add(table: &mut Table) {
     table.read(|view, call: &DomainMigrateBegin| {
         let vm = view.active_vm(&call.domain)?;
         if text(&call.params, "destination_xml").is_some() {
-            return Err(Error::unsupported("a domain cannot be changed on its way"));
+            return Err(Error::unsupported("a domain cannot be changed during migration"));
         }
         Ok(Begun {
             cookie: Opaque(call.domain.uuid.to_vec()),

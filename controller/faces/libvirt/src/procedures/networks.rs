@@ -132,7 +132,7 @@ async fn update(session: Session, call: NetworkUpdate) -> Result<()> {
     let ((DHCP_HOST, command @ MODIFY..=ADD_FIRST) | (command @ MODIFY..=ADD_FIRST, DHCP_HOST)) =
         (call.command, call.section)
     else {
-        return Err(Error::unsupported("updates of other sections than ip-dhcp-host"));
+        return Err(Error::unsupported("updates to sections other than ip-dhcp-host"));
     };
     let host = xml::DhcpHost::parse(&call.xml)?;
     let missing = || Error::wrong_state("couldn't locate a matching dhcp host entry");

@@ -68,7 +68,7 @@ fn domain_capabilities(view: &View<'_>, call: &ConnectGetDomainCapabilities) -> 
         None => hosts.has_kvm,
         Some("kvm") if hosts.has_kvm => true,
         Some("qemu") => false,
-        Some(_) => return Err(unknown("type of virtualization")),
+        Some(_) => return Err(unknown("virtualization type")),
     };
     Ok(capabilities::of_domains(
         &hosts,

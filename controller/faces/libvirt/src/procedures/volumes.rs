@@ -63,7 +63,7 @@ pub(super) fn add(table: &mut Table) {
 fn find<'a>(view: &'a View<'_>, volume: &wire::Volume) -> Result<Item<'a>> {
     if host_iso(&volume.key).is_some() {
         return Err(Error::unsupported(format_args!(
-            "'{}' is a file of a host, which only domains can use",
+            "'{}' is a file on a host, which only domains can use",
             volume.key
         )));
     }

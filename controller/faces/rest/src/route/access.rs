@@ -19,7 +19,7 @@ pub(super) fn of_logins() -> Vec<Route> {
         act(
             (Method::GET, "/v1/login"),
             None,
-            ("get_login_methods", "Show how one can log in"),
+            ("get_login_methods", "List the available login methods"),
             &[],
             (Takes::Nothing, Answers::Json(schema::<LoginMethods>)),
             login::methods,
@@ -35,7 +35,7 @@ pub(super) fn of_logins() -> Vec<Route> {
         act(
             (Method::POST, "/v1/login/id-token"),
             None,
-            ("login_by_id_token", "Begin a session with an ID token of the identity provider"),
+            ("login_by_id_token", "Begin a session with an ID token from the identity provider"),
             &[],
             (Takes::Json(schema::<IdTokenBody>), Answers::Json(schema::<SessionShown>)),
             login::by_id_token,
@@ -45,7 +45,7 @@ pub(super) fn of_logins() -> Vec<Route> {
             act(
                 (Method::GET, "/v1/login/oidc"),
                 None,
-                ("begin_oidc_login", "Send a browser to the identity provider"),
+                ("begin_oidc_login", "Redirect a browser to the identity provider"),
                 &[&RETURN_TO],
                 (Takes::Nothing, Answers::Nothing),
                 login::begin_at_provider,
@@ -58,10 +58,7 @@ pub(super) fn of_logins() -> Vec<Route> {
             ..act(
                 (Method::GET, login::CALLBACK),
                 None,
-                (
-                    "finish_oidc_login",
-                    "Begin the session of a browser that the identity provider has sent back",
-                ),
+                ("finish_oidc_login", "Complete a browser login after the identity provider redirects back"),
                 &[&CODE, &STATE, &ERROR],
                 (Takes::Nothing, Answers::Nothing),
                 login::callback,
@@ -124,7 +121,7 @@ pub(super) fn of_accounts() -> Vec<Route> {
         act(
             (Method::GET, "/v1/audit/check"),
             None,
-            ("verify_audit", "Check that no line in the audit log of a controller was changed or removed"),
+            ("verify_audit", "Check that no line in a controller's audit log was changed or removed"),
             &[&CONTROLLER],
             (Takes::Nothing, Answers::Json(schema::<Verified>)),
             audit::verify,

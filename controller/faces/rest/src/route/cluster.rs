@@ -31,7 +31,7 @@ pub(super) fn of_controllers() -> Vec<Route> {
         act(
             (Method::POST, "/v1/controllers"),
             None,
-            ("add_controller", "Add a controller, and wait until it votes"),
+            ("add_controller", "Add a controller, and wait until it becomes a voter"),
             &[],
             (Takes::Json(schema::<ControllerBody>), Answers::Json(schema::<OperationReport>)),
             operations::add_controller,
@@ -63,7 +63,7 @@ pub(super) fn of_controllers() -> Vec<Route> {
         act(
             (Method::GET, "/v1/cluster/backup"),
             None,
-            ("back_up_cluster", "Download the whole state of the cluster, with its keys"),
+            ("back_up_cluster", "Download the entire cluster state, including its keys"),
             &[&CONSISTENCY],
             (Takes::Nothing, Answers::Bytes),
             operations::backup,
@@ -84,7 +84,7 @@ pub(super) fn of_certificates() -> Vec<Route> {
         act(
             (Method::POST, "/v1/certificates/renew"),
             None,
-            ("renew_certificate", "Issue the next certificate of the caller"),
+            ("renew_certificate", "Renew the caller's certificate"),
             &[],
             (Takes::Json(schema::<RenewBody>), Answers::Json(schema::<Credentials>)),
             certificates::renew,
@@ -92,7 +92,7 @@ pub(super) fn of_certificates() -> Vec<Route> {
         act(
             (Method::POST, "/v1/certificates/revoke"),
             None,
-            ("revoke_certificates", "Refuse the certificates of a host, controller or admin"),
+            ("revoke_certificates", "Revoke the certificates of a host, controller or admin"),
             &[],
             (Takes::Json(schema::<RevokeBody>), Answers::Json(schema::<RevokedIdentity>)),
             certificates::revoke,
@@ -100,7 +100,7 @@ pub(super) fn of_certificates() -> Vec<Route> {
         act(
             (Method::GET, "/v1/authorities"),
             None,
-            ("list_authorities", "List the authorities, and the holders of their certificates"),
+            ("list_authorities", "List the certificate authorities and their certificate holders"),
             &[],
             (Takes::Nothing, Answers::Json(schema::<Authorities>)),
             certificates::authorities,
@@ -108,7 +108,7 @@ pub(super) fn of_certificates() -> Vec<Route> {
         act(
             (Method::POST, "/v1/authorities/rotate"),
             None,
-            ("rotate_authority", "Make a new authority, or drop the old one"),
+            ("rotate_authority", "Create a new certificate authority, or drop the old one"),
             &[],
             (Takes::Json(schema::<RotateBody>), Answers::Json(schema::<Authorities>)),
             certificates::rotate,

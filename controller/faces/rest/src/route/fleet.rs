@@ -24,7 +24,7 @@ pub(super) fn of_maintenance() -> Vec<Route> {
         act(
             (Method::POST, "/v1/plans/maintenance"),
             None,
-            ("plan_maintenance", "Plan in which waves hosts would be maintained; changes nothing"),
+            ("plan_maintenance", "Plan the waves of a host maintenance run; changes nothing"),
             &[],
             (Takes::Json(schema::<Maintenance>), Answers::Json(schema::<MaintenancePlan>)),
             questions::plan_maintenance,
@@ -32,7 +32,7 @@ pub(super) fn of_maintenance() -> Vec<Route> {
         act(
             (Method::POST, "/v1/tasks/{name}/pause"),
             Some(Kind::Task),
-            ("pause_task", "Pause a maintenance after its current wave"),
+            ("pause_task", "Pause a maintenance run after its current wave"),
             WRITE,
             (Takes::Nothing, Answers::Object(Kind::Task)),
             acts::pause_task::<true>,
@@ -40,7 +40,7 @@ pub(super) fn of_maintenance() -> Vec<Route> {
         act(
             (Method::POST, "/v1/tasks/{name}/resume"),
             Some(Kind::Task),
-            ("resume_task", "Resume a paused maintenance"),
+            ("resume_task", "Resume a paused maintenance run"),
             WRITE,
             (Takes::Nothing, Answers::Object(Kind::Task)),
             acts::pause_task::<false>,
@@ -123,7 +123,7 @@ pub(super) fn of_advice() -> Vec<Route> {
             None,
             (
                 "count_capacity",
-                "Count how many more VMs like this fit, and check whether that many hosts may fail",
+                "Count how many more VMs like this fit, and check whether the given number of host failures can be tolerated",
             ),
             &[],
             (Takes::Json(schema::<CapacityBody>), Answers::Json(schema::<Capacity>)),
@@ -164,7 +164,7 @@ pub(super) fn of_ha() -> Vec<Route> {
             None,
             (
                 "forecast_ha",
-                "Show for how long each VM can be away if its host dies now, or why it is not protected",
+                "Show how long each VM could be down if its host failed now, or why it is not protected",
             ),
             &[],
             forecast,
@@ -175,7 +175,7 @@ pub(super) fn of_ha() -> Vec<Route> {
             Some(Kind::Vm),
             (
                 "forecast_vm",
-                "Show for how long the VM can be away if its host dies now, or why it is not protected",
+                "Show how long the VM could be down if its host failed now, or why it is not protected",
             ),
             &[],
             forecast,
@@ -190,7 +190,7 @@ pub(super) fn check_network() -> Route {
         Some(Kind::Network),
         (
             "check_network",
-            "Send probes between all hosts, and show reach, MTU and firewalls that are in the way",
+            "Send probes between all hosts and report reachability, MTU and blocking firewalls",
         ),
         &[],
         (Takes::Nothing, Answers::Json(schema::<NetworkCheck>)),
@@ -214,7 +214,7 @@ pub(super) fn of_streams() -> Vec<Route> {
             ..act(
                 (Method::POST, "/v1/blobs"),
                 None,
-                ("upload_blob", "Upload the bytes of an image; they are stored under their hash"),
+                ("upload_blob", "Upload image data; it is stored under its hash"),
                 &[],
                 (Takes::Bytes, stored),
                 blobs::upload,
@@ -223,10 +223,7 @@ pub(super) fn of_streams() -> Vec<Route> {
         act(
             (Method::PUT, "/v1/uploads/{name}"),
             None,
-            (
-                "upload_blob_part",
-                "Upload a part of the bytes of an image, under a name that the caller chooses",
-            ),
+            ("upload_blob_part", "Upload a chunk of image data under a caller-chosen name"),
             &[&CONTENT_RANGE],
             (Takes::Bytes, stored),
             blobs::upload_part,
@@ -234,7 +231,7 @@ pub(super) fn of_streams() -> Vec<Route> {
         act(
             (Method::GET, "/v1/blobs/{sha256}"),
             None,
-            ("stat_blob", "Check whether this controller has these bytes"),
+            ("stat_blob", "Check whether this controller has this blob"),
             &[],
             (Takes::Nothing, stored),
             blobs::stat,
@@ -242,7 +239,7 @@ pub(super) fn of_streams() -> Vec<Route> {
         act(
             (Method::GET, "/v1/blobs/{sha256}/bytes"),
             None,
-            ("download_blob", "Download stored bytes"),
+            ("download_blob", "Download a stored blob"),
             &[&OFFSET],
             (Takes::Nothing, Answers::Bytes),
             blobs::download,
@@ -258,7 +255,7 @@ pub(super) fn of_disks() -> Vec<Route> {
             Some(Kind::Snapshot),
             (
                 "download_snapshot_disk",
-                "Download a disk of a snapshot as a compressed qcow2; its host copies the disk first, while the VM runs",
+                "Download a disk from a snapshot as a compressed qcow2; its host copies the disk first, while the VM runs",
             ),
             &[&OFFSET],
             (Takes::Nothing, Answers::Bytes),
@@ -289,10 +286,7 @@ pub(super) fn of_disks() -> Vec<Route> {
         act(
             (Method::PUT, "/v1/volumes/{name}/content"),
             Some(Kind::Volume),
-            (
-                "upload_volume",
-                "Upload the file of a volume that was created with `spec.upload`, or a part of it",
-            ),
+            ("upload_volume", "Upload all or part of the file for a volume created with `spec.upload`"),
             &[&CONTENT_RANGE],
             (Takes::Bytes, Answers::Json(schema::<Uploaded>)),
             volume_content::upload,
@@ -300,10 +294,7 @@ pub(super) fn of_disks() -> Vec<Route> {
         act(
             (Method::PUT, "/v1/pools/{name}/image-upload"),
             Some(Kind::Pool),
-            (
-                "upload_pool_image",
-                "Upload the file of an image that a storage pool is to keep, or a part of it",
-            ),
+            ("upload_pool_image", "Upload all or part of an image file to a storage pool"),
             &[&UPLOAD, &FORMAT, &OWNER, &CONTENT_RANGE],
             (Takes::Bytes, Answers::Json(schema::<UploadedImage>)),
             volume_content::upload_image,
@@ -320,7 +311,7 @@ pub(super) fn of_batches() -> Vec<Route> {
             None,
             (
                 "apply_documents",
-                "Apply documents of any kinds, each by itself: one that is refused does not stop the others",
+                "Apply documents of any kind independently: a rejected document does not stop the others",
             ),
             &[&DRY_RUN, &FIELD_MANAGER, &FORCE],
             (documents, Answers::Json(schema::<Outcomes>)),

@@ -14,10 +14,7 @@ pub(super) fn of_kind(kind: Kind) -> [Route; 2] {
         act(
             (Method::GET, &format!("/v1/load/{}", kind.facts().path)),
             Some(kind),
-            (
-                &format!("list_{noun}_load"),
-                &format!("List the present load of every {noun}, the highest first"),
-            ),
+            (&format!("list_{noun}_load"), &format!("List the current load of every {noun}, highest first")),
             &[&NAMES, &LABEL_SELECTOR, &BY, &TOP],
             (Takes::Nothing, Answers::Json(schema::<Loads>)),
             load::list,
@@ -25,7 +22,7 @@ pub(super) fn of_kind(kind: Kind) -> [Route; 2] {
         act(
             (Method::GET, &format!("{}/load", object_path(kind))),
             Some(kind),
-            (&format!("get_{noun}_load_history"), &format!("Get the past load of one {noun}")),
+            (&format!("get_{noun}_load_history"), &format!("Get the load history of one {noun}")),
             &[&SPAN],
             (Takes::Nothing, Answers::Json(schema::<LoadHistory>)),
             load::history,

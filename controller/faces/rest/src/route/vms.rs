@@ -79,7 +79,7 @@ pub(super) fn plan_import() -> Route {
     act(
         (Method::POST, "/v1/vm-imports/plan"),
         Some(Kind::Vm),
-        ("plan_import", "Show which VMs a descriptor of another hypervisor would become; stores nothing"),
+        ("plan_import", "Preview the VMs that another hypervisor's descriptor would create; stores nothing"),
         &[],
         (Takes::Json(schema::<PlanImportRequest>), Answers::Json(schema::<PlanImportResponse>)),
         imports::plan,
@@ -100,7 +100,7 @@ pub(super) fn of_guests() -> Vec<Route> {
             get.clone(),
             "/v1/vms/{name}/guest",
             "look_into_guest",
-            "Ask the guest agent for facts about the guest",
+            "Get guest information from the guest agent",
             facts,
             guests::look,
         ),
@@ -119,7 +119,7 @@ pub(super) fn of_guests() -> Vec<Route> {
             post.clone(),
             "/v1/vms/{name}/guest/freeze",
             "freeze_guest",
-            "Freeze the file systems of a guest, for a minute at most",
+            "Freeze a guest's file systems for up to one minute",
             frozen,
             guests::freeze,
         ),
@@ -154,7 +154,7 @@ pub(super) fn of_consoles() -> Vec<Route> {
     let get = |path, about, params, serve| {
         act((Method::GET, path), Some(Kind::Vm), about, params, (Takes::Nothing, Answers::Bytes), serve)
     };
-    let serial = ("open_serial_console", "Open a websocket that carries the bytes of the serial console");
+    let serial = ("open_serial_console", "Open a websocket to the serial console");
     let display = ("open_display", "Open a websocket that carries a VNC connection to the display");
     let ssh =
         ("open_ssh", "Open a websocket that carries a connection to TCP port 22 of a guest on an overlay");
