@@ -139,7 +139,7 @@ enum Error {
     #[error("BMC: {0}")]
     Bmc(#[from] BmcError),
     #[error(
-        "the controllers would lose their quorum with this machine; bring the others back first, or use --force"
+        "the controllers would lose quorum without this machine; bring the others back first, or use --force"
     )]
     Quorum,
 }
@@ -256,7 +256,7 @@ impl Job<'_> {
         if power == Power::Off && self.node.sessions.answers(self.host).await {
             return Err(BmcError::new(
                 BmcProblem::WrongPower,
-                "it reports that the power is off, but the agent answers",
+                "it reports that the power is off, but the agent is still responding",
             ));
         }
         Ok(power)

@@ -74,7 +74,7 @@ async fn an_image_is_held_by_a_majority_before_it_exists() {
     assert_eq!(holders(), 1);
     let (found, message) = code(cluster.client(1).create(image("big", &stored.sha256, 5)).await);
     assert_eq!(found, ErrorCode::InvalidArgument);
-    assert!(message.starts_with("spec.size_bytes: 5 is not the length"), "{message}");
+    assert!(message.starts_with("spec.size_bytes: 5 does not match the size"), "{message}");
     let created = ok(cluster.client(follower).create(image("big", &stored.sha256, stored.size_bytes)).await);
     assert_eq!(created.kind(), Kind::Image);
     assert!(holders() >= 2);

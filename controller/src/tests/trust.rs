@@ -60,7 +60,7 @@ async fn certificates_that_do_not_hold_are_refused() {
     };
     let theirs = dunlin_pki::make(clock::now()).unwrap();
     lists(as_shown(ours, admin("ada"), now, now + DAY)).await.unwrap();
-    refused(cluster.channel(1, &keyring(ours, None)), "no certificate was shown").await;
+    refused(cluster.channel(1, &keyring(ours, None)), "no certificate was presented").await;
     refused(as_shown(ours, admin("ada"), now - 2 * DAY, now - DAY), "has expired").await;
     refused(as_shown(&theirs, admin("ada"), now, now + DAY), "not issued by this cluster's authority").await;
 

@@ -180,7 +180,7 @@ async fn who_is_too_old_is_told() {
     cluster.set_level(old, Level::OLDEST);
     match cluster.refuses(old).await {
         RunError::TooOld(too_old) => {
-            assert!(too_old.to_string().contains("install the release"), "{too_old}");
+            assert!(too_old.to_string().contains("install the same release"), "{too_old}");
         }
         other => panic!("{other}"),
     }

@@ -133,8 +133,10 @@ pub async fn log_in_by_code(
     (state, code): (&str, &str),
 ) -> Result<Session, Fault> {
     if state != flow.state() {
-        let fault =
-            Fault::new(ErrorCode::Unauthenticated, "this browser has not begun this login; log in again");
+        let fault = Fault::new(
+            ErrorCode::Unauthenticated,
+            "this login was not started in this browser; log in again",
+        );
         return Err(access::refuse(node, Entry::of(&call.caller, "login"), fault));
     }
     let id_token = provider(node)?.redeem(flow, code).await?;
@@ -331,7 +333,7 @@ pub(super) async fn log_out(node: &Node, caller: &Caller) -> Result<(), Fault> {
     let view = node.replica.read();
     access::grants(node, caller, &view)?;
     let Ok(Subject::User { token, .. }) = caller.subject else {
-        let message = "no token was shown, so there is no session to end";
+        let message = "no token was presented, so there is no session to end";
         return Err(Fault::new(ErrorCode::WrongState, message));
     };
     if let Some(lasting) = view.api_token(token).filter(|token| !token.spec.session) {

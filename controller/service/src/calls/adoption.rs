@@ -116,7 +116,8 @@ fn chosen(state: &State, observed: &Observed, asked: &Adopt) -> Result<Option<Un
     let mut found: Vec<Unmanaged> = all(state, observed).filter(meant).collect();
     if found.len() > 1 {
         let hosts: Vec<_> = found.iter().map(|found| found.host_name.to_string()).collect();
-        let problem = format!("is missing, and {} hosts have a guest called {:?}", found.len(), asked.name);
+        let problem =
+            format!("is required, because {} hosts have a guest called {:?}", found.len(), asked.name);
         return Err(Invalid::new("host", problem, hosts.join(" or ")).into());
     }
     Ok(found.pop())

@@ -242,7 +242,7 @@ fn explain(fleet: &FleetView<'_>, about: &About) -> Result<Explanation, Fault> {
 
 fn plan_drain(fleet: &FleetView<'_>, names: &[String]) -> Result<DrainPlan, Fault> {
     if names.is_empty() {
-        return Err(Invalid::new("hosts", "is empty", "one host or more").into());
+        return Err(Invalid::new("hosts", "is empty", "at least one host").into());
     }
     let mut hosts: Vec<&Host> = Vec::new();
     // Each host once, however often it is named: the plan takes time for each.

@@ -64,7 +64,7 @@ pub async fn upload(
         Some(part) => {
             image_data::refuse_beyond(part.size_bytes, allowance_bytes)?;
             let writing = node.blobs.resume(&call.caller.key_owner(), part).await;
-            (writing.map_err(|e| fault::blob(&e))?, "the upload stalled; it can be continued")
+            (writing.map_err(|e| fault::blob(&e))?, "the upload stalled; it can be resumed")
         }
         None => (node.blobs.write().await, "the upload stalled; nothing was stored"),
     };
@@ -139,13 +139,11 @@ pub(super) async fn ensure_stored(node: &Node, spec: &ImageSpec) -> Result<(), F
     let (mut have, lack): (Vec<_>, Vec<_>) =
         controllers.iter().zip(asked).partition(|(_, size)| size.is_some());
     let Some(size_bytes) = have.iter().find_map(|(_, size)| *size) else {
-        let problem = format!("no controller that answers has the bytes of {digest}");
-        return Err(
-            Invalid::new("spec.sha256", problem, "the hash of bytes that were uploaded before").into()
-        );
+        let problem = format!("no reachable controller has the data for {digest}");
+        return Err(Invalid::new("spec.sha256", problem, "the hash of previously uploaded data").into());
     };
     if size_bytes != spec.size_bytes {
-        let problem = format!("{} is not the length of these bytes", spec.size_bytes);
+        let problem = format!("{} does not match the size of the data", spec.size_bytes);
         return Err(Invalid::new("spec.size_bytes", problem, size_bytes.to_string()).into());
     }
     let mut lack: Vec<&Controller> = lack.into_iter().map(|(controller, _)| controller).collect();
@@ -169,7 +167,7 @@ pub(super) async fn ensure_stored(node: &Node, spec: &ImageSpec) -> Result<(), F
     }
     if count < needed {
         let (code, why) = why.unwrap_or((ErrorCode::Unavailable, String::new()));
-        let message = format!("only {count} of {} controllers hold the image's bytes", controllers.len());
+        let message = format!("only {count} of {} controllers hold the image data", controllers.len());
         return Err(Fault::new(code, format!("{message}; {needed} are needed{why}")));
     }
     Ok(())

@@ -26,7 +26,7 @@ pub struct Shown {
 impl Shown {
     /// The caller, by the certificate alone.
     pub fn by_certificate(self) -> Caller {
-        let nobody = Caller::nobody("log in first: `dunlin login USER`, or show a token or certificate");
+        let nobody = Caller::nobody("log in first: `dunlin login USER`, or present a token or certificate");
         let correlation = self.correlation.unwrap_or_else(mint::suffix);
         let nobody = Caller { from: self.address, correlation, ..nobody };
         let Some(peer) = self.peer else { return nobody };

@@ -52,7 +52,7 @@ impl Joining {
     ) -> Result<Self, Invalid> {
         if token.is_empty() || token.len() > SECRET_BYTES_MAX {
             let problem = format!("{} bytes", token.len());
-            return Err(Invalid::new("token", problem, "the secret of a token as it was printed"));
+            return Err(Invalid::new("token", problem, "the token secret exactly as it was printed"));
         }
         let valid_name = || name.parse::<Name>().map_err(|e| Invalid { field: "name".to_owned(), ..e });
         let identity = match role {
@@ -63,7 +63,7 @@ impl Joining {
             }
             Role::Controller if name.is_empty() => UNNUMBERED,
             Role::Controller => {
-                let wrong = || Invalid::new("name", format!("{name:?}"), "a controller's number");
+                let wrong = || Invalid::new("name", format!("{name:?}"), "a controller ID");
                 Identity::Controller(ControllerId(name.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?))
             }
             Role::Admin if name == LOCAL_ADMIN => {
@@ -195,7 +195,7 @@ pub(super) async fn join(node: &Node, caller: &Caller, asked: &Joining) -> Resul
     let identity = Identity::Controller(members::number_for(node, &asked.key.sha256())?);
     admit(node, caller, &Joining { identity, ..asked.clone() }).await.map_err(|fault| match fault.code {
         ErrorCode::AlreadyExists => {
-            Fault::new(ErrorCode::Unavailable, "another controller has joined at the same moment: try again")
+            Fault::new(ErrorCode::Unavailable, "another controller joined at the same time: try again")
         }
         _ => fault,
     })
@@ -238,10 +238,10 @@ async fn admit(node: &Node, caller: &Caller, asked: &Joining) -> Result<Credenti
 }
 
 pub(super) async fn renew(node: &Node, caller: &Caller, key: &PublicKey) -> Result<Credentials, Fault> {
-    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was shown");
+    let missing = || Fault::new(ErrorCode::Unauthenticated, "no certificate was presented");
     let Peer { identity, serial, .. } = caller.peer.clone().ok_or_else(missing)?;
     if identity.to_string() == format!("admin/{LOCAL_ADMIN}") {
-        let message = "the local socket has no certificate to renew; make a token and join with it";
+        let message = "the local socket has no certificate to renew; create a token and join with it";
         return Err(Fault::new(ErrorCode::WrongState, message));
     }
     let certified = certify(node, &identity, key, |ask| {

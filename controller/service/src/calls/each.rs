@@ -115,7 +115,7 @@ async fn ask(node: &Node, call: &Call, asked: Arc<[(WriteOptions, Ask)]>) -> Res
     let count = asked.len();
     let Settled(outcomes) = leader::ask(node, call, &Question::WriteEach(asked)).await?;
     if outcomes.len() != count {
-        return Err(Fault::new(ErrorCode::Internal, "the leader's answer does not match the writes"));
+        return Err(Fault::new(ErrorCode::Internal, "the leader's response does not match the writes"));
     }
     Ok(outcomes)
 }

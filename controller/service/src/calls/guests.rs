@@ -111,7 +111,7 @@ fn able(state: &State, vm: &Vm, question: &GuestQuestion) -> Result<HostId, Faul
         }
         (GuestQuestion::Screenshot, _) => Ok(host),
         (_, None) => {
-            let why = "has no channel for a guest agent: set `guest_agent` in its spec while it is stopped";
+            let why = "has no guest agent channel: set `guest_agent` in its spec while it is stopped";
             Err(wrong(why.to_owned()))
         }
         (GuestQuestion::Run(_), Some(agent)) if !agent.exec => {

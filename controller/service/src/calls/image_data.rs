@@ -36,7 +36,7 @@ pub(super) fn may_use(node: &Node, caller: &Caller, state: &State, grants: &Gran
 pub(super) async fn refuse_unowned(node: &Node, caller: &Caller, spec: &ImageSpec) -> Result<(), Fault> {
     // A clone would take the file away from everybody else who uses these data.
     if (spec.is_exclusive() || spec.host().is_some()) && !matches!(caller.subject, Ok(Subject::Workflow(_))) {
-        let problem = "only the task of a clone sets `exclusive` and `host`";
+        let problem = "only a clone task sets `exclusive` and `host`";
         return Err(Invalid::new("spec.cloned_from", problem, "neither of them").into());
     }
     let is_usable = {
@@ -56,7 +56,7 @@ pub(super) async fn refuse_unowned(node: &Node, caller: &Caller, spec: &ImageSpe
     Err(Invalid::new(
         "spec.sha256",
         format!("the caller has not uploaded {digest}"),
-        "the hash of bytes that were uploaded before",
+        "the hash of previously uploaded data",
     )
     .into())
 }
@@ -82,7 +82,6 @@ pub(super) fn refuse_beyond(size_bytes: u64, allowance_bytes: u64) -> Result<(),
     if size_bytes <= allowance_bytes || allowance_bytes >= IMAGE_BYTES_MAX {
         return Ok(());
     }
-    let message =
-        format!("the image is larger than the {} MiB that the quota has left", allowance_bytes >> 20);
+    let message = format!("the image is larger than the {} MiB left in the quota", allowance_bytes >> 20);
     Err(Fault::new(ErrorCode::QuotaExceeded, message))
 }

@@ -36,7 +36,7 @@ pub async fn ask<A>(node: &Node, call: &Call, question: &Question) -> Result<A, 
 where
     A: TryFrom<Answer>,
 {
-    let another = |_| Fault::new(ErrorCode::Internal, "the leader's answer does not match the request");
+    let another = |_| Fault::new(ErrorCode::Internal, "the leader's response does not match the request");
     carried(node, call, question).await?.try_into().map_err(another)
 }
 

@@ -27,7 +27,7 @@ pub const ITEMS_MAX: u32 = 4_096;
 type Series = (&'static str, &'static str, fn(&Load) -> u64);
 const SERIES: [Series; 6] = [
     ("dunlin_vm_cpu_cores", "CPUs that the VM uses.", |load| load.cpu_milli),
-    ("dunlin_vm_memory_bytes", "Memory of the host that the VM uses.", |load| {
+    ("dunlin_vm_memory_bytes", "Host memory that the VM uses.", |load| {
         load.mem_mib.saturating_mul(1_000 << 20)
     }),
     ("dunlin_vm_disk_read_bytes_per_second", "Reads from storage.", |load| {

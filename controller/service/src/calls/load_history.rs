@@ -59,7 +59,7 @@ fn only_controllers(node: &Node, call: &Call) -> Result<(), Fault> {
     if call.caller.subject == Ok(Subject::Controller) {
         return Ok(());
     }
-    let fault = Fault::new(ErrorCode::Forbidden, "only controllers may copy the history of load");
+    let fault = Fault::new(ErrorCode::Forbidden, "only controllers may copy the load history");
     Err(access::refuse(
         node,
         Entry::of(&call.caller, Verb::Read.as_str()).about("Cluster", "history", None),

@@ -133,7 +133,7 @@ pub(super) fn number_for(node: &Node, key_sha256: &str) -> Result<ControllerId, 
     }
     if raft.voters.len() >= CONTROLLERS_MAX {
         let message = format!(
-            "the cluster has {CONTROLLERS_MAX} controllers, the most allowed: remove one, or join this machine as a host"
+            "the cluster has {CONTROLLERS_MAX} controllers, the maximum: remove one, or join this machine as a host"
         );
         return Err(Fault::new(ErrorCode::WrongState, message));
     }
@@ -155,7 +155,7 @@ pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) 
     }
     let leaves = replaces.is_some_and(|lost| seen.iter().any(|one| one.id == lost && one.votes));
     if known.is_some_and(|known| known.votes) && !leaves && !node.replica.metrics().changing {
-        report(format!("controller {id} is a voter already"));
+        report(format!("controller {id} is already a voter"));
         founding::found(node, term).await;
         return Ok(());
     }
@@ -184,7 +184,7 @@ fn refuse_other(known: &Seen, member: &Member) -> Result<(), Fault> {
         return Ok(());
     }
     let message = format!(
-        "controller {} is a member already, at {}: give the new one another number",
+        "controller {} is already a member, at {}: give the new one a different ID",
         known.id, known.raft_endpoint
     );
     Err(Fault::new(ErrorCode::AlreadyExists, message))
@@ -198,8 +198,8 @@ async fn refuse_older(node: &Node, id: ControllerId, member: &Member) -> Result<
         return Ok(());
     }
     let message = format!(
-        "controller {id} has release {version} and supports feature levels up to {reads}, but the cluster uses level \
-         {level}: install the release of the other controllers"
+        "controller {id} runs release {version} and supports feature levels up to {reads}, but the cluster uses level \
+         {level}: install the same release as the other controllers"
     );
     Err(Fault::new(ErrorCode::WrongState, message))
 }
@@ -240,7 +240,7 @@ fn voters_after(
             return Err(leads(lost));
         }
         if old.answers && !force {
-            let message = format!("controller {lost} answers: stop it first, or use --force");
+            let message = format!("controller {lost} is still responding: stop it first, or use --force");
             return Err(Fault::new(ErrorCode::WrongState, message));
         }
         voters.retain(|voter| *voter != lost);
@@ -351,14 +351,14 @@ pub async fn remove(
             voters.len()
         ));
     }
-    report(format!("stop controller {id} for good, and delete its data directory"));
+    report(format!("stop controller {id} permanently, and delete its data directory"));
     Ok(())
 }
 
 /// Transfers the leadership to `to`, or to the controller that lacks the least of the log.
 pub async fn transfer(node: &Node, to: Option<ControllerId>, report: Progress<'_>) -> Result<(), Fault> {
     if to == Some(node.config.id) {
-        report(format!("controller {} is the leader already", node.config.id));
+        report(format!("controller {} is already the leader", node.config.id));
         return Ok(());
     }
     let seen = list(node).await;
@@ -373,9 +373,9 @@ pub async fn transfer(node: &Node, to: Option<ControllerId>, report: Progress<'_
     else {
         let who = to.map_or_else(|| "no other controller".to_owned(), |to| format!("controller {to}"));
         let verb = if to.is_some() {
-            "cannot lead: it does not vote, does not answer, or is"
+            "cannot lead: it is not a voter, is not responding, or is"
         } else {
-            "can lead: each does not vote, does not answer, or is"
+            "can lead: each is not a voter, is not responding, or is"
         };
         return Err(Fault::new(ErrorCode::WrongState, format!("{who} {verb} far behind")));
     };

@@ -56,8 +56,7 @@ pub(super) async fn upload(
         let grants = access::authorise(node, caller, &view, right, "")?;
         image.validate_file()?;
         image_data::refuse_beyond(image.size_bytes, image_data::allowance_bytes(&view, &grants))?;
-        let missing =
-            || Invalid::new("spec.pool", "is missing", "the storage pool that is to keep the image");
+        let missing = || Invalid::new("spec.pool", "is missing", "the storage pool for the image");
         let host = host_of(&view, image.pool.as_ref().ok_or_else(missing)?)?;
         (host, unhashed || image_data::may_use(node, caller, &view, &grants, &image.sha256))
     };

@@ -21,11 +21,11 @@ pub(super) fn consequences(trust: &Trust, id: ControllerId, now: Timestamp) -> V
         admins.filter(is_valid).partition(|admin| on_machine.contains(admin));
     let mut sentences: Vec<_> = revoked
         .iter()
-        .map(|admin| format!("{admin}, the admin of its machine, is revoked, wherever it is used"))
+        .map(|admin| format!("{admin}, the admin identity on its machine, is now revoked everywhere"))
         .collect();
     if !revoked.is_empty() && others.is_empty() {
         sentences.push(
-            "no other admin has a certificate: to get one, run `dunlin admin enroll` on the machine of another controller"
+            "no other admin has a certificate: to get one, run `dunlin admin enroll` on another controller's machine"
                 .to_owned(),
         );
     }
@@ -34,14 +34,14 @@ pub(super) fn consequences(trust: &Trust, id: ControllerId, now: Timestamp) -> V
         others.into_iter().filter(|admin| !is_elsewhere(admin)).map(ToString::to_string).collect();
     if revoked.is_empty() && !unknown.is_empty() {
         sentences.push(format!(
-            "if its machine has the certificate of one of these admins, end that with `dunlin ca revoke`: {}",
+            "if its machine has the certificate of one of these admins, revoke it with `dunlin ca revoke`: {}",
             unknown.join(", ")
         ));
     }
     let authority = trust.signer().map_or("ID", |signer| &signer.id);
     sentences.push(format!(
-        "controller {id} had the key of the certificate authority: if others may get at its disks, replace the key with \
-         `dunlin ca rotate`; the old one is trusted until nobody uses it, or until `dunlin ca rotate --drop {authority}`"
+        "controller {id} held the CA key: if others could access its disks, replace the key with `dunlin ca rotate`; the \
+         old one is trusted until nobody uses it, or until `dunlin ca rotate --drop {authority}`"
     ));
     sentences
 }

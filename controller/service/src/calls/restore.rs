@@ -117,7 +117,7 @@ fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a 
         return Err(Invalid::new("backup", "is not a backup", "the name of one").into());
     };
     if !is_of(backup, vm, now) {
-        let problem = format!("backup {} is of VM {}", backup.metadata.name, backup.spec.vm_name);
+        let problem = format!("backup {} belongs to VM {}", backup.metadata.name, backup.spec.vm_name);
         return Err(Invalid::new("backup", problem, format!("a backup of {vm}")).into());
     }
     Ok(backup)

@@ -53,7 +53,7 @@ pub(super) fn signing_time(node: &Node) -> Timestamp {
 }
 
 fn finish(node: &Node, trust: &Trust, identity: &Identity, key: &PublicKey) -> Result<Certified, Fault> {
-    let gone = || Fault::new(ErrorCode::Unauthenticated, format!("{identity} was revoked meanwhile"));
+    let gone = || Fault::new(ErrorCode::Unauthenticated, format!("{identity} was revoked in the meantime"));
     let mut issued = trust.issued(identity, &key.sha256()).ok_or_else(gone)?.clone();
     // Not the time in the log, which may differ from the clocks. And no certificate may begin in the future.
     let begun = Timestamp(issued.expires.0.saturating_sub(life_ms(identity.role())));

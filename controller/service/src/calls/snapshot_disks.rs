@@ -133,7 +133,7 @@ fn pool_of(state: &State, asked: &DiskQuery) -> Result<String, Fault> {
         return Ok(String::new());
     }
     if !asked.store {
-        let problem = "only a copy that is stored is kept in a storage pool";
+        let problem = "a storage pool applies only to a stored copy";
         return Err(Invalid::new("pool", problem, "none, or `store` with it").into());
     }
     let name: Name = asked.pool.parse().map_err(|e: Invalid| Invalid { field: "pool".to_owned(), ..e })?;
@@ -181,7 +181,7 @@ fn host_of(node: &Node, state: &State, snapshot: &Snapshot) -> Result<(HostId, S
     if node.sessions.level(uid).is_some_and(|level| level < Level::SNAPSHOT_DISKS) {
         let version = &host.status.agent_version;
         let message = format!(
-            "the agent of host {called}, of release {version}, cannot copy disks of snapshots: upgrade it first"
+            "the agent of host {called}, of release {version}, cannot copy snapshot disks: upgrade it first"
         );
         return Err(Fault::new(ErrorCode::Unsupported, message));
     }
@@ -210,7 +210,7 @@ fn choose(disks: &[Disk], wanted: &str) -> Result<Name, Invalid> {
     let names: Vec<&str> = disks.iter().map(|disk| disk.name.as_str()).collect();
     let problem = match (wanted, disks) {
         (_, []) => return Err(Invalid::new("disk", "the snapshot has no disks", "a snapshot with disks")),
-        ("", _) => "is not given, and the snapshot has several".to_owned(),
+        ("", _) => "is required, because the snapshot has several".to_owned(),
         _ => format!("the snapshot has no disk {wanted:?}"),
     };
     Err(Invalid::new("disk", problem, names.join(", ")))
@@ -279,7 +279,7 @@ impl Storing {
 }
 
 fn cut_short() -> Fault {
-    Fault::new(ErrorCode::Internal, "the host has sent no copy of the disk")
+    Fault::new(ErrorCode::Internal, "the host did not send a copy of the disk")
 }
 
 #[cfg(test)]
@@ -307,7 +307,7 @@ mod tests {
         };
         check("", true, "");
         check("local", true, "pool local is the storage of each host itself");
-        check("local", false, "only a copy that is stored");
+        check("local", false, "only to a stored copy");
         check("nas", true, "nas");
     }
 
@@ -338,7 +338,7 @@ mod tests {
         };
         check(&disks[..1], "", "vda");
         check(&disks, "vdb", "vdb");
-        check(&disks, "", "disk: is not given, and the snapshot has several; allowed: vda, vdb");
+        check(&disks, "", "disk: is required, because the snapshot has several; allowed: vda, vdb");
         check(&disks, "vdc", "disk: the snapshot has no disk \"vdc\"; allowed: vda, vdb");
         check(&[], "", "disk: the snapshot has no disks; allowed: a snapshot with disks");
     }

@@ -23,7 +23,7 @@ const NAMED_MAX: usize = 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster uses feature level {level}, but this controller (release {}) supports levels up to {reads}: install the \
-     release of the other controllers; nothing was changed here",
+     same release as the other controllers; nothing was changed here",
     env!("CARGO_PKG_VERSION")
 )]
 pub struct TooOld {
@@ -88,7 +88,7 @@ pub async fn raise(node: &Node, term: u64, asked: Raise, report: Progress<'_>) -
     }
     if to == level {
         let more = if level >= highest { ", the highest that any controller supports" } else { "" };
-        report(format!("the feature level is {level} already{more}"));
+        report(format!("the feature level is already {level}{more}"));
         return Ok(());
     }
     let mut behind = controllers_behind(&readers, to);

@@ -66,7 +66,7 @@ pub async fn open(
     address: Option<SocketAddr>,
     peer: Peer,
 ) -> Result<Opened, Fault> {
-    let elsewhere = || Fault::new(ErrorCode::NotLeader, "another controller leads");
+    let elsewhere = || Fault::new(ErrorCode::NotLeader, "another controller is the leader");
     let term = node.leading().ok_or_else(elsewhere)?;
     // A host that has just joined may be missing in this controller's copy.
     let view = node.replica.linearizable().await.map_err(|_| elsewhere())?;
@@ -105,8 +105,8 @@ pub async fn open(
 pub(super) fn too_old(version: &str, reads: Level, level: Level) -> Fault {
     let release = if version.is_empty() { String::new() } else { format!(" of release {version}") };
     let message = format!(
-        "the cluster uses feature level {level}, but this agent{release} supports levels up to {reads}: install the release \
-         of the controllers; VMs keep running meanwhile"
+        "the cluster uses feature level {level}, but this agent{release} supports levels up to {reads}: install the same \
+         release as the controllers; VMs keep running meanwhile"
     );
     Fault::new(ErrorCode::WrongState, message)
 }

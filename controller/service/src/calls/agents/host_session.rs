@@ -266,7 +266,7 @@ impl<'a> HostSession<'a> {
         self.looked = Instant::now();
         let view = self.views.borrow().clone();
         self.check(&view)?;
-        let not_receiving = || End::Gone("the agent does not receive its messages");
+        let not_receiving = || End::Gone("the agent is not receiving its messages");
         if self.trusted != Some(view.trust().epoch()) {
             if !say(Order::Trust(authorities(view.trust()))) {
                 return Err(not_receiving());

@@ -19,7 +19,7 @@ impl Plan<'_> {
             if same.is_some_and(|uid| self.may_be_left(uid, &disk)) {
                 disk.name = with_suffix(had, &mint::suffix());
                 self.note(format!(
-                    "disk {} is called {}, because its earlier file may still exist; that is deleted with the VM",
+                    "disk {} is called {}, because its earlier file may still exist; that file is deleted with the VM",
                     had.name, disk.name
                 ));
             }
@@ -53,7 +53,7 @@ impl Plan<'_> {
                     "the earlier disk {disk} is kept; to delete it: dunlin vm discard-disk {vm} {disk}"
                 ),
                 false => {
-                    format!("the earlier disk {disk} is taken out of the VM; its data stay where they are")
+                    format!("the earlier disk {disk} is detached from the VM; its data is left in place")
                 }
             });
         }
@@ -67,7 +67,11 @@ impl Plan<'_> {
         let uid = (self.state.level() >= Level::BACKUP_UIDS).then_some(backup.uid);
         let from = BackupDisk { name: backup.name.clone(), disk: disk.name.clone(), uid };
         if !disk.is_own() {
-            self.note(format!("disk {} was {}, and is a disk of the VM itself now", disk.name, origin(disk)));
+            self.note(format!(
+                "disk {} was {}, and is now one of the VM's own disks",
+                disk.name,
+                origin(disk)
+            ));
         }
         Some(Disk {
             format: if disk.format == DiskFormat::Raw { DiskFormat::Raw } else { DiskFormat::Qcow2 },
@@ -94,8 +98,7 @@ impl Plan<'_> {
         let now = self.now.and_then(|vm| vm.spec.disks.iter().find(|now| now.stem() == disk.stem()));
         let other = now.and_then(|now| now.pool.as_ref()).filter(takes_disks);
         let other = other.filter(|other| self.why_gone(other).is_none());
-        let place =
-            other.map_or_else(|| "on the host of the VM".to_owned(), |other| format!("in pool {other}"));
+        let place = other.map_or_else(|| "on the VM's host".to_owned(), |other| format!("in pool {other}"));
         self.note(format!("disk {} is {place}, because {why}", disk.name));
         other.cloned()
     }
@@ -124,7 +127,7 @@ impl Plan<'_> {
                 Ok(with) => {
                     (write, at) = (with, at + 1);
                     if had.is_own() {
-                        self.note(format!("disk {} is not in the backup, and is made anew from {}", had.name, origin(had)));
+                        self.note(format!("disk {} is not in the backup, and is recreated from {}", had.name, origin(had)));
                     }
                 }
                 Err(why) => self.note(format!(

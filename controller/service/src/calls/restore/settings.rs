@@ -12,7 +12,7 @@ use dunlin_state::rights::Scope;
 use super::Plan;
 
 /// Why a file or interface of a host is left out for a caller.
-pub(super) const NEEDS_HOSTS: &str = "to use it takes the right to operate hosts";
+pub(super) const NEEDS_HOSTS: &str = "using it requires the right to operate hosts";
 
 impl<'a> Plan<'a> {
     pub(super) fn fit(&mut self, spec: &mut VmSpec) {
@@ -103,7 +103,9 @@ impl<'a> Plan<'a> {
             || self.state.ungranted_display(spec).is_subset(&had);
         if let Some(vnc) = spec.vnc.as_mut().filter(|_| !is_allowed) {
             *vnc = Vnc { password: vnc.password.take(), ..Vnc::default() };
-            self.note("its display has no address or port of its own, because that takes a grant".to_owned());
+            self.note(
+                "its display has no address or port of its own, because that requires a grant".to_owned(),
+            );
         }
     }
 
@@ -155,13 +157,15 @@ impl<'a> Plan<'a> {
         for (key, value) in placement.host_labels.clone() {
             if self.is_on_no_host(|host| host.metadata.labels.get(&key) == Some(&value)) {
                 placement.host_labels.remove(&key);
-                self.note(format!("it needs no host with the label {key}={value}, because there is none"));
+                self.note(format!(
+                    "it no longer requires a host with the label {key}={value}, because there is none"
+                ));
             }
         }
         for resource in placement.resources.clone().into_keys() {
             if self.is_on_no_host(|host| host.spec.resources.contains_key(&resource)) {
                 placement.resources.remove(&resource);
-                self.note(format!("it does without {resource}, because no host has that"));
+                self.note(format!("it no longer requires {resource}, because no host has it"));
             }
         }
     }
@@ -188,7 +192,7 @@ impl<'a> Plan<'a> {
             for taken in
                 ip.into_iter().chain(ip6).chain(ports.map(|port| format!("the published port {port}")))
             {
-                self.note(format!("network card {index} does not get {taken}, because that is in use"));
+                self.note(format!("network card {index} does not get {taken}, because it is in use"));
             }
         }
     }
@@ -246,7 +250,7 @@ impl<'a> Plan<'a> {
                 .take_if(|request| !request.address().is_none_or(is_free) || available.next().is_none())
             {
                 self.note(format!(
-                    "network card {index} does not get floating={lost}, because that is not available"
+                    "network card {index} does not get floating={lost}, because it is not available"
                 ));
             }
         }

@@ -547,6 +547,6 @@ fn a_display_without_a_grant_is_closed() {
     site.delete(Kind::Vm, "till");
     let vm = site.restore_by(&member, &asked()).unwrap();
     assert_eq!(vm.spec.vnc, Some(Default::default()));
-    assert_notes(&vm, &["takes a grant"]);
+    assert_notes(&vm, &["requires a grant"]);
     assert_eq!(json!(site.restore(&asked()).unwrap().spec.vnc), vnc);
 }

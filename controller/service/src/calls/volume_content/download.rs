@@ -103,7 +103,7 @@ pub(super) fn refuse_unfit(state: &State, volume: &Volume) -> Result<(), Fault> 
     let Some((vm, disk)) = writer(state, volume) else { return Ok(()) };
     let (vm, disk) = (&vm.metadata.name, &disk.name);
     let cure = match volume.spec.shareable {
-        true => "stop all VMs that have it".to_owned(),
+        true => "stop all VMs that use it".to_owned(),
         false => format!(
             "stop it, or run `dunlin snapshot create {vm} SNAPSHOT --wait` and `dunlin snapshot download SNAPSHOT FILE --disk {disk}`"
         ),

@@ -68,7 +68,7 @@ pub(super) fn host_with(state: &State, name: &Name, uid: u128) -> Result<(HostId
         let was_there = pool.status.prepared_by.is_some();
         let code = if was_there { ErrorCode::Unavailable } else { ErrorCode::WrongState };
         let why = if pool.spec.maintenance { ": it is in maintenance" } else { "" };
-        Fault::new(code, format!("no host that is up has storage pool {name}{why}"))
+        Fault::new(code, format!("no online host has storage pool {name}{why}"))
     })?;
     Ok((host.metadata.uid, host.metadata.name.to_string()))
 }

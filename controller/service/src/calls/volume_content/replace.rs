@@ -132,7 +132,7 @@ async fn spool(node: &Node, volume_mib: u64, mut data: UploadData) -> Result<(u6
         Fault::new(
             ErrorCode::NoCapacity,
             format!(
-                "the controller cannot store the upload: {error}; give its length, and it is passed on directly"
+                "the controller cannot store the upload: {error}; give its length, so that it can be forwarded directly"
             ),
         )
     };
@@ -145,7 +145,9 @@ async fn spool(node: &Node, volume_mib: u64, mut data: UploadData) -> Result<(u6
         if size_bytes > most_mib << 20 {
             return Err(Fault::new(
                 ErrorCode::TooLarge,
-                format!("the file is larger than the {volume_mib} MiB of the volume: resize that first"),
+                format!(
+                    "the file is larger than the {volume_mib} MiB of the volume: resize the volume first"
+                ),
             ));
         }
         if size_bytes > room_bytes || node.disk_reserve.is_short() {

@@ -215,7 +215,7 @@ async fn look(node: &Arc<Node>, volume: &Volume) -> Result<(), Fault> {
         if let UploadPart::State(state) = part
             && is_given_up(&state, size_bytes, age_s)
         {
-            let failure = format!("nobody has continued the upload for {} hours", IDLE_MAX_S / 3600);
+            let failure = format!("the upload has been idle for {} hours", IDLE_MAX_S / 3600);
             return end(node, volume.metadata.uid, &failure).await;
         }
     }

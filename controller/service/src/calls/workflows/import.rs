@@ -33,8 +33,8 @@ fn host_for(state: &State, import: &ImageImport, seed: Uuid) -> Result<(HostId, 
     }
     let up = state.hosts().filter(|host| host.status.phase == HostPhase::Up);
     let host = up.min_by_key(|host| host.metadata.uid.0.as_u128() ^ seed.as_u128());
-    let host =
-        host.ok_or_else(|| Fault::new(ErrorCode::Unavailable, "no host is up that could fetch the URL"))?;
+    let host = host
+        .ok_or_else(|| Fault::new(ErrorCode::Unavailable, "no online host is available to fetch the URL"))?;
     Ok((host.metadata.uid, host.metadata.name.to_string()))
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn rehearse(
     if original.spec.disks.iter().any(|disk| !new.without_disks.contains(&disk.name)) {
         if original.status.is_new() && rehearsal.node.replica.read().level() < Level::MADE_DISKS {
             let problem = format!("VM {} was never started, and has no disks yet", original.metadata.name);
-            return Err(Invalid::new("vm", problem, "a VM that was started once").into());
+            return Err(Invalid::new("vm", problem, "a VM that has been started before").into());
         }
         rehearsal.snapshot(original, (&new.name, new.quiesce)).await?;
     }
@@ -95,7 +95,7 @@ fn is_full(template: &Template) -> Option<Fault> {
     let (name, versions) = (&template.metadata.name, &template.spec.versions);
     let oldest = versions.first().filter(|_| versions.len() >= VERSIONS_MAX)?.number;
     let message = format!(
-        "template {name} has {VERSIONS_MAX} versions, the most allowed; delete one, as in `dunlin template delete {name} --version {oldest}`"
+        "template {name} has {VERSIONS_MAX} versions, the maximum; delete one, as in `dunlin template delete {name} --version {oldest}`"
     );
     Some(Fault::new(ErrorCode::WrongState, message))
 }

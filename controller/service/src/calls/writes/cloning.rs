@@ -132,8 +132,9 @@ fn disk_copies(
             (None, None) if never_started => original.status.disk_copies.get(name).cloned(),
             (None, Some(data)) if never_started && state.level() < Level::MADE_DISKS => {
                 let problem = format!("is {data}, which is not copied before the VM has run");
-                let allowed =
-                    format!("a VM that was started once, or a copy without this disk: --without-disk {name}");
+                let allowed = format!(
+                    "a VM that has been started before, or a copy without this disk: --without-disk {name}"
+                );
                 return Err(Invalid::new(format!("spec.disks[{name}]"), problem, allowed).into());
             }
             (None, _) if dry_run => None,

@@ -10,7 +10,7 @@ pub(super) fn refuse_save(state: &State, vm: VmId) -> Result<(), Fault> {
     let Some(vm) = state.vm(vm) else { return Ok(()) };
     let Some(backup) = state.backup_in_process(vm) else { return Ok(()) };
     let message = format!(
-        "VM {} is being backed up (backup {backup}), which would fail with its process; save it afterwards, or cancel the backup",
+        "VM {} is being backed up (backup {backup}), which would fail if its process stopped; save it afterwards, or cancel the backup",
         vm.metadata.name
     );
     Err(Fault::new(ErrorCode::WrongState, message))
@@ -28,7 +28,7 @@ pub(super) fn refuse_migration(state: &State, vm: VmId, to: Option<&Name>) -> Re
     match source.zip(destination) {
         Some(((from, here), (to, there))) if here != there => {
             let message = format!(
-                "VM {} is a microvm, which does not migrate between releases of QEMU: host {from} has {here}, and host {to} has {there}",
+                "VM {} is a microvm, which cannot migrate between QEMU releases: host {from} has {here}, and host {to} has {there}",
                 vm.metadata.name
             );
             Err(Fault::new(ErrorCode::Unsupported, message))
