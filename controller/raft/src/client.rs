@@ -276,7 +276,7 @@ impl Peer {
     fn may_lead(&self) -> Result<(), Unreachable> {
         match self.backlog.hangs() {
             None => Ok(()),
-            Some(_) => Err(Unreachable::new(&AnyError::error("its disk hangs"))),
+            Some(_) => Err(Unreachable::new(&AnyError::error("its disk is unresponsive"))),
         }
     }
 }
@@ -425,5 +425,5 @@ impl RaftNetwork<Types> for Peer {
 }
 
 fn meaningless<E: Error>(target: u64) -> RPCError<u64, Member, RaftError<u64, E>> {
-    RPCError::Network(NetworkError::new(&AnyError::error(format!("controller {target} gave no answer"))))
+    RPCError::Network(NetworkError::new(&AnyError::error(format!("controller {target} did not respond"))))
 }

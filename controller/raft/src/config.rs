@@ -75,7 +75,7 @@ impl Config {
         }
         if election_min_ms < heartbeat_ms * 2 || election_max_ms <= election_min_ms {
             let got = format!("{election_min_ms} to {election_max_ms} ms");
-            return Err(Invalid::new("timers.election", got, "a range from two heartbeats or more"));
+            return Err(Invalid::new("timers.election", got, "a range starting at two heartbeats or more"));
         }
         if self.snapshots.every_entries == 0 || self.snapshots.every_bytes == 0 {
             return Err(Invalid::new("snapshots.every", "0", "1 and up"));

@@ -138,7 +138,7 @@ pub enum ProposeError {
     #[error("cannot encode the command: {0}")]
     Encode(String),
     /// Leadership was lost while the command was on its way: it may or may not be applied.
-    #[error("leadership changed while the command was on its way; whether it will be applied is unknown")]
+    #[error("leadership changed while the command was in flight; whether it will be applied is unknown")]
     Unavailable,
     /// No quorum answered in time: it may or may not be applied.
     #[error("no quorum within {millis} ms; whether the command will be applied is unknown")]

@@ -77,7 +77,7 @@ pub(super) fn check(
     let term = vote.map_or(0, |vote| vote.leader_id.term);
     if term < seen.term {
         return Err(damaged(format!(
-            "its last vote is of term {term}, but it has voted in term {}",
+            "its last vote is from term {term}, but it has voted in term {}",
             seen.term
         )));
     }

@@ -10,16 +10,16 @@ dunlin_metrics::table! {
     PROPOSE_FAILED = Family(
         "dunlin_raft_propose_failures_total", "Proposals without an outcome.", ["why"], Counter
     );
-    WAITING = Gauge("dunlin_raft_waiting_proposals", "Proposals that wait for a log entry.");
+    WAITING = Gauge("dunlin_raft_waiting_proposals", "Proposals waiting for a log entry.");
     APPENDED = Counter("dunlin_raft_appended_entries_total", "Entries written to the log here.");
     APPENDED_BYTES = Counter("dunlin_raft_appended_bytes_total", "Bytes written to the log here.");
     APPEND = Histogram("dunlin_raft_append_seconds", "Time to write a group of entries, without the sync.");
-    FSYNC = Histogram("dunlin_raft_fsync_seconds", "Time of a sync of the log.");
-    DISK_HANGS = Gauge("dunlin_raft_disk_hangs_seconds", "How long the disk of the log has not responded; 0 while it works.");
+    FSYNC = Histogram("dunlin_raft_fsync_seconds", "Duration of a log sync.");
+    DISK_HANGS = Gauge("dunlin_raft_disk_hangs_seconds", "How long the log disk has not responded; 0 while it works.");
     APPLIED = Counter("dunlin_raft_applied_commands_total", "Commands applied here.");
     APPLY = Histogram("dunlin_raft_apply_seconds", "Time to apply a batch of entries, without the wait for their sync.");
-    LEADERS = Counter("dunlin_raft_leader_changes_total", "Changes of the leader that this controller has seen.");
-    LEADS = Gauge("dunlin_raft_leads", "1 while this controller leads.");
+    LEADERS = Counter("dunlin_raft_leader_changes_total", "Leader changes that this controller has seen.");
+    LEADS = Gauge("dunlin_raft_leads", "1 while this controller is the leader.");
     TERM = Gauge("dunlin_raft_term", "The current term.");
     INDEX = Family("dunlin_raft_log_index", "Index of the last log entry that was written, applied, put in a snapshot or purged.", ["done"], Gauge);
     BEHIND = Family(

@@ -283,7 +283,7 @@ impl RaftTransport for Service {
         self.admit(caller, header).await?;
         if about == self.identity.me.0 && self.backlog.hangs().is_some() {
             // The caller asks because this controller leads and is silent. This answer counts as none.
-            return Err(Status::unavailable("the disk of the log hangs"));
+            return Err(Status::unavailable("the log disk is unresponsive"));
         }
         let silent_ms = u64::try_from(self.last_heard.silence(about).as_millis()).unwrap_or(u64::MAX);
         Ok(Response::new(wire::HeardResponse { silent_ms }))

@@ -58,7 +58,7 @@ pub enum BackupError {
         what: String,
     },
     /// No certificate could be made for the restored controller.
-    #[error("cannot make the identity of the restored controller")]
+    #[error("cannot create the identity of the restored controller")]
     Pki(#[from] PkiError),
     /// Its certificate and key could not be written.
     #[error("cannot write the identity of the restored controller")]

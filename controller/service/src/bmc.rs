@@ -109,9 +109,9 @@ impl PowerSwitch {
 fn refuse_other_machine(expected: Option<Uuid>, reported: Uuid) -> Result<(), BmcError> {
     let detail = match expected {
         Some(expected) if is_same_machine(expected, reported) => return Ok(()),
-        Some(expected) => format!("it reports the machine {reported}, but the host is {expected}"),
+        Some(expected) => format!("it reports the machine UUID {reported}, but the host is {expected}"),
         None => format!(
-            "it reports the machine {reported}, and the host knows no UUID of its own; if it is that one, set --bmc-machine-uuid"
+            "it reports the machine UUID {reported}, but the host's own UUID is unknown; if this is the right machine, set --bmc-machine-uuid"
         ),
     };
     Err(BmcError::new(BmcProblem::OtherMachine, &detail))

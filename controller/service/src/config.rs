@@ -122,7 +122,7 @@ impl Config {
             validate_endpoint(&field("api_endpoint"), &peer.api_endpoint)?;
         }
         if ids.len() > CONTROLLERS_MAX {
-            return Err(Invalid::new("peers", format!("{} controllers", ids.len()), "1, 3 or 5 in all"));
+            return Err(Invalid::new("peers", format!("{} controllers", ids.len()), "1, 3 or 5 in total"));
         }
         for id in &self.init {
             if !ids.contains(id) {

@@ -71,8 +71,8 @@ impl DiskReserve {
                 Err(Fault::new(
                     ErrorCode::NoCapacity,
                     format!(
-                        "the disk of the leading controller is full: {} has {} MiB free, writes need {}; make room there, \
-                     or delete images",
+                        "the leader's disk is full: {} has {} MiB free, writes need {}; free up space there, or delete \
+                     images",
                         self.dir.display(),
                         free >> 20,
                         WRITE_RESERVE_BYTES >> 20

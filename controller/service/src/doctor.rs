@@ -25,22 +25,22 @@ use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
 const CHECKS: [(&str, &str); 17] = [
-    ("quorum", "every controller answers, and there is one leader"),
+    ("quorum", "every controller responds, and there is one leader"),
     ("clock", "clocks agree"),
-    ("disk", "the disks of the log are fast enough"),
+    ("disk", "the log disks are fast enough"),
     ("space", "there is enough free disk space"),
     ("sizing", "the controllers keep up with the cluster, and have enough memory"),
     ("certificate", "certificates are valid and renewed in time"),
     ("version", "controllers and agents run the same release, at its highest feature level"),
-    ("host", "the agent of every host is connected and answers"),
+    ("host", "every host's agent is connected and responding"),
     ("driver", "every driver of every host can run VMs"),
-    ("vm", "no VM is down that should run, and none has lost disks"),
+    ("vm", "no VM is unexpectedly down, and none has lost disks"),
     ("ha", "highly available VMs are protected, and BMCs could fence their hosts"),
     ("address", "no MAC address is used twice on one network"),
     ("network", "all hosts have the managed networks, and no NIC names a missing one"),
-    ("pool", "storage pools are where VMs need them"),
+    ("pool", "storage pools are available where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
-    ("notifier", "no notifier fails to deliver its events"),
+    ("notifier", "all notifiers are delivering their events"),
     ("isolation", "members need grants, API tokens are limited, and storage and BMCs are closed to guests"),
 ];
 

@@ -18,15 +18,13 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 pub enum NotifyError {
     #[error("there was no response within {} s", DELIVERY_TIMEOUT.as_secs())]
     Timeout,
-    #[error("the webhook has responded with status {0}")]
+    #[error("the webhook responded with status {0}")]
     Status(u16),
-    #[error(
-        "the webhook has responded with status 400; a chat service needs its format, as by --webhook-format"
-    )]
+    #[error("the webhook responded with status 400; for a chat service, set --webhook-format")]
     EventsRefused,
-    #[error("the certificate of the mail server is not trusted; give it, or its authority, as --smtp-ca")]
+    #[error("the mail server's certificate is not trusted; give it or its issuing CA as --smtp-ca")]
     Untrusted,
-    #[error("the mail server has responded with code {0}")]
+    #[error("the mail server responded with code {0}")]
     Code(String),
     #[error("{0}")]
     Connection(String),

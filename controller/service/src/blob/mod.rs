@@ -83,7 +83,7 @@ pub enum BlobError {
     Mismatch { wanted: Digest, found: Digest },
     #[error("{0} bytes of the upload have arrived")]
     Incomplete(u64),
-    #[error("the data begin at byte {offset}, but only {bytes} bytes of the upload have arrived")]
+    #[error("the data begins at byte {offset}, but only {bytes} bytes of the upload have arrived")]
     Gap { offset: u64, bytes: u64 },
     #[error("an earlier request for this upload has not ended yet")]
     Busy,

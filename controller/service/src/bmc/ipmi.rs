@@ -56,7 +56,8 @@ impl Ipmi {
     /// The response to Get System GUID (IPMI 2.0, section 22.14), in the order of its bytes.
     pub(super) async fn machine_uuid(&self) -> Result<Uuid, BmcError> {
         let output = self.run(&["raw", "0x06", "0x37"]).await?;
-        guid(&output).ok_or_else(|| BmcError::failed(format!("it has sent no GUID, but {:?}", output.trim())))
+        guid(&output)
+            .ok_or_else(|| BmcError::failed(format!("expected a GUID, but it sent {:?}", output.trim())))
     }
 
     pub(super) async fn read(&self) -> Result<Power, BmcError> {

@@ -76,7 +76,7 @@ impl Redfish {
         let system = self.send(&self.system, None).await?;
         let action = &system["Actions"]["#ComputerSystem.Reset"];
         let target =
-            action["target"].as_str().ok_or_else(|| BmcError::failed("its system has no action Reset"))?;
+            action["target"].as_str().ok_or_else(|| BmcError::failed("its system has no Reset action"))?;
         let wanted: &[&str] = match request {
             PowerRequest::On => &["On", "ForceOn"],
             PowerRequest::Off => &["ForceOff"],
@@ -86,7 +86,7 @@ impl Redfish {
         let kind =
             wanted.iter().find(|kind| allowed.is_none_or(|allowed| allowed.iter().any(|one| one == **kind)));
         let kind = kind
-            .ok_or_else(|| BmcError::failed(format!("its system does not allow the reset {}", wanted[0])))?;
+            .ok_or_else(|| BmcError::failed(format!("its system does not allow reset type {}", wanted[0])))?;
         self.send(target, Some(&json!({ "ResetType": kind }))).await.map(drop)
     }
 
@@ -151,9 +151,7 @@ fn failed(error: &reqwest::Error) -> BmcError {
     let text = chain(error);
     // The error of the TLS library is wrapped so that only its text is left.
     if text.contains("invalid peer certificate") {
-        return BmcError::failed(format!(
-            "{text}; give its certificate, or the authority of that, as --bmc-ca"
-        ));
+        return BmcError::failed(format!("{text}; give its certificate or issuing CA as --bmc-ca"));
     }
     BmcError::failed(text)
 }

@@ -55,9 +55,11 @@ fn clock(about: &str, ahead_ms: i64, found: &mut Vec<Finding>) {
 pub(super) fn log_time(state: &State, now: Timestamp, found: &mut Vec<Finding>) {
     let ahead_ms = state.time().millis_since(now);
     if ahead_ms > LOG_AHEAD_MS {
-        let what =
-            format!("new events get times that are {} ahead, because a leader's clock was", span(ahead_ms));
-        let advice = "if the clock of the controller that was asked is behind, set it; otherwise this ends by itself within twice that time, and waits take up to twice as long until then";
+        let what = format!(
+            "new events get timestamps that are {} ahead, because a leader's clock was ahead",
+            span(ahead_ms)
+        );
+        let advice = "if the queried controller's clock is behind, correct it; otherwise this resolves itself within twice that time, and waits take up to twice as long until then";
         say(found, Grade::Warning, "clock", "cluster", what, advice);
     }
 }

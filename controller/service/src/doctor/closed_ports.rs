@@ -52,7 +52,7 @@ pub(super) fn closed_ports(state: &State, found: &mut Vec<Finding>) {
         |what: String, advice: &str| say(found, Grade::Warning, "network", "closed ports", what, advice);
     for (problem, hosts) in problems {
         let what = format!("guests on {} may reach storage servers or BMCs: {problem}", some(&hosts));
-        warn(what, "hosts notice a repair by themselves");
+        warn(what, "hosts detect the fix automatically");
     }
     for (gap, vms) in gaps {
         let (is_exposed, what) = match gap {
@@ -62,12 +62,12 @@ pub(super) fn closed_ports(state: &State, found: &mut Vec<Finding>) {
             ),
             Gap::Unfiltered => (
                 services.iter().any(|service| *service != ClosedService::MountedNfs),
-                "are not kept from storage servers and BMCs, because Dunlin does not filter their NICs",
+                "are not blocked from storage servers and BMCs, because Dunlin does not filter their NICs",
             ),
         };
         if is_exposed {
-            let advice = "put them on a managed network; or protect those servers otherwise, and name their addresses in \
-                          `dunlin cluster set --open-to-guests`";
+            let advice = "put them on a managed network; or protect those servers some other way, and list their addresses \
+                          in `dunlin cluster set --open-to-guests`";
             warn(format!("these VMs {what}: {}", some(&vms)), advice);
         }
     }

@@ -27,13 +27,14 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
     let need = voters.len() / 2 + 1;
     if alive < need {
         let what = format!(
-            "{alive} of {} voters answer, but {need} are needed: nothing can be changed",
+            "{alive} of {} voters are responding, but {need} are needed: nothing can be changed",
             voters.len()
         );
         let advice = "start the others; if they are lost for good, run `dunlin backup --stale` and restore that backup (docs/controllers.md)";
         say(found, Grade::Error, "quorum", "cluster", what, advice);
     } else if alive < voters.len() {
-        let what = format!("{alive} of {} voters answer; {} more may fail", voters.len(), alive - need);
+        let what =
+            format!("{alive} of {} voters are responding; {} more may fail", voters.len(), alive - need);
         let advice = "start the missing ones, or replace them with `dunlin controller replace`";
         say(found, Grade::Warning, "quorum", "cluster", what, advice);
     } else if voters.len() == 2 {
@@ -58,7 +59,7 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
     let furthest = reports().map(|(_, report)| report.applied).max().unwrap_or(0);
     for (id, report) in reports().filter(|(_, report)| report.applied + BEHIND < furthest) {
         let what = format!("is {} log entries behind", furthest - report.applied);
-        let advice = "it catches up by itself; if it does not, its disk or network is too slow";
+        let advice = "it should catch up automatically; if it does not, its disk or network is too slow";
         say(found, Grade::Warning, "quorum", &format!("controller {id}"), what, advice);
     }
     let leaders: BTreeSet<_> = reports().filter_map(|(_, report)| report.leader).collect();
@@ -75,34 +76,33 @@ pub(super) fn controller(about: &str, report: &ControllerReport, now: Timestamp,
         say(found, Grade::Error, "disk", about, what, advice);
     }
     if report.disk_hangs_ms > 0 {
-        let what = format!("the disk of its log has not responded for {} s", report.disk_hangs_ms / 1_000);
+        let what = format!("its log disk has not responded for {} s", report.disk_hangs_ms / 1_000);
         let advice = "it cannot be the leader until it does: check the kernel log there, and replace the disk or the controller";
         say(found, Grade::Error, "disk", about, what, advice);
     }
     if !report.audit_trouble.is_empty() {
-        let advice = "make room there, or repair the disk: until then entries wait in memory, and are lost if the controller ends";
+        let advice = "free up space there, or repair the disk: until then entries wait in memory, and are lost if the controller stops";
         say(found, Grade::Error, "disk", about, report.audit_trouble.clone(), advice);
     }
     if let Some(us) = report.sync_p99_us.filter(|us| *us > SYNC_SLOW_US) {
         let is_broken = us > SYNC_BROKEN_US && report.syncs >= SYNCS_MIN;
         let grade = if is_broken { Grade::Error } else { Grade::Warning };
-        let what = format!("1 of 100 syncs of its log takes {} ms or more", us / 1_000);
+        let what = format!("1 in 100 log syncs takes {} ms or more", us / 1_000);
         let advice = "every write waits for this: put the data directory on a separate disk with a cache that survives power loss";
         say(found, grade, "disk", about, what, advice);
     }
     if report.free_bytes < SPACE_LOW_BYTES {
         let grade = if report.free_bytes < IMAGE_RESERVE_BYTES { Grade::Error } else { Grade::Warning };
         let what = format!("only {} MiB are free for its data directory", report.free_bytes >> 20);
-        let advice = "make room there, or delete images: writes are refused below 32 MiB";
+        let advice = "free up space there, or delete images: writes are refused below 32 MiB";
         say(found, grade, "space", about, what, advice);
     }
     if let Some(expires) = report.certificate {
-        let advice =
-            "it should have been renewed by itself: check that there is a leader and that the clock is right";
+        let advice = "it should have been renewed automatically: check that there is a leader and that the clock is right";
         certificate(about, expires, now, advice, found);
     }
     if let Some(expires) = report.public_certificate {
-        let advice = "renew the files of --public-certificate and --public-key; no restart is needed";
+        let advice = "renew the files given as --public-certificate and --public-key; no restart is needed";
         certificate(&format!("public name of {about}"), expires, now, advice, found);
     }
 }
@@ -143,7 +143,7 @@ pub(super) fn releases(state: &State, members: &[Member], found: &mut Vec<Findin
     let level = state.level();
     if let Some(read) = read.filter(|read| *read > level) {
         let what = format!("the feature level is {level} and can be raised to {read}");
-        let advice = "when you will not go back to the old release, run `dunlin cluster upgrade`";
+        let advice = "once you no longer need to roll back to the old release, run `dunlin cluster upgrade`";
         say(found, Grade::Warning, "version", "cluster", what, advice);
     }
 }

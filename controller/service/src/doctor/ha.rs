@@ -68,16 +68,16 @@ fn unprotected(state: &State, found: &mut Vec<Finding>) {
 fn held_back(state: &State, now: Timestamp, found: &mut Vec<Finding>) {
     if let Some(until) = state.ha_settings().suspension(now) {
         let what = format!("high availability is suspended until {until}");
-        say(found, Grade::Warning, "ha", "cluster", what, "end that with `dunlin ha resume`");
+        say(found, Grade::Warning, "ha", "cluster", what, "resume it with `dunlin ha resume`");
     }
     let expected: Vec<&Host> = state.hosts().filter(|host| state.is_expected(host)).collect();
     let down = expected.iter().filter(|host| host.status.phase != HostPhase::Up).count();
     if down * 2 > expected.len() {
         let what = format!(
-            "{down} of {} hosts are down, so none is fenced: the fault may be the network's",
+            "{down} of {} hosts are down, so none is fenced: this may be a network fault",
             expected.len()
         );
-        let advice = "bring them back; of those that are really off, say so with `dunlin host confirm-off`";
+        let advice = "bring them back; confirm any that are really off with `dunlin host confirm-off`";
         say(found, Grade::Error, "ha", "cluster", what, advice);
     }
 }

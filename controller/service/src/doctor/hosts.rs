@@ -65,8 +65,8 @@ fn failed_maintenance(state: &State, found: &mut Vec<Finding>) {
     for host in
         progress.failed.iter().filter(|name| state.host_named(name).is_some_and(|host| host.spec.cordoned))
     {
-        let what = format!("is cordoned since its maintenance has failed (task {})", task.name);
-        let advice = "read maintenance/log in the data directory of its agent, repair it, and run `dunlin host uncordon NAME`";
+        let what = format!("is still cordoned because its maintenance failed (task {})", task.name);
+        let advice = "read maintenance/log in its agent's data directory, fix the problem, and run `dunlin host uncordon NAME`";
         say(found, Grade::Warning, "host", &format!("host {host}"), what, advice);
     }
 }
@@ -96,14 +96,14 @@ pub(super) fn memory(about: &str, status: &HostStatus, seen: &HostReport, found:
         let what = format!(
             "is short of memory: {used_mib} of {total_mib} MiB are in use, and its VMs may take more"
         );
-        say(found, Grade::Warning, "host", about, what, "move VMs away: `dunlin balance plan` says which");
+        say(found, Grade::Warning, "host", about, what, "move VMs away: `dunlin balance plan` shows which");
     }
 }
 
 /// Checks what a host reports about itself.
 pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Finding>) {
     if !status.capabilities.trouble.is_empty() {
-        let advice = "of a disk that is full, VMs, snapshots and disks can still be deleted to make room; docs/troubleshooting.md says more";
+        let advice = "if a disk is full, you can still delete VMs, snapshots and disks to free up space; see docs/troubleshooting.md";
         let what = status.capabilities.trouble.clone();
         say(found, Grade::Error, "host", about, what, advice);
     }
@@ -121,7 +121,7 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
     }
     for driver in &status.capabilities.drivers {
         if !driver.away.is_empty() {
-            let what = format!("its driver {} is away: {}", driver.name, driver.away);
+            let what = format!("its driver {} is unavailable: {}", driver.name, driver.away);
             let advice = "its VMs keep running, but cannot be managed: start its daemon there, and the agent reconnects";
             warn("driver", what, advice);
         } else if !driver.accels.iter().any(|accel| accel.usable) {
@@ -132,10 +132,10 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
             warn("driver", what, advice);
         } else if !driver.unconfined.is_empty() {
             let what = format!(
-                "the guests of its driver {} are not fully confined: {}",
+                "guests using its driver {} are not fully confined: {}",
                 driver.name, driver.unconfined
             );
-            let advice = "a guest that breaks out of its hypervisor gets further there: see \"Confinement\" in docs/drivers.md, then restart the agent";
+            let advice = "a guest that breaks out of its hypervisor can do more damage there: see \"Confinement\" in docs/drivers.md, then restart the agent";
             warn("driver", what, advice);
         }
         // Emulation costs far more than any of these.

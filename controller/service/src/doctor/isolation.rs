@@ -21,10 +21,7 @@ pub(super) fn isolation(state: &State, found: &mut Vec<Finding>) {
 fn restrictions(cluster: &Cluster, found: &mut Vec<Finding>) {
     let isolation = &cluster.spec.isolation;
     let all = [
-        (
-            isolation.host_grants,
-            "members may use drivers that do not isolate, and ports of hosts for displays",
-        ),
+        (isolation.host_grants, "members may use non-isolating drivers, and host ports for displays"),
         (isolation.token_limits, "API tokens may create credentials that outlive them"),
         (isolation.closed_ports, "guests may reach storage servers and BMCs"),
     ];

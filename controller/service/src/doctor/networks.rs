@@ -69,7 +69,7 @@ fn floating_range(state: &State, found: &mut Vec<Finding>) {
     if !lacking.is_empty() {
         warn(
             format!(
-                "it is in no subnet of {}, so VMs with floating addresses cannot run there",
+                "it is not in any subnet of {}, so VMs with floating addresses cannot run there",
                 some(&lacking)
             ),
             "connect them to that LAN, or correct `dunlin cluster set --floating-range`",
@@ -101,7 +101,7 @@ fn on_hosts(state: &State, network: &Network, found: &mut Vec<Finding>) {
         alike.entry(finding).or_default().push(&host.metadata.name);
     }
     for ((grade, text), hosts) in alike {
-        let mut advice = "hosts notice a repair by themselves".to_owned();
+        let mut advice = "hosts detect the fix automatically".to_owned();
         advice.extend(
             (!network.spec.host_defined).then(|| format!("; `dunlin network check {name}` tests it")),
         );

@@ -30,14 +30,14 @@ fn look(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
     if !hosts.values().any(HostPool::is_ready) {
         let problem = hosts.iter().find(|(_, seen)| !seen.problem.is_empty());
         let why = problem.map_or_else(
-            || "none has looked at it yet, or prepared its directory".to_owned(),
+            || "none has checked it yet or prepared its directory".to_owned(),
             |(host, seen)| format!("host {host}: {}", seen.problem),
         );
         let advice = match pool.spec.kind() {
             PoolKind::Directory => {
-                "mount the directory on the hosts; `dunlin pool list -o wide` tells what each of them sees"
+                "mount the directory on the hosts; `dunlin pool list -o wide` shows what each of them sees"
             }
-            _ => "`dunlin pool list -o wide` tells what keeps each host from it",
+            _ => "`dunlin pool list -o wide` shows why each host cannot use it",
         };
         return say(found, Grade::Error, "pool", &about, format!("no host has it: {why}"), advice);
     }
@@ -48,7 +48,7 @@ fn look(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
         if count > 0 {
             let what = format!("host {host} has lost it, with {count} VMs: {}", seen.problem);
             // Not to reset the VMs: they would lose what they were about to write.
-            let advice = "bring the storage back there: its VMs then continue by themselves";
+            let advice = "restore access to the storage there: its VMs then resume automatically";
             say(found, Grade::Error, "pool", &about, what, advice);
         }
     }
@@ -57,7 +57,7 @@ fn look(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
 /// Reports a pool that is nearly full, for as long as its events say so.
 fn look_at_room(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
     if let Some(since) = pool.status.nearly_full {
-        let what = format!("is nearly full since {since}: {}", state.room_of_pool(pool));
+        let what = format!("has been nearly full since {since}: {}", state.room_of_pool(pool));
         let advice = "VMs halt when it is full: delete volumes or snapshots there, delete backups and run `dunlin pool reclaim`, enlarge it, or move disks to another pool (`dunlin pool drain`)";
         say(found, Grade::Warning, "space", &format!("pool {}", pool.metadata.name), what, advice);
     }
@@ -81,7 +81,7 @@ fn look_at_schedules(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
         let advice = match state.hosts_of_pool(pool).values().any(HostPool::is_full) {
             true => "delete backups and run `dunlin pool reclaim`, or enlarge the pool",
             false => {
-                "`dunlin pool show` names the VMs; remove the cause, or leave them out with `dunlin pool set --backup-vms`"
+                "`dunlin pool show` names the VMs; fix the cause, or exclude them with `dunlin pool set --backup-vms`"
             }
         };
         say(found, Grade::Warning, "backup", &about, what, advice);
@@ -105,11 +105,11 @@ fn look_at_backups(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
     let damaged = ours.filter(|backup| is_damaged(backup.status.phase)).count();
     if damaged > 0 {
         let what = format!("{damaged} backups are damaged");
-        let advice = "back their VMs up again and run `dunlin pool verify`: a new backup can repair old ones; delete what stays damaged";
+        let advice = "back their VMs up again and run `dunlin pool verify`: a new backup can repair old ones; delete any that remain damaged";
         say(found, Grade::Warning, "backup", &about, what, advice);
     } else if let Some(met) = damage_met(state, pool) {
         let what = format!(
-            "a host met missing or damaged data of backups at {met}, and the rest was not read since"
+            "a host found missing or damaged backup data at {met}, and the remaining data has not been verified since"
         );
         say(found, Grade::Warning, "backup", &about, what, "run `dunlin pool verify`, and check the storage");
     }

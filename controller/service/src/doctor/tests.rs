@@ -157,7 +157,7 @@ fn each_trouble_of_a_host_is_found() {
         status.capabilities.drivers[0].away = away.into();
         status.capabilities.drivers[0].accels[0].usable = usable;
     };
-    check(&|status, _| driver(status, "it hangs", true), Some(("driver", "is away: it hangs")));
+    check(&|status, _| driver(status, "it hangs", true), Some(("driver", "is unavailable: it hangs")));
     check(&|status, _| driver(status, "", false), Some(("driver", "cannot run VMs: no /dev/kvm")));
     let slow = |status: &mut HostStatus, accel| {
         status.capabilities.drivers[0].accels[0].accel = accel;

@@ -42,10 +42,10 @@ impl Problem {
             Self::Halted => ("are halted", "status.halted"),
             Self::LostDisks => ("have lost disks", "status.reason=LostWithHost"),
             Self::Failed => ("have failed", "status.phase=Failed"),
-            Self::NoHost => ("wait for a host", "status.phase=Pending"),
+            Self::NoHost => ("are waiting for a host", "status.phase=Pending"),
             Self::SlowStart => ("are still starting", "status.phase=Starting"),
             Self::CpuTuneIgnored => ("run without their CPU shares and limits", "spec.cpu_tune"),
-            Self::NextSpecRefused => ("cannot take their next spec", "spec.next,status.phase=Stopped"),
+            Self::NextSpecRefused => ("cannot apply their pending changes", "spec.next,status.phase=Stopped"),
         }
     }
 }
@@ -106,39 +106,39 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
     let cause = cause(vm);
     let [found, advice] = match problem {
         Problem::HostDown => [
-            format!("should run, and is not known to{cause}"),
+            format!("should be running, but its state is unknown{cause}"),
             format!(
                 "bring host {host} back; if it is off, `dunlin host confirm-off {host}` lets the VM start elsewhere, and if it is off for good `dunlin host remove {host} --force`"
             ),
         ],
         Problem::Halted => {
             let halted = vm.status.halted.as_ref()?;
-            let found = format!("is halted on host {host} since {}: {}", halted.since, halted.message);
+            let found = format!("has been halted on host {host} since {}: {}", halted.since, halted.message);
             [found, halted.cause.advice().to_owned()]
         }
         Problem::CpuTuneIgnored => [
             format!("runs without its CPU shares and limit on host {host}: {}", cpu_tune_problem(state, vm)?),
-            "run the agent there as root, on a system with cgroup v2 alone; or migrate the VM".to_owned(),
+            "run the agent there as root, on a system with cgroup v2 only; or migrate the VM".to_owned(),
         ],
         Problem::LostDisks => state.lost(vm)?,
         Problem::NextSpecRefused => [
-            "is stopped, and the spec for its next start could not take over".to_owned(),
+            "is stopped, and the spec for its next start could not be applied".to_owned(),
             format!(
                 "`dunlin vm start {name}` tries again and says what is missing; `dunlin vm set {name} --no-next` discards that spec"
             ),
         ],
         Problem::Failed => [
-            format!("should run, and has failed at {since}{cause}"),
+            format!("should be running, but failed at {since}{cause}"),
             format!(
-                "remove the cause, then run `dunlin vm start {name}`; `dunlin vm logs {name}` shows what its guest wrote"
+                "fix the cause, then run `dunlin vm start {name}`; `dunlin vm logs {name}` shows its console output"
             ),
         ],
         Problem::NoHost => [
-            format!("should run, and waits for a host since {since}{cause}"),
-            format!("`dunlin explain vm {name}` says what keeps it from each host, and what would help"),
+            format!("should be running, but has been waiting for a host since {since}{cause}"),
+            format!("`dunlin explain vm {name}` shows why each host was ruled out, and what would help"),
         ],
         Problem::SlowStart => [
-            format!("is starting on host {host} since {since}{cause}"),
+            format!("has been starting on host {host} since {since}{cause}"),
             format!(
                 "a large image or restore takes time; otherwise check the log of the agent on {host}, or give up with `dunlin vm destroy {name}`"
             ),
@@ -204,8 +204,8 @@ mod tests {
         let web = |phase, reason| vm("web", Power::Running, phase, reason);
         reported(web(VmPhase::Failed, "CrashLoop"), 0, "CrashLoop: its cause", "dunlin vm start web");
         reported(web(VmPhase::Pending, "Memory"), 0, "Memory: its cause", "dunlin explain vm web");
-        reported(web(VmPhase::Pending, ""), PENDING_MS, "waits for a host", "dunlin explain vm web");
-        reported(web(VmPhase::Starting, ""), STARTING_MS, "is starting", "log of the agent");
+        reported(web(VmPhase::Pending, ""), PENDING_MS, "waiting for a host", "dunlin explain vm web");
+        reported(web(VmPhase::Starting, ""), STARTING_MS, "has been starting", "log of the agent");
         reported(web(VmPhase::Running, HOST_DOWN), 0, "HostDown: its cause", "dunlin host remove");
         let mut halted = web(VmPhase::Paused, "");
         let (cause, message) = (HaltCause::NoSpace, "vda is full".to_owned());

@@ -209,7 +209,7 @@ impl Claims {
             return wrong("azp", text("azp"));
         }
         if !self.text("nonce").is_some_and(|nonce| expected.proof.fits(nonce)) {
-            return wrong("nonce", "not that of this login");
+            return wrong("nonce", "not the one for this login");
         }
         let now = expected.now.0;
         if self.time_ms("exp")?.is_none_or(|at| at.saturating_add(SKEW_MS) <= now) {
