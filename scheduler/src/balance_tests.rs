@@ -129,7 +129,7 @@ fn no_move_has_its_reason() {
         assert_eq!(plan.left.first().map(|left| left.why), Some(why));
         assert_eq!(plan.verdict(), format!("no beneficial move, because {text}"));
     };
-    check(&empty_fleet(), &history, Why::Calm, "no host is up and has CPUs");
+    check(&empty_fleet(), &history, Why::Calm, "no host with CPUs is up");
     let mut fleet = empty_fleet();
     let hot = add_host(&mut fleet, 8, 64);
     let small = add_host(&mut fleet, 8, 4);
@@ -144,7 +144,7 @@ fn no_move_has_its_reason() {
         add_vm(&mut fleet, hot, (4, 8), (3_000, 3_000), None);
     }
     let hurts = "h1 is expected to leave 3.00 CPUs of demand unserved, but of its VMs";
-    check(&fleet, &history, Why::NoRoom, &format!("{hurts} 4 fit on no host with less overload"));
+    check(&fleet, &history, Why::NoRoom, &format!("{hurts} 4 do not fit on any less loaded host"));
     for (vm, _) in fleet.clone().vms() {
         fleet.observe_vm(vm, None);
     }

@@ -74,7 +74,10 @@ pub fn consolidate(snapshot: &Snapshot, ask: &Ask<'_>, frugality: &Frugality) ->
         }
     }
     if let Some(host) = keep_spare(&mut search, &mut plan, &mut emptied) {
-        let text = format!("{} must still be able to fail", plural(snapshot.policy.failover_hosts, "host"));
+        let text = format!(
+            "the cluster must still tolerate the failure of {}",
+            plural(snapshot.policy.failover_hosts, "host")
+        );
         why = Some(Left { host: Some(snapshot.host(host).uid), why: Why::Needed, text });
     }
     let after = search.table.pain();
@@ -159,7 +162,7 @@ fn empty(
         let found = match search.rests(vm, victim) {
             Some(why) => Err((why, "may not be moved now")),
             None => room_for(search, vm, victim, closed, frugality)
-                .ok_or((Why::Needed, "fits on no other host without overloading it")),
+                .ok_or((Why::Needed, "does not fit on any other host without overloading it")),
         };
         match found {
             Ok(choice) => {

@@ -43,7 +43,7 @@ fn disks_go_where_they_fit() {
     assert_eq!(goes_to(&fleet, small), "h2");
     assert_eq!(
         goes_to(&fleet, large),
-        "1 host: the VM runs there already; 1 host: not enough disk space for copies of its disks, with 10 % kept free (need 100 \
+        "1 host: the VM is already running there; 1 host: not enough disk space for copies of its disks, with 10 % kept free (need 100 \
          MiB, most free 99 MiB)"
     );
     assert_eq!(goes_to(&fleet, silent), "h2");

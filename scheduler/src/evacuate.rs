@@ -113,14 +113,14 @@ impl Evacuation {
         let waves = plural(self.waves.len(), "wave");
         let first = self.misfits.first();
         let misfit = first
-            .map_or(String::new(), |first| format!(", first of them {}: {}", first.vm_name, first.reason));
+            .map_or(String::new(), |first| format!(", starting with {}: {}", first.vm_name, first.reason));
         match self.certainty {
-            Certainty::Fits => format!("{fits} can go, in {waves}"),
+            Certainty::Fits => format!("{fits} can be moved, in {waves}"),
             Certainty::DoesNotFit => {
                 format!("{} cannot go{misfit}", plural(self.misfits.len(), "VM"))
             }
             Certainty::NotFound => {
-                format!("no place was found for {}{misfit}", plural(self.misfits.len(), "VM"))
+                format!("no host was found for {}{misfit}", plural(self.misfits.len(), "VM"))
             }
         }
     }
@@ -140,7 +140,7 @@ fn told(snapshot: &Snapshot, hosts: &[HostIdx], budgets: &Budgets, found: &Assig
     let mut misfits = misfits(snapshot, hosts, &found.left, Way::Alive);
     // In the end each of these VMs fits, but each has to wait for another one, so that none can begin.
     misfits.extend(planned.stuck.iter().map(|step| {
-        let reason = "it and other VMs wait for each other's room".to_owned();
+        let reason = "it and other VMs are waiting for each other to free up capacity".to_owned();
         misfit(snapshot, step.vm, (false, reason))
     }));
     let certainty = match found.certainty {

@@ -53,8 +53,8 @@ pub fn remedies(snapshot: &Snapshot, request: &Request, most: usize) -> Vec<Reme
 /// The reason of a filter without numbers.
 pub(crate) const fn phrase(reason: Reason) -> &'static str {
     match reason {
-        Reason::IsSource => "the VM runs there already",
-        Reason::OtherHostAsked => "another host was asked for",
+        Reason::IsSource => "the VM is already running there",
+        Reason::OtherHostAsked => "another host was requested",
         Reason::SavedElsewhere => "the VM's saved memory is on another host",
         Reason::VolumesElsewhere => "the VM's disks are on another host",
         Reason::Closed => "excluded for now",
@@ -70,10 +70,10 @@ pub(crate) const fn phrase(reason: Reason) -> &'static str {
         Reason::MachineType => "no such machine type",
         Reason::CpuModel => "no such CPU model",
         Reason::CpuFeature => "lacks CPU features",
-        Reason::CpuAffinity => "lacks CPUs that the VM's CPU affinity names",
+        Reason::CpuAffinity => "lacks CPUs required by the VM's CPU affinity",
         Reason::NetworkMissing => "no such network",
         Reason::StorageMissing => "no such storage",
-        Reason::CannotMigrate => "its driver cannot take the migration",
+        Reason::CannotMigrate => "its driver cannot accept the migration",
         Reason::Cpus => "not enough vCPUs",
         Reason::Memory => "not enough memory",
         Reason::HugePages => "not enough huge pages",
@@ -82,10 +82,10 @@ pub(crate) const fn phrase(reason: Reason) -> &'static str {
         Reason::Devices => "not enough devices",
         Reason::Licences => "not enough licences",
         Reason::Numa => "the host has enough room, but not within its NUMA nodes",
-        Reason::AffinityElsewhere => "VMs that it must be together with are elsewhere",
-        Reason::ApartFrom => "a VM that it must be apart from is there",
+        Reason::AffinityElsewhere => "VMs that it must run with are elsewhere",
+        Reason::ApartFrom => "a VM that it must be kept apart from is there",
         Reason::FaultDomain => "another fault domain of its group is there",
-        Reason::SpareHosts => "it would take room that is reserved for host failures",
+        Reason::SpareHosts => "it would use capacity reserved for host failures",
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn told(snapshot: &Snapshot, request: &Request, host: HostIdx, reason
         Reason::CpuFeature => lacks("CPU feature", FactKind::CpuFeature),
         Reason::CpuAffinity => {
             let last = profile.host_cpus.saturating_sub(1);
-            just(&format!("no CPU {last}, which the VM's CPU affinity names"))
+            just(&format!("no CPU {last}, which the VM's CPU affinity requires"))
         }
         Reason::NetworkMissing => lacks("network", FactKind::Network),
         Reason::StorageMissing => lacks("storage", FactKind::Storage),
@@ -240,10 +240,10 @@ fn tie(snapshot: &Snapshot, request: &Request, host: HostIdx, reason: Reason) ->
     let label = own.map(|rule| snapshot.label(rule.label));
     match (reason, label) {
         (Reason::AffinityElsewhere, Some(label)) => format!("VMs labelled {label} are elsewhere"),
-        (Reason::AffinityElsewhere, None) => "VMs that must be together with it are elsewhere".to_owned(),
+        (Reason::AffinityElsewhere, None) => "VMs that must run with it are elsewhere".to_owned(),
         (Reason::ApartFrom, Some(label)) => format!("a VM labelled {label} is there"),
-        (Reason::ApartFrom, None) => "a VM that must be apart from it is there".to_owned(),
+        (Reason::ApartFrom, None) => "a VM that must be kept apart from it is there".to_owned(),
         (_, Some(label)) => format!("a VM with another value of {label} is there"),
-        (_, None) => "a VM that must be apart from other fault domains is there".to_owned(),
+        (_, None) => "a VM that must be kept apart from other fault domains is there".to_owned(),
     }
 }

@@ -217,7 +217,7 @@ fn a_bad_line_says_where_and_why() {
     assert_eq!(fleet("host h1 cpus=4\n\nhost h2 cpus=x"), "f.fleet:3: cpus: \"x\" is not a decimal number");
     assert_eq!(fleet("guest g1"), "f.fleet:1: line: begins with \"guest\", not with host or vm");
     assert_eq!(fleet("host h1\nvm v1 on=h2"), "f.fleet:2: on: no host h2 above this line");
-    assert_eq!(fleet("host h1 disks=3"), "f.fleet:1: disks: no such property of a host");
+    assert_eq!(fleet("host h1 disks=3"), "f.fleet:1: disks: unknown host property");
     assert_eq!(
         fleet("vm v1 rule=near:app=db@host"),
         "f.fleet:1: rule: \"near\" is not together, apart or domain"
@@ -312,7 +312,7 @@ fn golden_fleets() {
             racks,
             Policy::pack,
             "cpus=4 mem=16G label=app=batch rule=together:app=web@rack~50",
-            "a1 | 1 host: cordoned; 1 host: a VM that must be apart from it is there",
+            "a1 | 1 host: cordoned; 1 host: a VM that must be kept apart from it is there",
         ),
         golden(
             racks,

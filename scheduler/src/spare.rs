@@ -87,10 +87,10 @@ fn spoils(
         let found = gap.hosts.iter().filter_map(|host| snapshot.find_host(*host));
         let names: Vec<&str> = found.map(|host| snapshot.host_name(host).as_str()).collect();
         let first = gap.misfits.first().map_or(String::new(), |first| {
-            format!(", VM {} would fit on no host ({})", first.vm_name, first.reason)
+            format!(", VM {} would not fit on any host ({})", first.vm_name, first.reason)
         });
         let spare = plural(request.spare, "host");
-        format!("{spare} must be able to fail: without {}{first}", names.join(" and "))
+        format!("the cluster must tolerate the failure of {spare}: without {}{first}", names.join(" and "))
     });
     if let Some(vm) = request.vm {
         snapshot.take(vm);
@@ -157,7 +157,7 @@ mod tests {
         let memory = "2 hosts: not enough memory (need 8192 MiB, most free 6144 MiB)";
         assert_eq!(decide("cpus=1 mem=8G", 0, false), format!("h3 | Memory | 1 fit | {memory}"));
         assert_eq!(decide("cpus=1 mem=8G", 1, true), format!("h3 | Memory | 1 fit | {memory}"));
-        let why = "1 host must be able to fail: without h1, VM v1 would fit on no host \
+        let why = "the cluster must tolerate the failure of 1 host: without h1, VM v1 would not fit on any host \
                    (2 hosts: not enough memory (need 10240 MiB, most free 8192 MiB); 1 host: excluded for now)";
         assert_eq!(
             decide("cpus=1 mem=8G", 1, false),

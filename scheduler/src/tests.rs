@@ -161,7 +161,7 @@ fn hosts_have_the_cpus_of_an_affinity() {
         spec.cpu_affinity = "0-1,8".parse().unwrap();
     });
     let decided = case.decide();
-    let why = "| CpuAffinity | 1 host: no CPU 8, which the VM's CPU affinity names";
+    let why = "| CpuAffinity | 1 host: no CPU 8, which the VM's CPU affinity requires";
     assert!(decided.starts_with("h2 ") && decided.ends_with(why), "{decided}");
     case.vm.spec.cpu_affinity = "0-3".parse().unwrap();
     let decided = case.decide();
@@ -238,7 +238,7 @@ fn together_holds_at_the_start() {
 #[test]
 fn a_part_of_the_machine_is_asked_for() {
     let case = Case::new(&[ANY], |spec| spec.tpm = true);
-    check(&case, "- | - | MachineType | 1 host: no machine type with a TPM");
+    check(&case, "- | - | MachineType | 1 host: no machine type with a TPM (install the swtpm package)");
 }
 
 /// A disk on iSCSI needs a driver in the host's QEMU, and the reason names its package. Every QEMU supports NBD.
@@ -309,7 +309,7 @@ fn a_guest_keeps_the_cpu_it_has_seen() {
         let request = snapshot.migrate(&guest, uid(1), None);
         place(&snapshot, &request).explain()
     };
-    let source = "1 host: the VM runs there already";
+    let source = "1 host: the VM is already running there";
     // The cluster has set this model for all VMs.
     let mut given = vm(1, &[], VmSpec::new(512));
     "qemu64".clone_into(&mut given.status.cpu_model);
@@ -340,7 +340,7 @@ fn a_destination_is_held_against_the_recorded_cpu() {
         let request = snapshot.migrate(&guest, uid(1), None);
         place(&snapshot, &request).explain()
     };
-    assert_eq!(refusals("", "avx2 sse2"), "1 host: the VM runs there already");
+    assert_eq!(refusals("", "avx2 sse2"), "1 host: the VM is already running there");
     for (model, recorded) in [("", "ibpb sse2"), ("", ""), ("x86-64-v3,+ibpb", "")] {
         let refusals = refusals(model, recorded);
         assert!(refusals.contains("no CPU feature qemu ibpb"), "{refusals}");

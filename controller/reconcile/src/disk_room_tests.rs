@@ -102,7 +102,7 @@ fn migrations_to_one_host_share_its_room() {
     let first = migrate(&mut fleet, 0);
     migrate(&mut fleet, 1);
     let full = "DiskSpace: 2 hosts: not enough disk space for copies of its disks, with 10 % kept free (need 200 MiB, most free 150 \
-                MiB); 1 host: the VM runs there already";
+                MiB); 1 host: the VM is already running there";
     assert_eq!(look(&mut fleet), ["h1", full]);
     assert!(look(&mut fleet).is_empty(), "nothing is new");
     arrive(&mut fleet, first, 200);

@@ -100,8 +100,8 @@ impl Search {
             .filter(|why| count(*why) > 0)
             .map(|why| {
                 let what = match why {
-                    Why::NotWorthIt => "would gain too little for a move",
-                    Why::NoRoom => "fit on no host with less overload",
+                    Why::NotWorthIt => "would gain too little from a move",
+                    Why::NoRoom => "do not fit on any less loaded host",
                     Why::Resting => "were moved recently, or moved without effect",
                     Why::Distrusted => "have no reliable load measurement",
                     _ => "may not be moved",
@@ -131,7 +131,7 @@ impl Search {
         let busy = |cell: &HostLoad| share_ppm(cell.demand.mean_milli, cell.capacity_milli);
         let worst = self.table.open().max_by_key(|(_, cell)| (cell.pain.all_milli(), busy(cell)));
         let Some((host, cell)) = worst else {
-            let text = "no host is up and has CPUs".to_owned();
+            let text = "no host with CPUs is up".to_owned();
             return Left { host: None, why: Why::Calm, text };
         };
         let doubt = if doubted == 0 {

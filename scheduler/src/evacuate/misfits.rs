@@ -53,7 +53,7 @@ impl Table {
         let decision = decision::place(&self.fleet, request);
         match decision.fitting {
             0 => (true, decision.explain()),
-            _ => (false, format!("the other VMs take the room it needs; {}", decision.explain())),
+            _ => (false, format!("the other VMs use the capacity it needs; {}", decision.explain())),
         }
     }
 }

@@ -419,7 +419,7 @@ impl Names {
         let secondary = if fields[7].is_empty() { None } else { Some(place("secondary", fields[7])?) };
         let template = one_of("template", fields[8], TEMPLATES)?;
         if template == "drbd" && secondary == Some(primary) {
-            return Err(line.refuse("secondary", "the mirror is on the node of the disk itself"));
+            return Err(line.refuse("secondary", "the mirror is on the same node as the disk itself"));
         }
         let spindles = match fields.get(11) {
             None | Some(&"-") => None,

@@ -182,7 +182,7 @@ fn host<'a>(
             "cordoned" => entry.cordoned = true,
             "down" => entry.state = HostState::Down,
             "asleep" => entry.state = HostState::Asleep,
-            other => return Err(line.refuse(other, "no such property of a host")),
+            other => return Err(line.refuse(other, "unknown host property")),
         }
     }
     entry.physical = entry.total;
@@ -224,7 +224,7 @@ fn vm(line: Line<'_>, uid: VmId, name: Name, words: &[&str]) -> Result<VmEntry, 
             "rule" => demand.rules.push(rule(line, value)?),
             "pinned" => entry.movable = false,
             "on" | "load" => {}
-            other => return Err(line.refuse(other, "no such property of a VM")),
+            other => return Err(line.refuse(other, "unknown VM property")),
         }
     }
     Ok(entry)

@@ -25,9 +25,9 @@ const FLOATING_LAN: &str = "of the floating range";
 /// Matches any machine type or CPU model, for drivers that do not list theirs.
 const ANYTHING: &str = "*";
 /// Machine types with these parts, which a driver may support.
-const UEFI: &str = "with UEFI firmware";
-const TPM: &str = "with a TPM";
-const SECURE_BOOT: &str = "with UEFI firmware for secure boot (the package ovmf has it)";
+const UEFI: &str = "with UEFI firmware (install the ovmf package)";
+const TPM: &str = "with a TPM (install the swtpm package)";
+const SECURE_BOOT: &str = "with UEFI firmware for secure boot (install the ovmf package)";
 const VMWARE_DEVICES: &str = "with pvscsi, mptsas and vmxnet3 (some builds of QEMU lack them)";
 /// Name under which a storage pool is listed among the storage that a host can reach.
 const POOL: &str = "pool";

@@ -80,7 +80,7 @@ fn hosts_are_refused_for_where_things_are() {
     refused(&apart, "ApartFrom", "a VM labelled app=db is there");
     let mut moving = spec(|_| {});
     moving.from = Some(uid(1));
-    refused(&moving, "IsSource", "the VM runs there already");
+    refused(&moving, "IsSource", "the VM is already running there");
     let mut unable = Case::new(&[|host| host.status.capabilities.drivers[0].powers.clear()], |_| {});
     unable.from = Some(uid(9));
     refused(&unable, "CannotMigrate", "its driver cannot receive live migrations");

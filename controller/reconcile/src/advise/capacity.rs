@@ -72,13 +72,13 @@ fn verdict(admission: &Admission, name: impl Fn(HostId) -> Option<Name>) -> Stri
     let tied = admission.tied.first().map_or(String::new(), |first| {
         let vms = plural(admission.tied.len(), "VM");
         let (name, why) = (&first.vm_name, &first.reason);
-        format!("; {vms} could start on no other host, such as {name}: {why}")
+        format!("; {vms} could not start on any other host, such as {name}: {why}")
     });
     let answer = match admission.answer {
         Answer::Yes => {
             let tied = admission.tied.len();
             let but = if tied == 0 { String::new() } else { format!(" but {tied}") };
-            format!("{any} may fail: every VM{but} finds a place elsewhere ({how})")
+            format!("{any} may fail: every VM{but} fits elsewhere ({how})")
         }
         Answer::No => {
             let gap = admission.gaps.first();
@@ -87,7 +87,7 @@ fn verdict(admission: &Admission, name: impl Fn(HostId) -> Option<Name>) -> Stri
             let vms = plural(gap.map_or(0, |gap| gap.misfits.len()), "VM");
             let (hosts, without) = (plural(admission.failures, "host"), lost.join(" and "));
             format!(
-                "not enough room after a failure of {hosts}: without {without}, {vms} would find no place ({how})"
+                "not enough room after a failure of {hosts}: without {without}, {vms} would not fit anywhere ({how})"
             )
         }
         Answer::Unknown => format!("it could not be determined whether {any} may fail"),

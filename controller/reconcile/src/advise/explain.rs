@@ -185,7 +185,7 @@ fn vm_facts(fleet: &FleetView<'_>, vm: &Vm) -> Vec<String> {
 
 /// Phase and host of a VM, and what it asks for.
 fn phase_fact(fleet: &FleetView<'_>, vm: &Vm) -> String {
-    let asks = format!("asks for {} and {} MiB", plural(vm.spec.cpus, "vCPU"), vm.spec.mem_mib);
+    let asks = format!("requests {} and {} MiB", plural(vm.spec.cpus, "vCPU"), vm.spec.mem_mib);
     match (&vm.status.host_name, vm.status.phase) {
         (Some(host), phase) => format!("is {phase} on host {host}; {asks}"),
         (None, _) if fleet.state.vm(vm.metadata.uid).is_none() => format!("does not exist yet; {asks}"),
@@ -237,9 +237,9 @@ pub fn explain_host(fleet: &FleetView<'_>, host: &Host) -> Explanation {
     let mut explanation = empty(fleet, Kind::Host, &host.metadata.name);
     let snapshot = fleet.mirror();
     let state = match (host.status.phase, host.spec.cordoned) {
-        (HostPhase::Up, false) => "is Up and takes VMs".to_owned(),
-        (HostPhase::Up, true) => "is Up and cordoned: it takes no new VM".to_owned(),
-        (phase, _) => format!("is {phase:?}: it takes no VM"),
+        (HostPhase::Up, false) => "is Up and accepts VMs".to_owned(),
+        (HostPhase::Up, true) => "is Up and cordoned: it accepts no new VMs".to_owned(),
+        (phase, _) => format!("is {phase:?}: it accepts no VMs"),
     };
     explanation.facts.push(state);
     explanation.facts.extend(State::host_conditions(host).iter().map(fact));
@@ -352,7 +352,7 @@ fn grounds_facts(grounds: &Grounds, observed: Option<&Effect>) -> Vec<String> {
         observed.map_or_else(
             || {
                 let settle_min = dunlin_scheduler::history::SETTLE_MS / 60_000;
-                format!("its effect is measured {settle_min} min after its end")
+                format!("its effect is measured {settle_min} min after it finishes")
             },
             |observed| format!("observed: {}", effect(observed)),
         ),

@@ -281,7 +281,7 @@ fn parts(bound: &RestartBound, host: &Host) -> String {
     };
     let locks =
         if locks > 0 { format!(", {locks} s more until the storage frees its locks") } else { String::new() };
-    format!("{detect} s to find the host dead, {fence} s {proof}{sooner}{locks}, {start} s to start")
+    format!("{detect} s to detect the host failure, {fence} s {proof}{sooner}{locks}, {start} s to start")
 }
 
 /// Names the files outside of storage pools that a VM boots from. Only a start shows whether a host has them.
