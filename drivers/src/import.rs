@@ -112,7 +112,7 @@ pub async fn prepare(
     let bytes = disk.length().map_err(ImportError::io(format!("reading {source}")))?;
     if bytes > IMAGE_BYTES_MAX {
         let allowed = format!(
-            "a file of at most {} TiB; `qemu-img convert -O qcow2` leaves out what is empty",
+            "a file of at most {} TiB; `qemu-img convert -O qcow2` leaves out empty space",
             IMAGE_BYTES_MAX >> 40
         );
         return Err(Invalid::new(
@@ -160,7 +160,7 @@ async fn find_disk(
                 convert::to_qcow2(source, &given, (what, format), workspace.begin("converting")?).await?
             }
             Kind::Luks => {
-                let allowed = "a disk that needs no key; or --format raw, if the guest has the key";
+                let allowed = "an unencrypted disk; or --format raw, if the guest has the key";
                 return Err(Invalid::new(source, "is encrypted with LUKS", allowed).into());
             }
             Kind::NoDisk(what) => {
@@ -168,7 +168,7 @@ async fn find_disk(
             }
         };
     }
-    Err(Invalid::new(source, "is packed again and again", "a disk").into())
+    Err(Invalid::new(source, "has too many nested layers of compression or archiving", "a disk").into())
 }
 
 /// Whether a file has a disk format, which a guest would see if the file were taken as raw.
@@ -180,14 +180,14 @@ pub fn has_own_format(file: &LocalFile) -> bool {
 /// What the user should give instead of a file that is no disk.
 fn instead_of(what: &str) -> &'static str {
     match what {
-        disk_file::PROXMOX_BACKUP => "a disk; `dunlin vm import` takes the backup",
+        disk_file::PROXMOX_BACKUP => "a disk; `dunlin vm import` imports the backup",
         disk_file::PROXMOX_SETTINGS => {
-            "a disk; `dunlin vm import` takes the whole VM; --format raw takes any file as it is"
+            "a disk; `dunlin vm import` imports the whole VM; --format raw accepts any file as is"
         }
         disk_file::VMWARE_SETTINGS | disk_file::XML => {
-            "a disk, which is in a file beside it; `dunlin vm import` takes the whole VM; --format raw takes any file as it is"
+            "a disk, which is in a file beside it; `dunlin vm import` imports the whole VM; --format raw accepts any file as is"
         }
-        _ => "a disk, a kernel or an initrd; --format raw takes any file as it is",
+        _ => "a disk, a kernel or an initrd; --format raw accepts any file as is",
     }
 }
 
@@ -240,29 +240,29 @@ fn flawed(source: &str, flaw: Flaw) -> Invalid {
     let name = file_name(source);
     let (problem, allowed) = match flaw {
         Flaw::CutOff => (
-            "is cut off: it ends before its disk does".to_owned(),
+            "is truncated: part of the disk is missing".to_owned(),
             "the whole file; download or copy it again".to_owned(),
         ),
         Flaw::Encrypted => (
             "is encrypted".to_owned(),
             format!(
-                "a disk that needs no key: `qemu-img convert --object secret,id=key,file=KEY --image-opts \
+                "an unencrypted disk: `qemu-img convert --object secret,id=key,file=KEY --image-opts \
                  driver=qcow2,encrypt.key-secret=key,file.filename={name} -O qcow2 disk.qcow2`"
             ),
         ),
         Flaw::Damaged => {
-            ("is damaged".to_owned(), format!("a sound disk; `qemu-img check -r all {name}` may repair it"))
+            ("is damaged".to_owned(), format!("an intact disk; `qemu-img check -r all {name}` may repair it"))
         }
         Flaw::Refers(disk_file::PARENT) => (
             format!("builds on {}", disk_file::PARENT),
-            "a disk with all of it, as `VBoxManage clonemedium`, `Convert-VHD` of Hyper-V or `xe vdi-export` \
-             of XenServer write it"
+            "a self-contained disk, as written by `VBoxManage clonemedium`, Hyper-V's `Convert-VHD` or \
+             XenServer's `xe vdi-export`"
                 .to_owned(),
         ),
         Flaw::Refers(what) => (
             format!("builds on {what}"),
             format!(
-                "a disk in one file: `qemu-img convert -O qcow2 {name} disk.qcow2`, where all of them are"
+                "a disk in one file: `qemu-img convert -O qcow2 {name} disk.qcow2`, run where all its files are"
             ),
         ),
         Flaw::Part => (

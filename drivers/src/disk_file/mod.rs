@@ -33,7 +33,7 @@ const READ_BYTES: usize = 1 << 20;
 const SECTOR_BYTES: u64 = 512;
 
 /// Files that people often have of a VM, but that are no disks.
-pub const PROXMOX_BACKUP: &str = "a backup of Proxmox VE";
+pub const PROXMOX_BACKUP: &str = "a Proxmox VE backup";
 pub const VMWARE_SETTINGS: &str = "the settings of a VMware VM";
 pub const PROXMOX_SETTINGS: &str = "the settings of a Proxmox VE VM";
 pub const XML: &str = "an XML document";
@@ -63,10 +63,10 @@ pub enum Kind {
 
 /// The marks of all formats, with their offsets.
 const MARKS: [(usize, &[u8], Kind); 26] = [
-    (0, b"QFI\xfb\0\0\0\x01", Kind::Foreign("a disk of an old QEMU", "qcow")),
+    (0, b"QFI\xfb\0\0\0\x01", Kind::Foreign("a legacy QEMU disk", "qcow")),
     (0, b"QFI\xfb", Kind::Disk(ImageFormat::Qcow2)),
     (0, b"KDMV", Kind::Disk(ImageFormat::Vmdk)),
-    (0, b"COWD", Kind::Foreign("a disk of an old ESX server", "vmdk")),
+    (0, b"COWD", Kind::Foreign("a legacy ESX disk", "vmdk")),
     (0x40, b"\x7f\x10\xda\xbe", Kind::Foreign("a VirtualBox disk (VDI)", "vdi")),
     (0, b"vhdxfile", Kind::Foreign("a Hyper-V disk (VHDX)", "vhdx")),
     (0, b"conectix", Kind::Foreign("a Hyper-V disk (VHD)", "vpc")),
@@ -88,7 +88,7 @@ const MARKS: [(usize, &[u8], Kind); 26] = [
     (0, b"VMA\0", Kind::NoDisk(PROXMOX_BACKUP)),
     (0, b"\xbe\xba\xfe\xca\0\0\0\0", Kind::NoDisk("a part of a VMware snapshot")),
     (0, b"%PDF-", Kind::NoDisk("a PDF document")),
-    (0, b"version https://git-lfs", Kind::NoDisk("a pointer of Git LFS to the file")),
+    (0, b"version https://git-lfs", Kind::NoDisk("a Git LFS pointer")),
 ];
 
 /// The beginnings of text files that a server may have sent instead of a disk, or that are often stored beside one, in lower case.

@@ -72,7 +72,7 @@ fn formats_are_known_by_their_bytes() {
         (&["-O", "vpc"], Kind::Foreign("a Hyper-V disk (VHD)", "vpc")),
         (&["-O", "vpc", "-o", "subformat=fixed"], Kind::FixedVhd),
         (&["-O", "qed"], Kind::Foreign("a QED disk", "qed")),
-        (&["-O", "qcow"], Kind::Foreign("a disk of an old QEMU", "qcow")),
+        (&["-O", "qcow"], Kind::Foreign("a legacy QEMU disk", "qcow")),
     ] {
         assert_eq!(kind(&folder.made(words)), expected, "{words:?}");
     }

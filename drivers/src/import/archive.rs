@@ -51,11 +51,14 @@ pub(super) async fn disk(
     let files: Vec<OsString> = files.map(|name| OsString::from_vec(name.to_vec())).collect();
     if files.iter().any(|file| file == XEN_EXPORT) {
         let allowed = "a disk: `xe vdi-export uuid=UUID format=vhd filename=disk.vhd` writes one";
-        return Err(refuse("is an export of XenServer".to_owned(), allowed));
+        return Err(refuse("is a XenServer export".to_owned(), allowed));
     }
     if files.len() > FILES_MAX {
         let problem = format!("is {what} with {} files, and no disk", files.len());
-        return Err(refuse(problem, "a disk; of a file system `mkfs.ext4 -d FOLDER disk 2G` makes one"));
+        return Err(refuse(
+            problem,
+            "a disk; `mkfs.ext4 -d FOLDER disk 2G` creates one from a directory tree",
+        ));
     }
     let disks = likely_disks(&reader, given, &files).await;
     let [disk] = disks[..] else {
@@ -65,7 +68,7 @@ pub(super) async fn disk(
             many => format!("is {what} with {many} disks: {}", told.join(", ")),
         };
         let allowed = format!(
-            "one disk at a time: `{command} {name}`, then import each; `dunlin vm import` takes a whole OVA"
+            "one disk at a time: `{command} {name}`, then import each; `dunlin vm import` imports a whole OVA"
         );
         return Err(refuse(problem, &allowed));
     };

@@ -46,7 +46,7 @@ pub(super) async fn open(
             .locate_from(folder_of(&path), &parent.file)
             .filter(|(_, found)| !seen.contains(&found.parts));
         (path, input) = found.ok_or_else(|| {
-            let problem = format!("builds on the backing file {:?}, which is not with it", parent.file);
+            let problem = format!("depends on the backing file {:?}, which was not found next to it", parent.file);
             let allowed = "all files of the chain in the VM's folder or archive; or --trust, if they are elsewhere on this machine";
             Invalid::new(package.name_of(&path), problem, allowed).brief()
         })?;

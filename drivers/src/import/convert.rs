@@ -49,7 +49,7 @@ pub async fn to_streamed_vmdk(qcow2: &Path, vmdk: &Path) -> Result<(), ImportErr
     command.args(["convert", "-q", "--image-opts", &options(qcow2, "qcow2")]);
     command.args(["-O", "vmdk", "-o", "subformat=streamOptimized,adapter_type=lsilogic"]).arg(vmdk);
     let failed = |error: ProgramError| ImportError::Io {
-        what: "converting a disk to vmdk, which --format qcow2 leaves out".to_owned(),
+        what: "converting a disk to vmdk, which --format qcow2 avoids".to_owned(),
         source: std::io::Error::other(error.told("qemu-img")),
     };
     run(command.stdin(Stdio::null()).stdout(Stdio::null())).await.map(drop).map_err(failed)

@@ -41,7 +41,7 @@ pub(super) fn refuse_vmware_locks(package: &Package, name: &str, disk: &str) -> 
         locks.contains(&file) || swap == Some(vm)
     };
     package.names_beside().into_iter().find(is_sign).map_or(Ok(()), |sign| {
-        let allowed = format!("{SHUT_DOWN}, and closed in VMware; if a crash has left {sign}, delete that");
+        let allowed = format!("{SHUT_DOWN}, and closed in VMware; if a crash has left {sign}, delete it");
         Err(Invalid::new(name, format!("is in use, or was when it was copied: {sign} exists"), allowed))
     })
 }

@@ -144,7 +144,7 @@ impl Read for Checked {
         self.bytes += count as u64;
         if self.bytes > self.bytes_max {
             let message =
-                format!("it expands to more than {} MiB, far more than its disk has", self.bytes_max >> 20);
+                format!("it expands to more than {} MiB, far more than its disk size", self.bytes_max >> 20);
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         Ok(count)

@@ -57,7 +57,7 @@ impl Layer {
             let checked =
                 run(command.arg("check").arg(layer.name()).stdin(Stdio::null()).stdout(Stdio::null())).await;
             checked.map_err(|error| {
-                Invalid::new(name, error.told("qemu-img"), "files that are not cut off; copy them again")
+                Invalid::new(name, error.told("qemu-img"), "files that are not truncated; copy them again")
             })?;
         }
         layer.files.extend(files);

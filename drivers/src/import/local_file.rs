@@ -72,7 +72,7 @@ pub struct TemporaryFile {
 impl TemporaryFile {
     /// Makes one in this folder.
     pub fn new(folder: &Path) -> Result<Self, ImportError> {
-        let failed = || ImportError::io(format!("making a file in {}", folder.display()));
+        let failed = || ImportError::io(format!("creating a file in {}", folder.display()));
         let path = folder.join(format!("dunlin-import-{}", uuid::Uuid::new_v4().simple()));
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path).map_err(failed())?;

@@ -264,8 +264,8 @@ impl Package {
     pub(super) fn missing(&self, file: &str) -> ImportError {
         let (problem, allowed) = match &self.contents {
             Contents::Folder(folder) => (
-                format!("names {file:?}, which is no readable file in {}", folder.display()),
-                "the file in that folder; --disks for another folder; or --trust, if the descriptor may name any file of this machine",
+                format!("names {file:?}, which is not a readable file in {}", folder.display()),
+                "the file in that folder; --disks for another folder; or --trust, if the descriptor may name any file on this machine",
             ),
             _ => (format!("does not contain {file:?}"), "the whole archive; download or copy it again"),
         };
@@ -302,7 +302,7 @@ fn is_chunk(name: &str) -> bool {
 }
 
 fn packed(name: &str, problem: &str, command: &str) -> ImportError {
-    Invalid::new(name, problem, format!("what is in it: `{command} {}`, then import that", file_name(name)))
+    Invalid::new(name, problem, format!("its contents: `{command} {}`, then import them", file_name(name)))
         .into()
 }
 
@@ -315,7 +315,7 @@ fn open_archive(archive: &Part, name: &str) -> Result<(String, Vec<u8>, Contents
         return Err(Invalid::new(
             name,
             "is an archive without a .ovf file",
-            "an OVA; `dunlin volume upload` takes a disk alone",
+            "an OVA; `dunlin volume upload` imports a single disk",
         )
         .into());
     };
@@ -328,13 +328,13 @@ fn open_archive(archive: &Part, name: &str) -> Result<(String, Vec<u8>, Contents
 fn index(archive: &Part) -> Result<BTreeMap<String, Part>, DiskError> {
     let (mut tar, mut members) = (tar::Archive::new(File::open(&archive.path)?), BTreeMap::new());
     for (entry, count) in tar.entries_with_seek()?.zip(0..) {
-        let entry = entry.map_err(|_| DiskError::Damaged("a header of the archive is invalid or cut off"))?;
+        let entry = entry.map_err(|_| DiskError::Damaged("an archive header is invalid or truncated"))?;
         let (offset, bytes, kind) = (entry.raw_file_position(), entry.size(), entry.header().entry_type());
         if count == MEMBERS_MAX {
             return Err(DiskError::Excess("in more than 8,192 files"));
         } else if kind.is_gnu_sparse() {
             return Err(DiskError::Damaged(
-                "it has a sparse file, which an OVA may not; unpack it with `tar -xf`",
+                "it has a sparse file, which is not allowed in an OVA; unpack it with `tar -xf`",
             ));
         } else if offset.saturating_add(bytes) > archive.bytes {
             return Err(DiskError::CutOff);
@@ -367,7 +367,7 @@ fn open_backup(
             (Unpacked::start(packer, data).map_err(failed)?, [0; vma::MAGIC.len()]);
         unpacked.read_exact(&mut magic).map_err(failed)?;
         if magic != vma::MAGIC {
-            let problem = format!("is compressed with {packer}, and no vzdump backup of a VM");
+            let problem = format!("is compressed with {packer}, and is not a vzdump backup of a VM");
             return Err(packed(name, &problem, &format!("{packer} -dk")));
         }
         data = Box::new(vma::MAGIC.chain(unpacked));

@@ -20,8 +20,10 @@ impl ProgramError {
     /// The end of an error message that begins with the name of a file.
     pub(super) fn told(&self, program: &str) -> String {
         match self {
-            Self::Missing => format!("this machine has no program `{program}`"),
-            Self::Ended(_, words) if words.is_empty() => format!("`{program}` finds it damaged or cut off"),
+            Self::Missing => format!("`{program}` is not installed on this machine"),
+            Self::Ended(_, words) if words.is_empty() => {
+                format!("`{program}` reports that it is damaged or truncated")
+            }
             Self::Ended(_, words) => format!("cannot be read: {words}"),
         }
     }

@@ -30,7 +30,7 @@ impl Served {
         let disk =
             nbd::serve_named(self.format, &self.name, &self.folder).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => {
-                    io::Error::other(format!("{error}; Debian has that program in qemu-utils"))
+                    io::Error::other(format!("{error}; on Debian, install qemu-utils"))
                 }
                 _ => error,
             })?;

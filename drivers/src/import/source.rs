@@ -86,11 +86,11 @@ impl Source {
         if let Some(Part { bytes, .. }) =
             input.as_file().filter(|file| size_bytes.is_some_and(|size| file.bytes < size))
         {
-            let problem = format!("is cut off: it has {bytes} bytes, and is described with {bytes_min}");
+            let problem = format!("is truncated: it has {bytes} bytes, but the descriptor says {bytes_min}");
             return Err(Invalid::new(
                 name,
                 problem,
-                "the whole file; copy it again, or correct the size in the description",
+                "the whole file; copy it again, or correct the size in the descriptor",
             )
             .into());
         }
@@ -225,7 +225,7 @@ impl Survey {
             Ok(()) | Err(Stop::Closed) => Ok(()),
             Err(Stop::Failed(error)) => Err(unreadable(self.name(), error)),
             Err(Stop::Changed) => {
-                Err(Invalid::new(self.name(), "has changed while it was read", SHUT_DOWN).into())
+                Err(Invalid::new(self.name(), "changed while it was being read", SHUT_DOWN).into())
             }
         }
     }

@@ -29,7 +29,7 @@ impl Unpacked {
         let child = child.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("it is compressed, and this machine has no program `{packer}`"),
+                format!("it is compressed, and `{packer}` is not installed on this machine"),
             ),
             _ => error,
         })?;
@@ -49,7 +49,7 @@ impl Read for Unpacked {
         if count == 0 && !buffer.is_empty() && !child.wait()?.success() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("`{program}` finds it damaged or cut off"),
+                format!("`{program}` reports that it is damaged or truncated"),
             ));
         }
         Ok(count)

@@ -30,7 +30,7 @@ pub const DISK_BYTES_MAX: u64 = *dunlin_model::vm::device::DISK_MIB.end() << 20;
 #[derive(Debug, Error)]
 pub enum DiskError {
     /// The file ends too early.
-    #[error("is cut off: it ends before its disk does")]
+    #[error("is truncated: part of the disk is missing")]
     CutOff,
     /// The file contradicts its format.
     #[error("is damaged: {0}")]
@@ -39,7 +39,7 @@ pub enum DiskError {
     #[error("is encrypted")]
     Encrypted,
     /// The disk is a raw device mapping.
-    #[error("maps a device of its host, and has no file with its data")]
+    #[error("maps a host device and has no data file")]
     Mapped,
     /// The disk is beyond a limit.
     #[error("has a disk that is {0}")]

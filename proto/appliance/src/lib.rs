@@ -28,7 +28,7 @@ pub use remark::{Loss, Remark};
 pub const DESCRIPTOR_BYTES_MAX: usize = dunlin_domain_xml::XML_BYTES_MAX;
 
 /// The formats of descriptors, for messages.
-const FORMATS: &str = "an OVA or OVF, a .vmx, or a configuration or vzdump backup of Proxmox VE";
+const FORMATS: &str = "an OVA or OVF, a .vmx, or a Proxmox VE config or vzdump backup";
 
 /// Plans the import of each VM in a descriptor, whose format is recognised by its content. `file` is its name, which a VM without a
 /// name gets. `networks` are those of the cluster.

@@ -16,12 +16,13 @@ const SUBJECT_BYTES_MAX: usize = 120;
 const MESSAGE_BYTES_MAX: usize = 600;
 
 /// Remarks that several formats have.
-pub(crate) const KEEPS_WRITES: &str = "the disk lost its changes at each power-off, and keeps them now";
+pub(crate) const KEEPS_WRITES: &str =
+    "the disk used to discard its changes at power-off, but is now persistent";
 pub(crate) const NO_DISK_IDS: &str = "disks lose their serial numbers, and so their names in /dev/disk/by-id";
 pub(crate) const NO_SMBIOS: &str =
-    "the guest reads other SMBIOS data, on which a licence may depend; `dunlin vm set --smbios` sets them";
+    "the guest sees different SMBIOS data, which may affect licensing; `dunlin vm set --smbios` sets it";
 pub(crate) const NESTED: &str = "the guest can run VMs only if its CPU model and its host allow it";
-pub(crate) const NO_SHARES: &str = "VMs have no limits or reservations of CPU time and memory";
+pub(crate) const NO_SHARES: &str = "CPU and memory limits and reservations are not supported";
 
 /// A VM of another hypervisor.
 #[derive(Clone, Debug)]
@@ -76,7 +77,7 @@ impl Machine {
             self.remark(
                 Loss::Change,
                 "CPU topology",
-                format!("{cpus} vCPUs do not fit it, and are one socket"),
+                format!("{cpus} vCPUs do not fit it, so they are placed in one socket"),
             );
         }
     }
@@ -98,7 +99,7 @@ impl Machine {
             self.remark(
                 Loss::Detail,
                 subject,
-                format!("the drive is empty; `dunlin image import` takes {name}"),
+                format!("the drive is empty; import {name} with `dunlin image import`"),
             );
         }
     }

@@ -49,14 +49,14 @@ fn with_envelope<T>(text: &str, read: impl FnOnce(Element<'_>) -> Result<T, Inva
         dunlin_domain_xml::with_tree(text.trim_start().as_bytes(), |root| match Element::new(root) {
             envelope if envelope.is("Envelope") => read(envelope),
             domain if domain.is("domain") => {
-                Err(Invalid::new("", "is a domain of libvirt", "`dunlin vm create --xml` for it"))
+                Err(Invalid::new("", "is a libvirt domain", "`dunlin vm create --xml` for it"))
             }
             vbox if vbox.is("VirtualBox") => Err(Invalid::new(
                 "",
                 "is a .vbox file",
                 "the OVA that `VBoxManage export VM -o FILE.ova` writes",
             )),
-            other => Err(Invalid::new("", format!("is XML with <{}>, and no OVF", other.name()), FORMATS)),
+            other => Err(Invalid::new("", format!("is XML with <{}>, not an OVF", other.name()), FORMATS)),
         });
     parsed.map_err(|error| Invalid::new("", error.to_string(), "an OVF descriptor"))?
 }
@@ -75,7 +75,7 @@ pub(crate) fn read(text: &str, configuration: Option<&str>) -> Result<Vec<Machin
             let mut machine = read_system(system, chosen, &disks)?;
             if let (Some(chosen), None, false) = (chosen, configuration, others.is_empty()) {
                 let message =
-                    format!("the VM has the default, {chosen}; --configuration takes {}", listed(&others));
+                    format!("the VM uses the default, {chosen}; --configuration accepts {}", listed(&others));
                 machine.remark(Loss::Detail, "other deployment options", message);
             }
             Ok(machine)

@@ -167,7 +167,7 @@ fn settle_system(machine: &mut Machine) {
         machine.remark(
             Loss::Change,
             "memory",
-            format!("the VM has {} MiB, the least that is allowed", MEM_MIB.start()),
+            format!("the VM has {} MiB, the minimum allowed", MEM_MIB.start()),
         );
     }
     if machine.spec.tpm {
@@ -178,11 +178,7 @@ fn settle_system(machine: &mut Machine) {
         );
     }
     if machine.efi_disk.is_some() {
-        machine.remark(
-            Loss::Detail,
-            "UEFI variables",
-            "all but the boot entries and the keys for secure boot",
-        );
+        machine.remark(Loss::Detail, "UEFI variables", "all but the boot entries and the secure boot keys");
     } else if machine.spec.uefi.is_some() {
         let message = "boot entries and enrolled keys; the host looks for a boot loader at the first start";
         machine.remark(Loss::Part, "UEFI variables", message);

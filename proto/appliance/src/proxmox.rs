@@ -30,7 +30,7 @@ pub(crate) fn is_configuration(text: &str) -> bool {
 pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
     let settings = Settings::parse(text);
     if settings.get("rootfs").is_some() {
-        return Err(Invalid::new("", "describes a container of Proxmox VE", "the configuration of a VM"));
+        return Err(Invalid::new("", "describes a Proxmox VE container", "a VM configuration"));
     }
     if let Some(arch) = settings.get("arch").filter(|arch| !arch.eq_ignore_ascii_case("x86_64")) {
         return Err(Invalid::new("arch", format!("is {arch}"), "x86_64"));
@@ -115,7 +115,7 @@ fn read_cpu_model(settings: &Settings, machine: &mut Machine) {
         }
     }
     if let Some(flags) = cpu.get("flags") {
-        machine.remark(Loss::Detail, "cpu", format!("the flags {flags} are those of the model"));
+        machine.remark(Loss::Detail, "cpu", format!("the flags {flags} follow the CPU model"));
     }
 }
 

@@ -246,13 +246,13 @@ fn refusals_name_the_place() {
     };
     check("", "file: is empty");
     check("hello", "file: describes no VM");
-    check("<domain/>", "file: is a domain of libvirt");
+    check("<domain/>", "file: is a libvirt domain");
     check(&OVF.replace(">2048<", ">lots<"), "file: <VirtualQuantity> in line 14:");
     check(&OVF.replace("disk/data", "disk/other"), "file: <Item> in line 18: refers to the disk");
     check(&VMX.replace("4096", "4 GB"), "file: memsize:");
     check("encryption.data = \"abc\"", "file: is encrypted");
     check(&PROXMOX.replace("32G", "32X"), "file: scsi1: size:");
-    check("memory: 512\nrootfs: local:subvol-1", "file: describes a container");
+    check("memory: 512\nrootfs: local:subvol-1", "file: describes a Proxmox VE container");
 }
 
 proptest! {

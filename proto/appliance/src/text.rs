@@ -25,7 +25,7 @@ const CODE_PAGES: [(&str, &str); 5] = [
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, Invalid> {
     if bytes.len() > DESCRIPTOR_BYTES_MAX {
         let allowed = format!("{FORMATS}, with a descriptor of at most {} MiB", DESCRIPTOR_BYTES_MAX >> 20);
-        return Err(Invalid::new("", "is too long for the description of a VM", allowed));
+        return Err(Invalid::new("", "is too long for a VM descriptor", allowed));
     }
     let encoding = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
@@ -40,7 +40,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, Invalid> {
     // oVirt and ovftool pad their descriptors.
     let text = text.trim_end_matches(['\0', '\u{1a}']);
     if text.contains('\0') {
-        let allowed = format!("{FORMATS}; `dunlin volume upload` takes a disk alone");
+        let allowed = format!("{FORMATS}; `dunlin volume upload` imports a single disk");
         return Err(Invalid::new("", "describes no VM: it is not text", allowed));
     }
     Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{feff}', ""))

@@ -40,7 +40,7 @@ pub fn take_variables(uefi: &mut Uefi, efi_disk: &[u8]) -> Option<Remark> {
     let Some(all) = Variables::read(efi_disk) else {
         return remark(
             Loss::Part,
-            "it has no variables of OVMF; the host looks for a boot loader at the first start",
+            "it has no OVMF variables; the host looks for a boot loader at the first start",
         );
     };
     let has_keys = all.data(GLOBAL, "PK").is_some();
@@ -63,7 +63,7 @@ pub fn take_variables(uefi: &mut Uefi, efi_disk: &[u8]) -> Option<Remark> {
         uefi.initial_variables = Some(entries).filter(fits).unwrap_or_default();
         return remark(
             Loss::Part,
-            "its keys for secure boot are too large; the VM has those of its host's firmware",
+            "its secure boot keys are too large; the VM uses the keys from its host's firmware",
         );
     }
     match (differs, was_secure) {

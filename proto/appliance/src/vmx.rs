@@ -148,7 +148,7 @@ fn read_drive(settings: &Settings, device: &str, (kind, controller): (&str, &str
         return machine.add_cdrom(device, image);
     }
     let Some(file) = file.filter(|_| !device_type.contains("passthru")) else {
-        return machine.remark(Loss::Disk, device, "it is a device of the host, or has no file");
+        return machine.remark(Loss::Disk, device, "it is a host device, or has no file");
     };
     let controller = match kind {
         "ide" => Controller::Bus(DiskBus::Ide),

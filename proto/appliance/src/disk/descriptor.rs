@@ -70,7 +70,7 @@ impl Descriptor {
         let is_embedded = file.starts_with(b"KDMV");
         let embedded = || file.get(SECTOR_BYTES..)?.split(|byte| *byte == 0).next();
         let text = crate::text::decode(if is_embedded { embedded().unwrap_or_default() } else { file })
-            .map_err(|_| DiskError::Damaged("its descriptor is not a text of at most 1 MiB"))?;
+            .map_err(|_| DiskError::Damaged("its descriptor is not a text file of at most 1 MiB"))?;
         let mut descriptor = Self::default();
         for line in text.lines() {
             let access = line.split_whitespace().next().unwrap_or_default().to_uppercase();
@@ -81,7 +81,7 @@ impl Descriptor {
             }
         }
         if !is_embedded && descriptor.extents.is_empty() {
-            return Err(DiskError::Damaged("its descriptor names no file with data"));
+            return Err(DiskError::Damaged("its descriptor names no data file"));
         }
         Ok(descriptor)
     }

@@ -92,7 +92,7 @@ impl Layout {
         runs.sort_unstable_by_key(|run| run.index);
         let overlaps = runs.windows(2).any(|pair| pair[0].end() > pair[1].index.into());
         if overlaps || runs.last().is_some_and(|run| run.end() > disk_bytes.div_ceil(CLUSTER)) {
-            return Err(DiskError::Damaged("it has a part of its disk twice"));
+            return Err(DiskError::Damaged("it contains part of its disk twice"));
         }
         let mut tables: Vec<u64> = Vec::new();
         for table in runs.iter().flat_map(|run| u64::from(run.index) / ENTRIES..=(run.end() - 1) / ENTRIES) {

@@ -72,8 +72,7 @@ impl<R: Read> Backup<R> {
         let entry = (0..256)
             .find(|entry| name(CONFIG_NAMES + 4 * entry).is_some_and(|name| name == "qemu-server.conf"));
         let configuration = entry.and_then(|entry| blob(CONFIG_DATA + 4 * entry));
-        let configuration =
-            configuration.ok_or(DiskError::Damaged("it has no configuration of a VM"))?.to_vec();
+        let configuration = configuration.ok_or(DiskError::Damaged("it has no VM configuration"))?.to_vec();
         let (mut devices, mut indexes) = (Vec::new(), BTreeMap::new());
         for id in 1..=u8::MAX {
             let at = DEVICES + 32 * usize::from(id);

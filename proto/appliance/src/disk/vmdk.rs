@@ -81,7 +81,7 @@ impl<R: Read> Streamed<R> {
     fn read_grain(&mut self, sector: u64, size_bytes: usize) -> Result<Cluster, DiskError> {
         // Compression never doubles a size.
         if sector >= self.sectors || !sector.is_multiple_of(GRAIN_SECTORS) || size_bytes > 2 * CLUSTER_BYTES {
-            return Err(DiskError::Damaged("a grain has an invalid place or size"));
+            return Err(DiskError::Damaged("a grain has an invalid offset or size"));
         }
         let end = MARKER_BYTES + size_bytes;
         self.grain.resize(end.next_multiple_of(SECTOR_BYTES), 0);

@@ -60,7 +60,7 @@ impl<'a> Disks<'a> {
         };
         if disk.attribute("parentRef").is_some() {
             return Err(
-                disk.invalid("builds on another disk", "a whole disk: export the VM without its snapshots")
+                disk.invalid("depends on another disk", "a whole disk: export the VM without its snapshots")
             );
         }
         let file = |reference: &str| {

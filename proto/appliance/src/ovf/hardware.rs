@@ -193,8 +193,8 @@ fn read_other(item: Element<'_>, kind: u32, name: &str, machine: &mut Machine) {
         | (IDE | SCSI | OTHER_STORAGE | SERIAL | USB | GRAPHICS, _) => {}
         (FLOPPY, _) if item.value("HostResource").is_none() => {}
         (_, passed) if passed.contains("pci") || passed == "hostdev" => {
-            machine.remark(Loss::Part, name, "devices of a host cannot be passed through");
+            machine.remark(Loss::Part, name, "host devices cannot be passed through");
         }
-        _ => machine.remark(Loss::Detail, name, "VMs have no such device"),
+        _ => machine.remark(Loss::Detail, name, "this type of device is not supported"),
     }
 }

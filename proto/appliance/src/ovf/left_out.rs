@@ -39,10 +39,13 @@ fn settings(spec: &VmSpec) -> Vec<&'static str> {
         (spec.cdroms.iter().any(|drive| drive.medium.is_some()), "CD-ROM media"),
         (spec.boot == Boot::Cdrom, "boot from CD-ROM"),
         (!spec.boot_order().is_empty(), "the boot order"),
-        (disk(|disk| !disk.serial.is_empty()) || !spec.smbios.is_empty(), "serial numbers and SMBIOS texts"),
-        (nic(|nic| nic.link_down), "that a card is disconnected"),
+        (
+            disk(|disk| !disk.serial.is_empty()) || !spec.smbios.is_empty(),
+            "serial numbers and SMBIOS strings",
+        ),
+        (nic(|nic| nic.link_down), "the disconnected state of network cards"),
         (spec.floppy.is_some(), "the floppy drive"),
-        (disk(|disk| disk.read_only || disk.shareable), "read-only and shareable flags of disks"),
+        (disk(|disk| disk.read_only || disk.shareable), "read-only and shareable disk flags"),
         (disk(|disk| !disk.cache.is_default()), "cache modes"),
         (disk(|disk| !disk.limits.is_none()) || nic(|nic| !nic.limits.is_none()), "throughput limits"),
         (nic(|nic| nic.ip.is_some() || nic.ip6.is_some()), "fixed IP addresses"),
@@ -60,7 +63,7 @@ fn settings(spec: &VmSpec) -> Vec<&'static str> {
         (spec.io_threads > 0, "I/O threads"),
         (!spec.cpu_affinity.is_empty(), "CPU affinity"),
         (!spec.xml_metadata.is_empty(), "libvirt metadata"),
-        (spec.next.is_some(), "changes that wait for the next start"),
+        (spec.next.is_some(), "changes pending for the next start"),
     ];
     settings.into_iter().filter_map(|(has, name)| has.then_some(name)).collect()
 }

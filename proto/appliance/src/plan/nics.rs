@@ -58,7 +58,7 @@ fn connect(source: &SourceNic, options: &Options, networks: &[&Network], machine
     };
     let Some(name) = name else {
         let default = named("default").map(|network| network.metadata.name.clone());
-        let instead = if default.is_some() { "the network default" } else { "the hypervisor's NAT" };
+        let instead = if default.is_some() { "the default network" } else { "the hypervisor's NAT" };
         machine.remark(
             Loss::Nic,
             &format!("network {old:?} of {key}"),

@@ -56,11 +56,7 @@ fn read_drive(
     let id = drive.get("file").or_else(|| drive.get("volume")).unwrap_or("none");
     let is_cdrom = drive.get("media").is_some_and(|media| media.eq_ignore_ascii_case("cdrom"));
     if is_cdrom && id.contains("cloudinit") {
-        machine.remark(
-            Loss::Part,
-            key,
-            "the data for cloud-init; `dunlin vm set --user-data` gives the VM some",
-        );
+        machine.remark(Loss::Part, key, "the cloud-init data; set it with `dunlin vm set --user-data`");
         return Ok(());
     }
     if is_cdrom || ["none", "cdrom"].contains(&id) {

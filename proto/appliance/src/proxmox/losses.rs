@@ -8,21 +8,21 @@ use crate::text::is_true;
 
 /// Settings that are left out, by their keys without a number.
 const LEFT_OUT: [(&str, Loss, &str); 16] = [
-    ("hostpci", Loss::Part, "devices of a host cannot be passed through"),
-    ("virtiofs", Loss::Part, "folders of a host cannot be shared"),
-    ("args", Loss::Part, "VMs take no arguments for QEMU"),
-    ("hookscript", Loss::Part, "hosts run no scripts for VMs"),
-    ("ivshmem", Loss::Part, "VMs share no memory with their host"),
+    ("hostpci", Loss::Part, "host devices cannot be passed through"),
+    ("virtiofs", Loss::Part, "host folders cannot be shared"),
+    ("args", Loss::Part, "custom QEMU arguments are not supported"),
+    ("hookscript", Loss::Part, "hook scripts are not supported"),
+    ("ivshmem", Loss::Part, "VMs cannot share memory with their host"),
     ("amd-sev", Loss::Part, "memory is not encrypted"),
-    ("vmstate", Loss::Part, "the VM is hibernated, and will boot as after a power cut"),
-    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
+    ("vmstate", Loss::Part, "the VM is hibernated, and will boot as if after a power cut"),
+    ("usb", Loss::Detail, "USB devices other than a tablet are not supported"),
     ("audio", Loss::Detail, "VMs have no sound card"),
     ("parallel", Loss::Detail, "VMs have no parallel ports"),
-    ("unused", Loss::Detail, "the disk is not attached; `dunlin volume upload` takes it"),
-    ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts"),
-    ("hugepages", Loss::Detail, "the VM has ordinary pages"),
-    ("parent", Loss::Detail, "snapshots are not imported: the VM is as it is now"),
-    ("template", Loss::Detail, "it becomes a VM; `dunlin template create` makes a template of that"),
+    ("unused", Loss::Detail, "the disk is not attached; import it with `dunlin volume upload`"),
+    ("affinity", Loss::Detail, "`dunlin vm set --cpu-affinity` selects CPUs on the new hosts"),
+    ("hugepages", Loss::Detail, "the VM does not use huge pages"),
+    ("parent", Loss::Detail, "snapshots are not imported: only the VM's current state is"),
+    ("template", Loss::Detail, "it becomes a VM; `dunlin template create` turns it into a template"),
     ("vcpus", Loss::Detail, "the VM starts with all its vCPUs"),
 ];
 /// Settings that the VM gets, or that say nothing about it.
@@ -45,7 +45,7 @@ pub(super) fn of_machine(settings: &Settings, machine: &mut Machine) {
     let has_other_bus =
         |disk: &SourceDisk| disk.key.starts_with("scsi") && matches!(disk.controller, Controller::Other(_));
     if machine.disks.iter().any(has_other_bus) {
-        machine.remark(Loss::Change, "SCSI disks", "they have other names in /dev/disk/by-id");
+        machine.remark(Loss::Change, "SCSI disks", "they have different names in /dev/disk/by-id");
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn of_nic(key: &str, card: &Properties, machine: &mut Machine) {
                 machine.remark(
                     Loss::Part,
                     key,
-                    "the rules of its firewall; `dunlin security-group` has such rules",
+                    "its firewall rules; recreate them with `dunlin security-group`",
                 );
             }
             "model" | "macaddr" | "bridge" | "tag" | "trunks" | "firewall" | "link_down" => {}

@@ -7,12 +7,12 @@ use crate::text::{is_true, numbered};
 
 /// Devices that are left out, by the beginning of their keys.
 const LEFT_OUT: [(&str, Loss, &str); 6] = [
-    ("pcipassthru", Loss::Part, "devices of a host cannot be passed through"),
-    ("sharedfolder", Loss::Part, "folders of a host cannot be shared"),
+    ("pcipassthru", Loss::Part, "host devices cannot be passed through"),
+    ("sharedfolder", Loss::Part, "host folders cannot be shared"),
     ("nvdimm", Loss::Part, "VMs have no persistent memory"),
     ("parallel", Loss::Detail, "VMs have no parallel ports"),
     ("sound", Loss::Detail, "VMs have no sound card"),
-    ("usb", Loss::Detail, "VMs have no USB devices but a tablet"),
+    ("usb", Loss::Detail, "USB devices other than a tablet are not supported"),
 ];
 
 pub(super) fn list(settings: &Settings, machine: &mut Machine) {
@@ -38,7 +38,7 @@ pub(super) fn list(settings: &Settings, machine: &mut Machine) {
 fn of_machine(key: &str, value: &str) -> Option<(Loss, &'static str)> {
     Some(match key {
         _ if ["", "false", "0", "-1", "all", "unlimited", "off"].contains(&value) => return None,
-        "checkpoint.vmstate" => (Loss::Part, "the VM is suspended, and will boot as after a power cut"),
+        "checkpoint.vmstate" => (Loss::Part, "the VM is suspended, and will boot as if after a power cut"),
         "encryption.keysafe" => {
             (Loss::Part, "the VM is no longer encrypted; a disk that is encrypted will be refused")
         }
@@ -52,11 +52,11 @@ fn of_machine(key: &str, value: &str) -> Option<(Loss, &'static str)> {
         | "guestinfo.metadata"
         | "guestinfo.ovfenv"
         | "guestinfo.ignition.config.data" => {
-            (Loss::Part, "the guest cannot read it; `dunlin vm set --user-data` gives it data for cloud-init")
+            (Loss::Part, "the guest cannot read it; `dunlin vm set --user-data` gives it cloud-init data")
         }
         "sched.cpu.max" | "sched.cpu.min" | "sched.mem.max" | "sched.mem.min" => (Loss::Detail, NO_SHARES),
         "sched.cpu.affinity" => {
-            (Loss::Detail, "`dunlin vm set --cpu-affinity` chooses CPUs of the new hosts")
+            (Loss::Detail, "`dunlin vm set --cpu-affinity` selects CPUs on the new hosts")
         }
         "mks.enable3d" => (Loss::Detail, "the display has no 3D acceleration"),
         _ if key.ends_with(".throughputcap") => (Loss::Detail, "the throughput of the disk is not limited"),
@@ -75,7 +75,7 @@ fn of_device(device: &str, key: &str, value: &str) -> Option<(Loss, &'static str
         "filename" if is("serial") => (Loss::Detail, "the VM has one serial port, which is its console"),
         "filename" if is("floppy") => (Loss::Detail, "the VM has no floppy drive"),
         "filename" if is_delta(value) => {
-            (Loss::Detail, "snapshots are not imported: the disk is as it is now")
+            (Loss::Detail, "snapshots are not imported: only the disk's current state is")
         }
         _ => return None,
     })
