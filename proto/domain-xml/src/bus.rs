@@ -50,7 +50,7 @@ impl Board {
         }
         let name = asked.map_or_else(str::to_owned, |bus| bus.to_string());
         if import.is_exact() {
-            target.remark(import, Loss::Disk, format!("VMs have no disks on {name}"));
+            target.remark(import, Loss::Disk, format!("disks on {name} are not supported"));
             return None;
         }
         let nearest = match self.machine {

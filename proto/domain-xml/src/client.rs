@@ -65,7 +65,7 @@ pub fn parse_device(text: &str, spec: &VmSpec) -> Result<(Device, Vec<String>), 
         device.map(|device| (device, ignored(&remarks))).ok_or_else(|| {
             root.value(
                 "",
-                "cannot be changed by itself",
+                "cannot be changed individually",
                 "a <disk> or an <interface>; define the whole domain for others",
             )
         })

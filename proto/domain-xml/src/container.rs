@@ -144,7 +144,7 @@ pub(super) fn filesystem(mut element: Element<'_>, import: &mut Import) -> Optio
         "mount" => "dir",
         "file" => "file",
         _ => {
-            element.remark(import, Loss::Disk, "the root of a container is a folder or a file of its host");
+            element.remark(import, Loss::Disk, "a container's root must be a folder or file on its host");
             return None;
         }
     };

@@ -77,7 +77,7 @@ fn add_features(text: &mut String, features: Vec<Element<'_>>, room: usize, impo
             _ => continue,
         };
         if text.is_empty() || name.is_empty() || text.len() + name.len() + 2 > room {
-            feature.remark(import, Loss::Detail, format!("the CPU has {name:?} as its model has it"));
+            feature.remark(import, Loss::Detail, format!("the CPU feature {name:?} follows the CPU model"));
             continue;
         }
         text.extend([',', sign]);

@@ -110,7 +110,7 @@ fn tpm(mut element: Element<'_>, import: &mut Import) -> bool {
 fn of_hosts(devices: &mut Element<'_>, import: &mut Import) {
     for mut input in devices.all("input") {
         if matches!(input.attr("type"), Some("evdev" | "passthrough")) {
-            input.remark(import, Loss::Part, "VMs cannot use devices of their host");
+            input.remark(import, Loss::Part, "VMs cannot use host devices");
         }
     }
     for mut reader in devices.all("smartcard") {
@@ -125,7 +125,7 @@ fn of_hosts(devices: &mut Element<'_>, import: &mut Import) {
                 memory.remark(import, Loss::Detail, "the guest has all its memory from the start");
             }
             Some("nvdimm" | "virtio-pmem") => {
-                let cure = "name its file by --disk path=PATH, and mount that in the guest";
+                let cure = "specify its file with --disk path=PATH, and mount it in the guest";
                 memory.remark(import, Loss::Disk, format!("VMs have no persistent memory; {cure}"));
             }
             _ => memory.remark(import, Loss::Part, "VMs have only plain memory"),

@@ -108,7 +108,7 @@ fn disk(
     let shareable = shared && matches!(source, DiskSource::Volume(_));
     let shared = shared && !shareable && element.peek(None, "type") != Some("network");
     if element.attr("device") == Some("lun") {
-        element.remark(import, Loss::Change, "SCSI commands of the guest do not reach the device itself");
+        element.remark(import, Loss::Change, "SCSI commands from the guest do not reach the device itself");
     }
     let turn = turn(&mut element);
     let limits = limits(&mut element, import)?;
@@ -125,7 +125,7 @@ fn serial(disk: &mut Element<'_>, import: &mut Import) -> String {
     if is_serial(text.trim()) {
         return text.trim().to_owned();
     }
-    element.remark(import, Loss::Change, "the disk has another serial number in the guest");
+    element.remark(import, Loss::Change, "the disk has a different serial number in the guest");
     String::new()
 }
 
@@ -137,7 +137,7 @@ fn source(
     let kind = element.attr("type").unwrap_or("file");
     if import.is_exact() && (kind == "block" || element.attr("device").is_some_and(|device| device != "disk"))
     {
-        return left_out("it is a device of the host");
+        return left_out("it is a host device");
     }
     let Some(mut origin) = element.child("source") else { return left_out("it has no source") };
     let mut auth = None;
@@ -158,7 +158,7 @@ fn source(
             }
         },
         other => {
-            let cure = "name a file or a block device of the hosts by --disk path=PATH";
+            let cure = "specify a file or block device on the hosts with --disk path=PATH";
             return left_out(format!("disks of type {other} are not supported; {cure}"));
         }
     };
@@ -177,15 +177,15 @@ fn source(
 fn refuse_special(element: &mut Element<'_>, origin: &mut Element<'_>) -> Result<(), Gone> {
     let has = |element: &mut Element<'_>, name: &str| element.child(name).is_some();
     if has(element, "encryption") || has(origin, "encryption") {
-        return left_out("it is encrypted; make a disk of it that needs no key, with qemu-img convert");
+        return left_out("it is encrypted; create an unencrypted copy with qemu-img convert");
     }
     if has(element, "transient") {
         return left_out(
-            "VMs do not forget what they have written; import it as an image, and each has its own",
+            "transient disks are not supported; import it as an image to give each VM its own copy",
         );
     }
     if has(origin, "slices") {
-        return left_out("it is only a part of a file; copy that into a file of its own");
+        return left_out("it is only a part of a file; copy that part to a separate file");
     }
     Ok(())
 }
@@ -198,10 +198,12 @@ fn sectors(element: &mut Element<'_>, import: &mut Import) -> Result<Option<u32>
     let sector_bytes = match logical {
         "0" | "512" => None,
         "4096" => Some(LARGE_SECTOR_BYTES),
-        other => return left_out(format!("no disk has sectors of {other} bytes, only of 512 or 4096")),
+        other => {
+            return left_out(format!("a sector size of {other} bytes is not supported, only 512 or 4096"));
+        }
     };
     if sector_bytes.is_none() && !matches!(physical, "0" | "512") {
-        let told = "the guest does not know that the device below has larger sectors";
+        let told = "the guest does not know that the underlying device has larger sectors";
         blocks.remark_attribute(import, Loss::Detail, "physical_block_size", told);
     }
     blocks.finish(import);
@@ -249,12 +251,7 @@ fn cache(driver: &mut Element<'_>, import: &mut Import, board: &Board) -> DiskCa
         return DiskCache::ALL.into_iter().find(|cache| cache.as_str() == asked).unwrap_or_default();
     }
     if matches!(asked, "writethrough" | "directsync") {
-        driver.remark_attribute(
-            import,
-            Loss::Change,
-            "cache",
-            "what the guest writes is safe once it flushes",
-        );
+        driver.remark_attribute(import, Loss::Change, "cache", "guest writes are durable only after a flush");
     }
     DiskCache::default()
 }

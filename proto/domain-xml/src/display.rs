@@ -23,7 +23,7 @@ pub(super) fn display(devices: &mut Element<'_>, import: &mut Import) -> Result<
     };
     let Some(mut element) = chosen.map(|place| all.remove(place)) else {
         if let Some(element) = all.first().filter(|_| import.is_exact()) {
-            element.remark(import, Loss::Part, "VMs have VNC displays");
+            element.remark(import, Loss::Part, "only VNC displays are supported");
         }
         return Ok(None);
     };
@@ -44,7 +44,7 @@ pub(super) fn display(devices: &mut Element<'_>, import: &mut Import) -> Result<
             import,
             Loss::Change,
             "listen",
-            format!("{listen:?} is no address; it listens on 127.0.0.1"),
+            format!("{listen:?} is not an address; it listens on 127.0.0.1"),
         );
     }
     let listen = Some(listen).filter(|listen| listen.parse::<IpAddr>().is_ok()).unwrap_or_default();
@@ -53,7 +53,7 @@ pub(super) fn display(devices: &mut Element<'_>, import: &mut Import) -> Result<
         element.remark_attribute(import, Loss::Change, "passwdValidTo", "the password does not expire");
     }
     if element.child("gl").is_some_and(|mut gl| gl.attr("enable") == Some("yes")) {
-        element.remark(import, Loss::Change, "the guest draws 3D graphics with its own CPUs");
+        element.remark(import, Loss::Change, "the guest renders 3D graphics in software");
     }
     let listen = listen.to_owned();
     element.finish(import);
@@ -85,7 +85,7 @@ fn password(text: &str, element: &Element<'_>, import: &mut Import) -> Secret {
     }
     let used = text.get(..end).unwrap_or_default();
     if used.len() < text.len() {
-        element.remark(import, Loss::Change, format!("of its password the first {end} bytes count"));
+        element.remark(import, Loss::Change, format!("only the first {end} bytes of its password are used"));
     }
     Secret::new(used)
 }

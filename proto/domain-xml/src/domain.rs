@@ -27,7 +27,7 @@ const BY_LIBVIRT: [&str; 5] = ["xen", "vbox", "openvz", "vz", "bhyve"];
 pub(super) fn read(bytes: &[u8], mut import: Import, called: Option<Name>) -> Result<Parsed, XmlError> {
     let (name, uuid, spec) = with_root(bytes, |root, other| {
         if let Some(at) = other {
-            let told = format!("the VM is the first domain of this text, and another one begins at {at}");
+            let told = format!("only the first domain in the document is used; another one begins at {at}");
             root.remark(&mut import, Loss::Change, told);
         }
         domain(root, &mut import, called)
@@ -46,7 +46,9 @@ fn domain(
     if root.name() != "domain" {
         let problem = format!("the document is a <{}>", root.name());
         let allowed = match root.name() {
-            "Envelope" | "VirtualBox" => "a <domain>; bring the VM's disk by: dunlin image import NAME DISK",
+            "Envelope" | "VirtualBox" => {
+                "a <domain>; import the VM's disk with: dunlin image import NAME DISK"
+            }
             _ => "a <domain>",
         };
         return Err(root.value("", problem, allowed));
@@ -131,7 +133,7 @@ fn nearest(
     text: &str,
     refused: Invalid,
 ) -> Result<Name, XmlError> {
-    const OTHER: &str = "another name is given by: dunlin vm create NAME --xml FILE";
+    const OTHER: &str = "to choose another name, run: dunlin vm create NAME --xml FILE";
     let Some(name) = names::similar(text) else {
         return Err(element.value("", refused.problem, &format!("{}; {OTHER}", refused.allowed)));
     };
@@ -180,7 +182,7 @@ fn clock_of(element: &mut Element<'_>, import: &mut Import, driver: DriverName) 
         _ => (Clock::Utc, "UTC"),
     };
     if is_set || matches!(offset, "timezone" | "absolute") {
-        element.remark(import, Loss::Change, format!("the clock of the VM starts with {told}"));
+        element.remark(import, Loss::Change, format!("the VM's clock starts at {told}"));
     }
     clock
 }
@@ -196,7 +198,7 @@ fn lifecycle(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
             {
                 spec.on_reboot = RebootAction::Destroy;
             } else if text.trim() != usual {
-                element.remark(import, Loss::Change, format!("VMs have {usual:?}, not {:?}", text.trim()));
+                element.remark(import, Loss::Change, format!("VMs use {usual:?}, not {:?}", text.trim()));
             }
             element.finish(import);
         }
@@ -210,7 +212,7 @@ fn lifecycle(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
             "coredump-restart" | "rename-restart" => spec.restart = RestartPolicy::OnCrash,
             text => {
                 spec.restart = RestartPolicy::Never;
-                element.remark(import, Loss::Detail, format!("VMs have \"destroy\", not {text:?}"));
+                element.remark(import, Loss::Detail, format!("VMs use \"destroy\", not {text:?}"));
             }
         }
         element.finish(import);
@@ -288,7 +290,7 @@ fn leave_to_libvirt(root: &Element<'_>, import: &mut Import, spec: &mut VmSpec) 
         (spec.guest_agent.take().is_some(), "a guest agent"),
     ] {
         if is_there {
-            root.remark(import, Loss::Change, format!("VMs of this hypervisor cannot have {what} here"));
+            root.remark(import, Loss::Change, format!("VMs on this hypervisor cannot have {what} here"));
         }
     }
 }

@@ -30,9 +30,9 @@ pub(super) fn floppy(
     if loss != Loss::Disk || !has_drive || spec.floppy.is_some() {
         let told = match loss {
             Loss::Disk => {
-                "the VM has no such floppy drive; put its files on an ISO image, and add that with --cd"
+                "the VM has no such floppy drive; put its files on an ISO image, and add it with --cd"
             }
-            _ => "VMs have no floppy drive without a disk in it",
+            _ => "empty floppy drives are not supported",
         };
         element.remark(import, loss, told);
         return Ok(());
@@ -103,19 +103,19 @@ fn medium(drive: &mut Element<'_>, import: &mut Import) -> Result<Option<FileRef
             DiskSource::Image(name) => FileRef::Image(name),
             DiskSource::Path(path) => FileRef::Path(path),
             DiskSource::EmptyMib(_) | DiskSource::Volume(_) | DiskSource::Url(_) | DiskSource::Backup(_) => {
-                return Err(origin.value("@pool", "only an image can be a medium", "image").into());
+                return Err(origin.value("@pool", "only an image can be used as media", "image").into());
             }
         },
         "network" => match web::image(drive, &mut origin, import).map_err(Gone::LeftOut)? {
             Some(image) => FileRef::Image(image),
             None => {
-                return left_out("its medium is a disk on the network; import it with dunlin image import");
+                return left_out("its medium is a network disk; import it with dunlin image import");
             }
         },
         "dir" => {
-            return left_out("it shows a folder of the host; put that on an ISO image, and add it with --cd");
+            return left_out("it exposes a host folder; put its files on an ISO image, and add it with --cd");
         }
-        _ => return left_out("its medium is no file; import it with dunlin image import"),
+        _ => return left_out("its medium is not a file; import it with dunlin image import"),
     };
     origin.finish(import);
     Ok(Some(medium).filter(|medium| *medium != FileRef::Path(String::new())))

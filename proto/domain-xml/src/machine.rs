@@ -7,10 +7,10 @@ pub(super) const AGENT: &str = "org.qemu.guest_agent.0";
 
 /// The remark on a VM that should boot from the network.
 pub(super) const NO_NETWORK_BOOT: &str =
-    "VMs of this driver do not boot from the network; use a disk, a CD-ROM drive or a kernel";
+    "VMs using this driver cannot boot from the network; use a disk, a CD-ROM drive or a kernel";
 
 /// The remark on a VM that should boot from a floppy disk first.
-pub(super) const LAST_FLOPPY: &str = "the floppy disk is tried last, behind disks and CD-ROM drives";
+pub(super) const LAST_FLOPPY: &str = "the floppy disk is tried last, after disks and CD-ROM drives";
 
 /// The remark on raw arguments for a hypervisor.
 pub(super) const NO_ARGUMENTS: &str = "raw arguments are not passed to the hypervisor";

@@ -28,7 +28,7 @@ pub(super) fn read(origin: &mut Element<'_>, import: &mut Import) -> Result<Netw
         return Err(format!("hosts cannot reach it by {protocol}; {cure}"));
     }
     if origin.attr("tls") == Some("yes") {
-        return Err("VMs reach disks on the network only without TLS".to_owned());
+        return Err("TLS is not supported for network disks".to_owned());
     }
     if origin.child("snapshot").is_some() {
         return Err("it is a snapshot, and not the image itself".to_owned());
@@ -36,7 +36,7 @@ pub(super) fn read(origin: &mut Element<'_>, import: &mut Import) -> Result<Netw
     let mut servers = Vec::new();
     for mut host in origin.all("host") {
         if host.attr("transport").is_some_and(|transport| transport != "tcp") {
-            return Err("its server is not reached by TCP; have it listen on a port".to_owned());
+            return Err("its server does not use TCP; have it listen on a port".to_owned());
         }
         let (server, port) = (host.attr("name").unwrap_or_default(), host.attr("port"));
         let server = if server.contains(':') { format!("[{server}]") } else { server.to_owned() };
@@ -48,7 +48,7 @@ pub(super) fn read(origin: &mut Element<'_>, import: &mut Import) -> Result<Netw
     let at = if servers.is_empty() { String::new() } else { format!("//{}/", servers.join(";")) };
     let disk: NetworkDisk = format!("{protocol}:{at}{name}").parse().map_err(|e: Invalid| e.problem)?;
     if let Some(initiator) = origin.child("initiator") {
-        let told = "hosts log in as iqn.2008-11.org.linux-kvm:UID, with the uid of the VM; let that in at the target";
+        let told = "hosts log in as iqn.2008-11.org.linux-kvm:UID, where UID is the VM's uid; allow this initiator on the target";
         initiator.remark(import, Loss::Change, told);
     }
     if let Some(config) = origin.child("config") {
@@ -67,16 +67,16 @@ pub(super) fn login(
     let user = auth.attr("username").unwrap_or_default();
     let password = format!("the password of the user {user} is in libvirt, and not in this document");
     if !has_logins {
-        auth.remark(import, Loss::Part, format!("{password}; let the hosts in by their addresses"));
+        auth.remark(import, Loss::Part, format!("{password}; allow the hosts by address"));
         return None;
     }
     if matches!(disk, NetworkDisk::Rbd { .. }) && !user.is_empty() {
         let keyring = format!("/etc/ceph/ceph.client.{user}.keyring");
-        let told = format!("{password}; put it into {keyring} on the hosts, or into `auth` of the disk");
+        let told = format!("{password}; put it into {keyring} on the hosts, or into the disk's `auth`");
         auth.remark(import, Loss::Change, told);
         return Some(DiskAuth { user: user.to_owned(), password: None });
     }
-    auth.remark(import, Loss::Part, format!("{password}; set `auth` of the disk before you start the VM"));
+    auth.remark(import, Loss::Part, format!("{password}; set the disk's `auth` before you start the VM"));
     None
 }
 

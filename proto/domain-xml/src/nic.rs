@@ -84,7 +84,7 @@ fn vlans(mut element: Element<'_>, import: &mut Import) -> Result<(Option<u16>, 
         match tag.attr("nativeMode") {
             None if is_trunk => tagged.push(id),
             Some("tagged") => {
-                tag.remark(import, Loss::Change, "frames without a tag are dropped");
+                tag.remark(import, Loss::Change, "untagged frames are dropped");
                 tagged.push(id);
             }
             _ => untagged = Some(id),
@@ -109,7 +109,7 @@ fn network(element: &mut Element<'_>, import: &mut Import) -> Result<NicNetwork,
             let tap = element.child("target").and_then(|mut target| target.attr("dev"));
             return tap
                 .map(|tap| NicNetwork::Tap(tap.to_owned()))
-                .ok_or_else(|| "it names no interface of the host".to_owned());
+                .ok_or_else(|| "it names no host interface".to_owned());
         }
         ("network", network) => (network, None),
         (other, _) if import.is_exact() => return Err(format!("cards of type {other:?} are not supported")),
@@ -117,11 +117,11 @@ fn network(element: &mut Element<'_>, import: &mut Import) -> Result<NicNetwork,
         ("bridge", None) => (bridge, bridge),
         ("direct", _) => (interface, Some("BRIDGE")),
         (other, _) => {
-            let cure = "add one by --nic network=NAME";
+            let cure = "add one with --nic network=NAME";
             return Err(format!("cards of type {other:?} are not supported; {cure}"));
         }
     };
-    let name = name.ok_or_else(|| format!("nothing says where a card of type {kind:?} is connected"))?;
+    let name = name.ok_or_else(|| format!("the connection for a card of type {kind:?} is not specified"))?;
     let nearest = if import.is_exact() { None } else { names::similar(name) };
     let refused = |e: Invalid| nearest.ok_or_else(|| format!("{}; allowed: {}", e.problem, e.allowed));
     let network = name.parse::<Name>().or_else(refused)?;
@@ -160,7 +160,7 @@ fn model(
         _ => None,
     };
     if import.is_exact() && model.is_none() {
-        element.remark(import, Loss::Nic, format!("VMs have no cards of model {name:?}"));
+        element.remark(import, Loss::Nic, format!("the card model {name:?} is not supported"));
         return None;
     }
     let nearest = if machine == MachineType::Microvm { NicModel::Virtio } else { NicModel::E1000 };

@@ -70,9 +70,9 @@ fn board(kind: &mut Element<'_>, import: &mut Import) -> MachineType {
     }
     let told = match name {
         name if ["pc-", "rhel", "xen"].iter().any(|start| name.starts_with(start)) => {
-            format!("the VM has the board {} in the version that the cluster uses", board.as_str())
+            format!("the VM uses machine type {} in the version that the cluster uses", board.as_str())
         }
-        _ => format!("there is no such board; the VM has a {}", board.as_str()),
+        _ => format!("this machine type is not supported; the VM uses {}", board.as_str()),
     };
     kind.remark_attribute(import, Loss::Change, "machine", told);
     board
@@ -86,7 +86,7 @@ fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
     let secure_boot = can_be_secure && has_keys(os, &features);
     for mut feature in features.into_iter().filter(|_| !secure_boot) {
         if (feature.attr("name"), feature.attr("enabled")) == (Some("secure-boot"), Some("yes")) {
-            feature.remark(import, Loss::Change, "the firmware also starts what is not signed");
+            feature.remark(import, Loss::Change, "the firmware also boots unsigned code");
         }
     }
     if let Some(mut loader) = os.child("loader") {
@@ -95,8 +95,7 @@ fn firmware(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) {
         let has = |parts: &[&str]| parts.iter().any(|part| file.to_ascii_lowercase().contains(part));
         is_uefi |= loader.attr("type") == Some("pflash") || has(&UEFI_FILES);
         if is_uefi && !secure_boot && (loader.attr("secure") == Some("yes") || has(&SECURE_FILES)) {
-            let told =
-                format!("the host's own firmware stands for {file}, and also starts what is not signed");
+            let told = format!("the host's own firmware replaces {file}, and also boots unsigned code");
             loader.remark(import, Loss::Change, told);
         } else if !is_uefi && (import.is_exact() || !has(&USUAL_FILES)) {
             loader.remark(import, Loss::Detail, "the hypervisor's own BIOS starts the VM");
@@ -143,7 +142,7 @@ fn variables(mut nvram: Element<'_>, import: &mut Import) -> String {
         nvram.remark(
             import,
             Loss::Change,
-            "every host that may run the VM must reach this file, or gets a new one",
+            "every host that may run the VM must be able to access this file, or it gets a new one",
         );
     }
     file
@@ -176,7 +175,7 @@ fn kernel(os: &mut Element<'_>, import: &mut Import, spec: &mut VmSpec) -> Resul
     let [kernel, initrd, cmdline] = ["kernel", "initrd", "cmdline"].map(|name| os.child(name));
     let Some(kernel) = kernel else {
         for element in initrd.iter().chain(&cmdline) {
-            element.remark(import, Loss::Detail, "means nothing without a <kernel>");
+            element.remark(import, Loss::Detail, "has no effect without a <kernel>");
         }
         return Ok(());
     };

@@ -115,7 +115,7 @@ fn excess(tag: &[u8], namespaces: &mut usize) -> Option<(&'static str, usize)> {
     if attributes > XML_ATTRIBUTES_MAX {
         return Some(("attributes in one element", XML_ATTRIBUTES_MAX));
     }
-    (*namespaces > XML_ATTRIBUTES_MAX).then_some(("declarations of namespaces", XML_ATTRIBUTES_MAX))
+    (*namespaces > XML_ATTRIBUTES_MAX).then_some(("namespace declarations", XML_ATTRIBUTES_MAX))
 }
 
 /// The text up to the end of its first root element, and the place where another one begins. XML allows only one, but virt-install prints a

@@ -79,7 +79,7 @@ pub(super) fn volume(origin: &mut Element<'_>, import: &mut Import) -> Result<Di
             Ok(DiskSource::Path(path))
         }
         _ => left_out(format!(
-            "it is in a pool of libvirt; name its path, which virsh vol-path {volume} --pool {pool} shows"
+            "it is in a libvirt pool; specify its path, which virsh vol-path {volume} --pool {pool} shows"
         )),
     }
 }

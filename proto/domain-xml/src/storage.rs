@@ -37,7 +37,7 @@ pub fn parse_pool(text: &str) -> Result<(Name, PoolSpec), XmlError> {
                 return Err(root.value(
                     "@type",
                     format!("this {kind:?} pool is not supported"),
-                    "dir, or netfs with NFS; `dunlin pool create` also has iSCSI",
+                    "dir, or netfs with NFS; `dunlin pool create` also supports iSCSI",
                 ));
             }
         };

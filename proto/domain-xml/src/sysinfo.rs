@@ -50,12 +50,12 @@ pub(super) fn read(root: &mut Element<'_>, import: &mut Import, spec: &mut VmSpe
                 read_system(system, import, spec);
             }
             if TEXTS.iter().any(|part| info.child(part).is_some()) {
-                info.remark(import, Loss::Detail, "the guest reads the hypervisor's own texts in its SMBIOS");
+                info.remark(import, Loss::Detail, "the guest sees the hypervisor's default SMBIOS strings");
             }
         } else if has_files {
             info.all("entry").into_iter().for_each(|entry| hand_over(of_entry(entry), import, spec));
         } else {
-            info.remark(import, Loss::Part, "no files are given to the guest by its firmware");
+            info.remark(import, Loss::Part, "the firmware passes no files to the guest");
         }
     }
     if has_files && let Some(mut line) = root.foreign(QEMU, "commandline") {
@@ -73,7 +73,7 @@ fn read_system(mut system: Element<'_>, import: &mut Import, spec: &mut VmSpec) 
         if is_smbios(key, text.trim()) {
             spec.smbios.insert(key.to_owned(), text.trim().to_owned());
         } else if key != "uuid" && !text.trim().is_empty() {
-            entry.remark(import, Loss::Change, "the guest does not get this text");
+            entry.remark(import, Loss::Change, "the guest does not get this string");
         }
     }
 }
@@ -147,7 +147,7 @@ fn hand_over(file: File<'_>, import: &mut Import, spec: &mut VmSpec) {
                 place.remark(
                     import,
                     Loss::Change,
-                    format!("the guest gets what is in {path} on this machine"),
+                    format!("the guest gets the contents of {path} on this machine"),
                 );
                 text
             }
@@ -158,10 +158,10 @@ fn hand_over(file: File<'_>, import: &mut Import, spec: &mut VmSpec) {
     if is_for_ignition {
         spec.ignition = Some(text);
     } else if !is_name(&name) {
-        place.remark(import, Loss::Part, "the firmware hands over only files whose names begin with opt/");
+        place.remark(import, Loss::Part, "the firmware passes only files whose names begin with opt/");
     } else if spec.fw_cfg.len() == FW_CFG_FILES_MAX || bytes > FW_CFG_BYTES_MAX {
-        let most = format!("{FW_CFG_FILES_MAX} files, and {} KiB in all", FW_CFG_BYTES_MAX >> 10);
-        place.remark(import, Loss::Part, format!("the firmware hands over at most {most}"));
+        let most = format!("{FW_CFG_FILES_MAX} files, and {} KiB in total", FW_CFG_BYTES_MAX >> 10);
+        place.remark(import, Loss::Part, format!("the firmware passes at most {most}"));
     } else {
         spec.fw_cfg.insert(name, text);
     }
@@ -170,12 +170,16 @@ fn hand_over(file: File<'_>, import: &mut Import, spec: &mut VmSpec) {
 /// Adds the remark on a file that cannot be read here. Ignition needs its file only at the first boot, while others are read at every boot.
 fn remark_missing(place: &Element<'_>, import: &mut Import, name: &str, path: &str) {
     if import.withholds_files() {
-        let cure = format!("add --trust if it may have what is in {path} on this machine");
+        let cure = format!("add --trust to give it the contents of {path} on this machine");
         return place.remark(import, Loss::Part, format!("the guest lacks this file; {cure}"));
     }
-    let missing = format!("{path} is not on this machine, or no text of at most 64 KiB");
+    let missing = format!("{path} is not on this machine, or is not a text file of at most 64 KiB");
     if OF_FIRMWARE.iter().any(|start| name.starts_with(start)) {
-        place.remark(import, Loss::Change, format!("the firmware has its usual settings, because {missing}"));
+        place.remark(
+            import,
+            Loss::Change,
+            format!("the firmware uses its default settings, because {missing}"),
+        );
     } else if IGNITION_FILES.contains(&name) {
         let cure = "if the guest has never booted, create the VM with --ignition FILE";
         place.remark(

@@ -31,7 +31,7 @@ pub enum XdrError {
         word: u32,
     },
     /// Text is not UTF-8.
-    #[error("a text is not UTF-8")]
+    #[error("a string is not UTF-8")]
     NotUtf8,
     /// Bytes follow after the value.
     #[error("{0} bytes are left over")]

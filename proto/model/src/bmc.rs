@@ -102,7 +102,7 @@ impl Bmc {
         }
         match scheme.to_ascii_lowercase().as_str() {
             "ipmi" if system.is_empty() => Ok(BmcAddress::Ipmi { host, port: port.unwrap_or(IPMI_PORT) }),
-            "ipmi" => Err(wrong("has a path, which IPMI does not know")),
+            "ipmi" => Err(wrong("has a path, which IPMI does not support")),
             "http" if !self.insecure => {
                 Err(wrong("would send the password unencrypted, and insecure is not set"))
             }

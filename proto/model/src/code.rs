@@ -117,7 +117,7 @@ impl std::str::FromStr for ErrorCode {
             crate::Invalid::new(
                 "code",
                 format!("{text:?} is not an error code"),
-                "a code of the errors table",
+                "a code from the errors table",
             )
         })
     }

@@ -22,7 +22,7 @@ impl FieldPath {
     /// calls the input.
     pub fn parse(kind: Kind, text: &str, field: &str) -> Result<Self, Invalid> {
         if text.is_empty() || text.len() > PATH_BYTES_MAX {
-            return Err(Invalid::new(field, format!("{text:?} is no path"), "a path as in status.phase"));
+            return Err(Invalid::new(field, format!("{text:?} is not a path"), "a path as in status.phase"));
         }
         let root = schema::of(kind);
         let mut at = vec![root];

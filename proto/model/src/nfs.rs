@@ -63,8 +63,8 @@ impl NfsShare {
         validate_path("export", &self.export)?;
         // The kernel reports the path without extra slashes, so the agent would not recognise the mounted share.
         if self.export != "/" && (self.export.ends_with('/') || self.export.contains("//")) {
-            let problem = format!("{:?} has a slash too many", self.export);
-            return Err(Invalid::new("export", problem, "a path without // and without / at its end"));
+            let problem = format!("{:?} has an extra slash", self.export);
+            return Err(Invalid::new("export", problem, "a path without // or a trailing /"));
         }
         in_range("options (bytes)", self.options.len() as u64, 0..=OPTIONS_BYTES_MAX)?;
         self.own_options().try_for_each(validate_option)
@@ -105,12 +105,12 @@ fn validate_option(option: &str) -> Result<(), Invalid> {
             "vers=4.1 or vers=4.2"
         }
         _ if REFUSED.contains(&name) || name.to_ascii_lowercase().starts_with("x-") => {
-            "options of nfs(5) that mount a share for writing"
+            "nfs(5) options that mount a share read-write"
         }
         _ if option.chars().all(is_plain) => return Ok(()),
-        _ => "options of nfs(5) with commas between, as in vers=4.1,sec=krb5p",
+        _ => "comma-separated nfs(5) options, as in vers=4.1,sec=krb5p",
     };
-    Err(Invalid::new("options", format!("{option:?} is not possible"), allowed))
+    Err(Invalid::new("options", format!("{option:?} is not supported"), allowed))
 }
 
 impl fmt::Display for NfsShare {
@@ -124,7 +124,7 @@ impl FromStr for NfsShare {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let refuse = || Invalid::new("nfs", format!("{text:?} is not a share of an NFS server"), SHARE_FORM);
+        let refuse = || Invalid::new("nfs", format!("{text:?} is not an NFS share"), SHARE_FORM);
         let (server, path) = text.split_once(":/").ok_or_else(refuse)?;
         let server = Server::parse(server, 0).ok().filter(|server| server.port == 0).ok_or_else(refuse)?;
         let export = format!("/{}", path.trim_end_matches('/'));

@@ -187,13 +187,13 @@ impl Mail {
         in_range("password (bytes)", password_bytes, u64::from(!self.user.is_empty())..=TEXT_BYTES_MAX)?;
         in_range("ca (bytes)", self.ca.len() as u64, 0..=CA_BYTES_MAX)?;
         if !self.ca.is_empty() && !self.ca.contains("-----BEGIN CERTIFICATE-----") {
-            return Err(Invalid::new("ca", "has no certificate", "a certificate in PEM"));
+            return Err(Invalid::new("ca", "has no certificate", "a PEM certificate"));
         }
         in_range("to", self.to.len() as u64, 1..=LIST_MAX)?;
         let mut addresses = [("from", &self.from)].into_iter().chain(self.to.iter().map(|to| ("to", to)));
         match addresses.find(|(_, address)| !is_address(address)) {
             Some((field, address)) => {
-                Err(Invalid::new(field, format!("{address:?} is not a mail address"), "NAME@DOMAIN"))
+                Err(Invalid::new(field, format!("{address:?} is not an email address"), "NAME@DOMAIN"))
             }
             None => Ok(()),
         }
@@ -216,7 +216,7 @@ impl Mail {
         let wrong = || {
             Invalid::new(
                 "server",
-                "is not the address of a mail server",
+                "is not a mail server address",
                 "smtp://HOST[:PORT] or smtps://HOST[:PORT]",
             )
         };

@@ -265,7 +265,7 @@ impl RoleSpec {
         for (index, rule) in self.rules.iter().enumerate() {
             if rule.verbs.is_empty() {
                 let field = format!("spec.rules[{index}].verbs");
-                return Err(Invalid::new(field, "is empty", "one verb or more"));
+                return Err(Invalid::new(field, "is empty", "at least one verb"));
             }
             if rule.any_kind != rule.kinds.is_empty() {
                 let field = format!("spec.rules[{index}].kinds");
@@ -302,7 +302,7 @@ fn validate_groups(groups: &BTreeSet<String>) -> Result<(), Invalid> {
     };
     match groups.iter().find(|group| !fits(group)) {
         Some(group) => {
-            let problem = format!("{group:?} is not the name of a group");
+            let problem = format!("{group:?} is not a valid group name");
             Err(Invalid::new("spec.groups", problem, "1 to 253 bytes without control characters"))
         }
         None => Ok(()),

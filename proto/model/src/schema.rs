@@ -48,10 +48,10 @@ texts! {
     Floating { "description": "auto, or an IPv4 address in the cluster's floating range." }
     Reservation { "description": "ADDRESS[=MAC][=NAME], such as 10.90.0.5=52:54:00:00:00:05." }
     Ranges { "description": "Numbers and ranges, such as 22,80-89." }
-    PublishedPort { "description": "A port of the host and one of the guest, such as 8080:80 or 5353:53/udp." }
+    PublishedPort { "description": "A host port and a guest port, such as 8080:80 or 5353:53/udp." }
     SshKey { "description": "A public SSH key: a line of authorized_keys, or an export in the format of RFC 4716." }
     CpuList {
-        "description": "Numbers and ranges of CPUs. Empty: all of them.",
+        "description": "CPU numbers and ranges. Empty means all CPUs.",
         "pattern": "^([0-9]+(-[0-9]+)?(, ?[0-9]+(-[0-9]+)?)*)?$",
     }
 }
@@ -113,7 +113,7 @@ fn metadata(generator: &mut SchemaGenerator) -> Schema {
                 "description": "Keys and values chosen by users, for selectors.",
                 "additionalProperties": { "type": "string" },
             },
-            "generation": { "type": "integer", "minimum": 0, "description": "Counts the changes of the spec." },
+            "generation": { "type": "integer", "minimum": 0, "description": "Counts the changes to the spec." },
             "revision": {
                 "type": "integer",
                 "minimum": 0,

@@ -117,7 +117,7 @@ fn terms(selector: &str, field: &str) -> Result<Vec<(String, Test)>, Invalid> {
     loop {
         let (now, later) = first_term(rest);
         found.push(term(now.trim()).ok_or_else(|| {
-            let problem = format!("{:?} is not a term of a selector", now.trim());
+            let problem = format!("{:?} is not a valid selector term", now.trim());
             Invalid::new(field, problem, "a=b, a!=b, a in (b,c), a notin (b,c), a, !a; separated by commas")
         })?);
         match later {

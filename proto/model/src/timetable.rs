@@ -83,7 +83,7 @@ impl Timetable {
         }
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+-".contains(&byte);
         if self.time_zone.len() > ZONE_BYTES_MAX || !self.time_zone.bytes().all(is_allowed) {
-            return Err(wrong_zone("is not the name of a time zone".to_owned()));
+            return Err(wrong_zone("is not a time zone name".to_owned()));
         }
         Ok(())
     }

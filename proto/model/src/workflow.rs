@@ -116,7 +116,7 @@ impl ImageImport {
         if !matches!(scheme.as_deref(), Some("http" | "https")) {
             return Err(Invalid::new(
                 "url",
-                format!("{:?} is not a URL of the web", self.url),
+                format!("{:?} is not an HTTP or HTTPS URL", self.url),
                 "http://... or https://...",
             ));
         }

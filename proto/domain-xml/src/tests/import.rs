@@ -138,7 +138,7 @@ fn network_cards_are_kept() {
     assert_eq!(read(&zeros).spec.nics[0].mac, None);
     let limited =
         "type='network'><source network='lab'/><bandwidth><inbound average='1000' peak='5000'/></bandwidth>";
-    check(limited, Some((NicModel::Rtl8139, "lab")), &["rounded up to 1 MiB/s", "bursts"]);
+    check(limited, Some((NicModel::Rtl8139, "lab")), &["rounded up to 1 MiB/s", "burst limits"]);
 }
 
 /// The boot order is read from the devices or from the domain. There is a remark on devices from which VMs cannot boot.
@@ -177,12 +177,12 @@ fn firmware_is_uefi_however_it_is_asked_for() {
         (
             format!("<loader type='pflash'>{code}.secboot.fd</loader>"),
             "",
-            &["stands for /usr/share/OVMF/OVMF_CODE_4M.secboot.fd"],
+            &["replaces /usr/share/OVMF/OVMF_CODE_4M.secboot.fd"],
         ),
         (
             "<loader type='pflash'>/f</loader><nvram template='/t'>/n/a.fd</nvram>".to_owned(),
             "/n/a.fd",
-            &["must reach this file"],
+            &["must be able to access this file"],
         ),
     ] {
         for machine in ["q35", "pc"] {
@@ -301,7 +301,7 @@ fn the_first_of_several_domains_is_read() {
     let both = format!("<?xml version='1.0'?>\n{first}\n<!-- then -->\n{}\n", dump("pc", "", "", ""));
     let parsed = read(&both);
     assert_eq!(parsed.spec, read(&first).spec);
-    remarked(&parsed, &["the first domain of this text, and another one begins at 4:1"]);
+    remarked(&parsed, &["the first domain in the document is used; another one begins at 4:1"]);
 }
 
 /// The CPUs of all vCPUs are merged into one list for the VM.
@@ -333,7 +333,7 @@ fn windows_finds_its_clock_and_card() {
     for (clock, expect, remarks) in [
         ("offset='localtime'", Clock::Local, &[][..]),
         ("offset='variable' adjustment='0' basis='localtime'", Clock::Local, &[]),
-        ("offset='variable' adjustment='3600' basis='utc'", Clock::Utc, &["starts with UTC"]),
+        ("offset='variable' adjustment='3600' basis='utc'", Clock::Utc, &["starts at UTC"]),
         ("offset='timezone' timezone='Asia/Tokyo'", Clock::Local, &["the local time of its host"]),
     ] {
         let clock = format!("<clock {clock}><timer name='rtc' tickpolicy='catchup'/></clock>");
@@ -370,7 +370,7 @@ fn documents_are_read_in_utf_16_too() {
 fn memory_is_held_as_by_default() {
     let held = "<hugepages/><nosharepages/><locked/><source type='memfd'/><access mode='shared'/>";
     let parsed = read(&dump("q35", "", &format!("<memoryBacking>{held}</memoryBacking>"), ""));
-    remarked(&parsed, &["memory is as by default on the host"]);
+    remarked(&parsed, &["the host's default memory backing is used"]);
 }
 
 /// Devices at the viewer, and memory that counts anyway, are no reason to refuse a domain. Devices of the host are.
@@ -383,10 +383,10 @@ fn only_devices_of_the_host_are_refused() {
     };
     check("<smartcard mode='passthrough' type='spicevmc'/>", false, "no smartcard readers");
     check("<smartcard mode='host'/>", true, "no smartcard readers");
-    check("<vsock model='virtio'><cid auto='yes'/></vsock>", false, "only by a network");
+    check("<vsock model='virtio'><cid auto='yes'/></vsock>", false, "only over the network");
     check("<memory model='dimm'><target><size>1024</size></target></memory>", false, "from the start");
     check("<memory model='nvdimm'><source><path>/a</path></source></memory>", true, "--disk path=PATH");
-    check("<input type='evdev'><source dev='/dev/input/event1'/></input>", true, "devices of their host");
+    check("<input type='evdev'><source dev='/dev/input/event1'/></input>", true, "host devices");
     check("<interface type='mcast'><source address='230.0.0.1'/></interface>", true, "--nic network=NAME");
 }
 
@@ -405,7 +405,7 @@ fn names_can_be_others() {
         assert_eq!(parsed.name.as_str(), nearest);
         remarked(
             &parsed,
-            &[&format!("the VM is called {nearest}; another name is given by: dunlin vm create")],
+            &[&format!("the VM is called {nearest}; to choose another name, run: dunlin vm create")],
         );
     }
     let refused = parse(named("тест").as_bytes(), Options::default()).unwrap_err().to_string();

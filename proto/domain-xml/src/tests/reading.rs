@@ -96,8 +96,8 @@ fn what_a_guest_would_miss_is_refused_or_listed() {
     let listed = [
         "/domain/devices/disk[2] at 16:5: the VM has no disk vdb, because disks of type dir are not supported",
         "/domain/devices/interface[2] at 21:48: the VM has no such network card, because cards of type \"vdpa\"",
-        "/domain/launchSecurity at 7:3: the memory of the guest cannot be encrypted",
-        "/domain/devices/hostdev at 21:3: VMs cannot use devices of their host",
+        "/domain/launchSecurity at 7:3: guest memory cannot be encrypted",
+        "/domain/devices/hostdev at 21:3: VMs cannot use host devices",
         "/domain/vcpu/@current=\"2\" at 6:3: the guest has all 1 vCPUs from the start",
         "/domain/memtune at 7:31: the hypervisor's own memory has no limit",
     ];
@@ -123,7 +123,7 @@ fn bad_values_are_refused_with_the_place_and_what_is_allowed() {
             with("type='qemu'", "type='vmware'"),
             "/domain/@type at 2:1: \"vmware\" is not supported; allowed: qemu, kvm",
         ),
-        (with("<name>ReactOS-on-QEMU", "<name>?"), "is given by: dunlin vm create NAME --xml FILE"),
+        (with("<name>ReactOS-on-QEMU", "<name>?"), "another name, run: dunlin vm create NAME --xml FILE"),
         (
             with("<memory>131072", "<memory unit='bushel'>1"),
             "\"bushel\" is not a unit; allowed: a whole number",
@@ -135,7 +135,7 @@ fn bad_values_are_refused_with_the_place_and_what_is_allowed() {
         (with("port='-1'", "port='80'"), "spec.vnc.port: 80 is out of range; allowed: 5900 to 65535"),
         (with("<os>", "<uuid>12</uuid><os>"), "/domain/uuid at 7:3"),
         ("<network/>".to_owned(), "the document is a <network>"),
-        ("<Envelope/>".to_owned(), "allowed: a <domain>; bring the VM's disk by: dunlin image import"),
+        ("<Envelope/>".to_owned(), "allowed: a <domain>; import the VM's disk with: dunlin image import"),
         ("agent: 1\ncores: 4\n".to_owned(), "at 1:1: it begins with \"agent: 1\", and not with an element"),
         (String::new(), "at 1:1: the document has no element"),
         ("<domain type='qemu'><name>x".to_owned(), "at 1:21: <name> is never closed"),
@@ -178,7 +178,7 @@ fn wide_documents_are_refused_early() {
     let attributes = numbered(90_000, &|number| format!(" a{number}=''"));
     refused(&format!("\n<domain{attributes}/>"), "more than 256 attributes in one element at 2:1");
     let declarations = numbered(257, &|number| format!("<a xmlns:n{number}='u'/>"));
-    refused(&format!("<domain>{declarations}</domain>"), "more than 256 declarations of namespaces");
+    refused(&format!("<domain>{declarations}</domain>"), "more than 256 namespace declarations");
     refused(&format!("<{}/>", "a".repeat(257)), "more than 256 bytes in a name");
     refused(&with("</devices>", &format!("{}</devices>", "<a/>".repeat(1_024))), "more than 1024 devices");
     // Each of these gets a remark with its number and place. Counted from the beginning each time, that would take many minutes.

@@ -59,7 +59,7 @@ fn volumes_have_their_pool() {
         assert_eq!((disk.volume().unwrap().as_str(), &disk.pool, disk.size_mib), ("data", &None, None));
     }
     let document = write(&pooled("share")).unwrap();
-    refused(&document.replace("volume='data'", "volume='other'"), "it is in a pool of libvirt");
+    refused(&document.replace("volume='data'", "volume='other'"), "it is in a libvirt pool");
 
     // Documents that Dunlin has not written can name its volumes too, and mark them as shareable.
     let parts = "<source pool='share' volume='data'/><target dev='vdb'/><shareable/>";

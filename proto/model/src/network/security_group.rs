@@ -121,7 +121,11 @@ impl SecurityRule {
             ));
         }
         if self.protocol_number.is_some() != (self.protocol == Protocol::Other) {
-            return Err(Invalid::new("protocol_number", "goes with the protocol other", "both, or neither"));
+            return Err(Invalid::new(
+                "protocol_number",
+                "must be used with the protocol `other`",
+                "both, or neither",
+            ));
         }
         if self.group.is_some() && self.subnet.is_some() {
             return Err(Invalid::new("subnet", "the rule names a group too", "one of them in each rule"));

@@ -95,7 +95,7 @@ fn disks_keep_their_sectors() {
     check("virtio", large, (DiskBus::Virtio, Some(4_096)), &[]);
     check("scsi", large, (DiskBus::Virtio, Some(4_096)), &["disk sda is on virtio, not on scsi"]);
     let below = "logical_block_size='512' physical_block_size='4096'";
-    check("sata", below, (DiskBus::Sata, None), &["the device below has larger sectors"]);
+    check("sata", below, (DiskBus::Sata, None), &["the underlying device has larger sectors"]);
 }
 
 /// There is a remark on each disk and network card for which the VM has no room.
@@ -130,11 +130,11 @@ fn disks_that_cannot_be_read_are_named() {
         ("<disk type='dir'><source dir='/a'/>", "--disk path=PATH"),
         (
             "<disk type='network'><source protocol='nbd' name='a'><host transport='unix' socket='/s'/></source>",
-            "not reached by TCP",
+            "does not use TCP",
         ),
         (
             "<disk type='network'><source protocol='nbd' name='a' tls='yes'><host name='nas'/></source>",
-            "without TLS",
+            "TLS is not supported",
         ),
         (
             "<disk type='network'><source protocol='rbd' name='vms/a'><snapshot name='old'/></source>",
@@ -142,12 +142,12 @@ fn disks_that_cannot_be_read_are_named() {
         ),
         ("<disk type='volume'><source pool='fast' volume='a'/>", "virsh vol-path a --pool fast"),
         ("<disk type='file'><driver type='vdi'/><source file='/a'/>", "qemu-img convert"),
-        ("<disk type='file'><source file='/a'/><transient/>", "do not forget"),
+        ("<disk type='file'><source file='/a'/><transient/>", "transient disks"),
         ("<disk type='file'><source file='/a'><encryption format='luks'/></source>", "encrypted"),
-        ("<disk type='file'><source file='/a'><slices/></source>", "into a file of its own"),
+        ("<disk type='file'><source file='/a'><slices/></source>", "to a separate file"),
         (
             "<disk type='file'><source file='/a'/><blockio logical_block_size='2048'/>",
-            "sectors of 2048 bytes",
+            "sector size of 2048 bytes",
         ),
         ("<disk type='file'>", "no source"),
     ] {
@@ -168,7 +168,7 @@ fn empty_drives_are_left_out() {
     };
     for source in ["", "<source/>", "<source file=''/>", "<source startupPolicy='optional'/>"] {
         let floppy = read(&dump("pc", "", "", &drive("floppy", 0, source)));
-        remarked(&floppy, &["no floppy drive without a disk in it"]);
+        remarked(&floppy, &["empty floppy drives"]);
         let cdroms: String = (0..5).map(|number| drive("cdrom", number, source)).collect();
         let cdroms = read(&dump("q35", "", "", &cdroms));
         remarked(&cdroms, &["at most 4 CD-ROM drives"]);
@@ -195,7 +195,7 @@ fn floppy_disks_are_kept() {
     check("pc", "", &floppy("block", "dev='/dev/fd0'"), Some("/dev/fd0"), &["cannot write"]);
     check("pc", "", &format!("{sealed}{sealed}"), kept, &["put its files on an ISO image"]);
     check("microvm", "<kernel>/k</kernel>", &sealed, None, &["put its files on an ISO image"]);
-    check("pc", "", &floppy("dir", "dir='/srv/a'"), None, &["it shows a folder of the host"]);
+    check("pc", "", &floppy("dir", "dir='/srv/a'"), None, &["it exposes a host folder"]);
     let exact = parse_exact(dump("pc", "", "", &sealed).as_bytes()).unwrap();
     assert_eq!(exact.spec.floppy, None, "controllers of level 2 read it");
 }
@@ -306,7 +306,7 @@ fn disks_have_threads() {
         ("q35", "<iothreads>2</iothreads>", 2, &[][..]),
         ("q35", "<iothreadids><iothread id='2'/><iothread id='4'/></iothreadids>", 2, &[]),
         ("q35", "<iothreads>40</iothreads>", 16, &["16 threads"]),
-        ("microvm", "<iothreads>2</iothreads>", 0, &["no threads of their own"]),
+        ("microvm", "<iothreads>2</iothreads>", 0, &["no dedicated threads"]),
     ] {
         let os = if machine == "microvm" { "<kernel>/k</kernel>" } else { "" };
         let parsed = read(&dump(machine, os, domain, disk));

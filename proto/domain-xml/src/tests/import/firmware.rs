@@ -46,7 +46,7 @@ fn ignition_is_told_as_before() {
         assert_eq!(files(document.as_bytes()).into_iter().collect::<Vec<_>>(), ["/srv/a"]);
         let parsed = read_here(&document, config);
         assert_eq!(told(&parsed).as_deref(), Some(config));
-        remarked(&parsed, &["what is in /srv/a on this machine"]);
+        remarked(&parsed, &["the contents of /srv/a on this machine"]);
 
         let elsewhere = read(&document);
         assert_eq!((told(&elsewhere), elsewhere.remarks[0].loss), (None, Loss::Change));
@@ -83,7 +83,7 @@ fn files_keep_their_names() {
     remarked(&parsed, &[]);
     // Only the firmware itself reads this file.
     for document in both("opt/org.tianocore/IPv4PXESupport", "file=/srv/a") {
-        remarked(&read(&document), &["the firmware has its usual settings"]);
+        remarked(&read(&document), &["the firmware uses its default settings"]);
     }
 }
 
@@ -94,7 +94,7 @@ fn files_are_not_given_away() {
     for name in [IGNITION, "opt/a", "opt/ovmf/a"] {
         for document in both(name, "file=/srv/a") {
             let refused = parse(document.as_bytes(), withheld).unwrap_err().to_string();
-            assert!(refused.contains("add --trust if it may have what is in /srv/a"), "{refused}");
+            assert!(refused.contains("add --trust to give it the contents of /srv/a"), "{refused}");
         }
     }
 }
@@ -113,7 +113,7 @@ fn not_every_file_is_handed_over() {
     check(&entry("opt/a", ""), 0, &["an empty file is left out"]);
     let nine: String = (0..9).map(|number| entry(&format!("opt/{number}"), "x")).collect();
     check(&nine, 8, &["at most 8 files"]);
-    check(&(entry("opt/a", "x") + &entry("opt/b", &"x".repeat(64 << 10))), 1, &["64 KiB in all"]);
+    check(&(entry("opt/a", "x") + &entry("opt/b", &"x".repeat(64 << 10))), 1, &["64 KiB in total"]);
 }
 
 /// Other raw arguments are refused, also beside valid ones.
