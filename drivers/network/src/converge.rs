@@ -258,7 +258,7 @@ fn report_of(
         let unusable = |problem| HostNetwork { problem, ..HostNetwork::default() };
         let mut state = match links {
             _ if config.reserved.contains(name) => {
-                unusable(format!("its agent has another network of this name, from --network {name}"))
+                unusable(format!("its agent has another network with this name, from --network {name}"))
             }
             Err(error) => unusable(error.to_string()),
             Ok(links) => {

@@ -212,6 +212,6 @@ impl Networks {
         if addresses.is_empty() {
             return Ok(T::default());
         }
-        blocking("use the table of connections", move || work(&addresses)).await
+        blocking("use the conntrack table", move || work(&addresses)).await
     }
 }

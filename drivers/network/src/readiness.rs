@@ -34,7 +34,7 @@ fn interface<'a>(kernel: &'a Kernel, noun: &str, name: &str, spec: &NetworkSpec)
         return Err(format!("{name} belongs to another network"));
     }
     match spec.mtu.filter(|mtu| u32::from(*mtu) > link.mtu) {
-        Some(mtu) => Err(format!("the MTU of {name} is {}, and the network needs {mtu}", link.mtu)),
+        Some(mtu) => Err(format!("the MTU of {name} is {}, but the network needs {mtu}", link.mtu)),
         None => Ok(link),
     }
 }
@@ -42,7 +42,7 @@ fn interface<'a>(kernel: &'a Kernel, noun: &str, name: &str, spec: &NetworkSpec)
 fn bridge(kernel: &Kernel, topology: &Topology, link: &Link, spec: &NetworkSpec) -> Verdict {
     let name = &link.ifname;
     if link.kind() != "bridge" {
-        return Err(format!("{name} is not a Linux bridge: name it as the uplink"));
+        return Err(format!("{name} is not a Linux bridge: specify it as the uplink"));
     }
     if (spec.vlan.is_some() || !spec.trunk.is_empty()) && !link.filters_vlans() {
         return Err(not_vlan_aware(name));
@@ -87,7 +87,7 @@ fn uplink(kernel: &Kernel, link: &Link, spec: &NetworkSpec) -> Verdict {
         Some(address) => Err(format!(
             "{name} has the address {address}, which would not work in a bridge: use a VLAN, or a bridge of your own"
         )),
-        None if link.kind() == "bridge" => Err(format!("{name} is a bridge: name it as the bridge")),
+        None if link.kind() == "bridge" => Err(format!("{name} is a bridge: specify it as the bridge")),
         None => Ok(None),
     }
 }
@@ -106,7 +106,7 @@ fn underlay(kernel: &Kernel, topology: &Topology, own: IpAddr, spec: &NetworkSpe
     }
     let (name, has, fitting) = (&link.ifname, link.mtu, link.mtu.saturating_sub(overhead));
     Err(format!(
-        "the MTU of {name} is {has}, and VXLAN needs {needed}: raise it, or give the network the MTU {fitting}"
+        "the MTU of {name} is {has}, but VXLAN needs {needed}: raise it, or set the network's MTU to {fitting}"
     ))
 }
 
@@ -130,7 +130,7 @@ fn routes(kernel: &Kernel, topology: &Topology, spec: &NetworkSpec) -> Verdict {
             if route.protocol == "kernel" || to.prefix_len() >= subnet.prefix_len() {
                 return Err(format!("{subnet} overlaps the route to {to} on {}", route.dev));
             }
-            warning = Some(format!("{subnet} hides a part of the route to {to}"));
+            warning = Some(format!("{subnet} shadows part of the route to {to}"));
         }
     }
     Ok(warning)

@@ -48,7 +48,7 @@ pub enum ImageError {
         source: Fault,
     },
     /// The data is not that of the image.
-    #[error("image {name} was damaged on the way: its SHA-256 is {found}, not {expected}")]
+    #[error("image {name} was corrupted in transit: its SHA-256 is {found}, not {expected}")]
     Damaged {
         /// The image.
         name: Name,

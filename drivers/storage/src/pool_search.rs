@@ -138,7 +138,7 @@ impl Search {
         let why = match pool_record::load(&folder.join(VM_FILE))? {
             Some(Ok(_)) => match self.vm(uid)? {
                 Some(found) => return Ok(Some(PoolFind::Vm(found))),
-                None => format!("{VM_FILE} is that of another VM"),
+                None => format!("{VM_FILE} belongs to another VM"),
             },
             Some(Err(why)) => format!("{VM_FILE} cannot be used: {why}"),
             None => {

@@ -153,7 +153,7 @@ impl Pools {
         let (folder, file) = match (disk.volume(), self.volume(disk)) {
             (None, _) => (vm.to_string(), disk.name.as_str()),
             (Some(_), Some(volume)) => (volume.uid.to_string(), VOLUME),
-            (Some(name), None) => return Err(format!("nothing is known of volume {name} yet")),
+            (Some(name), None) => return Err(format!("volume {name} is not known yet")),
         };
         let linked = if disk.linked { LINKED } else { "" };
         let file = format!("{file}{linked}.{}", disk.format.as_str());

@@ -135,7 +135,10 @@ async fn disks_end_with_a_sector() {
     host.prepare().await.unwrap();
     host.spec.disks[0].sector_bytes = Some(4_096);
     let refused = host.prepare().await.unwrap_err().to_string();
-    assert!(refused.contains("has 1049088 bytes, which sectors of 4096 bytes do not fill"), "{refused}");
+    assert!(
+        refused.contains("has 1049088 bytes, which is not a multiple of the 4096-byte sector size"),
+        "{refused}"
+    );
 }
 
 /// A disk made from an image reads as the image in any format, is made once, and keeps what the guest wrote.

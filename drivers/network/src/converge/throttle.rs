@@ -53,7 +53,7 @@ async fn clients_above(share: usize) -> Result<BTreeSet<IpAddr>, Error> {
         conntrack::list(|entry| *counts.entry(entry.original.from.ip()).or_default() += 1)?;
         Ok(counts.into_iter().filter(|(_, count)| *count > share).map(|(client, _)| client).collect())
     };
-    blocking("read the table of connections", count)
+    blocking("read the conntrack table", count)
         .await
         .inspect_err(|error| tracing::warn!(%error, "no guest is throttled"))
 }

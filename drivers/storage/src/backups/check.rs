@@ -131,7 +131,7 @@ impl Store {
         let manifest = match self.read(file) {
             Ok(Some(manifest)) if manifest.backup.metadata.uid == uid => manifest,
             Ok(Some(_)) => {
-                let damage = "its file is that of another backup".to_owned();
+                let damage = "its file belongs to another backup".to_owned();
                 return Ok(Some(CheckedBackup { uid, backup: None, damage }));
             }
             Ok(None) => return Ok(None),
@@ -163,7 +163,7 @@ impl Store {
         if let Some(firmware) = &manifest.firmware
             && self.damaged(firmware, known, progress)? > 0
         {
-            damage.push("the UEFI variables and the data of the TPM are missing or damaged".to_owned());
+            damage.push("the UEFI variables and TPM state are missing or damaged".to_owned());
         }
         Ok(damage.join("; "))
     }

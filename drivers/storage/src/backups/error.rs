@@ -53,7 +53,7 @@ pub enum BackupError {
     },
     /// The pool has no room for more: the rest is kept free for the disks of VMs.
     #[error(
-        "the storage pool is full: {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are kept for VMs",
+        "the storage pool is full: {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are reserved for VMs",
         folder = .folder.display()
     )]
     Full {
@@ -66,7 +66,7 @@ pub enum BackupError {
     },
     /// The host has no room for the data that the VM overwrites during the backup: the rest is kept free for the disks of VMs.
     #[error(
-        "the host has no room for what the VM writes over during the backup: {free_mib} MiB are free, of which {reserve_mib} MiB are kept for VMs"
+        "the host has no space for the data that the VM overwrites during the backup: {free_mib} MiB are free, of which {reserve_mib} MiB are reserved for VMs"
     )]
     HostFull {
         /// Free space, MiB.
@@ -90,14 +90,14 @@ pub enum BackupError {
     },
     /// A piece that the backup needs was found damaged meanwhile, or was removed.
     #[error(
-        "{path} was found damaged or removed while the backup was made; try again: its data will be stored anew"
+        "{path} was found damaged or removed while the backup was running; try again: its data will be stored again"
     )]
     SetAside {
         /// The path that the piece had.
         path: PathBuf,
     },
     /// The backup took so long that pieces it relies on may have been removed.
-    #[error("it took longer than 24 hours; try again: what was stored already is not stored again")]
+    #[error("it took longer than 24 hours; try again: data that is already stored will be skipped")]
     TooLong,
 }
 

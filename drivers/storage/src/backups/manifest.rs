@@ -139,7 +139,7 @@ impl Manifest {
 }
 
 fn cut() -> String {
-    "its end is missing".to_owned()
+    "it is truncated".to_owned()
 }
 
 /// Takes the entries of a disk from the front.

@@ -138,7 +138,7 @@ impl Store {
         let path = self.manifest(backup);
         let found = match self.read(&path) {
             Ok(Some(other)) if other.backup.metadata.uid != backup => {
-                Err(BackupError::Damaged { path, why: "it is that of another backup".to_owned() })
+                Err(BackupError::Damaged { path, why: "it belongs to another backup".to_owned() })
             }
             found => found,
         };

@@ -101,7 +101,7 @@ impl Store {
         if let Some(partial) = disk.partial.get(number) {
             let misfit = || BackupError::Damaged {
                 path: self.piece(&partial.digest),
-                why: "it does not have the blocks that the backup says".to_owned(),
+                why: "it does not have the blocks that the backup lists".to_owned(),
             };
             partial.blocks.put_into(&mut piece, &self.fetch(&partial.digest)?).ok_or_else(misfit)?;
         }

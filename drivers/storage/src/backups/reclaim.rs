@@ -35,7 +35,7 @@ impl fmt::Display for Reclaimed {
         write!(f, "{} MiB were freed", self.freed_bytes >> 20)?;
         match self.leased_bytes >> 20 {
             0 => Ok(()),
-            mib => write!(f, "; {mib} MiB stay for backups that are being made"),
+            mib => write!(f, "; {mib} MiB are retained for backups in progress"),
         }
     }
 }

@@ -244,7 +244,7 @@ fn a_full_pool_takes_no_more() {
     let free = |free_bytes| store.refuse_short(DiskRoom { free_bytes, reserve_bytes: 5 << 20 });
     free(6 << 20).unwrap();
     let refused = free(4 << 20).unwrap_err().to_string();
-    assert!(refused.contains("4 MiB are free") && refused.contains("5 MiB are kept"), "{refused}");
+    assert!(refused.contains("4 MiB are free") && refused.contains("5 MiB are reserved"), "{refused}");
 }
 
 /// Progress that nobody follows and nobody cancels.
@@ -317,7 +317,7 @@ fn damage_is_found_and_mended() {
 
     let file = dir.path().join(BACKUPS).join(format!("{}.{BACKUP}", backups[1].backup.metadata.uid));
     std::fs::write(file, "cut").unwrap();
-    assert!(found(None)[1].contains("its end is missing"));
+    assert!(found(None)[1].contains("it is truncated"));
 
     // If the storage of the pool is away, the check fails: it reports neither missing nor damaged backups.
     std::fs::rename(&store.folder, dir.path().join("away")).unwrap();

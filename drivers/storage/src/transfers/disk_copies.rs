@@ -58,14 +58,14 @@ pub type Key = (Uuid, Name, FileVersion, Option<Name>, bool, Option<String>);
 #[derive(Clone, Debug, Error)]
 pub enum CopyError {
     /// The driver has no such power.
-    #[error("the driver {0} cannot copy disks of snapshots")]
+    #[error("the driver {0} cannot copy snapshot disks")]
     Unsupported(DriverName),
     /// The driver could not make it.
     #[error("{}", .0.message)]
     Driver(#[source] DriverError),
     /// There is no room for the copy: the rest is kept free for the disks of VMs.
     #[error(
-        "no room for a copy of disk {disk}: it may need {needed_mib} MiB, and {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are kept for VMs",
+        "no room for a copy of disk {disk}: it may need {needed_mib} MiB, and {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are reserved for VMs",
         folder = .folder.display()
     )]
     NoRoom {
@@ -82,7 +82,7 @@ pub enum CopyError {
     },
     /// A VM has written to the volume while it was copied.
     #[error(
-        "a VM has begun to write to the volume while it was copied: create a snapshot of the VM, and run `dunlin snapshot download`"
+        "a VM started writing to the volume while it was being copied: create a snapshot of the VM, and run `dunlin snapshot download`"
     )]
     Written,
     /// The copy cannot be written.

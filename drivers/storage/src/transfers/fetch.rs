@@ -43,7 +43,7 @@ pub enum FetchError {
     Empty,
     #[error("the file has the SHA-256 {found}, not {expected}")]
     Mismatch { found: String, expected: String },
-    #[error("no room for the file in {}: the rest is kept for VMs", .0.display())]
+    #[error("no room for the file in {}: the rest is reserved for VMs", .0.display())]
     NoRoom(PathBuf),
     #[error(transparent)]
     Import(#[from] ImportError),

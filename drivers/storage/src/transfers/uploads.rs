@@ -65,7 +65,7 @@ pub type Stage = watch::Sender<(u64, &'static str)>;
 #[derive(Debug, Error)]
 pub enum UploadError {
     /// The original of a copy has changed meanwhile.
-    #[error("a VM has begun to write to the volume while it was copied")]
+    #[error("a VM started writing to the volume while it was being copied")]
     Written,
     /// The file can never become the volume or image.
     #[error("the file cannot be used: {0}")]
@@ -83,7 +83,7 @@ pub enum UploadError {
     Excess(u64),
     /// There is no room for the file, or for what is made of it: the rest is kept free for the disks of VMs.
     #[error(
-        "no room for the file: it needs {needed_mib} MiB more, and {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are kept free",
+        "no room for the file: it needs {needed_mib} MiB more, and {free_mib} MiB are free in {folder}, of which {reserve_mib} MiB are reserved",
         folder = .folder.display()
     )]
     NoRoom {
@@ -284,7 +284,7 @@ impl Upload {
         {
             let wanted = &self.file.sha256;
             return Err(UploadError::Unfit(format!(
-                "it was changed or damaged on the way: its SHA-256 is {found}, not {wanted}"
+                "it was changed or corrupted in transit: its SHA-256 is {found}, not {wanted}"
             )));
         }
         if self.file.is_streamed() {
@@ -504,7 +504,7 @@ fn unfit(path: &Path, said: DiskFormat, size_mib: Option<u64>, is_whole: bool) -
     let flaw = disk_file::flaw(&file, kind)?;
     if let Some(flaw) = flaw.filter(|flaw| is_whole || *flaw != Flaw::CutOff) {
         return Ok(Some(match flaw {
-            Flaw::CutOff => "it ends before its disk does".to_owned(),
+            Flaw::CutOff => "it is truncated".to_owned(),
             Flaw::Encrypted => "it is encrypted".to_owned(),
             Flaw::Damaged => "it is damaged".to_owned(),
             Flaw::Refers(what) => format!("it builds on {what}"),
@@ -513,7 +513,7 @@ fn unfit(path: &Path, said: DiskFormat, size_mib: Option<u64>, is_whole: bool) -
     }
     let Some(size_mib) = size_mib else { return Ok(None) };
     let has_mib = volumes::bytes_of(path, said)?.div_ceil(1 << 20);
-    Ok((has_mib > size_mib).then(|| format!("its disk has {has_mib} MiB, and the volume {size_mib} MiB")))
+    Ok((has_mib > size_mib).then(|| format!("its disk is {has_mib} MiB, but the volume is {size_mib} MiB")))
 }
 
 #[cfg(test)]

@@ -164,13 +164,13 @@ async fn unfit_files_are_refused() {
         std::fs::remove_dir_all(folder.path().join("uid")).unwrap();
     };
     let large = made("create -q -f qcow2 large.qcow2 16M");
-    check(&large, &large, "its disk has 16 MiB, and the volume 8 MiB").await;
+    check(&large, &large, "its disk is 16 MiB, but the volume is 8 MiB").await;
     let upon = made("create -q -f qcow2 upon.qcow2 -b whole.qcow2 -F qcow2 1M");
     check(&upon, &upon, "it builds on a backing file").await;
     check(&content(), &content(), "it is not in the format qcow2").await;
     let cut = &whole[..whole.len() / 2];
-    check(cut, cut, "it ends before its disk does").await;
+    check(cut, cut, "it is truncated").await;
     let mut damaged = whole.clone();
     damaged[1 << 20] ^= 1;
-    check(&damaged, &whole, "it was changed or damaged on the way").await;
+    check(&damaged, &whole, "it was changed or corrupted in transit").await;
 }

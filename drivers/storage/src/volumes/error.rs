@@ -22,7 +22,7 @@ pub enum VolumeError {
     #[error("a disk is volume {0}, but the leader did not send its description")]
     NoVolume(Name),
     /// The leader has not said where this backup is.
-    #[error("a disk is to be restored from backup {0}, but the leader did not say where that is")]
+    #[error("a disk is to be restored from backup {0}, but the leader did not send its location")]
     NoBackup(Name),
     /// The backup is missing or damaged.
     #[error("disk {disk} could not be restored from backup {from}: {source}")]
@@ -60,7 +60,7 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// A disk was made here before and is gone. A new one in its place would be an empty one.
-    #[error("disk {disk} was made before, but {path} is gone; it is not replaced by an empty disk")]
+    #[error("disk {disk} was created earlier, but {path} is gone; it is not replaced by an empty disk")]
     Lost {
         /// The disk.
         disk: Name,
@@ -68,7 +68,7 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// The VM had it before the cluster was restored, and it was moved since. A new one in its place would be an empty one.
-    #[error("disk {disk} is not at {path}, where the cluster has it: {advice}")]
+    #[error("disk {disk} is not at {path}, where the cluster expects it: {advice}")]
     Moved {
         /// The disk.
         disk: Name,
@@ -116,7 +116,7 @@ pub enum VolumeError {
         what: &'static str,
     },
     /// The file is not in the format that the spec says.
-    #[error("disk {disk}: {path} is not a {said} file; set the format of the disk to what the file is")]
+    #[error("disk {disk}: {path} is not a {said} file; set the disk's format to match the file")]
     WrongFormat {
         /// The disk.
         disk: Name,
@@ -126,9 +126,7 @@ pub enum VolumeError {
         said: &'static str,
     },
     /// The format was to be detected, and is one that no guest can use.
-    #[error(
-        "disk {disk}: {path} is {what}; `qemu-img convert -O qcow2 {path} {path}.qcow2` makes a disk of it"
-    )]
+    #[error("disk {disk}: {path} is {what}; `qemu-img convert -O qcow2 {path} {path}.qcow2` converts it")]
     UnusableFormat {
         /// The disk.
         disk: Name,
@@ -138,9 +136,7 @@ pub enum VolumeError {
         what: &'static str,
     },
     /// The format was to be detected, and the file refers to other files of this host. A guest may have written that.
-    #[error(
-        "disk {disk}: {path} refers to {what}; set the format of the disk if it should be used with that"
-    )]
+    #[error("disk {disk}: {path} refers to {what}; set the disk's format explicitly to allow this")]
     FileRefersElsewhere {
         /// The disk.
         disk: Name,
@@ -179,7 +175,7 @@ pub enum VolumeError {
         source: Box<VolumeError>,
     },
     /// A file cannot be read or written.
-    #[error("disk {disk} could not be made: {source}")]
+    #[error("disk {disk} could not be created: {source}")]
     Io {
         /// The disk.
         disk: String,
@@ -199,7 +195,7 @@ pub enum VolumeError {
     },
     /// The size of the disk is no multiple of the sectors that its guest is to see.
     #[error(
-        "disk {disk}: {path} has {bytes} bytes, which sectors of {sector_bytes} bytes do not fill; `qemu-img resize` makes it larger"
+        "disk {disk}: {path} has {bytes} bytes, which is not a multiple of the {sector_bytes}-byte sector size; `qemu-img resize` makes it larger"
     )]
     PartialSector {
         /// The disk.
@@ -221,7 +217,7 @@ pub enum VolumeError {
     #[error("cancelled: desired state changed")]
     GivenUp,
     /// qemu-img has failed.
-    #[error("disk {disk} could not be made: {words}")]
+    #[error("disk {disk} could not be created: {words}")]
     QemuImg {
         /// The disk.
         disk: String,
@@ -271,7 +267,7 @@ mod tests {
             assert_eq!(refused.is_transient(), is_transient, "{refused}");
             let message = refused.to_string();
             assert!(
-                message.starts_with("storage pool share on host h1: disk vda could not be made: "),
+                message.starts_with("storage pool share on host h1: disk vda could not be created: "),
                 "{message}"
             );
         };

@@ -43,12 +43,12 @@ async fn in_pool(need: Need<'_>, name: &Name, image: &ImageSpec) -> Result<Optio
     let refuse = |why: String| VolumeError::Pool { pool: pool.clone(), why };
     let directory = need.pools.directory(pool);
     let directory =
-        directory.map_err(|why| refuse(format!("{why}; it alone has the data of image {name}")))?;
+        directory.map_err(|why| refuse(format!("{why}; it holds the only copy of image {name}")))?;
     let file = bases::path_in(&directory, image);
     let there = file.clone();
     match durable::in_time(move || there.try_exists()).await {
         Ok(true) => Ok(Some(file)),
-        Ok(false) => Err(refuse(format!("the data of image {name} are missing: {}", file.display()))),
+        Ok(false) => Err(refuse(format!("the data of image {name} is missing: {}", file.display()))),
         Err(e) => Err(refuse(format!("{}: {e}", file.display()))),
     }
 }

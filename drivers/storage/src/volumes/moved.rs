@@ -15,7 +15,7 @@ use crate::durable;
 use crate::pools::MARKER;
 
 /// Advice for a volume whose file is missing. Only the user can say that its data is not wanted any more.
-const NEW_VOLUME: &str = "For an empty volume, take it out of its VMs, delete it and create it again";
+const NEW_VOLUME: &str = "For an empty volume, detach it from its VMs, delete it and create it again";
 
 impl Volumes {
     /// Refuses to make a disk at this path that is somewhere else. A volume has a folder of its own, so its file in another pool is surely
@@ -56,7 +56,7 @@ impl Volumes {
             }
             (found, None) => {
                 let new =
-                    "move its file there, or take the disk out of the VM and add it again for a new one";
+                    "move its file there, or remove the disk from the VM and add it again to get a new one";
                 let advice = found.as_ref().map_or_else(|| new.to_owned(), here);
                 Err(VolumeError::Moved { disk: disk.name.clone(), path, advice })
             }
@@ -78,7 +78,7 @@ async fn missing(need: Need<'_>, disk: &Disk) -> String {
 async fn refuse_hidden(need: Need<'_>, disk: &Disk) -> Result<(), VolumeError> {
     let Some((pool, why)) = hidden(need, disk).await else { return Ok(()) };
     let may = format!("disk {} may have moved there before the cluster was restored", disk.name);
-    let why = format!("{why}; {may}. If it is a new one, take it out of the VM and add it again");
+    let why = format!("{why}; {may}. If it is a new one, remove it from the VM and add it again");
     Err(VolumeError::Pool { pool, why })
 }
 

@@ -74,7 +74,7 @@ async fn a_disk_that_has_moved_is_not_made_anew() {
     assert!(refused.ends_with(&disk), "{refused}");
     fs::remove_dir_all(share.join("volumes")).unwrap();
     let refused = refusal(&host).await;
-    assert!(refused.contains("add it again for a new one") && host.names().is_empty(), "{refused}");
+    assert!(refused.contains("add it again to get a new one") && host.names().is_empty(), "{refused}");
     host.restored.clear();
     assert_eq!(host.prepare().await.unwrap().disks.len(), 1);
 

@@ -51,7 +51,9 @@ pub(super) fn judge(
     let Some(marker) = ours else {
         return match order.prepared_by {
             None => Ok(None),
-            Some(_) => Err(format!("{path} has no marker of this pool: is the right storage mounted there?")),
+            Some(_) => {
+                Err(format!("{path} has no marker for this pool: is the right storage mounted there?"))
+            }
         };
     };
     if marker.cluster != order.cluster {
@@ -89,7 +91,7 @@ pub(super) async fn put(orders: &PoolOrders, order: &PoolOrder, old: Option<&Mar
 fn cure(share: Option<&NfsShare>, error: &io::Error) -> String {
     match share {
         Some(share) if error.kind() == io::ErrorKind::PermissionDenied => {
-            format!("{} does not let root write; add no_root_squash to the export", share.server)
+            format!("{} is not writable by root; add no_root_squash to the export", share.server)
         }
         _ => error.to_string(),
     }
@@ -128,7 +130,7 @@ fn write(path: &Path, host: HostId, text: &[u8], old_is_ours: Option<bool>) -> i
     std::fs::create_dir_all(&volumes)?;
     if let Some(is_ours) = old_is_ours {
         if is_ours && std::fs::read_dir(&volumes)?.next().is_some() {
-            let why = format!("{} still has disks of a pool that was deleted", volumes.display());
+            let why = format!("{} still has disks from a deleted pool", volumes.display());
             return Err(io::Error::other(why));
         }
         durable::remove(&file)?;
@@ -152,7 +154,7 @@ mod tests {
         let check = |share, kind: io::ErrorKind, expected: &str| {
             assert_eq!(cure(share, &io::Error::from(kind)), expected);
         };
-        let squashed = "nas does not let root write; add no_root_squash to the export";
+        let squashed = "nas is not writable by root; add no_root_squash to the export";
         check(Some(&share), io::ErrorKind::PermissionDenied, squashed);
         check(Some(&share), io::ErrorKind::NotFound, "entity not found");
         check(None, io::ErrorKind::PermissionDenied, "permission denied");

@@ -58,8 +58,7 @@ impl PoolVerbs for Iscsi {
 #[async_trait]
 impl VolumeVerbs for Iscsi {
     fn open(&self, pools: &Pools, _: VmId, disk: &Disk) -> Result<Volume, String> {
-        let number =
-            pools.volume(disk).and_then(|volume| volume.lun).ok_or("nothing is known of its volume yet")?;
+        let number = pools.volume(disk).and_then(|volume| volume.lun).ok_or("its volume is not known yet")?;
         let lun = self.0.disk(number).map_err(|e| e.to_string())?;
         Ok(Volume::on_network(disk, NetworkSource { disk: lun, auth: self.0.auth.clone() }))
     }
@@ -93,9 +92,10 @@ async fn look(host: HostView<'_>, order: &PoolOrder, target: &IscsiTarget) -> Ho
         Some(Ok(luns)) => luns,
     };
     let problem = match luns.is_empty() {
-        true => format!("{target} has no LUNs that are disks, or shows this host none"),
+        true => format!("{target} has no disk LUNs, or exposes none to this host"),
         false if !host.drivers.borrow().values().any(opens_luns) => {
-            "no driver of this host opens LUNs; QEMU needs the package qemu-block-extra for that".to_owned()
+            "no driver on this host can open LUNs; QEMU needs the package qemu-block-extra for that"
+                .to_owned()
         }
         false => String::new(),
     };

@@ -102,7 +102,7 @@ fn folder(host: HostView<'_>) -> PathBuf {
 fn look(path: &str) -> io::Result<(PathBuf, Option<String>)> {
     let path = Path::new(path);
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::Error::other("it is no path of a directory"));
+        return Err(io::Error::other("it is not a directory path"));
     };
     let at = parent.canonicalize()?.join(name);
     let source = mounts::source_at(&at)?;
@@ -114,7 +114,7 @@ fn make_place(path: &str) -> io::Result<()> {
     let path = Path::new(path);
     fs::create_dir_all(path)?;
     if fs::symlink_metadata(path)?.is_symlink() {
-        return Err(io::Error::other("it is a link; give the pool the path to which it leads"));
+        return Err(io::Error::other("it is a symlink; use its target as the pool's path"));
     }
     match fs::read_dir(path)?.next() {
         Some(_) => Err(io::Error::other("the directory is not empty")),
@@ -192,7 +192,7 @@ async fn confirm(wanted: &Mounted) -> Result<(), String> {
             unmount(&at).await?;
             Err(format!("its server calls it {source}; give the pool that name"))
         }
-        (_, None) => Err("mount has mounted nothing".to_owned()),
+        (_, None) => Err("mount did not mount anything".to_owned()),
     }
 }
 
@@ -205,15 +205,15 @@ fn cure(share: &NfsShare, said: &str) -> String {
     let NfsShare { server, export, .. } = share;
     let says = |marks: &[&str]| marks.iter().any(|mark| said.contains(mark));
     if says(&["Failed to resolve", "temporarily unavailable"]) {
-        format!("this host does not know the name {server}")
+        format!("this host cannot resolve {server}")
     } else if says(&["access denied"]) {
         format!("{server} refuses this host; add it to the export, with no_root_squash")
     } else if says(&["No such file or directory"]) {
         format!("{server} does not export {export}")
     } else if says(&["not supported"]) {
-        format!("{server} does not have this version of NFS; try the mount option vers=4.1")
+        format!("{server} does not support this NFS version; try the mount option vers=4.1")
     } else if says(&["Connection refused"]) {
-        format!("no NFS server runs on {server}")
+        format!("no NFS server is running on {server}")
     } else {
         said.to_owned()
     }
@@ -286,7 +286,7 @@ mod tests {
         check("pools/new", "");
         check("pools", "the directory is not empty");
         symlink("pools/new", dir.path().join("link")).unwrap();
-        check("link", "it is a link; give the pool the path to which it leads");
+        check("link", "it is a symlink; use its target as the pool's path");
     }
 
     /// If a share cannot be mounted, the message says what to do.
@@ -295,13 +295,13 @@ mod tests {
         let share = "nas:/vms".parse().unwrap();
         let check = |said: &str, cured: &str| assert_eq!(cure(&share, said), cured);
         let resolve = "mount.nfs4: Failed to resolve server nas: Name or service not known";
-        check(resolve, "this host does not know the name nas");
+        check(resolve, "this host cannot resolve nas");
         let denied = "mount.nfs4: access denied by server while mounting nas:/vms";
         check(denied, "nas refuses this host; add it to the export, with no_root_squash");
         let missing =
             "mount.nfs4: mounting nas:/vms failed, reason given by server: No such file or directory";
         check(missing, "nas does not export /vms");
-        check("mount.nfs4: Connection refused", "no NFS server runs on nas");
+        check("mount.nfs4: Connection refused", "no NFS server is running on nas");
         check(
             "mount: /srv/vms: must be superuser to use mount.",
             "mount: /srv/vms: must be superuser to use mount.",

@@ -107,7 +107,7 @@ pub(super) async fn log_in<S: AsyncRead + AsyncWrite + Unpin>(
 fn prove(auth: &DiskAuth, answer: &Pdu) -> Result<Step, IscsiError> {
     let (Some(id), Some(challenge)) = (answer.value("CHAP_I"), answer.value("CHAP_C")) else {
         if answer.value("AuthMethod") != Some("CHAP") {
-            return Err(IscsiError::Protocol("it does not support logins by CHAP"));
+            return Err(IscsiError::Protocol("it does not support CHAP authentication"));
         }
         // By MD5, the only algorithm that all targets have.
         return Ok(Step { stage: SECURITY, ends: false, keys: vec!["CHAP_A=5".to_owned()] });
@@ -140,7 +140,7 @@ fn refuse(answer: &Pdu) -> Result<(), IscsiError> {
             return Err(IscsiError::Moved(address.to_owned()));
         }
         (2, 1) => "it refuses the login: check user and password".to_owned(),
-        (2, 2) => "it does not admit this host".to_owned(),
+        (2, 2) => "it denies access to this host".to_owned(),
         (2, 3 | 4) => return Err(IscsiError::NoTarget),
         (3, _) => "it cannot be used at the moment".to_owned(),
         (class, detail) => format!("it refuses the login with status {class:02x}{detail:02x}"),

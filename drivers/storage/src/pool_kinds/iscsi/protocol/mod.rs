@@ -43,7 +43,7 @@ pub enum IscsiError {
     #[error("{0}")]
     Refused(String),
     /// There is no such target, or it is not for this host.
-    #[error("its server has no target of this name, or does not show it to this host")]
+    #[error("its server has no target with this name, or does not expose it to this host")]
     NoTarget,
     /// The target is at another address.
     #[error("it redirects to {0}")]

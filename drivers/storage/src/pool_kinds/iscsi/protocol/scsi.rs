@@ -70,7 +70,7 @@ pub(super) async fn size<S: AsyncRead + AsyncWrite + Unpin>(
     command[10..14].copy_from_slice(&CAPACITY_BYTES.to_be_bytes());
     let Some(said) = read(session, lun, command, CAPACITY_BYTES).await? else { return Ok(None) };
     let (Some(last_block), Some(block_bytes)) = (said.get(..8), said.get(8..12)) else {
-        return Err(IscsiError::Protocol("it does not say how large a LUN is"));
+        return Err(IscsiError::Protocol("it does not report a LUN's size"));
     };
     let block_bytes = number(block_bytes);
     Ok(Some((number(last_block).saturating_add(1).saturating_mul(block_bytes), block_bytes)))
