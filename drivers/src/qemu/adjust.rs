@@ -69,7 +69,7 @@ impl Owner {
         let sizes = self.virtual_sizes().await?;
         let has = sizes.get(&node).copied().unwrap_or(0);
         if has > bytes {
-            let why = format!("disk {disk} has {} MiB, and a disk does not shrink", has >> 20);
+            let why = format!("disk {disk} is {} MiB, and disks cannot shrink", has >> 20);
             return Err(Fault::Refused(why));
         }
         if has < bytes {
@@ -93,7 +93,7 @@ impl Owner {
         };
         let found = all.as_array().into_iter().flatten().find(is_on);
         let device = found.and_then(|one| one["qdev"].as_str());
-        let device = device.ok_or_else(|| Fault::Refused(format!("no device of the guest uses {node}")))?;
+        let device = device.ok_or_else(|| Fault::Refused(format!("no guest device uses {node}")))?;
         let DiskLimits { iops, read_iops, write_iops, mib_s, read_mib_s, write_mib_s } = limits;
         let throttle = json!({
             "id": device, "iops": iops, "iops_rd": read_iops, "iops_wr": write_iops,

@@ -223,7 +223,7 @@ impl Owner {
         self.be_free_to_change()?;
         let copies = self.record.copy_before_write.as_ref().filter(|copies| copies.tag == tag);
         let node = copies.and_then(|copies| copies.nodes.get(disk)).map(|node| snapshot_node(node));
-        let why = "what was on this disk is lost: the VM was restarted or migrated since, its snapshots have changed, or its host ran out of room";
+        let why = "the earlier content of this disk is lost: the VM was restarted or migrated since, its snapshots have changed, or its host ran out of space";
         let lost = || Fault::Refused(why.to_owned());
         let export = json!({ "node-name": node.ok_or_else(lost)? });
         self.serve(export).await.map(Answer::Served)
@@ -244,7 +244,7 @@ impl Qemu {
         disk: &SnapshotDisk,
     ) -> DriverResult<UnixStream> {
         if self.living(vm, READ).await?.is_none() {
-            let why = "the VM has ended since, and the old content of this disk is lost";
+            let why = "the VM has since stopped, and the old content of this disk is lost";
             return Err(fail(READ, Refused, why));
         }
         let serve = Verb::ServeSnapshotDisk(disk.tag.clone(), disk.name.clone());

@@ -68,7 +68,7 @@ impl Chain<'_> {
         depth: usize,
     ) -> Result<(String, Access), Fault> {
         if depth > DEPTH_MAX {
-            let why = format!("{} is below more than {DEPTH_MAX} other files of a disk", path.display());
+            let why = format!("{} is more than {DEPTH_MAX} levels deep in a backing chain", path.display());
             return Err(Fault::Refused(why));
         }
         let file = open_file(path, read_only)?;

@@ -77,7 +77,7 @@ impl DiskFile {
 /// Reads the output of `qemu-img measure`.
 pub(super) fn required_bytes(verb: &'static str, told: &[u8]) -> DriverResult<u64> {
     let told: Value = serde_json::from_slice(told).map_err(|e| fail(verb, Refused, e.to_string()))?;
-    told["required"].as_u64().ok_or_else(|| fail(verb, Refused, "qemu-img did not tell the size of a copy"))
+    told["required"].as_u64().ok_or_else(|| fail(verb, Refused, "qemu-img did not report the size of a copy"))
 }
 
 /// Runs `qemu-img convert -p` to its end.

@@ -77,9 +77,9 @@ impl CopyJob {
 /// The next stage, if the copy has failed.
 fn broken(copy: Option<&CopyJob>) -> Option<Stage> {
     let why = match copy {
-        None => "QEMU does not know the copy of the disk".to_owned(),
+        None => "QEMU has no record of the disk copy".to_owned(),
         Some(CopyJob { halt: Some(why), .. }) => (*why).to_owned(),
-        Some(copy) => copy.end.clone()?.unwrap_or_else(|| "QEMU ended the copy of the disk early".to_owned()),
+        Some(copy) => copy.end.clone()?.unwrap_or_else(|| "QEMU ended the disk copy early".to_owned()),
     };
     Some(Stage::Undoing(why))
 }
@@ -88,7 +88,7 @@ fn broken(copy: Option<&CopyJob>) -> Option<Stage> {
 fn halt(io_status: &str) -> Option<&'static str> {
     match io_status {
         "nospace" => Some("no space is left for the copy of the disk"),
-        "failed" => Some("the disk could not be read, or its copy not be written"),
+        "failed" => Some("the disk could not be read, or its copy could not be written"),
         _ => None,
     }
 }
@@ -344,8 +344,8 @@ impl Owner {
             };
             if Instant::now() > deadline {
                 let why = match self.is_flushing() {
-                    true => "what was copied of a disk is still being written to its storage",
-                    false => "QEMU still has to end the copy of a disk",
+                    true => "copied disk data is still being written to its storage",
+                    false => "QEMU has not finished a disk copy yet",
                 };
                 return Err(Fault::Busy(why.to_owned()));
             }

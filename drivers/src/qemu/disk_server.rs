@@ -36,7 +36,7 @@ pub(super) async fn probe(site: &Site, vm: VmId, disk: &LaunchDisk) -> Result<()
 
 fn silent(network: &NetworkSource) -> Fault {
     Fault::NotYet(format!(
-        "the server of {} does not answer within {} s",
+        "the server of {} did not respond within {} s",
         network.disk,
         ANSWER_DEADLINE.as_secs()
     ))

@@ -83,8 +83,7 @@ impl Owner {
 
     /// Connects a client to the display, unless it is a guest.
     pub(super) async fn admit_viewer(&self, viewer: TcpStream) -> Result<(), Fault> {
-        let failed =
-            |error: io::Error| Fault::Refused(format!("a viewer of the display was refused: {error}"));
+        let failed = |error: io::Error| Fault::Refused(format!("a display client was refused: {error}"));
         if may_be_guest(&viewer).await.map_err(failed)? {
             // Not a warning: a guest could fill the log.
             tracing::debug!(vm = %self.record.vm, "refused a guest's connection to the display");

@@ -117,13 +117,13 @@ pub(super) fn flash(dir: &RunDir, launch: &Launch) -> Result<Option<(PathBuf, Pa
     make_vars(&vars, || first_variables::of(launch, uefi, &firmware.template, &dir.file("")))
         .map_err(failed)?;
     if !is_as_long(&firmware.template, &vars).map_err(failed)? {
-        let why = "was written by other UEFI firmware than this host has, which cannot read it";
+        let why = "was written by different UEFI firmware, and this host's firmware cannot read it";
         let cure = "name another file in spec.uefi.vars, or none";
         return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
     }
     // Memory that arrives brings its own variables.
     if uefi.secure_boot && launch.mode == LaunchMode::Boot && !has_keys(&vars).map_err(failed)? {
-        let why = "has no keys for secure boot, so the firmware would start anything";
+        let why = "has no secure boot keys, so the firmware would boot anything";
         let cure =
             "delete it on the host or name another file in spec.uefi.vars; the boot entries in it are lost";
         return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));

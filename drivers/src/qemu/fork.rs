@@ -188,7 +188,7 @@ impl NewProcess {
             descriptors(host).chain(self.files.sets.descriptors()).chain([lock.as_raw_fd()]).collect();
         Process::spawn(qemu, log, inherit).map_err(|source| {
             if affinity::is_refusal(&source, cpus) {
-                return Fault::Refused(format!("VMs may use none of the CPUs {cpus} of this host"));
+                return Fault::Refused(format!("VMs are not allowed to use any of CPUs {cpus} on this host"));
             }
             Fault::File { verb: "cannot start", path: self.binary.clone(), source }
         })

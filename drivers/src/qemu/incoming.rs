@@ -72,7 +72,8 @@ pub(super) async fn listen(
     qmp.run("migrate-incoming", json!({ "uri": format!("tcp:{host}:0") })).await?;
     let answer = qmp.run("query-migrate", json!({})).await?;
     let port = answer["socket-address"][0]["port"].as_str();
-    let port = port.ok_or_else(|| Fault::Refused(format!("QEMU does not say where it listens: {answer}")))?;
+    let port =
+        port.ok_or_else(|| Fault::Refused(format!("QEMU did not report its listening address: {answer}")))?;
     Ok(Endpoint { memory: format!("tcp:{host}:{port}"), disks: disks_at, blank_disks: Default::default() })
 }
 

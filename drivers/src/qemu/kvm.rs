@@ -46,9 +46,9 @@ fn verdict(report: Report) -> Result<(), String> {
     let stages: [(Stage, &str); 6] = [
         (Stage::Open, "opening it"),
         (Stage::Api, "asking for its version"),
-        (Stage::CreateVm, "making a machine"),
+        (Stage::CreateVm, "creating a VM"),
         (Stage::Memory, "giving it memory"),
-        (Stage::CreateVcpu, "making a vCPU"),
+        (Stage::CreateVcpu, "creating a vCPU"),
         (Stage::Registers, "setting the vCPU's registers"),
     ];
     if let Some((_, doing)) = stages.iter().find(|(at, _)| *at as u32 == report.stage) {

@@ -52,7 +52,7 @@ pub fn make_qcow2(path: &Path, bytes: u64, base: Option<(&str, DiskFormat)>) -> 
     if base.is_some_and(|(name, _)| name.len() > BASE_NAME_BYTES_MAX) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the name of a qcow2's base is too long"));
     }
-    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, "a qcow2 disk cannot be so large");
+    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, "a qcow2 disk cannot be this large");
     let bytes = bytes.checked_next_multiple_of(SECTOR_BYTES).ok_or_else(too_large)?;
     let l1_entries = bytes.div_ceil(L1_ENTRY_SPAN_BYTES);
     if l1_entries > L1_TABLE_BYTES_MAX / ENTRY_BYTES {

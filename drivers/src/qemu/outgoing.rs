@@ -156,7 +156,7 @@ impl Owner {
             Outgoing { switched: true, .. } => Phase::Switching,
             Outgoing { cancelled: Some(why), .. } => Phase::Undoing(why.clone()),
             Outgoing { mirrored: false, .. } => {
-                Phase::Undoing("the agent ended while it started the migration".to_owned())
+                Phase::Undoing("the agent exited while starting the migration".to_owned())
             }
             Outgoing { .. } => Phase::Mirroring,
         };

@@ -231,7 +231,8 @@ impl Owner {
     /// Refuses a verb that is impossible for this process, and activates the disks for one that needs them.
     async fn prepare_for(&mut self, verb: &Verb) -> Result<(), Fault> {
         if self.record.adopted.is_some() && verb.needs_our_build() {
-            let why = "it was adopted; this is possible after it was stopped and started again".to_owned();
+            let why = "it was adopted; this is only possible after it has been stopped and started again"
+                .to_owned();
             return Err(Fault::Refused(why));
         }
         if verb.needs_disks() { self.activate_disks().await } else { Ok(()) }

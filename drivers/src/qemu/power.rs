@@ -23,7 +23,7 @@ impl Owner {
         let refuse = |why: &str| Err(Fault::Refused(why.to_owned()));
         if !self.record.agent {
             return refuse(
-                "it has no channel for a guest agent: set `guest_agent` in its spec while it is stopped",
+                "it has no guest agent channel: set `guest_agent` in its spec while it is stopped",
             );
         }
         if !self.running {
@@ -34,7 +34,7 @@ impl Owner {
         match ends.as_array().into_iter().flatten().any(is_open) {
             true => Ok(Answer::Done),
             false => {
-                let why = "no agent runs in the guest: install and start qemu-guest-agent there";
+                let why = "no agent is running in the guest: install and start qemu-guest-agent there";
                 Err(Fault::NotYet(why.to_owned()))
             }
         }

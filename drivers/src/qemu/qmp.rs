@@ -100,7 +100,7 @@ impl Qmp {
     pub(super) async fn lend(&self, fd: OwnedFd) -> Result<(u64, String), QmpError> {
         let answer = self.add_fd(json!({}), fd).await?;
         let set = answer["fdset-id"].as_u64();
-        let set = set.ok_or_else(|| QmpError::Malformed(format!("no set of descriptors in {answer}")))?;
+        let set = set.ok_or_else(|| QmpError::Malformed(format!("no descriptor set in {answer}")))?;
         Ok((set, format!("/dev/fdset/{set}")))
     }
 

@@ -53,7 +53,7 @@ pub(super) fn seal(file: &Path) -> Result<u64, Fault> {
         rename_durably(&ThisMachine, &written, file)?;
         Ok(std::fs::metadata(file)?.len())
     };
-    seal().map_err(failed("cannot make durable", file))
+    seal().map_err(failed("cannot sync", file))
 }
 
 pub(super) fn remove(file: &Path) -> Result<(), Fault> {

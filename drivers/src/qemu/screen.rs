@@ -85,7 +85,7 @@ fn take(file: &PathBuf, is_png: bool) -> Result<Vec<u8>, Fault> {
     };
     if png.len() > PICTURE_BYTES_MAX {
         return Err(Fault::Refused(format!(
-            "the picture has {} bytes; at most {PICTURE_BYTES_MAX} are allowed",
+            "the screenshot is {} bytes; at most {PICTURE_BYTES_MAX} are allowed",
             png.len()
         )));
     }

@@ -343,7 +343,7 @@ impl Qemu {
         if let Some(handle) = self.living(vm, VERB).await? {
             let taken = self.ask(vm, Verb::TakeSnapshot(parts), Duration::MAX);
             let taken = unless_stalled(SAVE_DEADLINE, || Some(handle.process.get()?.id.pid), taken).await;
-            return match taken.map_err(|_| fail(VERB, Deadline, "it makes no progress"))?? {
+            return match taken.map_err(|_| fail(VERB, Deadline, "it is making no progress"))?? {
                 Answer::Size(size) => Ok(size),
                 _ => Err(fail(VERB, Refused, "unexpected internal answer")),
             };

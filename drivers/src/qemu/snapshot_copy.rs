@@ -67,7 +67,7 @@ pub(super) async fn check(verb: &'static str, disk: &SnapshotDisk) -> DriverResu
             return Ok(());
         }
     }
-    Err(fail(verb, Refused, "the snapshot was deleted while it was read"))
+    Err(fail(verb, Refused, "the snapshot was deleted while it was being read"))
 }
 
 /// Opens the disk as it was in the snapshot, served by a `qemu-nbd`.

@@ -91,7 +91,7 @@ impl Memory {
         if mem_mib <= self.total_mib() {
             let refusal = || {
                 format!(
-                    "only what was added to the {} MiB of its start can be removed, in the same amounts",
+                    "only memory added on top of the initial {} MiB can be removed, in the same increments",
                     self.boot_mib
                 )
             };

@@ -295,7 +295,7 @@ fn machine(name: &str) -> Result<MachineType, String> {
         "" | "pc" => Ok(MachineType::Pc),
         name if name.starts_with("pc-i440fx-") => Ok(MachineType::Pc),
         "microvm" => Ok(MachineType::Microvm),
-        other => Err(format!("its machine type is {other}; supported are q35, pc and microvm")),
+        other => Err(format!("its machine type is {other}; supported types are q35, pc and microvm")),
     }
 }
 

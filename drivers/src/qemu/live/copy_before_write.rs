@@ -79,7 +79,7 @@ async fn a_raw_disk_is_read_as_it_was() {
 
         let lost =
             qemu.read_snapshot_disk(fleet.vm, fleet.raw_disk("two", SnapshotSource::Process), fleet.path(""));
-        assert!(lost.await.expect_err("its process is gone").message.contains("has ended since"));
+        assert!(lost.await.expect_err("its process is gone").message.contains("has since stopped"));
         let offline = SnapshotSource::Offline(Box::new(launch.disks[0].clone()));
         assert_eq!(fleet.ticks_then(&qemu, "two", offline).await, ticks_on_disk(&fleet.path("a.raw")));
         fleet.assert_on_disk(&["a"], &fleet.path("a.raw"));

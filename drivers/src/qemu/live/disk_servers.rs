@@ -26,7 +26,7 @@ async fn a_silent_server_stops_no_guest() {
     let at = silent.local_addr().expect("address");
     for url in [format!("nbd://{at}/data"), format!("iscsi://{at}/iqn.2026-01.org.example:tank/1")] {
         let error = qemu.plug(fleet.vm, disk_at(&fleet, &url)).await.expect_err("it is silent");
-        assert!(error.kind == Transient && error.message.contains("does not answer"), "{url}: {error}");
+        assert!(error.kind == Transient && error.message.contains("did not respond"), "{url}: {error}");
         fleet.assert_goes_on("a").await;
     }
     drop(silent);
