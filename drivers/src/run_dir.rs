@@ -43,7 +43,7 @@ pub(super) enum RecordError {
         #[source]
         source: io::Error,
     },
-    #[error("{path} is not a valid record of a guest")]
+    #[error("{path} is not a valid guest record")]
     Format {
         path: PathBuf,
         #[source]

@@ -192,7 +192,7 @@ impl Connection {
             }
             self.lines.resync();
         }
-        Err(AgentError::Invalid("it does not match the question".to_owned()))
+        Err(AgentError::Invalid("it does not match the request".to_owned()))
     }
 
     async fn next(&mut self) -> Result<Vec<u8>, AgentError> {

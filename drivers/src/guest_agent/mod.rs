@@ -51,10 +51,10 @@ pub enum AgentError {
     #[error("the guest's file systems are frozen, and its agent does not answer until they are thawed")]
     Frozen,
     /// Its channel is closed, because the process of the guest has ended.
-    #[error("the channel of the guest agent is closed: {0}")]
+    #[error("the guest agent channel is closed: {0}")]
     Closed(String),
     /// The time limit of the freeze could not be set up, so nothing was frozen.
-    #[error("could not set up the time limit of the freeze: {0}")]
+    #[error("could not set up the freeze timeout: {0}")]
     NoFreezeLimit(String),
 }
 

@@ -132,7 +132,7 @@ impl Channel {
             }
             if Instant::now() >= deadline {
                 let problem =
-                    format!("the program still runs after {} s, as process {pid}", program.timeout_s);
+                    format!("the program is still running after {} s, as process {pid}", program.timeout_s);
                 return Err(AgentError::Refused(problem));
             }
             sleep(pause).await;

@@ -100,7 +100,7 @@ pub fn read<T: DeserializeOwned>(command: &str, line: &[u8]) -> Result<T, AgentE
         }
         (_, Some(Refusal { desc, .. })) => Err(AgentError::Refused(text(&desc, WORDS_MAX))),
         (Some(value), None) => Ok(value),
-        (None, None) => Err(AgentError::Invalid(format!("neither a result nor an error of {command}"))),
+        (None, None) => Err(AgentError::Invalid(format!("neither a result nor an error from {command}"))),
     }
 }
 

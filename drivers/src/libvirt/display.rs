@@ -22,7 +22,7 @@ pub(super) async fn connect(site: &Site, vm: VmId) -> DriverResult<Box<dyn Duple
         return Err(fail(
             verb,
             Refused,
-            "libvirt runs on another machine than the agent; connect to its port there",
+            "libvirt runs on a different machine from the agent; connect to its port there",
         ));
     }
     let address = site.guests.guest(vm).and_then(|guest| guest.vnc?.parse::<SocketAddr>().ok());

@@ -41,7 +41,7 @@ pub(super) fn domain_of(
     let on_network = launch.disks.iter().find(|disk| disk.network.is_some());
     if let Some(disk) = on_network.filter(|_| theirs.is_some() || kind.os_type == CONTAINER) {
         // The definition of an adopted domain may have disks on the network that a spec cannot express. This one could be one of them.
-        let why = "only a machine that Dunlin has defined can have a disk on the network";
+        let why = "only a machine that Dunlin has defined can have a network disk";
         return Err(refused(format!("disk {}: {why}", disk.name)));
     }
     let now = resolved(launch, offers, &shareable_in(theirs))?;

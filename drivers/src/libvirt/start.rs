@@ -83,7 +83,7 @@ pub(super) async fn start(site: &Arc<Site>, mut launch: Launch) -> DriverResult<
     note_disks(site, (&client, &offers), vm, disks).await?;
     site.guests.came_up(vm, "start").await?;
     site.look(&client, vm, "start").await?;
-    let gone = || fail("start", DriverErrorKind::Refused, "the guest ended right after it had started");
+    let gone = || fail("start", DriverErrorKind::Refused, "the guest exited right after starting");
     site.guests.guest(vm).ok_or_else(gone)
 }
 

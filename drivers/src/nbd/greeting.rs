@@ -12,7 +12,7 @@ const INFO: u32 = 6;
 /// What to send after this greeting to ask about an export. `None` for a server of an older protocol, which need not answer options.
 pub(crate) fn info_request(mut greeting: &[u8], export: &str) -> io::Result<Option<Vec<u8>>> {
     if u64::from_be_bytes(take(&mut greeting)?) != INIT {
-        return Err(wrong("another greeting than that of NBD"));
+        return Err(wrong("a non-NBD greeting"));
     }
     let (style, flags) = (u64::from_be_bytes(take(&mut greeting)?), u16::from_be_bytes(take(&mut greeting)?));
     if style != OPTION || flags & FIXED_NEWSTYLE == 0 {

@@ -91,11 +91,11 @@ impl<S: Read + Write> Client<S> {
     fn open(mut stream: S, context: Option<Context<'_>>) -> io::Result<Self> {
         if (u64::from_be_bytes(take(&mut stream)?), u64::from_be_bytes(take(&mut stream)?)) != (INIT, OPTION)
         {
-            return Err(wrong("another greeting than that of NBD"));
+            return Err(wrong("a non-NBD greeting"));
         }
         let flags = u16::from_be_bytes(take(&mut stream)?);
         if flags & FIXED_NEWSTYLE == 0 {
-            return Err(wrong("a greeting of an older protocol"));
+            return Err(wrong("a greeting from an older protocol"));
         }
         stream.write_all(&u32::from(flags & (FIXED_NEWSTYLE | NO_ZEROES)).to_be_bytes())?;
         stream.write_all(&option(STRUCTURED_REPLY, &[]))?;

@@ -41,7 +41,7 @@ pub(super) enum Extents {
 pub(super) fn choose(stream: &mut (impl Read + Write), context: Context<'_>) -> io::Result<()> {
     let (name, missing) = match context {
         Context::Allocation => {
-            ("base:allocation".to_owned(), "the NBD server does not tell where a disk has data")
+            ("base:allocation".to_owned(), "the NBD server does not report where a disk has data")
         }
         Context::Bitmap(name) => (format!("qemu:dirty-bitmap:{name}"), "the disk has no such dirty bitmap"),
     };

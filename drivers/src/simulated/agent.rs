@@ -24,7 +24,7 @@ pub(super) fn ask<T>(
     let entry = table.guests.get_mut(&vm).filter(|entry| entry.record.live());
     let entry = entry.ok_or_else(|| failed(verb, DriverErrorKind::NotFound, format!("no guest {vm}")))?;
     if !entry.record.agent {
-        return Err(failed(verb, DriverErrorKind::Refused, "it has no channel for a guest agent"));
+        return Err(failed(verb, DriverErrorKind::Refused, "it has no guest agent channel"));
     }
     if entry.record.state != State::Running {
         return Err(failed(verb, DriverErrorKind::Refused, "the VM is paused, and so is its guest agent"));

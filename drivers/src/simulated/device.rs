@@ -82,7 +82,7 @@ pub(super) fn adjust(record: &mut Record, adjustment: &Adjustment) -> Result<(),
     let disk = record.disks.iter_mut().find(|disk| disk.name == *name);
     let disk = disk.ok_or_else(|| format!("it has no disk {name}"))?;
     if disk.bytes > *bytes {
-        return Err(format!("disk {name} has {} MiB, and a disk does not shrink", disk.bytes >> 20));
+        return Err(format!("disk {name} is {} MiB, and disks cannot shrink", disk.bytes >> 20));
     }
     disk.bytes = *bytes;
     Ok(())

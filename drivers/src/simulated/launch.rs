@@ -130,7 +130,7 @@ impl SimDriver {
             entry.task = Some(task);
         }
         done.await.unwrap_or_else(|_| {
-            Err(failed("save", DriverErrorKind::Refused, "it was destroyed while it was saved"))
+            Err(failed("save", DriverErrorKind::Refused, "it was destroyed while it was being saved"))
         })
     }
 }
@@ -413,7 +413,7 @@ fn read_saved(file: &Path, vm: VmId, mem_mib: u64) -> io::Result<Memory> {
         return Err(bad("not a version this driver reads"));
     }
     if saved.vm != vm || saved.mem_mib != mem_mib {
-        return Err(bad("saved from another guest, or one with other memory"));
+        return Err(bad("saved from another guest, or one with a different memory size"));
     }
     Ok(saved.memory)
 }

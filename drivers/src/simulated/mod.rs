@@ -184,7 +184,7 @@ impl Hypervisor for SimDriver {
         let entry = table.guests.get(&vm).filter(|entry| entry.record.live());
         entry
             .map(table::Entry::guest)
-            .ok_or_else(|| failed("start", DriverErrorKind::Refused, "it was destroyed while it started"))
+            .ok_or_else(|| failed("start", DriverErrorKind::Refused, "it was destroyed while starting"))
     }
 
     async fn shutdown(&self, vm: VmId) -> DriverResult<()> {

@@ -55,7 +55,7 @@ async fn receive(host: Arc<Host>, vm: VmId, incarnation: Incarnation, listener: 
     let arrived = take(&host, vm, &mut stream).await;
     let ended = host.change(vm, "start", |record, now| {
         if record.incarnation != incarnation || !matches!(record.state, State::Incoming { .. }) {
-            return Err(failed("start", DriverErrorKind::Refused, "the guest is no longer waited for"));
+            return Err(failed("start", DriverErrorKind::Refused, "the guest is no longer expected"));
         }
         match arrived {
             Ok((memory, powering_off)) => {
@@ -63,7 +63,7 @@ async fn receive(host: Arc<Host>, vm: VmId, incarnation: Incarnation, listener: 
                 record.power_off_at_ms = powering_off.then_some(now);
                 record.state = State::Arrived;
             }
-            Err(why) => record.end(now, EndCause::Died, &format!("the migration stream broke off: {why}")),
+            Err(why) => record.end(now, EndCause::Died, &format!("the migration stream failed: {why}")),
         }
         Ok(())
     });

@@ -205,7 +205,7 @@ impl Record {
         if let Some(sending) = &mut self.sending
             && sending.stage.under_way()
         {
-            sending.stage = Stage::Cancelled("the guest ended while it was migrated".to_owned());
+            sending.stage = Stage::Cancelled("the guest exited during migration".to_owned());
         }
     }
 
@@ -242,7 +242,7 @@ impl Record {
     /// What happens to the guest when another process takes it over. `saved`: the file of the save that was under way is complete.
     pub(super) fn adopt(&mut self, now_ms: u64, saved: bool) {
         if let State::Incoming { receiving: true, .. } = self.state {
-            self.end(now_ms, EndCause::Died, "the agent ended while it received the guest");
+            self.end(now_ms, EndCause::Died, "the agent exited while receiving the guest");
         }
         if let Some(saving) = self.saving.take() {
             if saved {
@@ -254,7 +254,7 @@ impl Record {
         match self.sending.as_ref().map(|sending| sending.stage.clone()) {
             // The rest was not sent, so the destination cannot have the whole guest.
             Some(Stage::Copying | Stage::AtSwitchover) if self.live() => {
-                self.call_off(now_ms, "the agent ended while it sent the guest");
+                self.call_off(now_ms, "the agent exited while sending the guest");
             }
             // The rest may have been sent, and the destination may run the guest. So it has to count as sent.
             Some(Stage::Switching) => {

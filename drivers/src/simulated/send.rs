@@ -350,7 +350,7 @@ impl Sender {
             self.write(&Frame::Progress { memory_bytes, disk_bytes: progress.disk_bytes }).await?;
             if now_ms().saturating_sub(self.started_ms) > self.terms.limits.longest_s() * 1000 {
                 return Err(format!(
-                    "given up after {} s: the guest writes memory too fast",
+                    "gave up after {} s: the guest writes memory too fast",
                     self.terms.limits.longest_s()
                 ));
             }

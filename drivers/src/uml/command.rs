@@ -88,7 +88,7 @@ pub(super) fn open(words: &[String], dir: &File, typed: &File, said: &File) -> R
         let file = file.map_err(|e| Fault::file("open", Path::new(path), &e))?;
         let mut begins = [0; 4];
         if file.read_at(&mut begins, 0).is_ok() && COW_MAGICS.contains(&begins) {
-            let what = "looks like a copy-on-write file, which names another file of the host";
+            let what = "looks like a copy-on-write file, which names another file on the host";
             return Err(Fault::refused(format!("{path} {what}: it is not used")));
         }
         files.push(file.into());

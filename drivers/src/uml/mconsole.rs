@@ -45,8 +45,9 @@ pub(super) async fn run(place: &Place, command: &str) -> Result<String, Fault> {
         let (mut text, mut bytes) = (String::new(), vec![0; ANSWER_BYTES_MAX]);
         for _ in 0..ANSWERS_MAX {
             let count = socket.recv(&mut bytes).await.map_err(broken)?;
-            let answer = Answer::parse(&bytes[..count])
-                .ok_or_else(|| Fault::refused(format!("mconsole {command}: bad answer of {count} bytes")))?;
+            let answer = Answer::parse(&bytes[..count]).ok_or_else(|| {
+                Fault::refused(format!("mconsole {command}: bad response of {count} bytes"))
+            })?;
             text.push_str(&answer.text);
             match (answer.failed, answer.more) {
                 (true, _) => return Err(Fault::refused(format!("mconsole {command}: {}", text.trim()))),

@@ -234,7 +234,9 @@ impl Connection {
     fn answer(&mut self, serial: u32, procedure: i32, status: Status, body: Vec<u8>) -> Result<(), String> {
         let Some(waiting) = self.waiting.remove(&serial).filter(|waiting| waiting.procedure == procedure)
         else {
-            return Err(format!("unexpected answer from the daemon: procedure {procedure}, serial {serial}"));
+            return Err(format!(
+                "unexpected response from the daemon: procedure {procedure}, serial {serial}"
+            ));
         };
         let answer = match status {
             Status::Ok => {

@@ -70,7 +70,7 @@ pub enum ClientError {
     #[error("the connection to libvirt has ended: {0}")]
     Gone(String),
     /// The answer cannot be decoded.
-    #[error("invalid answer from libvirt: {0}")]
+    #[error("invalid response from libvirt: {0}")]
     Wire(#[from] XdrError),
     /// There was no answer in time.
     #[error("libvirt has not answered {call} within {} s", .limit.as_secs())]

@@ -25,10 +25,12 @@ pub(super) const PLAIN: &str = "PLAIN";
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SaslError {
     /// This client supports no mechanism of the server.
-    #[error("the daemon offers {0:?}; supported are SCRAM-SHA-256, and PLAIN except over plain TCP")]
+    #[error(
+        "the daemon offers {0:?}; supported mechanisms are SCRAM-SHA-256, and PLAIN except over plain TCP"
+    )]
     Mechanisms(String),
     /// A message of the server does not follow the mechanism.
-    #[error("the daemon's answer is not valid {SCRAM}: {0}")]
+    #[error("the daemon's response is not valid {SCRAM}: {0}")]
     Protocol(&'static str),
     /// The server does not know the password, so it is not the right one.
     #[error("the daemon could not prove that it knows the password")]
