@@ -30,7 +30,7 @@ const VERSION: u32 = 2;
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// Another agent uses the data folder: both would manage the same guests.
-    #[error("another agent (process {pid}) uses {path}")]
+    #[error("another agent (process {pid}) is using {path}")]
     InUse {
         /// The data folder.
         path: PathBuf,
@@ -85,7 +85,7 @@ pub enum IdentityError {
     },
     /// Another agent with the same identity is connected.
     #[error(
-        "{message}; {path} was copied: one identity is for one host. Remove this data folder and join with a new token, or stop the other agent"
+        "{message}; {path} was copied: each host needs its own identity. Remove this data folder and join with a new token, or stop the other agent"
     )]
     Rival {
         /// The file of the identity.

@@ -143,7 +143,8 @@ async fn start(host: &Host, folder: &Path, run: &Run) -> io::Result<()> {
     let program = program.ok_or_else(|| io::Error::other("no executable file is configured"))?;
     fs::create_dir_all(folder)?;
     let status = std::path::absolute(folder.join("status"))?;
-    let locked = lock(&status)?.ok_or_else(|| io::Error::other("that of an earlier task still runs"))?;
+    let locked = lock(&status)?
+        .ok_or_else(|| io::Error::other("the program from an earlier task is still running"))?;
     let (path, content) = (folder.join("run.json"), serde_json::to_vec(run)?);
     let locked = durable::off_thread(move || {
         locked.set_len(0)?;

@@ -42,7 +42,7 @@ pub(crate) enum NetworkError {
         name: Name,
     },
     /// The bridge of a network of the configuration does not exist.
-    #[error("there is no bridge {0}, which the agent's --network names")]
+    #[error("there is no bridge {0}, which is specified in the agent's --network")]
     NoBridge(String),
     /// A managed network cannot take the NIC.
     #[error("managed network: {0}")]

@@ -77,7 +77,7 @@ impl Consoles {
         match outcome {
             Ok(Some(Err(error))) => Err(error),
             Ok(_) => Ok(client),
-            Err(_) => Err("the console has ended".to_owned()),
+            Err(_) => Err("the console has closed".to_owned()),
         }
     }
 

@@ -20,7 +20,7 @@ use crate::host::Host;
 pub(super) async fn check(host: &Host, asked: v1::ImageSpec) -> Result<u64, String> {
     let read = read(asked, "image").and_then(|image: ImageSpec| image.validate().map(|()| image));
     let image = read.map_err(|e: Invalid| e.to_string())?;
-    let pool = image.pool.clone().ok_or("the image is in no storage pool")?;
+    let pool = image.pool.clone().ok_or("the image is not in a storage pool")?;
     pooled::refuse_unmounted(&host.pools, &pool).await.map_err(|e| e.to_string())?;
     let directory = host.pools.directory(&pool)?;
     let order = host.pools.orders.borrow().by_name.get(&pool).cloned().ok_or("there is no such pool")?;

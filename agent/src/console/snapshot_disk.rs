@@ -104,7 +104,7 @@ pub(super) async fn place(host: &Host, pool: &str) -> Result<Option<(Name, PathB
     let name: Name = pool.parse().map_err(|e: Invalid| e.to_string())?;
     if is_local(&name) {
         return Err(format!(
-            "pool {name} is the storage of each host itself; an image is kept in one that all hosts have"
+            "pool {name} is the storage of each host itself; images must be stored in a pool that all hosts share"
         ));
     }
     pooled::refuse_unmounted(&host.pools, &name).await.map_err(|e| e.to_string())?;
@@ -170,7 +170,7 @@ impl Reading {
             let progress = Some(v1::DiskCopyProgress { percent, doing: doing.to_owned() });
             chunks.send(v1::TunnelChunk { progress, ..Default::default() }).await.ok()?;
             if let Ok(Err(_)) = tokio::time::timeout(TELL_INTERVAL, self.reader.state.changed()).await {
-                refuse(chunks, ErrorCode::Unavailable, "the copy was given up".to_owned()).await;
+                refuse(chunks, ErrorCode::Unavailable, "the copy was abandoned".to_owned()).await;
                 return None;
             }
         }

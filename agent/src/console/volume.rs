@@ -67,7 +67,7 @@ async fn find(name: &Name, file: &Path) -> Result<PathBuf, String> {
         (true, false) => Ok(full),
         (false, true) => Ok(linked),
         (true, true) => Err(format!(
-            "volume {name} is being made independent of its image; if no task does that any more, {} is left over and can be deleted",
+            "volume {name} is being made independent of its image; if no task is still doing so, {} is left over and can be deleted",
             linked.display()
         )),
         (false, false) => {
@@ -125,7 +125,7 @@ pub(super) fn upload_image(host: &Arc<Host>, asked: v1::ImageUploadOrder) -> Res
     let image: ImageSpec = read(asked.image, "image").map_err(wrong)?;
     // The hash becomes the name of a file, so it must be a valid one.
     image.validate_file().map_err(wrong)?;
-    let pool = image.pool.clone().ok_or("the image is in no storage pool")?;
+    let pool = image.pool.clone().ok_or("the image is not in a storage pool")?;
     let upload = Upload::of_image(&host.pools.directory(&pool)?, image);
     let origin = if asked.unhashed { Origin::Unhashed } else { Origin::Client };
     Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset, origin })

@@ -160,7 +160,7 @@ impl Host {
         remove: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         let turn = self.removals.begin(file.to_owned());
-        let turn = turn.ok_or_else(|| io::Error::other("an earlier try has not ended yet"))?;
+        let turn = turn.ok_or_else(|| io::Error::other("an earlier attempt has not finished yet"))?;
         let work = move || {
             let _turn = turn;
             remove()

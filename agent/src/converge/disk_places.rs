@@ -115,7 +115,7 @@ impl Host {
         }
         let (needs_mib, free_mib, kept_mib) = (needs >> 20, room.free_bytes >> 20, room.reserve_bytes >> 20);
         Err(format!(
-            "the disk takes {needs_mib} MiB, but {free_mib} MiB are free in {}, of which {kept_mib} MiB are kept free",
+            "the disk needs {needs_mib} MiB, but only {free_mib} MiB are free in {}, of which {kept_mib} MiB are reserved",
             folder.display()
         ))
     }

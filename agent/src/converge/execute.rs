@@ -61,7 +61,7 @@ pub(crate) enum Trouble {
     Volume(#[from] VolumeError),
     #[error("{0}")]
     NotYet(String),
-    #[error("cannot access the file with its memory: {0}")]
+    #[error("cannot access its saved memory file: {0}")]
     Saved(#[source] std::io::Error),
 }
 
@@ -200,7 +200,7 @@ impl Host {
     async fn await_guard(&self, look: &Look) -> Result<(), Trouble> {
         match look.desired.as_deref().filter(|desired| desired.ha.is_required) {
             Some(desired) if !self.leases.guards(desired).await => {
-                Err(Trouble::NotYet("the lease daemon does not guard the guest yet".to_owned()))
+                Err(Trouble::NotYet("the lease daemon is not protecting the guest yet".to_owned()))
             }
             _ => Ok(()),
         }
@@ -337,7 +337,7 @@ impl Host {
         let beside = self.pools.here().join(VOLUMES).join(vm.to_string());
         let forgotten = durable::off_thread(move || pool_record::forget_vm(&beside)).await;
         forgotten.map_err(|e| {
-            Trouble::NotYet(format!("the description of the VM beside its disks could not be removed: {e}"))
+            Trouble::NotYet(format!("the VM metadata next to its disks could not be removed: {e}"))
         })?;
         self.amend(vm, Record::make_tombstone).await?;
         for old in self.vms.thin(TOMBSTONES_MAX) {

@@ -37,7 +37,7 @@ impl Host {
         let (folders, Some(cluster)) = self.copy_folders(vm, spec)? else { return Ok(()) };
         let Some(desired) = look.desired.as_deref() else { return Ok(()) };
         let not_yet = |what: &str, why: &dyn std::fmt::Display| {
-            Trouble::NotYet(format!("cannot {what} its UEFI variables and the data of its TPM: {why}"))
+            Trouble::NotYet(format!("cannot {what} its UEFI variables and TPM state: {why}"))
         };
         let here = driver.read_firmware(vm).await.map_err(|e| not_yet("read", &e))?;
         let own = own(&look.record, desired).filter(|_| here.is_some());
@@ -50,7 +50,7 @@ impl Host {
         if let Some(ran) = desired.firmware.filter(|_| own.is_none())
             && copy.as_ref().is_none_or(|copy| !copy.follows(cluster, ran))
         {
-            let why = format!("those of incarnation {ran} are in none of its storage pools");
+            let why = format!("the copy from incarnation {ran} is not in any of its storage pools");
             return Err(not_yet("find", &why));
         }
         let Some(copy) = copy else { return Ok(()) };
@@ -65,7 +65,7 @@ impl Host {
     pub(super) async fn carry_firmware(&self, vm: VmId, moving: &DiskMoveOrder) -> Result<(), Trouble> {
         let Some([from, to]) = self.copy_folders_of_move(vm, moving)? else { return Ok(()) };
         let carried = durable::on_own_thread(move || firmware::carry(&from, &to)).await;
-        carried.map_err(|e| Trouble::NotYet(format!("cannot copy UEFI variables and the data of a TPM: {e}")))
+        carried.map_err(|e| Trouble::NotYet(format!("cannot copy UEFI variables and TPM state: {e}")))
     }
 
     /// After a disk has moved to another storage pool, or could not be moved: removes the VM's firmware state from the pool without the

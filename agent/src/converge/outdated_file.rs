@@ -71,7 +71,7 @@ pub(super) fn why_it_stays(
     let why = if !new.try_exists()? {
         format!("{} is missing", new.display())
     } else if !is_free && disk_lock::is_open(old)? {
-        format!("a guest has that open, and {} is kept too", new.display())
+        format!("a guest has that file open, and {} is kept too", new.display())
     } else if is_live {
         return Ok(None);
     } else {
@@ -105,7 +105,7 @@ mod tests {
         std::fs::write(&new, vec![7; 1 << 20]).unwrap();
         check("", "nothing shows that it is newer", "");
         let _guest = Opened::new(&old, &[]);
-        check("a guest has it open", "a guest has that open", "a guest has that open");
+        check("a guest has it open", "a guest has that file open", "a guest has that file open");
         let why = why_it_stays((&old, true), &new, false).unwrap().unwrap();
         assert!(why.contains("nothing shows that it is newer"), "it was asked again: {why}");
     }

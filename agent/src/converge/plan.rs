@@ -237,7 +237,7 @@ fn run_without_process(
     }
     let last = record.started.map(|started| started.incarnation);
     if desired.continues.is_some() && desired.continues == last {
-        return note_end(desired, EndCause::Died, "the process to be continued is gone", true, None);
+        return note_end(desired, EndCause::Died, "the process to be resumed is gone", true, None);
     }
     Step::Start(restore_from.map_or(Start::Boot, |file| Start::Restore(file.to_owned())))
 }

@@ -50,7 +50,7 @@ pub struct Config {
 #[derive(Debug, Error)]
 pub enum Error {
     /// Another one has the lock.
-    #[error("another lease daemon uses {0}")]
+    #[error("another lease daemon is using {0}")]
     InUse(PathBuf),
     /// Its folder, its socket or a thread cannot be made, or its table cannot be read.
     #[error("{path}: {source}")]

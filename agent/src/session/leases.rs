@@ -57,5 +57,5 @@ async fn heartbeat(host: &Host, request: Option<v1::WitnessRequest>) -> Result<u
     let directory = host.pools.directory(&request.pool)?;
     let witnessed =
         durable::in_time(move || LeaseFolder::open(&directory, request.pool_uid)?.witness(&request));
-    witnessed.await.map_err(|e| format!("cannot use the folder of leases: {e}"))
+    witnessed.await.map_err(|e| format!("cannot use the lease directory: {e}"))
 }

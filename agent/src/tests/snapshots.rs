@@ -133,6 +133,6 @@ async fn a_disk_that_cannot_be_copied() {
         assert!(data.is_empty());
         error
     };
-    assert_eq!(ask("one", "vda").await, "the driver test cannot copy disks of snapshots");
+    assert_eq!(ask("one", "vda").await, "the driver test cannot copy snapshot disks");
     assert_eq!(ask("two", "vdb").await, "the snapshot has no disk \"vdb\"");
 }

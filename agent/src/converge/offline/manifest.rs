@@ -116,7 +116,7 @@ impl Manifest {
     pub(super) fn admit(&self, host: &Host, desired: &Assignment) -> Result<(), String> {
         let saved = self.saved.as_ref().map(|saved| VmFile::new(Folder::Saves, &saved.file));
         if let Some(file) = self.files.iter().chain(&saved).find(|file| !file.belongs_to(desired)) {
-            return Err(format!("{:?} is no file of this VM", file.name));
+            return Err(format!("{:?} does not belong to this VM", file.name));
         }
         let free_bytes = DiskRoom::of(&host.config.data_dir).map_err(|e| e.to_string())?.free_bytes;
         if self.size_bytes > free_bytes {

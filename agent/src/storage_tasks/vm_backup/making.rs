@@ -255,7 +255,7 @@ fn refuse_full_host(folder: &Path) -> Result<(), BackupError> {
 
 /// Adds the likely reason to an error of a VM's process that has lost the old data of a disk.
 fn lost(error: &io::Error) -> io::Error {
-    let why = "the VM has stopped or migrated, its snapshots have changed, or its host could not keep what it has written over";
+    let why = "the VM has stopped or migrated, its snapshots have changed, or its host could not preserve the data that it overwrote";
     io::Error::new(error.kind(), format!("{why} ({error})"))
 }
 

@@ -24,7 +24,7 @@ impl Reader {
         let file = File::open(path)?;
         match seek(&file, SeekFrom::Data(0)) {
             Err(Errno::NXIO) => Ok(Self::Empty { size_bytes: file.metadata()?.len() }),
-            _ => Err(io::Error::other("the driver test backs up only empty disks")),
+            _ => Err(io::Error::other("the test driver backs up only empty disks")),
         }
     }
 
