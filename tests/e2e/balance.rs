@@ -182,7 +182,7 @@ fn every_move_has_its_grounds(fleet: &Fleet) -> anyhow::Result<()> {
 fn explanations_name_numbers(fleet: &Fleet) -> anyhow::Result<()> {
     let told = fleet.json(&["explain", "vm", "busy-1"])?;
     let facts = told["facts"].to_string();
-    ensure!(facts.contains("asks for 1 vCPU and 128 MiB"), "{facts}");
+    ensure!(facts.contains("requests 1 vCPU and 128 MiB"), "{facts}");
     ensure!(facts.contains("CPUs on average") && !facts.contains("0.00 CPUs on average"), "{facts}");
     ensure!(told["decided"]["winner"]["score"].as_i64().is_some_and(|score| score > 0), "{told}");
     ensure!(told["hosts"].as_array().is_some_and(|hosts| hosts.len() == 3), "{told}");

@@ -208,7 +208,7 @@ fn refused_tokens(founded: &Founded, ada: &Person<'_>, bob: &Person<'_>) -> anyh
         foreign.stderr
     );
     let host = eve.join("eve", &ada.token("host")?)?;
-    ensure!(host.status == 2 && host.stderr.contains("a token for an admin"), "{}", host.stderr);
+    ensure!(host.status == 2 && host.stderr.contains("an admin token"), "{}", host.stderr);
     ensure!(!eve.home.join("lab.pem").exists(), "nothing is left of a join that was refused");
     Ok(())
 }
@@ -236,7 +236,7 @@ fn strangers(founded: &Founded, ada: &Person<'_>) -> anyhow::Result<()> {
     let api = &founded.apis[2];
     let roots = ada.home.join("lab-ca.pem");
     let (status, problem) = curl(api, "/v1/vms", &[&roots])?;
-    ensure!(status == "401" && problem.contains("no certificate was shown"), "{status} {problem}");
+    ensure!(status == "401" && problem.contains("no certificate was presented"), "{status} {problem}");
     ensure!(curl(api, "/healthz", &[&roots])?.0 == "200");
     let (status, _) = curl(api, "/v1/vms", &[&roots, &ada.home.join("lab.pem")])?;
     ensure!(status == "200", "{status}");

@@ -79,15 +79,15 @@ fn what_cannot_be_cloned() -> anyhow::Result<()> {
     refused(&["raw", "x", "--dry-run"], "vda is raw, and cannot keep a snapshot")?;
     refused(&["raw", "x"], "vda is raw, and cannot keep a snapshot")?;
     // This is reported first, although the name is taken too.
-    refused(&["raw", "web"], "take this one out with `dunlin vm set --remove-disk`")?;
+    refused(&["raw", "web"], "remove this disk with `dunlin vm set --remove-disk`")?;
     fleet.ok(&["vm", "clone", "raw", "bare", "--without-disk", "vda"])?;
     ensure!(fleet.vm("bare")?.spec.disks.is_empty(), "without disks there is nothing to take a snapshot of");
-    refused(&["web", "x"], "the driver test cannot copy disks of snapshots")?;
+    refused(&["web", "x"], "the driver test cannot copy snapshot disks")?;
     nothing_is_left(&fleet, &[])?;
 
     fleet.ok(&["volume", "create", "data", "--pool", "local", "--host", "host-1", "--size", "8"])?;
     fleet.ok(&["vm", "create", "new", "--driver", "test", "--mem-mib", "64", "--disk", "volume=data"])?;
-    refused(&["new", "x"], "the driver test cannot copy disks of snapshots")?;
+    refused(&["new", "x"], "the driver test cannot copy snapshot disks")?;
     nothing_is_left(&fleet, &[])?;
     fleet.ok(&["vm", "clone", "new", "new-2", "--without-disk", "vda"]).map(drop)
 }
@@ -164,7 +164,7 @@ mod long {
             fleet.run(&["vm", "create", "x", "--mem-mib", "64", "--disk", &format!("image={image}")])?;
         ensure!(used.stderr.contains("is reserved"), "{used:?}");
         let mut spec = fleet.json(&["image", "show", &image])?["spec"].take();
-        for (exclusive, refusal) in [(true, "only the task of a clone"), (false, "is reserved")] {
+        for (exclusive, refusal) in [(true, "only a clone task"), (false, "is reserved")] {
             spec["cloned_from"]["exclusive"] = exclusive.into();
             let alias = serde_json::json!({"kind": "Image", "metadata": {"name": "alias"}, "spec": spec});
             let applied = fleet.run_with_input(&["apply", "-f", "-"], &alias.to_string())?;

@@ -186,7 +186,7 @@ mod long {
         shows(&fleet, "plain", ("sata", "--uefi"), "starting Boot0001")?;
         fleet.line("vm set plain --secure-boot")?;
         let refused = fleet.run(&["vm", "start", "plain", "--wait"])?;
-        ensure!(refused.stderr.contains("has no keys for secure boot"), "{}", refused.stderr);
+        ensure!(refused.stderr.contains("has no secure boot keys"), "{}", refused.stderr);
         Ok(())
     }
 }

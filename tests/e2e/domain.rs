@@ -22,7 +22,7 @@ fn a_domain_has_a_volume() -> anyhow::Result<()> {
         fleet.run_with_input(&["vm", "create", "--xml", "-"], &domain)
     };
     let refused = create("other", "fast")?;
-    ensure!(refused.status == 2 && refused.stderr.contains("it is in a pool of libvirt"), "{refused:?}");
+    ensure!(refused.status == 2 && refused.stderr.contains("it is in a libvirt pool"), "{refused:?}");
     create("web", "share")?.ok()?;
     let listed = fleet.ok(&["volume", "list"])?;
     ensure!(listed.contains("web"), "{listed}");
@@ -71,7 +71,7 @@ fn a_domain_brings_its_media_and_files() -> anyhow::Result<()> {
     };
     let untrusted = |name: &str| fleet.run_with_input(&["vm", "create", "--xml", "-"], &domain(name, ""));
     let refused = untrusted("old one")?;
-    let cure = format!("--trust, if this machine may fetch http://{address}/iso/setup.iso");
+    let cure = format!("--trust, to let this machine fetch http://{address}/iso/setup.iso");
     ensure!(refused.status == 2 && refused.stderr.contains(&cure), "{refused:?}");
     let words = ["vm", "create", "--xml", "-", "--dry-run"];
     let rehearsed = fleet.run_with_input(&words, &domain("old one", ""))?;

@@ -124,7 +124,7 @@ mod long {
         fleet.ok(&["vm", "start", "web"])?;
         eventually("it waits for the copy", HOST_LIMIT, || {
             let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
-            let waits = status.message.contains("are in none of its storage pools");
+            let waits = status.message.contains("is not in any of its storage pools");
             if waits { Ok(()) } else { Err(format!("{status:?}")) }
         })?;
         std::fs::rename(&aside, &copy)?;

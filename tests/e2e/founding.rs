@@ -113,7 +113,11 @@ fn a_removed_machine_is_no_admin() -> anyhow::Result<()> {
     let all = Machines::new()?;
     all.check("host 1 init; host 2 join $(on 1 token create --for both)", 0, &[])?;
     all.check("on 1 host remove m2; on 2 whoami", 0, &["admin/m2"])?;
-    all.check("on 1 controller remove 2", 0, &["admin/m2, the admin of its machine", "dunlin ca rotate"])?;
+    all.check(
+        "on 1 controller remove 2",
+        0,
+        &["admin/m2, the admin identity on its machine", "dunlin ca rotate"],
+    )?;
     all.lose("2")?;
     all.check("on 2 user create late --no-password", 7, &[])?;
 

@@ -132,7 +132,7 @@ fn the_console_greets_a_terminal(fleet: &Fleet) -> anyhow::Result<()> {
     script.args(["-qec", &format!("{} vm console web", console.get_program().display()), "/dev/null"]);
     script.envs(console.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let mut terminal = Background::start(&mut script)?;
-    terminal.wait_for("leave with Ctrl-]\n\r", LIMIT)?;
+    terminal.wait_for("exit with Ctrl-]\n\r", LIMIT)?;
     terminal.send("\x1d")?;
     terminal.finish(LIMIT)?.ok().map(drop)
 }

@@ -266,7 +266,11 @@ mod long {
             has_the_past(&fleet, name)?;
         }
         refused(&fleet, &["image", "delete", "site"], "image site is used by")?;
-        refused(&fleet, &["image", "import", "disk", &file, "--pool", "nas"], "an image called disk exists")?;
+        refused(
+            &fleet,
+            &["image", "import", "disk", &file, "--pool", "nas"],
+            "an image called disk already exists",
+        )?;
         it_goes_on(&fleet, &share.join("images"))
     }
 

@@ -257,7 +257,7 @@ fn controllers_come_and_go_under_load() -> anyhow::Result<()> {
     all.add(&["add"], 4)?;
     all.refused(
         &["controller", "add", "4", "127.0.0.1:1", "127.0.0.1:2"],
-        &["controller 4 is a member already"],
+        &["controller 4 is already a member"],
     )?;
 
     let names = load.end()?;

@@ -35,7 +35,7 @@ fn a_host_without_the_share_takes_no_vm() -> anyhow::Result<()> {
     create(&fleet, "share", &folders.path(""))?;
     ready_on(&fleet, "share", 1)?;
     let told = fleet.ok(&["pool", "list", "-o", "wide"])?;
-    assert!(told.contains("1/2") && told.contains("no marker of this pool"), "{told}");
+    assert!(told.contains("1/2") && told.contains("no marker for this pool"), "{told}");
     let has = |host: &str| folders.names(host).map(|names| names.contains(&".dunlin-pool".to_owned()));
     let (with, without) = if has("host-1")? { ("host-1", "host-2") } else { ("host-2", "host-1") };
     for name in ["one", "two"] {

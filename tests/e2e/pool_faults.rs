@@ -160,7 +160,7 @@ mod long {
         wait_ready(&site, "share")?;
 
         share.unmount()?;
-        let problem = format!("{} has no marker of this pool", share.at.display());
+        let problem = format!("{} has no marker for this pool", share.at.display());
         wait_listed(&site, "share", &format!("h1: {problem}"))?;
         let events = site.ok(&["event", "list"])?;
         let is_it = |line: &&str| line.contains("PoolLost") && line.contains("host/h1");
@@ -196,7 +196,7 @@ mod long {
         share.remount("ro")?;
         create_vm(&site, "late", "pool=share,size=8")?;
         let message = site.wait_vm("late", "Failed")?;
-        let says = "storage pool share on host h1: disk vda could not be made: Read-only file system";
+        let says = "storage pool share on host h1: disk vda could not be created: Read-only file system";
         ensure!(message.contains(says), "{message}");
         ensure!(is_empty(&share.files.join("volumes"))?, "something is left of the disk");
         share.remount("rw")?;

@@ -76,7 +76,7 @@ fn a_pool_has_so_much_room() -> anyhow::Result<()> {
     disk.fill(0)?;
     wait_room(&site, "the pool is full", |room| room["free_mib"] == 0)?;
     let told = site.ok(&["doctor"])?;
-    ensure!(told.contains("pool share: is nearly full since"), "{told}");
+    ensure!(told.contains("pool share: has been nearly full since"), "{told}");
     site.ok(&words(&create("late", 8, &["--start"])))?;
     eventually("it waits for space", LIMIT, || {
         let vm = site.json(&["vm", "show", "late"]).map_err(|e| e.to_string())?;

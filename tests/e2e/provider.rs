@@ -124,7 +124,7 @@ async fn tokens_log_in_once(site: &Site, issuer: &Issuer, print: &str) -> anyhow
     let seen = issuer.id_token(&nonce)?;
     for secret in ["", "guess"] {
         let refused = log_in(&seen, &nonce, secret).await.err().context("it was taken")?;
-        ensure!(refused.message().contains("nonce is not that of this login"), "{refused}");
+        ensure!(refused.message().contains("nonce is not the one for this login"), "{refused}");
     }
     log_in(&seen, &nonce, "secret").await?;
     let old = issuer.id_token("as-release-0.2-has-it")?;

@@ -55,7 +55,7 @@ fn a_waiting_vm_is_neither_fine_nor_backed_up() -> anyhow::Result<()> {
     fleet.ok(&["vm", "create", "waits", "--driver", "test", "--nic", "network=nowhere", "--start"])?;
     eventually("the doctor names the VM", LIMIT, || {
         let found = fleet.run(&["doctor"]).map_err(|e| e.to_string())?.stdout;
-        let names = |line: &str| line.starts_with("warning") && line.contains("vm waits: should run");
+        let names = |line: &str| line.starts_with("warning") && line.contains("vm waits: should be running");
         if found.lines().any(names) && found.contains("dunlin explain vm waits") {
             Ok(())
         } else {

@@ -117,13 +117,15 @@ fn the_old_are_kept_out(all: &mut Controllers, member: u64) -> anyhow::Result<()
     let words = ["controller", "add", "4", &api, &raft];
     all.refused(
         &words,
-        &["controller 4 has release", "supports feature levels up to 1, but the cluster uses level 2"],
+        &["controller 4 runs release", "supports feature levels up to 1, but the cluster uses level 2"],
     )?;
     all.kill(4)?;
     let addresses = all.member(member);
     all.kill(member)?;
     all.start(member, &[addresses], false)?;
     let outdated = all.running.remove(&member).expect("it was started");
-    outdated
-        .ends_saying(&["the cluster uses feature level 2", "supports levels up to 1: install the release"])
+    outdated.ends_saying(&[
+        "the cluster uses feature level 2",
+        "supports levels up to 1: install the same release",
+    ])
 }

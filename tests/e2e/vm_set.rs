@@ -52,7 +52,7 @@ fn a_reboot_applies_what_waits_for_it() -> anyhow::Result<()> {
 
     let set = fleet.run(&["vm", "set", "web", "--cpus", "2"])?;
     ensure!(
-        set.stderr.contains("needs a restart for the change of cpus: run `dunlin vm reboot web`"),
+        set.stderr.contains("needs a restart to apply changes to cpus: run `dunlin vm reboot web`"),
         "{}",
         set.stderr
     );

@@ -90,7 +90,7 @@ fn three_hosts_are_maintained_under_guests_that_keep_writing() -> anyhow::Result
     );
     await_runs(fleet, &[&HOSTS[..], &HOSTS[..1]].concat())?;
     let doctor = fleet.run(&["doctor"])?.stdout;
-    ensure!(doctor.contains("is cordoned since its maintenance has failed"), "{doctor}");
+    ensure!(doctor.contains("is still cordoned because its maintenance failed"), "{doctor}");
 
     site.await_event("ControllerDown")?;
     fleet.up()?;

@@ -154,14 +154,14 @@ mod long {
             ),
             ("sed -i '2a ddb.iofilters = \"vmwarevmcrypt\"' base.vmdk", "is encrypted"),
             ("sed -i 's/^CID=.*/CID=5/' base.vmdk", "has changed since"),
-            ("truncate -s -1M base-flat.vmdk", "cut off"),
-            ("truncate -s -1k one.vmdk", "cut off"),
-            ("truncate -s -1k Büro-s001.vmdk", "cut off"),
-            ("truncate -s -512 esx-delta.vmdk", "cut off"),
-            (r"printf 'memory: 64\nsata0: a:1/base-flat.vmdk,format=raw,size=9M' >web.vmx", "cut off"),
-            ("rm one.vmdk; sed -i 's,one.vmdk,../&,' Büro.vmdk", "which is not with it"),
-            ("rm base-flat.vmdk; sed -i 's,base-flat,../&,' base.vmdk", "no readable file"),
-            ("sed -i s/one.vmdk/esx.vmdk/ Büro.vmdk", "which is not with it"),
+            ("truncate -s -1M base-flat.vmdk", "truncated"),
+            ("truncate -s -1k one.vmdk", "truncated"),
+            ("truncate -s -1k Büro-s001.vmdk", "truncated"),
+            ("truncate -s -512 esx-delta.vmdk", "truncated"),
+            (r"printf 'memory: 64\nsata0: a:1/base-flat.vmdk,format=raw,size=9M' >web.vmx", "truncated"),
+            ("rm one.vmdk; sed -i 's,one.vmdk,../&,' Büro.vmdk", "which was not found next to it"),
+            ("rm base-flat.vmdk; sed -i 's,base-flat,../&,' base.vmdk", "not a readable file"),
+            ("sed -i s/one.vmdk/esx.vmdk/ Büro.vmdk", "which was not found next to it"),
         ] {
             let refused = format!(
                 "status=0; dunlin vm import web.vmx 2>log || status=$?; cat log; test $status = 2; grep '{cause}' log"
