@@ -14,26 +14,31 @@ pub(super) const CHECKS: &[Check] = &[
     check!(
         tells_of_itself,
         "ping_guest guest_facts",
-        "the agent in a guest answers, and says who the guest is",
+        "the guest agent responds and identifies the guest",
         &[DriverPower::GuestAgent]
     ),
-    check!(has_no_agent, "ping_guest", "a guest without a channel is refused", &[DriverPower::GuestAgent]),
+    check!(
+        has_no_agent,
+        "ping_guest",
+        "a guest without an agent channel is refused",
+        &[DriverPower::GuestAgent]
+    ),
     check!(
         stands_still,
         "freeze thaw",
-        "file systems stand still until thawed, or until the driver is gone",
+        "file systems stay frozen until thawed or the driver exits",
         &[DriverPower::GuestAgent]
     ),
     check!(
         runs_programs,
         "run_in_guest",
-        "a program's status and words come back",
+        "a program's exit status and output are returned",
         &[DriverPower::GuestAgent]
     ),
     check!(
         is_seen,
         "screenshot",
-        "its display is seen as a PNG image; a guest without one is refused",
+        "a screenshot is a PNG, and is refused without a display",
         &[DriverPower::Screenshot]
     ),
 ];

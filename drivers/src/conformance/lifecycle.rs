@@ -16,48 +16,43 @@ use crate::hypervisor::{
 };
 
 pub(super) const CHECKS: &[Check] = &[
-    check!(probes, "probe", "it has seen a vCPU run", &[]),
-    check!(starts_once, "start list", "a repeated start is done, an older incarnation refused", &[]),
-    check!(starts_paused, "start resume", "started paused it has never run, resumed it has", &[]),
-    check!(ends_once, "destroy forget", "destroy and forget may be repeated", &[]),
-    check!(unknown, "all", "a guest that is not there is NotFound, and destroyed already", &[]),
-    check!(pauses, "pause resume", "pause and resume are told and may be repeated", &[DriverPower::Pause]),
-    check!(powers_off, "-", "a guest that switches itself off is told as such", &[]),
-    check!(dies, "-", "a process that dies is told as such", &[]),
-    check!(shuts_down, "shutdown", "the power button ends it as by itself", &[DriverPower::Shutdown]),
+    check!(probes, "probe", "the probe has run a vCPU", &[]),
+    check!(starts_once, "start list", "start is idempotent and refuses an older incarnation", &[]),
+    check!(starts_paused, "start resume", "a guest started paused does not run until resumed", &[]),
+    check!(ends_once, "destroy forget", "destroy and forget are idempotent", &[]),
+    check!(unknown, "all", "a missing guest is NotFound, but destroying it succeeds", &[]),
+    check!(pauses, "pause resume", "pause and resume are reported and idempotent", &[DriverPower::Pause]),
+    check!(powers_off, "-", "a guest's own power-off is reported", &[]),
+    check!(dies, "-", "a dead process is reported", &[]),
+    check!(shuts_down, "shutdown", "the power button causes a guest shutdown", &[DriverPower::Shutdown]),
     check!(
         reboots,
         "reboot_on_shutdown",
-        "power-off starts it again, under its incarnation",
+        "a power-off restarts the guest with the same incarnation",
         &[DriverPower::Shutdown]
     ),
-    check!(resets, "reset", "reset restarts it, under its incarnation", &[DriverPower::Reset]),
-    check!(is_adopted, "list", "a new driver finds guests as they are and commands them", &[]),
-    check!(end_is_adopted, "list forget", "a new driver still knows how a guest ended", &[]),
-    check!(saves, "save start", "save ends it, restore brings it back", &[DriverPower::Save]),
-    check!(save_fails, "save", "a save that fails leaves it running and no file", &[DriverPower::Save]),
-    check!(start_fails, "start", "a start that fails leaves nothing", &[DriverPower::Save]),
+    check!(resets, "reset", "a reset keeps the incarnation", &[DriverPower::Reset]),
+    check!(is_adopted, "list", "a restarted driver finds and controls its guests", &[]),
+    check!(end_is_adopted, "list forget", "a restarted driver still knows how a guest ended", &[]),
+    check!(saves, "save start", "save stops the guest and restore resumes it", &[DriverPower::Save]),
     check!(
-        is_refitted,
-        "plug unplug",
-        "a running guest is given a NIC and lets go of it, each once",
-        &[DriverPower::HotPlug]
+        save_fails,
+        "save",
+        "a failed save keeps the guest running and leaves no file",
+        &[DriverPower::Save]
     ),
+    check!(start_fails, "start", "a failed start leaves nothing behind", &[DriverPower::Save]),
+    check!(is_refitted, "plug unplug", "NIC hot-plug and unplug are idempotent", &[DriverPower::HotPlug]),
     check!(
         grows_disks,
         "adjust",
-        "a disk grows while it runs, once, and does not shrink",
+        "a disk grows live, idempotently, and never shrinks",
         &[DriverPower::GrowDisk]
     ),
-    check!(
-        limits_disks,
-        "adjust",
-        "what a disk may do is bounded while it runs, and not again",
-        &[DriverPower::LimitDisk]
-    ),
-    check!(console_answers, "console", "its console can be connected", &[DriverPower::Console]),
-    check!(is_sampled, "sample", "a guest with a process is measured", &[]),
-    check!(lacks, "all", "verbs of a lacking power are Unsupported", &[]),
+    check!(limits_disks, "adjust", "disk I/O limits can be set and lifted live", &[DriverPower::LimitDisk]),
+    check!(console_answers, "console", "the console accepts connections", &[DriverPower::Console]),
+    check!(is_sampled, "sample", "a live guest's load is sampled", &[]),
+    check!(lacks, "all", "verbs that the driver lacks return Unsupported", &[]),
 ];
 
 fn ended(guest: &Guest, cause: EndCause) -> bool {

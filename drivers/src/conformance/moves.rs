@@ -17,52 +17,57 @@ pub(super) const CHECKS: &[Check] = &[
     check!(
         moves,
         "migrate_out migrate_switch resume",
-        "a guest moves; the source stops first, for good",
+        "the source stops permanently before the destination runs",
         MOVES
     ),
-    check!(waits, "start(Incoming)", "a destination waits, and cannot be made to run", MOVES),
+    check!(waits, "start(Incoming)", "a waiting destination cannot be resumed", MOVES),
     check!(
         cancelled_early,
         "migrate_cancel",
-        "cancelled while it copies, it runs on and can be sent again",
+        "after a cancelled copy the guest keeps running and can migrate again",
         MOVES
     ),
-    check!(cancelled_late, "migrate_cancel", "cancelled at the switch-over, it runs on", MOVES),
+    check!(cancelled_late, "migrate_cancel", "after a cancelled switch-over the guest keeps running", MOVES),
     check!(paused, "pause migrate_out migrate_cancel", "a paused guest stays paused", MOVES_PAUSED),
-    check!(destination_dies, "migrate_out", "the destination dies while it copies: it runs on", MOVES),
+    check!(destination_dies, "migrate_out", "the guest survives losing the destination mid-copy", MOVES),
     check!(
         wrong_certificate,
         "migrate_out",
-        "who has the certificate of another migration is not let in, and his guest runs on",
+        "another migration's certificate is rejected, and the guest keeps running",
         MOVES_OVER_TLS
     ),
-    check!(back_at_switchover, "adopt_incarnation resume", "handed back at the switch-over", MOVES),
+    check!(back_at_switchover, "adopt_incarnation resume", "hand-back works at the switch-over", MOVES),
     check!(
         back_after_switch,
         "migrate_switch resume",
-        "destination gone when told to switch: handed back",
+        "hand-back works if the destination dies before the switch",
         MOVES
     ),
     check!(
         back_after_arrival,
         "adopt_incarnation resume",
-        "destination gone after all arrived: handed back",
+        "hand-back works if the destination dies after the transfer",
         MOVES
     ),
     check!(
         paused_on_arrival,
         "pause resume",
-        "a received guest can stand still before it ever runs",
+        "a received guest can be paused before it first runs",
         MOVES_PAUSED
     ),
     check!(
         paused_when_handed_back,
         "adopt_incarnation pause resume",
-        "handed back, it can stand still",
+        "a guest can be paused after a hand-back",
         MOVES_PAUSED
     ),
-    check!(ever_ran, "resume list", "that a received guest ran outlives agent and process", MOVES),
-    check!(sent_is_adopted, "list resume", "a new driver of the source does not run what was sent", MOVES),
+    check!(ever_ran, "resume list", "the record that a received guest ran survives agent and process", MOVES),
+    check!(
+        sent_is_adopted,
+        "list resume",
+        "a restarted source driver does not resume a migrated guest",
+        MOVES
+    ),
 ];
 
 fn copying(guest: &Guest) -> bool {

@@ -100,7 +100,7 @@ fn read(table: &str) -> Matrix {
 fn write(matrix: &Matrix) -> String {
     let line = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
     let columns = || matrix.columns.iter().map(String::as_str);
-    let mut text = line(["verbs", "what is held"].into_iter().chain(columns()).collect());
+    let mut text = line(["verbs", "property"].into_iter().chain(columns()).collect());
     text.push_str(&line(vec!["---"; matrix.columns.len() + 2]));
     for ((verbs, property), cells) in &matrix.rows {
         let of = |column| cells.get(column).map_or("not run", String::as_str);

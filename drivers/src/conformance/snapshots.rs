@@ -13,22 +13,27 @@ pub(super) const CHECKS: &[Check] = &[
     check!(
         keeps,
         "take_snapshot drop_snapshot",
-        "a running guest goes on, whether a snapshot of it is taken or dropped, once or twice",
+        "taking and dropping snapshots is idempotent and keeps the guest running",
         &[DriverPower::Snapshot]
     ),
     check!(
         reverts,
         "take_snapshot revert start",
-        "to go back ends it; it boots, or goes on from the memory that was kept",
+        "a revert stops the guest, which then boots or resumes from saved memory",
         &[DriverPower::Snapshot, DriverPower::Save]
     ),
     check!(
         keeps_what_is_off,
         "take_snapshot revert",
-        "of a guest without a process disks are kept and put back, and no memory",
+        "a stopped guest's snapshot restores disks but no memory",
         &[DriverPower::Snapshot]
     ),
-    check!(knows_no_other, "revert", "what has no such snapshot goes on as it was", &[DriverPower::Snapshot]),
+    check!(
+        knows_no_other,
+        "revert",
+        "reverting to an unknown snapshot changes nothing",
+        &[DriverPower::Snapshot]
+    ),
 ];
 
 /// A snapshot of all disks that can have one.
