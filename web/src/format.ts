@@ -78,3 +78,16 @@ export function datedName(name: string): string {
   const digits = new Date().toISOString().replace(/\D/g, "");
   return `${name.slice(0, 46)}-${digits.slice(0, 8)}-${digits.slice(8, 14)}`;
 }
+
+/** Such as `2027-01-31 14:05:09`, in the browser's time zone. */
+export function dateTime(time: string): string {
+  const date = new Date(time);
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");
+}
+
+/** An identifier of the API as words: `VmStartRefused` is "VM start refused". */
+export const words = (identifier: string): string =>
+  identifier
+    .replace(/\B(?=[A-Z])|[-_]/g, " ")
+    .toLowerCase()
+    .replace(/\b(api|bmc|cpu|numa|vm)(?=s?\b)/g, (acronym) => acronym.toUpperCase());

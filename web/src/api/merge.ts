@@ -33,6 +33,7 @@ const GROUPINGS = [
   /^metadata\.labels$/,
   /^spec\.(balance|grants|isolation|placement|power_saving|quota|schedules)$/,
   /^spec\.(backups|schedules\..+)\.keep$/,
+  /^spec\.(quota\.pools_mib|resources|taints|weights)$/,
 ];
 
 /** Lists of devices, and the field that identifies an item. */
@@ -43,7 +44,7 @@ const KEYS = new Map([
 ]);
 
 /** Lists whose items are added and removed independently. Any other list is one value. */
-const SETS = /\.(after|groups|open_to_guests|publish|rules)$/;
+const SETS = /\.(after|groups|open_to_guests|publish|reasons|rules|users)$/;
 
 type Fields = Record<string, unknown>;
 

@@ -12,7 +12,7 @@ import { Menu, type Actions } from "./Menu";
 import { Empty, Loaded } from "./states";
 import { Table, type Column, type Columns, type Selection } from "./Table";
 
-const PAGE_SIZE = 100;
+export const PAGE_SIZE = 100;
 /** Keys that follow each other this fast make one search. */
 const TYPING_MS = 20;
 /** With the name that a list may add, this is within the API's limit for a search. */
@@ -27,11 +27,13 @@ export interface Listing<K extends Kind> {
   isNarrowed: boolean;
 }
 
+/** The number of rows before the page that the URL names. */
+export const useOffset = (): number => Math.max(0, Math.trunc(Number(useParam("page")[0]) || 1) - 1) * PAGE_SIZE;
+
 /** Reads the page that the URL names. */
 export function useListing<K extends Kind>(kind: K, fixed: ListQuery = {}): Listing<K> {
   const search = useSettled(useParam("search")[0], TYPING_MS);
-  const [[phase], [sort], [page]] = [useParam("phase"), useParam("sort", fixed.sort ?? "name"), useParam("page", "1")];
-  const offset = Math.max(0, Math.trunc(Number(page) || 1) - 1) * PAGE_SIZE;
+  const [[phase], [sort], offset] = [useParam("phase"), useParam("sort", fixed.sort ?? "name"), useOffset()];
   const request = {
     ...fixed,
     search: `${fixed.search ?? ""} ${search}`.trim(),
@@ -63,7 +65,7 @@ export function ObjectList<K extends Kind>({
   tools,
   selection,
 }: Props<K>): ReactNode {
-  const [search, setSearch] = useParam("search");
+  const [search] = useParam("search");
   const order = { value: request.sort ?? "", onChange: useParam("sort")[1] };
   const isFiltered = !!search || isNarrowed;
   if (query.data?.total === 0 && !isFiltered && !query.isPlaceholderData) return <div className="panel">{empty}</div>;
@@ -71,17 +73,7 @@ export function ObjectList<K extends Kind>({
   return (
     <div className="panel">
       <div className="toolbar">
-        <label className="search">
-          <Search />
-          <input
-            type="search"
-            aria-label={`Search ${noun}`}
-            placeholder={`Search ${noun}`}
-            maxLength={SEARCH_LENGTH_MAX}
-            value={search}
-            onChange={({ target }) => setSearch(target.value)}
-          />
-        </label>
+        <SearchBox label={`Search ${noun}`} />
         <PhaseFilter counts={query.data?.phases ?? {}} />
         <div className="actions">{tools}</div>
       </div>
@@ -108,6 +100,24 @@ export function ObjectList<K extends Kind>({
   );
 }
 
+/** Its text is a parameter of the URL. */
+export function SearchBox({ label, param = "search" }: { label: string; param?: string }): ReactNode {
+  const [text, setText] = useParam(param);
+  return (
+    <label className="search">
+      <Search />
+      <input
+        type="search"
+        aria-label={label}
+        placeholder={label}
+        maxLength={SEARCH_LENGTH_MAX}
+        value={text}
+        onChange={({ target }) => setText(target.value)}
+      />
+    </label>
+  );
+}
+
 function PhaseFilter({ counts }: { counts: Record<string, number> }): ReactNode {
   const [phase, setPhase] = useParam("phase");
   const phases = Object.entries({ ...(phase && { [phase]: 0 }), ...counts }).filter(
@@ -130,7 +140,7 @@ function PhaseFilter({ counts }: { counts: Record<string, number> }): ReactNode 
   );
 }
 
-function Pager({ offset, total }: { offset: number; total: number }): ReactNode {
+export function Pager({ offset, total }: { offset: number; total: number }): ReactNode {
   const [, setPage] = useParam("page", "1");
   const [page, last] = [offset / PAGE_SIZE + 1, Math.max(1, Math.ceil(total / PAGE_SIZE))];
   if (page === 1 && last === 1) return null;

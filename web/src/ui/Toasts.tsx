@@ -36,10 +36,10 @@ api.use({
 });
 
 /** Reports the outcome of a write that has no form. */
-export function perform(write: Promise<unknown>, done: string): void {
+export function perform<T>(write: Promise<T>, done: string | ((result: T) => string)): void {
   write
     .then(
-      () => notify(done),
+      (result) => notify(typeof done === "string" ? done : done(result)),
       (error: unknown) => notify(messageOf(error), true),
     )
     .finally(refreshAll);

@@ -4,6 +4,7 @@ import { Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
 import { remove } from "../api/objects";
 import type { AnyObject } from "../api/types";
+import { words } from "../format";
 import { openDialog } from "./Dialog";
 import { FormDialog } from "./Form";
 import type { Action } from "./Menu";
@@ -29,7 +30,7 @@ export function deletion(
   consequence: ReactNode,
   query?: Parameters<typeof remove>[2],
 ): Action {
-  const noun = kind === "ApiToken" ? "token" : kind === "Vm" ? "VM" : kind.replace(/\B[A-Z]/, " $&").toLowerCase();
+  const noun = words(kind);
   const question = { title: `Delete ${noun} ${name}?`, submit: "Delete", consequence, done: `Deleted ${noun} ${name}` };
   return {
     label: "Delete",

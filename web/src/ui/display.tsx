@@ -14,7 +14,7 @@ import {
 import type { ReactNode } from "react";
 import { Link } from "wouter";
 import type { Kind } from "../api/types";
-import { percent, relativeTime } from "../format";
+import { dateTime, percent, relativeTime } from "../format";
 import { Store, useStore } from "../store";
 import { pathOf } from "../url";
 
@@ -25,11 +25,11 @@ const [WARNING_PERCENT, BAD_PERCENT] = [80, 95];
 
 const LOOKS: [LucideIcon, string, string[]][] = [
   [CirclePlay, "good", ["Running"]],
-  [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine"]],
-  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby"]],
+  [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine", "Protected"]],
+  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby", "HA off"]],
   [CirclePause, "muted", ["Paused", "Saved", "Cordoned", "Maintenance"]],
   [CircleDashed, "warning", ["Pending", "Queued"]],
-  [TriangleAlert, "warning", ["Warning", "Aborted", "Nearly full"]],
+  [TriangleAlert, "warning", ["Warning", "Aborted", "Nearly full", "Suspended", "Unprotected"]],
   [CircleX, "bad", ["Failed", "Down", "Damaged", "Error", "Refused"]],
 ];
 
@@ -52,13 +52,23 @@ export const None = (): ReactNode => <span className="none">–</span>;
 export function Time({ at }: { at?: string | null }): ReactNode {
   useStore(clock);
   return at ? (
-    <time dateTime={at} title={new Date(at).toLocaleString()}>
+    <time dateTime={at} title={dateTime(at)}>
       {relativeTime(at, Date.now())}
     </time>
   ) : (
     <None />
   );
 }
+
+/** For logs and schedules, where the exact time matters. */
+export const DateTime = ({ at }: { at?: string | null }): ReactNode =>
+  at ? (
+    <time dateTime={at} title={at}>
+      {dateTime(at)}
+    </time>
+  ) : (
+    <None />
+  );
 
 export function ObjectLink({ kind, name }: { kind: Kind; name?: string | null }): ReactNode {
   if (!name) return <None />;

@@ -32,9 +32,9 @@ export const namesText = (names: string[] = []): string => names.map((name) => q
 
 export const parseNames = (text: string): string[] => split(text, ",").filter(Boolean).map(unquote);
 
-export const labelsText = (labels: Record<string, string> = {}): string =>
+export const labelsText = (labels: Record<string, string | number> = {}): string =>
   Object.entries(labels)
-    .map((pair) => pair.map((word) => quote(word, /[,;=]/)).join("="))
+    .map((pair) => pair.map((word) => quote(String(word), /[,;=]/)).join("="))
     .join(", ");
 
 export function parseLabels(text: string): Record<string, string> {

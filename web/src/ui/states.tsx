@@ -58,7 +58,7 @@ export function Failed({ error, retry }: { error: unknown; retry: () => void }):
     );
   if (hasCode(error, "forbidden"))
     return (
-      <Empty icon={Lock} title="You may not see this">
+      <Empty icon={Lock} title="You do not have permission to see this">
         {message}
       </Empty>
     );

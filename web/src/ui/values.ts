@@ -81,6 +81,15 @@ export class Values {
     return this.parsed(name, parseLabels);
   }
 
+  /** Pairs such as `device/gpu=2`. */
+  amounts(name: string): Record<string, number> {
+    const pairs = Object.entries(this.labels(name)).map(([key, amount]) => {
+      if (!/^\d+$/.test(amount)) throw new InputError(name, `enter a whole number for ${key}`);
+      return [key, Number(amount)] as const;
+    });
+    return Object.fromEntries(pairs);
+  }
+
   /** Unlike the items of a `list`, these may contain spaces, and commas in quotes. */
   names(name: string): string[] {
     return this.parsed(name, parseNames);
