@@ -28,7 +28,7 @@ export default function Overview(): ReactNode {
   if (!seesVms)
     return (
       <Page title="Overview">
-        <p className="muted">You may not see any VMs yet. An admin can give you a role.</p>
+        <p className="muted">You do not have access to any VMs yet. Ask an admin for a role.</p>
       </Page>
     );
   return (

@@ -2,11 +2,12 @@ import { Activity } from "lucide-react";
 import type { ReactNode } from "react";
 import { currentProject } from "../../api/account";
 import { useStore } from "../../store";
-import { ObjectLink, Status, Time } from "../../ui/display";
+import { DateTime, Status } from "../../ui/display";
 import { ObjectList, useListing } from "../../ui/ObjectList";
 import { Segments } from "../../ui/Page";
 import { Empty } from "../../ui/states";
 import { useParam } from "../../url";
+import { EventSentence } from "./EventSentence";
 
 /** `about` is the uid of an object. */
 export function Events({ about }: { about?: string }): ReactNode {
@@ -31,18 +32,28 @@ export function Events({ about }: { about?: string }): ReactNode {
       {...{ listing, tools }}
       empty={<Empty icon={Activity} title={level ? "No warnings" : "No recent events"} action={level && tools} />}
       columns={[
+        { title: "Time", sort: "name", cell: ({ metadata }) => <DateTime at={metadata.created} /> },
         {
           title: "Event",
+          look: "text",
           cell: ({ spec }) => (
             <span className="verdict">
-              <b>{spec.reason}</b>
               {spec.level === "warning" && <Status state="Warning" isIconOnly />}
+              <span>
+                <EventSentence event={spec} />
+              </span>
             </span>
           ),
         },
-        !about && { title: "Object", cell: ({ spec }) => <ObjectLink kind={spec.about.kind} name={spec.about.name} /> },
-        { title: "Time", sort: "name", cell: ({ metadata }) => <Time at={metadata.created} /> },
-        { title: "Message", look: "text", cell: ({ spec }) => spec.message },
+        {
+          title: "Type",
+          look: "minor",
+          cell: ({ spec }) => (
+            <span className="muted" title={spec.message}>
+              {spec.reason}
+            </span>
+          ),
+        },
       ]}
     />
   );

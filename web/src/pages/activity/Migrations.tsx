@@ -8,7 +8,7 @@ import type { Schema } from "../../api/types";
 import { bytes, duration } from "../../format";
 import { useStore } from "../../store";
 import { Button } from "../../ui/Button";
-import { None, ObjectLink, Status, Time, Usage } from "../../ui/display";
+import { DateTime, None, ObjectLink, Status, Usage } from "../../ui/display";
 import { ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import { perform } from "../../ui/Toasts";
@@ -101,7 +101,7 @@ export function Migrations(): ReactNode {
         { title: "Route", cell: routeOf },
         { title: "State", sort: "phase", cell: progress },
         { title: "Cause", look: "minor", cell: ({ spec }) => spec.cause },
-        { title: "Started", sort: "created", cell: ({ metadata }) => <Time at={metadata.created} /> },
+        { title: "Started", sort: "created", cell: ({ metadata }) => <DateTime at={metadata.created} /> },
         { title: "Result", look: "text", cell: resultOf },
         { title: "Actions", look: "end", cell: (migration) => <Cancel migration={migration} /> },
       ]}

@@ -4,13 +4,14 @@ import { ANYWHERE, currentProject, useCan } from "../../api/account";
 import { api, result } from "../../api/client";
 import { named, useList } from "../../api/objects";
 import type { AnyObject, Schema } from "../../api/types";
-import { capitalized } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { useStore } from "../../store";
 import { Button } from "../../ui/Button";
-import { None, ObjectLink, Status, Time, Usage } from "../../ui/display";
+import { DateTime, None, ObjectLink, Status, Usage } from "../../ui/display";
 import { ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty, Notice } from "../../ui/states";
 import { perform } from "../../ui/Toasts";
+import { taskTitle } from "./taskText";
 
 /** How long the page of an object shows that its last task has failed. */
 const FAILURE_SHOWN_MS = 600_000;
@@ -21,8 +22,7 @@ type Task = Schema["Task"];
 
 const isActive = ({ status }: Task): boolean => ["Queued", "Running"].includes(status.phase);
 
-const titleOf = ({ spec: { act } }: Task): string =>
-  capitalized((typeof act === "string" ? act : Object.keys(act).join()).replaceAll("_", " "));
+const titleOf = ({ spec }: Task): string => taskTitle(spec.act);
 
 /** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
 function Cancel({ task }: { task: Task }): ReactNode {
@@ -48,7 +48,7 @@ function Pause({ task }: { task: Task }): ReactNode {
   const [can, { maintenance, cancel }] = [useCan(), task.status];
   if (!maintenance || cancel || !isActive(task) || !can("operate", "Host")) return null;
   const [path, label, done] = maintenance.paused
-    ? (["/v1/tasks/{name}/resume", "Resume", "The maintenance goes on"] as const)
+    ? (["/v1/tasks/{name}/resume", "Resume", "Resumed the maintenance"] as const)
     : (["/v1/tasks/{name}/pause", "Pause", "The maintenance pauses after this wave"] as const);
   return <Button onClick={() => perform(result(api.POST(path, named(task.metadata.uid))), done)}>{label}</Button>;
 }
@@ -88,7 +88,7 @@ function Notices({ tasks, nowMs }: { tasks: Task[]; nowMs: number }): ReactNode 
     <>
       {hasFailed && (
         <Notice tone="bad">
-          <b>{titleOf(last)} failed.</b> {capitalized(last.status.message ?? "")}
+          <b>{titleOf(last)} failed.</b> <Prose text={last.status.message ?? ""} about={last.spec} />
         </Notice>
       )}
       {tasks.filter(isActive).map((task) => (
@@ -111,7 +111,7 @@ export function Tasks(): ReactNode {
       listing={useListing("Task", { project: useStore(currentProject), sort: "-created" })}
       empty={
         <Empty icon={ListChecks} title="No tasks">
-          Drains, clones, backups and whatever else takes time appear here.
+          Drains, clones, backups and other long-running operations appear here.
         </Empty>
       }
       columns={[
@@ -127,8 +127,12 @@ export function Tasks(): ReactNode {
               <Status state={status.phase} />
             ),
         },
-        { title: "Started", sort: "created", cell: ({ metadata }) => <Time at={metadata.created} /> },
-        { title: "Message", look: "text", cell: ({ status }) => status.message || <None /> },
+        { title: "Started", sort: "created", cell: ({ metadata }) => <DateTime at={metadata.created} /> },
+        {
+          title: "Message",
+          look: "text",
+          cell: ({ spec, status }) => (status.message ? <Prose text={status.message} about={spec} /> : <None />),
+        },
         { title: "Actions", look: "end", cell: (task) => <Cancel task={task} /> },
       ]}
     />

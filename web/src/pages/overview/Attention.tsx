@@ -11,6 +11,7 @@ import { subjectOf } from "../../remedies/parse";
 import { Prose } from "../../remedies/Prose";
 import { Status } from "../../ui/display";
 import { Panel } from "../../ui/Page";
+import { merged } from "./findings";
 
 /** A diagnosis asks every controller, so it is polled slowly. */
 const DOCTOR_INTERVAL_MS = 60_000;
@@ -68,18 +69,6 @@ export function Findings({ findings }: { findings: Finding[] }): ReactNode {
         <Prose text={advice} about={subjectOf(about)} />
       </Problem>
     ));
-}
-
-/** One finding for all that have the same remedy, errors first. */
-function merged(findings: Finding[]): Finding[] {
-  const isLike = (a: Finding) => (b: Finding) => a.check === b.check && a.grade === b.grade && a.advice === b.advice;
-  const firsts = findings.filter((finding) => findings.find(isLike(finding)) === finding);
-  return firsts
-    .sort((a, b) => a.grade.localeCompare(b.grade))
-    .map((first) => {
-      const others = findings.filter(isLike(first)).length - 1;
-      return others > 0 ? { ...first, about: `${first.about} and ${count(others, "other")}` } : first;
-    });
 }
 
 export function Attention({ vms }: { vms: List<"Vm"> }): ReactNode {

@@ -83,19 +83,25 @@ export const QUOTAS = [
 ] as const;
 
 function QuotaMeters({ project: { spec, status } }: { project: Schema["Project"] }): ReactNode {
-  return QUOTAS.map(({ field, label, format }) => {
-    const [used, limit] = [status.used?.[field] ?? 0, spec.quota?.[field]];
-    return (
-      <Meter
-        key={field}
-        label={label}
-        figure={format(used)}
-        detail={typeof limit === "number" ? `of ${format(limit)}` : "no quota"}
-        value={used}
-        max={limit ?? 0}
-      />
-    );
-  });
+  const meters = [
+    ...QUOTAS.map(({ field, ...rest }) => ({ ...rest, used: status.used?.[field], limit: spec.quota?.[field] })),
+    ...Object.entries(spec.quota?.pools_mib ?? {}).map(([pool, limit]) => ({
+      label: `Storage in ${pool}`,
+      format: mib,
+      used: status.used?.pools_mib?.[pool],
+      limit,
+    })),
+  ];
+  return meters.map(({ label, format, used = 0, limit }) => (
+    <Meter
+      key={label}
+      label={label}
+      figure={format(used)}
+      detail={typeof limit === "number" ? `of ${format(limit)}` : "no quota"}
+      value={used}
+      max={limit ?? 0}
+    />
+  ));
 }
 
 export function Quotas({ project, phases }: { project: string; phases: Phases }): ReactNode {

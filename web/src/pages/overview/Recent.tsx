@@ -9,6 +9,8 @@ import { mib, number } from "../../format";
 import { ObjectLink, Status, Time, Usage } from "../../ui/display";
 import { Panel } from "../../ui/Page";
 import { Empty, Loaded, Skeleton } from "../../ui/states";
+import { EventSentence } from "../activity/EventSentence";
+import { plainText, sentenceOf } from "../activity/eventText";
 
 const ROWS = 8;
 
@@ -18,7 +20,7 @@ export function BusiestVms(): ReactNode {
   return (
     <Panel title="Busiest VMs" actions={<Link href="/vms">All VMs</Link>} isFlush>
       {!items && <Skeleton />}
-      {items?.length === 0 && <Empty icon={Gauge} title="No load was measured yet" />}
+      {items?.length === 0 && <Empty icon={Gauge} title="No load data yet" />}
       <ul className="rows">
         {items?.map(({ name, load }) => (
           <li key={name}>
@@ -43,17 +45,11 @@ export function RecentEvents({ project }: { project: string }): ReactNode {
             <Empty icon={Activity} title="No recent events" />
           ) : (
             <ul className="rows">
-              {items.map(({ metadata, spec: { about, level, message } }) => (
+              {items.map(({ metadata, spec }) => (
                 <li key={metadata.uid}>
-                  {level === "warning" && <Status state="Warning" isIconOnly />}
-                  <span className="grow" title={message}>
-                    {/* Events of tasks and migrations name their VM themselves. */}
-                    {!["Task", "Migration"].includes(about.kind) && (
-                      <b>
-                        <ObjectLink kind={about.kind} name={about.name} />:
-                      </b>
-                    )}{" "}
-                    {message}
+                  {spec.level === "warning" && <Status state="Warning" isIconOnly />}
+                  <span className="grow" title={plainText(sentenceOf(spec))}>
+                    <EventSentence event={spec} />
                   </span>
                   <span className="muted">
                     <Time at={metadata.created} />

@@ -1,0 +1,129 @@
+// Entries of the audit log as sentences.
+
+import type { Schema } from "../../api/types";
+import { capitalized, number, words } from "../../format";
+
+type Line = Schema["AuditLine"];
+
+/** By the act, or else the verb. The first word is a verb, `@` the object, and `#` the detail. */
+const PHRASES: Record<string, string> = {
+  adopt: "adopt @",
+  approve: "approve @",
+  audit: "read the audit log",
+  authenticate: "authenticate for @",
+  backup: "back up # as @",
+  cancel: "cancel @",
+  check: "check @",
+  "check-backups": "verify the backups in @",
+  clone: "clone @",
+  "confirm-off": "confirm that @ is off",
+  console: "open the console of @",
+  copy: "copy @ #",
+  cordon: "cordon @",
+  create: "create @",
+  "create-image": "create # from @",
+  "create-template": "create # from @",
+  "create-token": "create a join token",
+  delete: "delete @ #",
+  "discard-disk": "delete # of @",
+  dismiss: "dismiss @",
+  display: "open the display of @",
+  download: "download @",
+  drain: "drain @",
+  "drain-pool": "drain @ #",
+  exec: "execute a command in @",
+  fence: "fence @",
+  "import-image": "import @ #",
+  join: "join the cluster as @",
+  login: "log in",
+  logout: "log out",
+  maintain: "start maintenance of #",
+  migrate: "migrate @ #",
+  "move-disk": "move # for @",
+  pause: "pause @",
+  "power-off": "power off @",
+  "power-on": "power on @",
+  "power-shutdown": "shut down @",
+  "power-status": "test the BMC of @",
+  protect: "protect @ from deletion",
+  read: "read @",
+  reboot: "reboot @",
+  reclaim: "reclaim space in @",
+  recover: "recover VMs from @",
+  release: "release @",
+  remove: "remove @",
+  rename: "rename @ #",
+  reset: "reset @",
+  restore: "restore @ from #",
+  resume: "resume @",
+  revert: "revert @ to #",
+  revoke: "revoke the certificates of @",
+  rotate: "rotate the certificate authority",
+  save: "suspend @ to disk",
+  "set-password": "set the password of @",
+  shutdown: "shut down @",
+  snapshot: "take @ of #",
+  start: "start @",
+  uncordon: "uncordon @",
+  unprotect: "allow the deletion of @",
+  update: "change @",
+  upload: "upload @",
+};
+
+export const ACTS = Object.keys(PHRASES);
+
+const IRREGULAR: Record<string, string> = {
+  cancel: "cancelled",
+  log: "logged",
+  read: "read",
+  reset: "reset",
+  set: "set",
+  shut: "shut",
+  take: "took",
+};
+
+const pastOf = (verb: string): string => IRREGULAR[verb] ?? `${verb.replace(/y$/, "i").replace(/e$/, "")}ed`;
+
+/** A task has no address. It ends by deleting the images that it made, which leaves those that its result uses. */
+const isKeptImage = ({ from, kind, act, outcome }: Line): boolean =>
+  !from && kind === "Image" && act === "delete" && outcome === "in_use";
+
+export const isRefusal = (line: Line): boolean => !["ok", "begun"].includes(line.outcome) && !isKeptImage(line);
+
+function phraseOf(line: Line): string {
+  const { verb, act, kind = "", name = "", detail = "" } = line;
+  if (kind === "Cluster" && verb === "operate" && !act)
+    return name === "backup" ? "back up the cluster" : `start to ${name}`;
+  if (act === "create-token") return `create a ${name.replace(" of ", " for ")}`;
+  if (verb === "login" && name && isRefusal(line)) return `log in as ${name}`;
+  const key = ["login", "logout"].includes(verb) ? verb : (act || verb).replaceAll("_", "-");
+  const phrase = PHRASES[key] ?? `request “${words(key)}” for @`;
+  const object = kind === "Cluster" ? "the cluster" : `${words(kind)} ${name}`.trim();
+  const template = detail && !phrase.includes("#") ? `${phrase} (#)` : phrase;
+  return template.replace(/[@#]/g, (mark) => (mark === "@" ? object : detail.replace(/^(as )?vm /, "$1VM "))).trim();
+}
+
+export function actionText(line: Line): string {
+  if (line.outcome === "missing") return `${number(line.unwritten ?? 0)} entries could not be written to the log`;
+  if (isKeptImage(line)) return `Kept image ${line.name}, which is in use`;
+  const text = isRefusal(line) ? `Tried to ${phraseOf(line)}` : capitalized(phraseOf(line).replace(/^\w+/, pastOf));
+  return line.unwritten ? `${text}. Earlier refusals without an entry: ${number(line.unwritten)}` : text;
+}
+
+export const OUTCOMES: Record<string, string> = {
+  ok: "OK",
+  begun: "Started",
+  forbidden: "Permission denied",
+  unauthenticated: "Not authenticated",
+  too_many_attempts: "Too many attempts",
+  quota_exceeded: "Quota exceeded",
+  invalid_argument: "Invalid request",
+  not_found: "Not found",
+  already_exists: "Already exists",
+  in_use: "In use",
+  wrong_state: "Wrong state",
+  missing: "Not logged",
+};
+
+export const outcomeText = (line: Line): string =>
+  isKeptImage(line) ? "OK" : (OUTCOMES[line.outcome] ?? capitalized(words(line.outcome)));

@@ -1,0 +1,158 @@
+// Events as sentences. A stored message only adds to its reason, and cannot change, because programs read it.
+
+import type { Schema } from "../../api/types";
+import { bytes, capitalized, count, mib, words } from "../../format";
+import { taskTitle } from "./taskText";
+
+/** What happened to the object, where the message adds nothing for an admin. */
+const COMPLETE: Record<string, string> = {
+  BackupExpired: "expired under its retention rules",
+  BmcReady: "has a working BMC",
+  ClusterChanged: "was reconfigured",
+  HostCordoned: "was cordoned, and takes no new VMs",
+  HostJoined: "joined the cluster",
+  HostMaintained: "finished maintenance, and is healthy",
+  HostReadmitted: "rejoined with a new token",
+  HostRestarting: "is restarting for maintenance",
+  HostRevoked: "had its certificates revoked",
+  HostStandby: "was shut down to save power",
+  HostUncordoned: "was uncordoned, and takes new VMs again",
+  HostUp: "is up",
+  HostWell: "is healthy again",
+  ImageDeleted: "was deleted",
+  NotifierConfigured: "was configured",
+  SnapshotDeleted: "was deleted",
+  SnapshotDeleting: "is being deleted",
+  VmDeleted: "was deleted",
+  VmDeleting: "is being deleted",
+  VmPaused: "was paused",
+  VmPoweredOff: "was shut down from inside the guest",
+  VmReleased: "was released from the cluster",
+  VmReleasing: "is being released from the cluster",
+  VmResumed: "was resumed",
+  VmStarted: "started",
+  VolumeUploaded: "was uploaded",
+};
+
+/** The same where the message follows. */
+const INTRODUCTIONS: Record<string, string> = {
+  BackupDamaged: "is damaged:",
+  BackupFailed: "failed:",
+  BackupFound: "was added:",
+  BackupInterrupted: "was interrupted:",
+  BackupMade: "finished:",
+  BackupOverdue: "is missing a backup:",
+  BackupSelectsNothing: "has an idle schedule:",
+  BackupSkipped: "was not backed up:",
+  BmcUnusable: "has an unusable BMC:",
+  DiskDiscarded: "had a detached disk deleted:",
+  DiskSetAside: "left a disk behind:",
+  DisksForgotten: "lost its detached disks:",
+  HostChanged: "was reconfigured:",
+  HostDown: "is down:",
+  HostFenced: "was fenced:",
+  HostLeftOff: "was left powered off:",
+  HostRejoined: "is back:",
+  HostRemoved: "left the cluster:",
+  HostWoken: "was woken from standby:",
+  ImageImported: "was imported:",
+  LeaseDaemonLost: "lost its lease daemon:",
+  LeaseRevoked: "lost its lease:",
+  LevelRaised: "was upgraded:",
+  MaintenanceFailed: "failed maintenance:",
+  NotifierFailed: "cannot deliver:",
+  PoolHasRoom: "has free space again:",
+  PoolLost: "lost access to",
+  PoolNearlyFull: "is nearly full:",
+  PoolReady: "connected to",
+  SettingIgnored: "has a setting that is ignored:",
+  SnapshotFailed: "failed:",
+  SnapshotMemoryLost: "lost its memory state:",
+  SnapshotTaken: "was taken of",
+  VmAdopted: "was adopted:",
+  VmAdopting: "is being adopted:",
+  VmAdoptionRefused: "could not be adopted:",
+  VmChanged: "was reconfigured:",
+  VmCrashed: "crashed:",
+  VmCreated: "was created with",
+  VmFenced: "was fenced:",
+  VmHalted: "is halted:",
+  VmLeftOff: "was left powered off:",
+  VmLost: "was lost:",
+  VmNextSpecRefused: "could not apply its pending changes:",
+  VmOffForMaintenance: "was shut down:",
+  VmProtected: "is protected by HA:",
+  VmProtectionPaused: "is temporarily not protected by HA:",
+  VmProtectionResumed: "is protected by HA again:",
+  VmRecovered: "was restarted by HA:",
+  VmRenamed: "was renamed:",
+  VmRestored: "was restored",
+  VmReverted: "was reverted:",
+  VmSaved: "was suspended to disk:",
+  VmScheduled: "was placed",
+  VmStartRefused: "could not start:",
+  VmStopped: "stopped:",
+  VmUnprotected: "is not protected by HA:",
+  VmUnschedulable: "fits on no host:",
+  VmWaiting: "is waiting:",
+};
+
+/** Messages that name their subject themselves, and what comes before them. */
+const PREFIXES: Record<string, string> = {
+  AuthorityDropped: "Certificate ",
+  AuthorityRotated: "Certificate ",
+  ControllerDown: "",
+  ControllerRestarting: "",
+  ControllerUp: "",
+  DiskMoved: "",
+  IdentityJoined: "The identity ",
+  IdentityRevoked: "The identity ",
+  MigrationAborted: "A migration was aborted: ",
+  MigrationAborting: "Aborting the migration of ",
+  MigrationDone: "",
+  MigrationGone: "A migration ended: ",
+  MigrationHandedOver: "",
+  MigrationPlanned: "",
+  MigrationReserved: "",
+  MigrationRestarted: "",
+  MoveRecommended: "The balancer recommends migrating ",
+  VolumeRenamed: "",
+  VolumeUploadFailed: "",
+};
+
+const TASK_ENDS: Record<string, string> = {
+  TaskQueued: "was queued",
+  TaskSucceeded: "finished",
+  TaskFailed: "failed",
+  TaskCancelled: "was cancelled",
+};
+
+export const REASONS = Object.keys({ ...COMPLETE, ...INTRODUCTIONS, ...PREFIXES, ...TASK_ENDS }).sort();
+
+const readable = (message: string): string =>
+  message
+    .replace(/^(\d+) vCPUs?, (\d+) MiB/, (_, cpus, size) => `${count(Number(cpus), "vCPU")} and ${mib(Number(size))}`)
+    .replace(/\b(\d+) bytes\b/g, (_, size) => bytes(Number(size)))
+    .replace(/ as incarnation \d+| as it was(?=:)/, "")
+    .replace("is to leave host", "will migrate away from host")
+    .replace("makes ready for", "is preparing to receive")
+    .replace("its process was ended as asked", "it was forced off")
+    .replace("its machine is as its spec asks", "the changes are in effect");
+
+/** `text` continues after `subject`, which can be a link, or is the whole sentence. */
+export interface Sentence {
+  subject?: Schema["About"];
+  text: string;
+}
+
+export function sentenceOf({ about, reason, message }: Schema["EventSpec"]): Sentence {
+  const [detail, prefix, end] = [readable(message), PREFIXES[reason], TASK_ENDS[reason]];
+  const [, act, name, rest] = /^(\S+) of ([^\s:]+)(?:: (.*))?$/s.exec(detail) ?? [];
+  if (end && act) return { text: `${taskTitle(act)} of ${name} ${end}${rest ? `: ${rest}` : ""}` };
+  if (prefix !== undefined) return { text: capitalized(prefix + detail) };
+  const introduction = INTRODUCTIONS[reason] ?? `reports “${words(reason)}”:`;
+  return { subject: about, text: COMPLETE[reason] ?? `${introduction} ${detail}`.replace(/: $/, "") };
+}
+
+export const plainText = ({ subject, text }: Sentence): string =>
+  subject ? `${capitalized(words(subject.kind))} ${subject.name} ${text}` : text;

@@ -1,0 +1,35 @@
+// The names of tasks.
+
+import type { Schema } from "../../api/types";
+import { capitalized, words } from "../../format";
+
+const TITLES: Record<string, string> = {
+  "check backups": "Backup verification",
+  "confirm off": "Power-off confirmation",
+  "copy volume": "Copy",
+  "create image": "Image creation",
+  "create template": "Template creation",
+  "discard disk": "Disk deletion",
+  "drain pool": "Drain",
+  "drop snapshot": "Snapshot deletion",
+  fence: "Fencing",
+  "force confirm off": "Power-off confirmation",
+  "import image": "Image import",
+  maintain: "Maintenance",
+  "move disk": "Disk move",
+  "power fence": "Fencing",
+  "power off": "Power-off",
+  "power on": "Power-on",
+  "power shutdown": "Shutdown",
+  "power status": "BMC test",
+  reclaim: "Space reclamation",
+  recover: "Recovery",
+};
+
+/** Takes the act of a task, or its name in an event. */
+export function taskTitle(act: Schema["Act"] | string): string {
+  const name = words(
+    typeof act === "string" ? act : "power" in act ? `power ${act.power.action}` : Object.keys(act).join(),
+  );
+  return TITLES[name] ?? capitalized(name);
+}
