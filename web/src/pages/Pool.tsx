@@ -3,7 +3,9 @@ import { useCan } from "../api/account";
 import { useObject } from "../api/objects";
 import type { Pool } from "../api/types";
 import { count, mib, number } from "../format";
-import { Facts, Meter, ObjectLink, Status, Time } from "../ui/display";
+import { Prose } from "../remedies/Prose";
+import { ActionButton } from "../ui/actions";
+import { Facts, Meter, ObjectLink, Status } from "../ui/display";
 import { LoadGraphs } from "../ui/LoadGraphs";
 import { Menu } from "../ui/Menu";
 import { Page, Panel, Tabs } from "../ui/Page";
@@ -12,9 +14,10 @@ import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
-import { actionsOf, locationOf, stateOfPool } from "./storage/Pools";
+import { holdsSharedFiles, locationOf, stateOfPool, typeOfPool } from "./storage/pool";
+import { actionsOf, editAction } from "./storage/Pools";
 import { timesText } from "./storage/schedule";
-import { Schedules, takesBackups } from "./storage/Schedules";
+import { Schedules } from "./storage/Schedules";
 
 /** The other hosts with a problem are only counted. */
 const PROBLEMS_MAX = 5;
@@ -55,32 +58,28 @@ export default function PoolPage(): ReactNode {
 function Summary({ pool }: { pool: Pool }): ReactNode {
   const { room = {} } = pool.status;
   const [total_mib, used_mib, promised_mib] = [room.total_mib ?? 0, room.used_mib ?? 0, room.promised_mib ?? 0];
-  const [hosts, { description, verify }] = [Object.entries(pool.status.hosts ?? {}), pool.spec];
+  const hosts = Object.entries(pool.status.hosts ?? {});
   const troubled = hosts.filter(([, { problem }]) => problem);
-  const verification = verify && (
-    <>
-      {timesText(verify)}; next <Time at={pool.status.next_verification} />
-    </>
-  );
   return (
     <>
       {troubled.slice(0, PROBLEMS_MAX).map(([host, { problem }]) => (
         <Notice key={host} tone="warning">
-          <ObjectLink kind="Host" name={host} />: {problem}
+          <ObjectLink kind="Host" name={host} />:{" "}
+          <Prose text={problem ?? ""} about={{ kind: "Pool", name: pool.metadata.name }} />
         </Notice>
       ))}
       <TaskNotices about={pool} />
       <div className="meters tiles">
         <Meter label="Used" figure={mib(used_mib)} detail={`of ${mib(total_mib)}`} value={used_mib} max={total_mib} />
         <Meter
-          label="Promised"
+          label="Provisioned"
           figure={mib(promised_mib)}
           detail="if all disks were full"
           value={promised_mib}
           max={total_mib}
         />
         <Meter
-          label="Hosts that have it"
+          label="Connected hosts"
           figure={number(hosts.length - troubled.length)}
           detail={`of ${count(hosts.length, "host")}`}
           value={hosts.length - troubled.length}
@@ -88,11 +87,28 @@ function Summary({ pool }: { pool: Pool }): ReactNode {
           isProgress
         />
       </div>
-      {takesBackups(pool) && <Schedules pool={pool} />}
+      <Details pool={pool} />
+      {holdsSharedFiles(pool) && <Schedules pools={[pool]} />}
       <LoadGraphs of="pools" name={pool.metadata.name} />
-      <Panel title="Details">
-        <Facts facts={{ Location: locationOf(pool), Description: description, "Backups are verified": verification }} />
-      </Panel>
     </>
+  );
+}
+
+function Details({ pool }: { pool: Pool }): ReactNode {
+  const { description, trust_locks, overcommit_percent, alarm_percent, verify } = pool.spec;
+  const facts = {
+    Location: locationOf(pool),
+    Description: description,
+    "File locks":
+      typeOfPool(pool) === "directory" &&
+      (trust_locks ? "Trusted for high availability" : "Not trusted, so HA VMs need hosts with a BMC"),
+    "Provisioning limit": overcommit_percent && `${overcommit_percent}% of its size`,
+    "Warns at": alarm_percent && `${alarm_percent}% used`,
+    "Backup verification": verify && timesText(verify),
+  };
+  return (
+    <Panel title="Details" actions={<ActionButton action={useCan()("update", "Pool") && editAction(pool)} />}>
+      <Facts facts={facts} />
+    </Panel>
   );
 }

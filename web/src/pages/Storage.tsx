@@ -4,6 +4,7 @@ import { Page, Tabs } from "../ui/Page";
 import { useRoute } from "../url";
 import { Backups } from "./storage/Backups";
 import { Pools } from "./storage/Pools";
+import { AllSchedules } from "./storage/Schedules";
 import { Volumes } from "./storage/Volumes";
 
 export default function Storage(): ReactNode {
@@ -17,6 +18,7 @@ export default function Storage(): ReactNode {
           can("read", "Pool", ANYWHERE) && { id: "pools", label: "Pools", content: <Pools /> },
           { id: "volumes", label: "Volumes", content: <Volumes /> },
           { id: "backups", label: "Backups", content: <Backups /> },
+          can("read", "Pool") && { id: "schedules", label: "Backup schedules", content: <AllSchedules /> },
         ]}
       />
     </Page>

@@ -1,177 +1,154 @@
-// The backup schedules of a pool: their list, and the forms that change them.
+// The schedules of backups and of their verification, for one pool or for all.
 
-import { CalendarClock, Pencil, Plus, Trash2 } from "lucide-react";
+import { CalendarCheck, CalendarClock, Pencil, ShieldCheck, Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { saveEdit } from "../../api/edit";
-import type { Pool, Schema } from "../../api/types";
-import { capitalized, count } from "../../format";
-import { Button } from "../../ui/Button";
+import { useAll } from "../../api/objects";
+import type { Pool } from "../../api/types";
+import { count } from "../../format";
+import { Prose } from "../../remedies/Prose";
+import { dialogAction } from "../../ui/actions";
+import { AddButton } from "../../ui/AddButton";
 import { confirm } from "../../ui/confirm";
-import { openDialog } from "../../ui/Dialog";
-import { Time } from "../../ui/display";
-import { EditDialog } from "../../ui/EditDialog";
-import { FormDialog, Input, Row } from "../../ui/Form";
+import { DateTime, ObjectLink } from "../../ui/display";
 import { Menu, type Action } from "../../ui/Menu";
+import { menuColumn } from "../../ui/ObjectList";
 import { Panel } from "../../ui/Page";
-import { Empty } from "../../ui/states";
+import { Empty, Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
-import { InputError, type Values } from "../../ui/values";
-import { DEFAULT_SCHEDULE, keepText, PERIODS, placed, schedulesOf, timesText, type Plan } from "./schedule";
+import { holdsSharedFiles } from "./pool";
+import { AddPool, VerifyBackups } from "./poolForms";
+import { keepText, missedBackups, placed, schedulesOf, timesText, type Plan } from "./schedule";
+import { AddSchedule, EditSchedule, EditVerification } from "./scheduleForms";
 
-const WEEKDAYS: Schema["Weekday"][] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
-
-export const takesBackups = ({ spec }: Pool): boolean => !spec.local && !spec.iscsi;
-
-const planOf = (values: Values): Plan => ({
-  vms: values.optional("vms"),
-  every_h: values.integer("every_h"),
-  at: values.text("at"),
-  time_zone: values.optional("time_zone"),
-  days: values.all("days") as Schema["Weekday"][],
-  keep: Object.fromEntries(PERIODS.map((period) => [period, values.integer(period)])),
-});
-
-function PlanFields({ plan }: { plan: Plan }): ReactNode {
-  const kept = PERIODS.map((period) => (
-    <Input
-      key={period}
-      name={period}
-      label={`${capitalized(period)} backups to keep`}
-      inputMode="numeric"
-      defaultValue={plan.keep?.[period]}
-    />
-  ));
-  return (
-    <>
-      <Input
-        name="vms"
-        label="VMs with these labels"
-        placeholder="All VMs"
-        hint="Such as backup=daily."
-        defaultValue={plan.vms}
-      />
-      <Row>
-        <Input name="every_h" label="Every, hours" inputMode="numeric" defaultValue={plan.every_h ?? 24} required />
-        <Input name="at" label="At" type="time" defaultValue={plan.at ?? "00:00"} required />
-      </Row>
-      <Input name="time_zone" label="Time zone" placeholder="UTC" defaultValue={plan.time_zone} />
-      <fieldset className="verbs">
-        <legend>Only on</legend>
-        <div>
-          {WEEKDAYS.map((day) => (
-            <label key={day}>
-              <input type="checkbox" name="days" value={day} defaultChecked={plan.days?.includes(day)} />
-              {capitalized(day)}
-            </label>
-          ))}
-        </div>
-      </fieldset>
-      <h3>Retention</h3>
-      <p className="muted">Its other backups are deleted. Leave all empty to keep every backup.</p>
-      {kept[0]}
-      <Row>{kept.slice(1, 3)}</Row>
-      <Row>{kept.slice(3)}</Row>
-    </>
-  );
+interface Schedule {
+  pool: Pool;
+  name: string;
+  plan: Plan;
 }
 
-function AddSchedule({ pool }: { pool: Pool }): ReactNode {
-  const save = async (values: Values): Promise<string> => {
-    const name = values.text("name");
-    if (schedulesOf(pool).some(([taken]) => taken === name))
-      throw new InputError("name", "the pool has a schedule of this name already");
-    await saveEdit(pool, placed(name), placed(name, planOf(values)));
-    return `Added schedule ${name}`;
-  };
-  const { timeZone } = new Intl.DateTimeFormat().resolvedOptions();
-  return (
-    <FormDialog title={`Schedule backups to ${pool.metadata.name}`} submit="Add schedule" onSubmit={save}>
-      <Input name="name" label="Name" defaultValue={pool.spec.backups ? "" : DEFAULT_SCHEDULE} required />
-      <PlanFields plan={{ at: "02:00", time_zone: timeZone, keep: { daily: 7, weekly: 4 } }} />
-    </FormDialog>
-  );
-}
-
-function EditSchedule({ pool, name, plan }: { pool: Pool; name: string; plan: Plan }): ReactNode {
-  return (
-    <EditDialog
-      title={`Schedule ${name} of ${pool.metadata.name}`}
-      object={pool}
-      read={(values) => placed(name, planOf(values))}
-    >
-      <PlanFields plan={plan} />
-    </EditDialog>
-  );
-}
-
-/** Adds or edits the default schedule. */
-export function scheduleAction(pool: Pool): Action {
-  const plan = pool.spec.backups;
-  const dialog = plan ? <EditSchedule pool={pool} name={DEFAULT_SCHEDULE} plan={plan} /> : <AddSchedule pool={pool} />;
-  return { label: "Schedule backups", icon: CalendarClock, run: () => openDialog(dialog) };
-}
-
-function actionsOf(pool: Pool, [name, plan]: [string, Plan]): Action[] {
+function actionsOf({ pool, name, plan }: Schedule): Action[] {
   const remove = (): void =>
     confirm({
       title: `Remove schedule ${name}?`,
       submit: "Remove",
-      consequence: "It makes no more backups. Those that it has made stay.",
+      consequence: "It makes no more backups. Existing backups are kept.",
       run: () => saveEdit(pool, placed(name, plan), placed(name)),
       done: `Removed schedule ${name}`,
     });
   return [
-    { label: "Edit", icon: Pencil, run: () => openDialog(<EditSchedule {...{ pool, name, plan }} />) },
-    { label: "Remove", icon: Trash2, run: remove },
+    dialogAction("Edit", Pencil, <EditSchedule {...{ pool, name, plan }} />),
+    { label: "Remove", icon: Trash2, isDangerous: true, run: remove },
   ];
 }
 
-function NextRun({
-  status: { next, selects_nothing, skipped = {} } = {},
-}: {
-  status?: Schema["ScheduleStatus"];
-}): ReactNode {
-  const skippedCount = Object.keys(skipped).length;
+export const verificationActions = (pool: Pool): Action[] => [
+  dialogAction("Verify backups", ShieldCheck, <VerifyBackups name={pool.metadata.name} />),
+  dialogAction("Schedule verification", CalendarCheck, <EditVerification pool={pool} />),
+];
+
+function Missed({ pool }: { pool: Pool }): ReactNode {
+  const missed = missedBackups(pool);
+  return (
+    missed.length > 0 && (
+      <Notice tone="warning">
+        <details>
+          <summary>
+            {count(missed.length, "VM")} missed a backup to {pool.metadata.name}
+          </summary>
+          {missed.map(([name, why]) => (
+            <p key={name}>
+              <ObjectLink kind="Vm" name={name} />: <Prose text={why} about={{ kind: "Vm", name }} />
+            </p>
+          ))}
+        </details>
+      </Notice>
+    )
+  );
+}
+
+const selection = ({ pool, name, plan }: Schedule): string =>
+  (plan.vms || "all") + (pool.status.schedules?.[name]?.selects_nothing ? " (matches no VM)" : "");
+
+export function Schedules({ pools }: { pools: Pool[] }): ReactNode {
+  const mayEdit = useCan()("update", "Pool");
+  const rows = pools.flatMap((pool) => schedulesOf(pool).map(([name, plan]) => ({ pool, name, plan })));
+  const add = mayEdit && <AddButton dialog={<AddSchedule pools={pools} />}>Add schedule</AddButton>;
   return (
     <>
-      <Time at={next} />
-      {selects_nothing && <span className="muted">, but selects no VM</span>}
-      {skippedCount > 0 && <span className="bad">, {count(skippedCount, "VM")} skipped</span>}
+      {pools.map((pool) => (
+        <Missed key={pool.metadata.uid} pool={pool} />
+      ))}
+      <Panel title="Backup schedules" actions={add} isFlush>
+        {rows.length === 0 ? (
+          <Empty icon={CalendarClock} title="No backups are scheduled" />
+        ) : (
+          <Table
+            label="Backup schedules"
+            rows={rows}
+            keyOf={({ pool, name }) => `${pool.metadata.name} ${name}`}
+            columns={[
+              { title: "Name", cell: ({ name }) => <b>{name}</b> },
+              { title: "Pool", cell: ({ pool }) => <ObjectLink kind="Pool" name={pool.metadata.name} /> },
+              { title: "Next run", cell: ({ pool, name }) => <DateTime at={pool.status.schedules?.[name]?.next} /> },
+              { title: "Schedule", look: "text", cell: ({ plan }) => timesText(plan) },
+              { title: "VMs", cell: selection },
+              { title: "Retention", look: "minor", cell: ({ plan }) => keepText(plan) },
+              mayEdit && {
+                title: "Actions",
+                look: "end",
+                cell: (row) => <Menu label={`Actions for ${row.name}`} actions={actionsOf(row)} />,
+              },
+            ]}
+          />
+        )}
+      </Panel>
     </>
   );
 }
 
-export function Schedules({ pool }: { pool: Pool }): ReactNode {
-  const [mayEdit, schedules] = [useCan()("update", "Pool"), schedulesOf(pool)];
-  const add = mayEdit && (
-    <Button icon={Plus} onClick={() => openDialog(<AddSchedule pool={pool} />)}>
-      Add schedule
-    </Button>
-  );
+function Verifications({ pools }: { pools: Pool[] }): ReactNode {
   return (
-    <Panel title="Backup schedules" actions={add} isFlush>
-      {schedules.length === 0 ? (
-        <Empty icon={CalendarClock} title="No schedules" />
-      ) : (
-        <Table
-          label="Backup schedules"
-          rows={schedules}
-          keyOf={([name]) => name}
-          columns={[
-            { title: "Name", cell: ([name]) => <b>{name}</b> },
-            { title: "Next run", cell: ([name]) => <NextRun status={pool.status.schedules?.[name]} /> },
-            { title: "When", look: "text", cell: ([, plan]) => timesText(plan) },
-            { title: "VMs", look: "text", cell: ([, { vms }]) => vms || "all" },
-            { title: "Keeps", look: "minor", cell: ([, plan]) => keepText(plan) },
-            mayEdit && {
-              title: "Actions",
-              look: "end",
-              cell: (row) => <Menu label={`Actions for ${row[0]}`} actions={actionsOf(pool, row)} />,
-            },
-          ]}
-        />
-      )}
+    <Panel title="Verification" isFlush>
+      <Table
+        label="Verification"
+        rows={pools}
+        keyOf={({ metadata }) => metadata.name}
+        columns={[
+          { title: "Pool", cell: ({ metadata }) => <ObjectLink kind="Pool" name={metadata.name} /> },
+          { title: "Last verified", cell: ({ status }) => <DateTime at={status.verified} /> },
+          { title: "Next run", cell: ({ status }) => <DateTime at={status.next_verification} /> },
+          {
+            title: "Schedule",
+            look: "text",
+            cell: ({ spec }) => (spec.verify ? timesText(spec.verify) : "on request"),
+          },
+          useCan()("update", "Pool") && menuColumn(verificationActions),
+        ]}
+      />
     </Panel>
+  );
+}
+
+export function AllSchedules(): ReactNode {
+  const add = useCan()("create", "Pool") && <AddButton dialog={<AddPool />}>Add pool</AddButton>;
+  return (
+    <Loaded query={useAll("Pool")}>
+      {(all, pools = all.filter(holdsSharedFiles)) =>
+        pools.length === 0 ? (
+          <div className="panel">
+            <Empty icon={CalendarClock} title="No pool for backups" action={add}>
+              Backups are stored on an NFS share or in a shared directory.
+            </Empty>
+          </div>
+        ) : (
+          <>
+            <Schedules pools={pools} />
+            <Verifications pools={pools} />
+          </>
+        )
+      }
+    </Loaded>
   );
 }

@@ -1,6 +1,7 @@
 // The backup schedules of a pool, and their descriptions.
 
 import type { Pool, Schema } from "../../api/types";
+import type { Values } from "../../ui/values";
 
 export type Plan = Schema["BackupPlan"];
 
@@ -29,3 +30,23 @@ export function timesText({ every_h = 24, at = "00:00", days = [], time_zone }: 
 
 export const keepText = ({ keep = {} }: Plan): string =>
   PERIODS.flatMap((period) => (keep[period] ? `${keep[period]} ${period}` : [])).join(", ") || "all";
+
+export const timetableOf = (values: Values): Schema["Timetable"] => ({
+  every_h: values.integer("every_h"),
+  at: values.text("at"),
+  time_zone: values.optional("time_zone"),
+  days: values.all("days") as Schema["Weekday"][],
+});
+
+export const planOf = (values: Values): Plan => ({
+  ...timetableOf(values),
+  vms: values.optional("vms"),
+  bandwidth_mib_s: values.integer("bandwidth_mib_s"),
+  keep: Object.fromEntries(PERIODS.map((period) => [period, values.integer(period)])),
+});
+
+/** Each VM that a schedule has skipped or whose backup is overdue, with the cause. */
+export function missedBackups({ status: { overdue, schedules = {} } }: Pool): [string, string][] {
+  const causes = [overdue, ...Object.values(schedules).map(({ skipped }) => skipped)];
+  return [...new Map(causes.flatMap((byVm) => Object.entries(byVm ?? {})))];
+}

@@ -4,11 +4,14 @@ import { useState, type ReactNode } from "react";
 import type { Fields } from "../../api/edit";
 import { startTask, useAll } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { exactMib, mib } from "../../format";
+import { mib } from "../../format";
 import { EditDialog } from "../../ui/EditDialog";
-import { FormDialog, Input, Select } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, Select } from "../../ui/Form";
+import { labelsText } from "../../ui/quoting";
+import { SizeInput } from "../../ui/SizeInput";
 import { InputError, type Values } from "../../ui/values";
 import { useNames } from "../choices";
+import { holdsSharedFiles } from "./pool";
 
 type Volume = Schema["Volume"];
 
@@ -21,25 +24,31 @@ export function GrowVolume({ volume }: { volume: Volume }): ReactNode {
   };
   return (
     <EditDialog title={`Grow ${volume.metadata.name}`} submit="Grow" object={volume} read={read}>
-      <Input
+      <SizeInput
         name="size_mib"
-        label="Size"
+        label="New size"
         hint="Afterwards, extend the file system in the guest."
-        defaultValue={exactMib(current)}
+        defaultMib={current}
         required
       />
     </EditDialog>
   );
 }
 
-export const BandwidthField = (): ReactNode => (
-  <Input name="bandwidth_mib_s" label="Bandwidth limit, MiB/s" inputMode="numeric" placeholder="Unlimited" />
+export const BandwidthField = ({ initial }: { initial?: number }): ReactNode => (
+  <Input
+    name="bandwidth_mib_s"
+    label="Bandwidth limit, MiB/s"
+    inputMode="numeric"
+    placeholder="Unlimited"
+    defaultValue={initial || ""}
+  />
 );
 
 export function MoveVolume({ volume: { metadata, spec, status } }: { volume: Volume }): ReactNode {
   const [hosts, [chosen, setChosen]] = [useNames("Host"), useState<string>()];
   const pools = (useAll("Pool").data ?? [])
-    .filter((pool) => !pool.spec.local && !pool.spec.iscsi && pool.metadata.name !== spec.pool)
+    .filter((pool) => holdsSharedFiles(pool) && pool.metadata.name !== spec.pool)
     .map((pool) => pool.metadata.name);
   const pool = chosen ?? pools[0] ?? "local";
   const move = async (values: Values): Promise<string> => {
@@ -62,5 +71,44 @@ export function MoveVolume({ volume: { metadata, spec, status } }: { volume: Vol
       )}
       <BandwidthField />
     </FormDialog>
+  );
+}
+
+export function RenameVolume({ volume }: { volume: Volume }): ReactNode {
+  const { name } = volume.metadata;
+  return (
+    <EditDialog
+      shape="box"
+      title={`Rename ${name}`}
+      submit="Rename"
+      object={volume}
+      read={(values) => ({ metadata: { name: values.text("name") } })}
+    >
+      <Input name="name" label="Name" hint="It stays attached to its VMs." defaultValue={name} required />
+    </EditDialog>
+  );
+}
+
+export const ShareableField = ({ initial }: { initial?: boolean }): ReactNode => (
+  <Checkbox
+    name="shareable"
+    label="Several VMs may write to it"
+    hint="For raw volumes and LUNs. The guests need a cluster file system."
+    defaultChecked={initial}
+  />
+);
+
+export function EditVolume({ volume }: { volume: Volume }): ReactNode {
+  const { metadata, spec } = volume;
+  const read = (values: Values): Fields<Volume> => ({
+    metadata: { labels: values.labels("labels") },
+    spec: { description: values.text("description"), shareable: values.flag("shareable") },
+  });
+  return (
+    <EditDialog title={`Edit ${metadata.name}`} object={volume} read={read}>
+      <Input name="description" label="Description" defaultValue={spec.description} />
+      <Input name="labels" label="Labels" placeholder="app=db" defaultValue={labelsText(metadata.labels)} />
+      {spec.format === "raw" && <ShareableField initial={spec.shareable} />}
+    </EditDialog>
   );
 }

@@ -1,0 +1,43 @@
+// What kind of storage a pool is, and how its form becomes its spec.
+
+import type { Pool } from "../../api/types";
+import type { Values } from "../../ui/values";
+
+export type PoolType = "local" | "nfs" | "iscsi" | "directory";
+
+export const typeOfPool = ({ spec }: Pool): PoolType =>
+  (["local", "nfs", "iscsi"] as const).find((type) => spec[type]) ?? "directory";
+
+export const holdsSharedFiles = ({ spec }: Pool): boolean => !spec.local && !spec.iscsi;
+
+export function locationOf({ spec: { local, nfs, iscsi, path } }: Pool): string {
+  if (local) return "On each host";
+  if (nfs) return `NFS ${nfs.server}:${nfs.export}`;
+  return iscsi ? `iSCSI ${iscsi.portal}` : (path ?? "");
+}
+
+export function stateOfPool({ spec, status }: Pool): string {
+  if (spec.maintenance) return "Maintenance";
+  if (Object.values(status.hosts ?? {}).some(({ problem }) => problem)) return "Warning";
+  return status.nearly_full ? "Nearly full" : "Ready";
+}
+
+export function poolSpecOf(type: PoolType, values: Values): Pool["spec"] {
+  const user = values.optional("user");
+  const auth = user ? { user, password: values.raw("password") || undefined } : undefined;
+  const locations = {
+    nfs: { nfs: { server: values.text("server"), export: values.text("export"), options: values.optional("options") } },
+    iscsi: { iscsi: { portal: values.text("portal"), target: values.text("target"), auth } },
+    directory: { path: values.text("path"), trust_locks: values.flag("trust_locks") },
+    local: {},
+  };
+  return {
+    ...locations[type],
+    description: values.text("description"),
+    overcommit_percent: values.integer("overcommit_percent"),
+    alarm_percent: values.integer("alarm_percent"),
+    lock_timeout_s: values.integer("lock_timeout_s"),
+    adopt: values.flag("adopt"),
+    maintenance: values.flag("maintenance"),
+  };
+}
