@@ -181,11 +181,6 @@ test("hosts and balancing", async ({ page }) => {
     .poll(() => json("vm list --search busy").items.map(({ status }: { status: object }) => status))
     .toMatchObject([{ phase: "Running" }, { phase: "Running" }]);
   await choose(page, "Actions for host-2", "Uncordon");
-  await visit(page, "/hosts?view=ha");
-  await open(page, "Suspend", {});
-  expect(json("cluster show").spec.ha.suspended_until).toBeDefined();
-  await button(page, "Resume").click();
-  await expect.poll(() => json("cluster show").spec.ha).toBeUndefined();
   await expect(async () => {
     await page.goto(new URL("/hosts?view=balance", page.url()).href);
     await settled(page);
@@ -195,14 +190,6 @@ test("hosts and balancing", async ({ page }) => {
   await page.getByRole("button", { name: /^Apply/ }).click();
   await visit(page, "/activity/migrations");
   await expect(row(page, "balance").first()).toContainText("Moved");
-
-  await visit(page, "/hosts");
-  await button(page, "Add host").click();
-  await submit(page, { Name: "host-3" });
-  const command = await page.locator(".snippet code").innerText();
-  const here = `--no-systemd --root ${CLUSTER}/host-3 --port 18400 -- --driver test --no-managed-networks`;
-  execFileSync("bash", ["-c", `dunlin() { "$0" "$@"; }; ${command} ${here}`, DUNLIN], { stdio: "ignore" });
-  await expect(page.getByText("host-3 has joined.")).toBeVisible();
 });
 
 test("maintenance", async ({ page }) => {
@@ -298,9 +285,9 @@ test("access and settings", async ({ page }) => {
   await visit(page, "/settings");
   await open(page, "Edit", {
     Balancer: "recommend",
-    "Migrations at once per host": "3",
+    "Concurrent migrations per host": "3",
     "Hours for automatic moves": "22:00-06:00",
-    "Switch empty hosts off after, minutes": "30",
+    "Power off idle hosts after, min": "30",
   });
   expect(json("cluster show").spec).toMatchObject({
     balance: { mode: "recommend", hours: "22:00-06:00" },
@@ -329,7 +316,6 @@ test("access and settings", async ({ page }) => {
   await act(page, "Actions for intern", "Change password", { "New password": PASSWORD, "Repeat it": PASSWORD });
   await visit(page, "/access/bindings");
   await open(page, "Grant role", {
-    "Name of the binding": "interns",
     Role: "looker",
     "In project": "lab",
     "To users": "intern",

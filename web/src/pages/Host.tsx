@@ -5,17 +5,19 @@ import { useObject } from "../api/objects";
 import type { Host } from "../api/types";
 import { count, mib, number, percent } from "../format";
 import { Prose } from "../remedies/Prose";
-import { Button } from "../ui/Button";
+import { ActionButton } from "../ui/actions";
 import { Facts, Labels, Meter, ObjectLink, Status, Time, Usage } from "../ui/display";
 import { LoadGraphs } from "../ui/LoadGraphs";
 import { Menu } from "../ui/Menu";
 import { Page, Panel, Tabs } from "../ui/Page";
+import { labelsText } from "../ui/quoting";
 import { Loaded, Notice } from "../ui/states";
 import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
-import { actionsOf, drainAction } from "./hosts/actions";
+import { cordonAction, drainAction, otherActions } from "./hosts/actions";
+import { powerActions } from "./hosts/power";
 import { stateOfHost } from "./hosts/summaries";
 import { VmList } from "./vms/VmList";
 
@@ -23,15 +25,14 @@ export default function HostPage(): ReactNode {
   const { name, tab } = useRoute();
   const [can, query] = [useCan(), useObject("Host", name)];
   const host = query.data;
-  const drain = host && can("operate", "Host") && drainAction(host);
   const actions = host && (
     <>
-      {drain && (
-        <Button icon={drain.icon} onClick={drain.run}>
-          Drain
-        </Button>
-      )}
-      <Menu label="More actions" actions={actionsOf(host, can).filter((action) => !action || action.label !== "Drain")}>
+      <ActionButton action={host.spec.cordoned && can("update", "Host") && cordonAction(host)} />
+      <ActionButton action={can("operate", "Host") && drainAction(host)} />
+      <Menu label="Power" actions={powerActions(host, can)}>
+        Power
+      </Menu>
+      <Menu label="More actions" actions={otherActions(host, can)}>
         More
       </Menu>
     </>
@@ -90,7 +91,19 @@ function Summary({ host: { metadata, spec, status } }: { host: Host }): ReactNod
     useLoads("hosts", { names: metadata.name })?.byName.get(metadata.name)?.load ?? {};
   const facts = {
     Address: has.address && <span className="address">{has.address}</span>,
-    Place: [spec.zone, spec.rack].filter(Boolean).join(" / "),
+    BMC: spec.bmc ? (
+      <>
+        {spec.bmc.address} {status.bmc && <Status state={status.bmc.problem ? "Failed" : "Connected"} />}
+        {status.bmc?.problem && (
+          <p>
+            <Prose text={status.bmc.detail ?? ""} />
+          </p>
+        )}
+      </>
+    ) : (
+      "none"
+    ),
+    Location: [spec.zone, spec.rack].filter(Boolean).join(" / "),
     Processor: has.cpu_model,
     Kernel: has.kernel,
     Agent: status.agent_version,
@@ -101,6 +114,8 @@ function Summary({ host: { metadata, spec, status } }: { host: Host }): ReactNod
     )),
     Networks: Object.keys(has.networks ?? {}).join(", "),
     Labels: metadata.labels && <Labels labels={metadata.labels} />,
+    Taints: spec.taints && <Labels labels={spec.taints} />,
+    Resources: labelsText(spec.resources),
     [`${status.phase} since`]: <Time at={status.since} />,
   };
   return (

@@ -8,16 +8,16 @@ import { useParam } from "../url";
 import { MaintenanceNotice } from "./activity/Tasks";
 import { AddHost } from "./hosts/AddHost";
 import { Balance } from "./hosts/Balance";
+import { Capacity } from "./hosts/Capacity";
 import { HeatMap } from "./hosts/HeatMap";
 import { HostList } from "./hosts/HostList";
 import { Maintain } from "./hosts/Maintain";
-import { Protection } from "./hosts/Protection";
 
 const VIEWS = [
   ["table", "Table"],
   ["map", "Heat map"],
   ["balance", "Balancing"],
-  ["ha", "Availability"],
+  ["capacity", "Capacity"],
 ] as const;
 
 export default function Hosts(): ReactNode {
@@ -45,7 +45,15 @@ export default function Hosts(): ReactNode {
       }
     >
       <MaintenanceNotice />
-      {view === "map" ? <HeatMap /> : view === "balance" ? <Balance /> : view === "ha" ? <Protection /> : <HostList />}
+      {view === "map" ? (
+        <HeatMap />
+      ) : view === "balance" ? (
+        <Balance />
+      ) : view === "capacity" ? (
+        <Capacity />
+      ) : (
+        <HostList />
+      )}
     </Page>
   );
 }

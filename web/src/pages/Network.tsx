@@ -5,6 +5,7 @@ import { api, result } from "../api/client";
 import { named, useObject } from "../api/objects";
 import type { Schema } from "../api/types";
 import { count } from "../format";
+import { Prose } from "../remedies/Prose";
 import { Button } from "../ui/Button";
 import { Facts, None, Status } from "../ui/display";
 import { Menu } from "../ui/Menu";
@@ -57,14 +58,14 @@ function Summary({ network }: { network: Network }): ReactNode {
     Kind: kindOf(network),
     Project: spec.project ?? "all",
     Subnets: [spec.subnet, status.subnet6].filter(Boolean).join(", "),
-    "Names of VMs": spec.subnet && !spec.bridge && !spec.uplink && `NAME.${metadata.name}.internal`,
-    "VLANs to choose from": spec.trunk,
+    "DNS names": spec.subnet && !spec.bridge && !spec.uplink && `NAME.${metadata.name}.internal`,
+    "Allowed VLANs": spec.trunk,
     "DNS servers": spec.dns?.join(", "),
     Reserved: spec.reserved?.join(", "),
     Encryption: spec.encrypted && "WireGuard",
     MTU: status.mtu,
-    "In use by": !spec.host_defined && count(status.nics ?? 0, "card"),
-    "Hosts that have it": hostsOf(network),
+    "In use by": !spec.host_defined && count(status.nics ?? 0, "NIC"),
+    "Connected hosts": hostsOf(network),
   };
   return (
     <>
@@ -124,7 +125,11 @@ function Hosts({ network }: { network: Network }): ReactNode {
             { title: "State", cell: ({ state }) => <Status state={state} /> },
             !!check && { title: "Receives from", cell: ({ probed }) => count(probed?.received_from ?? 0, "host") },
             !!check && { title: "MTU", cell: ({ probed }) => probed?.mtu ?? <None /> },
-            { title: "Findings", look: "text", cell: ({ findings }) => findings || <None /> },
+            {
+              title: "Findings",
+              look: "text",
+              cell: ({ findings }) => (findings ? <Prose text={findings} /> : <None />),
+            },
           ]}
         />
       </Panel>

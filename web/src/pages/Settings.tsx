@@ -11,6 +11,7 @@ import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Findings, useDiagnosis } from "./overview/Attention";
 import { AddressRanges } from "./settings/AddressRanges";
+import { General } from "./settings/General";
 import { Isolation } from "./settings/Isolation";
 import { Notifiers } from "./settings/Notifiers";
 import { Policies } from "./settings/Policies";
@@ -33,10 +34,15 @@ export default function Settings(): ReactNode {
                 label: "Cluster",
                 content: (
                   <div className="columns top">
-                    <Policies cluster={cluster} />
-                    <Isolation cluster={cluster} />
-                    <AddressRanges cluster={cluster} />
-                    <Controllers />
+                    <div className="stack">
+                      <General cluster={cluster} />
+                      <Policies cluster={cluster} />
+                    </div>
+                    <div className="stack">
+                      <Controllers />
+                      <Isolation cluster={cluster} />
+                      <AddressRanges cluster={cluster} />
+                    </div>
                   </div>
                 ),
               },

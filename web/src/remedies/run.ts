@@ -5,7 +5,9 @@ import type { Can } from "../api/account";
 import { messageOf } from "../api/client";
 import { get } from "../api/objects";
 import { actionsOf as hostActions } from "../pages/hosts/actions";
+import { actionsOf as clusterActions } from "../pages/settings/actions";
 import { actionsOf as poolActions } from "../pages/storage/Pools";
+import { actionsOf as volumeActions } from "../pages/storage/Volumes";
 import { actionsOf as vmActions } from "../pages/vms/actions";
 import { closeDialog } from "../ui/Dialog";
 import type { Actions } from "../ui/Menu";
@@ -18,7 +20,8 @@ async function menuOf({ kind, name }: Target, can: Can): Promise<Actions> {
   if (kind === "Vm") return vmActions(await get(kind, name), can);
   if (kind === "Host") return hostActions(await get(kind, name), can);
   if (kind === "Pool") return poolActions(await get(kind, name), can);
-  return [];
+  if (kind === "Volume") return volumeActions(await get(kind, name), can);
+  return kind === "Cluster" ? clusterActions(await get(kind, name)) : [];
 }
 
 /** Opens the page at `path` if the object no longer has the action. */

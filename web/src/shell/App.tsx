@@ -24,6 +24,7 @@ const ROUTES = {
   "/import": lazy(() => import("../pages/Import")),
   "/hosts": lazy(() => import("../pages/Hosts")),
   "/hosts/:name/:tab?": lazy(() => import("../pages/Host")),
+  "/availability": lazy(() => import("../pages/Availability")),
   "/networking/:tab?": lazy(() => import("../pages/Networks")),
   "/networks/:name/:tab?": lazy(() => import("../pages/Network")),
   "/storage/:tab?": lazy(() => import("../pages/Storage")),

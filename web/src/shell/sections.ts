@@ -2,6 +2,7 @@ import {
   Activity,
   Database,
   Disc3,
+  HeartPulse,
   LayoutDashboard,
   Monitor,
   Network,
@@ -27,6 +28,7 @@ export function useSections(): Section[] {
     { path: "/", label: "Overview", icon: LayoutDashboard },
     can("read", "Vm", ANYWHERE) && { path: "/vms", label: "VMs", icon: Monitor, also: ["/create", "/import"] },
     can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
+    can("read", "Host") && { path: "/availability", label: "High availability", icon: HeartPulse },
     can("read", "Volume", ANYWHERE) && { path: "/storage", label: "Storage", icon: Database, also: ["/pools"] },
     (can("read", "Network", ANYWHERE) || can("read", "SecurityGroup", ANYWHERE)) && {
       path: "/networking",

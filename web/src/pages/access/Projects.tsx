@@ -3,7 +3,6 @@ import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { create } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { exactMib } from "../../format";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
@@ -12,9 +11,11 @@ import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input, Row } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
+import { SizeInput } from "../../ui/SizeInput";
 import { Empty } from "../../ui/states";
 import type { Column } from "../../ui/Table";
 import type { Values } from "../../ui/values";
+import { useNames } from "../choices";
 import { QUOTAS } from "../overview/Capacity";
 
 type Project = Schema["Project"];
@@ -26,15 +27,39 @@ const specOf = (values: Values): Project["spec"] => ({
     vcpus: values.integer("vcpus"),
     mem_mib: values.mib("mem_mib"),
     storage_mib: values.mib("storage_mib"),
+    pools_mib: Object.fromEntries(
+      values.all("pools").flatMap((pool) => {
+        const limit = values.mib(`pools_mib.${pool}`);
+        return limit === undefined ? [] : [[pool, limit]];
+      }),
+    ),
     networks: values.integer("networks"),
     floating_addresses: values.integer("floating_addresses"),
   },
   grants: { drivers: values.flag("drivers"), displays: values.flag("displays") },
 });
 
+function PoolQuotas({ limits = {} }: { limits?: Record<string, number | undefined> }): ReactNode {
+  const pools = [...new Set([...Object.keys(limits), ...useNames("Pool")])];
+  return (
+    <Row>
+      {pools.map((pool) => (
+        <div key={pool}>
+          <input type="hidden" name="pools" value={pool} />
+          <SizeInput
+            name={`pools_mib.${pool}`}
+            label={`Storage in ${pool}`}
+            placeholder="No limit"
+            defaultMib={limits[pool]}
+          />
+        </div>
+      ))}
+    </Row>
+  );
+}
+
 function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
   const { vms, vcpus, mem_mib, storage_mib, networks, floating_addresses } = spec.quota ?? {};
-  const size = (value?: number | null): string => (typeof value === "number" ? exactMib(value) : "");
   return (
     <>
       <Input name="description" label="Description" defaultValue={spec.description} />
@@ -44,8 +69,8 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
         <Input name="vcpus" label="vCPUs" placeholder="No limit" inputMode="numeric" defaultValue={vcpus ?? ""} />
       </Row>
       <Row>
-        <Input name="mem_mib" label="Memory" placeholder="No limit" defaultValue={size(mem_mib)} />
-        <Input name="storage_mib" label="Storage" placeholder="No limit" defaultValue={size(storage_mib)} />
+        <SizeInput name="mem_mib" label="Memory" placeholder="No limit" defaultMib={mem_mib} />
+        <SizeInput name="storage_mib" label="Storage" placeholder="No limit" defaultMib={storage_mib} />
       </Row>
       <Row>
         <Input
@@ -63,6 +88,7 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
           defaultValue={floating_addresses ?? ""}
         />
       </Row>
+      <PoolQuotas limits={spec.quota?.pools_mib} />
       <h3>Grants</h3>
       <Checkbox
         name="drivers"

@@ -1,21 +1,18 @@
-// Roles, and the bindings that give them to users.
-
-import { Link2, Pencil, ShieldCheck } from "lucide-react";
+import { Pencil, ShieldCheck } from "lucide-react";
 import type { ReactNode } from "react";
-import { ANYWHERE, useCan, useProjects } from "../../api/account";
+import { useCan } from "../../api/account";
 import { create } from "../../api/objects";
 import type { Kind, Schema, Verb } from "../../api/types";
+import { capitalized, words } from "../../format";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
-import { Tags } from "../../ui/display";
 import { EditDialog } from "../../ui/EditDialog";
-import { FormDialog, Input, Select, type Option } from "../../ui/Form";
+import { FormDialog, Input } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
-import { useNames } from "../choices";
 import { verbsOn, withVerbs } from "./permissions";
 
 type Role = Schema["Role"];
@@ -54,7 +51,7 @@ const specOf = (values: Values, { rules = [] }: Role["spec"] = {}): Role["spec"]
 function RoleFields({ spec: { rules = [] } = {} }: { spec?: Role["spec"] }): ReactNode {
   return VERBS.map(([kind, verbs]) => (
     <fieldset key={kind} className="verbs">
-      <legend>{kind}</legend>
+      <legend>{capitalized(words(kind))}</legend>
       <div>
         {verbs.map((verb) => (
           <label key={verb}>
@@ -110,7 +107,7 @@ export function Roles(): ReactNode {
   const rules = ({ spec }: Role): ReactNode =>
     spec.rules?.map(({ verbs, kinds, any_kind }, index) => (
       <div key={index}>
-        {verbs.join(", ")} <span className="muted">on {any_kind ? "everything" : kinds?.join(", ")}</span>
+        {verbs.join(", ")} <span className="muted">on {any_kind ? "everything" : kinds?.map(words).join(", ")}</span>
       </div>
     ));
   return (
@@ -124,60 +121,6 @@ export function Roles(): ReactNode {
         { title: "Origin", cell: ({ status }) => (status.built_in ? "built in" : "custom") },
         { title: "Allows", look: "text", cell: rules },
         menuColumn(actionsOf),
-      ]}
-    />
-  );
-}
-
-function NewBinding(): ReactNode {
-  const scopes: Option[] = [
-    ...useProjects("create", "Binding"),
-    ...(useCan()("create", "Binding") ? [["", "The whole cluster"] as const] : []),
-  ];
-  const save = async (values: Values): Promise<string> => {
-    const spec = {
-      role: values.text("role"),
-      users: values.list("users"),
-      groups: values.names("groups"),
-      project: values.optional("project"),
-    };
-    await create("Binding", { metadata: { name: values.text("name") }, spec });
-    return `Granted role ${spec.role}`;
-  };
-  return (
-    <FormDialog title="Grant a role" submit="Grant" onSubmit={save}>
-      <Input name="name" label="Name of the binding" required />
-      <Select name="role" label="Role" options={[["", "Choose a role"], ...useNames("Role")]} required />
-      <Select name="project" label="In project" options={scopes} />
-      <Input name="users" label="To users" hint="Separated by commas." />
-      <Input name="groups" label="To groups" />
-    </FormDialog>
-  );
-}
-
-export function Bindings(): ReactNode {
-  const can = useCan();
-  const tools = can("create", "Binding", ANYWHERE) && <AddButton dialog={<NewBinding />}>Grant role</AddButton>;
-  return (
-    <ObjectList
-      noun="bindings"
-      listing={useListing("Binding")}
-      tools={tools}
-      empty={
-        <Empty icon={Link2} title="No bindings yet" action={tools}>
-          A binding gives a role to users or groups, in one project or in the whole cluster.
-        </Empty>
-      }
-      columns={[
-        NAME,
-        { title: "Role", cell: ({ spec }) => spec.role },
-        { title: "Where", cell: ({ spec }) => spec.project ?? "whole cluster" },
-        { title: "Users", cell: ({ spec }) => <Tags items={spec.users ?? []} /> },
-        { title: "Groups", cell: ({ spec }) => <Tags items={spec.groups ?? []} /> },
-        menuColumn((binding: Schema["Binding"]) => [
-          can("delete", "Binding", binding.spec.project) &&
-            deletion(binding, `Its users and groups lose the role ${binding.spec.role} at once.`),
-        ]),
       ]}
     />
   );

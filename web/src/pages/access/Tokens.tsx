@@ -11,6 +11,7 @@ import { Time } from "../../ui/display";
 import { Form, Input, Select } from "../../ui/Form";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
+import { SuggestingInput } from "../../ui/SuggestingInput";
 import type { Values } from "../../ui/values";
 import { useNames } from "../choices";
 
@@ -30,6 +31,7 @@ function NewToken(): ReactNode {
     useProjects("read", "Vm"),
   ];
   const users = [...new Set([me, ...(mayForOthers ? all : [])])].filter(Boolean);
+  const roles = useNames("Role");
   const [token, setToken] = useState<string>();
   const save = async (values: Values): Promise<undefined> => {
     const body = {
@@ -51,7 +53,7 @@ function NewToken(): ReactNode {
       ) : (
         <Form submit="Create token" onSubmit={save} onCancel={closeDialog}>
           <Input name="name" label="Name" required />
-          <Select name="user" label="Acts for" options={users} required />
+          <Select name="user" label="User" options={users} required />
           <Select
             name="days"
             label="Expires in"
@@ -67,7 +69,8 @@ function NewToken(): ReactNode {
             label="Only in project"
             options={[["", "Wherever the user has rights"], ...projects]}
           />
-          <Input
+          <SuggestingInput
+            suggestions={roles}
             name="roles"
             label="Only these roles"
             placeholder="viewer"

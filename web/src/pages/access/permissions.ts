@@ -1,4 +1,4 @@
-// The rules of a role as a table of kinds and verbs.
+// The rules of a role as a table of kinds and verbs, and the names of bindings.
 
 import type { Kind, Schema, Verb } from "../../api/types";
 
@@ -20,4 +20,19 @@ export function withVerbs(rules: Rule[], kind: Kind, wanted: Verb[]): Rule[] {
   return own
     ? kept.map((rule) => (rule === own ? { ...own, verbs: [...own.verbs, ...missing] } : rule))
     : [...kept, { kinds: [kind], verbs: missing }];
+}
+
+/** Leaves room for a number within the 63 characters of a name. */
+const STEM_LENGTH_MAX = 56;
+
+/** A free name for a binding. It leaves the role out, which is what an edit most often changes. */
+export function bindingName({ users = [], groups = [], project }: Schema["BindingSpec"], taken: string[]): string {
+  const text = `${project ?? "cluster"} ${users[0] ?? groups[0] ?? ""}`.toLowerCase().slice(0, STEM_LENGTH_MAX);
+  const stem = text
+    .split(/[^a-z0-9]+/)
+    .filter(Boolean)
+    .join("-");
+  let name = stem;
+  for (let number = 2; taken.includes(name); number++) name = `${stem}-${number}`;
+  return name;
 }

@@ -6,6 +6,7 @@ import { api, result } from "../../api/client";
 import { startTask } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { count, duration, mib } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { FormDialog } from "../../ui/Form";
 import { Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
@@ -26,7 +27,7 @@ export function Moves({ moves, isOfOneHost }: { moves: Schema["PlannedMove"][]; 
           { title: "To", cell: ({ to }) => to },
           { title: "Wave", cell: ({ wave }) => wave },
           { title: "Data", cell: ({ grounds }) => mib(grounds.cost.send_mib) },
-          { title: "Pause", cell: ({ grounds }) => duration(grounds.cost.downtime_ms / 1000) },
+          { title: "Downtime", cell: ({ grounds }) => duration(grounds.cost.downtime_ms / 1000) },
         ]}
       />
       {moves.length > MOVES_MAX && <p className="pager">and {count(moves.length - MOVES_MAX, "more move")}</p>}
@@ -57,7 +58,7 @@ export function Drain({ host }: { host: string }): ReactNode {
             </p>
             {misfits.slice(0, MOVES_MAX).map(({ vm, text }) => (
               <Notice key={vm} tone="warning">
-                <b>{vm}</b> stays: {text}
+                <b>{vm}</b> cannot move. <Prose text={text} about={{ kind: "Vm", name: vm }} />
               </Notice>
             ))}
             {moves.length > 0 && (

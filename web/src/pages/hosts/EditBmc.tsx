@@ -16,6 +16,8 @@ function read(values: Values): Fields<Host> {
     password: values.raw("password") || undefined,
     privilege: values.text("privilege") as Schema["IpmiPrivilege"],
     ca: values.optional("ca"),
+    cipher_suite: values.integer("cipher_suite"),
+    machine_uuid: values.optional("machine_uuid"),
     insecure: values.flag("insecure"),
   };
   return { spec: { bmc } };
@@ -28,7 +30,7 @@ export function EditBmc({ host }: { host: Host }): ReactNode {
       <Input
         name="address"
         label="Address"
-        hint="ipmi://HOST for IPMI, or https://HOST for Redfish. Empty: the host has no BMC."
+        hint="ipmi://HOST for IPMI, or https://HOST for Redfish. Clear it to remove the BMC."
         defaultValue={bmc?.address}
       />
       <Row>
@@ -41,19 +43,35 @@ export function EditBmc({ host }: { host: Host }): ReactNode {
           hint={bmc ? "Needed again if the address or the certificate changes." : undefined}
         />
       </Row>
-      <Select
-        name="privilege"
-        label="Privilege for IPMI"
-        options={["administrator", "operator"]}
-        defaultValue={bmc?.privilege}
-      />
+      <Row>
+        <Select
+          name="privilege"
+          label="Privilege for IPMI"
+          options={["administrator", "operator"]}
+          defaultValue={bmc?.privilege}
+        />
+        <Input
+          name="cipher_suite"
+          label="Cipher suite for IPMI"
+          inputMode="numeric"
+          placeholder="Automatic"
+          defaultValue={bmc?.cipher_suite ?? ""}
+        />
+      </Row>
       <TextArea
         name="ca"
         label="Certificate for Redfish"
-        hint="The BMC's own, or that of its authority, as PEM."
+        hint="The BMC's certificate or its CA, as PEM."
         defaultValue={bmc?.ca}
       />
       <Checkbox name="insecure" label="Accept any certificate" defaultChecked={bmc?.insecure} />
+      <Input
+        name="machine_uuid"
+        label="Machine UUID"
+        placeholder="From the host's firmware"
+        hint="The BMC must report this UUID, so that the wrong machine is never powered off."
+        defaultValue={bmc?.machine_uuid ?? ""}
+      />
     </EditDialog>
   );
 }

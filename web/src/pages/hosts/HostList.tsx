@@ -56,7 +56,7 @@ export function HostList(): ReactNode {
           ),
         },
         { title: "State", sort: "phase", cell: (host) => <Status state={stateOfHost(host)} /> },
-        { title: "Place", cell: ({ spec }) => [spec.zone, spec.rack].filter(Boolean).join(" / ") || <None /> },
+        { title: "Location", cell: ({ spec }) => [spec.zone, spec.rack].filter(Boolean).join(" / ") || <None /> },
         { title: "VMs", cell: ({ status }) => number(status.reserved.vms) },
         { title: "CPU load", sort: "cpus", cell: cpu },
         { title: "Memory reserved", sort: "memory", cell: memory },

@@ -73,7 +73,7 @@ export function NetworkList(): ReactNode {
           cell: ({ spec }) => (spec.subnet ? <span className="address">{spec.subnet}</span> : <None />),
         },
         { title: "Project", look: "minor", cell: ({ spec }) => spec.project ?? "all" },
-        { title: "Cards", look: "minor", cell: ({ spec, status }) => (spec.host_defined ? <None /> : status.nics) },
+        { title: "NICs", look: "minor", cell: ({ spec, status }) => (spec.host_defined ? <None /> : status.nics) },
         { title: "Hosts", look: "minor", cell: hostsOf },
         menuColumn((network: Network) => actionsOf(network, can)),
       ]}

@@ -51,17 +51,17 @@ const LanFields = ({ kind, spec }: { kind: "bridge" | "uplink"; spec: Spec }): R
     />
     <Row>
       <Input name="vlan" label="VLAN" inputMode="numeric" placeholder="None" defaultValue={spec.vlan ?? ""} />
-      <Input name="trunk" label="Or VLANs that cards may choose" placeholder="10,20-29" defaultValue={spec.trunk} />
+      <Input name="trunk" label="Or VLANs that NICs may choose" placeholder="10,20-29" defaultValue={spec.trunk} />
     </Row>
     <Checkbox
       name="filter"
-      label="Filter"
+      label="Prevent spoofing"
       hint="Guests can only send with their own addresses."
       defaultChecked={spec.filter}
     />
     <Row>
       <Input name="subnet" label="Subnet" placeholder="No DHCP" defaultValue={spec.subnet ?? ""} />
-      <Input name="gateway" label="Router" placeholder="First of the subnet" defaultValue={spec.gateway ?? ""} />
+      <Input name="gateway" label="Gateway" placeholder="First of the subnet" defaultValue={spec.gateway ?? ""} />
     </Row>
   </>
 );
@@ -143,9 +143,18 @@ export function NewNetwork(): ReactNode {
 
 export function EditNetwork({ network }: { network: Schema["Network"] }): ReactNode {
   const { metadata, spec } = network;
+  const projects = new Set([...(spec.project ? [spec.project] : []), ...useProjects("update", "Network")]);
   const kind = (["bridge", "uplink"] as const).find((lan) => spec[lan]) ?? (spec.no_subnet ? "plain" : "overlay");
   return (
     <EditDialog title={`Edit ${metadata.name}`} object={network} read={(values) => ({ spec: specOf(values) })}>
+      {useCan()("update", "Network") && (
+        <Select
+          name="project"
+          label="Project"
+          options={[["", "All projects"], ...projects]}
+          defaultValue={spec.project ?? ""}
+        />
+      )}
       <Fields kind={kind} spec={spec} />
     </EditDialog>
   );

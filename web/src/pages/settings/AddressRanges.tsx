@@ -21,7 +21,7 @@ const rangesOf = (values: Values): Fields<Cluster> => ({
   },
 });
 
-function EditAddressRanges({ cluster }: { cluster: Cluster }): ReactNode {
+export function EditAddressRanges({ cluster }: { cluster: Cluster }): ReactNode {
   const { floating_range, project_range } = cluster.spec.networking ?? {};
   return (
     <EditDialog title="Address ranges" object={cluster} read={rangesOf} onSaved={() => "Changed the settings"}>

@@ -42,7 +42,7 @@ const isolationOf = (values: Values): Fields<Cluster> => ({
   },
 });
 
-function EditIsolation({ cluster }: { cluster: Cluster }): ReactNode {
+export function EditIsolation({ cluster }: { cluster: Cluster }): ReactNode {
   const { isolation = {} } = cluster.spec;
   return (
     <EditDialog title="Isolation" object={cluster} read={isolationOf} onSaved={() => "Changed the settings"}>

@@ -5,13 +5,15 @@ import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import type { Fields } from "../../api/edit";
 import type { Schema } from "../../api/types";
-import { duration, exactMib, mib } from "../../format";
+import { duration, mib } from "../../format";
 import { Button } from "../../ui/Button";
 import { openDialog } from "../../ui/Dialog";
 import { Facts } from "../../ui/display";
 import { EditDialog } from "../../ui/EditDialog";
-import { Input, Row, Select } from "../../ui/Form";
+import { Checkbox, Input, Row, Select } from "../../ui/Form";
 import { Panel } from "../../ui/Page";
+import { labelsText } from "../../ui/quoting";
+import { SizeInput } from "../../ui/SizeInput";
 import type { Values } from "../../ui/values";
 
 const PLACEMENTS = {
@@ -19,8 +21,9 @@ const PLACEMENTS = {
   pack: "Pack VMs on few hosts",
   power_saving: "Empty hosts to save power",
 };
-const MODES = { off: "Off", recommend: "Recommends moves", auto: "Moves VMs by itself" };
+const MODES = { off: "Off", recommend: "Recommends moves", auto: "Moves VMs automatically" };
 const WHEN_STUCK = { throttle: "Slow it down", give_up: "Leave it where it is", post_copy: "Switch to post-copy" };
+const LEVELS = ["1: only to end a shortage", "2", "3: moderate", "4", "5: at the slightest imbalance"];
 
 type Cluster = Schema["Cluster"];
 
@@ -29,7 +32,14 @@ function policiesOf(values: Values): Fields<Cluster> {
   return {
     spec: {
       placement: values.text("placement") as Schema["PlacementPolicy"],
-      balance: { mode: values.text("mode") as Schema["BalanceMode"], hours: values.optional("hours") },
+      balance: {
+        mode: values.text("mode") as Schema["BalanceMode"],
+        level: values.integer("level"),
+        hours: values.optional("hours"),
+      },
+      weights: values.amounts("weights"),
+      without: values.list("without"),
+      migration_tls: values.flag("migration_tls") ? "required" : "off",
       power_saving: {
         idle_s: idleMinutes === undefined ? undefined : idleMinutes * 60,
         ready_hosts: values.integer("ready_hosts"),
@@ -39,7 +49,7 @@ function policiesOf(values: Values): Fields<Cluster> {
       host_reserve_mib: values.mib("host_reserve_mib"),
       headroom: {
         host_reserve_percent: values.integer("host_reserve_percent"),
-        vm_overhead_mib: values.integer("vm_overhead_mib"),
+        vm_overhead_mib: values.mib("vm_overhead_mib"),
       },
       migrations_per_host: values.integer("migrations_per_host"),
       migrations_per_fleet: values.integer("migrations_per_fleet"),
@@ -53,36 +63,120 @@ function policiesOf(values: Values): Fields<Cluster> {
   };
 }
 
-function MigrationFields({ settings }: { settings: Cluster["spec"]["migration"] }): ReactNode {
-  return (
-    <>
-      <Row>
-        <Input
-          name="bandwidth_mib_s"
-          label="Speed of a migration, MiB/s"
-          inputMode="numeric"
-          hint="In drains and balancing. 0: no limit."
-          defaultValue={settings?.bandwidth_mib_s ?? 0}
-        />
-        <Input name="streams" label="Connections" inputMode="numeric" defaultValue={settings?.streams ?? 4} />
-      </Row>
-      <Row>
-        <Input
-          name="downtime_ms"
-          label="Planned downtime, ms"
-          inputMode="numeric"
-          defaultValue={settings?.downtime_ms ?? 300}
-        />
-        <Select
-          name="when_stuck"
-          label="If a guest writes too fast"
-          options={Object.entries(WHEN_STUCK)}
-          defaultValue={settings?.when_stuck}
-        />
-      </Row>
-    </>
-  );
-}
+const BalanceFields = ({ balance, power_saving }: Cluster["spec"]): ReactNode => (
+  <>
+    <Row>
+      <Select name="mode" label="Balancer" options={Object.entries(MODES)} defaultValue={balance?.mode} />
+      <Select
+        name="level"
+        label="Aggressiveness"
+        options={LEVELS.map((label, index) => [`${index + 1}`, label])}
+        defaultValue={balance?.level ?? 3}
+      />
+    </Row>
+    <Input
+      name="hours"
+      label="Hours for automatic moves"
+      placeholder="Always"
+      hint="Such as mon-fri 22:00-06:00 Europe/Berlin. At other times it only recommends."
+      defaultValue={balance?.hours ?? ""}
+    />
+    <Row>
+      <Input
+        name="idle_s"
+        label="Power off idle hosts after, min"
+        inputMode="numeric"
+        placeholder="Never"
+        hint="Needs a BMC."
+        defaultValue={power_saving?.idle_s ? Math.ceil(power_saving.idle_s / 60) : ""}
+      />
+      <Input
+        name="ready_hosts"
+        label="Idle hosts to keep on"
+        inputMode="numeric"
+        defaultValue={power_saving?.ready_hosts ?? 1}
+      />
+    </Row>
+  </>
+);
+
+const CapacityFields = (spec: Cluster["spec"]): ReactNode => (
+  <Row>
+    <Input
+      name="cpu_overcommit_percent"
+      label="CPU overcommit, %"
+      inputMode="numeric"
+      defaultValue={spec.cpu_overcommit_percent}
+      required
+    />
+    <Input
+      name="mem_overcommit_percent"
+      label="Memory overcommit, %"
+      inputMode="numeric"
+      defaultValue={spec.mem_overcommit_percent}
+      required
+    />
+    <SizeInput
+      name="host_reserve_mib"
+      label="Memory reserved for each host"
+      unit="MiB"
+      defaultMib={spec.host_reserve_mib ?? 0}
+      required
+    />
+    <Input
+      name="host_reserve_percent"
+      label="Or this share if larger, %"
+      inputMode="numeric"
+      defaultValue={spec.headroom?.host_reserve_percent ?? 0}
+    />
+    <SizeInput
+      name="vm_overhead_mib"
+      label="Memory overhead per VM"
+      unit="MiB"
+      defaultMib={spec.headroom?.vm_overhead_mib ?? 0}
+    />
+  </Row>
+);
+
+const MigrationFields = ({ migration, ...spec }: Cluster["spec"]): ReactNode => (
+  <Row>
+    <Input
+      name="migrations_per_host"
+      label="Concurrent migrations per host"
+      inputMode="numeric"
+      defaultValue={spec.migrations_per_host}
+      required
+    />
+    <Input
+      name="migrations_per_fleet"
+      label="In the whole cluster"
+      inputMode="numeric"
+      defaultValue={spec.migrations_per_fleet}
+      required
+    />
+    <Input
+      name="bandwidth_mib_s"
+      label="Bandwidth limit, MiB/s"
+      inputMode="numeric"
+      hint="For drains and balancing. 0 is unlimited."
+      defaultValue={migration?.bandwidth_mib_s ?? 0}
+    />
+    <Input name="streams" label="Connections" inputMode="numeric" defaultValue={migration?.streams ?? 4} />
+    <Input
+      name="downtime_ms"
+      label="Planned downtime, ms"
+      inputMode="numeric"
+      defaultValue={migration?.downtime_ms ?? 300}
+    />
+    <Select
+      name="when_stuck"
+      label="If a guest writes too fast"
+      options={Object.entries(WHEN_STUCK)}
+      defaultValue={migration?.when_stuck}
+    />
+    <Checkbox name="migration_tls" label="Encrypt migrations" defaultChecked={spec.migration_tls !== "off"} />
+  </Row>
+);
 
 function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
   const { spec } = cluster;
@@ -94,88 +188,30 @@ function EditPolicies({ cluster }: { cluster: Cluster }): ReactNode {
       onSaved={() => "Changed the settings"}
     >
       <Select name="placement" label="Placement" options={Object.entries(PLACEMENTS)} defaultValue={spec.placement} />
-      <Select name="mode" label="Balancer" options={Object.entries(MODES)} defaultValue={spec.balance?.mode} />
+      <BalanceFields {...spec} />
+      <h3>Capacity</h3>
+      <CapacityFields {...spec} />
+      <h3>Migrations</h3>
+      <MigrationFields {...spec} />
+      <h3>Scheduler</h3>
       <Input
-        name="hours"
-        label="Hours for automatic moves"
-        placeholder="mon-fri 22:00-06:00 Europe/Berlin"
-        hint="At other times it only recommends. Empty: always."
-        defaultValue={spec.balance?.hours ?? ""}
+        name="weights"
+        label="Score weights"
+        hint="Override those of the policy, from 0 to 100, such as load=20, images=0."
+        defaultValue={labelsText(spec.weights)}
       />
-      <Row>
-        <Input
-          name="idle_s"
-          label="Switch empty hosts off after, minutes"
-          inputMode="numeric"
-          hint="Needs a BMC. Empty: never."
-          defaultValue={spec.power_saving?.idle_s ? Math.ceil(spec.power_saving.idle_s / 60) : ""}
-        />
-        <Input
-          name="ready_hosts"
-          label="Empty hosts that stay on"
-          inputMode="numeric"
-          defaultValue={spec.power_saving?.ready_hosts ?? 1}
-        />
-      </Row>
-      <Row>
-        <Input
-          name="cpu_overcommit_percent"
-          label="vCPUs, in % of a host's CPUs"
-          inputMode="numeric"
-          defaultValue={spec.cpu_overcommit_percent}
-          required
-        />
-        <Input
-          name="mem_overcommit_percent"
-          label="Memory, in % of a host's"
-          inputMode="numeric"
-          defaultValue={spec.mem_overcommit_percent}
-          required
-        />
-      </Row>
       <Input
-        name="host_reserve_mib"
-        label="Memory that each host keeps for itself"
-        defaultValue={exactMib(spec.host_reserve_mib ?? 0)}
-        required
+        name="without"
+        label="Disabled filters"
+        hint="Such as Numa, Bandwidth."
+        defaultValue={spec.without?.join(", ")}
       />
-      <Row>
-        <Input
-          name="host_reserve_percent"
-          label="Or this share if it is more, %"
-          inputMode="numeric"
-          defaultValue={spec.headroom?.host_reserve_percent ?? 0}
-        />
-        <Input
-          name="vm_overhead_mib"
-          label="Overhead of each VM, MiB"
-          inputMode="numeric"
-          defaultValue={spec.headroom?.vm_overhead_mib ?? 0}
-        />
-      </Row>
-      <Row>
-        <Input
-          name="migrations_per_host"
-          label="Migrations at once per host"
-          inputMode="numeric"
-          defaultValue={spec.migrations_per_host}
-          required
-        />
-        <Input
-          name="migrations_per_fleet"
-          label="In the whole cluster"
-          inputMode="numeric"
-          defaultValue={spec.migrations_per_fleet}
-          required
-        />
-      </Row>
-      <MigrationFields settings={spec.migration} />
     </EditDialog>
   );
 }
 
 export function Policies({ cluster }: { cluster: Cluster }): ReactNode {
-  const { spec, status } = cluster;
+  const { spec } = cluster;
   const edit = useCan()("update", "Cluster") && (
     <Button icon={Pencil} onClick={() => openDialog(<EditPolicies cluster={cluster} />)}>
       Edit
@@ -185,14 +221,15 @@ export function Policies({ cluster }: { cluster: Cluster }): ReactNode {
     Placement: PLACEMENTS[spec.placement ?? "spread"],
     Balancer: MODES[spec.balance?.mode ?? "off"],
     "Hours for automatic moves": spec.balance?.hours ?? undefined,
-    "Empty hosts go off after": spec.power_saving?.idle_s ? duration(spec.power_saving.idle_s) : undefined,
+    "Idle hosts power off after": spec.power_saving?.idle_s ? duration(spec.power_saving.idle_s) : undefined,
     Overcommit: `${spec.cpu_overcommit_percent}% of CPUs, ${spec.mem_overcommit_percent}% of memory`,
     "Host reserve": mib(spec.host_reserve_mib ?? 0),
     Headroom:
       spec.headroom &&
       `${spec.headroom.host_reserve_percent}% of each host, ${spec.headroom.vm_overhead_mib} MiB for each VM`,
-    "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in all`,
-    "Feature level": status.level,
+    "Migrations at once": `${spec.migrations_per_host} per host, ${spec.migrations_per_fleet} in total`,
+    "Score weights": labelsText(spec.weights),
+    "Disabled filters": spec.without?.join(", "),
   };
   return (
     <Panel title="Placement and balancing" actions={edit}>

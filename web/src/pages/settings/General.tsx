@@ -1,0 +1,132 @@
+// The cluster as a whole: its CPU baseline, its feature level, and the backup of its state.
+
+import { useQuery } from "@tanstack/react-query";
+import { ArrowUpCircle, Cpu, Download } from "lucide-react";
+import { useState, type ReactNode } from "react";
+import { useCan } from "../../api/account";
+import { api, messageOf, result } from "../../api/client";
+import { useAll } from "../../api/objects";
+import type { Schema } from "../../api/types";
+import { capitalized, datedName } from "../../format";
+import { Prose } from "../../remedies/Prose";
+import { ActionButton, dialogAction } from "../../ui/actions";
+import { Button } from "../../ui/Button";
+import { Facts } from "../../ui/display";
+import { download } from "../../ui/download";
+import { EditDialog } from "../../ui/EditDialog";
+import { Checkbox, FormDialog, Input } from "../../ui/Form";
+import { Panel } from "../../ui/Page";
+import { Loaded, Notice, Skeleton } from "../../ui/states";
+import { baselineOf } from "./baseline";
+
+type Cluster = Schema["Cluster"];
+
+function EditBaseline({ cluster }: { cluster: Cluster }): ReactNode {
+  const [model, setModel] = useState(cluster.spec.cpu_baseline ?? "");
+  return (
+    <EditDialog
+      title="CPU baseline"
+      object={cluster}
+      read={(values) => ({ spec: { cpu_baseline: values.text("cpu_baseline") } })}
+      onSaved={() => "VMs get the new CPU model at their next start"}
+    >
+      <Input
+        name="cpu_baseline"
+        label="CPU model"
+        placeholder="The CPU of each host"
+        hint="For VMs without a model of their own. With one that every host supports, they can migrate anywhere."
+        value={model}
+        onChange={({ target }) => setModel(target.value)}
+      />
+      <Loaded query={useAll("Host", { fields: "metadata.name,status.capabilities.drivers" })}>
+        {(hosts, best = baselineOf(hosts)) =>
+          best ? (
+            <>
+              <Notice tone="info">
+                The best model that all hosts support is <code>{best.model}</code>.{" "}
+                {best.better && `${best.better.model} is not supported by ${best.better.hosts.join(", ")}.`}
+              </Notice>
+              <Button onClick={() => setModel(best.model)}>Use this model</Button>
+            </>
+          ) : (
+            <Notice tone="info">
+              No model can be recommended: no host has KVM, or the hosts have no model in common.
+            </Notice>
+          )
+        }
+      </Loaded>
+    </EditDialog>
+  );
+}
+
+function Upgrade(): ReactNode {
+  const [force, setForce] = useState(false);
+  const upgrade = async (dry_run: boolean): Promise<string> =>
+    (await result(api.POST("/v1/cluster/upgrade", { body: { force }, params: { query: { dry_run } } }))).steps.join(
+      "; ",
+    );
+  const { data, error } = useQuery({ queryKey: ["upgrade", force], queryFn: () => upgrade(true), gcTime: 0 });
+  const preview = error ? messageOf(error) : data;
+  return (
+    <FormDialog
+      shape="box"
+      title="Raise the feature level?"
+      submit="Raise"
+      isDangerous
+      onSubmit={() => upgrade(false).then(capitalized)}
+    >
+      <p>
+        This turns on the features of the installed release. You cannot go back to an older release afterwards, so back
+        up the cluster first.
+      </p>
+      {preview ? (
+        <Notice tone={error ? "warning" : "info"}>
+          <Prose text={preview} />
+        </Notice>
+      ) : (
+        <Skeleton />
+      )}
+      <Checkbox
+        name="force"
+        label="Even if some hosts are disconnected"
+        onChange={({ target }) => setForce(target.checked)}
+      />
+    </FormDialog>
+  );
+}
+
+export const UPGRADE = dialogAction("Raise feature level", ArrowUpCircle, <Upgrade />);
+
+function BackUpCluster({ name }: { name: string }): ReactNode {
+  const save = async (): Promise<undefined> =>
+    void download(await result(api.GET("/v1/cluster/backup", { parseAs: "blob" })), `${datedName(name)}.backup`);
+  return (
+    <FormDialog shape="box" title="Back up the cluster" submit="Download" onSubmit={save}>
+      <p>The file holds the configuration of the cluster and all its VMs, but no disks.</p>
+      <Notice tone="warning">Keep it safe: it contains the private key of the cluster's CA, and passwords.</Notice>
+    </FormDialog>
+  );
+}
+
+export function General({ cluster }: { cluster: Cluster }): ReactNode {
+  const [can, { metadata, spec, status }] = [useCan(), cluster];
+  return (
+    <Panel title="General">
+      <Facts
+        facts={{ Name: metadata.name, "Feature level": status.level, "CPU baseline": spec.cpu_baseline || "none" }}
+      />
+      <div className="actions start">
+        <ActionButton
+          action={can("update", "Cluster") && dialogAction("Set CPU baseline", Cpu, <EditBaseline cluster={cluster} />)}
+        />
+        <ActionButton action={can("operate", "Cluster") && UPGRADE} />
+        <ActionButton
+          action={
+            can("operate", "Cluster") &&
+            dialogAction("Back up cluster", Download, <BackUpCluster name={metadata.name} />)
+          }
+        />
+      </div>
+    </Panel>
+  );
+}

@@ -1,0 +1,19 @@
+// What remedies can do with the cluster as a whole.
+
+import { Pencil, Plus } from "lucide-react";
+import type { Schema } from "../../api/types";
+import { dialogAction } from "../../ui/actions";
+import type { Actions } from "../../ui/Menu";
+import { haActions } from "../availability/actions";
+import { AddHost } from "../hosts/AddHost";
+import { EditAddressRanges } from "./AddressRanges";
+import { UPGRADE } from "./General";
+import { EditIsolation } from "./Isolation";
+
+export const actionsOf = (cluster: Schema["Cluster"]): Actions => [
+  ...haActions(cluster),
+  UPGRADE,
+  dialogAction("Add host", Plus, <AddHost />),
+  dialogAction("Edit isolation", Pencil, <EditIsolation cluster={cluster} />),
+  dialogAction("Edit address ranges", Pencil, <EditAddressRanges cluster={cluster} />),
+];
