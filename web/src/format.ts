@@ -85,6 +85,10 @@ export function dateTime(time: string): string {
   return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");
 }
 
+/** Messages of the server give times in UTC. */
+export const withLocalTimes = (text: string): string =>
+  text.replace(/(?<= )\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => (Date.parse(time) ? dateTime(time) : time));
+
 /** An identifier of the API as words: `VmStartRefused` is "VM start refused". */
 export const words = (identifier: string): string =>
   identifier

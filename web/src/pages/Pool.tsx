@@ -5,7 +5,7 @@ import type { Pool } from "../api/types";
 import { count, mib, number } from "../format";
 import { Prose } from "../remedies/Prose";
 import { ActionButton } from "../ui/actions";
-import { Facts, Meter, ObjectLink, Status } from "../ui/display";
+import { DateTime, Facts, Meter, ObjectLink, Status } from "../ui/display";
 import { LoadGraphs } from "../ui/LoadGraphs";
 import { Menu } from "../ui/Menu";
 import { Page, Panel, Tabs } from "../ui/Page";
@@ -105,6 +105,7 @@ function Details({ pool }: { pool: Pool }): ReactNode {
     "Provisioning limit": overcommit_percent && `${overcommit_percent}% of its size`,
     "Warns at": alarm_percent && `${alarm_percent}% used`,
     "Backup verification": verify && timesText(verify),
+    "Last verified": pool.status.verified && <DateTime at={pool.status.verified} />,
   };
   return (
     <Panel title="Details" actions={<ActionButton action={useCan()("update", "Pool") && editAction(pool)} />}>

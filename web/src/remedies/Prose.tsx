@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 import { Link } from "wouter";
 import { ANYWHERE, useCan } from "../api/account";
-import { capitalized } from "../format";
+import { capitalized, withLocalTimes } from "../format";
 import { closeDialog } from "../ui/Dialog";
 import { partsOf, type Subject } from "./parse";
 
@@ -14,12 +14,12 @@ interface Props {
 
 /** Plain text needs no rights, which the login form could not read. */
 export const Prose = ({ text, about }: Props): ReactNode =>
-  /`|dunlin /.test(text) ? <WithRemedies text={text} about={about} /> : capitalized(text);
+  /`|dunlin /.test(text) ? <WithRemedies text={text} about={about} /> : withLocalTimes(capitalized(text));
 
 function WithRemedies({ text, about }: Props): ReactNode {
   const can = useCan();
   return partsOf(text, about, (verb, kind) => can(verb, kind, ANYWHERE)).map((part, index) => {
-    if (typeof part === "string") return index === 0 ? capitalized(part) : part;
+    if (typeof part === "string") return withLocalTimes(index === 0 ? capitalized(part) : part);
     if ("code" in part) return <code key={index}>{part.code}</code>;
     const { action, command, label, path } = part;
     return action ? (

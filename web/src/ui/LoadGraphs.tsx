@@ -64,7 +64,7 @@ export function LoadGraphs({ of, name }: { of: Measured; name: string }): ReactN
       <Loaded query={useHistory(of, name, spanS)}>
         {(history) =>
           history.points.length === 0 ? (
-            <Empty icon={ChartLine} title="Nothing was measured in this period" />
+            <Empty icon={ChartLine} title="No data for this period" />
           ) : (
             <Suspense fallback={<Skeleton />}>
               <div className="charts">

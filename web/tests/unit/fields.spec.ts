@@ -44,7 +44,7 @@ test("a role's rules change only for the kind that was edited", () => {
 
 test("a schedule is described with its defaults", () => {
   expect([timesText({}), keepText({})]).toEqual(["daily at 00:00 UTC", "all"]);
-  expect(timesText({ every_h: 4, days: ["sat", "sun"] })).toBe("every 4 h from 00:00 UTC, on sat, sun");
-  expect(timesText({ days: ["sat"], at: "03:00", time_zone: "Asia/Tokyo" })).toBe("sat at 03:00 Asia/Tokyo");
+  expect(timesText({ every_h: 4, days: ["sat", "sun"] })).toBe("every 4 h from 00:00 UTC, on Sat, Sun");
+  expect(timesText({ days: ["sat"], at: "03:00", time_zone: "Asia/Tokyo" })).toBe("Sat at 03:00 Asia/Tokyo");
   expect(keepText({ keep: { yearly: 2, latest: 3 } })).toBe("3 latest, 2 yearly");
 });

@@ -11,6 +11,7 @@ import { DateTime, None, ObjectLink, Status, Usage } from "../../ui/display";
 import { ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty, Notice } from "../../ui/states";
 import { perform } from "../../ui/Toasts";
+import { readable } from "./eventText";
 import { taskTitle } from "./taskText";
 
 /** How long the page of an object shows that its last task has failed. */
@@ -131,7 +132,8 @@ export function Tasks(): ReactNode {
         {
           title: "Message",
           look: "text",
-          cell: ({ spec, status }) => (status.message ? <Prose text={status.message} about={spec} /> : <None />),
+          cell: ({ spec, status }) =>
+            status.message ? <Prose text={readable(status.message)} about={spec} /> : <None />,
         },
         { title: "Actions", look: "end", cell: (task) => <Cancel task={task} /> },
       ]}

@@ -10,7 +10,7 @@ const PHRASES: Record<string, string> = {
   adopt: "adopt @",
   approve: "approve @",
   audit: "read the audit log",
-  authenticate: "authenticate for @",
+  authenticate: "access @",
   backup: "back up # as @",
   cancel: "cancel @",
   check: "check @",

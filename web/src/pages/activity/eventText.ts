@@ -129,7 +129,7 @@ const TASK_ENDS: Record<string, string> = {
 
 export const REASONS = Object.keys({ ...COMPLETE, ...INTRODUCTIONS, ...PREFIXES, ...TASK_ENDS }).sort();
 
-const readable = (message: string): string =>
+export const readable = (message: string): string =>
   message
     .replace(/^(\d+) vCPUs?, (\d+) MiB/, (_, cpus, size) => `${count(Number(cpus), "vCPU")} and ${mib(Number(size))}`)
     .replace(/\b(\d+) bytes\b/g, (_, size) => bytes(Number(size)))

@@ -55,7 +55,8 @@ function SwitchOff({ host, label }: { host: Host; label: Switch }): ReactNode {
           {count(vms, "VM")} will lose power. Those on shared storage restart on other hosts.
         </Notice>
       )}
-      <Checkbox name="force" label="Even if the controllers lose their quorum" />
+      {/* Without a quorum, nothing could turn the power back on. */}
+      {label !== "Power cycle" && <Checkbox name="force" label="Force, even if the controllers lose their quorum" />}
     </FormDialog>
   );
 }
@@ -73,7 +74,7 @@ function ConfirmOff({ host: { metadata, status } }: { host: Host }): ReactNode {
       {status.lease?.has_heartbeat && (
         <Checkbox
           name="force"
-          label="Even though it still has a storage heartbeat"
+          label="Force, even though it still has a storage heartbeat"
           hint="Revokes its lease, which freezes its HA guests."
         />
       )}

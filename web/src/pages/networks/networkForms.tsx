@@ -143,18 +143,9 @@ export function NewNetwork(): ReactNode {
 
 export function EditNetwork({ network }: { network: Schema["Network"] }): ReactNode {
   const { metadata, spec } = network;
-  const projects = new Set([...(spec.project ? [spec.project] : []), ...useProjects("update", "Network")]);
   const kind = (["bridge", "uplink"] as const).find((lan) => spec[lan]) ?? (spec.no_subnet ? "plain" : "overlay");
   return (
     <EditDialog title={`Edit ${metadata.name}`} object={network} read={(values) => ({ spec: specOf(values) })}>
-      {useCan()("update", "Network") && (
-        <Select
-          name="project"
-          label="Project"
-          options={[["", "All projects"], ...projects]}
-          defaultValue={spec.project ?? ""}
-        />
-      )}
       <Fields kind={kind} spec={spec} />
     </EditDialog>
   );

@@ -3,6 +3,9 @@
 import type { Pool } from "../../api/types";
 import type { Values } from "../../ui/values";
 
+/** Where hosts mount NFS shares by default, as with `dunlin pool create`. The API has no default. */
+export const MOUNT_ROOT = "/var/lib/dunlin-pools";
+
 export type PoolType = "local" | "nfs" | "iscsi" | "directory";
 
 export const typeOfPool = ({ spec }: Pool): PoolType =>
@@ -26,7 +29,10 @@ export function poolSpecOf(type: PoolType, values: Values): Pool["spec"] {
   const user = values.optional("user");
   const auth = user ? { user, password: values.raw("password") || undefined } : undefined;
   const locations = {
-    nfs: { nfs: { server: values.text("server"), export: values.text("export"), options: values.optional("options") } },
+    nfs: {
+      path: values.optional("path") ?? `${MOUNT_ROOT}/${values.text("name")}`,
+      nfs: { server: values.text("server"), export: values.text("export"), options: values.optional("options") },
+    },
     iscsi: { iscsi: { portal: values.text("portal"), target: values.text("target"), auth } },
     directory: { path: values.text("path"), trust_locks: values.flag("trust_locks") },
     local: {},

@@ -6,17 +6,18 @@ import type { Pool } from "../../api/types";
 import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input, Row, Select } from "../../ui/Form";
 import type { Values } from "../../ui/values";
-import { holdsSharedFiles, poolSpecOf, typeOfPool, type PoolType } from "./pool";
+import { holdsSharedFiles, MOUNT_ROOT, poolSpecOf, typeOfPool, type PoolType } from "./pool";
 import { BandwidthField } from "./volumeForms";
 
 const TYPES = { nfs: "NFS share", directory: "Directory mounted on all hosts", iscsi: "iSCSI target" };
 
-const NfsFields = ({ nfs }: Pool["spec"]): ReactNode => (
+const NfsFields = ({ nfs, path }: Pool["spec"]): ReactNode => (
   <>
     <Row>
       <Input name="server" label="Server" placeholder="nas.example.org" defaultValue={nfs?.server} required />
       <Input name="export" label="Export" placeholder="/srv/vms" defaultValue={nfs?.export} required />
     </Row>
+    <Input name="path" label="Mount point" placeholder={`${MOUNT_ROOT}/NAME`} defaultValue={path} readOnly={!!path} />
     <Input name="options" label="Mount options" hint="Optional, such as vers=4.1." defaultValue={nfs?.options} />
   </>
 );

@@ -1,6 +1,7 @@
 // The backup schedules of a pool, and their descriptions.
 
 import type { Pool, Schema } from "../../api/types";
+import { capitalized } from "../../format";
 import type { Values } from "../../ui/values";
 
 export type Plan = Schema["BackupPlan"];
@@ -23,7 +24,7 @@ export const placed = (
 });
 
 export function timesText({ every_h = 24, at = "00:00", days = [], time_zone }: Schema["Timetable"]): string {
-  const [time, weekdays] = [`${at} ${time_zone || "UTC"}`, days.join(", ")];
+  const [time, weekdays] = [`${at} ${time_zone || "UTC"}`, days.map(capitalized).join(", ")];
   if (every_h === 24) return `${weekdays || "daily"} at ${time}`;
   return `every ${every_h} h from ${time}${weekdays && `, on ${weekdays}`}`;
 }

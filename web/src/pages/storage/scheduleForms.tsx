@@ -56,8 +56,8 @@ const TimetableFields = ({ every_h = 24, at = "00:00", time_zone, days }: Schema
       suggestions={Intl.supportedValuesOf("timeZone")}
       defaultValue={time_zone}
     />
-    <fieldset className="verbs">
-      <legend>Only on</legend>
+    <fieldset className="verbs weekdays">
+      <legend>Only on these days</legend>
       <div>
         {WEEKDAYS.map((day) => (
           <label key={day}>
