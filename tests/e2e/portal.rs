@@ -59,6 +59,21 @@ mod long {
     }
 
     #[test]
+    fn admins_manage_the_cluster_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/cluster.spec.ts", 3, "test"))
+    }
+
+    #[test]
+    fn admins_manage_hosts_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/hosts.spec.ts", 1, "test"))
+    }
+
+    #[test]
+    fn admins_manage_storage_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/storage.spec.ts", 1, "qemu,test"))
+    }
+
+    #[test]
     fn pages_survive_faults_and_bad_input() -> anyhow::Result<()> {
         run("faults.spec.ts", 3, "qemu,test")
     }
