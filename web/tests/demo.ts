@@ -71,6 +71,8 @@ export async function fillCluster(hosts: number) {
     "vm create analytics --driver test --mem-mib 262144 --start",
     "snapshot create gateway before-upgrade --wait",
     "vm migrate gateway --wait",
+    "pool set nas --trust-locks on --backup-vms app=edge",
+    "vm set gateway --ha",
     "host cordon host-3",
     "volume create archive --pool nas --size 2048",
     "template create bare --vm gateway --without-disk vda",

@@ -35,6 +35,7 @@ export function useHistory(of: Measured, name: string, span_s: number): UseQuery
   return useQuery({
     queryKey: ["history", of, name, span_s],
     queryFn: () => result(api.GET(`/v1/${of}/{name}/load`, { params: { path: { name }, query: { span_s } } })),
-    refetchInterval: ({ state }) => Math.max(SAMPLE_INTERVAL_MS, (state.data?.step_s ?? 0) * 1000),
+    refetchInterval: ({ state: { data } }) =>
+      Math.max(SAMPLE_INTERVAL_MS, data?.points.length ? data.step_s * 1000 : 0),
   });
 }

@@ -10,7 +10,7 @@ import type { Schema } from "../api/types";
 import { count, number } from "../format";
 import { Prose } from "../remedies/Prose";
 import { ActionButton } from "../ui/actions";
-import { Meter, None, ObjectLink, Status } from "../ui/display";
+import { DateTime, Meter, None, ObjectLink, Status } from "../ui/display";
 import { PAGE_SIZE, Pager, SearchBox, useOffset } from "../ui/ObjectList";
 import { Page } from "../ui/Page";
 import { Empty, Loaded, Notice } from "../ui/states";
@@ -103,14 +103,12 @@ export default function Availability(): ReactNode {
     refetchInterval: FORECAST_INTERVAL_MS,
   });
   const cluster = useObject("Cluster", "").data;
+  const until = cluster && isSuspended(cluster.spec, query.dataUpdatedAt) && cluster.spec.ha?.suspended_until;
   const actions = useCan()("update", "Cluster") && cluster ? haActions(cluster) : [];
   return (
     <Page
       title="High availability"
-      badge={
-        cluster &&
-        query.data && <Status state={isSuspended(cluster.spec, query.dataUpdatedAt) ? "Suspended" : "Active"} />
-      }
+      badge={query.data && <Status state={until ? "Suspended" : "Active"} />}
       actions={actions.map((action) => (
         <ActionButton key={action.label} action={action} />
       ))}
@@ -118,6 +116,11 @@ export default function Availability(): ReactNode {
       <Loaded query={query}>
         {(forecast) => (
           <>
+            {until && (
+              <Notice tone="warning">
+                Failed hosts are not fenced until <DateTime at={until} />.
+              </Notice>
+            )}
             {forecast.notes.length > 0 && (
               <Notice tone="info">
                 {forecast.notes.map((note) => (

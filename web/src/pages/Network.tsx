@@ -15,10 +15,8 @@ import { Table } from "../ui/Table";
 import { perform } from "../ui/Toasts";
 import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
+import { rowsOf } from "./networks/hostRows";
 import { actionsOf, hostsOf, kindOf, stateOf, type Network } from "./networks/NetworkList";
-
-/** Rows in the table of hosts. Those with a finding come first. */
-const HOSTS_MAX = 100;
 
 export default function NetworkPage(): ReactNode {
   const { name, tab } = useRoute();
@@ -75,24 +73,6 @@ function Summary({ network }: { network: Network }): ReactNode {
       <Hosts network={network} />
     </>
   );
-}
-
-function rowsOf({ status }: Network, check?: Schema["NetworkCheck"]) {
-  const rows = Object.entries(status.hosts ?? {}).map(([host, { problem, warning }]) => {
-    const probed = check?.hosts[host];
-    const failure =
-      problem ??
-      probed?.problem ??
-      (probed?.blocked && `guests get no ${probed.blocked.join(", no ")}`) ??
-      (probed?.missing && `nothing arrives from ${probed.missing.join(", ")}`);
-    const small = check && probed?.mtu && probed.mtu < check.mtu && `packets of ${check.mtu} bytes are lost`;
-    const remedies = probed?.remedies?.map((command) => `as root, run: ${command}`) ?? [];
-    const findings = [failure, small, !probed?.blocked && warning, ...(probed?.firewall ?? []), ...remedies]
-      .filter(Boolean)
-      .join("; ");
-    return { host, probed, findings, state: failure ? "Failed" : findings ? "Warning" : "Ready" };
-  });
-  return rows.sort((a, b) => Number(!a.findings) - Number(!b.findings)).slice(0, HOSTS_MAX);
 }
 
 function Hosts({ network }: { network: Network }): ReactNode {

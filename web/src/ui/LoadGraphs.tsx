@@ -3,11 +3,12 @@
 import { ChartLine } from "lucide-react";
 import { lazy, Suspense, type ReactNode } from "react";
 import { useHistory, type Measured } from "../api/load";
-import type { Load, Schema } from "../api/types";
+import type { Load } from "../api/types";
 import { bytes, mib, number } from "../format";
 import { useParam } from "../url";
 import type { ChartProps } from "./Chart";
 import { Panel, Segments } from "./Page";
+import { dataOf } from "./series";
 import { Empty, Loaded, Skeleton } from "./states";
 
 const Chart = lazy(() => import("./Chart"));
@@ -41,16 +42,6 @@ const PRESSURE: Graph = {
   floor: 100,
   isBinary: false,
 };
-
-/** Adds a gap wherever samples are missing, so that no line crosses the time in which a VM was off. */
-function dataOf({ points, step_s }: Schema["LoadHistory"], fields: (keyof Load)[]): ChartProps["data"] {
-  const samples = points.map(({ at, load }) => ({ time: Date.parse(at) / 1000, load: load as Load | undefined }));
-  const all = samples.flatMap((sample, index) => {
-    const isLast = (samples[index + 1]?.time ?? 0) - sample.time > 2.5 * step_s;
-    return isLast ? [sample, { time: sample.time + step_s, load: undefined }] : [sample];
-  });
-  return [all.map(({ time }) => time), ...fields.map((field) => all.map(({ load }) => load?.[field] ?? null))];
-}
 
 export function LoadGraphs({ of, name }: { of: Measured; name: string }): ReactNode {
   const [span, setSpan] = useParam("span", "Hour");

@@ -98,7 +98,7 @@ test("task 30: who did what", async ({ page }) => {
   await page.getByLabel("To", { exact: true }).fill("2020-01-01");
   await expect(page.getByText("No entries match")).toBeVisible();
   await button(page, "Verify").click();
-  await expect(page.getByText("entries are intact")).toHaveCount(json("cluster show").status.controllers.length);
+  await expect(page.getByText("the log is intact")).toHaveCount(json("cluster show").status.controllers.length);
   await review(page, "Verify audit");
 });
 

@@ -1,3 +1,5 @@
+import { rowsOf } from "../../src/pages/networks/hostRows";
+import { dataOf } from "../../src/ui/series";
 import { form } from "./setup";
 import { readFileSync } from "node:fs";
 import { expect, test } from "@playwright/test";
@@ -115,4 +117,22 @@ test("the baseline uses the scheduler's lists", () => {
       .match(/(?<=^ +\(?")[^"]+/gm);
   expect(MODELS).toEqual(listed("../scheduler/src/baseline.rs", "MODELS"));
   expect(MITIGATIONS).toEqual(listed("../proto/model/src/vm/cpu_features.rs", "MITIGATIONS"));
+});
+
+test("the hosts of a network with a finding come first", () => {
+  const status: object = { hosts: { a: {}, b: { problem: "no bridge" }, c: {} } };
+  const check: object = { mtu: 1450, hosts: { c: { mtu: 1400 } } };
+  expect(rowsOf({ status } as Schema["Network"], check as Schema["NetworkCheck"])).toMatchObject([
+    { host: "b", state: "Failed" },
+    { host: "c", state: "Warning", findings: "packets of 1450 bytes are lost" },
+    { host: "a", state: "Ready" },
+  ]);
+});
+
+test("a graph has a gap where samples are missing", () => {
+  const points = [10, 20, 90].map((s) => ({ at: new Date(s * 1000).toISOString(), load: { mem_mib: s } }));
+  expect(dataOf({ points, step_s: 10 } as Schema["LoadHistory"], ["mem_mib"])).toEqual([
+    [10, 20, 30, 90],
+    [10, 20, null, 90],
+  ]);
 });

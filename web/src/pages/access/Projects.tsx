@@ -93,7 +93,7 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
       <Checkbox
         name="drivers"
         label="Drivers that do not isolate"
-        hint="The root of such a guest may be root on its host."
+        hint="Root in such a guest may be root on the host."
         defaultChecked={spec.grants?.drivers}
       />
       <Checkbox

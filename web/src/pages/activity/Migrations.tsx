@@ -6,6 +6,7 @@ import { useLoads } from "../../api/load";
 import { named } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { bytes, duration } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { useStore } from "../../store";
 import { Button } from "../../ui/Button";
 import { DateTime, None, ObjectLink, Status, Usage } from "../../ui/display";
@@ -73,7 +74,7 @@ export function MigrationNotice({ migration }: { migration: Migration }): ReactN
 }
 
 function resultOf({ status: { figures, message, outcome } }: Migration): ReactNode {
-  if (outcome !== "moved" || !figures) return message || <None />;
+  if (outcome !== "moved" || !figures) return message ? <Prose text={message} /> : <None />;
   return `${bytes(figures.transferred_bytes + figures.disk_bytes)} in ${duration(figures.total_ms / 1000)}, paused for ${duration(figures.downtime_ms / 1000)}`;
 }
 

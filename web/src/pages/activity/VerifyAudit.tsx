@@ -3,7 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { api, result } from "../../api/client";
-import { number } from "../../format";
+import { count, number } from "../../format";
 import { Dialog } from "../../ui/Dialog";
 import { DateTime } from "../../ui/display";
 import { Loaded, Notice } from "../../ui/states";
@@ -21,7 +21,7 @@ function Check({ controller }: { controller: number }): ReactNode {
           <b>Controller {controller}:</b>{" "}
           {broken
             ? `the log was altered after entry ${number(lines)}: ${broken}.`
-            : `all ${number(lines)} entries are intact.`}
+            : `the log is intact (${count(lines, "line")}).`}
           {missing > 0 && (
             <p>
               At least {number(missing)} could not be written, starting at <DateTime at={missing_since} />.

@@ -60,7 +60,7 @@ export function AddHost(): ReactNode {
             label="Name"
             placeholder="rack1-07"
             pattern="[a-zA-Z0-9][a-zA-Z0-9._\-]*"
-            hint="Letters, digits, dots and hyphens. A host keeps its name."
+            hint="Letters, digits, dots and hyphens. It cannot be changed later."
             required
           />
           <Select

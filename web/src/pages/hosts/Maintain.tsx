@@ -5,7 +5,8 @@ import { type ReactNode, useDeferredValue, useState } from "react";
 import { api, result } from "../../api/client";
 import { startTask } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { capitalized, count, duration } from "../../format";
+import { count, duration } from "../../format";
+import { Prose } from "../../remedies/Prose";
 import { Checkbox, FormDialog, Input, Row } from "../../ui/Form";
 import { Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
@@ -16,7 +17,7 @@ function Plan({ plan: { waves, later, obstacles, warnings } }: { plan: Schema["M
     <>
       {[...obstacles, ...warnings].map((text, index) => (
         <Notice key={text} tone={index < obstacles.length ? "bad" : "warning"}>
-          {capitalized(text)}
+          <Prose text={text} />
         </Notice>
       ))}
       {waves.length > 0 && (
@@ -57,7 +58,7 @@ export function Maintain({ host }: { host?: string }): ReactNode {
     const minutes = values.integer("timeout_s");
     const maintain = { hosts, selector, width: values.integer("width"), timeout_s: minutes && minutes * 60, force };
     await startTask("Cluster", "", { maintain });
-    return "The maintenance has begun";
+    return "Started the maintenance";
   };
   return (
     <FormDialog title={host ? `Maintain ${host}` : "Maintain hosts"} submit="Start" onSubmit={start}>
@@ -73,17 +74,17 @@ export function Maintain({ host }: { host?: string }): ReactNode {
           />
           <Input
             name="width"
-            label="Most hosts in a wave"
+            label="Maximum hosts per wave"
             inputMode="numeric"
             placeholder="100"
             onChange={({ target }) => setWidth(target.value)}
           />
         </Row>
       )}
-      <Input name="timeout_s" label="Time for each host, minutes" inputMode="numeric" placeholder="60" />
+      <Input name="timeout_s" label="Timeout per host, minutes" inputMode="numeric" placeholder="60" />
       <Checkbox
         name="force"
-        label="Also machines without which the controllers have no quorum"
+        label="Force, even if the controllers lose their quorum"
         onChange={({ target }) => setForce(target.checked)}
       />
       <Loaded query={plan}>{(found) => <Plan plan={found} />}</Loaded>

@@ -24,10 +24,10 @@ const OverlayFields = ({ spec }: { spec: Spec }): ReactNode => (
         name="subnet"
         label="Subnet"
         placeholder="10.90.0.0/24"
-        hint="A project can get a free one."
+        hint="Optional for a project's network."
         defaultValue={spec.subnet ?? ""}
       />
-      <Input name="subnet6" label="IPv6 subnet" placeholder="A unique local one" defaultValue={spec.subnet6 ?? ""} />
+      <Input name="subnet6" label="IPv6 subnet" placeholder="Automatic (ULA)" defaultValue={spec.subnet6 ?? ""} />
     </Row>
     <Checkbox name="isolated" label="Isolated" hint="Guests reach only each other." defaultChecked={spec.isolated} />
     <Checkbox name="no_ipv6" label="No IPv6" defaultChecked={spec.no_ipv6} />
@@ -69,7 +69,7 @@ const LanFields = ({ kind, spec }: { kind: "bridge" | "uplink"; spec: Spec }): R
 const DhcpFields = ({ spec }: { spec: Spec }): ReactNode => (
   <>
     <Row>
-      <Input name="range" label="Addresses to assign" placeholder="First-last" defaultValue={spec.range ?? ""} />
+      <Input name="range" label="DHCP range" placeholder="First-last" defaultValue={spec.range ?? ""} />
       <Input name="dns" label="DNS servers" defaultValue={spec.dns?.join(", ")} />
     </Row>
     <Input

@@ -1,14 +1,12 @@
 // The cluster as a whole: its CPU baseline, its feature level, and the backup of its state.
 
-import { useQuery } from "@tanstack/react-query";
 import { ArrowUpCircle, Cpu, Download } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { useCan } from "../../api/account";
-import { api, messageOf, result } from "../../api/client";
+import { api, result } from "../../api/client";
 import { useAll } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { capitalized, datedName } from "../../format";
-import { Prose } from "../../remedies/Prose";
 import { ActionButton, dialogAction } from "../../ui/actions";
 import { Button } from "../../ui/Button";
 import { Facts } from "../../ui/display";
@@ -16,7 +14,8 @@ import { download } from "../../ui/download";
 import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input } from "../../ui/Form";
 import { Panel } from "../../ui/Page";
-import { Loaded, Notice, Skeleton } from "../../ui/states";
+import { Loaded, Notice } from "../../ui/states";
+import type { Values } from "../../ui/values";
 import { baselineOf } from "./baseline";
 
 type Cluster = Schema["Cluster"];
@@ -60,37 +59,17 @@ function EditBaseline({ cluster }: { cluster: Cluster }): ReactNode {
 }
 
 function Upgrade(): ReactNode {
-  const [force, setForce] = useState(false);
-  const upgrade = async (dry_run: boolean): Promise<string> =>
-    (await result(api.POST("/v1/cluster/upgrade", { body: { force }, params: { query: { dry_run } } }))).steps.join(
-      "; ",
-    );
-  const { data, error } = useQuery({ queryKey: ["upgrade", force], queryFn: () => upgrade(true), gcTime: 0 });
-  const preview = error ? messageOf(error) : data;
+  const upgrade = async (values: Values): Promise<string> => {
+    const { steps } = await result(api.POST("/v1/cluster/upgrade", { body: { force: values.flag("force") } }));
+    return capitalized(steps.join("; "));
+  };
   return (
-    <FormDialog
-      shape="box"
-      title="Raise the feature level?"
-      submit="Raise"
-      isDangerous
-      onSubmit={() => upgrade(false).then(capitalized)}
-    >
+    <FormDialog shape="box" title="Raise the feature level?" submit="Raise" isDangerous onSubmit={upgrade}>
       <p>
         This turns on the features of the installed release. You cannot go back to an older release afterwards, so back
         up the cluster first.
       </p>
-      {preview ? (
-        <Notice tone={error ? "warning" : "info"}>
-          <Prose text={preview} />
-        </Notice>
-      ) : (
-        <Skeleton />
-      )}
-      <Checkbox
-        name="force"
-        label="Even if some hosts are disconnected"
-        onChange={({ target }) => setForce(target.checked)}
-      />
+      <Checkbox name="force" label="Force, even if some hosts are disconnected" />
     </FormDialog>
   );
 }
