@@ -4,7 +4,7 @@ import { useAll } from "../../api/objects";
 import type { Host } from "../../api/types";
 
 const FIELDS =
-  "metadata.name,spec.zone,spec.rack,spec.cordoned,status.phase,status.standby,status.reserved,status.capabilities.cpus,status.capabilities.mem_mib";
+  "metadata.name,metadata.uid,spec.zone,spec.rack,spec.cordoned,status.phase,status.standby,status.reserved,status.capabilities.cpus,status.capabilities.mem_mib";
 
 /** A host with only those fields. `spec` is left out if it has none of them. */
 export type HostSummary = Pick<Host, "metadata" | "status"> & Partial<Pick<Host, "spec">>;
