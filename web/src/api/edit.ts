@@ -1,9 +1,10 @@
-// The only two ways in which the portal changes a stored object. Neither can undo somebody else's change.
+// The only ways in which the portal changes a stored object. None can undo somebody else's change.
 
 import { api, hasCode, result } from "./client";
 import { difference, merge } from "./merge";
+import { plannedSpec, specFor } from "./nextStart";
 import { get, member, named } from "./objects";
-import type { AnyObject, Schema } from "./types";
+import type { AnyObject, Schema, Vm, VmSpec } from "./types";
 
 /** A write between reading and writing is rare, so a second try is nearly always the last. */
 const TRIES_MAX = 3;
@@ -49,4 +50,29 @@ export function append<T extends AnyObject, List extends keyof T["spec"]>(
     const spec: T["spec"] = current.spec;
     return { ...current, spec: { ...spec, [list]: [...((spec[list] ?? []) as unknown[]), ...itemsFor(current)] } };
   });
+}
+
+const planned = (vm: Vm): Vm => ({ ...vm, spec: plannedSpec(vm) });
+
+function updatePlanned(vm: Vm, change: (current: Vm) => Vm): Promise<void> {
+  return update(vm, (current) => {
+    const wanted = change(planned(current));
+    return { ...wanted, spec: specFor(current, wanted.spec) };
+  });
+}
+
+/** Like `saveEdit`, for the planned spec of a VM: what it cannot take now is stored for its next start. */
+export const saveVmEdit = (vm: Vm, before: Fields<Vm>, after: Fields<Vm>): Promise<void> =>
+  updatePlanned(vm, (current) => merge({ opened: planned(vm), before, after, current }) as Vm);
+
+/** Like `append`, in the same way. */
+export function addDevice<List extends "disks" | "cdroms" | "nics">(
+  vm: Vm,
+  list: List,
+  deviceFor: (current: Vm) => NonNullable<VmSpec[List]>[number],
+): Promise<void> {
+  return updatePlanned(vm, (current) => ({
+    ...current,
+    spec: { ...current.spec, [list]: [...(current.spec[list] ?? []), deviceFor(current)] },
+  }));
 }

@@ -32,6 +32,7 @@ export class Conflict extends Error {
 const GROUPINGS = [
   /^metadata\.labels$/,
   /^spec\.(balance|grants|isolation|placement|power_saving|quota|schedules)$/,
+  /^spec\.(disks|nics)\[.+\]\.limits$/,
   /^spec\.(backups|schedules\..+)\.keep$/,
   /^spec\.(quota\.pools_mib|resources|taints|weights)$/,
 ];
@@ -67,7 +68,7 @@ const canonical = (value: unknown): string =>
     isRecord(inner) ? recordOf(namesOf(inner).sort(), (name) => inner[name] ?? undefined) : inner,
   );
 
-const isSame = (one: unknown, other: unknown): boolean => canonical(one) === canonical(other);
+export const isSame = (one: unknown, other: unknown): boolean => canonical(one) === canonical(other);
 
 function select({ opened, before, after, current }: Versions, part: (whole: unknown) => unknown): Versions {
   return { opened: part(opened), before: part(before), after: part(after), current: part(current) };

@@ -33,7 +33,7 @@ export async function create<K extends Kind>(kind: K, object: Request<K>, dry_ru
 export async function remove(
   kind: Kind,
   name: string,
-  query: { force?: boolean; images?: boolean; volumes?: boolean } = {},
+  query: { force?: boolean; images?: boolean; volumes?: boolean; version?: number } = {},
 ): Promise<void> {
   await result(api.DELETE(member(kind), { params: { path: { name }, query } }));
 }
@@ -77,7 +77,7 @@ export function useAll<K extends Kind>(kind: K, query: ListQuery = {}, enabled =
   return useQuery({
     queryKey: [kind, "all", query],
     queryFn,
-    meta: { kinds: [kind], costly: kind === "Host" },
+    meta: { kinds: [kind], costly: kind === "Host" || kind === "Vm" },
     enabled,
   });
 }

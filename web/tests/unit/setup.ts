@@ -1,5 +1,6 @@
 // What modules of the portal expect of a browser when they are loaded. Import this before them.
 
+import type { Vm } from "../../src/api/types";
 import { Values } from "../../src/ui/values";
 
 Object.assign(globalThis, {
@@ -14,3 +15,11 @@ export function form(controls: Record<string, string | string[]>) {
   for (const [name, values] of Object.entries(controls)) for (const value of [values].flat()) data.append(name, value);
   return new Values(data);
 }
+
+/** A running VM, with only the fields that a test needs. */
+export const vmWith = (spec: object, status = {}, metadata = {}) =>
+  ({
+    metadata: { name: "web", ...metadata },
+    spec: { mem_mib: 128, ...spec },
+    status: { phase: "Running", ...status },
+  }) as Vm;
