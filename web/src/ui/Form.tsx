@@ -14,6 +14,7 @@ import { ApiError, messageOf } from "../api/client";
 import { refreshAll } from "../api/live";
 import { Conflict } from "../api/merge";
 import { capitalized } from "../format";
+import { Prose } from "../remedies/Prose";
 import { Button } from "./Button";
 import { closeDialog, Dialog, type DialogProps } from "./Dialog";
 import { Notice } from "./states";
@@ -45,12 +46,14 @@ export interface FormProps {
   /** Gets the values now and when the form appeared. Returns a message about the result. */
   onSubmit: (values: Values, initial: Values) => Promise<string | undefined>;
   onCancel?: () => void;
-  onInput?: (form: HTMLFormElement) => void;
+  onInput?: (form: HTMLFormElement, initial: Values) => void;
+  /** Stands above the buttons. */
+  note?: string;
   isDangerous?: boolean;
   children: ReactNode;
 }
 
-export function Form({ submit, onSubmit, onCancel, onInput, isDangerous, children }: FormProps): ReactNode {
+export function Form({ submit, onSubmit, onCancel, onInput, note, isDangerous, children }: FormProps): ReactNode {
   const [failure, setFailure] = useState<Failure>();
   const [isBusy, setBusy] = useState(false);
   const initial = useRef<Values>(undefined);
@@ -80,13 +83,18 @@ export function Form({ submit, onSubmit, onCancel, onInput, isDangerous, childre
       ref={remember}
       className="form"
       onSubmit={(event) => void send(event)}
-      onChange={(event) => onInput?.(event.currentTarget)}
+      onChange={(event) => initial.current && onInput?.(event.currentTarget, initial.current)}
     >
       <div className="form-body">
         <FailureContext value={failure}>{children}</FailureContext>
       </div>
       <div className="form-foot">
-        {failure && !failure.field && <Notice tone="bad">{failure.message}</Notice>}
+        {note && <Notice tone="info">{note}</Notice>}
+        {failure && !failure.field && (
+          <Notice tone="bad">
+            <Prose text={failure.message} />
+          </Notice>
+        )}
         {onCancel && <Button onClick={onCancel}>Cancel</Button>}
         <Button type="submit" tone={isDangerous ? "danger" : "accent"} aria-busy={isBusy}>
           {submit}
@@ -150,7 +158,7 @@ export function Field({
       })}
       {note && (
         <small id={`${id}-note`} className={error ? "bad" : ""} role={error && "alert"}>
-          {note}
+          {error ? <Prose text={error} /> : hint}
         </small>
       )}
     </div>
@@ -164,6 +172,8 @@ export function Input({ name, label, hint, paths, ...input }: FieldProps & Compo
     </Field>
   );
 }
+
+export const NumberInput = (input: ComponentProps<typeof Input>): ReactNode => <Input inputMode="numeric" {...input} />;
 
 export function TextArea({ name, label, hint, paths, ...input }: FieldProps & ComponentProps<"textarea">): ReactNode {
   return (
@@ -213,3 +223,11 @@ export function Select({
 }
 
 export const Row = ({ children }: { children: ReactNode }): ReactNode => <div className="form-row">{children}</div>;
+
+/** Fields that few need. An error in one of them unfolds them. */
+export const More = ({ title, children }: { title: string; children: ReactNode }): ReactNode => (
+  <details>
+    <summary>{title}</summary>
+    <div className="stack">{children}</div>
+  </details>
+);

@@ -13,9 +13,9 @@ interface Props extends FieldProps, Pick<ComponentProps<"input">, "placeholder" 
 export function SizeInput({ name, label, hint, paths, defaultMib, unit = "GiB", ...input }: Props): ReactNode {
   const units = useRef<HTMLSelectElement>(null);
   const [amount, shownUnit] = defaultMib ? exactSize(defaultMib) : [defaultMib ?? "", unit];
-  const moveUnit = (field: HTMLInputElement): void => {
-    const typed = typedUnit(field.value);
-    if (typed && units.current) [field.value, units.current.value] = typed;
+  const followUnit = (text: string): void => {
+    const [, typed] = typedUnit(text) ?? [];
+    if (typed && units.current) units.current.value = typed;
   };
   return (
     <Field {...{ name, label, hint, paths }}>
@@ -25,7 +25,8 @@ export function SizeInput({ name, label, hint, paths, defaultMib, unit = "GiB", 
             autoComplete="off"
             inputMode="decimal"
             defaultValue={amount}
-            onBlur={({ target }) => moveUnit(target)}
+            onChange={({ target }) => followUnit(target.value)}
+            onBlur={({ target }) => (target.value = typedUnit(target.value)?.[0] ?? target.value)}
             {...input}
             {...control}
           />

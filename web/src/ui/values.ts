@@ -36,6 +36,11 @@ export class Values {
     return this.text(name) || undefined;
   }
 
+  /** Whether the form has this control now. */
+  has(name: string): boolean {
+    return this.data.has(name);
+  }
+
   flag(name: string): boolean {
     return this.data.has(name);
   }

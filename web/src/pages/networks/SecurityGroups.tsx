@@ -1,5 +1,5 @@
 import { Minus, Plus, Shield } from "lucide-react";
-import { useState, type ReactNode } from "react";
+import type { ReactNode } from "react";
 import { ANYWHERE, currentProject, useCan, type Can } from "../../api/account";
 import { append, saveEdit } from "../../api/edit";
 import { create } from "../../api/objects";
@@ -9,32 +9,30 @@ import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { Tags } from "../../ui/display";
-import { FormDialog, Input, Row, Select } from "../../ui/Form";
+import { FormDialog, Input, Select } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
 import { ProjectSelect } from "../choices";
+import { projectOf } from "../vms/facts";
+import { SecurityRuleFields } from "./SecurityRuleFields";
+import { securityRuleOf, securityRuleText } from "./securityRules";
 
 type Group = Schema["SecurityGroup"];
-type Rule = Schema["SecurityRule"];
 
 /** Rules in a row of the list. The others are counted. */
 const RULES_SHOWN = 12;
 
-/** As the command line writes it. */
-const textOf = ({ direction, protocol, protocol_number, ports, group, subnet }: Rule): string =>
-  `${protocol === "other" ? `proto/${protocol_number}` : protocol}${ports ? `/${ports}` : ""} ${direction === "outbound" ? "to" : "from"} ${group ? `group ${group}` : (subnet ?? "anywhere")}`;
-
-const rulesOf = ({ spec }: Group): string[] => [...new Set(spec.rules?.map(textOf))];
+const rulesOf = ({ spec }: Group): string[] => [...new Set(spec.rules?.map(securityRuleText))];
 
 function NewGroup(): ReactNode {
   const save = async (values: Values): Promise<string> => {
-    await create("SecurityGroup", {
+    const { metadata } = await create("SecurityGroup", {
       metadata: { name: values.text("name") },
       spec: { project: values.text("project") },
     });
-    return `Created security group ${values.text("name")}`;
+    return `Created security group ${metadata.name}`;
   };
   return (
     <FormDialog shape="box" title="Create a security group" submit="Create group" onSubmit={save}>
@@ -45,54 +43,20 @@ function NewGroup(): ReactNode {
 }
 
 function AddRule({ group }: { group: Group }): ReactNode {
-  const [protocol, setProtocol] = useState("tcp");
   const save = async (values: Values): Promise<string> => {
-    const peer = values.optional("peer");
-    const rule: Rule = {
-      direction: values.text("direction") as Rule["direction"],
-      protocol: values.text("protocol") as Rule["protocol"],
-      ports: values.optional("ports"),
-      protocol_number: values.integer("protocol_number"),
-      [/[/:]|^[\d.]+$/.test(peer ?? "") ? "subnet" : "group"]: peer,
-    };
-    await append(group, "rules", () => [rule]);
+    await append(group, "rules", () => [securityRuleOf(values)]);
     return `Changed ${group.metadata.name}`;
   };
   return (
     <FormDialog shape="box" title={`Add a rule to ${group.metadata.name}`} submit="Allow" onSubmit={save}>
-      <Select
-        name="direction"
-        label="Direction"
-        options={["inbound", "outbound"]}
-        hint="The first outbound rule forbids all other outbound connections."
-      />
-      <Row>
-        <Select
-          name="protocol"
-          label="Protocol"
-          options={["tcp", "udp", "icmp", "any", "other"]}
-          onChange={({ target }) => setProtocol(target.value)}
-        />
-        {protocol === "other" ? (
-          <Input name="protocol_number" label="Protocol number" inputMode="numeric" required />
-        ) : (
-          <Input name="ports" label="Ports" placeholder="All" />
-        )}
-      </Row>
-      <Input
-        name="peer"
-        paths="group subnet"
-        label="Other end"
-        placeholder="Anywhere"
-        hint="A security group or a subnet."
-      />
+      <SecurityRuleFields project={projectOf(group)} />
     </FormDialog>
   );
 }
 
 function RemoveRule({ group }: { group: Group }): ReactNode {
   const save = async (values: Values): Promise<string> => {
-    const rules = group.spec.rules?.filter((rule) => textOf(rule) === values.text("rule"));
+    const rules = group.spec.rules?.filter((rule) => securityRuleText(rule) === values.text("rule"));
     await saveEdit(group, { spec: { rules } }, { spec: { rules: [] } });
     return `Changed ${group.metadata.name}`;
   };
