@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 import { Checkbox, Input, Row, Select, type Option } from "../../ui/Form";
 import type { Values } from "../../ui/values";
-import { PoolSelect, ProjectSelect, useNames } from "../choices";
+import { HostSelect, PoolSelect, ProjectSelect } from "../choices";
 import { useNetworks } from "../create/network";
 import type { Package } from "./package";
 import { usePlan, type ImportOptions } from "./plan";
@@ -23,13 +23,6 @@ export function choicesOf(values: Values): Choices {
     new_identity: values.flag("new_identity"),
   };
   return { options, host: values.optional("host"), start: values.flag("start") };
-}
-
-/** Whoever sees no hosts types the name. */
-function HostField(): ReactNode {
-  const hosts = useNames("Host");
-  const field = { name: "host", label: "Host", required: true };
-  return hosts.length > 0 ? <Select {...field} options={hosts} /> : <Input {...field} />;
 }
 
 function NetworkFields({ names, project }: { names: string[]; project?: string | null }): ReactNode {
@@ -60,7 +53,7 @@ export function Fields({ pack, options }: { pack: Package; options: ImportOption
       </Row>
       <Row>
         <PoolSelect none="On one host" />
-        {options.pool === LOCAL && <HostField />}
+        {options.pool === LOCAL && <HostSelect none="Automatic" />}
       </Row>
       {configurations.length > 1 && <Select name="configuration" label="Deployment option" options={configurations} />}
       <NetworkFields names={plans.flatMap(({ networks }) => networks)} project={project} />

@@ -1,8 +1,7 @@
 // The file of a planned disk, and the volume that it becomes.
 
-import { hasCode } from "../../api/client";
-import { get } from "../../api/objects";
-import type { Schema } from "../../api/types";
+import { list } from "../../api/objects";
+import type { Schema, VmSpec } from "../../api/types";
 import { inspect, type Job, type Source } from "../../api/upload";
 import { MIB } from "../../format";
 import { gunzip, measure } from "./gzip";
@@ -64,10 +63,23 @@ export function volumeOf(
 
 /** The volume that an interrupted import of the same file has left. */
 export async function leftVolume({ volume, place, source }: Disk): Promise<Schema["Volume"] | undefined> {
-  const found = await get("Volume", `${place.pool}/${volume}`).catch((error: unknown) => {
-    if (!hasCode(error, "not_found")) throw error;
+  const { items } = await list("Volume", { project: place.project, search: volume });
+  // The API may have put the project before the name.
+  return items.find(
+    ({ metadata, spec, status }) =>
+      `.${status.name_in_pool ?? metadata.name}`.endsWith(`.${volume}`) &&
+      !status.vms?.length &&
+      spec.upload?.source === source &&
+      spec.pool === place.pool &&
+      spec.host === (place.host ?? spec.host),
+  );
+}
+
+/** The spec with the names under which its planned volumes are stored. */
+export function withVolumes(spec: VmSpec, stored: Map<string, string>): VmSpec {
+  const disks = spec.disks?.map((disk) => {
+    const volume = "volume" in disk.source && stored.get(disk.source.volume);
+    return volume ? { ...disk, source: { volume } } : disk;
   });
-  if (!found || found.status.vms?.length) return undefined;
-  const { upload, host, project = "default" } = found.spec;
-  return upload?.source === source && host === place.host && project === place.project ? found : undefined;
+  return { ...spec, disks };
 }

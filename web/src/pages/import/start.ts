@@ -5,14 +5,14 @@ import { create, remove } from "../../api/objects";
 import type { Schema, VmSpec } from "../../api/types";
 import { startJob, transfer, uploads, volumeSender, type Job } from "../../api/upload";
 import { notify } from "../../ui/Toasts";
-import { dataOf, leftVolume, openDisk, volumeOf, type Disk } from "./disks";
+import { dataOf, leftVolume, openDisk, volumeOf, withVolumes, type Disk } from "./disks";
 import { verify } from "./manifest";
 import type { Package } from "./package";
 import { plan, type ImportOptions } from "./plan";
 
 export interface Choices {
   options: ImportOptions & { project: string; pool: string };
-  /** Only for the pool `local`. */
+  /** Only for the pool `local`. Without it the cluster chooses one. */
   host?: string;
   start: boolean;
 }
@@ -20,8 +20,8 @@ export interface Choices {
 interface Import {
   vms: { metadata: { name: string; labels: Record<string, string> }; spec: VmSpec }[];
   disks: Disk[];
-  /** The uids of the volumes that exist so far. */
-  volumes: Map<Disk, string>;
+  /** The volumes that exist so far. */
+  volumes: Map<Disk, Schema["Volume"]>;
   checks: { checksum: Schema["ImportChecksum"]; data: Blob }[];
 }
 
@@ -37,10 +37,10 @@ async function prepare(pack: Package, { options, host, start }: Choices): Promis
     start ? "running" : "stopped",
   ] as const;
   const disks = await Promise.all(plans.flatMap((one) => one.disks).map((disk) => openDisk(pack, disk, place)));
-  const volumes = new Map<Disk, string>();
+  const volumes = new Map<Disk, Schema["Volume"]>();
   for (const disk of disks) {
     const left = await leftVolume(disk);
-    if (left) volumes.set(disk, left.metadata.uid);
+    if (left) volumes.set(disk, left);
   }
   const vms = plans.map(({ name, labels, spec }) => ({ metadata: { name, labels }, spec: { ...spec, power } }));
   return {
@@ -71,19 +71,23 @@ async function run({ vms, disks, volumes, checks }: Import, job: Job): Promise<v
   for (const { checksum, data } of checks) await verify(checksum, data, job);
   for (const disk of disks) {
     const data = await dataOf(disk, job);
-    const uid = volumes.get(disk) ?? (await create("Volume", volumeOf(disk, data.size))).metadata.uid;
-    volumes.set(disk, uid);
+    // Local disks have to follow the first one to its host.
+    const place = { ...disk.place, host: [...volumes.values()][0]?.spec.host ?? disk.place.host };
+    const volume = volumes.get(disk) ?? (await create("Volume", volumeOf({ ...disk, place }, data.size)));
+    volumes.set(disk, volume);
     job.update({ step: `Uploading ${disk.file}`, sentBytes: 0, sizeBytes: data.size });
-    await transfer(data, volumeSender(uid), job);
+    await transfer(data, volumeSender(volume.metadata.uid), job);
     job.signal.throwIfAborted();
   }
-  await createVms(vms);
+  const stored = new Map([...volumes].map(([disk, { metadata }]) => [disk.volume, metadata.name]));
+  await createVms(vms.map((vm) => ({ ...vm, spec: withVolumes(vm.spec, stored) })));
 }
 
 /** After a lost connection or session the volumes stay, so that the import can be continued. */
 async function cleanUp({ volumes }: Import, error: unknown): Promise<void> {
   const mayContinue = (isPassing(error) && !hasCode(error, "no_capacity")) || hasCode(error, "unauthenticated");
-  if (!mayContinue) await Promise.allSettled([...volumes.values()].map((uid) => remove("Volume", uid)));
+  if (!mayContinue)
+    await Promise.allSettled([...volumes.values()].map(({ metadata }) => remove("Volume", metadata.uid)));
 }
 
 /** Throws what a dry run finds. Otherwise the import goes on in the background. */
