@@ -27,10 +27,6 @@ export function bytes(value: number): string {
 
 export const mib = (value: number): string => bytes(value * MIB);
 
-/** A size for a form field: exact, so that saving the form changes nothing. */
-export const exactMib = (value: number): string =>
-  value > 0 && value % 1024 === 0 ? `${value / 1024} GiB` : `${value} MiB`;
-
 export const SIZE_UNITS = ["MiB", "GiB", "TiB"] as const;
 export type SizeUnit = (typeof SIZE_UNITS)[number];
 

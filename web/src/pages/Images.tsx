@@ -1,4 +1,4 @@
-import { Disc3, Globe, LayoutTemplate, Plus, Upload } from "lucide-react";
+import { Disc3, Globe, History, LayoutTemplate, Plus, Upload } from "lucide-react";
 import { useState, type DragEvent, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { ANYWHERE, useCan, type Can } from "../api/account";
@@ -15,6 +15,7 @@ import { Empty } from "../ui/states";
 import { useRoute } from "../url";
 import { ImportImage, UploadImage } from "./images/dialogs";
 import { isIso } from "./images/kinds";
+import { TemplateVersions } from "./images/TemplateVersions";
 
 const createFrom = (can: Can, from: string, name: string): Action | false =>
   can("create", "Vm", ANYWHERE) && {
@@ -114,6 +115,11 @@ function Templates(): ReactNode {
   const can = useCan();
   const actionsOf = (template: Schema["Template"], { project, versions } = template.spec): Actions => [
     createFrom(can, "template", template.metadata.name),
+    versions.length > 1 && {
+      label: "Versions",
+      icon: History,
+      run: () => openDialog(<TemplateVersions template={template} />),
+    },
     can("delete", "Template", project) &&
       deletion(
         template,

@@ -1,15 +1,40 @@
 // Turns the form for a new VM into a request, and into the command that does the same.
 
+import { isSame } from "../../api/merge";
 import type { Schema, VmSpec } from "../../api/types";
 import { shellWord } from "../../format";
 import { InputError, type Values } from "../../ui/values";
-import { NO_NETWORK, nicsOf, portOf, PRIVATE } from "./network";
+import { diskPrefix } from "../vm/devices";
+import { cloudInitOf } from "./cloudInit";
+import { connectionOf, NO_NETWORK, portOf, PRIVATE } from "./nic";
 
 export type Source = "image" | "iso" | "template";
 
 export interface Draft {
   request: Schema["VmRequest"];
   command: string;
+}
+
+/** A version of a template. */
+export interface Version {
+  /** As `--template` takes it. */
+  reference: string;
+  /** The only one in which it can be used. */
+  project?: string;
+  vm: VmSpec;
+}
+
+/** Room to grow costs a guest little, and reserves nothing. */
+export const HOTPLUG_FACTOR = 4;
+/** The largest VM that the API takes. */
+const [CPUS_MAX, MEM_MIB_MAX] = [288, 4_194_304];
+
+/** The latest one, unless there is one with this number. */
+export function versionOf(template: Schema["Template"] | undefined, number: string): Version | undefined {
+  if (!template) return undefined;
+  const [{ name }, { versions, project }] = [template.metadata, template.spec];
+  const version = versions.find((one) => String(one.number) === number) ?? versions.at(-1);
+  return version && { reference: `${name}:${version.number}`, project: project ?? undefined, vm: version.vm };
 }
 
 /** Fields of the spec, and the flags of `dunlin vm create` that set them. */
@@ -20,16 +45,11 @@ const flag = (name: string, value: string | number): string => `--${name} ${shel
 /** The installer of Windows has no drivers for virtio, so it gets other devices by default. */
 const isWindows = (values: Values): boolean => values.text("os") === "windows";
 
-function storage(source: Source, values: Values, templates: Schema["Template"][]): Part {
+function storage(source: Source, values: Values): Part {
   const [name, pool, size_mib] = [values.text("source"), values.optional("pool"), values.mib("size")];
   if (!name) throw new InputError("source", "choose what to make the VM from");
-  if (source === "template")
-    return [
-      templates.find(({ metadata }) => metadata.name === name)?.spec.versions.at(-1)?.vm ?? {},
-      flag("template", name),
-    ];
   const bus = (values.optional("bus") ?? (isWindows(values) ? "sata" : undefined)) as Schema["DiskBus"] | undefined;
-  const place = { name: bus && bus !== "virtio" ? "sda" : "vda", bus, pool };
+  const place = { name: `${diskPrefix(bus)}a`, bus, pool };
   const keys = (bus ? `,bus=${bus}` : "") + (pool ? `,pool=${pool}` : "");
   if (source === "image") {
     const disk = { ...place, source: { image: name }, format: "qcow2", size_mib } as const;
@@ -45,37 +65,51 @@ function storage(source: Source, values: Values, templates: Schema["Template"][]
   ];
 }
 
-/** A key as PuTTY exports it, or else a line that is not a comment. The cluster checks each. */
-const SSH_KEY = /---- BEGIN SSH2 PUBLIC KEY ----[^]*?---- END SSH2 PUBLIC KEY ----|(?<=^\s*)[^\s#].*/gm;
-
-function sshKeys(text: string): string[] {
-  // It must not be sent, nor shown in the command.
-  if (/PRIVATE KEY ?--|PuTTY-User-Key-File-/.test(text))
-    throw new InputError("keys", "this is a private key; paste the public one, from the file that ends in .pub");
-  return [...new Set(text.match(SSH_KEY)?.map((key) => key.trim()))];
-}
-
 const fileFlag = (name: string, content: string): string => `--${name} <(printf %s ${shellWord(content)})`;
 
-/** Like the flags, the fields of the form replace only their own part of a template's settings. */
-function cloudInit(values: Values, inherited: VmSpec["cloud_init"]): Part | false {
-  const [user, ssh_keys] = [values.text("user"), sshKeys(values.raw("keys"))];
-  const user_data = values.text("user_data") && values.raw("user_data");
-  const settings = { ...(user && { user }), ...(ssh_keys.length > 0 && { ssh_keys }), ...(user_data && { user_data }) };
+/** The form sets the size of the first disk, the pool of those in its pool, and the first card. */
+function fromTemplate(values: Values, { reference, vm }: Version): Part {
+  const [pool, size_mib, [nic, ...otherNics]] = [values.optional("pool"), values.mib("size"), vm.nics ?? []];
+  const disks = vm.disks?.map((disk, index) => {
+    const moves = disk.pool === vm.disks?.[0]?.pool && disk.pool !== pool;
+    const size = "empty_mib" in disk.source ? { source: { empty_mib: size_mib ?? 0 } } : { size_mib };
+    const linked = moves || values.flag("full") ? undefined : disk.linked;
+    return { ...disk, ...(moves && { pool }), ...(index === 0 && size_mib && size), linked };
+  });
+  const nics = values.text("network") === NO_NETWORK ? otherNics : [connectionOf(values, nic), ...otherNics];
+  // The form shows the template's settings for cloud-init, so those that it lacks were removed.
+  const settings = cloudInitOf(values) ?? {};
+  const cloud_init =
+    vm.cloud_init && Object.fromEntries(Object.entries(vm.cloud_init).filter(([field]) => field in settings));
+  const spec = { ...vm, disks, nics: nics.length > 0 ? nics : undefined, cloud_init };
+  // Flags can only add devices to those of a template.
+  return [spec, isSame(spec, vm) ? flag("template", reference) : fileFlag("file", JSON.stringify({ spec }))];
+}
+
+function cloudInit(values: Values): Part | false {
+  const cloud_init = cloudInitOf(values);
+  // The command is on the screen, so it has a placeholder for the password.
+  const { user, ssh_keys, user_data, network_config } = cloudInitOf(values, values.raw("password") && "PASSWORD") ?? {};
   const flags = [
     user && flag("user", user),
-    ssh_keys.length > 0 ? fileFlag("ssh-key", ssh_keys.join("\n")) : "",
+    ssh_keys && fileFlag("ssh-key", ssh_keys.join("\n")),
     user_data && fileFlag("user-data", user_data),
-  ].filter(Boolean);
-  return flags.length > 0 && [{ cloud_init: { ...inherited, ...settings } }, ...flags];
+    network_config && fileFlag("network-config", network_config),
+  ];
+  return !!cloud_init && [{ cloud_init }, ...flags.filter((one) => typeof one === "string")];
+}
+
+function hotplug(cpus: number, mem_mib: number): Part {
+  const max_cpus = Math.min(cpus * HOTPLUG_FACTOR, CPUS_MAX);
+  const max_mem_mib = Math.min(mem_mib * HOTPLUG_FACTOR, MEM_MIB_MAX);
+  return [{ hotplug: { max_cpus, max_mem_mib } }, flag("max-cpus", max_cpus), flag("max-mem-mib", max_mem_mib)];
 }
 
 function portKeys(values: Values): string[] {
-  const { allow_spoofing, ip, groups, publish, vlan, trunk } = portOf(values);
-  const given = Object.entries({ ip, groups, publish, vlan, trunk, "allow-spoofing": allow_spoofing }).filter(
-    ([, value]) => value,
-  );
-  return given.map(([key, value]) => `${key}=${String(value).replaceAll(",", "+")}`);
+  const { ip, prefix_len, ...others } = portOf(values);
+  return Object.entries({ ip: ip && prefix_len ? `${ip}/${prefix_len}` : ip, ...others })
+    .filter(([, value]) => value)
+    .map(([key, value]) => `${key.replace("_", "-")}=${String(value).replaceAll(",", "+")}`);
 }
 
 /** What `--os windows` sets. Without a choice of firmware that is what Windows 11 insists on. */
@@ -92,7 +126,7 @@ function devices(values: Values): (Part | false)[] {
   return [
     isWindows(values) && [windows(values), "--os windows"],
     network !== NO_NETWORK && [
-      { nics: nicsOf(values).map((nic) => ({ ...nic, model })) },
+      { nics: [{ ...connectionOf(values), model }] },
       flag("nic", [...keys, ...(model ? [`model=${model}`] : [])].join(",")),
     ],
     driver !== "qemu" && [{ driver }, flag("driver", driver)],
@@ -109,16 +143,19 @@ function devices(values: Values): (Part | false)[] {
   ];
 }
 
-export function draftOf(source: Source, values: Values, templates: Schema["Template"][]): Draft {
+export function draftOf(source: Source, values: Values, version?: Version): Draft {
   const [name, project, labels] = [values.text("name") || "new-vm", values.text("project"), values.labels("labels")];
   const [cpus, mem_mib] = [values.integer("cpus") ?? 1, values.mib("mem_mib") ?? 512];
-  const base = storage(source, values, templates);
+  const host = values.optional("host");
+  const base = version ? fromTemplate(values, version) : storage(source, values);
   const all: (Part | false)[] = [
     base,
     [{ cpus, mem_mib }, flag("cpus", cpus), flag("mem-mib", mem_mib)],
-    project !== "default" && [{ project }, flag("project", project)],
+    values.flag("hotplug") && hotplug(cpus, mem_mib),
+    !!host && [{ placement: { ...base[0].placement, host } }, flag("host", host)],
+    (project !== "default" || !!base[0].project) && [{ project }, flag("project", project)],
     ...(source === "template" ? [] : devices(values)),
-    cloudInit(values, base[0].cloud_init),
+    cloudInit(values),
     values.flag("ha") && [{ ha: {} }, "--ha"],
     values.flag("protected") && [{ protected: true }, "--protect"],
     [{}, ...Object.entries(labels).map((pair) => flag("label", pair.join("=")))],

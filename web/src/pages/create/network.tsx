@@ -1,66 +1,65 @@
-import { useState, type ReactNode } from "react";
-import { ANYWHERE, useCan } from "../../api/account";
-import { useAll } from "../../api/objects";
-import type { Schema } from "../../api/types";
-import { Checkbox, Input, Row, Select, type Option } from "../../ui/Form";
-import type { Values } from "../../ui/values";
+// The fields that connect a card to a network.
 
-/** Not a name, so that no network can have it. */
-export const PRIVATE = "";
-export const NO_NETWORK = "(none)";
+import type { UseQueryResult } from "@tanstack/react-query";
+import { useState, type ReactNode } from "react";
+import { Link } from "wouter";
+import { ANYWHERE, useCan } from "../../api/account";
+import { useAll, useObject } from "../../api/objects";
+import type { Schema } from "../../api/types";
+import { CheckList } from "../../ui/CheckList";
+import { closeDialog } from "../../ui/Dialog";
+import { Checkbox, Input, More, Row, Select, type Option } from "../../ui/Form";
+import { Notice } from "../../ui/states";
+import { useSecurityGroups } from "../choices";
+import { choiceOf, networkWarning, NO_NETWORK, PRIVATE } from "./nic";
+
 const DEFAULT_NETWORK = "default";
 
-export function nicsOf(values: Values): Schema["Nic"][] {
-  const network = values.text("network");
-  return network === NO_NETWORK ? [] : [{ network: network === PRIVATE ? "user" : { network }, ...portOf(values) }];
+export const useNetworkList = (): UseQueryResult<Schema["Network"][]> =>
+  useAll("Network", { fields: "metadata.name,spec" }, useCan()("read", "Network", ANYWHERE));
+
+export const useNetworks = (): Schema["Network"][] => useNetworkList().data ?? [];
+
+interface Props {
+  project: string;
+  /** The host of the VM. */
+  host?: string | null;
+  nic?: Schema["Nic"];
+  /** The choice to begin with, if there is no `nic`. */
+  initial?: string;
+  /** The VM may also get no card, and rare settings are folded away. */
+  isForNewVm?: boolean;
 }
 
-/** What `PortFields` hold. */
-export function portOf(values: Values): Schema["Nic"] {
-  const list = (name: string): string[] | undefined => (values.text(name) ? values.list(name) : undefined);
-  return {
-    ip: values.optional("ip"),
-    prefix_len: values.integer("prefix_len"),
-    gateway: values.optional("gateway"),
-    dns: list("dns"),
-    floating: values.optional("floating"),
-    default_route: values.flag("default_route") || undefined,
-    groups: list("groups"),
-    publish: list("publish"),
-    vlan: values.integer("vlan"),
-    trunk: values.optional("trunk"),
-    allow_spoofing: values.flag("allow_spoofing") || undefined,
-  };
-}
-
-export function useNetworks(): Schema["Network"][] {
-  return useAll("Network", { fields: "metadata.name,spec" }, useCan()("read", "Network", ANYWHERE)).data ?? [];
+function optionOf({ metadata: { name }, spec: { vlan, subnet } }: Schema["Network"]): Option {
+  const details = [vlan && `VLAN ${vlan}`, subnet].filter(Boolean).join(", ");
+  return [name, details ? `${name} (${details})` : name];
 }
 
 /** Whoever sees no networks, as in a cluster below feature level 4, types the name. */
-export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode {
-  const [networks, [picked, setPicked]] = [useNetworks(), useState<string>()];
-  if (networks.length === 0)
+export function NetworkFields({ project, host, nic, initial, isForNewVm }: Props): ReactNode {
+  const current = nic && choiceOf(nic);
+  const [all, [picked, setPicked]] = [useNetworks(), useState(current ?? initial)];
+  if (all.length === 0)
     return (
       <Input
         name="network"
         label="Network"
         placeholder="Private, with NAT"
         hint="Your admin knows the names of other networks."
-        defaultValue={DEFAULT_NETWORK}
+        defaultValue={picked ?? DEFAULT_NETWORK}
       />
     );
+  const networks = all.filter(({ spec }) => (spec.project ?? project) === project);
+  const specOf = (name: string) => networks.find(({ metadata }) => metadata.name === name)?.spec;
   const options: Option[] = [
     [PRIVATE, "Private, with NAT"],
-    ...networks.map(({ metadata, spec }): Option => [
-      metadata.name,
-      spec.project ? `${metadata.name} (only for ${spec.project})` : metadata.name,
-    ]),
-    ...(mayBeNone ? [[NO_NETWORK, "None"] as const] : []),
+    ...networks.map(optionOf),
+    ...(current && !specOf(current) ? [current] : []),
+    ...(isForNewVm ? [[NO_NETWORK, "None"] as const] : []),
   ];
-  const hasDefault = networks.some(({ metadata }) => metadata.name === DEFAULT_NETWORK);
-  const name = picked ?? (hasDefault ? DEFAULT_NETWORK : PRIVATE);
-  const chosen = networks.find(({ metadata }) => metadata.name === name)?.spec;
+  const name = picked ?? (specOf(DEFAULT_NETWORK) ? DEFAULT_NETWORK : PRIVATE);
+  const [network, { groups, publish, floating }] = [specOf(name), nic ?? {}];
   return (
     <>
       <Select
@@ -70,8 +69,30 @@ export function NetworkSelect({ mayBeNone }: { mayBeNone?: boolean }): ReactNode
         value={name}
         onChange={({ target }) => setPicked(target.value)}
       />
-      {chosen && !chosen.host_defined && <PortFields network={chosen} />}
+      {network && <Reach {...{ name, host }} />}
+      {network && !network.host_defined && (
+        <PortFields
+          key={name}
+          {...{ network, project, isForNewVm }}
+          nic={nic && name === current ? nic : { groups, publish, floating }}
+        />
+      )}
     </>
+  );
+}
+
+function Reach({ name, host }: { name: string; host?: string | null }): ReactNode {
+  const network = useObject("Network", name).data;
+  const warning = network && networkWarning(network, host);
+  return (
+    warning && (
+      <Notice tone="warning">
+        {warning}.{" "}
+        <Link href={`/networks/${name}`} onClick={closeDialog}>
+          See the network
+        </Link>
+      </Notice>
+    )
   );
 }
 
@@ -92,28 +113,51 @@ const StaticFields = ({ nic }: { nic: Schema["Nic"] }): ReactNode => (
   </>
 );
 
+interface PortProps {
+  network: Schema["NetworkSpec"];
+  nic: Schema["Nic"];
+}
+
+const isLan = ({ bridge, uplink }: Schema["NetworkSpec"]): boolean => !!(bridge ?? uplink);
+
 /** The settings of a card that its managed network offers. */
-export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec"]; nic?: Schema["Nic"] }): ReactNode {
-  const isLan = !!(network.bridge ?? network.uplink);
+function PortFields({ network, nic, project, isForNewVm }: PortProps & Props): ReactNode {
+  const groups = useSecurityGroups(project).data?.map(({ metadata }) => metadata.name) ?? [];
+  const routing = <RoutingFields {...{ network, nic }} />;
   return (
     <>
-      <Row>
-        <Input
-          name="ip"
-          label="IPv4 address"
-          placeholder="Automatic"
-          hint={nic.mac ? "A running guest is cut off until it renews its lease or restarts." : undefined}
-          defaultValue={nic.ip ?? ""}
-        />
-        <Input
+      {isLan(network) && !network.vlan && (
+        <Row>
+          <Input name="vlan" label="VLAN" inputMode="numeric" defaultValue={nic.vlan ?? ""} />
+          <Input name="trunk" label="Tagged VLANs" placeholder="10,20-29" defaultValue={nic.trunk} />
+        </Row>
+      )}
+      <Input
+        name="ip"
+        label="IPv4 address"
+        placeholder="Automatic"
+        hint={nic.mac ? "A running guest is cut off until it renews its lease or restarts." : undefined}
+        defaultValue={nic.ip ?? ""}
+      />
+      {!network.subnet && <StaticFields nic={nic} />}
+      {(groups.length > 0 || nic.groups) && (
+        <CheckList
           name="groups"
           label="Security groups"
-          placeholder="None: all is allowed"
-          defaultValue={nic.groups?.join(", ")}
+          hint="Without any, all connections are allowed."
+          options={groups}
+          defaultChecked={nic.groups}
         />
-      </Row>
-      {!network.subnet && <StaticFields nic={nic} />}
-      {!isLan && !network.isolated && !network.no_subnet && (
+      )}
+      {isForNewVm ? <More title="More network settings">{routing}</More> : routing}
+    </>
+  );
+}
+
+function RoutingFields({ network, nic }: PortProps): ReactNode {
+  return (
+    <>
+      {!isLan(network) && !network.isolated && !network.no_subnet && (
         <Row>
           <Input
             name="floating"
@@ -129,12 +173,6 @@ export function PortFields({ network, nic = {} }: { network: Schema["NetworkSpec
             hint="Ports of the VM's host that lead to the guest."
             defaultValue={nic.publish?.join(", ")}
           />
-        </Row>
-      )}
-      {isLan && !network.vlan && (
-        <Row>
-          <Input name="vlan" label="VLAN" inputMode="numeric" defaultValue={nic.vlan ?? ""} />
-          <Input name="trunk" label="Tagged VLANs" placeholder="10,20-29" defaultValue={nic.trunk} />
         </Row>
       )}
       <Checkbox

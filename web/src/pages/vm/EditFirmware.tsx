@@ -1,49 +1,92 @@
-// What the firmware boots from, and the serial numbers that the guest reads.
+// The firmware and the built-in devices of a VM.
 
 import type { ReactNode } from "react";
 import type { Fields } from "../../api/edit";
-import type { Vm } from "../../api/types";
-import { EditDialog } from "../../ui/EditDialog";
-import { Input, Row } from "../../ui/Form";
+import { plannedSpec } from "../../api/nextStart";
+import type { Schema, Vm } from "../../api/types";
+import { Checkbox, Input, More, NumberInput, Row, Select } from "../../ui/Form";
 import type { Values } from "../../ui/values";
+import { EditVmDialog } from "./EditVmDialog";
 
 const SMBIOS = ["manufacturer", "product", "version", "serial", "sku", "family"];
+const FIRMWARES = [
+  ["bios", "BIOS"],
+  ["uefi", "UEFI"],
+  ["secure", "UEFI with secure boot"],
+] as const;
+const CLOCKS = [
+  ["", "UTC"],
+  ["local", "Local time of the host"],
+] as const;
 
-const Place = ({ device, place }: { device: string; place: number | null | undefined }): ReactNode => (
-  <Input name={`boot-${device}`} label={`Boot order of ${device}`} inputMode="numeric" defaultValue={place ?? ""} />
-);
+/** A device that is to be removed at the next start, and is checked again, keeps the settings that it has in `spec`. */
+function fieldsOf({ spec }: Vm, values: Values): Fields<Vm> {
+  const firmware = values.text("uefi");
+  const flag = (name: string): true | undefined => values.flag(name) || undefined;
+  return {
+    spec: {
+      uefi: firmware === "bios" ? undefined : { ...spec.uefi, secure_boot: firmware === "secure" || undefined },
+      machine: values.text("machine") as Schema["MachineType"],
+      clock: values.optional("clock") as Schema["Clock"] | undefined,
+      vnc: flag("vnc") && (spec.vnc ?? {}),
+      guest_agent: flag("guest_agent") && (spec.guest_agent ?? {}),
+      tpm: flag("tpm"),
+      watchdog: flag("watchdog"),
+      rng: flag("rng"),
+      generation_id: flag("generation_id"),
+      io_threads: values.integer("io_threads"),
+      smbios: Object.fromEntries(SMBIOS.map((key) => [key, values.optional(`smbios.${key}`)])),
+    },
+  };
+}
 
 export function EditFirmware({ vm }: { vm: Vm }): ReactNode {
-  const { disks = [], cdroms = [], nics = [], smbios = {} } = vm.spec;
-  const read = (values: Values): Fields<Vm> => ({
-    spec: {
-      disks: disks.map(({ name }) => ({
-        name,
-        boot_order: values.integer(`boot-${name}`),
-        serial: values.optional(`serial-${name}`),
-      })),
-      cdroms: cdroms.map(({ name }) => ({ name, boot_order: values.integer(`boot-${name}`) })),
-      nics: nics.map(({ mac }) => ({ mac, boot_order: values.integer(`boot-${mac}`) })),
-      smbios: Object.fromEntries(SMBIOS.map((key) => [key, values.optional(`smbios-${key}`)])),
-    },
-  });
+  const spec = plannedSpec(vm);
+  const firmware = !spec.uefi ? "bios" : spec.uefi.secure_boot ? "secure" : "uefi";
   return (
-    <EditDialog title="Boot order and serial numbers" object={vm} read={read}>
-      {disks.map(({ name, boot_order, serial }) => (
-        <Row key={name}>
-          <Place device={name} place={boot_order} />
-          <Input name={`serial-${name}`} label={`Serial number of ${name}`} defaultValue={serial} />
+    <EditVmDialog title={`Firmware and devices of ${vm.metadata.name}`} vm={vm} read={(values) => fieldsOf(vm, values)}>
+      <Row>
+        <Select
+          name="uefi"
+          label="Firmware"
+          hint="An installed system may not boot with another one."
+          options={FIRMWARES}
+          defaultValue={firmware}
+        />
+        <Select name="machine" label="Machine type" options={["q35", "pc", "microvm"]} defaultValue={spec.machine} />
+      </Row>
+      <Checkbox name="vnc" label="Display" defaultChecked={!!spec.vnc} />
+      <Checkbox
+        name="guest_agent"
+        label="Guest agent"
+        hint="Reports addresses, and shuts the guest down cleanly."
+        defaultChecked={!!spec.guest_agent}
+      />
+      <Checkbox name="tpm" label="TPM 2.0" defaultChecked={spec.tpm} />
+      <Checkbox
+        name="watchdog"
+        label="Watchdog"
+        hint="Resets the VM if the guest hangs. The guest has to enable it."
+        defaultChecked={spec.watchdog}
+      />
+      <Checkbox name="rng" label="Random number generator" defaultChecked={spec.rng} />
+      <Checkbox
+        name="generation_id"
+        label="Generation id"
+        hint="Tells the guest when it was reverted or cloned."
+        defaultChecked={spec.generation_id}
+      />
+      <Row>
+        <Select name="clock" label="Hardware clock" options={CLOCKS} defaultValue={spec.clock} />
+        <NumberInput name="io_threads" label="I/O threads" placeholder="Automatic" defaultValue={spec.io_threads} />
+      </Row>
+      <More title="Serial number and other SMBIOS data">
+        <Row>
+          {SMBIOS.map((key) => (
+            <Input key={key} name={`smbios.${key}`} label={`SMBIOS ${key}`} defaultValue={spec.smbios?.[key]} />
+          ))}
         </Row>
-      ))}
-      {cdroms.map(({ name, boot_order }) => (
-        <Place key={name} device={name} place={boot_order} />
-      ))}
-      {nics.map(({ mac, boot_order }) => (
-        <Place key={mac} device={mac ?? ""} place={boot_order} />
-      ))}
-      {SMBIOS.map((key) => (
-        <Input key={key} name={`smbios-${key}`} label={`SMBIOS ${key}`} defaultValue={smbios[key]} />
-      ))}
-    </EditDialog>
+      </More>
+    </EditVmDialog>
   );
 }

@@ -9,9 +9,11 @@ import { Notice } from "../../ui/states";
 import { MigrationNotice } from "../activity/Migrations";
 import { TaskNotices } from "../activity/Tasks";
 import { projectOf } from "../vms/facts";
+import { PendingChanges } from "./PendingChanges";
 
 export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): ReactNode {
-  const { phase, message, halted, needs_restart, migration } = vm.status;
+  const { phase, message, halted, migration } = vm.status;
+  const about = { kind: "Vm", name: vm.metadata.name } as const;
   const isExplained = isOnSummary && phase === "Pending";
   const mayRead = useCan()("read", "Migration", projectOf(vm));
   const last = useList(
@@ -24,22 +26,15 @@ export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): 
     <>
       {message && phase !== "Stopped" && !isExplained && (
         <Notice tone={phase === "Failed" ? "bad" : "warning"}>
-          <Prose text={message} />
+          <Prose text={message} about={about} />
         </Notice>
       )}
       {halted && halted.message !== message && (
         <Notice tone="bad">
-          <Prose text={halted.message} />
+          <Prose text={halted.message} about={about} />
         </Notice>
       )}
-      {!!needs_restart?.length && (
-        <Notice tone="info">These changes take effect when you reboot the VM: {needs_restart.join(", ")}.</Notice>
-      )}
-      {vm.spec.next && (
-        <Notice tone="info">
-          Another definition takes effect at the next start. See <code>next</code> on the YAML tab.
-        </Notice>
-      )}
+      <PendingChanges vm={vm} />
       {vm.spec.transient && <Notice tone="warning">This VM is transient: it is deleted when its guest stops.</Notice>}
       {current && <MigrationNotice migration={current} />}
       <TaskNotices about={vm} />

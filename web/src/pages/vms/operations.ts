@@ -39,6 +39,13 @@ export const SHUT_DOWN: Operation = {
   doing: "Shutting down",
   run: act({ shutdown: { timeout_s } }),
 };
+export const REBOOT: Operation = {
+  label: "Reboot",
+  icon: RotateCw,
+  phases: ["Running"],
+  doing: "Rebooting",
+  run: act({ reboot: { timeout_s } }),
+};
 export const MIGRATE: Operation = {
   label: "Migrate",
   icon: MoveRight,
@@ -50,7 +57,7 @@ export const MIGRATE: Operation = {
 export const POWER: Operation[] = [
   START,
   SHUT_DOWN,
-  { label: "Reboot", icon: RotateCw, phases: ["Running"], doing: "Rebooting", run: act({ reboot: { timeout_s } }) },
+  REBOOT,
   { label: "Pause", icon: Pause, phases: ["Running"], doing: "Pausing", run: setPower("paused") },
   { label: "Save to disk", icon: Save, phases: ["Running", "Paused"], doing: "Saving", run: act("save") },
   { label: "Reset", icon: Zap, phases: ["Running"], doing: "Resetting", run: act("reset"), loss: UNSAVED },

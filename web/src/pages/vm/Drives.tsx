@@ -1,0 +1,76 @@
+import { Disc3, Eject, Plus, Trash2 } from "lucide-react";
+import type { ReactNode } from "react";
+import { addDevice, saveVmEdit } from "../../api/edit";
+import { plannedSpec } from "../../api/nextStart";
+import { useAll } from "../../api/objects";
+import type { Schema, Vm } from "../../api/types";
+import { openDialog } from "../../ui/Dialog";
+import { DialogButton } from "../../ui/DialogButton";
+import { FormDialog, Select } from "../../ui/Form";
+import type { Actions } from "../../ui/Menu";
+import { Panel } from "../../ui/Page";
+import { Empty } from "../../ui/states";
+import { Table } from "../../ui/Table";
+import { perform } from "../../ui/Toasts";
+import type { Values } from "../../ui/values";
+import { namesFor } from "../images/kinds";
+import { freeDriveName } from "./devices";
+import { deviceMenu, type DevicesProps } from "./deviceTable";
+
+type Drive = Schema["Cdrom"];
+
+const replace = (vm: Vm, drive: Drive, cdroms: Drive[]): Promise<void> =>
+  saveVmEdit(vm, { spec: { cdroms: [drive] } }, { spec: { cdroms } });
+
+/** Without `drive`, into a new one. */
+function InsertMedium({ vm, drive }: { vm: Vm; drive?: Drive }): ReactNode {
+  const save = async (values: Values): Promise<string> => {
+    const medium = { image: values.text("medium") };
+    if (drive) await replace(vm, drive, [{ ...drive, medium }]);
+    else await addDevice(vm, "cdroms", (current) => ({ name: freeDriveName(current), medium }));
+    return `Inserted ${medium.image}`;
+  };
+  return (
+    <FormDialog
+      shape="box"
+      title={drive ? `Insert into ${drive.name}` : "Add a CD-ROM drive"}
+      submit="Insert"
+      onSubmit={save}
+    >
+      <Select name="medium" label="Image" options={namesFor("iso", useAll("Image").data)} required />
+    </FormDialog>
+  );
+}
+
+export function Drives({ vm, mayEdit }: DevicesProps): ReactNode {
+  const { cdroms = [] } = plannedSpec(vm);
+  const eject = (drive: Drive): void => perform(replace(vm, drive, [{ ...drive, medium: undefined }]), "Ejected");
+  const actionsOf = (drive: Drive): Actions => [
+    { label: "Insert image", icon: Disc3, run: () => openDialog(<InsertMedium vm={vm} drive={drive} />) },
+    { label: "Eject", icon: Eject, obstacle: drive.medium ? undefined : "is empty", run: () => eject(drive) },
+    { label: "Remove", icon: Trash2, run: () => perform(replace(vm, drive, []), `Removed drive ${drive.name}`) },
+  ];
+  const add = mayEdit && (
+    <DialogButton icon={Plus} dialog={<InsertMedium vm={vm} />}>
+      Add drive
+    </DialogButton>
+  );
+  return (
+    <Panel title="CD-ROM drives" actions={add} isFlush>
+      {cdroms.length === 0 ? (
+        <Empty icon={Disc3} title="No drives" />
+      ) : (
+        <Table
+          label="CD-ROM drives"
+          rows={cdroms}
+          keyOf={({ name }) => name}
+          columns={[
+            { title: "Name", cell: ({ name }) => <b>{name}</b> },
+            { title: "Medium", cell: ({ medium }) => (medium ? Object.values(medium).join() : "empty") },
+            mayEdit && deviceMenu(({ name }) => name, actionsOf),
+          ]}
+        />
+      )}
+    </Panel>
+  );
+}

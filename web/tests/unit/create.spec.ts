@@ -1,0 +1,89 @@
+import { expect, test } from "@playwright/test";
+import { parse } from "yaml";
+import { form, vmWith } from "./setup";
+import type { Schema } from "../../src/api/types";
+import { cloudInitOf } from "../../src/pages/create/cloudInit";
+import { draftOf, versionOf } from "../../src/pages/create/draft";
+import { namesFor } from "../../src/pages/images/kinds";
+
+const BASICS = { name: "web", project: "default", source: "debian", driver: "qemu", network: "default" };
+const DISK = { name: "vda", source: { image: "base-1" }, pool: "nas", linked: true };
+const { spec: vm } = vmWith({
+  disks: [DISK, { ...DISK, name: "vdb", pool: "slow" }],
+  nics: [{ model: "e1000", network: { network: "default" } }],
+});
+const TEMPLATE = {
+  metadata: { name: "base" },
+  spec: {
+    versions: [
+      { number: 1, vm, images: ["base-1"] },
+      { number: 3, vm },
+    ],
+  },
+} as Schema["Template"];
+
+test("an installer of Windows gets devices that it has drivers for", () => {
+  const { request, command } = draftOf("iso", form({ ...BASICS, os: "windows", size: "32", "size-unit": "GiB" }));
+  expect(request.spec).toMatchObject({
+    disks: [{ name: "sda", bus: "sata", source: { empty_mib: 32_768 } }],
+    nics: [{ model: "e1000e" }],
+    tpm: true,
+  });
+  expect(command).toContain("--disk empty=32768,format=qcow2,bus=sata");
+  expect(() => draftOf("iso", form(BASICS))).toThrow("size of the disk");
+});
+
+test("the command has all settings of the card, quotes text, and lacks the password", () => {
+  const fields = {
+    ip: "10.0.0.5",
+    prefix_len: "24",
+    gateway: "10.0.0.1",
+    groups: ["a", "b"],
+    labels: "by=it's $(me)",
+    password: "sesame",
+  };
+  const { request, command } = draftOf("image", form({ ...BASICS, ...fields }));
+  expect(command).toContain("--nic network=default,ip=10.0.0.5/24,gateway=10.0.0.1,groups=a+b");
+  expect(command).toContain(String.raw`--label 'by=it'\''s $(me)'`);
+  expect(command).not.toContain("sesame");
+  expect(request.spec?.cloud_init?.user_data).toContain("sesame");
+});
+
+test("a template keeps what the form does not change", () => {
+  const draft = (fields: object) =>
+    draftOf("template", form({ ...BASICS, pool: "nas", ...fields }), versionOf(TEMPLATE, "1"));
+  expect(draft({}).command).toContain("--template base:1");
+  const { spec } = draft({ pool: "fast", size: "1G", network: "blue" }).request;
+  expect(spec?.disks).toEqual([{ ...DISK, pool: "fast", size_mib: 1024, linked: undefined }, vm.disks?.[1]]);
+  expect(spec?.nics).toEqual([{ model: "e1000", network: { network: "blue" } }]);
+  expect(versionOf(TEMPLATE, "")?.reference).toBe("base:3");
+});
+
+test("a password joins the user data whatever its characters, or is refused", () => {
+  for (const password of ["007", ' a: "b" #c\\ ', "pä🐦"]) {
+    const { user_data } = cloudInitOf(form({ password, user_data: "#cloud-config\r\npackages: [git]" })) ?? {};
+    expect(parse(user_data ?? "")).toEqual({
+      packages: ["git"],
+      password,
+      chpasswd: { expire: false },
+      ssh_pwauth: true,
+    });
+  }
+  expect(cloudInitOf(form({ password: "x", keys: "ssh-ed25519 AAAA" }))?.user_data).not.toContain("ssh_pwauth");
+  for (const user_data of ["#!/bin/sh", "#cloud-config\npassword: y", "********"])
+    expect(() => cloudInitOf(form({ password: "x", user_data }))).toThrow("user data");
+});
+
+test("keys are read without comments and repeats, and a private one is refused", () => {
+  expect(cloudInitOf(form({ keys: "# mine\n ssh-rsa A \n\nssh-rsa A" }))).toEqual({ ssh_keys: ["ssh-rsa A"] });
+  expect(() => cloudInitOf(form({ keys: "-----BEGIN RSA PRIVATE KEY-----" }))).toThrow("private key");
+  expect(cloudInitOf(form({ keys: " " }))).toBeUndefined();
+});
+
+test("the images of templates are not offered, and installers come first for a CD", () => {
+  const images = Object.entries({ "base-1": "qcow2", cloud: "qcow2", plain: "raw", "setup.iso": "raw" }).map(
+    ([name, format]) => ({ metadata: { name }, spec: { format } }) as Schema["Image"],
+  );
+  expect(namesFor("iso", images, [TEMPLATE])).toEqual(["setup.iso", "plain"]);
+  expect(namesFor("image", images, [TEMPLATE])).toEqual(["cloud", "plain", "setup.iso"]);
+});
