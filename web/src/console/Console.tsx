@@ -2,16 +2,21 @@
 
 import { ClipboardPaste, ExternalLink, Scaling } from "lucide-react";
 import { lazy, Suspense, useRef, useState, type KeyboardEvent, type ReactNode } from "react";
+import { messageOf } from "../api/client";
 import type { Vm } from "../api/types";
 import { capitalized } from "../format";
+import { EditButton } from "../pages/vm/EditButton";
+import { EditFirmware } from "../pages/vm/EditFirmware";
+import { remembered } from "../store";
 import { Button } from "../ui/Button";
 import { openDialog } from "../ui/Dialog";
 import { Status } from "../ui/display";
-import { FormDialog, TextArea } from "../ui/Form";
+import { FormDialog, Select, TextArea } from "../ui/Form";
 import { Segments } from "../ui/Page";
 import { InputError, type Values } from "../ui/values";
 import { useParam } from "../url";
 import type { ConnectionState, Controls } from "./connection";
+import { LAYOUTS, type LayoutName } from "./keyboard";
 
 const Display = lazy(() => import("./Display"));
 const Serial = lazy(() => import("./Serial"));
@@ -19,38 +24,36 @@ const Serial = lazy(() => import("./Serial"));
 /** Typing this much on a display takes a minute and a half. */
 const PASTE_LENGTH_MAX = 4_000;
 
+const lastLayout = remembered("keyboard");
+
 function PasteDialog({ controls, isDisplay }: { controls?: Controls; isDisplay: boolean }): ReactNode {
   const send = (values: Values): Promise<undefined> => {
-    const foreign = isDisplay && /[^\t\n\r -~]/u.exec(values.raw("text"));
-    if (foreign) throw new InputError("text", `a US keyboard has no key for “${foreign[0]}”`);
-    controls?.type(values.raw("text"));
+    try {
+      controls?.type(values.raw("text"), values.text("layout") as LayoutName);
+    } catch (error) {
+      throw new InputError("text", messageOf(error));
+    }
     return Promise.resolve(undefined);
   };
   return (
     <FormDialog shape="box" title="Paste text" submit="Type it" onSubmit={send}>
-      <TextArea
-        name="text"
-        label="Text"
-        rows={5}
-        maxLength={PASTE_LENGTH_MAX}
-        hint={isDisplay ? "It is typed key by key, for a guest with a US keyboard layout." : undefined}
-        required
-      />
+      <TextArea name="text" label="Text" rows={5} maxLength={PASTE_LENGTH_MAX} required />
+      {isDisplay && (
+        <Select
+          name="layout"
+          label="Keyboard layout of the guest"
+          hint="The text is typed key by key."
+          options={Object.keys(LAYOUTS)}
+          defaultValue={lastLayout.get()}
+          onChange={({ target }) => lastLayout.set(target.value)}
+        />
+      )}
     </FormDialog>
   );
 }
 
-export function Console({
-  vm: {
-    metadata: { name },
-    spec,
-    status,
-  },
-  isWindow,
-}: {
-  vm: Vm;
-  isWindow?: boolean;
-}): ReactNode {
+export function Console({ vm, isWindow }: { vm: Vm; isWindow?: boolean }): ReactNode {
+  const [{ name }, { spec, status }] = [vm.metadata, vm];
   const [mode, setMode] = useParam("mode", spec.vnc ? "display" : "serial");
   const [connection, onState] = useState<ConnectionState>({ state: "Connecting" });
   const [controls, onControls] = useState<Controls>();
@@ -88,6 +91,11 @@ export function Console({
           <kbd>Shift Esc</kbd> leaves the console
         </small>
         <div className="actions">
+          {!spec.vnc && !isWindow && (
+            <EditButton vm={vm} form={EditFirmware}>
+              Add a display
+            </EditButton>
+          )}
           <Button
             icon={ClipboardPaste}
             disabled={!isConnected}

@@ -5,22 +5,19 @@ import { useEffect, useRef, useState, type ReactNode } from "react";
 import { Form, Input } from "../ui/Form";
 import type { Values } from "../ui/values";
 import { keepOpen, type ViewProps } from "./connection";
+import { keysFor, type Key } from "./keyboard";
 
 /** An emulated keyboard has a small buffer, and drops keys that come faster. */
 const KEY_INTERVAL_MS = 25;
-const KEYSYMS: Record<string, number> = { "\n": 0xff0d, "\t": 0xff09 };
-const SHIFT = 0xffe1;
-/** The characters that need Shift on a US keyboard. */
-const SHIFTED = /[A-Z~!@#$%^&*()_+{}|:"<>?]/;
 
 /** A guest has no clipboard that VNC could fill, so the text is typed. */
-async function typeText(display: () => RFB | undefined, text: string): Promise<void> {
-  for (const character of text.replaceAll("\r\n", "\n")) {
-    const [rfb, isShifted] = [display(), SHIFTED.test(character)];
+async function press(display: () => RFB | undefined, keys: Key[]): Promise<void> {
+  for (const { keysym, code, modifier } of keys) {
+    const rfb = display();
     if (!rfb) return;
-    if (isShifted) rfb.sendKey(SHIFT, "ShiftLeft", true);
-    rfb.sendKey(KEYSYMS[character] ?? character.charCodeAt(0), null);
-    if (isShifted) rfb.sendKey(SHIFT, "ShiftLeft", false);
+    if (modifier) rfb.sendKey(modifier.keysym, modifier.code, true);
+    rfb.sendKey(keysym, code);
+    if (modifier) rfb.sendKey(modifier.keysym, modifier.code, false);
     await new Promise((resolve) => setTimeout(resolve, KEY_INTERVAL_MS));
   }
 }
@@ -56,7 +53,10 @@ export default function Display({ name, onState, onControls, isFitted }: ViewPro
       });
       setDisplay(rfb);
     };
-    onControls({ type: (text) => void typeText(() => current, text), ctrlAltDel: () => current?.sendCtrlAltDel() });
+    onControls({
+      type: (text, layout) => void press(() => current, keysFor(text, layout)),
+      ctrlAltDel: () => current?.sendCtrlAltDel(),
+    });
     return keepOpen(name, "display", attach, onState);
   }, [name, onState, onControls, frame, password]);
   useEffect(() => void (display && (display.scaleViewport = isFitted)), [display, isFitted]);

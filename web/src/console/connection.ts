@@ -2,6 +2,7 @@
 
 import { api, isPassing, hasCode, messageOf, result } from "../api/client";
 import { named } from "../api/objects";
+import type { LayoutName } from "./keyboard";
 
 const RETRY_MS = 500;
 /** After a refusal, which is not likely to pass soon and is written to the audit log. */
@@ -19,7 +20,8 @@ export interface ConnectionState {
 
 /** What a console offers to its toolbar. */
 export interface Controls {
-  type: (text: string) => void;
+  /** Only a display needs the layout, and throws if that lacks a character. */
+  type: (text: string, layout: LayoutName) => void;
   ctrlAltDel?: () => void;
 }
 
