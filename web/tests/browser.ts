@@ -106,9 +106,9 @@ export async function expectAccessible(page: Page) {
 export function pages(vm: string, host: string, pool: string) {
   const tabs = (base: string, names: string) => [base, ...names.split(" ").map((name) => `${base}/${name}`)];
   return [
-    ...["/", "/vms", "/create", "/import", "/hosts", "/hosts?view=map", "/hosts?view=balance"],
+    ...["/", "/vms", "/create", "/import", "/adopt", "/rules", "/hosts", "/hosts?view=map", "/hosts?view=balance"],
     ...["/hosts?view=capacity", "/availability"],
-    ...tabs(`/vms/${vm}`, "console hardware snapshots backups events yaml"),
+    ...tabs(`/vms/${vm}`, "console hardware options firewall snapshots backups events yaml"),
     ...tabs(`/hosts/${host}`, "vms events yaml"),
     ...tabs("/storage", "volumes backups schedules"),
     ...tabs(`/pools/${pool}`, "events yaml"),

@@ -42,13 +42,13 @@ async function saveBesideColleague(page: Page, change: Change) {
   expect(await request(page, change.object.replace(/\/.*/, `/${uid}`))).toEqual(expected);
 }
 
-/** The components that render an `EditDialog`. */
+/** The components that render an `EditDialog` or an `EditVmDialog`. */
 function editForms(): string[] {
   const files = readdirSync("src", { recursive: true, encoding: "utf8" }).filter((file) => file.endsWith(".tsx"));
   return files.flatMap((file) => {
     const declarations = readFileSync(`src/${file}`, "utf8").split(/^(?:export )?(?:default )?(?:function|const) /m);
     return declarations.flatMap((text) =>
-      [...text.matchAll(/<EditDialog\b/g)].map(() => /\w+/.exec(text)?.[0] ?? file),
+      [...text.matchAll(/<Edit(Vm)?Dialog\b/g)].map(() => /\w+/.exec(text)?.[0] ?? file),
     );
   });
 }
@@ -75,10 +75,10 @@ test("no form changes what its user did not touch", async ({ page }) => {
   await test.step("a change of the same field is refused", async () => {
     await open(page, EDITS.EditMachine);
     const theirs = await request(page, "vms/web", { spec: { mem_mib: 1539 } });
-    await fill(page, { Memory: "2G", Title: "Mine" });
+    await fill(page, { Memory: "2G", vCPUs: "3" });
     await send(page);
     await expect(page.getByRole("alert")).toContainText("Somebody else has changed spec.mem_mib to 1539");
-    await expect(page.getByLabel("Memory")).toBeFocused();
+    await expect(page.getByLabel("Memory", { exact: true })).toBeFocused();
     expect(await request(page, "vms/web")).toEqual(theirs);
     await button(page, "Cancel").click();
     expect(theirs.labels).toEqual(LABELS);

@@ -50,8 +50,10 @@ export const OBJECTS = [
   }),
   object("Volume", "data", { pool: "nas", size_mib: 1025 }, LABELS),
   object("Vm", "files", { driver: "test", mem_mib: 17, disks: [{ name: "vda", source: { volume: "data" } }] }),
+  object("Project", "lab", {}),
+  object("Vm", "drifter", { mem_mib: 17 }),
   // It is never started, so no host needs its driver.
-  object("Vm", "db", { mem_mib: 17, disks: [DISK], ha: { priority: 0, lease_pool: "nas" } }),
+  object("Vm", "db", { mem_mib: 17, disks: [DISK], cdroms: [{ name: "cd0" }], ha: { priority: 0, lease_pool: "nas" } }),
   object(
     "Vm",
     "web",
@@ -63,6 +65,8 @@ export const OBJECTS = [
       vnc: { password: "secret" },
       guest_agent: { exec: true },
       start_order: { order: 0 },
+      cloud_init: { user_data: "#cloud-config" },
+      placement: { host: "host-2", prefers: { "rack=a,b:7": 3 } },
       disks: [DISK],
       nics: [NIC],
     },
@@ -71,6 +75,8 @@ export const OBJECTS = [
 ];
 
 const HARDWARE = { object: "vms/web", path: "/vms/web/hardware" };
+const OPTIONS = { object: "vms/web", path: "/vms/web/options" };
+const SUMMARY = { object: "vms/web", path: "/vms/web" };
 const POOL = { object: "pools/nas", path: "/pools/nas" };
 const FIREWALL = { object: "security-groups/front", path: "/networking/groups" };
 
@@ -103,14 +109,49 @@ export const LIST_CHANGES: Record<string, Change> = {
 export const EDITS = {
   EditMachine: {
     ...HARDWARE,
-    opener: ["Edit"],
-    colleague: { metadata: { labels: { tier: "front" } }, spec: { mem_mib: 4097, protected: true } },
+    opener: ["Edit CPU and memory"],
+    colleague: { spec: { mem_mib: 4097 } },
+    input: { vCPUs: "2" },
+    result: { spec: { cpus: 2 } },
+  },
+  EditStartup: {
+    ...OPTIONS,
+    opener: ["Edit startup"],
+    colleague: { spec: { restart: "never" } },
+    input: { "Delay, s": "5" },
+    result: { spec: { start_order: { delay_s: 5 } } },
+  },
+  EditCloudInit: {
+    ...OPTIONS,
+    opener: ["Edit cloud-init"],
+    colleague: { spec: { cloud_init: { network_config: "version: 2" } } },
+    input: { User: "ops" },
+    result: { spec: { cloud_init: { user: "ops" } } },
+  },
+  EditHostRules: {
+    ...SUMMARY,
+    opener: ["Choose hosts"],
+    colleague: { spec: { placement: { tolerates: { gpu: "yes" } } } },
+    input: { "Exclude from balancing": true },
+    result: { spec: { placement: { no_balancing: true } } },
+  },
+  MoveToProject: {
+    object: "vms/drifter",
+    path: "/vms/drifter",
+    opener: ["More actions", "Move to a project"],
+    colleague: { spec: { mem_mib: 19 } },
+    input: { Project: "lab" },
+    result: { spec: { project: "lab" } },
+  },
+  EditDetails: {
+    ...SUMMARY,
+    opener: ["Edit notes and labels"],
+    colleague: { metadata: { labels: { tier: "front" } }, spec: { protected: true } },
     input: async (page) => {
-      const labels = page.getByLabel("Labels");
+      const labels = page.getByLabel("Labels", { exact: true });
       await labels.fill(`${await labels.inputValue()}, team=Web shop`);
-      await page.getByLabel("vCPUs").fill("2");
     },
-    result: { metadata: { labels: { team: "Web shop" } }, spec: { cpus: 2 } },
+    result: { metadata: { labels: { team: "Web shop" } } },
   },
   EditNic: {
     ...HARDWARE,
@@ -129,10 +170,29 @@ export const EDITS = {
   EditFirmware: {
     object: "vms/db",
     path: "/vms/db/hardware",
-    opener: ["Boot order and serials"],
+    opener: ["Edit firmware and devices"],
     colleague: { spec: { smbios: { sku: "7" } } },
-    input: { "Boot order of vda": "1", "SMBIOS serial": "LIC42" },
-    result: { spec: { disks: [{ ...DISK, boot_order: 1 }], smbios: { sku: "7", serial: "LIC42" } } },
+    input: async (page) => {
+      await page.getByText("other SMBIOS data").click();
+      await page.getByLabel("SMBIOS serial").fill("LIC42");
+    },
+    result: { spec: { smbios: { serial: "LIC42" } } },
+  },
+  EditBootOrder: {
+    object: "vms/db",
+    path: "/vms/db/hardware",
+    opener: ["Boot order"],
+    colleague: { spec: { disks: [disk("vda", 1026)] } },
+    input: (page) => page.getByLabel("Move cd0 up").click(),
+    result: { spec: { boot: "cdrom" } },
+  },
+  EditDisk: {
+    object: "vms/db",
+    path: "/vms/db/hardware",
+    opener: ["Actions for vda", "Edit"],
+    colleague: { spec: { disks: [{ ...disk("vda", 1027), limits: { iops: 5 } }] } },
+    input: { "Limit, MiB/s": "9" },
+    result: { spec: { disks: [{ ...disk("vda", 1027), limits: { iops: 5, mib_s: 9 } }] } },
   },
   GrowVolume: {
     object: "volumes/data",
@@ -158,7 +218,7 @@ export const EDITS = {
     path: "/vms/db",
     opener: ["Change high availability"],
     colleague: { spec: { ha: { priority: 90 } } },
-    input: { "Start after": "web" },
+    input: { web: true },
     result: { spec: { ha: { after: ["web"] } } },
   },
   RenameDialog: {

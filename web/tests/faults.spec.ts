@@ -28,8 +28,10 @@ test.beforeAll(() => {
 
 test("sizes are read as people type them, or refused", () => {
   const sizes = ["2048", "2G", " 2 gb ", "2\u00a0GiB", "２Ｇ", "2.0g", "2,0 G", "2048 M"];
-  expect(sizes.map(parseMib)).toEqual(sizes.map(() => 2048));
-  expect(["", "two", "-1", "2,048", "2 GiBs", "1e3"].map(parseMib).filter((size) => size !== undefined)).toEqual([]);
+  expect(sizes.map((text) => parseMib(text))).toEqual(sizes.map(() => 2048));
+  expect(
+    ["", "two", "-1", "2,048", "2 GiBs", "1e3"].map((text) => parseMib(text)).filter((size) => size !== undefined),
+  ).toEqual([]);
 });
 
 test("errors stand beside their fields", async ({ page }) => {
@@ -39,14 +41,14 @@ test("errors stand beside their fields", async ({ page }) => {
     ["Name", "Not a name!", /name/i],
     ["Name", "taken", /exists|taken/],
     ["Memory", "plenty", /such as 512 MiB/],
-    ["Memory", "1", /out of range/],
+    ["Memory", "1M", /out of range/],
     ["vCPUs", "0", /out of range/],
     ["SSH keys", "-----BEGIN OPENSSH PRIVATE KEY-----", /private key/],
     ["SSH keys", "ssh-ed25519 AAAAC3Nz", /cut off/],
     ["User", "no one", /name of a user/],
   ];
   for (const [label, value, message] of refusals) {
-    await fill(page, { Name: "fine", Memory: "64", vCPUs: "1", "SSH keys": "", [label]: value });
+    await fill(page, { Name: "fine", Memory: "64M", vCPUs: "1", "SSH keys": "", [label]: value });
     await send(page);
     await expect(page.getByLabel(label, { exact: true })).toHaveAccessibleDescription(message);
     await expect(page.getByLabel(label, { exact: true })).toBeFocused();
@@ -72,8 +74,8 @@ test("users' text stays text", async ({ page }) => {
 });
 
 test("a form keeps its contents when the session ends", async ({ page }) => {
-  await logIn(page, "admin", "/vms/taken/hardware");
-  await button(page, "Edit").click();
+  await logIn(page, "admin", "/vms/taken");
+  await button(page, "Edit notes and labels").click();
   await fill(page, { Labels: "kept=yes" });
   await page.evaluate(() => fetch("/v1/logout", { method: "POST" }));
   const login = page.getByRole("dialog", { name: "Your session has ended" });

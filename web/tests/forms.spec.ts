@@ -55,12 +55,12 @@ test.beforeEach(({ page }) => logIn(page, "admin"));
 
 test("hardware", async ({ page }) => {
   await visit(page, "/vms/web/hardware");
-  await open(page, "Edit", {
-    Memory: "0,25 gb",
+  await open(page, "Edit CPU and memory", { Memory: "0,25 gb" });
+  await act(page, "More actions", "Edit notes and labels", {
     Labels: "app = web; tier=front",
     Description: "Not <b>today\nor ever",
   });
-  await expect(page.getByText("take effect when you reboot")).toBeVisible();
+  await expect(page.getByText("take effect at the next start")).toBeVisible();
   await open(page, "Add disk", { Size: "16M", "Storage pool": "nas" });
   await act(page, "Actions for vdb", "Grow", { "New size": "32 MiB" });
   await open(page, "Add card", { Model: "e1000e" });
@@ -272,7 +272,7 @@ test("networks", async ({ page }) => {
   expect(json("sg show front").spec.rules).toMatchObject([{ ports: "80,443", subnet: "10.0.0.0/8" }]);
   dunlin("vm create shop");
   await visit(page, "/vms/shop/hardware");
-  await open(page, "Add card", { Network: "blue", "IPv4 address": "10.90.0.7", "Security groups": "front" });
+  await open(page, "Add card", { Network: "blue", "IPv4 address": "10.90.0.7", front: true });
   await act(page, `Actions for ${specOf("shop").nics[0].mac}`, "Edit", { "Published ports": "8080:80" });
   expect(json("vm show shop").status.ports).toMatchObject([
     { ip: "10.90.0.7", groups: ["front"], publish: ["8080:80/tcp"] },

@@ -176,7 +176,7 @@ test("a member does what the role allows, in the project", async ({ page }) => {
   await expect(page.getByRole("navigation", { name: "Main" })).not.toContainText(/Hosts|Settings/);
   await expectAccessible(page);
   await link(page, "Create a VM").click();
-  await fill(page, { Name: "till", Memory: "64", "Start it now": false });
+  await fill(page, { Name: "till", Memory: "64M", "Start it now": false });
   await send(page);
   await expect(state(page)).toHaveText("Stopped");
   await link(page, "VMs").first().click();
@@ -191,7 +191,7 @@ test("a member does what the role allows, in the project", async ({ page }) => {
 test("a viewer is offered no write", async ({ page }) => {
   await logIn(page, "viewer");
   // Everybody may make tokens for their own rights.
-  const harmless = /^Copy |^Create token$|^Try again$/;
+  const harmless = /^Copy |^Create token$|^Try again$|^Placement rules$/;
   for (const path of pages("restored", "host-1", "nas")) {
     await visit(page, path);
     const controls = page.locator("main").locator(".button, input[type=checkbox]");

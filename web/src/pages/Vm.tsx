@@ -16,9 +16,13 @@ import { useRoute } from "../url";
 import { Audit } from "./activity/Audit";
 import { Events } from "./activity/Events";
 import { Backups } from "./storage/Backups";
+import { CloudInit } from "./vm/CloudInit";
+import { Firewall } from "./vm/Firewall";
+import { GuestAgent } from "./vm/GuestAgent";
 import { Hardware } from "./vm/Hardware";
 import { Notices } from "./vm/Notices";
 import { Snapshots } from "./vm/Snapshots";
+import { Startup } from "./vm/Startup";
 import { Summary } from "./vm/Summary";
 import { actionOf, otherActions, powerActions } from "./vms/actions";
 import { projectOf, stateOfVm } from "./vms/facts";
@@ -29,6 +33,8 @@ export default function VmPage(): ReactNode {
   const query = useObject("Vm", name);
   if (query.data && query.isFetchedAfterMount && hasCode(query.error, "not_found"))
     return <Redirect to="/vms" replace />;
+  if (query.data?.metadata.uid === name && query.data.metadata.name !== name && query.isFetchedAfterMount)
+    return <Redirect to={`/vms/${query.data.metadata.name}${tab ? `/${tab}` : ""}`} replace />;
   if (!query.data)
     return (
       <Page title={name}>
@@ -37,6 +43,16 @@ export default function VmPage(): ReactNode {
     );
   return <Loaded query={query}>{(vm) => <Details key={vm.metadata.uid} vm={vm} tab={tab} />}</Loaded>;
 }
+
+const Options = ({ vm }: { vm: Vm }): ReactNode => (
+  <>
+    <div className="columns">
+      <Startup vm={vm} />
+      <CloudInit vm={vm} />
+    </div>
+    <GuestAgent vm={vm} />
+  </>
+);
 
 function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
   const [can, project, { name, uid }] = [useCan(), projectOf(vm), vm.metadata];
@@ -73,6 +89,8 @@ function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
           { id: "summary", label: "Summary", content: <Summary vm={vm} /> },
           hasConsole && { id: "console", label: "Console", content: <Console vm={vm} /> },
           { id: "hardware", label: "Hardware", content: <Hardware vm={vm} /> },
+          { id: "options", label: "Options", content: <Options vm={vm} /> },
+          can("read", "SecurityGroup", project) && { id: "firewall", label: "Firewall", content: <Firewall vm={vm} /> },
           { id: "snapshots", label: "Snapshots", content: <Snapshots vm={vm} /> },
           { id: "backups", label: "Backups", content: <Backups vm={vm} /> },
           can("read", "Event", project) && {

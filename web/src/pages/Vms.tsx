@@ -1,4 +1,4 @@
-import { Import, Plus } from "lucide-react";
+import { Import, Plus, ScanSearch, Split } from "lucide-react";
 import type { ReactNode } from "react";
 import { Link } from "wouter";
 import { ANYWHERE, currentProject, useCan } from "../api/account";
@@ -7,8 +7,15 @@ import { Page } from "../ui/Page";
 import { VmList } from "./vms/VmList";
 
 export default function Vms(): ReactNode {
-  const create = useCan()("create", "Vm", ANYWHERE) && (
+  const can = useCan();
+  const create = can("create", "Vm", ANYWHERE) && (
     <>
+      {can("operate", "Host") && (
+        <Link className="button" href="/adopt">
+          <ScanSearch />
+          Adopt
+        </Link>
+      )}
       <Link className="button" href="/import">
         <Import />
         Import
@@ -20,7 +27,18 @@ export default function Vms(): ReactNode {
     </>
   );
   return (
-    <Page title="VMs" actions={create}>
+    <Page
+      title="VMs"
+      actions={
+        <>
+          <Link className="button" href="/rules">
+            <Split />
+            Placement rules
+          </Link>
+          {create}
+        </>
+      }
+    >
       <VmList project={useStore(currentProject)} />
     </Page>
   );

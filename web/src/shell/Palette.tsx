@@ -1,6 +1,6 @@
 // The command palette: goes to pages, VMs and hosts, and runs the actions of the VM that matches best.
 
-import { Import, Monitor, Plus, Search, Server } from "lucide-react";
+import { Import, Monitor, Plus, Search, Server, Split } from "lucide-react";
 import { useEffect, useState, type KeyboardEvent, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { ANYWHERE, useCan } from "../api/account";
@@ -31,6 +31,7 @@ function useCommands(text: string): Action[] {
     ...(can("create", "Vm", ANYWHERE)
       ? [visit("Create a VM", Plus, "/create"), visit("Import a VM", Import, "/import")]
       : []),
+    ...(can("read", "Vm", ANYWHERE) ? [visit("Go to Placement rules", Split, "/rules")] : []),
     ...themeActions(),
   ].filter(({ label }) => label.toLowerCase().includes(search.toLowerCase()));
   // Results of an earlier text are left out, because Enter would act on them.

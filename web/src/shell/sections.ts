@@ -26,7 +26,12 @@ export function useSections(): Section[] {
   const can = useCan();
   const sections: (Section | false)[] = [
     { path: "/", label: "Overview", icon: LayoutDashboard },
-    can("read", "Vm", ANYWHERE) && { path: "/vms", label: "VMs", icon: Monitor, also: ["/create", "/import"] },
+    can("read", "Vm", ANYWHERE) && {
+      path: "/vms",
+      label: "VMs",
+      icon: Monitor,
+      also: ["/create", "/import", "/adopt", "/rules"],
+    },
     can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
     can("read", "Host") && { path: "/availability", label: "High availability", icon: HeartPulse },
     can("read", "Volume", ANYWHERE) && { path: "/storage", label: "Storage", icon: Database, also: ["/pools"] },

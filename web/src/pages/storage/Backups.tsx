@@ -11,14 +11,16 @@ import { Button } from "../../ui/Button";
 import { deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { None, Status, Time } from "../../ui/display";
-import { FormDialog, Input, Select } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, Select } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty, Notice } from "../../ui/states";
+import { perform } from "../../ui/Toasts";
 import type { Values } from "../../ui/values";
 import { PoolSelect } from "../choices";
 import { BackupDialog } from "../vms/dialogs";
 import { projectOf } from "../vms/facts";
+import { START } from "../vms/operations";
 
 type Backup = Schema["Backup"];
 
@@ -34,9 +36,10 @@ function Restore({
   const [isInPlace, setInPlace] = useState(false);
   const restore = async (values: Values): Promise<string> => {
     const body = { backup: metadata.name, name: values.optional("name"), pool: values.optional("pool") };
-    await result(api.POST("/v1/vms/{name}/restore", { ...named(vm_name), body }));
-    navigate(`/vms/${body.name ?? vm_name}`);
-    return `Restored ${body.name ?? vm_name}. Its disks are written when it starts.`;
+    const { name } = (await result(api.POST("/v1/vms/{name}/restore", { ...named(vm_name), body }))).metadata;
+    navigate(`/vms/${name}`);
+    if (values.flag("start")) perform(START.run(name), `Starting ${name}`);
+    return `Restored ${name}. Its disks are written when it starts.`;
   };
   return (
     <FormDialog title={`Restore ${metadata.name}`} submit="Restore" onSubmit={restore} isDangerous={isInPlace}>
@@ -58,6 +61,7 @@ function Restore({
         <Input name="name" label="Name" defaultValue={`${vm_name}-restored`} required />
       )}
       <PoolSelect none="Where its disks were" />
+      <Checkbox name="start" label="Start it after the restore" />
     </FormDialog>
   );
 }

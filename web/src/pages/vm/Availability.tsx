@@ -2,25 +2,34 @@
 
 import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
+import { Link } from "wouter";
 import { useCan } from "../../api/account";
 import { api, result } from "../../api/client";
 import type { Fields } from "../../api/edit";
 import { named } from "../../api/objects";
 import type { Vm } from "../../api/types";
 import { Button } from "../../ui/Button";
-import { openDialog } from "../../ui/Dialog";
+import { closeDialog, openDialog } from "../../ui/Dialog";
 import { Status } from "../../ui/display";
 import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, Input } from "../../ui/Form";
 import { Panel } from "../../ui/Page";
+import { Notice } from "../../ui/states";
 import type { Values } from "../../ui/values";
-import { projectOf } from "../vms/facts";
+import { VmChecks } from "../choices";
+import { isOwned, projectOf } from "../vms/facts";
+import { EditButton } from "./EditButton";
 import { Sentences } from "./Placement";
+import { EditStartup } from "./Startup";
+import { TrustLocks } from "./TrustLocks";
 
 function EditAvailability({ vm }: { vm: Vm }): ReactNode {
   const { metadata, spec } = vm;
+  const local = (spec.disks ?? [])
+    .filter((disk) => disk.pool === "local" || (!disk.pool && isOwned(disk)))
+    .map(({ name }) => name);
   const read = (values: Values): Fields<Vm> => ({
-    spec: { ha: values.flag("ha") ? { priority: values.integer("priority"), after: values.list("after") } : undefined },
+    spec: { ha: values.flag("ha") ? { priority: values.integer("priority"), after: values.all("after") } : undefined },
   });
   return (
     <EditDialog title={`High availability of ${metadata.name}`} object={vm} read={read}>
@@ -31,6 +40,16 @@ function EditAvailability({ vm }: { vm: Vm }): ReactNode {
         hint="All disks have to be in shared storage."
         defaultChecked={!!spec.ha}
       />
+      {local.length > 0 && (
+        <Notice tone="warning">
+          Only its host has {local.join(", ")}.{" "}
+          <Link href={`/vms/${metadata.name}/hardware`} onClick={closeDialog}>
+            Move its disks to a shared pool
+          </Link>{" "}
+          first.
+        </Notice>
+      )}
+      <TrustLocks disks={spec.disks} />
       <Input
         name="priority"
         label="Priority"
@@ -38,11 +57,13 @@ function EditAvailability({ vm }: { vm: Vm }): ReactNode {
         inputMode="numeric"
         defaultValue={spec.ha?.priority ?? 50}
       />
-      <Input
+      <VmChecks
         name="after"
         label="Start after"
         hint="VMs that have to run first."
-        defaultValue={spec.ha?.after?.join(", ")}
+        project={projectOf(vm)}
+        except={metadata.name}
+        defaultChecked={spec.ha?.after}
       />
     </EditDialog>
   );
@@ -70,12 +91,22 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
     </Button>
   );
   return (
-    <Panel title="High availability" actions={change}>
+    <Panel
+      title="High availability"
+      actions={
+        <>
+          <EditButton vm={vm} form={EditStartup}>
+            Start order
+          </EditButton>
+          {change}
+        </>
+      }
+    >
       <p className="verdict">
         <Status state={state} isIconOnly />
         {verdict}
       </p>
-      {ha && <Sentences items={details} />}
+      {ha && <Sentences items={details} vm={name} />}
     </Panel>
   );
 }

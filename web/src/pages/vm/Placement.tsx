@@ -2,14 +2,21 @@
 
 import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
+import { Link } from "wouter";
+import { useCan } from "../../api/account";
 import { api, result } from "../../api/client";
-import { named } from "../../api/objects";
+import { create, named } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
+import { count } from "../../format";
 import { Prose } from "../../remedies/Prose";
+import { Button } from "../../ui/Button";
 import { Panel } from "../../ui/Page";
 import { Loaded } from "../../ui/states";
+import { perform } from "../../ui/Toasts";
+import { EditButton } from "./EditButton";
+import { EditMachine } from "./EditMachine";
 
-export function Sentences({ title, items = [] }: { title?: string; items?: string[] }): ReactNode {
+export function Sentences({ title, items = [], vm }: { title?: string; items?: string[]; vm?: string }): ReactNode {
   return (
     items.length > 0 && (
       <div>
@@ -17,7 +24,7 @@ export function Sentences({ title, items = [] }: { title?: string; items?: strin
         <ul className="sentences">
           {items.map((item, index) => (
             <li key={index}>
-              <Prose text={item} />
+              <Prose text={item} about={vm ? { kind: "Vm", name: vm } : undefined} />
             </li>
           ))}
         </ul>
@@ -26,27 +33,28 @@ export function Sentences({ title, items = [] }: { title?: string; items?: strin
   );
 }
 
-export function Remedies({
-  explanation: { would_help = [], make_room = [] },
-}: {
-  explanation: Schema["Explanation"];
-}): ReactNode {
+export function Remedies({ explanation, vm }: { explanation: Schema["Explanation"]; vm?: string }): ReactNode {
+  const [{ would_help = [], make_room = [] }, mayMigrate] = [explanation, useCan()("operate", "Vm")];
+  const moves = make_room.map((move) => `move ${move.vm} from ${move.from} to ${move.to}`);
+  const makeRoom = (): void =>
+    perform(
+      Promise.all(make_room.map((move) => create("Migration", { spec: { vm_name: move.vm, to: move.to } }))),
+      `Migrating ${count(moves.length, "VM")}`,
+    );
   return (
-    <Sentences
-      title="What would help"
-      items={[...would_help, ...make_room.map(({ vm, from, to }) => `move ${vm} from ${from} to ${to}`)]}
-    />
+    <>
+      <Sentences title="What would help" items={[...would_help, ...moves]} vm={vm} />
+      {moves.length > 0 && mayMigrate && (
+        <div className="buttons">
+          <Button onClick={makeRoom}>Migrate {count(moves.length, "VM")} to make room</Button>
+        </div>
+      )}
+    </>
   );
 }
 
-export function Placement({
-  vm: {
-    metadata: { name },
-    status,
-  },
-}: {
-  vm: Vm;
-}): ReactNode {
+export function Placement({ vm }: { vm: Vm }): ReactNode {
+  const [{ name }, { status }] = [vm.metadata, vm];
   const query = useQuery({
     queryKey: ["explanation", name, status.phase, status.host],
     queryFn: () => result(api.GET("/v1/vms/{name}/explanation", named(name))),
@@ -57,8 +65,20 @@ export function Placement({
       <Loaded query={query}>
         {(explanation) => (
           <>
-            <Sentences items={explanation.facts} />
-            <Remedies explanation={explanation} />
+            <Sentences items={explanation.facts} vm={name} />
+            <Remedies explanation={explanation} vm={name} />
+            {status.phase === "Pending" && (
+              <div className="buttons">
+                <EditButton vm={vm} form={EditMachine}>
+                  Change CPU and memory
+                </EditButton>
+                {vm.spec.placement && (
+                  <Link className="remedy" href="/rules">
+                    Placement rules
+                  </Link>
+                )}
+              </div>
+            )}
             {!!explanation.hosts?.length && (
               <details>
                 <summary>Host by host</summary>

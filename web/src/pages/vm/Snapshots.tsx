@@ -1,4 +1,4 @@
-import { Camera, Download, History } from "lucide-react";
+import { Camera, Disc3, Download, HardDriveDownload, History } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { startTask } from "../../api/objects";
@@ -11,19 +11,11 @@ import { None, Status, Time } from "../../ui/display";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
-import { notify } from "../../ui/Toasts";
 import { SnapshotDialog } from "../vms/dialogs";
 import { projectOf } from "../vms/facts";
+import { CreateImage, DownloadDisk, ExportDialog, nameOf } from "./snapshotForms";
 
 type Snapshot = Schema["Snapshot"];
-
-const nameOf = ({ metadata, status }: Snapshot): string => status.name_in_vm ?? metadata.name;
-
-function download({ metadata, spec }: Snapshot): void {
-  const link = { href: `/v1/snapshots/${metadata.uid}/ova`, download: `${spec.vm_name}.ova` };
-  Object.assign(document.createElement("a"), link).click();
-  notify("The download begins when the disks are copied");
-}
 
 export function Snapshots({ vm }: { vm: Vm }): ReactNode {
   const [can, project, { name, uid }] = [useCan(), projectOf(vm), vm.metadata];
@@ -45,19 +37,30 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
       run: () => startTask("Vm", name, { revert: { snapshot: nameOf(snapshot) } }),
       done: `Reverting ${name}`,
     });
-  const actionsOf = (snapshot: Snapshot): Actions => [
-    can("operate", "Vm", project) && {
-      label: "Revert",
-      icon: History,
-      obstacle: snapshot.status.phase === "Ready" ? undefined : "is not ready",
-      run: () => revert(snapshot),
-    },
+  const actionsOf = (
+    snapshot: Snapshot,
+    obstacle = snapshot.status.phase === "Ready" ? undefined : "is not ready",
+  ): Actions => [
+    can("operate", "Vm", project) && { label: "Revert", icon: History, obstacle, run: () => revert(snapshot) },
     can("update", "Vm", project) && {
       label: "Download as OVA",
       icon: Download,
-      obstacle: snapshot.status.phase === "Ready" ? undefined : "is not ready",
-      run: () => download(snapshot),
+      obstacle,
+      run: () => openDialog(<ExportDialog {...{ vm, snapshot }} />),
     },
+    can("update", "Vm", project) && {
+      label: "Download a disk",
+      icon: HardDriveDownload,
+      obstacle,
+      run: () => openDialog(<DownloadDisk snapshot={snapshot} />),
+    },
+    can("update", "Vm", project) &&
+      can("create", "Image", project) && {
+        label: "Create image",
+        icon: Disc3,
+        obstacle,
+        run: () => openDialog(<CreateImage {...{ vm, snapshot }} />),
+      },
     can("delete", "Snapshot", project) &&
       deletion(snapshot, "The VM can no longer go back to this point. Its current data stay."),
   ];

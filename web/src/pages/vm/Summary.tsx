@@ -10,9 +10,13 @@ import { count, mib } from "../../format";
 import { Facts, Labels, ObjectLink, Time } from "../../ui/display";
 import { LoadGraphs } from "../../ui/LoadGraphs";
 import { Panel } from "../../ui/Page";
+import { RenameDialog } from "../vms/dialogs";
 import { Addresses, addressesOf, describeDisk, projectOf } from "../vms/facts";
 import { Availability } from "./Availability";
+import { EditButton } from "./EditButton";
+import { EditDetails } from "./EditDetails";
 import { Placement } from "./Placement";
+import { PlacementRules } from "./PlacementRules";
 
 const SCREENSHOT_INTERVAL_MS = 10_000;
 
@@ -51,15 +55,28 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
     <>
       {isWaiting && <Placement vm={vm} />}
       <div className="columns">
-        <Panel title="Details">
+        <Panel
+          title="Details"
+          actions={
+            <>
+              <EditButton vm={vm} form={RenameDialog}>
+                Rename
+              </EditButton>
+              <EditButton vm={vm} form={EditDetails} what="notes and labels" />
+            </>
+          }
+        >
           <Facts facts={facts} />
         </Panel>
         {spec.vnc && can("console", "Vm", projectOf(vm)) ? <Screen vm={vm} /> : <Availability vm={vm} />}
       </div>
       <LoadGraphs of="vms" name={metadata.name} />
-      <div className="columns">
+      <div className="columns top">
         {!isWaiting && <Placement vm={vm} />}
-        {spec.vnc && can("console", "Vm", projectOf(vm)) && <Availability vm={vm} />}
+        <div className="stack">
+          {spec.vnc && can("console", "Vm", projectOf(vm)) && <Availability vm={vm} />}
+          <PlacementRules vm={vm} />
+        </div>
       </div>
     </>
   );

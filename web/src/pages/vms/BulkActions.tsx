@@ -1,38 +1,38 @@
-import { Trash2 } from "lucide-react";
-import type { ReactNode } from "react";
-import { useCan } from "../../api/account";
+import { Archive, Camera, Split, Tag, Trash2, type LucideIcon } from "lucide-react";
+import type { ComponentType, ReactNode } from "react";
+import { useCan, type Can } from "../../api/account";
 import { messageOf } from "../../api/client";
-import { refreshAll } from "../../api/live";
 import { remove } from "../../api/objects";
-import type { Vm } from "../../api/types";
+import type { Kind, Verb, Vm } from "../../api/types";
 import { count } from "../../format";
 import { Button } from "../../ui/Button";
 import { confirm } from "../../ui/confirm";
-import { Menu, type Action } from "../../ui/Menu";
+import { openDialog } from "../../ui/Dialog";
+import { Menu, type Action, type Actions } from "../../ui/Menu";
 import { notify } from "../../ui/Toasts";
+import { RuleDialog } from "../rules/RuleDialog";
 import { Losses } from "./actions";
+import { BulkBackup, BulkLabels, BulkSnapshot, each } from "./bulkDialogs";
 import { projectOf } from "./facts";
 import { applies, MIGRATE, POWER, SHUT_DOWN, START, type Operation } from "./operations";
 
-/** Errors in one message. */
-const ERRORS_MAX = 3;
-
-const orderOf = ({ spec }: Vm): number => spec.start_order?.order ?? 0;
-
-/**
- * A page has at most a hundred VMs, so all of one start order are sent at once. Lower orders go first, because a VM
- * waits only for those that have been asked to start. One that fails does not stop the others.
- */
-async function each(vms: Vm[], doing: string, run: (vm: Vm) => Promise<unknown>): Promise<void> {
-  const errors: string[] = [];
-  const attempt = (vm: Vm): Promise<unknown> =>
-    run(vm).catch((error: unknown) => errors.push(`${vm.metadata.name}: ${messageOf(error)}`));
-  for (const order of new Set(vms.map(orderOf).toSorted((a, b) => a - b)))
-    await Promise.all(vms.filter((vm) => orderOf(vm) === order).map(attempt));
-  if (errors.length < vms.length) notify(`${doing} ${count(vms.length - errors.length, "VM")}`);
-  if (errors.length > 0)
-    notify([`${count(errors.length, "VM")} failed:`, ...errors.slice(0, ERRORS_MAX)].join("\n"), true);
-  refreshAll();
+/** The actions that ask for more, each for those of the VMs for which the user has the right. */
+function formActions(vms: Vm[], can: Can): Actions {
+  const offer = (
+    label: string,
+    icon: LucideIcon,
+    [verb, kind]: [Verb, Kind],
+    Form: ComponentType<{ vms: Vm[] }>,
+  ): Action | false => {
+    const allowed = vms.filter((vm) => can(verb, kind, projectOf(vm)));
+    return allowed.length > 0 && { label, icon, run: () => openDialog(<Form vms={allowed} />) };
+  };
+  return [
+    offer("Take snapshots", Camera, ["create", "Snapshot"], BulkSnapshot),
+    offer("Back up", Archive, ["create", "Backup"], BulkBackup),
+    offer("Edit labels", Tag, ["update", "Vm"], BulkLabels),
+    new Set(vms.map(projectOf)).size === 1 && offer("Keep apart or together", Split, ["update", "Vm"], RuleDialog),
+  ];
 }
 
 export function BulkActions({ vms, onDone }: { vms: Vm[]; onDone: () => void }): ReactNode {
@@ -49,7 +49,7 @@ export function BulkActions({ vms, onDone }: { vms: Vm[]; onDone: () => void }):
       label,
       icon,
       obstacle: targets.length === 0 ? "applies to none" : undefined,
-      run: () => (loss ? confirm(question) : void run()),
+      run: () => (loss ? confirm(question) : void run().catch((error: unknown) => notify(messageOf(error), true))),
     };
   };
   const deleteAll = (): Promise<void> =>
@@ -80,6 +80,7 @@ export function BulkActions({ vms, onDone }: { vms: Vm[]; onDone: () => void }):
         label="More for the selected VMs"
         actions={[
           ...others.map(actionOf),
+          ...formActions(vms, can),
           deletable.length > 0 && { label: "Delete", icon: Trash2, isDangerous: true, run: askToDelete },
         ]}
       >

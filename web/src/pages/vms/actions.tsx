@@ -1,14 +1,37 @@
 // The menu of a VM.
 
-import { Archive, Camera, Copy, LayoutTemplate, TextCursorInput } from "lucide-react";
+import {
+  Archive,
+  Camera,
+  Copy,
+  Download,
+  FolderInput,
+  LayoutTemplate,
+  Tag,
+  TextCursorInput,
+  Unlink,
+} from "lucide-react";
 import type { ReactNode } from "react";
 import { ANYWHERE, type Can } from "../../api/account";
+import { api, result } from "../../api/client";
+import { hasProcess } from "../../api/nextStart";
+import { named } from "../../api/objects";
 import type { Vm } from "../../api/types";
 import { confirm, deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import type { Action, Actions } from "../../ui/Menu";
 import { perform } from "../../ui/Toasts";
-import { BackupDialog, CloneDialog, MigrateDialog, RenameDialog, SnapshotDialog, TemplateDialog } from "./dialogs";
+import { EditDetails } from "../vm/EditDetails";
+import { ExportDialog } from "../vm/snapshotForms";
+import {
+  BackupDialog,
+  CloneDialog,
+  MigrateDialog,
+  MoveToProject,
+  RenameDialog,
+  SnapshotDialog,
+  TemplateDialog,
+} from "./dialogs";
 import { describeDisk, isOwned, isWrittenVolume, migratesOffline, projectOf } from "./facts";
 import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
 
@@ -54,6 +77,41 @@ export function otherActions(vm: Vm, can: Can): Actions {
     mayCopy && can("create", "Vm", ANYWHERE) && { label: "Clone", icon: Copy, run: open(<CloneDialog vm={vm} />) },
     mayCopy && { label: "Make template", icon: LayoutTemplate, run: open(<TemplateDialog vm={vm} />) },
     can("update", "Vm", project) && { label: "Rename", icon: TextCursorInput, run: open(<RenameDialog vm={vm} />) },
+    can("update", "Vm", project) && { label: "Edit notes and labels", icon: Tag, run: open(<EditDetails vm={vm} />) },
+    can("update", "Vm", project) && {
+      label: "Move to a project",
+      icon: FolderInput,
+      obstacle: hasProcess(vm) ? "is not stopped" : undefined,
+      run: open(<MoveToProject vm={vm} />),
+    },
+    can("update", "Vm", project) &&
+      can("create", "Snapshot", project) && {
+        label: "Export as OVA",
+        icon: Download,
+        run: open(<ExportDialog vm={vm} />),
+      },
+    ...removals(vm, can),
+  ];
+}
+
+function removals(vm: Vm, can: Can): Actions {
+  const [project, { name }] = [projectOf(vm), vm.metadata];
+  const release = (): void =>
+    confirm({
+      title: `Release ${name}?`,
+      submit: "Release",
+      consequence: "The guest keeps running on its host, but is no longer a VM of the cluster. You can adopt it again.",
+      run: () => result(api.POST("/v1/vms/{name}/release", named(name))),
+      done: `Releasing ${name}`,
+    });
+  return [
+    can("delete", "Vm", project) &&
+      !!vm.status.adoption && {
+        label: "Release",
+        icon: Unlink,
+        obstacle: vm.spec.protected ? "is protected" : undefined,
+        run: release,
+      },
     can("delete", "Vm", project) && {
       ...deletion(vm, <Losses vms={[vm]} />),
       obstacle: vm.spec.protected ? "is protected" : undefined,

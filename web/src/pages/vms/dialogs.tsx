@@ -2,12 +2,12 @@
 
 import type { ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
-import { useCan } from "../../api/account";
+import { useCan, useProjects } from "../../api/account";
 import { create, startTask } from "../../api/objects";
-import type { Vm } from "../../api/types";
+import type { Schema, Vm } from "../../api/types";
 import { datedName } from "../../format";
 import { EditDialog } from "../../ui/EditDialog";
-import { Checkbox, FormDialog, Input, Select, type Option } from "../../ui/Form";
+import { Checkbox, FormDialog, Input, More, NumberInput, Row, Select, type Option } from "../../ui/Form";
 import type { Values } from "../../ui/values";
 import { PoolSelect, ProjectSelect } from "../choices";
 import { useHostSummaries } from "../hosts/summaries";
@@ -17,10 +17,40 @@ interface Props {
   vm: Vm;
 }
 
-const Quiesce = ({ vm }: Props): ReactNode =>
+export const Quiesce = ({ vm }: Props): ReactNode =>
   !!vm.spec.guest_agent && (
     <Checkbox name="quiesce" label="Freeze the guest's file systems meanwhile" hint="Needs a running guest agent." />
   );
+
+const WHEN_STUCK = [
+  ["", "Slow the guest down"],
+  ["give_up", "Give up"],
+  ["post_copy", "Switch over, and fetch the rest afterwards (post-copy)"],
+] as const;
+
+const limitsOf = (values: Values): Schema["MigrationLimits"] => ({
+  bandwidth_mib_s: values.integer("bandwidth_mib_s"),
+  downtime_ms: values.integer("downtime_ms"),
+  timeout_s: values.integer("timeout_s"),
+  streams: values.integer("streams"),
+  when_stuck: values.optional("when_stuck") as Schema["WhenStuck"] | undefined,
+});
+
+const MigrationLimits = ({ isLive }: { isLive: boolean }): ReactNode => (
+  <More title="Limits">
+    <Row>
+      <NumberInput name="bandwidth_mib_s" label="Bandwidth, MiB/s" placeholder="No limit" />
+      {isLive && (
+        <>
+          <NumberInput name="downtime_ms" label="Downtime, ms" placeholder="300" />
+          <NumberInput name="timeout_s" label="Timeout, s" placeholder="When progress stops" />
+          <NumberInput name="streams" label="Parallel connections" placeholder="1" />
+        </>
+      )}
+    </Row>
+    {isLive && <Select name="when_stuck" label="If memory changes faster than it is sent" options={WHEN_STUCK} />}
+  </More>
+);
 
 export function MigrateDialog({
   vm: {
@@ -28,6 +58,7 @@ export function MigrateDialog({
     status,
   },
 }: Props): ReactNode {
+  const isLive = ["Running", "Paused"].includes(status.phase);
   const seesHosts = useCan()("read", "Host");
   const hosts =
     useHostSummaries().data?.filter(
@@ -42,15 +73,18 @@ export function MigrateDialog({
     ...hosts.map(({ metadata }) => metadata.name),
   ];
   const start = (values: Values): Promise<string> =>
-    create("Migration", { spec: { vm_name: name, to: values.optional("to") } }).then(() => `Migrating ${name}`);
+    create("Migration", { spec: { vm_name: name, to: values.optional("to"), limits: limitsOf(values) } }).then(
+      () => `Migrating ${name}`,
+    );
   return (
     <FormDialog shape="box" title={`Migrate ${name}`} submit="Migrate" onSubmit={start}>
-      {["Running", "Paused"].includes(status.phase) ? (
+      {isLive ? (
         <p>The VM keeps running while it moves{seesHosts && ` away from ${status.host_name}`}.</p>
       ) : (
         <p>Its local disks move with their snapshots. The VM cannot start until they have arrived.</p>
       )}
       <Select name="to" label="To host" options={options} />
+      <MigrationLimits isLive={isLive} />
     </FormDialog>
   );
 }
@@ -99,13 +133,35 @@ export function BackupDialog({
   );
 }
 
+/** Keeps the page on a VM whose name may have changed. Only the API knows under which name it is stored. */
+function follow({ metadata: { name, uid } }: Vm): void {
+  if (!`${location.pathname}/`.startsWith(`/vms/${name}/`)) return;
+  navigate(`/vms/${uid}`, { replace: true });
+}
+
+export function MoveToProject({ vm }: Props): ReactNode {
+  const projects = new Set([projectOf(vm), ...useProjects("create", "Vm")]);
+  return (
+    <EditDialog
+      shape="box"
+      title={`Move ${vm.metadata.name} to another project`}
+      submit="Move"
+      object={vm}
+      read={(values) => ({ spec: { project: values.text("project") } })}
+      onSaved={(values) => (follow(vm), `Moved ${vm.metadata.name} to ${values.text("project")}`)}
+    >
+      <Select
+        name="project"
+        label="Project"
+        hint="Its members get access to the VM, and its quota applies."
+        options={[...projects]}
+      />
+    </EditDialog>
+  );
+}
+
 export function RenameDialog({ vm }: Props): ReactNode {
   const { name } = vm.metadata;
-  const follow = (values: Values): string => {
-    const to = values.text("name");
-    if (`${location.pathname}/`.startsWith(`/vms/${name}/`)) navigate(`/vms/${to}`, { replace: true });
-    return `Renamed ${name} to ${to}`;
-  };
   return (
     <EditDialog
       shape="box"
@@ -113,7 +169,7 @@ export function RenameDialog({ vm }: Props): ReactNode {
       submit="Rename"
       object={vm}
       read={(values) => ({ metadata: { name: values.text("name") } })}
-      onSaved={follow}
+      onSaved={(values) => (follow(vm), `Renamed ${name} to ${values.text("name")}`)}
     >
       <p>Its UUID, disks, addresses, snapshots and backups stay. Its name in DNS changes.</p>
       <Input name="name" label="Name" defaultValue={name} required />
