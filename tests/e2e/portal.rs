@@ -74,6 +74,21 @@ mod long {
     }
 
     #[test]
+    fn admins_manage_vms_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/vms.spec.ts", 1, "test"))
+    }
+
+    #[test]
+    fn admins_manage_disks_and_cards_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/devices.spec.ts", 1, "qemu"))
+    }
+
+    #[test]
+    fn admins_reach_guests_without_a_terminal() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/consoles.spec.ts", 1, "qemu"))
+    }
+
+    #[test]
     fn pages_survive_faults_and_bad_input() -> anyhow::Result<()> {
         run("faults.spec.ts", 3, "qemu,test")
     }
