@@ -360,6 +360,42 @@ fn a_storm_of_starts_is_placed_in_steps() {
 }
 
 #[test]
+fn a_full_step_of_restarts_goes_on_while_starts_are_paused() {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    fleet.is_checked = false;
+    (3..40).for_each(|number| fleet.host(number));
+    fleet.change_cluster(|spec| spec.cpu_overcommit_percent = 1_000);
+    let spec = serde_json::json!({"mem_mib": 64, "power": "running", "ha": {}, "restart": "on_crash"});
+    for number in 100..356 {
+        let (name, spec) =
+            (format!("v{number}").parse().unwrap(), serde_json::from_value(spec.clone()).unwrap());
+        let new = dunlin_state::NewVm { uid: vm(number), own_uid: false, name, labels: Labels::new(), spec };
+        // A clone may be highly available without shared storage.
+        fleet.write(Write::CloneVm { from: vm(0), new, disk_copies: Default::default() });
+    }
+    let step = |fleet: &mut Fleet, is_paused| {
+        let mut memory = Memory::default();
+        memory.pause_starts(is_paused);
+        let commands = memory.step(&fleet.state, &fleet.observed, Timestamp(fleet.now));
+        fleet.all_ok(&commands);
+        commands.iter().filter(|command| matches!(command, Command::BindVm { .. })).count()
+    };
+    assert_eq!(step(&mut fleet, false), 256);
+    for vm in (100..356).map(vm) {
+        let status = &fleet.state.vm(vm).unwrap().status;
+        let (host, incarnation) = (status.host.unwrap(), status.incarnation);
+        fleet.ok(&Command::Observe {
+            vm,
+            host,
+            incarnation,
+            seen: dunlin_state::command::Seen::Died { message: String::new() },
+        });
+    }
+    fleet.now += 5_000;
+    assert_eq!(step(&mut fleet, true), 256);
+}
+
+#[test]
 fn the_drain_of_a_lost_host_waits_only_for_its_vms() {
     let phase_on = |number: u64| {
         let mut fleet = Fleet::new(BalanceMode::Off);

@@ -80,7 +80,7 @@ impl Placement {
         destinations::reserve_all(state, observed, planned, &places.unheard, places.snapshot, &mut moves);
         let bound = starts.iter().filter_map(batch::binding).count();
         let must_wait = !has_restarts && bound == starts.len() && batch::must_wait(state, now, bound);
-        if !has_holders && (bound == PLACED_PER_STEP_MAX || must_wait) {
+        if !is_paused && !has_holders && (bound == PLACED_PER_STEP_MAX || must_wait) {
             places.plan_ahead(state, observed, pending, &mut starts);
             self.batch = Batch::new(std::mem::take(&mut starts), state, now).step(
                 state,
