@@ -103,6 +103,9 @@ pub struct BackupStatus {
     /// Project of the VM at that time. Its rights decide who may see and restore the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<Name>,
+    /// The VM's name in its project, if another project had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm_name_in_project: Option<Name>,
     /// Name of the host that made the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_name: Option<Name>,

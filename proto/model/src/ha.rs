@@ -17,6 +17,8 @@ use crate::{Incarnation, Invalid, Name, Timestamp};
 
 /// Allowed priorities.
 pub const PRIORITY: RangeInclusive<u64> = 0..=100;
+/// The priority of a VM that names none.
+pub const DEFAULT_PRIORITY: u32 = 50;
 /// Most VMs that one VM starts after. Each is checked whenever it waits for a host.
 pub const AFTER_MAX: u64 = 16;
 /// The lease for good networks, s. With a shorter one the margin for freezing guests would be below half a second.
@@ -42,7 +44,7 @@ pub struct HaSpec {
 
 impl Default for HaSpec {
     fn default() -> Self {
-        Self { priority: 50, after: BTreeSet::new(), lease_pool: None }
+        Self { priority: DEFAULT_PRIORITY, after: BTreeSet::new(), lease_pool: None }
     }
 }
 

@@ -30,6 +30,12 @@ pub struct Isolation {
     /// Guests cannot reach the storage ports of the servers of storage pools, nor BMCs.
     #[serde(default)]
     pub closed_ports: bool,
+    /// Members' placement rules match only VMs in their own project, and a high HA priority or a toleration needs a grant.
+    #[serde(default)]
+    pub placement_limits: bool,
+    /// Quotas also count backups, snapshots, saved memory and changes for the next start.
+    #[serde(default)]
+    pub full_quotas: bool,
     /// Addresses and subnets that `closed_ports` does not apply to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub open_to_guests: BTreeSet<Subnet>,
@@ -39,7 +45,14 @@ impl Isolation {
     /// All restrictions, as a new cluster has them.
     #[must_use]
     pub const fn all() -> Self {
-        Self { host_grants: true, token_limits: true, closed_ports: true, open_to_guests: BTreeSet::new() }
+        Self {
+            host_grants: true,
+            token_limits: true,
+            closed_ports: true,
+            placement_limits: true,
+            full_quotas: true,
+            open_to_guests: BTreeSet::new(),
+        }
     }
 
     /// Is nothing set? Then the field is left out of JSON, because older releases do not know it.

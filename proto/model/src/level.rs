@@ -268,6 +268,10 @@ impl Level {
     pub const MANY_BACKUPS: Self = Self(5);
     /// Normal events do not displace the last warnings.
     pub const KEPT_WARNINGS: Self = Self(5);
+    /// Several projects can have a VM, security group or volume of the same name, and several users an API token.
+    pub const NAMESPACES: Self = Self(5);
+    /// Placement rules can be limited to their project, and quotas can count backups, snapshots and pending changes.
+    pub const MEMBER_LIMITS: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

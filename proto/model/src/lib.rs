@@ -49,6 +49,7 @@ pub mod maintenance;
 pub mod merge;
 pub mod meta;
 pub mod migration;
+mod namespace;
 pub mod network;
 pub mod nfs;
 pub mod notifier;

@@ -40,12 +40,13 @@ impl Search {
 
 /// Appends the texts of an object that a search looks at, with spaces between them. None of them is a secret.
 fn searchable(object: &Object, text: &mut String) {
-    let names = [Some(object.name()), object.project(), host(object)];
+    let names = [Some(object.name()), object.alias(), object.project(), host(object)];
     text.extend(names.into_iter().flatten().flat_map(|name| [name.as_str(), " "]));
     text.extend(object.labels().iter().flat_map(|(key, value)| [key.as_str(), "=", value.as_str(), " "]));
     // Writing to a string does not fail.
     let _ = match object {
         Object::Vm(vm) => {
+            text.extend([&vm.spec.title, " ", &vm.spec.description, " "]);
             let mut macs = vm.spec.nics.iter().filter_map(|nic| nic.mac);
             let mut guests = vm.status.guest.iter();
             let mut assigned =
@@ -156,6 +157,17 @@ impl Sort {
             Invalid::new("sort", format!("lists cannot be sorted by {key:?}"), allowed)
         })?;
         Ok(Self { compare, is_reversed: key != text })
+    }
+
+    /// The order for a client that is shown short names.
+    pub fn parse_for_project(text: &str) -> Result<Self, Invalid> {
+        let (sort, key) = (Self::parse(text)?, text.trim().trim_start_matches('-'));
+        let by_short_name: Compare = |a, b| a.short_name().cmp_in_lists(b.short_name());
+        Ok(if key.is_empty() || key.eq_ignore_ascii_case("name") {
+            Self { compare: by_short_name, ..sort }
+        } else {
+            sort
+        })
     }
 
     /// Objects that are equal in the key are in the order of their names.

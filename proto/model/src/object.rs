@@ -100,6 +100,11 @@ impl Object {
         each!(self, object => &object.metadata.name)
     }
 
+    /// Changes its name, and nothing that refers to it.
+    pub fn set_name(&mut self, name: Name) {
+        each!(self, object => object.metadata.name = name);
+    }
+
     /// UID of the object, as a plain UUID.
     #[must_use]
     pub fn uid(&self) -> Uuid {

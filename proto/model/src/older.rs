@@ -119,6 +119,7 @@ impl VmSpec {
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
         self.placement.no_balancing &= level >= Level::BALANCE_LIMITS;
+        self.placement.project_only &= level >= Level::MEMBER_LIMITS;
         self.placement.shut_down_for_maintenance &= level >= Level::MAINTENANCE_SHUTDOWNS;
         self.next = self.next.map(|next| Box::new(next.at(level)));
         if let Some(cloud_init) = self.cloud_init.as_mut().filter(|_| level < Level::GUEST_LOGINS) {

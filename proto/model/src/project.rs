@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ha::{DEFAULT_PRIORITY, PRIORITY};
 use crate::invalid::in_range;
+use crate::meta::validate_labels;
 use crate::{Invalid, Level, Name, ProjectId, Resource};
 
 /// One project.
@@ -140,8 +142,11 @@ impl Used {
 }
 
 impl ProjectSpec {
-    /// Refuses a description that is too long.
+    /// Refuses a description that is too long, and grants out of range.
     pub fn validate(&self) -> Result<(), Invalid> {
+        in_range("spec.grants.ha_priority_max", self.grants.ha_priority_limit().into(), PRIORITY)?;
+        validate_labels(&self.grants.taints)
+            .map_err(|e| Invalid { field: "spec.grants.taints".to_owned(), ..e })?;
         in_range("spec.description (bytes)", self.description.len() as u64, 0..=1_024)
     }
 
@@ -158,8 +163,8 @@ impl ProjectSpec {
     }
 }
 
-/// What the members of a project may use of hosts, in a cluster that has `isolation.host_grants`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// What the members of a project may use of hosts, in a cluster that has `isolation.host_grants` or `placement_limits`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostGrants {
     /// Drivers that do not isolate a guest from its host.
@@ -168,9 +173,30 @@ pub struct HostGrants {
     /// Displays on an address of the host, or on a chosen port.
     #[serde(default)]
     pub displays: bool,
+    /// The highest HA priority that members may choose. Without it, the default priority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ha_priority_max: Option<u32>,
+    /// Taints that members' VMs may tolerate.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub taints: BTreeMap<String, String>,
 }
 
 impl HostGrants {
+    /// The highest HA priority that members may choose.
+    #[must_use]
+    pub fn ha_priority_limit(&self) -> u32 {
+        self.ha_priority_max.unwrap_or(DEFAULT_PRIORITY)
+    }
+
+    /// Do they allow anything that `other` does not?
+    #[must_use]
+    pub fn exceed(&self, other: &Self) -> bool {
+        self.drivers && !other.drivers
+            || self.displays && !other.displays
+            || self.ha_priority_limit() > other.ha_priority_limit()
+            || self.taints.iter().any(|(key, value)| other.taints.get(key) != Some(value))
+    }
+
     /// Is nothing granted? Then the field is left out of JSON, because older releases do not know it.
     #[must_use]
     pub fn is_default(&self) -> bool {

@@ -239,6 +239,9 @@ pub struct ApiTokenStatus {
     /// When it was last used, to the hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<Timestamp>,
+    /// Its name among its user's tokens, if another user had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_for_user: Option<Name>,
 }
 
 impl UserSpec {

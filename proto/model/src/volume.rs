@@ -95,6 +95,9 @@ pub struct VolumeStatus {
     /// The host that it had before it first went to another one with its VM. A document may go on naming that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_host: Option<Name>,
+    /// Its name in its project, if another project had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
 }
 
 impl Volume {

@@ -152,3 +152,9 @@ pub fn shared_image_name(vm: &Name, from: &ClonedFrom, pool: Option<&Name>) -> R
     let hash = Fnv::of(format!("{} {} {pool}", from.snapshot, from.disk).as_bytes());
     Name::with_tail(&format!("clone-{vm}-{}", from.disk), &format!("{:08x}", hash >> 32))
 }
+
+/// The end of the names of the snapshots and images that a task makes for itself: the last twelve hex digits of its uid.
+#[must_use]
+pub fn name_suffix(task: crate::TaskId) -> String {
+    task.0.simple().to_string().split_off(20)
+}

@@ -18,6 +18,7 @@ records!([default] BackupStatus {
     host_name,
     vm_spec,
     vm_labels,
+    vm_name_in_project,
     disks,
     left_out,
     data_bytes,

@@ -45,7 +45,7 @@ mod isolation {
 
     use super::{Invalid, Wire, missing, read, v1};
 
-    records!([default] Isolation { host_grants, token_limits, closed_ports, open_to_guests });
+    records!([default] Isolation { host_grants, token_limits, closed_ports, placement_limits, full_quotas, open_to_guests });
 }
 
 mod headroom {

@@ -52,7 +52,7 @@ records!(Port {
 
 records!(SecurityGroupSpec { project or default_project(), rules });
 
-records!([default] SecurityGroupStatus { vms });
+records!([default] SecurityGroupStatus { vms, name_in_project });
 
 records!(SecurityRule { direction, protocol, ports, group, subnet, protocol_number });
 
@@ -93,7 +93,7 @@ choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Bmc });
 
 records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
 
-records!(VmPorts { name, ports, project });
+records!(VmPorts { name, name_in_project, ports, project });
 
 records!(NetworkPeer { address, other_addresses, networks, networking, floating });
 

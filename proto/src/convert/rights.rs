@@ -27,7 +27,7 @@ records!([default] BindingStatus {});
 
 records!(ApiTokenSpec { user, roles, project, expires as expires_ms, session, parent });
 
-records!([default] ApiTokenStatus { last_used as last_used_ms });
+records!([default] ApiTokenStatus { last_used as last_used_ms, name_for_user });
 
 mod project {
     use dunlin_model::project as model;
@@ -36,7 +36,7 @@ mod project {
 
     records!([default] ProjectSpec { description, quota, grants });
 
-    records!([default] HostGrants { drivers, displays });
+    records!([default] HostGrants { drivers, displays, ha_priority_max, taints });
 
     records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });
 

@@ -110,7 +110,7 @@ choices!([default] RestartPolicy { Never, OnCrash });
 choices!([default] RebootAction { Restart, Destroy });
 
 records!([default] Placement {
-    host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing, shut_down_for_maintenance
+    host, host_labels, apart_from, rules, tolerates, prefers, resources, no_balancing, shut_down_for_maintenance, project_only
 });
 
 records!(Rule { wants, with, over, weight });
@@ -183,6 +183,7 @@ records!([default] VmStatus {
     id,
     unmade_disks,
     deletes_volumes,
+    name_in_project,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

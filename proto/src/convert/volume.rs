@@ -10,7 +10,7 @@ use crate::v1;
 
 records!(VolumeSpec { description, pool, size_mib, format, image, project or default_project(), lun, host, upload, linked, sector_bytes, shareable });
 
-records!([default] VolumeStatus { vms, read_only, host, uploading, name_in_pool, made, unbound, first_host });
+records!([default] VolumeStatus { vms, read_only, host, uploading, name_in_pool, made, unbound, first_host, name_in_project });
 
 records!(VolumeUpload { sha256, size_bytes, format, source });
 

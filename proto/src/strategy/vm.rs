@@ -335,6 +335,7 @@ fn placement() -> impl Strategy<Value = Placement> {
                 resources,
                 no_balancing,
                 shut_down_for_maintenance,
+                project_only: no_balancing != shut_down_for_maintenance,
             }
         })
 }

@@ -38,6 +38,9 @@ pub struct SecurityGroupStatus {
     /// Number of VMs in the group. Determined when it is read.
     #[serde(default)]
     pub vms: u64,
+    /// Its name in its project, if another project had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
 }
 
 /// Allows connections with a group or a subnet, or with anybody if it names neither.

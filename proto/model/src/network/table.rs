@@ -49,6 +49,9 @@ pub struct NetworkOrder {
 pub struct VmPorts {
     /// Name of the VM, for DNS and DHCP.
     pub name: Name,
+    /// The name under which its own project finds it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
     /// Its ports.
     pub ports: Vec<Port>,
     /// Its project, from [`crate::Level::MORE_NETWORKING`] on.

@@ -270,6 +270,9 @@ pub struct VmStatus {
     /// It is being deleted together with the volumes that it alone has and writes to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_volumes: bool,
+    /// Its name in its project, if another project had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

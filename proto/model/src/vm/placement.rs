@@ -29,6 +29,9 @@ pub struct Placement {
     /// Affinity and anti-affinity to other VMs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
+    /// `rules` and `apart_from` match only VMs in the same project. With `isolation.placement_limits` it is set when a member changes them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub project_only: bool,
     /// Preferred host labels, as `key=value`, each with a weight of 1 to 100.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub prefers: BTreeMap<String, u32>,
@@ -133,6 +136,12 @@ impl Placement {
     #[must_use]
     pub fn is_any(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Has it rules about other VMs?
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
+        !self.rules.is_empty() || !self.apart_from.is_empty()
     }
 
     /// Refuses invalid rules and preferences, and too many of them.

@@ -439,6 +439,7 @@ impl VmSpec {
             self.device_setting().map(|_| Level::DEVICE_SETTINGS),
             (!self.ignored.is_empty()).then_some(Level::IGNORED_SETTINGS),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
+            self.placement.project_only.then_some(Level::MEMBER_LIMITS),
             self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
