@@ -184,7 +184,11 @@ fn update_cluster(
     spec: &ClusterSpec,
 ) -> Result<(), Rejected> {
     let before_s = draft.state.ha_settings().lease_s;
+    let had_full_quotas = draft.state.isolation(|on| on.full_quotas);
     cluster::update(draft, read, labels, spec)?;
+    if spec.isolation.full_quotas != had_full_quotas {
+        crate::usage::count_anew(draft.state);
+    }
     ha::change_length(draft, before_s);
     Ok(())
 }
@@ -204,6 +208,7 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
 fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
     image::project::refuse_foreign(state, write)?;
     ha::refuse(state, write)?;
+    crate::quota::copies::refuse(state, write)?;
     vm::protected::refuse(state, write)
 }
 

@@ -1,6 +1,7 @@
 //! Limits on what a project may use, and on how much of a storage pool may be promised.
 
 mod coming;
+pub(crate) mod copies;
 pub(crate) mod pools;
 
 use dunlin_model::image::ImageSpec;

@@ -132,6 +132,7 @@ pub fn decode(from: &mut impl BufRead) -> Result<State, SnapshotError> {
             let whole = lines == count;
             // Only possible at the end: what a VM uses also depends on images, which come after it.
             crate::usage::count_anew(&mut state);
+            state.copies = crate::usage::copies::Copies::of(&state);
             let broken = format!("it should have {lines} lines and has {count}");
             return if whole { Ok(state) } else { Err(SnapshotError::Broken(broken)) };
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dunlin_model::cluster::Cluster;
 use dunlin_model::id::*;
+use dunlin_model::isolation::Isolation;
 use dunlin_model::migration::Migration;
 use dunlin_model::project::Used;
 use dunlin_model::task::Task;
@@ -26,6 +27,7 @@ use crate::owners::Owners;
 use crate::rules::LabelIndex;
 use crate::tracked::{Tracked, TrackedSet, TrackedWhole, Undo};
 use crate::trust::Trust;
+use crate::usage::copies::Copies;
 use crate::visits;
 
 /// All objects of the cluster and what belongs to them. Cloning is O(1) and gives a snapshot that never changes.
@@ -69,6 +71,7 @@ pub struct State {
     pub(crate) usage: Tracked<Name, Used>,
     /// Sum of the sizes of all volumes and disks in each storage pool, MiB. Empty pools have no entry.
     pub(crate) promised: Tracked<Name, u64>,
+    pub(crate) copies: Copies,
     pub(crate) answers: Answers,
     pub(crate) history: History,
 }
@@ -205,6 +208,12 @@ impl State {
     #[must_use]
     pub fn level(&self) -> Level {
         self.cluster().map(|cluster| cluster.status.level).unwrap_or_default()
+    }
+
+    /// Is this restriction switched on?
+    #[must_use]
+    pub fn isolation(&self, restriction: fn(&Isolation) -> bool) -> bool {
+        self.cluster().is_some_and(|cluster| restriction(&cluster.spec.isolation))
     }
 
     /// The object of that kind and uid.
@@ -366,6 +375,10 @@ impl State {
             objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, trust,
             tokens, owners, passwords, bearers, usage, promised, claims, last_vm_id,
         ];
-        all.into_iter().chain(orders.tracked()).chain(lookups.tracked()).for_each(act);
+        all.into_iter()
+            .chain(orders.tracked())
+            .chain(lookups.tracked())
+            .chain(self.copies.tracked())
+            .for_each(act);
     }
 }

@@ -3,6 +3,7 @@
 //! Kept beside the project objects, because a new VM is no write of its project: two users of one project do not get into
 //! each other's way, and an administrator's change of a quota is not refused because of a new VM.
 
+pub(crate) mod copies;
 pub(crate) mod pools;
 
 use dunlin_model::image::{Image, ImageSpec};
@@ -33,18 +34,24 @@ pub(crate) fn held_mib(state: &State, status: &VmStatus, disk: &Disk) -> u64 {
 
 /// What a VM with this spec and status uses, with its kept disks.
 pub(crate) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> Used {
+    let next = counted_next(state, spec).unwrap_or(spec);
     let pools_mib = pools::taken(state, spec, status);
     let storage_mib = pools_mib.values().copied().fold(0, u64::saturating_add);
     let (cpus, mem_mib) = process_size(status);
     Used {
         vms: 1,
-        vcpus: spec.cpus.max(cpus).into(),
-        mem_mib: spec.mem_mib.max(mem_mib),
+        vcpus: spec.cpus.max(cpus).max(next.cpus).into(),
+        mem_mib: spec.mem_mib.max(mem_mib).max(next.mem_mib),
         networks: 0,
-        floating_addresses: floating_addresses(spec),
+        floating_addresses: floating_addresses(spec).max(floating_addresses(next)),
         storage_mib,
         pools_mib,
     }
+}
+
+/// The spec for the next start, if quotas count it.
+fn counted_next<'a>(state: &State, spec: &'a VmSpec) -> Option<&'a VmSpec> {
+    spec.next.as_deref().filter(|_| state.isolation(|on| on.full_quotas))
 }
 
 /// The vCPUs and memory that a guest keeps after its spec has shrunk. Older releases do not count them, and know no such process.
@@ -111,7 +118,7 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
         return count_anew(state);
     }
     if let Some((project, taken)) = share(state, old) {
-        let left = state.used(project).minus(&taken);
+        let left = state.usage.get(project).cloned().unwrap_or_default().minus(&taken);
         if left == Used::default() {
             state.usage.remove(project);
         } else {
@@ -120,7 +127,7 @@ pub(crate) fn follow(state: &mut State, old: Option<&Object>, new: Option<&Objec
         pools::count(state, &taken, false);
     }
     if let Some((project, taken)) = share(state, new) {
-        let sum = state.used(project).plus(&taken);
+        let sum = state.usage.get(project).cloned().unwrap_or_default().plus(&taken);
         state.usage.insert(project.clone(), sum);
         pools::count(state, &taken, true);
     }
@@ -132,6 +139,7 @@ pub(crate) fn same_size(a: &VmSpec, b: &VmSpec) -> bool {
         && a.cpus == b.cpus
         && a.mem_mib == b.mem_mib
         && a.disks == b.disks
+        && a.next == b.next
         && floating_addresses(a) == floating_addresses(b)
 }
 
@@ -163,9 +171,10 @@ pub(crate) fn count_anew(state: &mut State) {
 }
 
 impl State {
-    /// What the VMs, volumes and images of a project take together, whether the VMs run or not.
+    /// What counts towards the quota of a project, whether its VMs run or not.
     #[must_use]
     pub fn used(&self, project: &Name) -> Used {
-        self.usage.get(project).cloned().unwrap_or_default()
+        let copies = self.copies.of_project(project).filter(|_| self.isolation(|on| on.full_quotas));
+        copies.into_iter().fold(self.usage.get(project).cloned().unwrap_or_default(), Used::plus)
     }
 }

@@ -16,8 +16,18 @@ pub(super) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> BTreeMap
     let of_spec = spec.disks.iter().map(|disk| (disk.pool.as_ref(), held_mib(state, status, disk)));
     let on_hosts = status.kept_disks.values().map(|kept| (None, kept.size_mib));
     let in_pools = status.kept_in_pools.values().map(|kept| (Some(&kept.pool), kept.size_mib));
+    // By their requested sizes alone: the images that a next spec names may come and go, and the sums would not follow.
+    let next = super::counted_next(state, spec)
+        .into_iter()
+        .flat_map(|next| &next.disks)
+        .filter(|disk| disk.volume().is_none());
+    let growth = next.map(|disk| {
+        let has_mib =
+            spec.disks.iter().find(|has| has.name == disk.name).map_or(0, |has| held_mib(state, status, has));
+        (disk.pool.as_ref(), disk.asked_mib().unwrap_or(0).saturating_sub(has_mib))
+    });
     let mut pools_mib = BTreeMap::new();
-    for (pool, mib) in of_spec.chain(on_hosts).chain(in_pools).filter(|(_, mib)| *mib > 0) {
+    for (pool, mib) in of_spec.chain(on_hosts).chain(in_pools).chain(growth).filter(|(_, mib)| *mib > 0) {
         let sum: &mut u64 = pools_mib.entry(pool.cloned().unwrap_or_else(local_pool)).or_default();
         *sum = sum.saturating_add(mib);
     }
