@@ -105,9 +105,9 @@ pub(crate) fn check(state: &State, vm: &Vm, host: &Host) -> Result<(), Rejected>
             ));
         }
     }
-    if let Some(other) = on_host(state, host.metadata.uid).find(|other| {
-        other.metadata.uid != vm.metadata.uid && any_of(&placement.apart_from, &other.metadata.labels)
-    }) {
+    if let Some(other) = on_host(state, host.metadata.uid)
+        .find(|other| can_match(vm, other) && any_of(&placement.apart_from, &other.metadata.labels))
+    {
         let other = called(other, vm);
         return refuse(format!("VM {name} must be apart from {other}, which is on host {there}"));
     }
@@ -119,7 +119,7 @@ fn check_others(state: &State, vm: &Vm, host: &Host) -> Result<(), Rejected> {
     let labels = &vm.metadata.labels;
     for (key, value) in labels {
         for other in with_label(state, &state.labels.avoided, key, value) {
-            if other.metadata.uid == vm.metadata.uid {
+            if !can_match(other, vm) {
                 continue;
             }
             let theirs = &other.spec.placement;
@@ -146,6 +146,12 @@ fn called(other: &Vm, vm: &Vm) -> String {
     }
 }
 
+/// Can the rules of `vm` be about `other`?
+fn can_match(vm: &Vm, other: &Vm) -> bool {
+    other.metadata.uid != vm.metadata.uid
+        && (!vm.spec.placement.project_only || other.spec.project == vm.spec.project)
+}
+
 fn any_of(wanted: &Labels, labels: &Labels) -> bool {
     wanted.iter().any(|(key, value)| labels.get(key) == Some(value))
 }
@@ -165,7 +171,7 @@ fn candidates<'a>(state: &'a State, rule: &'a Rule, host: &Host) -> Box<dyn Iter
 }
 
 fn clashes(state: &State, vm: &Vm, rule: &Rule, other: &Vm, host: &Host) -> bool {
-    other.metadata.uid != vm.metadata.uid
+    can_match(vm, other)
         && rule.is_about(&other.metadata.labels)
         && places(state, other).any(|place| same_place(place, host, rule.over))
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_model::Labels;
 use dunlin_model::host::Host;
 use dunlin_model::vm::{Placement, Scope, Wants};
+use dunlin_model::{Labels, Name};
 
 use super::host::{Fact, FactKind};
 use super::vm::{Level, RuleEntry, Want};
@@ -36,8 +36,23 @@ pub(super) fn taints(taints: &BTreeMap<String, String>) -> Vec<String> {
     taints.iter().map(text).collect()
 }
 
-/// The rules of a VM about others.
-pub(super) fn rules(placement: &Placement) -> Vec<RuleEntry> {
+/// A label of a VM as rules match it: in all projects, or in this one. No label of the first form can imitate one of the second.
+fn vm_label(label: (&String, &String), project: Option<&Name>) -> String {
+    let text = text(label).replace(" in project ", " in project  ");
+    match project {
+        Some(project) => format!("{text} in project {project}"),
+        None => text,
+    }
+}
+
+/// The labels of a VM, in both forms.
+pub(super) fn vm_labels(labels: &Labels, project: &Name) -> Vec<String> {
+    labels.iter().flat_map(|label| [None, Some(project)].map(|project| vm_label(label, project))).collect()
+}
+
+/// The rules of a VM in this project about others.
+pub(super) fn rules(placement: &Placement, project: &Name) -> Vec<RuleEntry> {
+    let text = |label| vm_label(label, placement.project_only.then_some(project));
     let apart = |label| RuleEntry { label, level: Level::Host, want: Want::Apart, soft: None };
     let mut rules: Vec<RuleEntry> = placement.apart_from.iter().map(text).map(apart).collect();
     for rule in &placement.rules {

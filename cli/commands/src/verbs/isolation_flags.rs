@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use dunlin_model::Invalid;
 use dunlin_model::isolation::Isolation;
 use dunlin_model::network::Subnet;
 use dunlin_model::project::HostGrants;
+use dunlin_model::{Invalid, Labels};
 
 use super::vm_flags::set;
+use crate::args::{key_value, once};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Switch {
@@ -18,7 +19,7 @@ enum Switch {
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct IsolationFlags {
-    /// Toggle --host-grants, --token-limits and --closed-ports together. They are on in new clusters
+    /// Turn all of the following restrictions on or off. New clusters have them on
     #[arg(long, ignore_case = true)]
     isolation: Option<Switch>,
     /// Members need a grant (`project set --grant`) for non-isolating drivers, and for displays on a host's address or a chosen port
@@ -30,6 +31,12 @@ pub(super) struct IsolationFlags {
     /// Block guest access to BMCs and to the storage ports of pool servers
     #[arg(long, ignore_case = true)]
     closed_ports: Option<Switch>,
+    /// Members' placement rules match only their own project, and high HA priorities and tolerations need a grant (`project set`)
+    #[arg(long, ignore_case = true)]
+    placement_limits: Option<Switch>,
+    /// Quotas also count backups, snapshots, saved memory and changes for the next start
+    #[arg(long, ignore_case = true)]
+    full_quotas: Option<Switch>,
     /// Addresses and subnets that guests may reach despite --closed-ports, replacing the current list; or none
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     open_to_guests: Option<Vec<String>>,
@@ -38,14 +45,16 @@ pub(super) struct IsolationFlags {
 impl IsolationFlags {
     /// Reads all flags, and returns the change that they make.
     pub(super) fn change(&self) -> Result<impl Fn(&mut Isolation) + use<>, Invalid> {
-        let [host_grants, token_limits, closed_ports] =
-            [self.host_grants, self.token_limits, self.closed_ports]
+        let [host_grants, token_limits, closed_ports, placement_limits, full_quotas] =
+            [self.host_grants, self.token_limits, self.closed_ports, self.placement_limits, self.full_quotas]
                 .map(|own| own.or(self.isolation).map(|switch| switch == Switch::On));
         let open = self.open_to_guests.as_deref().map(subnets).transpose()?;
         Ok(move |isolation: &mut Isolation| {
             set(&mut isolation.host_grants, host_grants);
             set(&mut isolation.token_limits, token_limits);
             set(&mut isolation.closed_ports, closed_ports);
+            set(&mut isolation.placement_limits, placement_limits);
+            set(&mut isolation.full_quotas, full_quotas);
             set(&mut isolation.open_to_guests, open.clone());
         })
     }
@@ -56,8 +65,45 @@ fn subnets(texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
     listed(texts).map(subnet).collect()
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub(super) struct GrantFlags {
+    /// Host features that its members may use, replacing the current grants: drivers (the non-isolating lxc and uml), displays (on a
+    /// host's address or a chosen port), or none
+    #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
+    grants: Option<Vec<String>>,
+    /// Highest HA priority that members may choose, 0 to 100 [default: 50]
+    #[arg(long, value_name = "PRIORITY")]
+    ha_priority_max: Option<u32>,
+    /// Taints that members' VMs may tolerate, or none; replaces the current list
+    #[arg(long = "grant-taint", value_name = "KEY=VALUE", value_delimiter = ',')]
+    taints: Option<Vec<String>>,
+}
+
+impl GrantFlags {
+    /// Reads all flags, and returns the change that they make.
+    pub(super) fn change(&self) -> Result<impl Fn(&mut HostGrants) + use<>, Invalid> {
+        let named = self.grants.as_deref().map(grants).transpose()?;
+        let (priority, taints) = (self.ha_priority_max, self.taints.as_deref().map(taints).transpose()?);
+        Ok(move |grants: &mut HostGrants| {
+            if let Some(named) = &named {
+                (grants.drivers, grants.displays) = (named.drivers, named.displays);
+            }
+            grants.ha_priority_max = priority.or(grants.ha_priority_max);
+            set(&mut grants.taints, taints.clone());
+        })
+    }
+}
+
+fn taints(texts: &[String]) -> Result<Labels, Invalid> {
+    let pairs: Result<Vec<_>, _> = listed(texts).map(key_value).collect();
+    once(
+        "--grant-taint",
+        &pairs.map_err(|problem| Invalid::new("--grant-taint", problem, "KEY=VALUE, or none"))?,
+    )
+}
+
 /// Reads the values of `--grant`.
-pub(super) fn grants(texts: &[String]) -> Result<HostGrants, Invalid> {
+fn grants(texts: &[String]) -> Result<HostGrants, Invalid> {
     let mut grants = HostGrants::default();
     for text in listed(texts) {
         match text.to_ascii_lowercase().as_str() {
@@ -110,7 +156,7 @@ mod tests {
         assert_eq!(changed(open, &["--open-to-guests", "None"]), Ok(Isolation::all()));
         let refused = changed(Isolation::all(), &["--open-to-guests", "nas"]).unwrap_err();
         assert_eq!(refused.field, "--open-to-guests");
-        assert_eq!(grants(&[" Displays".into()]), Ok(HostGrants { drivers: false, displays: true }));
+        assert_eq!(grants(&[" Displays".into()]), Ok(HostGrants { displays: true, ..HostGrants::default() }));
         assert_eq!(grants(&["lxc".into()]).unwrap_err().field, "--grant");
     }
 }

@@ -127,13 +127,13 @@ pub struct QuotaArgs {
     /// Maximum number of vCPUs across all its VMs; none for no limit
     #[arg(long)]
     vcpus: Option<String>,
-    /// Maximum memory across all its VMs, MiB; none for no limit
-    #[arg(long)]
+    /// Maximum memory across all its VMs, in MiB or with a unit as in 128G; none for no limit
+    #[arg(long, visible_alias = "memory")]
     mem_mib: Option<String>,
-    /// Maximum total size of its volumes and VM disks, MiB; none for no limit
-    #[arg(long)]
+    /// Maximum storage for its disks, volumes, images, snapshots and backups, in MiB or with a unit; none for no limit
+    #[arg(long, visible_alias = "storage")]
     storage_mib: Option<String>,
-    /// Maximum total size of its volumes and VM disks in one storage pool, e.g. share=500G; share=none for no limit
+    /// Maximum storage in one pool, e.g. share=500G; share=none for no limit
     #[arg(long = "quota-pool", value_name = "POOL=SIZE", value_parser = key_value)]
     quota_pools: Vec<(String, String)>,
     /// Maximum number of networks; none for no limit
@@ -142,10 +142,8 @@ pub struct QuotaArgs {
     /// Maximum number of floating addresses across all its VMs; none for no limit
     #[arg(long)]
     floating_addresses: Option<String>,
-    /// Host features that its members may use, replacing the current grants: drivers (the non-isolating lxc and uml), displays (on a
-    /// host's address or a chosen port), or none
-    #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
-    grants: Option<Vec<String>>,
+    #[command(flatten)]
+    grants: isolation_flags::GrantFlags,
     /// Description of the project
     #[arg(long)]
     description: Option<String>,
@@ -285,14 +283,18 @@ impl QuotaArgs {
         };
         let vms = bound("--vms", self.vms.as_ref())?;
         let vcpus = bound("--vcpus", self.vcpus.as_ref())?;
-        let mem_mib = bound("--mem-mib", self.mem_mib.as_ref())?;
-        let storage_mib = bound("--storage-mib", self.storage_mib.as_ref())?;
+        let size = |flag: &str, text: Option<&String>| match text.and_then(|text| super::size::mib(text)) {
+            Some(mib) => Ok(Some(Some(mib))),
+            None => bound(flag, text),
+        };
+        let mem_mib = size("--mem-mib", self.mem_mib.as_ref())?;
+        let storage_mib = size("--storage-mib", self.storage_mib.as_ref())?;
         let networks = bound("--networks", self.networks.as_ref())?;
         let floating = bound("--floating-addresses", self.floating_addresses.as_ref())?;
         let pools_mib = bounds_of_pools(&self.quota_pools)?;
-        let grants = self.grants.as_deref().map(isolation_flags::grants).transpose()?;
+        let grants = self.grants.change()?;
         Ok(move |spec: &mut ProjectSpec| {
-            super::vm_flags::set(&mut spec.grants, grants);
+            grants(&mut spec.grants);
             let Quota {
                 vms: a,
                 vcpus: b,

@@ -141,6 +141,9 @@ pub struct VmFlags {
     /// If the VM cannot be migrated for host maintenance, shut it down and restart it afterwards
     #[arg(long)]
     shut_down_for_maintenance: bool,
+    /// Whether its placement rules match only VMs in its own project: on or off. Always on for rules that a member sets
+    #[arg(long, value_name = "on|off", value_parser = crate::args::on_off)]
+    rules_in_project: Option<bool>,
     /// Allow hosts with this taint
     #[arg(long = "tolerate", value_name = "KEY=VALUE", value_parser = key_value)]
     tolerates: Vec<(String, String)>,
@@ -276,6 +279,7 @@ impl VmFlags {
             }
         }
         spec.placement.no_balancing |= self.no_balancing;
+        set(&mut spec.placement.project_only, self.rules_in_project);
         spec.placement.shut_down_for_maintenance |= self.shut_down_for_maintenance;
         spec.placement.tolerates.extend(once("--tolerate", &self.tolerates)?);
         spec.placement.prefers.extend(once("--prefer", &self.prefers)?);

@@ -24,6 +24,11 @@ fn restrictions(cluster: &Cluster, found: &mut Vec<Finding>) {
         (isolation.host_grants, "members may use non-isolating drivers, and host ports for displays"),
         (isolation.token_limits, "API tokens may create credentials that outlive them"),
         (isolation.closed_ports, "guests may reach storage servers and BMCs"),
+        (
+            isolation.placement_limits,
+            "members' placement rules affect other projects, and members may choose any HA priority or toleration",
+        ),
+        (isolation.full_quotas, "quotas ignore backups, snapshots and pending changes"),
     ];
     let missing: Vec<_> = all.into_iter().filter(|(is_on, _)| !is_on).map(|(_, risk)| risk).collect();
     if missing.is_empty() {

@@ -14,7 +14,7 @@ impl State {
     /// What the display of this spec uses of its host without a grant, each as the end of an error message.
     #[must_use]
     pub fn ungranted_display(&self, spec: &VmSpec) -> BTreeSet<String> {
-        let Some(vnc) = spec.vnc.as_ref().filter(|_| !self.host_grants(spec).displays) else {
+        let Some(vnc) = spec.vnc.as_ref().filter(|_| self.lacks(spec, |grants| grants.displays)) else {
             return BTreeSet::new();
         };
         let address = vnc.listen.parse::<IpAddr>().ok().filter(|address| !address.is_loopback());
@@ -26,11 +26,12 @@ impl State {
         places.map(|place| needs_grant(&format!("for a display {place} of the host"), "displays")).collect()
     }
 
-    /// The same for its display and its driver.
+    /// The same for its display, driver, HA priority and tolerations.
     pub(super) fn ungranted(&self, spec: &VmSpec) -> BTreeSet<String> {
-        let driver = unisolated_driver(spec).filter(|_| !self.host_grants(spec).drivers);
+        let driver = unisolated_driver(spec).filter(|_| self.lacks(spec, |grants| grants.drivers));
         let mut all = self.ungranted_display(spec);
         all.extend(driver.map(|driver| needs_grant(&driver, "drivers")));
+        all.extend(self.ungranted_placement(spec));
         all
     }
 
@@ -42,11 +43,31 @@ impl State {
         self.ungranted(&self.reverted_spec(now, then)).difference(&self.ungranted(now)).next().cloned()
     }
 
-    fn host_grants(&self, spec: &VmSpec) -> HostGrants {
-        if !self.cluster().is_some_and(|cluster| cluster.spec.isolation.host_grants) {
-            return HostGrants { drivers: true, displays: true };
-        }
-        self.project_named(&spec.project).map(|project| project.spec.grants).unwrap_or_default()
+    fn ungranted_placement(&self, spec: &VmSpec) -> Vec<String> {
+        let Some(grants) = self.placement_grants(&spec.project) else { return Vec::new() };
+        let limit = grants.ha_priority_limit();
+        let priority = spec.ha.iter().map(|ha| ha.priority).filter(|priority| *priority > limit);
+        let priority = priority.map(|priority| {
+            needs_option(&format!("for the HA priority {priority}"), &format!("--ha-priority-max {priority}"))
+        });
+        let taints =
+            spec.placement.tolerates.iter().filter(|(key, value)| grants.taints.get(*key) != Some(value));
+        priority
+            .chain(taints.map(|(key, value)| {
+                needs_option(&format!("to tolerate the taint {key}={value}"), "--grant-taint KEY=VALUE")
+            }))
+            .collect()
+    }
+
+    /// What limits the HA priorities and tolerations that members choose in a project. None: nothing does.
+    #[must_use]
+    pub fn placement_grants(&self, project: &Name) -> Option<&HostGrants> {
+        Some(&self.project_named(project)?.spec.grants).filter(|_| self.isolation(|on| on.placement_limits))
+    }
+
+    fn lacks(&self, spec: &VmSpec, grant: fn(&HostGrants) -> bool) -> bool {
+        self.isolation(|on| on.host_grants)
+            && !self.project_named(&spec.project).is_some_and(|project| grant(&project.spec.grants))
     }
 }
 
@@ -64,6 +85,10 @@ fn unisolated_driver(spec: &VmSpec) -> Option<String> {
 }
 
 /// The project is not named: these texts are compared, and a VM keeps what it has when it moves to another project.
+fn needs_option(what: &str, option: &str) -> String {
+    format!("{what}, unless an admin allows that with `dunlin project set PROJECT {option}`")
+}
+
 fn needs_grant(what: &str, grant: &str) -> String {
-    format!("{what}, unless an admin allows that with `dunlin project set PROJECT --grant {grant}`")
+    needs_option(what, &format!("--grant {grant}"))
 }

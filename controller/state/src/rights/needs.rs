@@ -242,11 +242,10 @@ fn mounts(spec: &PoolSpec, stored: Option<&PoolSpec>) -> Option<String> {
 fn grants_hosts(spec: &RightsSpec, stored: Option<&Object>) -> Option<String> {
     let RightsSpec::Project(ProjectSpec { grants, .. }) = spec else { return None };
     let had = match stored {
-        Some(Object::Project(stored)) => stored.spec.grants,
-        _ => HostGrants::default(),
+        Some(Object::Project(stored)) => &stored.spec.grants,
+        _ => &HostGrants::default(),
     };
-    let is_more = grants.drivers && !had.drivers || grants.displays && !had.displays;
-    is_more.then(|| "to give a project a grant".to_owned())
+    grants.exceed(had).then(|| "to give a project a grant".to_owned())
 }
 
 fn who(grants: &Grants) -> String {
@@ -467,6 +466,8 @@ impl State {
                 if let Object::Backup(backup) = &**object {
                     asked.behind = self.object_named(Kind::Vm, &backup.spec.vm_name).map(|vm| &**vm);
                     asked.main.scope = asked.behind.map_or(Scope::Fleet, |vm| self.scope_of(vm));
+                    let evades_quota = backup.spec.expires && self.isolation(|on| on.full_quotas);
+                    asked.reaches = evades_quota.then(|| "to add a backup to a schedule".to_owned());
                 }
                 if let Object::Pool(pool) = &**object {
                     asked.reaches = mounts(&pool.spec, None);

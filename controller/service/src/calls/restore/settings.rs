@@ -22,6 +22,7 @@ impl<'a> Plan<'a> {
             self.fit_boot(spec);
             self.fit_networks(spec);
             self.fit_display(spec);
+            self.fit_grants(spec);
             self.fit_placement(&mut spec.placement);
         }
         self.fit_macs(spec);
@@ -106,6 +107,26 @@ impl<'a> Plan<'a> {
             self.note(
                 "its display has no address or port of its own, because that requires a grant".to_owned(),
             );
+        }
+    }
+
+    /// A VM that is put back keeps its HA settings and its placement, so only a new one can lack a grant.
+    fn fit_grants(&mut self, spec: &mut VmSpec) {
+        let is_limited = self.now.is_none() && !self.grants.may(Verb::Operate, Kind::Host, Scope::Fleet);
+        let Some(grants) = self.state.placement_grants(&spec.project).filter(|_| is_limited) else { return };
+        let limit = grants.ha_priority_limit();
+        if let Some(ha) = spec.ha.as_mut().filter(|ha| ha.priority > limit) {
+            ha.priority = limit;
+            self.note(format!("its HA priority is {limit}, because a higher one needs a grant"));
+        }
+        for (key, value) in std::mem::take(&mut spec.placement.tolerates) {
+            if grants.taints.get(&key) == Some(&value) {
+                spec.placement.tolerates.insert(key, value);
+            } else {
+                self.note(format!(
+                    "it does not tolerate the taint {key}={value}, because that needs a grant"
+                ));
+            }
         }
     }
 

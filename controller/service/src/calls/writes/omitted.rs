@@ -67,7 +67,7 @@ impl Kept {
                 new.spec.headroom = stored.spec.headroom;
             }
             (Self::Grants, Object::Project(new), Object::Project(stored)) => {
-                new.spec.grants = stored.spec.grants;
+                new.spec.grants.clone_from(&stored.spec.grants);
             }
             (Self::BmcPrivilege, Object::Host(new), Object::Host(stored)) => {
                 if let (Some(new), Some(stored)) = (&mut new.spec.bmc, &stored.spec.bmc) {

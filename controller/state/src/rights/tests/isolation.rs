@@ -58,8 +58,10 @@ fn ways(fleet: &Fleet, spec: &VmSpec) -> [Write; 5] {
 
 #[test]
 fn hosts_are_used_only_with_the_right_grant() {
-    let (drivers, displays) =
-        (HostGrants { drivers: true, displays: false }, HostGrants { drivers: false, displays: true });
+    let (drivers, displays) = (
+        HostGrants { drivers: true, ..HostGrants::default() },
+        HostGrants { displays: true, ..HostGrants::default() },
+    );
     for (settings, grant, other) in [
         (json!({"driver": "lxc"}), drivers, displays),
         (json!({"driver": "uml"}), drivers, displays),
@@ -130,7 +132,7 @@ fn only_who_operates_hosts_gives_grants() {
     let rule = RoleRule { verbs: [Verb::Any].into(), kinds: [Kind::Project].into(), any_kind: false };
     fleet.write_ok(create("clerk", RightsSpec::Role(RoleSpec { rules: vec![rule] }), None));
     fleet.write_ok(bind("clerks", "clerk", "ada", None));
-    let grants = HostGrants { drivers: true, displays: false };
+    let grants = HostGrants { drivers: true, ..HostGrants::default() };
     let spec = RightsSpec::Project(ProjectSpec { grants, ..ProjectSpec::default() });
     denied(&fleet, "t-ada", &create("other", spec, None), "operate on Host");
     denied(&fleet, "t-ada", &granting(&fleet, grants), "operate on Host");
