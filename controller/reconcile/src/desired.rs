@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::{
     ActOrder, Assignment, DesiredSet, HaOrder, PoolOrder, Role, SendStep, VolumeOrder,
 };
@@ -193,7 +194,8 @@ fn known(
     let is_behind = matches!(role, Role::Run { .. } | Role::Hold) && vm.status.last_host != Some(host);
     Some(Assignment {
         vm: vm.metadata.uid,
-        name: vm.metadata.name.clone(),
+        // It becomes the host name of the guest. A libvirt daemon needs unique names for its domains.
+        name: if vm.spec.driver == DriverName::Libvirt { &vm.metadata.name } else { vm.short_name() }.clone(),
         incarnation,
         continues: vm.status.continues.filter(|_| own && incarnation == vm.status.incarnation),
         spec: if matches!(role, Role::Discard { .. }) { no_spec() } else { vm.told() },
@@ -439,7 +441,7 @@ fn volumes(state: &State, assignments: &[Assignment], acts: &[ActOrder]) -> BTre
         size_mib: volume.spec.size_mib,
         image: volume.spec.image.clone(),
         lun: volume.spec.lun,
-        name: Some(volume.called().clone()),
+        name: Some(volume.short_name().clone()),
         labels: volume.metadata.labels.clone(),
         spec: Some(volume.spec.clone().into()),
         made: volume.status.made,

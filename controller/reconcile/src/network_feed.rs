@@ -196,12 +196,19 @@ fn entry(state: &State, object: &Object) -> Option<NetworkChange> {
         }
         Object::SecurityGroup(_) => NetworkChange::Group {
             name: name.clone(),
-            value: state.security_group_named(name).map(|group| group.spec.clone()),
+            value: state.security_group_named(name).map(|group| {
+                let mut spec = group.spec.clone();
+                for peer in spec.rules.iter_mut().filter_map(|rule| rule.group.as_mut()) {
+                    *peer = state.unique_group_name(&group.spec.project, peer);
+                }
+                spec
+            }),
         },
         Object::Vm(vm) => {
             let now = state.vm(vm.metadata.uid).filter(|now| !now.status.ports.is_empty());
             let value = now.map(|now| VmPorts {
                 name: now.metadata.name.clone(),
+                name_in_project: now.status.name_in_project.clone(),
                 ports: now.status.ports.clone(),
                 project: (state.level() >= Level::MORE_NETWORKING).then(|| now.spec.project.clone()),
             });

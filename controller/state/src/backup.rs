@@ -219,6 +219,7 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
     let mut status = BackupStatus {
         vm: Some(vm.metadata.uid),
         project: Some(vm.spec.project.clone()),
+        vm_name_in_project: vm.status.name_in_project.clone(),
         vm_spec: Some(then),
         vm_labels: vm.metadata.labels.clone(),
         left_out,

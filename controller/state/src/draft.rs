@@ -100,8 +100,7 @@ impl<'a> Draft<'a> {
     /// Refuses a name that an object of this kind has.
     pub(crate) fn refuse_taken(&self, kind: Kind, name: &Name) -> Result<(), Rejected> {
         if self.state.names.contains_key(&(kind, Listed(name.clone()))) {
-            let noun = kind.to_string().to_ascii_lowercase();
-            return Err(Rejected::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists")));
+            return Err(Rejected::taken(kind, name));
         }
         Ok(())
     }
@@ -277,6 +276,7 @@ impl<'a> Draft<'a> {
             self.index_hosts(new, true);
         }
         lookup::follow(self.state, old, new);
+        usage::copies::follow(self.state, old, new);
         let before = old.and_then(|object| claim(self.state, object));
         let after = new.and_then(|object| claim(self.state, object));
         if before != after {

@@ -127,7 +127,11 @@ fn indexes(state: &State) -> Result<(), String> {
     ensure(usage == *state.usage, || "what projects use is miscounted".to_owned())?;
     let promised = crate::usage::pools::recount(&usage);
     ensure(promised == *state.promised, || "what is promised of pools is miscounted".to_owned())?;
+    ensure(crate::usage::copies::Copies::of(state) == state.copies, || {
+        "backups and snapshots are miscounted".to_owned()
+    })?;
     check_rights(state)?;
+    check_aliases(state)?;
     let mut anew = State { lookups: Lookups::default(), ..state.clone() };
     state.objects.values().for_each(|object| lookup::follow(&mut anew, None, Some(object)));
     ensure(anew.lookups == state.lookups, || "the index for lookups is wrong".to_owned())
@@ -315,4 +319,20 @@ fn check_migration(state: &State, migration: &Migration) -> Result<(), String> {
     }
     let bound = !matches!(status.phase, MigrationPhase::Planned | MigrationPhase::Aborting);
     ensure(!bound || status.to.is_some(), || "it has no destination".to_owned())
+}
+
+/// An alias means one object in its namespace, or one volume in each storage pool.
+fn check_aliases(state: &State) -> Result<(), String> {
+    let pool = |object: &Object| {
+        if let Object::Volume(volume) = object { Some(volume.spec.pool.clone()) } else { None }
+    };
+    for object in
+        Kind::ALL.into_iter().filter(|kind| kind.is_namespaced()).flat_map(|kind| state.objects_of(kind))
+    {
+        let Some((namespace, alias)) = object.namespace().zip(object.alias()) else { continue };
+        let same =
+            state.in_namespace(object.kind(), namespace, alias).filter(|other| pool(other) == pool(object));
+        ensure(same.count() == 1, || format!("{namespace} has several objects called {alias}"))?;
+    }
+    Ok(())
 }

@@ -31,6 +31,7 @@ mod lookup;
 mod machine_admins;
 mod maintenance;
 pub mod migration;
+mod namespace;
 pub mod near;
 mod network;
 pub mod notifier;

@@ -30,6 +30,8 @@ pub enum Lookup {
     Created(VmId, Timestamp),
     /// Backups by the name of their VM.
     VmName(Name),
+    /// Objects by their alias, and backups by that of their VM.
+    Alias(Name),
     /// VMs that need this backup until they run.
     Restoring(Name),
     /// VMs that name a file by its path.
@@ -128,6 +130,12 @@ fn follow_snapshots(state: &mut State, vm: VmId) {
 }
 
 fn lookups(object: &Object) -> Vec<Lookup> {
+    let mut all = of_kind(object);
+    all.extend(object.alias().cloned().map(Lookup::Alias));
+    all
+}
+
+fn of_kind(object: &Object) -> Vec<Lookup> {
     match object {
         Object::Vm(vm) => of_vm(vm),
         Object::Host(host) => of_host(host),
@@ -135,6 +143,7 @@ fn lookups(object: &Object) -> Vec<Lookup> {
             backup.status.vm.map(|vm| Lookup::About(vm.0)),
             backup.status.vm.map(|vm| Lookup::Created(vm, backup.metadata.created)),
             Some(Lookup::VmName(backup.spec.vm_name.clone())),
+            backup.status.vm_name_in_project.clone().map(Lookup::Alias),
             (backup.status.phase == BackupPhase::Creating)
                 .then_some(Lookup::Phase(BackupPhase::Creating as usize)),
         ]),

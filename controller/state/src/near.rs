@@ -61,9 +61,13 @@ impl State {
             let edits = within(text, name, close, &mut rows);
             edits.or_else(|| begins(name).then(|| distance(text, name)))
         };
-        let names = self.objects_of(kind).map(|object| object.name());
-        let mut found: Vec<(usize, &Name)> =
-            names.filter_map(|name| Some((near(name.as_str())?, name))).collect();
+        let mut found: Vec<(usize, &Name)> = self
+            .objects_of(kind)
+            .filter_map(|object| {
+                let edits = object.alias().and_then(|alias| near(alias.as_str()));
+                Some((edits.or_else(|| near(object.name().as_str()))?, object.name()))
+            })
+            .collect();
         found.sort();
         found.into_iter().take(NEAR_MAX).map(|(_, name)| name.clone()).collect()
     }

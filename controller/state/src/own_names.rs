@@ -59,10 +59,17 @@ pub(crate) fn of_snapshot(state: &State, vm: &Vm, name: &Name, uid: SnapshotId) 
 /// The name in the cluster for an object that is to be called `name` within its owner.
 pub(crate) fn in_cluster(state: &State, (kind, uid): (Kind, Uuid), owner: &Name, name: &Name) -> Name {
     if state.object_named(kind, name).is_none() {
-        return name.clone();
+        name.clone()
+    } else {
+        prefixed(state, (kind, uid), owner, name)
     }
+}
+
+/// A free name that begins with that of the owner.
+pub(crate) fn prefixed(state: &State, (kind, uid): (Kind, Uuid), owner: &Name, name: &Name) -> Name {
     let long = format!("{owner}.{name}");
-    let is_free = |name: &Name| state.objects_called(kind, name).next().is_none();
+    let is_free =
+        |name: &Name| state.objects_called(kind, name).chain(state.aliased(kind, name)).next().is_none();
     if let Some(free) = long.parse::<Name>().ok().filter(is_free) {
         return free;
     }

@@ -122,7 +122,10 @@ impl<'a> Allocation<'a> {
             mac,
             ip,
             ip6,
-            groups,
+            groups: groups
+                .iter()
+                .map(|name| self.state.unique_group_name(&self.vm.spec.project, name))
+                .collect(),
             allow_spoofing,
             publish,
             vlan,

@@ -177,9 +177,9 @@ fn add_volume(draft: &mut Draft<'_>, record: &VolumeRecord) -> Result<Option<Fou
     if draft.state.volume(record.uid).is_some() {
         return Ok(None);
     }
-    let name = match names::refuse_taken(draft.state, record.uid, &record.name, &record.spec.pool) {
+    let name = match names::choose(draft.state, record.uid, &record.spec, &record.name) {
         Err(_) => name_with_uid(&record.name, record.uid.0),
-        Ok(()) => record.name.clone(),
+        Ok(_) => record.name.clone(),
     };
     let metadata = metadata_for(&name, record.uid, &record.labels);
     // The file exists, whatever it was made from, so the volume must not wait for that.

@@ -18,6 +18,22 @@ pub struct Rejected {
 }
 
 impl Rejected {
+    /// The refusal of a name that is in use.
+    pub(crate) fn taken(kind: Kind, name: &dunlin_model::Name) -> Self {
+        let noun = kind.to_string().to_ascii_lowercase();
+        Self::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists"))
+    }
+
+    /// The message that an object does not exist, without its hint about other objects.
+    #[must_use]
+    pub fn without_hint(message: String) -> String {
+        // The hint follows the quoted name, as in `no vm is called "wbe"; did you mean web?`. Names have no quotes in them.
+        match message.rsplit_once("\"; ").filter(|(missing, _)| missing.contains(" is called \"")) {
+            Some((missing, _)) => format!("{missing}\""),
+            None => message,
+        }
+    }
+
     /// A refusal without an object.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), current: None }

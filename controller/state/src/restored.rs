@@ -243,7 +243,11 @@ impl State {
             vm.spec.power = Power::Stopped;
             vm.spec.placement.host = None;
             vm.spec.disks.retain(stays);
-            vm.status = VmStatus { since: self.time, ..VmStatus::default() };
+            vm.status = VmStatus {
+                since: self.time,
+                name_in_project: vm.status.name_in_project,
+                ..VmStatus::default()
+            };
             new.take_in(Object::Vm(vm));
         }
         crate::usage::count_anew(&mut new);

@@ -12,6 +12,7 @@ use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 
 use crate::draft::{Draft, refuse_stale};
+use crate::namespace::Names;
 use crate::vm::refuse_deleting;
 use crate::{Lookup, Rejected, State, ha};
 
@@ -24,13 +25,14 @@ pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) ->
     refuse_stale(before.clone(), read)?;
     refuse_deleting(&before)?;
     refuse_busy(draft.state, &before)?;
-    draft.refuse_taken(Kind::Vm, to)?;
+    let names = Names::choose(draft.state, (Kind::Vm, uid.0), &before.spec.project, to)?;
+    draft.refuse_taken(Kind::Vm, &names.unique)?;
     let mut vm = before.clone();
-    vm.metadata.name = to.clone();
-    draft.event(EventLevel::Normal, "VmRenamed", &vm, format!("it was called {}", before.metadata.name));
+    (vm.metadata.name, vm.status.name_in_project) = (names.unique.clone(), names.alias.clone());
+    draft.event(EventLevel::Normal, "VmRenamed", &vm, format!("it was called {}", before.short_name()));
     draft.put(vm);
     let all = REFERRING.into_iter().flat_map(|kind| candidates(draft.state, kind, &before));
-    let changed: Vec<Object> = all.filter_map(|object| with_new_name(object, &before, to)).collect();
+    let changed: Vec<Object> = all.filter_map(|object| with_new_name(object, &before, &names)).collect();
     changed.into_iter().for_each(|object| draft.put(object));
     // Another VM may have been waiting for one of this name.
     let after = before.spec.ha.as_ref().map(|ha| &ha.after);
@@ -68,12 +70,14 @@ fn refuse_busy(state: &State, vm: &Vm) -> Result<(), Rejected> {
 }
 
 /// The object with the new name of `vm`. None if it does not refer to that VM.
-fn with_new_name(object: &Object, vm: &Vm, to: &Name) -> Option<Object> {
+fn with_new_name(object: &Object, vm: &Vm, Names { unique: to, alias }: &Names) -> Option<Object> {
     let from = &vm.metadata.name;
     let mut object = refers_to(object, vm).then(|| object.clone())?;
     match &mut object {
         Object::Snapshot(snapshot) => snapshot.spec.vm_name = to.clone(),
-        Object::Backup(backup) => backup.spec.vm_name = to.clone(),
+        Object::Backup(backup) => {
+            (backup.spec.vm_name, backup.status.vm_name_in_project) = (to.clone(), alias.clone())
+        }
         Object::Migration(migration) => migration.spec.vm_name = to.clone(),
         Object::Task(task) => task.spec.name = to.clone(),
         Object::Recommendation(recommendation) => recommendation.spec.vm_name = to.clone(),
@@ -84,7 +88,8 @@ fn with_new_name(object: &Object, vm: &Vm, to: &Name) -> Option<Object> {
         Object::Vm(follower) => {
             let after = &mut follower.spec.ha.as_mut()?.after;
             after.remove(from);
-            after.insert(to.clone());
+            after.remove(vm.short_name());
+            after.insert(alias.as_ref().unwrap_or(to).clone());
             follower.metadata.generation = follower.metadata.generation.next();
         }
         _ => {}
@@ -107,7 +112,12 @@ fn refers_to(object: &Object, vm: &Vm) -> bool {
                 || pool.status.schedules.values().any(|schedule| schedule.skipped.contains_key(name))
         }
         Object::Vm(other) => {
-            other.spec.ha.as_ref().is_some_and(|ha| ha.after.contains(name)) && is_in_project()
+            other
+                .spec
+                .ha
+                .as_ref()
+                .is_some_and(|ha| ha.after.contains(name) || ha.after.contains(vm.short_name()))
+                && is_in_project()
         }
         _ => false,
     }

@@ -69,6 +69,7 @@ impl Plain for Volume {
                 }
                 if stored.spec.project != self.spec.project {
                     refuse_held(state, stored, "moved to another project")?;
+                    names::refuse_move(state, stored, &self.spec)?;
                 }
             }
             None => {
@@ -83,14 +84,16 @@ impl Plain for Volume {
     }
 
     fn name_in_cluster(&self, state: &State, uid: Uuid) -> Result<Option<Name>, Rejected> {
-        let (name, pool) = (&self.metadata.name, &self.spec.pool);
-        names::refuse_taken(state, VolumeId(uid), name, pool)?;
-        Ok(Some(own_names::in_cluster(state, (Kind::Volume, uid), pool, name)))
+        let in_pool = names::choose(state, VolumeId(uid), &self.spec, &self.metadata.name)?.unique;
+        Ok(Some(own_names::in_cluster(state, (Kind::Volume, uid), &self.spec.pool, &in_pool)))
     }
 
     /// Stores the uid of the host, because another host may get its name later.
     fn created(&self, draft: &mut Draft<'_>, asked: &Name) -> Result<(), Rejected> {
-        let mut made = names::under(self, asked, self.metadata.name.clone());
+        let alias = names::choose(draft.state, self.metadata.uid, &self.spec, asked)?.alias;
+        let in_pool = if alias.is_some() { &self.metadata.name } else { asked };
+        let mut made = names::under(self, in_pool, self.metadata.name.clone());
+        made.status.name_in_project = alias;
         if let Some(host) = host::default(draft.state, &self.spec)? {
             (made.spec.host, made.status.unbound) = (Some(host.clone()), self.spec.upload.is_none());
         }

@@ -119,11 +119,10 @@ impl<'a> View<'a> {
                 return Some(self.addresses(network, text.trim_end_matches('.'), false))
                     .filter(|found| !found.is_empty());
             }
-            Some(self.addresses(
-                network,
-                text.strip_suffix(&format!(".{network}.{DOMAIN}.").to_ascii_lowercase())?,
-                true,
-            ))
+            let host = text.strip_suffix(&format!(".{network}.{DOMAIN}.").to_ascii_lowercase())?;
+            // The client's own project comes first, since another may have a VM of the same name.
+            let own = self.addresses(network, host, false);
+            Some(if own.is_empty() { self.addresses(network, host, true) } else { own })
         })
     }
 
@@ -152,11 +151,12 @@ impl<'a> View<'a> {
             of_all_projects || vm.project.is_none() || vm.project.as_ref() == self.project
         };
         let vms = self.table.vms.values().filter(is_visible).flat_map(move |vm| {
+            let name = vm.name_in_project.as_ref().filter(|_| !of_all_projects).unwrap_or(&vm.name);
             vm.ports
                 .iter()
                 .filter(move |port| port.network == *network)
                 .flat_map(Port::addresses)
-                .map(|address| (&vm.name, address))
+                .map(move |address| (name, address))
         });
         let reserved =
             self.table.networks.get(network).into_iter().flat_map(|network| &network.spec.reserved);

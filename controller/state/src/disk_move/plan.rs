@@ -221,10 +221,11 @@ fn refuse_pool(state: &State, moved: &Moved<'_>, to: &Name) -> Result<(), Reject
     let pool = state.find::<Pool>(to)?;
     pool.spec.refuse_without(PoolVerb::Moves, "spec.act.pool", to)?;
     if let Some(volume) = moved.volume.filter(|volume| volume.spec.pool != *to) {
-        // Until it has moved, the volume keeps its old name in the cluster.
-        for name in [volume.called(), &volume.metadata.name] {
-            names::refuse_taken(state, volume.metadata.uid, name, to)?;
-        }
+        names::refuse_move(
+            state,
+            volume,
+            &dunlin_model::volume::VolumeSpec { pool: to.clone(), ..volume.spec.clone() },
+        )?;
     }
     if pool.status.discard.contains(&moved.owner()) {
         let message = format!("what {} had in pool {to} before is still being removed; wait", moved.name());

@@ -10,9 +10,9 @@ use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::sector::SECTOR_BYTES;
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name};
+use dunlin_model::{ErrorCode, HostId, Invalid, Kind, Level, Name};
 
-use crate::{Rejected, State};
+use crate::{Rejected, State, Typed as _};
 
 /// Fills in what disks take over from their volumes, such as name, pool, format and size. Refuses a volume that the VM with
 /// this name may not have, and a disk that contradicts its volume. For other disks it removes the pool `local` and the
@@ -37,6 +37,16 @@ pub(crate) fn fill(state: &State, vm: &Name, spec: &mut VmSpec) -> Result<(), Re
     Ok(())
 }
 
+/// Members are shown the aliases of volumes. A spec that they write back must compare equal to the stored one.
+pub(crate) fn resolve_aliases(state: &State, vm: &Name, spec: &mut VmSpec) {
+    for disk in spec.disks.iter_mut().chain(spec.next.iter_mut().flat_map(|next| &mut next.disks)) {
+        let volume = disk.volume().and_then(|name| meant(state, vm, &spec.project, disk, name).ok());
+        if let Some(volume) = volume.filter(|volume| volume.status.name_in_project.is_some()) {
+            disk.source = DiskSource::Volume(volume.metadata.name.clone());
+        }
+    }
+}
+
 /// The volume that a disk names. If several storage pools have one of that name, the disk says which pool, or keeps the volume that it has.
 fn meant<'a>(
     state: &'a State,
@@ -45,8 +55,8 @@ fn meant<'a>(
     disk: &Disk,
     name: &Name,
 ) -> Result<&'a Volume, Rejected> {
-    let all = state.called::<Volume>(name).filter(|volume| volume.spec.project == *project);
-    let all: Vec<&Volume> = all.collect();
+    let all: Vec<&Volume> =
+        state.in_namespace(Kind::Volume, project, name).filter_map(|volume| Volume::of(volume)).collect();
     match all.as_slice() {
         [] => {
             let message = format!("project {project} has no volume called {:?}", name.as_str());

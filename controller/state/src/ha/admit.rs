@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::task::{Act, TaskSpec};
-use dunlin_model::vm::VmSpec;
+use dunlin_model::vm::{Vm, VmSpec};
 use dunlin_model::{ErrorCode, Invalid, Name, VmId};
 
 use crate::command::Write;
@@ -84,10 +84,11 @@ fn gap(state: &State, spec: &VmSpec) -> Option<Gap> {
 fn leads_to(state: &State, project: &Name, from: &BTreeSet<Name>, goal: &Name) -> bool {
     let (mut open, mut seen): (Vec<&Name>, _) = (from.iter().collect(), BTreeSet::new());
     while let Some(name) = open.pop() {
-        if name == goal {
+        let vm = state.in_project::<Vm>(project, name);
+        if name == goal || vm.is_some_and(|vm| [&vm.metadata.name, vm.short_name()].contains(&goal)) {
             return true;
         }
-        let vm = state.vm_named(name).filter(|vm| vm.spec.project == *project && seen.insert(name));
+        let vm = vm.filter(|_| seen.insert(name));
         open.extend(vm.into_iter().flat_map(|vm| &vm.spec.ha).flat_map(|ha| &ha.after));
     }
     false

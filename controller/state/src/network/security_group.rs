@@ -2,10 +2,13 @@
 
 use dunlin_model::network::SecurityGroup;
 use dunlin_model::project::Project;
-use dunlin_model::{ErrorCode, Invalid};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name};
+use uuid::Uuid;
 
 use super::refuse_used;
 use crate::claims::Claim;
+use crate::draft::Draft;
+use crate::namespace::Names;
 use crate::plain::Plain;
 use crate::{Rejected, State};
 
@@ -34,7 +37,10 @@ impl Plain for SecurityGroup {
                 state.refuse_missing_group(&format!("spec.rules[{at}].group"), &spec.project, other)?;
             }
         }
-        let groups = state.security_groups().filter(|other| other.metadata.name != *name).chain([self]);
+        let groups = state
+            .security_groups()
+            .filter(|other| (&other.metadata.name, &other.spec.project) != (name, &spec.project))
+            .chain([self]);
         let rules: usize =
             groups.flat_map(|group| &group.spec.rules).map(|rule| rule.ports.iter().count().max(1)).sum();
         if rules > CLUSTER_RULES_MAX {
@@ -44,16 +50,38 @@ impl Plain for SecurityGroup {
         Ok(())
     }
 
+    fn name_in_cluster(&self, state: &State, uid: Uuid) -> Result<Option<Name>, Rejected> {
+        Ok(Some(
+            Names::choose(state, (Kind::SecurityGroup, uid), &self.spec.project, &self.metadata.name)?.unique,
+        ))
+    }
+
+    fn created(&self, draft: &mut Draft<'_>, asked: &Name) -> Result<(), Rejected> {
+        let mut group = self.clone();
+        group.status.name_in_project = (*asked != self.metadata.name).then(|| asked.clone());
+        draft.put(group);
+        Ok(())
+    }
+
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
         let name = &self.metadata.name;
         let names_it = |other: &&Self| {
+            let mut peers = other.spec.rules.iter().filter_map(|rule| rule.group.as_ref());
             other.metadata.name != *name
-                && other.spec.rules.iter().any(|rule| rule.group.as_ref() == Some(name))
+                && peers.any(|peer| state.unique_group_name(&other.spec.project, peer) == *name)
         };
         if let Some(other) = state.security_groups().find(names_it) {
             let message = format!("security group {name} is in use by a rule of {}", other.metadata.name);
             return Err(Rejected::new(ErrorCode::InUse, message));
         }
         refuse_used(state, &format!("security group {name}"), state.holders(&Claim::Group(name.clone())))
+    }
+}
+
+impl State {
+    /// The name under which ports and hosts know a group that a spec in this project names.
+    #[must_use]
+    pub fn unique_group_name(&self, project: &Name, name: &Name) -> Name {
+        self.in_project::<SecurityGroup>(project, name).map_or(name, |group| &group.metadata.name).clone()
     }
 }

@@ -138,7 +138,7 @@ fn check_addresses(name: &Name, spec: &NetworkSpec, nic: &Nic) -> Result<(), Inv
 impl State {
     /// Refuses the name of a security group that the project does not have.
     pub fn refuse_missing_group(&self, field: &str, project: &Name, name: &Name) -> Result<(), Rejected> {
-        if self.security_group_named(name).is_some_and(|group| group.spec.project == *project) {
+        if self.in_project::<dunlin_model::network::SecurityGroup>(project, name).is_some() {
             return Ok(());
         }
         Err(Rejected::new(

@@ -123,8 +123,7 @@ impl State {
 
     /// The VMs that this one starts after. A name that is gone, or is in another project now, counts for nothing.
     pub fn predecessors<'a>(&'a self, vm: &'a Vm) -> impl Iterator<Item = &'a Vm> {
-        let named = vm.spec.ha.iter().flat_map(|ha| &ha.after).filter_map(|name| self.vm_named(name));
-        named.filter(|other| other.spec.project == vm.spec.project)
+        vm.spec.ha.iter().flat_map(|ha| &ha.after).filter_map(|name| self.in_project(&vm.spec.project, name))
     }
 
     fn own_bound(&self, host: &Host, vm: &Vm, leader: LeaderChange, start_ms: u64) -> RestartBound {

@@ -10,6 +10,7 @@ mod needs;
 mod nics;
 mod people;
 mod policy;
+mod project;
 mod seed;
 mod sight;
 #[cfg(test)]
@@ -83,17 +84,19 @@ pub struct Grants {
     projects: BTreeMap<Name, Allowed>,
     /// The user, if the subject is one, and whether the token allows everything that the user may do.
     me: Option<(UserId, Name, bool)>,
+    /// The project to which the request is limited. What other projects have is hidden from it.
+    selected: Option<Name>,
 }
 
 impl Grants {
     fn everything() -> Self {
-        Self { fleet: Allowed::EVERYTHING, projects: BTreeMap::new(), me: None }
+        Self { fleet: Allowed::EVERYTHING, ..Self::nothing() }
     }
 
     /// No rights at all.
     #[must_use]
     pub fn nothing() -> Self {
-        Self { fleet: Allowed::NOTHING, projects: BTreeMap::new(), me: None }
+        Self { fleet: Allowed::NOTHING, projects: BTreeMap::new(), me: None, selected: None }
     }
 
     fn in_scope(&self, scope: Scope<'_>) -> Allowed {

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use crate::command::RightsSpec;
 use crate::draft::{Draft, refuse_more, refuse_stale};
+use crate::namespace::Names;
 use crate::{Rejected, State};
 
 /// Maximum number of users.
@@ -171,9 +172,14 @@ fn create_token(
     let life_ms = spec.expires.millis_since(draft.now());
     dunlin_model::invalid::in_range("spec.expires (ms from now)", life_ms, 1..=TOKEN_LIFE_MAX_MS)?;
     make_room(draft, spec)?;
-    let metadata = draft.new_metadata::<ApiToken, _>(uid, uid.0, name, labels)?;
+    let names = Names::choose(draft.state, (Kind::ApiToken, uid.0), &spec.user, name)?;
+    let metadata = draft.new_metadata::<ApiToken, _>(uid, uid.0, &names.unique, labels)?;
     draft.state.bearers.insert(sha256.clone(), uid);
-    draft.put(ApiToken { metadata, spec: spec.clone(), status: ApiTokenStatus::default() });
+    draft.put(ApiToken {
+        metadata,
+        spec: spec.clone(),
+        status: ApiTokenStatus { last_used: None, name_for_user: names.alias },
+    });
     Ok(())
 }
 

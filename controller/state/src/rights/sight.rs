@@ -101,7 +101,7 @@ impl Grants {
             (Some((_, name, _)), Object::ApiToken(token)) => token.spec.user == *name,
             _ => false,
         };
-        mine || self.may(Verb::Read, object.kind(), scope)
+        mine || self.may(Verb::Read, object.kind(), scope) && !self.excludes(scope)
     }
 
     /// Does the object exist for the caller? It does for whoever may do anything with it, also without the right to read it.
@@ -115,13 +115,14 @@ impl Grants {
             _ => None,
         };
         let has_right = |kind| Verb::NEEDED.into_iter().any(|verb| self.may(verb, kind, scope));
-        self.sees_in(scope, object) || has_right(kind) || operated.is_some_and(has_right)
+        self.sees_in(scope, object)
+            || (has_right(kind) || operated.is_some_and(has_right)) && !self.excludes(scope)
     }
 
     /// May all objects of this kind be seen?
     #[must_use]
     pub fn sees_all(&self, kind: Kind) -> bool {
-        self.may(Verb::Read, kind, Scope::Fleet)
+        self.may(Verb::Read, kind, Scope::Fleet) && (self.selected.is_none() || widest(kind) == Scope::Fleet)
     }
 
     /// Could any object of this kind be seen, if there were one? All users may look for themselves and their own tokens.

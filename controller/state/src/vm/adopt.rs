@@ -14,6 +14,7 @@ use super::write::check_spec;
 use super::{VmEvent, enter, fresh_incarnation, skip_incarnations};
 use crate::disks::{network_disk, volume};
 use crate::draft::Draft;
+use crate::namespace::{self, Names};
 use crate::{Rejected, State, quota};
 
 /// Reason of a VM that is being released.
@@ -35,6 +36,13 @@ pub(crate) fn adopt(
         return Ok(());
     }
     let host = running_on(draft, host)?;
+    let Names { unique: ref name, alias: name_in_project } = match &behind {
+        Some(vm) => {
+            namespace::refuse_move(draft.state, vm, &spec.project)?;
+            Names { unique: vm.metadata.name.clone(), alias: vm.status.name_in_project.clone() }
+        }
+        None => Names::choose(draft.state, (Kind::Vm, uid.0), &spec.project, name)?,
+    };
     let spec = checked_spec(draft.state, (uid, name), behind.as_ref(), spec)?;
     draft.answer(Kind::Vm, uid.0);
     // The guest goes on with the addresses that the backup has for it.
@@ -48,7 +56,8 @@ pub(crate) fn adopt(
     make_known(draft, host.clone(), uid);
     // A guest that this cluster started is not adopted, but continues under a new incarnation.
     let adoption = continues.is_none().then_some(Adoption::Asked);
-    let status = VmStatus { since: draft.now(), adoption, continues, ports, ..VmStatus::default() };
+    let status =
+        VmStatus { since: draft.now(), adoption, continues, ports, name_in_project, ..VmStatus::default() };
     let vm = Vm { metadata, spec: spec.into(), status };
     if continues.is_some() && vm.spec.power == Power::Stopped {
         adopt_disks(draft, vm, &host);
@@ -77,7 +86,7 @@ fn checked_spec(
 ) -> Result<VmSpec, Rejected> {
     let mut spec = spec.clone();
     volume::refresh(state, &mut spec);
-    volume::fill(state, behind.map_or(name, |vm| &vm.metadata.name), &mut spec)?;
+    volume::fill(state, name, &mut spec)?;
     check_spec(state, &spec, &[])?;
     network_disk::refuse_taken(state, uid, &spec)?;
     quota::admit(state, behind, &spec)?;

@@ -2,7 +2,7 @@
 
 use dunlin_model::event::EventLevel;
 use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_model::{ErrorCode, Kind, VmId};
+use dunlin_model::{ErrorCode, Kind, Level, VmId};
 
 use super::write::{Intent, change, delete};
 use crate::command::{Command, Seen};
@@ -24,7 +24,11 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
         }
         Command::Observe { .. } => {
             if let Err(refused) = take_over(draft, &vm) {
-                draft.event(EventLevel::Warning, "VmNextSpecRefused", &vm, refused.message);
+                // Members read the event, and the hint may be about other projects.
+                let is_private = draft.state.level() >= Level::MEMBER_LIMITS;
+                let message =
+                    if is_private { Rejected::without_hint(refused.message) } else { refused.message };
+                draft.event(EventLevel::Warning, "VmNextSpecRefused", &vm, message);
             }
             Ok(())
         }

@@ -17,6 +17,7 @@ use super::{VmEvent, enter, lost, protected, storage};
 use crate::command::NewVm;
 use crate::disks::{backup_disk, kept, network_disk, replaced, sector, sizes, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
+use crate::namespace::{self, Names};
 use crate::reserve::{check_room, check_size, held, size};
 use crate::{Rejected, State, disks, ports, quota, task, vm_ids};
 
@@ -41,6 +42,8 @@ pub(crate) fn create(
 ) -> Result<(), Rejected> {
     protected::refuse_transient(name, spec)?;
     let mut spec = spec.clone();
+    let Names { unique: ref name, alias: name_in_project } =
+        Names::choose(draft.state, (Kind::Vm, uid.0), &spec.project, name)?;
     volume::fill(draft.state, name, &mut spec)?;
     check_spec(draft.state, &spec, &[])?;
     if !spec.addresses.is_default() {
@@ -59,7 +62,8 @@ pub(crate) fn create(
         super::skip_incarnations(draft, uid);
     }
     let disk_sizes_mib = sizes::of_new(draft.state, &spec);
-    let status = VmStatus { since: draft.now(), restoring, disk_sizes_mib, ..VmStatus::default() };
+    let status =
+        VmStatus { since: draft.now(), restoring, disk_sizes_mib, name_in_project, ..VmStatus::default() };
     let mut vm = Vm { metadata, spec: spec.into(), status };
     keep_secrets(&mut vm.spec, None)?;
     ports::admit(draft.state, &vm)?;
@@ -229,8 +233,10 @@ pub(super) fn change(
     refuse_deleting(&vm)?;
     meta::validate_labels(labels)?;
     protected::refuse_transient(&vm.metadata.name, spec)?;
+    namespace::refuse_move(draft.state, &vm, &spec.project)?;
     let mut spec = spec.clone();
     keep_secrets(&mut spec, Some(&vm.spec))?;
+    volume::resolve_aliases(draft.state, &vm.metadata.name, &mut spec);
     backup_disk::pin(draft.state, &mut spec, Some(&vm.spec));
     if intent == Intent::Document {
         replaced::keep_restored(draft.state, &vm, &mut spec);

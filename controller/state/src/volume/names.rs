@@ -1,5 +1,5 @@
-//! Names of volumes: each is unique in its storage pool, and can be changed. VMs and their snapshots refer to volumes by
-//! their names in the cluster.
+//! Names of volumes: each is unique in its storage pool, and can be changed. A name that another project has in the pool gets a prefix,
+//! and stays as an alias. VMs and their snapshots refer to volumes by their names in the cluster.
 //!
 //! Hosts know volumes by their uids, so a new name changes nothing there. A backup keeps the names that its VM had, and
 //! nothing is looked up by them.
@@ -8,28 +8,64 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{Disk, DiskSource, Vm};
-use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Kind, Name, VolumeId};
+use dunlin_model::volume::{Volume, VolumeSpec};
+use dunlin_model::{ErrorCode, Kind, Level, Name, VolumeId};
 
 use super::refuse_moving;
 use crate::disks::volume::moved_by;
 use crate::draft::Draft;
-use crate::{Rejected, State, own_names};
+use crate::namespace::Names;
+use crate::{Lookup, Rejected, State, own_names};
 
-/// Refuses a name that another volume has in that storage pool, or may have there once a task has moved it.
-pub(crate) fn refuse_taken(state: &State, uid: VolumeId, name: &Name, pool: &Name) -> Result<(), Rejected> {
-    let moves = |task: &Task| {
+/// The other volumes that go by this name in a storage pool, or may once a task has moved them.
+fn holders<'a>(
+    state: &'a State,
+    uid: VolumeId,
+    name: &'a Name,
+    pool: &'a Name,
+) -> impl Iterator<Item = &'a Volume> {
+    let moves = move |task: &Task| {
         let Act::MoveDisk { pool: to, .. } = &task.spec.act else { return false };
         // The volume goes back if its host cannot go on with the copy.
         let from = task.status.disk_move.as_ref().and_then(|moving| moving.from.as_ref());
         to.as_ref() == Some(pool) || from == Some(pool)
     };
-    let mut others = state.called::<Volume>(name).filter(|other| other.metadata.uid != uid);
-    if others.any(|other| other.spec.pool == *pool || moved_by(state, other).is_some_and(moves)) {
-        let message = format!("a volume called {name} exists in pool {pool}");
-        return Err(Rejected::new(ErrorCode::AlreadyExists, message));
+    let all = state.called::<Volume>(name).chain(state.lookup(Lookup::Alias(name.clone())));
+    all.filter(move |other| {
+        other.metadata.uid != uid && (other.spec.pool == *pool || moved_by(state, other).is_some_and(moves))
+    })
+}
+
+fn taken(name: &Name, pool: &Name) -> Rejected {
+    Rejected::new(ErrorCode::AlreadyExists, format!("a volume called {name} exists in pool {pool}"))
+}
+
+/// The names in its storage pool of a volume with this spec that is to be called `name`.
+pub(crate) fn choose(
+    state: &State,
+    uid: VolumeId,
+    spec: &VolumeSpec,
+    name: &Name,
+) -> Result<Names, Rejected> {
+    let holders = || holders(state, uid, name, &spec.pool);
+    if holders().any(|other| other.spec.project == spec.project || state.level() < Level::NAMESPACES) {
+        return Err(taken(name, &spec.pool));
     }
-    Ok(())
+    Ok(match holders().all(|other| other.status.name_in_project.as_ref() == Some(name)) {
+        true => Names::plain(name),
+        false => Names::prefixed(state, (Kind::Volume, uid.0), &spec.project, name),
+    })
+}
+
+/// Refuses to move a volume to a storage pool or project in which it could not keep its names.
+pub(crate) fn refuse_move(state: &State, volume: &Volume, to: &VolumeSpec) -> Result<(), Rejected> {
+    let choose = |name| choose(state, volume.metadata.uid, to, name);
+    for name in [volume.called(), &volume.metadata.name] {
+        if choose(name)?.alias.is_some() {
+            return Err(taken(name, &to.pool));
+        }
+    }
+    choose(volume.short_name()).map(drop)
 }
 
 /// The volume with the name `own` in its pool, and `in_cluster` in the cluster.
@@ -41,17 +77,19 @@ pub(super) fn under(volume: &Volume, own: &Name, in_cluster: Name) -> Volume {
 }
 
 pub(super) fn rename(draft: &mut Draft<'_>, volume: &Volume, to: &Name) -> Result<(), Rejected> {
-    let (from, uid) = (volume.called(), volume.metadata.uid);
+    let (from, uid) = (volume.short_name(), volume.metadata.uid);
     if from == to {
         return Ok(());
     }
-    refuse_taken(draft.state, uid, to, &volume.spec.pool)?;
+    let names = choose(draft.state, uid, &volume.spec, to)?;
     refuse_moving(draft.state, volume, "renamed")?;
     if volume.status.uploading {
         let message = format!("volume {from} cannot be renamed yet: it is being uploaded");
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
-    let renamed = give(draft, volume, to);
+    let mut renamed = volume.clone();
+    renamed.status.name_in_project = names.alias;
+    let renamed = give(draft, &renamed, &names.unique);
     draft.event(EventLevel::Normal, "VolumeRenamed", &renamed, format!("volume {from} is now called {to}"));
     Ok(())
 }

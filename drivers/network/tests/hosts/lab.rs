@@ -153,6 +153,7 @@ impl Lab {
             vm(number),
             VmPorts {
                 name: format!("vm{number}").parse().unwrap(),
+                name_in_project: None,
                 ports: vec![from_value(port).unwrap()],
                 project: None,
             },

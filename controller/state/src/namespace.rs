@@ -1,0 +1,78 @@
+//! Finds objects by their short names, and names new ones. See [`Object::short_name`].
+
+use std::sync::Arc;
+
+use dunlin_model::vm::Vm;
+use dunlin_model::{ErrorCode, Kind, Level, Name, Object};
+use uuid::Uuid;
+
+use crate::{Lookup, Rejected, State, Typed, own_names};
+
+/// The names of a new or renamed object.
+pub(crate) struct Names {
+    pub(crate) unique: Name,
+    pub(crate) alias: Option<Name>,
+}
+
+impl Names {
+    pub(crate) fn plain(name: &Name) -> Self {
+        Self { unique: name.clone(), alias: None }
+    }
+
+    pub(crate) fn prefixed(state: &State, key: (Kind, Uuid), namespace: &Name, name: &Name) -> Self {
+        Self { unique: own_names::prefixed(state, key, namespace, name), alias: Some(name.clone()) }
+    }
+
+    /// A name is prefixed only if another namespace has it, so whatever an older release accepted keeps its name. One that cannot be
+    /// used and is taken in the cluster is returned as it is, and refused when it is stored.
+    pub(crate) fn choose(
+        state: &State,
+        key: (Kind, Uuid),
+        namespace: &Name,
+        name: &Name,
+    ) -> Result<Self, Rejected> {
+        if state.aliased(key.0, name).any(|other| other.namespace() == Some(namespace)) {
+            return Err(Rejected::taken(key.0, name));
+        }
+        let is_foreign =
+            state.object_named(key.0, name).is_some_and(|other| other.namespace() != Some(namespace));
+        Ok(match is_foreign && state.level() >= Level::NAMESPACES {
+            true => Self::prefixed(state, key, namespace, name),
+            false => Self::plain(name),
+        })
+    }
+}
+
+impl State {
+    /// The objects of all namespaces that have this alias.
+    pub fn aliased<'a>(&'a self, kind: Kind, name: &Name) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
+        self.lookup_objects(kind, Lookup::Alias(name.clone()))
+    }
+
+    /// The objects of a project or user that go by this name. Only of volumes can there be several, in different storage pools.
+    pub fn in_namespace<'a>(
+        &'a self,
+        kind: Kind,
+        namespace: &Name,
+        name: &Name,
+    ) -> impl Iterator<Item = &'a Arc<Object>> {
+        let all = self.objects_called(kind, name).chain(self.aliased(kind, name));
+        all.filter(move |object| object.namespace() == Some(namespace))
+    }
+
+    /// The object that a spec in this project means by the name.
+    #[must_use]
+    pub fn in_project<T: Typed>(&self, project: &Name, name: &Name) -> Option<&T> {
+        T::of(self.in_namespace(T::KIND, project, name).next()?)
+    }
+}
+
+/// Refuses to move a VM to a project that has one of its name.
+pub(crate) fn refuse_move(state: &State, vm: &Vm, to: &Name) -> Result<(), Rejected> {
+    let is_taken = |name: &&Name| *to != vm.spec.project && state.in_project::<Vm>(to, name).is_some();
+    let Some(name) = [vm.short_name(), &vm.metadata.name].into_iter().find(is_taken) else { return Ok(()) };
+    let message = format!(
+        "project {to} already has a VM called {name}; rename one of the two first with `dunlin vm rename`"
+    );
+    Err(Rejected::new(ErrorCode::AlreadyExists, message))
+}
