@@ -6,11 +6,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
-use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Secret};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Name, Secret, Timestamp};
+use dunlin_state::State;
 use dunlin_state::keys::OWNER_DIGITS;
-use dunlin_state::rights::Subject;
+use dunlin_state::rights::{Grants, Subject};
 
-use crate::mint;
+use crate::{fault, mint};
 
 /// Header with a token: `Bearer TOKEN` (RFC 6750).
 pub const AUTHORIZATION: &str = "authorization";
@@ -22,6 +23,8 @@ pub const FORWARDED: &str = "dunlin-forwarded";
 pub const FROM: &str = "dunlin-from";
 /// Header with the certificate holder whose call a controller passes on. Ignored from anybody else.
 pub const CALLER: &str = "dunlin-caller";
+/// Header with the project that a request selects.
+pub const PROJECT: &str = "dunlin-project";
 /// Name of callers on the local socket of a controller. Nobody joins under this name.
 pub const LOCAL_ADMIN: &str = "local-socket";
 
@@ -113,6 +116,8 @@ pub struct Caller {
     /// This controller asks for itself: it shows only its own certificate.
     pub own: bool,
     pub warning: Warning,
+    /// The project that the request selects: names are those in it, and other projects are hidden.
+    pub project: Option<Name>,
 }
 
 impl Caller {
@@ -128,12 +133,19 @@ impl Caller {
             peer: None,
             own: false,
             warning: Warning::default(),
+            project: None,
         }
     }
 
     /// This controller itself.
     pub fn itself(peer: Peer) -> Self {
         Self { subject: Ok(Subject::Controller), peer: Some(peer), own: true, ..Self::nobody("") }
+    }
+
+    /// What the caller may do at this time. Nothing is written to the audit log.
+    pub(crate) fn grants(&self, state: &State, now: Timestamp) -> Result<Grants, Fault> {
+        let grants = state.grants(self.subject.clone()?, now);
+        grants.and_then(|grants| grants.selecting(state, self.project.as_ref())).map_err(fault::rejected)
     }
 
     /// To whom the caller's idempotency keys belong: to the user, whatever token is shown, or else to the name in the certificate.
@@ -157,6 +169,7 @@ impl Caller {
         headers
             .extend(self.bearer.as_ref().map(|token| (AUTHORIZATION, format!("Bearer {}", token.expose()))));
         headers.extend(self.peer.as_ref().map(|peer| (CALLER, peer.to_string())));
+        headers.extend(self.project.as_ref().map(|project| (PROJECT, project.to_string())));
         headers
     }
 }

@@ -7,14 +7,14 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use dunlin_model::{ErrorCode, Secret};
+use dunlin_model::{ErrorCode, Invalid, Name, Secret};
 use dunlin_proto::{CODE_KEY, WARNING_KEY};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use super::arrived::client;
 use super::{browser, gate};
-use dunlin_service::caller::{AUTHORIZATION, CORRELATION, FORWARDED, FROM, Peer};
+use dunlin_service::caller::{AUTHORIZATION, CORRELATION, Caller, FORWARDED, FROM, PROJECT, Peer};
 use dunlin_service::calls::Node;
 use dunlin_service::calls::callers::{self, Shown};
 use dunlin_service::metrics;
@@ -79,7 +79,10 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
         callers::note_refusal(node, &shown.by_certificate(), verb, &path, fault.code.as_str());
         return gate::refused(&request, fault);
     }
-    let caller = Arc::new(callers::recognise(node, shown).await);
+    let caller = match selected_project(request.headers()) {
+        Ok(project) => Arc::new(Caller { project, ..callers::recognise(node, shown).await }),
+        Err(invalid) => return gate::refused(&request, invalid.into()),
+    };
     let anonymous = caller.subject.as_ref().err().cloned();
     if let Some(fault) =
         anonymous.clone().filter(|_| !gate::is_open(&path) && !gate::goes_by_certificate(&path))
@@ -109,6 +112,14 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
         callers::note_refusal(node, &caller, "call", &path, TOO_LARGE);
     }
     answer
+}
+
+fn selected_project(headers: &HeaderMap) -> Result<Option<Name>, Invalid> {
+    let text = headers
+        .get(PROJECT)
+        .filter(|value| !value.is_empty())
+        .map(|value| String::from_utf8_lossy(value.as_bytes()));
+    text.map(|text| text.parse()).transpose().map_err(|e| Invalid { field: PROJECT.to_owned(), ..e })
 }
 
 /// Whether the request was too large. Only the code that reads the body finds that out. tonic answers `OUT_OF_RANGE` then, before any code

@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) outbox: Outbox,
     pub(crate) login: OnceLock<Login>,
     pub(crate) opened: OnceLock<Options>,
+    /// The caller with the project that its URI selects.
+    pub(crate) in_project: OnceLock<Arc<Caller>>,
     pub(crate) answers_pings: AtomicBool,
     pub(crate) subscriptions: Arc<Subscriptions>,
 }
@@ -83,6 +85,7 @@ impl Session {
             outbox,
             login: OnceLock::new(),
             opened: OnceLock::new(),
+            in_project: OnceLock::new(),
             answers_pings,
             subscriptions,
         }))
@@ -93,7 +96,9 @@ impl Session {
     }
 
     fn identity(&self) -> &Arc<Caller> {
-        self.login.get().map_or(&self.client.caller, |login| &login.caller)
+        self.in_project
+            .get()
+            .unwrap_or_else(|| self.login.get().map_or(&self.client.caller, |login| &login.caller))
     }
 
     pub(crate) fn caller(&self) -> Result<&Arc<Caller>> {

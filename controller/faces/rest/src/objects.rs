@@ -227,7 +227,7 @@ fn migration(body: &Value) -> Result<Move, Invalid> {
 async fn name_in_cluster(rest: &Rest, incoming: &mut Incoming) -> Result<String, Refused> {
     let name = incoming.name();
     let kind = incoming.kind();
-    if !matches!(kind, Kind::Snapshot | Kind::Volume) || !name.contains('/') {
+    if !(kind == Kind::Snapshot || kind.is_namespaced()) || !name.contains('/') {
         return Ok(name);
     }
     let call = incoming.call(&rest.node, CALL_DEADLINE)?;

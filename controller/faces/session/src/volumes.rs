@@ -66,7 +66,7 @@ fn upload_order(volume: &Volume) -> v1::VolumeUploadOrder {
     let (metadata, spec) = (&volume.metadata, &volume.spec);
     let record = VolumeRecord {
         uid: metadata.uid,
-        name: volume.called().clone(),
+        name: volume.short_name().clone(),
         labels: metadata.labels.clone(),
         spec: spec.clone().into(),
     };

@@ -18,9 +18,9 @@ pub(super) fn refuse(node: &Node, entry: Entry, fault: Fault) -> Fault {
 
 /// What a caller may do, according to `state`.
 pub(super) fn grants(node: &Node, caller: &Caller, state: &State) -> Result<Grants, Fault> {
-    let subject = caller.subject.clone();
-    let granted = subject.and_then(|subject| state.grants(subject, node.time.now()).map_err(fault::rejected));
-    granted.map_err(|fault| refuse(node, Entry::of(caller, "authenticate"), fault))
+    caller
+        .grants(state, node.time.now())
+        .map_err(|fault| refuse(node, Entry::of(caller, "authenticate"), fault))
 }
 
 /// Refuses a caller who has no right to `verb` objects of `kind` in `scope`. `name` is for the audit log.
@@ -86,11 +86,7 @@ pub(super) fn hide(fault: Fault, granted: &Grants) -> Fault {
     if fault.code != ErrorCode::NotFound || all {
         return fault;
     }
-    // The hint follows the quoted name, as in `no vm is called "wbe"; did you mean web?`. Names have no quotes in them.
-    match fault.message.rsplit_once("\"; ").filter(|(missing, _)| missing.contains(" is called \"")) {
-        Some((missing, _)) => Fault { message: format!("{missing}\""), ..fault },
-        None => fault,
-    }
+    Fault { message: Rejected::without_hint(fault.message), ..fault }
 }
 
 /// Returns the request, or why it could not be read. A caller without the right to make it is told that instead.

@@ -322,8 +322,10 @@ pub(super) async fn create_token(
     // Made from the token, so that a repeated request has the same key. It differs from the hash under which the token is stored.
     let key = mint::sha256_hex(&format!("create {}", asked.token));
     let outcome = commit::commit(node, caller, key, false, write).await?;
-    let object = match outcome.object.as_deref() {
-        Some(Object::ApiToken(made)) => Some(made.clone()),
+    let view = node.replica.read();
+    let grants = access::grants(node, caller, &view)?;
+    let object = match outcome.object.map(|made| reads::show(node, &view, &grants, &made)) {
+        Some(Object::ApiToken(made)) => Some(made),
         _ => None,
     };
     Ok(ApiTokenMade { token: asked.token.clone(), object })

@@ -11,7 +11,7 @@ use dunlin_model::invalid::in_range;
 use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::migration::Migration;
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::{Disk, Vm, VmStatus};
+use dunlin_model::vm::{DiskSource, Vm, VmStatus};
 use dunlin_model::{Fault, Invalid, Kind, Object, VmId};
 use dunlin_reconcile::advise::{
     BalanceGoal, FleetView, balance_plan, capacity, drain_plan, explain_host, explain_migration, explain_vm,
@@ -112,14 +112,19 @@ pub(super) async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
 pub(super) async fn explain_here(node: &Node, caller: &Caller, about: &About) -> Result<Explanation, Fault> {
     let right = (Verb::Read, Kind::Vm, Scope::Anywhere);
     let grants = access::authorise(node, caller, &node.replica.read(), right, "explain")?;
-    if let About::New(vm) = about {
+    let mut about = about.clone();
+    if let About::New(vm) = &mut about {
         vm.spec.refuse_long_lists()?;
+        super::writes::Author { state: &node.replica.read(), caller, grants: &grants }
+            .complete_spec(&mut vm.spec);
     }
-    if grants.sees_all(Kind::Vm) {
-        return on_own_thread(node, about.clone(), |fleet, about| explain(fleet, &about)).await;
+    if !grants.sees_all(Kind::Vm) {
+        about = within_projects(node, caller, &about)?;
     }
-    let about = within_projects(node, caller, about)?;
     let explanation = on_own_thread(node, about, |fleet, about| explain(fleet, &about)).await?;
+    if grants.may(Verb::Read, Kind::Vm, Scope::Fleet) {
+        return Ok(explanation);
+    }
     // These describe the hosts, and the VMs of all projects on them.
     Ok(Explanation { hosts: Vec::new(), would_help: Vec::new(), make_room: Vec::new(), ..explanation })
 }
@@ -141,11 +146,15 @@ fn within_projects(node: &Node, caller: &Caller, about: &About) -> Result<About,
                 .images()
                 .into_iter()
                 .try_for_each(|image| visible(Kind::Image, image.as_str()).map(drop))?;
-            let mut volumes = vm.spec.disks.iter().filter_map(Disk::volume);
-            volumes.try_for_each(|volume| visible(Kind::Volume, volume.as_str()).map(drop))?;
+
             // With the uid of another VM, the answer would be about that one.
             let mut new = Vm { status: VmStatus::default(), ..Vm::clone(vm) };
             new.metadata.uid = VmId(mint::uuid());
+            for disk in &mut new.spec.disks {
+                if let DiskSource::Volume(name) = &mut disk.source {
+                    *name = visible(Kind::Volume, name.as_str())?.name().clone();
+                }
+            }
             Ok(About::New(Box::new(new)))
         }
     }

@@ -72,7 +72,7 @@ impl AuditQuery {
             verb: self.verb.clone(),
             outcome: self.outcome.clone(),
             vm: self.vm.clone(),
-            vm_uid: self.vm.parse().ok().and_then(|name| state.vm_named(&name)).map(|vm| vm.metadata.uid),
+            vm_uid: super::reads::find(state, Kind::Vm, &self.vm).ok().map(|vm| dunlin_model::VmId(vm.uid())),
             since_ms: self.since_ms,
             limit: limit.unwrap_or(LINES_MAX),
             after: (self.controller != 0 && self.after != u64::MAX).then_some(self.after),

@@ -20,7 +20,8 @@ pub(super) async fn commit(
     let (write, entry, grants) = {
         let view = node.replica.read();
         let grants = access::grants(node, caller, &view)?;
-        let write = write(&view).map_err(|fault| access::hide(fault, &grants))?;
+        let mut write = write(&view).map_err(|fault| access::hide(fault, &grants))?;
+        writes::Author { state: &view, caller, grants: &grants }.complete(&mut write)?;
         let entry = access::allow(node, caller, &view, &grants, &write)?;
         if let Write::RemoveHost { uid, force: false } = write.inner() {
             adoption::refuse_unknown_guests(&view, &node.reports.snapshot(), *uid)?;

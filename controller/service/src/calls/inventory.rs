@@ -16,7 +16,8 @@ use dunlin_state::rights::{Grants, Scope};
 use uuid::Uuid;
 
 use super::leader::{self, Consistency};
-use super::{Call, Node, access, reads};
+use super::short_names::ShortNames;
+use super::{Call, Node, access, own_names, reads};
 use crate::caller::Caller;
 
 /// The objects at one revision. They have no secrets. Of what is computed when an object is read, only pools are sure to have all.
@@ -53,13 +54,19 @@ impl Inventory {
         if !self.grants.sees(&self.view, object) {
             return None;
         }
+        let names = ShortNames { state: &self.view, grants: &self.grants };
         // Copying ten thousand VMs would take most of the time of a list.
         let is_plain = match object {
-            Object::Vm(vm) => !vm.spec.has_secrets() && vm.status.built.is_none(),
+            Object::Vm(vm) => {
+                !vm.spec.has_secrets()
+                    && vm.status.built.is_none()
+                    && vm.spec.next.is_none()
+                    && !names.changes(&vm.spec.disks)
+            }
             Object::Volume(_) | Object::Image(_) | Object::Network(_) => true,
             _ => false,
         };
-        if is_plain {
+        if is_plain && object.alias().is_none() {
             return T::of(object).map(Cow::Borrowed);
         }
         T::of(&reads::show(&self.node, &self.view, &self.grants, object)).cloned().map(Cow::Owned)
@@ -75,7 +82,13 @@ impl Inventory {
     }
 
     pub fn named<T: Typed + Clone>(&self, name: &str) -> Option<Cow<'_, T>> {
-        self.shown(self.view.object_named(T::KIND, &name.parse().ok()?)?)
+        let name = name.parse().ok()?;
+        let is_own = |object: &&Arc<Object>| object.namespace() == self.grants.namespace(T::KIND);
+        self.view
+            .object_named(T::KIND, &name)
+            .into_iter()
+            .chain(self.view.aliased(T::KIND, &name).filter(is_own))
+            .find_map(|object| self.shown(object))
     }
 
     pub fn vm_with_id(&self, id: u32) -> Option<Cow<'_, Vm>> {
@@ -87,7 +100,10 @@ impl Inventory {
     }
 
     pub fn volume_of_pool(&self, pool: &Name, name: &Name) -> Option<Cow<'_, Volume>> {
-        self.get(self.view.volume_of_pool(pool, name)?.metadata.uid.0)
+        self.view.pool_named(pool)?;
+        self.shown(
+            own_names::meant(&self.view, &self.grants, (Kind::Volume, &format!("{pool}/{name}"))).ok()?,
+        )
     }
 
     pub fn snapshots_of(&self, vm: VmId) -> impl Iterator<Item = Cow<'_, Snapshot>> {

@@ -68,10 +68,13 @@ pub async fn list<Item: Send + 'static>(
         let place = pages::place(query)?;
         (node.pages.at(place.revision)?, Some(place.after))
     };
-    let wanted = Wanted::of(query)?;
+    let mut wanted = Wanted::of(query)?;
     // Later pages show what is allowed now, not what was allowed when the list was begun.
     let rights_as_of = if after.is_some() { node.replica.read() } else { view.clone() };
     let grants = reader(node, &call.caller, &rights_as_of, query.kind, "")?;
+    if grants.namespace(query.kind).is_some() {
+        wanted.sort = Sort::parse_for_project(&query.sort)?;
+    }
     let sees_all = grants.sees_all(query.kind);
     let listing =
         Listing { node: Arc::clone(node), state: view, sees_all, grants, query: query.clone(), wanted };
@@ -150,13 +153,15 @@ impl Listing {
             Some(few) => (0, few),
             None => candidates::by_project_or_phase(
                 &self.state,
-                query,
+                query.kind,
+                query.project.parse().ok().or_else(|| self.grants.namespace(query.kind).cloned()),
                 if must_count { &[] } else { &wanted.phases },
             ),
         };
         // In the order of names the work ends with the page, after about `needed * all / count` objects.
         let are_dense = needed.saturating_mul(self.state.count(query.kind)) < count.saturating_mul(count);
-        if ["", "name"].contains(&query.sort.as_str()) && !must_count && are_dense {
+        let has_short_names = query.kind.is_namespaced() && self.grants.namespace(query.kind).is_some();
+        if ["", "name"].contains(&query.sort.as_str()) && !has_short_names && !must_count && are_dense {
             let by_name = self.state.objects_by_name(query.kind, after).map(|object| &**object);
             let found = by_name.filter(|object| {
                 wanted.is_in_phase(listing::phase(object)) && self.matches(object, &mut buffer)
@@ -183,7 +188,9 @@ impl Listing {
         let (query, wanted) = (&self.query, &self.wanted);
         let project = (!query.project.is_empty()).then(|| query.project.parse::<Name>()).transpose().ok()?;
         let sees_project = |project| {
-            query.kind == Kind::Vm && self.grants.may(Verb::Read, Kind::Vm, Scope::Project(project))
+            query.kind == Kind::Vm
+                && self.grants.selected().is_none()
+                && self.grants.may(Verb::Read, Kind::Vm, Scope::Project(project))
         };
         let is_whole = query.labels.is_empty()
             && query.search.is_empty()

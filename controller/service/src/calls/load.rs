@@ -80,11 +80,13 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
     in_range("names", query.names.len() as u64, 0..=ITEMS_MAX.into())?;
     let (labels, by) = (LabelSelector::parse(&query.label_selector)?, Resource::parse(&query.by)?);
     let view = node.replica.read();
+    let grants = super::access::grants(node, caller, &view)?;
+    let names = super::short_names::ShortNames { state: &view, grants: &grants };
     // A name that does not exist is left out like one that the caller may not see: a list may name a VM that was just deleted.
     let named: BTreeSet<Uuid> = query
         .names
         .iter()
-        .filter_map(|name| Some(reads::find(&view, query.kind, name).ok()?.uid()))
+        .filter_map(|name| Some(super::own_names::meant(&view, &grants, (query.kind, name)).ok()?.uid()))
         .collect();
     let mut found = measured(node, caller, &view, query.kind, (!query.names.is_empty()).then_some(&named))?;
     found.retain(|(object, _)| labels.matches(object.labels()));
@@ -98,7 +100,7 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
         let (host_name, migration) =
             (vm.and_then(|vm| vm.status.host_name.clone()), vm.and_then(|vm| progress(&observed, vm)));
         ObjectLoad {
-            name: object.name().clone(),
+            name: names.of(object).unwrap_or(object.name()).clone(),
             uid: object.uid(),
             host_name,
             load,

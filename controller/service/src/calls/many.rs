@@ -4,6 +4,7 @@
 //! Nobody has to find out which of the VMs exist.
 
 use dunlin_model::invalid::in_range;
+use dunlin_model::project::is_default;
 use dunlin_model::vm::Vm;
 use dunlin_model::{Fault, Invalid, Kind, Level, Revision, VmId};
 use dunlin_state::{NewVm, State, Write};
@@ -47,15 +48,19 @@ pub async fn create(node: &Node, call: &Call, mut asked: NewVms) -> Result<MadeV
 
 pub(super) async fn make_all(node: &Node, caller: &Caller, asked: &NewVms) -> Result<MadeVms, Fault> {
     let vms = new_vms(asked, &node.replica.read())?;
-    let made: Vec<_> = vms.iter().map(|vm| (vm.uid, vm.name.clone())).collect();
+    let made: Vec<_> = vms.iter().map(|vm| (vm.uid, vm.name.clone(), vm.spec.project.clone())).collect();
     let write = |_: &State| Ok(Write::CreateVms { vms });
     let outcome = commit::commit(node, caller, asked.key.clone(), asked.dry_run, write).await?;
     let uids = if outcome.repeated {
         let view = node.replica.read();
-        let uid = |(_, name)| view.object_named(Kind::Vm, &name).map(|vm| VmId(vm.uid()));
+        let grants = caller.grants(&view, node.time.now())?;
+        let uid = |(_, name, project)| {
+            let project = grants.home(Kind::Vm).filter(|_| is_default(&project)).unwrap_or(&project);
+            view.in_project::<Vm>(project, &name).map(|vm| vm.metadata.uid)
+        };
         made.into_iter().map(uid).collect()
     } else {
-        made.into_iter().map(|(uid, _)| Some(uid)).collect()
+        made.into_iter().map(|(uid, ..)| Some(uid)).collect()
     };
     Ok(MadeVms { revision: outcome.revision, uids })
 }

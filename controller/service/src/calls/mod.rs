@@ -54,6 +54,7 @@ pub mod readiness;
 pub mod reads;
 mod removed_machine;
 pub mod restore;
+mod short_names;
 mod signing;
 pub mod snapshot_disks;
 mod streams;

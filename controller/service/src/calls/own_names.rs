@@ -1,49 +1,59 @@
-//! Names of snapshots and volumes as people write them: `NAME`, or `VM/NAME` and `POOL/NAME` where several VMs or storage pools have one of
-//! that name.
+//! Names as people write them: `NAME`, or with what tells it from others of that name: `PROJECT/NAME`, `USER/TOKEN`, `VM/SNAPSHOT`,
+//! `POOL/VOLUME` or `PROJECT/POOL/VOLUME`.
+//!
+//! For a caller who sees all projects, an alias alone means nothing. Otherwise members could redirect an admin's script, by creating
+//! and deleting objects of that name.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object, VmId};
-use dunlin_state::State;
+use dunlin_model::{Fault, Invalid, Kind, Name, Object, VmId};
 use dunlin_state::rights::Grants;
+use dunlin_state::{Rejected, State};
 
-use super::access;
-use super::node::Node;
 use super::reads::find;
-use super::writes::{Ask, Deletion, Patched};
-use crate::caller::Caller;
 use crate::fault;
 
-/// Separates the name of the VM or storage pool from that of the object. Names do not contain it.
-const OF_OWNER: char = '/';
+/// Separates the name of the owner from that of the object. Names do not contain it.
+pub(super) const OF_OWNER: char = '/';
 
-/// The kind of the VM or storage pool that such an object belongs to. None: names of this kind are unique in the cluster.
-fn owner(kind: Kind) -> Option<Kind> {
-    match kind {
-        Kind::Snapshot => Some(Kind::Vm),
-        Kind::Volume => Some(Kind::Pool),
-        _ => None,
-    }
+const fn has_owner(kind: Kind) -> bool {
+    kind.is_namespaced() || matches!(kind, Kind::Snapshot)
 }
 
-/// The object that is named together with its VM or storage pool. None: the text names no owner.
+/// The object that is named together with its owner. None: the text names no owner.
 pub(super) fn of_owner<'a>(
     state: &'a State,
     kind: Kind,
     text: &str,
 ) -> Option<Result<&'a Arc<Object>, Fault>> {
-    let (named, name) = text.split_once(OF_OWNER)?;
-    let found = find(state, owner(kind)?, named).ok().and_then(|found| {
-        let name: Name = name.parse().ok()?;
-        let uid = match &**found {
-            Object::Pool(pool) => state.volume_of_pool(&pool.metadata.name, &name)?.metadata.uid.0,
-            vm => state.snapshot_of_vm(VmId(vm.uid()), &name)?.metadata.uid.0,
-        };
-        state.object(kind, uid)
+    let (owner, name) = text.rsplit_once(OF_OWNER).filter(|_| has_owner(kind))?;
+    let found = name.parse().ok().and_then(|name| match kind {
+        Kind::Snapshot => {
+            let vm = VmId(find(state, Kind::Vm, owner).ok()?.uid());
+            state.object(kind, state.snapshot_of_vm(vm, &name)?.metadata.uid.0)
+        }
+        Kind::Volume => volume_of(state, owner, &name),
+        _ => state.in_namespace(kind, &owner.parse().ok()?, &name).next(),
     });
     // The error does not tell whether the owner exists.
     Some(found.ok_or_else(|| fault::rejected(state.unknown(kind, text))))
+}
+
+fn volume_of<'a>(state: &'a State, owner: &str, name: &Name) -> Option<&'a Arc<Object>> {
+    if let Ok(pool) = find(state, Kind::Pool, owner) {
+        return state.object(Kind::Volume, state.volume_of_pool(pool.name(), name)?.metadata.uid.0);
+    }
+    let (project, pool) =
+        owner.split_once(OF_OWNER).map_or((owner, None), |(project, pool)| (project, Some(pool)));
+    let project = project.parse().ok()?;
+    let mut all = state.in_namespace(Kind::Volume, &project, name).filter(|volume| is_in_pool(volume, pool));
+    all.next().filter(|_| all.next().is_none())
+}
+
+/// False only for a volume in another storage pool than the given one.
+pub(super) fn is_in_pool(object: &Object, pool: Option<&str>) -> bool {
+    !matches!((object, pool), (Object::Volume(volume), Some(pool)) if volume.spec.pool.as_str() != pool)
 }
 
 /// The only object of that name, if there is one. Refuses a name that several objects have.
@@ -55,7 +65,7 @@ pub(super) fn only<'a>(
     let mut all = state.objects_called(kind, name);
     match (all.next(), all.next()) {
         (Some(_), Some(_)) => {
-            let owner = owner(kind).unwrap_or(kind).to_string().to_ascii_uppercase();
+            let owner = if kind == Kind::Volume { "POOL" } else { "VM" };
             Err(ambiguous(kind, name, format!("{owner}{OF_OWNER}{name}")))
         }
         (only, _) => Ok(only),
@@ -63,67 +73,71 @@ pub(super) fn only<'a>(
 }
 
 fn ambiguous(kind: Kind, name: &Name, allowed: String) -> Invalid {
-    let what = if kind == Kind::Volume { "pools have a volume" } else { "VMs have a snapshot" };
+    let what = match kind {
+        Kind::Volume => "pools have a volume",
+        Kind::Snapshot => "VMs have a snapshot",
+        Kind::Vm => "projects have a VM",
+        _ => "projects have an object",
+    };
     Invalid::new("name", format!("several {what} called {name}"), allowed)
 }
 
-/// The name or uid of the object that a caller means. Where several have the name, only those count that he may see.
+/// A text by which [`find`] finds the object that a caller means. Objects that do not exist for the caller are never in the way.
 pub(super) fn settled<'a>(
     state: &State,
     grants: &Grants,
     (kind, text): (Kind, &'a str),
 ) -> Result<Cow<'a, str>, Fault> {
-    let Some(name) = text.parse::<Name>().ok().filter(|_| owner(kind).is_some()) else {
-        return Ok(Cow::Borrowed(text));
-    };
-    let all: Vec<&Arc<Object>> = state.objects_called(kind, &name).collect();
-    if all.len() < 2 {
-        return Ok(Cow::Borrowed(text));
-    }
-    let seen: Vec<&Arc<Object>> = all.into_iter().filter(|object| grants.sees(state, object)).collect();
-    match seen.as_slice() {
-        [] => {
-            let noun = kind.to_string().to_ascii_lowercase();
-            Err(Fault::new(ErrorCode::NotFound, format!("no {noun} is called {text:?}")))
+    let unchanged = Ok(Cow::Borrowed(text));
+    let (pool, name) = match (kind, text.rsplit_once(OF_OWNER)) {
+        (Kind::Snapshot, Some((vm, name))) => {
+            return Ok(format!("{}{OF_OWNER}{name}", settled(state, grants, (Kind::Vm, vm))?).into());
         }
-        [only] => Ok(Cow::Owned(only.uid().to_string())),
+        (Kind::Volume, Some((pool, name))) => (Some(pool), name),
+        _ => (None, text),
+    };
+    let is_uid = text.parse().is_ok_and(|uid| state.object(kind, uid).is_some());
+    let Some(name) = name.parse::<Name>().ok().filter(|_| has_owner(kind) && !is_uid) else {
+        return unchanged;
+    };
+    let aliased = (!grants.sees_all(kind)).then(|| state.aliased(kind, &name)).into_iter().flatten();
+    let mut all: Vec<_> =
+        state.objects_called(kind, &name).chain(aliased).filter(|one| is_in_pool(one, pool)).collect();
+    let is_contested = all.iter().filter(|one| one.alias() != Some(&name)).count() > 1;
+    all.retain(|one| grants.knows(state, one));
+    // The project that had the name first keeps it.
+    let is_first = |one: &&&Arc<Object>| *one.name() == name || pool.is_some() && one.alias().is_none();
+    if let Some(first) = all.iter().find(is_first).copied() {
+        all.retain(|one| one.namespace() == first.namespace());
+    }
+    match all[..] {
+        [] if is_contested => Err(fault::rejected(Rejected::not_found(kind, text))),
+        [] => unchanged,
+        [only] if !is_contested && only.alias() != Some(&name) => unchanged,
+        [only] if matches!(kind, Kind::Volume | Kind::Snapshot) => Ok(only.uid().to_string().into()),
+        [only] => Ok(only.name().to_string().into()),
         _ => {
-            let mut names: Vec<String> = seen.iter().filter_map(|object| with_owner(object)).collect();
+            let mut names: Vec<String> = all.iter().map(|object| with_owner(object)).collect();
             names.sort();
             Err(ambiguous(kind, &name, names.join(", ")).into())
         }
     }
 }
 
-fn with_owner(object: &Object) -> Option<String> {
-    let (owner, name) = match object {
-        Object::Snapshot(snapshot) => (&snapshot.spec.vm_name, snapshot.called()),
-        Object::Volume(volume) => (&volume.spec.pool, volume.called()),
-        _ => return None,
-    };
-    Some(format!("{owner}{OF_OWNER}{name}"))
+/// The object that a caller means. It may be one that the caller must not see.
+pub(super) fn meant<'a>(
+    state: &'a State,
+    grants: &Grants,
+    (kind, text): (Kind, &str),
+) -> Result<&'a Arc<Object>, Fault> {
+    find(state, kind, &settled(state, grants, (kind, text))?)
 }
 
-/// The same request with a uid, where several objects have the name in it. None: the name is clear.
-pub(super) fn settle(node: &Node, caller: &Caller, ask: &Ask) -> Result<Option<Box<Ask>>, Fault> {
-    let (Ask::Delete(Deletion { kind, name, .. })
-    | Ask::Patch(Patched { kind, name, .. })
-    | Ask::StartTask { kind, name, .. }) = ask
-    else {
-        return Ok(None);
+fn with_owner(object: &Object) -> String {
+    let (owner, name) = match object {
+        Object::Snapshot(snapshot) => (Some(&snapshot.spec.vm_name), snapshot.called()),
+        Object::Volume(volume) => (Some(&volume.spec.pool), volume.called()),
+        _ => (object.namespace(), object.short_name()),
     };
-    if owner(*kind).is_none() {
-        return Ok(None);
-    }
-    let view = node.replica.read();
-    let grants = access::grants(node, caller, &view)?;
-    let Cow::Owned(uid) = settled(&view, &grants, (*kind, name.as_str()))? else { return Ok(None) };
-    let mut meant = Box::new(ask.clone());
-    if let Ask::Delete(Deletion { name, .. })
-    | Ask::Patch(Patched { name, .. })
-    | Ask::StartTask { name, .. } = &mut *meant
-    {
-        *name = uid;
-    }
-    Ok(Some(meant))
+    format!("{}{OF_OWNER}{name}", owner.map_or("", Name::as_str))
 }

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::call::Call;
 use super::leader::{self, Consistency};
 use super::node::Node;
+use super::short_names::ShortNames;
 use super::{access, own_names};
 use crate::audit::Entry;
 use crate::caller::Caller;
@@ -65,6 +66,7 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     if let Object::Cluster(cluster) = &mut shown {
         cluster.status.leader = node.leader();
     }
+    ShortNames { state, grants }.apply(&mut shown);
     shown
 }
 
@@ -84,7 +86,7 @@ fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
 pub fn seen(node: &Node, call: &Call, (kind, text): (Kind, &str)) -> Result<Option<Arc<Object>>, Fault> {
     let view = node.replica.read();
     let grants = access::grants(node, &call.caller, &view)?;
-    let found = find(&view, kind, text).ok();
+    let found = own_names::meant(&view, &grants, (kind, text)).ok();
     Ok(found.filter(|object| grants.sees(&view, object)).cloned())
 }
 
@@ -128,8 +130,8 @@ pub(super) fn visible<'a>(
     verb: &str,
 ) -> Result<&'a Arc<Object>, Fault> {
     let grants = reader(node, caller, state, kind, text)?;
-    let found = own_names::settled(state, &grants, (kind, text)).and_then(|meant| find(state, kind, &meant));
-    let found = found.map_err(|fault| access::hide(fault, &grants))?;
+    let found =
+        own_names::meant(state, &grants, (kind, text)).map_err(|fault| access::hide(fault, &grants))?;
     if !grants.sees(state, found) {
         let fault = fault::rejected(Rejected::not_found(kind, text));
         let entry = Entry::of(caller, verb).about(&kind.to_string(), text, None);

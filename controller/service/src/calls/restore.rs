@@ -12,7 +12,7 @@ use dunlin_model::backup::{Backup, BackupPhase, BackupStatus};
 use dunlin_model::vm::{Power, Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object, VmId};
 use dunlin_state::rights::Grants;
-use dunlin_state::{State, Write};
+use dunlin_state::{Lookup, State, Write};
 use uuid::Uuid;
 
 use super::reads::find;
@@ -62,7 +62,13 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
         }
     };
     let original = seen_vm(state, grants, &asked.vm).filter(|vm| Some(vm.metadata.uid) == backup.status.vm);
-    let now = original.or_else(|| seen_vm(state, grants, backup.spec.vm_name.as_str()));
+    let successor = backup
+        .status
+        .project
+        .as_ref()
+        .and_then(|project| state.in_project::<Vm>(project, backup.short_vm_name()));
+    let successor = successor.filter(|vm| sees(state, grants, Kind::Vm, vm.metadata.uid.0));
+    let now = original.or(successor).or_else(|| seen_vm(state, grants, backup.spec.vm_name.as_str()));
     let now = now.filter(|_| asked.name.is_none());
     // The VM may run by now, if the request is repeated and was carried out before.
     if let Some(vm) = now.filter(|_| state.answer(key).is_none()) {
@@ -101,7 +107,13 @@ fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a 
             .into_iter()
             .chain(vm.parse().ok())
             .flat_map(|uid| state.backups_of(uid));
-        let named = vm.parse().into_iter().flat_map(|name| state.lookup(dunlin_state::Lookup::VmName(name)));
+        // Where the VM exists, or the caller has one project, other projects' backups of that name do not count.
+        let short = now
+            .map(|now| now.short_name().clone())
+            .or_else(|| grants.namespace(Kind::Backup).and(vm.parse().ok()));
+        let lookups =
+            short.into_iter().flat_map(|short| [Lookup::VmName(short.clone()), Lookup::Alias(short)]);
+        let named = lookups.chain(vm.parse().map(Lookup::VmName)).flat_map(|lookup| state.lookup(lookup));
         let seen = own.chain(named).filter(|backup| sees(state, grants, Kind::Backup, backup.metadata.uid.0));
         return newest(vm, now, seen).ok_or_else(|| {
             let message =
@@ -126,7 +138,14 @@ fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a 
 /// Whether it is a backup of the VM of that name or uid. `now` is that VM, which may have had another name then.
 fn is_of(backup: &Backup, vm: &str, now: Option<&Vm>) -> bool {
     let is_it = |uid: VmId| now.is_some_and(|now| now.metadata.uid == uid) || uid.to_string() == vm;
-    backup.spec.vm_name.as_str() == vm || backup.status.vm.is_some_and(is_it)
+    let has_its_name = match now {
+        Some(now) => {
+            (Some(&now.spec.project), now.short_name())
+                == (backup.status.project.as_ref(), backup.short_vm_name())
+        }
+        None => backup.short_vm_name().as_str() == vm,
+    };
+    backup.spec.vm_name.as_str() == vm || has_its_name || backup.status.vm.is_some_and(is_it)
 }
 
 /// The newest backup of a VM that can be restored. `now` is the VM that has the name at present: backups of an earlier VM of that name in
@@ -179,12 +198,12 @@ impl Plan<'_> {
     }
 
     fn make(&mut self) -> Write {
-        let name = self.asked.name.as_ref().unwrap_or(&self.backup.spec.vm_name).clone();
+        let name = self.asked.name.as_ref().unwrap_or(self.backup.short_vm_name()).clone();
         let same = self.same_machine();
         let disks = self.new_disks(same);
         let uuid = self.then.uuid.filter(|uuid| same.is_some() && self.state.vm_with_uuid(*uuid).is_none());
         let mut spec = VmSpec { disks, uuid, power: Power::Stopped, ..self.then.clone() };
-        if name != self.backup.spec.vm_name {
+        if name != *self.backup.short_vm_name() {
             spec.clear_places();
         }
         self.fit(&mut spec);

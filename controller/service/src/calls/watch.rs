@@ -24,6 +24,7 @@ use super::call::Call;
 use super::leader::{self, Consistency};
 use super::node::Node;
 use super::reads::{reader, selectable, show};
+use super::short_names::ShortNames;
 use super::streams;
 use crate::caller::Caller;
 use crate::metrics;
@@ -307,7 +308,10 @@ impl Watching {
 
     fn wants(&self, object: &Object) -> bool {
         let kind = self.kinds.is_empty() || self.kinds.contains(&object.kind());
-        kind && self.name.as_ref().is_none_or(|name| name == object.name())
+        kind && self.name.as_ref().is_none_or(|name| {
+            name == object.name()
+                || ShortNames { state: &self.view, grants: &self.grants }.of(object) == Some(name)
+        })
     }
 
     fn sees(&self, owner: Owner, object: &Object) -> bool {

@@ -43,12 +43,13 @@ pub(super) async fn rehearse(
     options: &WriteOptions,
     ask: &Ask,
 ) -> Result<(), Fault> {
+    if !matches!(ask, Ask::StartTask { act, .. } if act.is_workflow()) {
+        return Ok(());
+    }
+    let ask = &*super::writes::resolved(node, caller, ask)?;
     let Ask::StartTask { kind, name, act } = ask else { return Ok(()) };
     // A repeated request may find the result of its own task in the way.
-    if !act.is_workflow()
-        || act.applies_to(*kind).is_err()
-        || node.replica.read().answer(&options.key).is_some()
-    {
+    if act.applies_to(*kind).is_err() || node.replica.read().answer(&options.key).is_some() {
         return Ok(());
     }
     let rehearsal = Rehearsal { node, caller };

@@ -6,12 +6,15 @@
 mod cloning;
 mod doomed;
 mod hidden;
+mod membership;
 mod merging;
 mod needs;
 mod omitted;
+mod resolve;
 mod templates;
 mod whole;
 
+pub(super) use membership::Author;
 pub use merging::{Applied, Patched};
 use merging::{apply, patch};
 pub use omitted::{Kept, keep_omitted};
@@ -203,9 +206,7 @@ impl Ask {
             Self::Adopt(asked) => adoption::write(state, observed, asked),
             Self::Release { vm } => Ok(Write::ReleaseVm { uid: VmId(find(state, Kind::Vm, vm)?.uid()) }),
             Self::Restore(asked) => {
-                let grants =
-                    state.grants(caller.subject.clone()?, state.time()).map_err(crate::fault::rejected)?;
-                restore::write(asked, &options.key, state, &grants)
+                restore::write(asked, &options.key, state, &caller.grants(state, state.time())?)
             }
             Self::StartTask { kind, name, act } => start_task(*kind, name, act, (caller, state)),
             Self::Cancel { kind, name } => cancel(*kind, name, state),
@@ -266,6 +267,13 @@ pub(super) fn admit(
     Ok(ask)
 }
 
+/// The request with names that mean the same for every caller.
+pub(super) fn resolved(node: &Node, caller: &Caller, ask: &Ask) -> Result<Box<Ask>, Fault> {
+    let (view, mut ask) = (node.replica.read(), Box::new(ask.clone()));
+    resolve::names(&view, caller, &access::grants(node, caller, &view)?, &mut ask)?;
+    Ok(ask)
+}
+
 /// Makes a write on the leader. One that is merged with the stored object is made again when that has changed meanwhile.
 pub(super) async fn carry_out(
     node: &Node,
@@ -273,8 +281,7 @@ pub(super) async fn carry_out(
     options: &WriteOptions,
     ask: &Ask,
 ) -> Result<Written, Fault> {
-    let settled = own_names::settle(node, caller, ask)?;
-    let ask = settled.as_deref().unwrap_or(ask);
+    let ask = &*resolved(node, caller, ask)?;
     hidden::refuse(node, caller, ask)?;
     if let Ask::CloneVm { vm, .. } = ask {
         cloning::admit(node, caller, vm)?;
@@ -294,8 +301,7 @@ pub(super) async fn carry_out(
 fn written(node: &Node, caller: &Caller, outcome: Outcome) -> Written {
     let view = node.replica.read();
     // The write itself may have taken the caller's rights away.
-    let grants = caller.subject.clone().ok().and_then(|subject| view.grants(subject, node.time.now()).ok());
-    let grants = grants.unwrap_or_else(Grants::nothing);
+    let grants = caller.grants(&view, node.time.now()).unwrap_or_else(|_| Grants::nothing());
     let object = outcome.object.filter(|object| !outcome.repeated || grants.knows(&view, object));
     Written(object.map(|object| Box::new(show(node, &view, &grants, &object))))
 }

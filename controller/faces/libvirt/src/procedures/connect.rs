@@ -125,5 +125,9 @@ async fn open(session: Session, call: ConnectOpen) -> Result<()> {
     if let Some((key, name)) = missing.into_iter().find_map(|(key, name)| Some((key, name?))) {
         return Err(Error::argument(format_args!("?{key}: no {key} is called '{name}'")));
     }
-    session.opened.set(options).map_err(|_| Error::protocol("connection already open"))
+    let mut caller = Arc::clone(session.caller()?);
+    Arc::make_mut(&mut caller).project = options.project.clone().or_else(|| caller.project.clone());
+    session.opened.set(options).map_err(|_| Error::protocol("connection already open"))?;
+    session.in_project.get_or_init(|| caller);
+    Ok(())
 }

@@ -7,7 +7,6 @@ use dunlin_state::{Lookup, State};
 use uuid::Uuid;
 
 use super::Wanted;
-use crate::calls::list_query::ListQuery;
 
 pub(super) type Objects<'a> = Box<dyn Iterator<Item = &'a Arc<Object>> + 'a>;
 
@@ -16,7 +15,7 @@ pub(super) fn by_field<'a>(state: &'a State, kind: Kind, wanted: &Wanted) -> Opt
     let name = |field| wanted.fields.required(field)?.parse::<Name>().ok();
     let uid = |field| wanted.fields.required(field)?.parse::<Uuid>().ok();
     if let Some(name) = name("metadata.name") {
-        return Some(Box::new(state.object_named(kind, &name).into_iter()));
+        return Some(Box::new(state.object_named(kind, &name).into_iter().chain(state.aliased(kind, &name))));
     }
     Some(match kind {
         Kind::Vm => {
@@ -27,25 +26,28 @@ pub(super) fn by_field<'a>(state: &'a State, kind: Kind, wanted: &Wanted) -> Opt
             let snapshots = state.snapshots_of(VmId(uid("spec.vm")?));
             Box::new(snapshots.filter_map(move |snapshot| state.object(kind, snapshot.metadata.uid.0)))
         }
-        Kind::Backup => Box::new(state.lookup_objects(kind, Lookup::VmName(name("spec.vm_name")?))),
+        Kind::Backup => {
+            let vm = name("spec.vm_name")?;
+            Box::new(state.aliased(kind, &vm).chain(state.lookup_objects(kind, Lookup::VmName(vm))))
+        }
         Kind::Migration => Box::new(state.lookup_objects(kind, Lookup::About(uid("spec.vm")?))),
         Kind::Task => Box::new(state.lookup_objects(kind, Lookup::About(uid("spec.uid")?))),
         _ => return None,
     })
 }
 
-/// The objects of the query's project, those in these phases, or all: whichever are fewest. With their number.
+/// The objects of the project, those in these phases, or all: whichever are fewest. With their number.
 pub(super) fn by_project_or_phase<'a>(
     state: &'a State,
-    query: &ListQuery,
+    kind: Kind,
+    project: Option<Name>,
     phases: &[usize],
 ) -> (usize, Objects<'a>) {
-    let kind = query.kind;
     let mut best: (usize, Objects<'a>) = (state.count(kind), Box::new(state.objects_of(kind)));
     if kind != Kind::Vm {
         return best;
     }
-    if let Ok(project) = query.project.parse::<Name>() {
+    if let Some(project) = project {
         let count = state.count_by_phase(kind, Some(project.clone())).map(|(_, count)| count).sum();
         if count < best.0 {
             best = (count, Box::new(state.lookup_objects(kind, Lookup::Project(project))));

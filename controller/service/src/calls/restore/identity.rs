@@ -30,7 +30,7 @@ impl Plan<'_> {
             return Some("the UUID of the original is in use");
         }
         // Its disks may be in a pool, from which it can be recovered. They would be deleted together with a copy that has its uid.
-        let is_copy = self.asked.name.as_ref().is_some_and(|name| *name != self.backup.spec.vm_name);
+        let is_copy = self.asked.name.as_ref().is_some_and(|name| name != self.backup.short_vm_name());
         (is_copy && self.is_found())
             .then_some("the backup was found in its pool, and the original may still exist")
     }

@@ -59,19 +59,19 @@ pub async fn replace(
     if !old.status.made {
         // It has no data to lose, and would count for the quota twice.
         write(deletion(old.metadata.uid)).await?;
-        let made = make(node, caller, creation(old, old.called().clone(), spec), data).await;
+        let made = make(node, caller, creation(old, old.short_name().clone(), spec), data).await;
         if made.is_err() {
-            write(creation(old, old.called().clone(), old.spec.clone())).await?;
+            write(creation(old, old.short_name().clone(), old.spec.clone())).await?;
         }
         return made.map(drop);
     }
-    let staged = Name::with_tail(old.called().as_str(), &format!("upload-{}", mint::suffix()))?;
+    let staged = Name::with_tail(old.short_name().as_str(), &format!("upload-{}", mint::suffix()))?;
     let mut new = make(node, caller, creation(old, staged, spec), data).await?;
     if let Err(fault) = write(deletion(old.metadata.uid)).await {
         return write(deletion(new.metadata.uid)).await.and(Err(fault));
     }
     let staged = new.clone().into();
-    new.metadata.name = old.called().clone();
+    new.metadata.name = old.short_name().clone();
     write(Ask::Patch(Patched::between(&staged, &new.into()))).await.map(drop)
 }
 

@@ -27,8 +27,6 @@ use crate::{fault, mint};
 
 /// Least time between two reports of a copy's progress: each is a write to the log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Hex digits of a task's uid at the end of the names of what it makes.
-const TAIL_DIGITS: usize = 12;
 
 /// What to do about a disk that does not support snapshots.
 const DISK_ADVICE: &str = " (a snapshot includes all disks, even those that --without-disk leaves out: stop the VM, remove this disk with `dunlin vm set \
@@ -176,7 +174,7 @@ impl Steps {
     }
 
     fn tail(&self) -> String {
-        self.task.metadata.uid.0.simple().to_string().split_off(32 - TAIL_DIGITS)
+        dunlin_model::workflow::name_suffix(self.task.metadata.uid)
     }
 
     /// A name by which [`Steps::clean_up`] finds an object again. The index keeps long names apart, which are shortened.

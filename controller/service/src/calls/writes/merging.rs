@@ -50,6 +50,7 @@ impl Patched {
 #[derive(Clone, Debug)]
 pub struct Applied {
     pub kind: Kind,
+    /// `NAME`, or `PROJECT/NAME` for that of one project.
     pub name: String,
     pub document: Value,
     /// The field manager; empty: that of the command line.
@@ -58,6 +59,16 @@ pub struct Applied {
     pub force: bool,
     /// Only at this revision; 0: at any.
     pub revision: Revision,
+}
+
+impl Applied {
+    /// The project in front of the name, if any, and the name.
+    fn split_name(&self) -> Result<(Option<Name>, Name), Invalid> {
+        match self.name.split_once(own_names::OF_OWNER).filter(|_| self.kind.is_namespaced()) {
+            Some((project, name)) => Ok((Some(project.parse()?), name.parse()?)),
+            None => Ok((None, self.name.parse()?)),
+        }
+    }
 }
 
 pub(super) fn patch(asked: &Patched, key: &str, state: &State) -> Result<Write, Fault> {
@@ -85,16 +96,16 @@ pub(super) fn apply(asked: &Applied, state: &State) -> Result<Write, Fault> {
     let Applied { kind, ref name, document: ref said, ref manager, force, revision: at } = *asked;
     be_an_object(said, "document")?;
     merge::refuse_excess(said, "document")?;
-    let name: Name = match (kind, name.as_str()) {
+    let (project, name) = match (kind, name.as_str()) {
         // There is only one cluster, whatever its name is.
-        (Kind::Cluster, "") => find(state, kind, "")?.name().clone(),
-        (_, name) => name.parse()?,
+        (Kind::Cluster, "") => (None, find(state, kind, "")?.name().clone()),
+        _ => asked.split_name()?,
     };
     let manager = if manager.is_empty() { MANAGER } else { manager.as_str() };
     in_range("field_manager (bytes)", manager.len() as u64, 1..=MANAGER_BYTES_MAX)?;
     let intent = intent(said)?;
     let fields = merge::fields(&intent);
-    let write = match applied_to((kind, &name), said, manager, state)? {
+    let write = match applied_to((kind, &name), project.as_ref(), said, manager, state)? {
         Some(stored) => {
             document::part(kind, said)?;
             refuse_other_uid(said, stored)?;
@@ -107,7 +118,11 @@ pub(super) fn apply(asked: &Applied, state: &State) -> Result<Write, Fault> {
             let message = format!("{kind} {name} no longer exists, at revision {at} or any other");
             return Err(Fault::new(ErrorCode::StaleRevision, message));
         }
-        None => first(kind, &name, said, state)?,
+        None => {
+            let mut object = first(kind, &name, said, state)?;
+            project.iter().for_each(|project| object.default_to(project));
+            anew(object, state)?
+        }
     };
     let at = if at == Revision(0) { String::new() } else { format!(" {at}") };
     let asked = format!("apply {kind} {name} {manager} {force}{at} {said}");
@@ -123,7 +138,8 @@ pub(super) fn apply(asked: &Applied, state: &State) -> Result<Write, Fault> {
 /// The stored object that a document would change.
 pub(super) fn stored<'a>(asked: &Applied, state: &'a State) -> Option<&'a Arc<Object>> {
     let manager = if asked.manager.is_empty() { MANAGER } else { asked.manager.as_str() };
-    applied_to((asked.kind, &asked.name.parse().ok()?), &asked.document, manager, state).ok()?
+    let (project, name) = asked.split_name().ok()?;
+    applied_to((asked.kind, &name), project.as_ref(), &asked.document, manager, state).ok()?
 }
 
 /// The VM that the document of a snapshot or backup names.
@@ -138,37 +154,55 @@ pub(super) fn vm_of(kind: Kind, said: &Value) -> Option<&str> {
 /// that name.
 fn applied_to<'a>(
     (kind, name): (Kind, &Name),
+    project: Option<&Name>,
     said: &Value,
     manager: &str,
     state: &'a State,
 ) -> Result<Option<&'a Arc<Object>>, Invalid> {
     let text = |field| said.pointer(field).and_then(Value::as_str);
+    if let Some(project) = project {
+        let own = || state.in_namespace(kind, project, name);
+        let mut found = own().filter(|object| own_names::is_in_pool(object, text(POOL)));
+        return match (found.next(), found.next()) {
+            (Some(_), Some(_)) => Err(several_pools(name)),
+            (only, _) => Ok(only.or_else(|| moved_away(state, own(), manager))),
+        };
+    }
     if let (Kind::Volume, Some(pool)) = (kind, text(POOL)) {
         let in_pool = pool.parse::<Name>().ok().and_then(|pool| state.volume_of_pool(&pool, name));
         let found = in_pool.and_then(|volume| state.object(kind, volume.metadata.uid.0));
-        return Ok(found.or_else(|| moved_away(state, name, manager)));
+        return Ok(found.or_else(|| moved_away(state, state.objects_called(kind, name), manager)));
     }
     match vm_of(kind, said).filter(|_| kind == Kind::Snapshot).and_then(|vm| find(state, Kind::Vm, vm).ok()) {
         Some(vm) if state.level() >= Level::SNAPSHOT_NAMES => {
             let snapshot = state.snapshot_of_vm(VmId(vm.uid()), name);
             Ok(snapshot.and_then(|snapshot| state.object(kind, snapshot.metadata.uid.0)))
         }
-        _ if kind == Kind::Volume => {
-            let several = |e: Invalid| Invalid::new("spec.pool", e.problem, "the storage pool of the volume");
-            own_names::only(state, kind, name).map_err(several)
-        }
+        _ if kind == Kind::Volume => own_names::only(state, kind, name).map_err(|_| several_pools(name)),
         _ => Ok(state.object_named(kind, name)),
     }
 }
 
 /// A volume that this field manager has applied, and that was moved to another storage pool since. Its document is out of date, and must
 /// not create an empty volume.
-fn moved_away<'a>(state: &'a State, name: &Name, manager: &str) -> Option<&'a Arc<Object>> {
+fn moved_away<'a>(
+    state: &State,
+    mut volumes: impl Iterator<Item = &'a Arc<Object>>,
+    manager: &str,
+) -> Option<&'a Arc<Object>> {
     let has_lost_pool = |volume: &&Arc<Object>| {
         let owners = state.owners(Kind::Volume, volume.uid());
         owners.and_then(|owners| owners.get(manager)).is_some_and(|own| !own.contains(POOL))
     };
-    state.objects_called(Kind::Volume, name).find(has_lost_pool)
+    volumes.find(has_lost_pool)
+}
+
+fn several_pools(name: &Name) -> Invalid {
+    Invalid::new(
+        "spec.pool",
+        format!("several pools have a volume called {name}"),
+        "the storage pool of the volume",
+    )
 }
 
 fn be_an_object(value: &Value, field: &str) -> Result<(), Invalid> {
@@ -199,7 +233,8 @@ fn unsaid(state: &State, stored: &Object, manager: &str, said: &Fields) -> Field
 /// The write that changes the stored object to `whole`.
 fn over(state: &State, stored: &Object, mut whole: Value, revision: Revision) -> Result<Write, Fault> {
     let named = whole.pointer("/metadata/name").cloned();
-    let other = named.filter(|name| name.as_str() != Some(stored.name().as_str()));
+    let other =
+        named.filter(|name| [stored.name(), stored.short_name()].iter().all(|own| name != own.as_str()));
     if other.is_some() && !stored.kind().facts().renames {
         let problem = "cannot be changed";
         return Err(Invalid::new("metadata.name", problem, stored.name().to_string()).into());
@@ -241,8 +276,8 @@ fn refuse_other_uid(said: &Value, stored: &Object) -> Result<(), Invalid> {
     }
 }
 
-/// The write that creates an object from a document.
-fn first(kind: Kind, name: &Name, said: &Value, state: &State) -> Result<Write, Fault> {
+/// The object that a document creates.
+fn first(kind: Kind, name: &Name, said: &Value, state: &State) -> Result<Object, Fault> {
     if let Kind::Host | Kind::Cluster = kind {
         // Documents create neither of these. This refusal names the ones that exist.
         find(state, kind, name.as_str())?;
@@ -257,7 +292,7 @@ fn first(kind: Kind, name: &Name, said: &Value, state: &State) -> Result<Write, 
         }
         _ => return Err(Invalid::new("metadata", "is not an object", "an object of fields").into()),
     }
-    anew(document::object(kind, &whole)?, state)
+    Ok(document::object(kind, &whole)?)
 }
 
 #[cfg(test)]

@@ -1,0 +1,121 @@
+//! Replaces the names in a request by ones that mean the same objects for every caller.
+
+use dunlin_model::project::default_project;
+use dunlin_model::rights::Verb;
+use dunlin_model::task::Act;
+use dunlin_model::{Fault, Kind, Level, Name, Object};
+use dunlin_state::State;
+use dunlin_state::rights::Grants;
+use serde_json::Value;
+
+use super::{Applied, Ask, Caller, Deletion, Move, Patched, Restore, merging};
+use crate::calls::own_names::{OF_OWNER, is_in_pool, meant, settled};
+
+pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut Ask) -> Result<(), Fault> {
+    let text = |kind, name: &mut String| {
+        *name = settled(state, grants, (kind, name))?.into_owned();
+        Ok(())
+    };
+    match ask {
+        Ask::Create(object) => vm_of(state, grants, object),
+        Ask::Update(object) => {
+            replaced(state, grants, object);
+            vm_of(state, grants, object)
+        }
+        Ask::Apply(request) if request.kind.is_namespaced() => {
+            qualify(state, caller, grants, request);
+            Ok(())
+        }
+        Ask::Apply(request) => match request.document.pointer_mut("/spec/vm_name") {
+            Some(Value::String(vm)) => text(Kind::Vm, vm),
+            _ => Ok(()),
+        },
+        Ask::StartTask { kind, name, act } => {
+            if let Some(home) = grants.home(Kind::Image).filter(|_| act.is_workflow()) {
+                match act {
+                    Act::CreateTemplate(new)
+                        if new.project.is_none() && state.template_named(&new.name).is_none() =>
+                    {
+                        new.project = Some(home.clone())
+                    }
+                    Act::CreateImage(new) if new.project.is_none() => new.project = Some(home.clone()),
+                    Act::ImportImage(_) if *kind == Kind::Cluster => {
+                        (*kind, *name) = (Kind::Project, home.to_string())
+                    }
+                    _ => {}
+                }
+            }
+            text(*kind, name)
+        }
+        Ask::Delete(Deletion { kind, name, .. }) | Ask::Patch(Patched { kind, name, .. }) => {
+            text(*kind, name)
+        }
+        Ask::Migrate(Move { vm, .. })
+        | Ask::CloneVm { vm, .. }
+        | Ask::SetPower { vm, .. }
+        | Ask::Release { vm }
+        | Ask::Restore(Restore { vm, .. }) => text(Kind::Vm, vm),
+        Ask::Adopt(_) | Ask::Cancel { .. } | Ask::PauseTask { .. } | Ask::Decide { .. } => Ok(()),
+    }
+}
+
+/// Resolves the VM of a snapshot or backup.
+fn vm_of(state: &State, grants: &Grants, object: &mut Object) -> Result<(), Fault> {
+    let vm = match object {
+        Object::Snapshot(snapshot) => &mut snapshot.spec.vm_name,
+        Object::Backup(backup) => &mut backup.spec.vm_name,
+        _ => return Ok(()),
+    };
+    *vm = settled(state, grants, (Kind::Vm, vm.as_str()))?.parse()?;
+    Ok(())
+}
+
+/// An object that replaces a stored one may have its alias, and leave out the caller's only project.
+fn replaced(state: &State, grants: &Grants, object: &mut Object) {
+    let kind = object.kind();
+    if object.uid().is_nil()
+        && let Ok(stored) = meant(state, grants, (kind, object.name().as_str()))
+        && stored.alias() == Some(object.name())
+    {
+        object.set_name(stored.name().clone());
+    }
+    if let Some(project) = grants.namespace(kind).filter(|_| kind.is_namespaced()) {
+        object.default_to(project);
+    }
+}
+
+/// Puts the project of a document in front of its name. Without that it is about the object that has the name in the cluster, and moves
+/// it to its project: that is what release 0.4 did, and remains for callers who may change that object.
+fn qualify(state: &State, caller: &Caller, grants: &Grants, request: &mut Applied) {
+    let (kind, field) = (request.kind, |path| request.document.pointer(path).and_then(Value::as_str));
+    let Ok(name) = request.name.parse::<Name>() else { return };
+    let project = field("/spec/project").and_then(|text| text.parse::<Name>().ok());
+    let project = project.or_else(|| grants.home(kind).or(grants.namespace(kind)).cloned());
+    let is_there = project.iter().any(|project| {
+        state.in_namespace(kind, project, &name).any(|own| is_in_pool(own, field("/spec/pool")))
+    });
+    let holder = merging::stored(request, state).filter(|holder| {
+        state.level() < Level::NAMESPACES
+            || grants.knows(state, holder) && grants.may(Verb::Update, kind, state.scope_of(holder))
+    });
+    if let Some(from) = holder.filter(|_| !is_there).and_then(|holder| holder.project()) {
+        if let Some(to) = project
+            .filter(|to| to != from && field("/spec/project").is_some() && state.level() >= Level::NAMESPACES)
+        {
+            caller.warning.set(&format!("this moves {name} from project {from} to {to}; `--in-project {to}` creates a second one instead"));
+        }
+        return;
+    }
+    let own = || {
+        meant(state, grants, (kind, name.as_str()))
+            .ok()
+            .filter(|own| own.alias() == Some(&name))?
+            .project()
+            .cloned()
+    };
+    if let Some(project) =
+        project.or_else(own).or_else(|| merging::stored(request, state).map(|_| default_project()))
+    {
+        request.name = format!("{project}{OF_OWNER}{name}");
+    }
+}
