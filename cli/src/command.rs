@@ -50,6 +50,10 @@ pub(crate) struct Cli {
     /// Context to use instead of the current one
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) context: Option<String>,
+    /// Work in this project: use its names, list only its objects and create new ones there. --project does the same on commands that
+    /// have no such option of their own [env: DUNLIN_PROJECT]
+    #[arg(long, short = 'n', alias = "namespace", value_name = "PROJECT", global = true, help_heading = GLOBAL)]
+    pub(crate) in_project: Option<dunlin_model::Name>,
     /// Output format
     #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table, help_heading = GLOBAL)]
     pub(crate) output: Format,

@@ -20,6 +20,7 @@ use clap::Parser;
 use crate::command::{Cli, ControllerArgs, Noun};
 use dunlin_commands::failure::Failure;
 use dunlin_commands::{output, trace, verbs};
+use dunlin_model::{Invalid, Name};
 
 fn main() -> ExitCode {
     let cli =
@@ -65,6 +66,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let token = token.map(dunlin_model::Secret::new);
             let has_desktop =
                 ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"].iter().any(|name| std::env::var_os(name).is_some());
+            let cli = Cli { in_project: cli.in_project.map(Ok).or_else(project).transpose()?, ..cli };
             let surroundings = verbs::Surroundings { contexts, endpoint, token, has_desktop };
             wait_for(trace::command(collector.as_deref(), dispatch::run(cli, &surroundings)))
         }
@@ -79,6 +81,11 @@ fn wait_for(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Fa
     // A read from the terminal cannot be cancelled. Waiting for its thread would mean waiting for the next key.
     runtime.shutdown_background();
     done
+}
+
+fn project() -> Option<Result<Name, Invalid>> {
+    let text = std::env::var("DUNLIN_PROJECT").ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().map_err(|e| Invalid { field: "DUNLIN_PROJECT".to_owned(), ..e }))
 }
 
 fn join_token() -> Option<String> {

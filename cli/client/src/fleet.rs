@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Secret};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Name, Secret};
 use dunlin_pki::{Keyring, NotOurs, UnixDialer};
 use dunlin_proto::{GrpcFault as _, LEVEL_KEY, WARNING_KEY, v1};
 use tokio::time::Instant;
@@ -66,6 +66,7 @@ pub type AuthorizedChannel = InterceptedService<Channel, Credentials>;
 pub struct Credentials {
     token: Option<Secret>,
     correlation: String,
+    project: Option<Name>,
 }
 
 impl Interceptor for Credentials {
@@ -81,6 +82,11 @@ impl Interceptor for Credentials {
         request
             .metadata_mut()
             .insert("dunlin-correlation", correlation.parse().map_err(|_| unfit("correlation id"))?);
+        if let Some(project) = &self.project {
+            request
+                .metadata_mut()
+                .insert("dunlin-project", project.as_str().parse().map_err(|_| unfit("project"))?);
+        }
         request.metadata_mut().insert(LEVEL_KEY, Level::NEWEST.0.into());
         Ok(request)
     }
@@ -106,7 +112,7 @@ impl Fleet {
         };
         let channels = endpoints.iter().map(dial).collect::<Result<_, Error>>()?;
         let correlation = uuid::Uuid::new_v4().simple().to_string();
-        let credentials = Credentials { token: None, correlation };
+        let credentials = Credentials { token: None, correlation, project: None };
         Ok(Self {
             endpoints,
             channels,
@@ -123,6 +129,14 @@ impl Fleet {
     pub fn with_token(mut self, token: Option<Secret>) -> Self {
         self.credentials.token = token;
         self
+    }
+
+    /// The same client within a project: names are those in it, new objects go there, and other projects are hidden.
+    #[must_use]
+    pub fn in_project(&self, project: &Name) -> Self {
+        let mut fleet = self.clone();
+        fleet.credentials.project = Some(project.clone());
+        fleet
     }
 
     /// The token that is sent with each request.

@@ -1,9 +1,10 @@
 //! Reads, lists and writes objects. Every write has an idempotency key: sent again with the same key, it has the same answer and no further
 //! effect.
 
+use dunlin_model::project::is_default;
 use dunlin_model::task::Act;
 use dunlin_model::vm::Power;
-use dunlin_model::{ErrorCode, Fault, Kind, Level, Object, Revision, merge};
+use dunlin_model::{ErrorCode, Fault, Kind, Level, Name, Object, Revision, merge};
 use dunlin_proto::v1;
 use v1::fleet_client::FleetClient;
 
@@ -44,6 +45,22 @@ impl Fleet {
         let request =
             v1::GetRequest { kind: v1::Kind::from(kind).into(), name: name.to_owned(), ..Default::default() };
         self.object(async |mut client| client.get(request.clone()).await).await
+    }
+
+    /// Returns an object by its name in a project. As in specs, `default` also stands for a member's only project.
+    pub async fn get_in(&self, project: &Name, kind: Kind, name: &str) -> Result<Object, Fault> {
+        if is_default(project) {
+            return self.get(kind, name).await;
+        }
+        let found = self.in_project(project).get(kind, name).await?;
+        if found.alias().is_none() {
+            return Ok(found);
+        }
+        // Outside of its project it has another name.
+        match self.get(kind, &found.uid().to_string()).await {
+            Err(fault) if fault.code == ErrorCode::NotFound => Ok(found),
+            outside => outside,
+        }
     }
 
     /// Returns all objects of a kind.

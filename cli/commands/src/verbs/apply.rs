@@ -211,8 +211,15 @@ pub async fn delete(session: &Session, args: &DeleteArgs) -> Result<(), Failure>
 /// Deletes an object. If VMs or volumes that were just deleted still use it, that is repeated.
 async fn gone(session: &Session, document: &Document, wait: Duration) -> Result<Object, Failure> {
     let began = Instant::now();
+    // Another project may have an object of this name.
+    let name = match document.project() {
+        Some(project) => {
+            session.fleet.in_project(&project).get(document.kind, &document.path()).await?.uid().to_string()
+        }
+        None => document.path(),
+    };
     loop {
-        match host::delete(session, document.kind, &document.path(), false).await {
+        match host::delete(session, document.kind, &name, false).await {
             Err(Failure::Fleet(fault))
                 if fault.code == ErrorCode::InUse && is_needed(document.kind) && began.elapsed() < wait =>
             {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_client::{Fleet, idempotency_key};
 use dunlin_model::image::{Image, ImageSpec};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object, merge};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object, merge};
 use dunlin_proto::v1::apply_outcome::Choice;
 use dunlin_proto::{is_unknown_call, read, v1};
 use futures_util::StreamExt as _;
@@ -48,8 +48,8 @@ pub(super) type Applied = (Option<Object>, Object);
 /// Data about objects before they are applied.
 #[derive(Default)]
 struct Known {
-    /// The stored objects of the kind, by the names that documents use. None if each is read separately.
-    stored: Option<BTreeMap<String, Object>>,
+    /// The stored objects of the kind, by the names that documents use and [`alias_project`]. None if each is read separately.
+    stored: Option<BTreeMap<(String, Option<Name>), Object>>,
     /// Names of objects that earlier documents would have created if this were no dry run.
     promised: RefCell<BTreeSet<String>>,
 }
@@ -75,7 +75,8 @@ pub(super) async fn each(
         known.stored = None;
         if alike.len() >= LISTED_FROM {
             let stored = session.fleet.list(kind, false).await?.objects.into_iter();
-            known.stored = Some(stored.map(|object| (path(&object), object)).collect());
+            known.stored =
+                Some(stored.map(|object| ((path(&object), alias_project(&object)), object)).collect());
         }
         let (count, at_once) = if kind == Kind::Image { (1, 1) } else { (TOGETHER, AT_ONCE) };
         let under_way = alike.chunks(count).map(|some| together(session, some, how, &known));
@@ -95,9 +96,30 @@ pub(super) async fn each(
 /// The name of an object as in [`Document::path`].
 fn path(object: &Object) -> String {
     match object {
-        Object::Volume(volume) => format!("{}/{}", volume.spec.pool, volume.called()),
-        _ => object.name().to_string(),
+        Object::Volume(volume) => format!("{}/{}", volume.spec.pool, volume.short_name()),
+        _ => object.short_name().to_string(),
     }
+}
+
+/// The project that a document has to name to mean this object by its short name.
+fn alias_project(object: &Object) -> Option<Name> {
+    object.project().filter(|_| object.short_name() != object.name()).cloned()
+}
+
+/// The object that a document is about: that in its project, or else the one that has its name in the cluster.
+async fn stored(fleet: &Fleet, document: &Document, known: &Known) -> Result<Option<Object>, Fault> {
+    let (kind, path) = (document.kind, document.path());
+    for project in document.project().map(Some).into_iter().chain([None]) {
+        let found = match (&known.stored, project) {
+            (Some(all), project) => Ok(all.get(&(path.clone(), project)).cloned()),
+            (None, Some(project)) => fleet.get_in(&project, kind, &path).await.map(Some),
+            (None, None) => fleet.get(kind, &path).await.map(Some),
+        };
+        if !matches!(found, Ok(None) | Err(Fault { code: ErrorCode::NotFound, .. })) {
+            return found;
+        }
+    }
+    Ok(None)
 }
 
 /// Runs several futures at once, and calls `tell` with each result in their order. After the first error that `tell` returns no further one
@@ -148,20 +170,8 @@ async fn together(
 }
 
 /// The request for a document, with the stored object.
-async fn ask(
-    session: &Session,
-    document: &Document,
-    how: How<'_>,
-    Known { stored, .. }: &Known,
-) -> Result<Asked, Failure> {
-    let before = match stored {
-        Some(stored) => stored.get(&document.path()).cloned(),
-        None => match session.fleet.get(document.kind, &document.path()).await {
-            Ok(object) => Some(object),
-            Err(fault) if fault.code == ErrorCode::NotFound => None,
-            Err(fault) => return Err(fault.into()),
-        },
-    };
+async fn ask(session: &Session, document: &Document, how: How<'_>, known: &Known) -> Result<Asked, Failure> {
+    let before = stored(&session.fleet, document, known).await?;
     let value = match document.kind {
         Kind::Image => with_bytes(session, document, before.as_ref(), how.dry_run).await?,
         _ => {
@@ -173,7 +183,10 @@ async fn ask(
     let request = v1::ApplyRequest {
         idempotency_key: idempotency_key(),
         kind: v1::Kind::from(document.kind).into(),
-        name: document.name.clone(),
+        name: document
+            .project()
+            .filter(|_| document.shares_name)
+            .map_or_else(|| document.name.clone(), |project| format!("{project}/{}", document.name)),
         document: value.to_string(),
         field_manager: how.manager.to_owned(),
         force: how.force,
@@ -282,6 +295,8 @@ fn conclude(
             Fault { message, ..fault }
         })?,
     };
+    // The caller may see an object of that name in a project that the document is not about.
+    let before = before.filter(|before| after.uid().is_nil() || before.uid() == after.uid());
     if dry_run && before.is_none() && is_needed(document.kind) {
         promised.borrow_mut().insert(document.name.clone());
     }

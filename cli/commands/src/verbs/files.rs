@@ -33,6 +33,8 @@ pub(super) struct Document {
     pub(super) value: Value,
     /// The folder of the file. Relative paths in the object start there.
     pub(super) folder: PathBuf,
+    /// Another document has the same name in another project.
+    pub(super) shares_name: bool,
 }
 
 impl Document {
@@ -42,6 +44,11 @@ impl Document {
             Some(pool) if self.kind == Kind::Volume => format!("{pool}/{}", self.name),
             _ => self.name.clone(),
         }
+    }
+
+    /// The project that the document names, if names of its kind are per project.
+    pub(super) fn project(&self) -> Option<Name> {
+        self.value.pointer("/spec/project")?.as_str()?.parse().ok().filter(|_| self.kind.is_namespaced())
     }
 
     /// Kind and name, as in `vm/web`.
@@ -67,16 +74,32 @@ pub(super) async fn read(paths: &[PathBuf]) -> Result<Vec<Document>, Failure> {
     if found.is_empty() {
         return Err(Invalid::new("-f", "no object was found", "objects in YAML or JSON").into());
     }
-    let mut seen: BTreeMap<(Kind, String), String> = BTreeMap::new();
-    for document in &found {
-        let key = (document.kind, document.path());
-        if let Some(first) = seen.insert(key, document.origin.clone()) {
-            let problem = format!("{} is also in {first}", document.title());
-            return Err(Invalid::new(document.origin.clone(), problem, "each object once").into());
-        }
-    }
+    mark_shared_names(&mut found)?;
     found.sort_by_key(|document| (rank(document.kind), document.kind));
     Ok(found)
+}
+
+/// Refuses two documents of one name, unless they name different projects.
+fn mark_shared_names(documents: &mut [Document]) -> Result<(), Invalid> {
+    let mut seen: BTreeMap<(Kind, String), BTreeMap<Option<Name>, String>> = BTreeMap::new();
+    for document in &*documents {
+        let (others, project) =
+            (seen.entry((document.kind, document.path())).or_default(), document.project());
+        let same = if project.is_none() {
+            others.values().next()
+        } else {
+            others.get(&project).or(others.get(&None))
+        };
+        if let Some(first) = same {
+            let problem = format!("{} is also in {first}", document.title());
+            return Err(Invalid::new(document.origin.clone(), problem, "each object once"));
+        }
+        others.insert(project, document.origin.clone());
+    }
+    for document in documents {
+        document.shares_name = seen[&(document.kind, document.path())].len() > 1;
+    }
+    Ok(())
 }
 
 /// Position of a kind in the order of creation.
@@ -136,7 +159,7 @@ fn document(origin: String, value: Value, folder: PathBuf) -> Result<Document, I
         let refused = |e: Invalid| within(&origin, Invalid { field: "metadata.name".to_owned(), ..e });
         name.parse::<Name>().map_err(refused)?;
     }
-    Ok(Document { name: name.to_owned(), origin, kind, value, folder })
+    Ok(Document { name: name.to_owned(), origin, kind, value, folder, shares_name: false })
 }
 
 #[cfg(test)]

@@ -92,7 +92,10 @@ pub async fn run(session: &Session, args: &VmCloneArgs) -> Result<(), Failure> {
         let act = Act::Clone(NewClone { vm: asked, quiesce: args.quiesce }.into());
         workflow::run(session, (Kind::Vm, &original.metadata.uid.to_string()), act, "the VM was not cloned")
             .await?;
-        session.fleet.get(Kind::Vm, args.name.as_str()).await?
+        session
+            .fleet
+            .get_in(args.project.as_ref().unwrap_or(&original.spec.project), Kind::Vm, args.name.as_str())
+            .await?
     } else {
         let would_be = rehearse(session, &original, &asked, args.quiesce).await?;
         match &would_be {

@@ -257,8 +257,9 @@ async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Fai
     };
     let called = format!("{}/{}", copy.pool.as_ref().unwrap_or(&original.spec.pool), copy.name);
     let uid = original.metadata.uid.to_string();
+    let project = copy.project.clone().unwrap_or(original.spec.project);
     workflow::run(session, (Kind::Volume, &uid), Act::CopyVolume(copy.into()), "no copy was made").await?;
-    output::done(session.format, "created", &session.fleet.get(Kind::Volume, &called).await?)
+    output::done(session.format, "created", &session.fleet.get_in(&project, Kind::Volume, &called).await?)
 }
 
 async fn change(session: &Session, name: &str, change: impl Fn(&mut Volume)) -> Result<(), Failure> {

@@ -80,27 +80,27 @@ pub async fn download(session: &Session, args: &VolumeDownloadArgs) -> Result<()
 }
 
 pub async fn upload(session: &Session, args: &VolumeUploadArgs) -> Result<(), Failure> {
-    let (name, called) = (&args.name, called(args));
+    let name = &args.name;
     let labels = once("--label", &args.labels)?;
     rehearse(session, args).await?;
     let mut progress = Progress::new(&format!("volume {name}"));
     let found = image::find(&args.source, Path::new(&args.source), None, &mut progress).await?;
     let disk_mib = disk_mib(&found.given, &found.spec)?;
     let (volume, is_new) = begin(session, (labels, spec(args, found.spec, disk_mib)?), args).await?;
+    let uid = volume.metadata.uid.to_string();
     if let Some(upload) = volume.spec.upload.filter(|_| volume.status.uploading) {
         let mut received_bytes = 0;
         let file = (&found.given, upload.size_bytes);
-        let asked = v1::UploadVolumeRequest { volume: called.clone(), ..Default::default() };
+        let asked = v1::UploadVolumeRequest { volume: uid.clone(), ..Default::default() };
         let sent = send(session, &asked, file, &mut progress, &mut received_bytes).await;
         if sent.is_err() && is_new && received_bytes == 0 {
             // The upload cannot be continued. The uid is used because the volume may be gone, and another one may have its name.
-            let uid = volume.metadata.uid.to_string();
             let _ = host::delete(session, Kind::Volume, &uid, false).await;
         }
         sent?;
     }
     drop(progress);
-    output::done(session.format, "uploaded", &session.fleet.get(Kind::Volume, &called).await?)
+    output::done(session.format, "uploaded", &session.fleet.get(Kind::Volume, &uid).await?)
 }
 
 /// The volume with its storage pool, because another pool may have a volume of the same name.
@@ -111,7 +111,7 @@ fn called(args: &VolumeUploadArgs) -> String {
 /// Finds problems that do not depend on the file, such as a missing pool, before a large file is fetched and read.
 async fn rehearse(session: &Session, args: &VolumeUploadArgs) -> Result<(), Failure> {
     session.fleet.refuse_newer(Level::VOLUMES).await?;
-    match session.fleet.get(Kind::Volume, &called(args)).await {
+    match session.fleet.get_in(&args.project, Kind::Volume, &called(args)).await {
         Err(fault) if fault.code == ErrorCode::NotFound => {}
         Ok(Object::Volume(known)) if known.spec.upload.is_none() => return Err(taken(&args.name)),
         // The volume may be waiting for this file.
@@ -182,7 +182,7 @@ async fn begin(
     (labels, spec): (Labels, VolumeSpec),
     args: &VolumeUploadArgs,
 ) -> Result<(Volume, bool), Failure> {
-    let (known, is_new) = match session.fleet.get(Kind::Volume, &called(args)).await {
+    let (known, is_new) = match session.fleet.get_in(&args.project, Kind::Volume, &called(args)).await {
         Err(fault) if fault.code == ErrorCode::NotFound => {
             (create(session, new_volume(args.name.clone(), labels, spec.clone())).await?, true)
         }
@@ -197,9 +197,12 @@ async fn begin(
 /// Was the volume created for the same file, from any source, and with the same settings? It may have grown since.
 fn is_for(known: &VolumeSpec, asked: &VolumeSpec) -> bool {
     let file = |spec: &VolumeSpec| spec.upload.as_ref().map(|upload| upload.sha256.clone());
-    let kept = |spec: &VolumeSpec| (spec.project.clone(), spec.pool.clone(), spec.host.clone(), spec.format);
+    let kept = |spec: &VolumeSpec| (spec.pool.clone(), spec.host.clone(), spec.format);
     let is_same = file(known) == file(asked) && kept(known) == kept(asked);
-    is_same && known.sectors() == asked.sectors() && known.size_mib >= asked.size_mib
+    is_same
+        && (known.project == asked.project || dunlin_model::project::is_default(&asked.project))
+        && known.sectors() == asked.sectors()
+        && known.size_mib >= asked.size_mib
 }
 
 /// Sends the data that the host lacks, until the volume or image in `asked` is complete. Returns the size of its file, bytes.

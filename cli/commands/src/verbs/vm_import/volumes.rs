@@ -73,7 +73,9 @@ pub(super) async fn delete(session: &Session, volumes: &[Volume]) {
 pub(super) async fn refuse_taken(session: &Session, plan: &Plan) -> Result<(), Failure> {
     let mut others = Vec::new();
     for disk in &plan.disks {
-        others.extend(existing(session, disk).await?.filter(|volume| volume.metadata.labels != labels(plan)));
+        others.extend(
+            existing(session, plan, disk).await?.filter(|volume| volume.metadata.labels != labels(plan)),
+        );
     }
     if others.is_empty() { Ok(()) } else { Err(taken(&others)) }
 }
@@ -82,9 +84,9 @@ fn labels(plan: &Plan) -> Labels {
     Labels::from([(LABEL.to_owned(), plan.name.to_string())])
 }
 
-async fn existing(session: &Session, disk: &PlannedDisk) -> Result<Option<Volume>, Fault> {
+async fn existing(session: &Session, plan: &Plan, disk: &PlannedDisk) -> Result<Option<Volume>, Fault> {
     let Some(pool) = &disk.pool else { return Ok(None) };
-    match session.fleet.get(Kind::Volume, &format!("{pool}/{}", disk.volume)).await {
+    match session.fleet.get_in(&plan.spec.project, Kind::Volume, &format!("{pool}/{}", disk.volume)).await {
         Ok(Object::Volume(existing)) => Ok(Some(existing)),
         Err(fault) if fault.code != ErrorCode::NotFound => Err(fault),
         _ => Ok(None),
@@ -100,12 +102,13 @@ pub(super) async fn create(
     earlier: &[Volume],
 ) -> Result<Volume, Failure> {
     let pool = disk.pool.clone().ok_or_else(|| Invalid::new("--pool", "is missing", "a storage pool"))?;
-    let existing = existing(session, disk).await?;
+    let existing = existing(session, plan, disk).await?;
     let earlier_host = earlier.iter().chain(&existing).find_map(|volume| volume.spec.host.as_ref());
     let host = storage.local_host(earlier_host).filter(|_| is_local(&pool));
     let spec = spec_of(file, plan.spec.project.clone(), pool, host);
     if let Some(existing) = existing {
-        let is_left = existing.metadata.labels == labels(plan) && existing.spec.project == spec.project;
+        let is_left = existing.metadata.labels == labels(plan)
+            && (existing.spec.project == spec.project || dunlin_model::project::is_default(&spec.project));
         match existing.spec.upload.as_ref().is_some_and(VolumeUpload::is_streamed) {
             // Nothing can continue a stream.
             true if is_left => delete(session, &[existing]).await,
