@@ -20,6 +20,7 @@ mod guests;
 mod host;
 mod host_shutdown;
 mod identity;
+mod inspection;
 mod journal;
 mod keys;
 pub mod lease;

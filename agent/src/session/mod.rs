@@ -8,6 +8,7 @@
 //! A session has no state of its own: each one begins with a complete report. Guests do not notice when it ends.
 
 mod files;
+mod inspections;
 mod leases;
 mod live;
 mod networks;

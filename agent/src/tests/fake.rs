@@ -306,6 +306,7 @@ impl Fake {
                 | Up::Witnessed(_)
                 | Up::Flows(_)
                 | Up::Probed(_)
+                | Up::Inspected(_)
                 | Up::FileMeasured(_) => {}
                 Up::Pong(pong) => heard.pongs = pong.nonce,
                 Up::Capabilities(capabilities) => {

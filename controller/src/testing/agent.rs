@@ -200,6 +200,7 @@ impl FakeAgent {
                 | to_agent::Message::Networks(_)
                 | to_agent::Message::Flows(_)
                 | to_agent::Message::Probe(_)
+                | to_agent::Message::Inspect(_)
                 | to_agent::Message::MeasureFile(_)
                 | to_agent::Message::Witness(_) => {}
                 to_agent::Message::Redirect(redirect) => {

@@ -64,6 +64,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Identities/ShowAuthorities", &["list_authorities"]),
     ("Identities/WhoAmI", &["get_account"]),
     ("Monitor/GetLoadHistory", &["get_KIND_load_history"]),
+    ("Monitor/InspectHost", &["get_host_disks", "get_host_interfaces", "get_host_log", "get_host_journal"]),
     ("Monitor/ListLoad", &["list_KIND_load"]),
     ("Operator/AddController", &["add_controller"]),
     ("Operator/Backup", &["back_up_cluster"]),

@@ -272,6 +272,10 @@ impl Level {
     pub const NAMESPACES: Self = Self(5);
     /// Placement rules can be limited to their project, and quotas can count backups, snapshots and pending changes.
     pub const MEMBER_LIMITS: Self = Self(5);
+    /// Agents list the disks, interfaces and logs of their hosts. Nothing of that is stored.
+    pub const HOST_INSPECTION: Self = Self(5);
+    /// Agents convert the copies of disks to VMDK.
+    pub const VMDK_COPIES: Self = Self(5);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

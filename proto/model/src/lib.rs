@@ -37,6 +37,7 @@ pub mod hours;
 pub mod id;
 pub mod identity;
 pub mod image;
+pub mod inspection;
 pub mod invalid;
 pub mod iscsi;
 pub mod isolation;

@@ -16,6 +16,7 @@ mod guest;
 mod ha;
 mod host;
 mod identity;
+mod inspection;
 mod load;
 mod maintenance;
 mod migration;

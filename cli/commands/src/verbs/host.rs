@@ -12,7 +12,7 @@ use super::host_maintain::{self, MaintainArgs};
 use super::host_power::{self, PowerVerb};
 use super::host_set::HostSetArgs;
 use super::load::{self, StatsArgs};
-use super::{Session, authority, driver, host_set, listing};
+use super::{Session, authority, driver, host_inspect, host_set, listing};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -28,6 +28,14 @@ pub enum HostVerb {
     Show { name: String },
     /// Show a host's usage history: CPU, memory, disks and network
     Stats(StatsArgs),
+    /// List a host's disks, partitions and file systems
+    Disks { name: String },
+    /// List a host's network interfaces and their addresses
+    #[command(visible_alias = "nics")]
+    Interfaces { name: String },
+    /// Show the end of Dunlin's log on a host, or of its system journal
+    #[command(alias = "log")]
+    Logs(host_inspect::LogsArgs),
     /// Stop placing new VMs on hosts
     Cordon {
         #[arg(required = true)]
@@ -85,6 +93,9 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
         HostVerb::List(args) => listing::run(session, Kind::Host, &args).await,
         HostVerb::Show { name } => driver::host(session, &session.fleet.get(Kind::Host, &name).await?),
         HostVerb::Stats(args) => load::stats(session, Kind::Host, &args).await,
+        HostVerb::Disks { name } => host_inspect::disks(session, name).await,
+        HostVerb::Interfaces { name } => host_inspect::interfaces(session, name).await,
+        HostVerb::Logs(args) => host_inspect::logs(session, args).await,
         HostVerb::Cordon { names } => cordon(session, &names, true, "cordoned").await,
         HostVerb::Uncordon { names } => cordon(session, &names, false, "uncordoned").await,
         HostVerb::Set(args) => host_set::run(session, *args).await,

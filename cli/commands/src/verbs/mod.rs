@@ -29,6 +29,7 @@ pub mod ha;
 mod ha_flags;
 mod hardware_flags;
 pub mod host;
+mod host_inspect;
 pub mod host_maintain;
 pub mod host_power;
 pub mod host_set;

@@ -1,8 +1,9 @@
-//! The Monitor service: loads, and their history.
+//! The Monitor service: loads, their history, and what hosts report on request.
 
 use std::sync::Arc;
 
 use dunlin_model::Fault;
+use dunlin_model::inspection::HostDetails;
 use dunlin_model::load::Loads;
 use dunlin_proto::v1::monitor_server::{Monitor, MonitorServer};
 use dunlin_proto::{Answered, Wire as _, read, v1};
@@ -24,6 +25,14 @@ impl Monitoring {
             let call = admit(&self.0, &request, CALL_DEADLINE)?;
             let question = Question::ListLoad(request.into_inner().try_into().map_err(Fault::from)?);
             Ok(Response::new(ask::<Loads>(&self.0, &call, &question).await?.into()))
+        })
+    }
+
+    fn inspect_host(&self, request: Request<v1::InspectHostRequest>) -> Answered<'_, v1::HostDetails> {
+        Box::pin(async move {
+            let call = admit(&self.0, &request, CALL_DEADLINE)?;
+            let question = Question::InspectHost(request.into_inner().try_into().map_err(Fault::from)?);
+            Ok(Response::new(ask::<HostDetails>(&self.0, &call, &question).await?.into()))
         })
     }
 
@@ -57,6 +66,7 @@ impl Monitoring {
 impl Monitor for Monitoring {
     dunlin_proto::rpcs! {
         list_load(v1::LoadQuery) -> v1::Loads;
+        inspect_host(v1::InspectHostRequest) -> v1::HostDetails;
         get_load_history(v1::LoadHistoryRequest) -> v1::LoadHistory;
         list_frames(v1::ListFramesRequest) -> v1::ListFramesResponse;
         get_frame(v1::FrameId) -> v1::Frame;

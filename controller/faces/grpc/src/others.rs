@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::inspection::HostDetails;
 use dunlin_model::load::{FrameId, Loads};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
@@ -103,6 +104,7 @@ impl Others for Peers {
                 let asked = v1::ApplyBalanceRequest { idempotency_key, level, consolidate };
                 answer!(advisor.apply_balance(asked), balanced)
             }
+            Question::InspectHost(of) => answer!(monitor.inspect_host(of.into()), HostDetails::try_from),
             Question::ListLoad(query) => answer!(monitor.list_load(query.into()), Loads::try_from),
             Question::ListControllers => {
                 answer!(operator.list_controllers(v1::ListControllersRequest {}) => Controllers)

@@ -155,6 +155,8 @@ pub(super) const NAMES: Param =
 pub(super) const BY: Param =
     query("by", "string", "Rank by `cpu` (the default), `memory`, `disk`, `network` or `space`.");
 pub(super) const TOP: Param = query("limit", "integer", "Maximum number of objects, 1 to 4096.");
+pub(super) const LOG_LINES: Param =
+    query("lines", "integer", "Number of lines, up to 5000. The default is 200.");
 pub(super) const SPAN: Param =
     query("span_s", "integer", "How many seconds to go back. The default is an hour.");
 pub(super) const IMAGES: Param =

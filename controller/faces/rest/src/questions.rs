@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::inspection::{HostDetails, HostPart, InspectHostRequest};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::migration::Migration;
 use dunlin_model::network::NetworkCheck;
@@ -14,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::incoming::Incoming;
-use super::param::{CONSOLIDATE, LEVEL};
+use super::param::{CONSOLIDATE, LEVEL, LOG_LINES};
 use super::problem::Refused;
 use super::{Rest, Served, json};
 use dunlin_service::calls::advice::{self, About, Flavour, Wish};
@@ -118,6 +119,15 @@ fn forecast(rest: &Rest, incoming: Incoming, vm: String) -> Served<'_> {
     Box::pin(async move {
         let forecast: HaForecast = answer(rest, incoming, Question::ForecastHa(vm)).await?;
         Ok(json(StatusCode::OK, &forecast))
+    })
+}
+
+pub(super) fn inspect_host(rest: &Rest, incoming: Incoming, part: HostPart) -> Served<'_> {
+    Box::pin(async move {
+        let is_log = matches!(part, HostPart::Log | HostPart::Journal);
+        let lines = if is_log { incoming.number(&LOG_LINES)?.unwrap_or(0) } else { 0 };
+        let question = Question::InspectHost(InspectHostRequest { host: incoming.name(), part, lines });
+        Ok(json(StatusCode::OK, &answer::<HostDetails>(rest, incoming, question).await?))
     })
 }
 

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 mod fleet;
+mod inspection;
 mod load;
 mod vms;
 
@@ -118,6 +119,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(fleet::of_maintenance());
     all.extend(fleet::of_ha());
     all.push(fleet::check_network());
+    all.extend(inspection::of_hosts());
     all.extend(vms::of_adoption());
     all.push(vms::plan_import());
     all.extend(vms::of_guests());

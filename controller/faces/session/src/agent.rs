@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
+use dunlin_model::inspection::{HostDetails, InspectHostRequest};
 use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
@@ -39,6 +40,14 @@ impl Agent for AgentConnection {
     async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault> {
         let (id, response) = self.probes.expect();
         if !self.say(Message::Probe(v1::Probe { id, request: Some(request.into()) })) {
+            return Err(not_connected(host));
+        }
+        Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)
+    }
+
+    async fn inspect(&self, host: &str, request: InspectHostRequest) -> Result<HostDetails, Fault> {
+        let (id, response) = self.inspections.expect();
+        if !self.say(Message::Inspect(v1::Inspect { id, request: Some(request.into()) })) {
             return Err(not_connected(host));
         }
         Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)

@@ -252,6 +252,9 @@ impl Session<'_> {
             Some(from_agent::Message::Probed(v1::Probed { id, response, error })) => {
                 self.agent.probes.respond(id, response.unwrap_or_default(), error);
             }
+            Some(from_agent::Message::Inspected(v1::Inspected { id, response, error })) => {
+                self.agent.inspections.respond(id, response.unwrap_or_default(), error);
+            }
             Some(from_agent::Message::FileMeasured(file)) => {
                 self.agent.files.respond(file.id, file.size_bytes, String::new());
             }
@@ -315,6 +318,7 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Witnessed(_)) => "witnessed",
         Some(from_agent::Message::Flows(_)) => "flows",
         Some(from_agent::Message::Probed(_)) => "probed",
+        Some(from_agent::Message::Inspected(_)) => "inspected",
         Some(from_agent::Message::FileMeasured(_)) => "file_measured",
         None => "unknown",
     }

@@ -34,6 +34,7 @@ pub(super) struct AgentConnection {
     pub(super) witnesses: Requests<u64>,
     pub(super) probes: Requests<v1::ProbeResponse>,
     pub(super) files: Requests<Option<u64>>,
+    pub(super) inspections: Requests<v1::HostDetails>,
 }
 
 impl AgentConnection {
@@ -44,6 +45,7 @@ impl AgentConnection {
             witnesses: Requests::default(),
             probes: Requests::default(),
             files: Requests::default(),
+            inspections: Requests::default(),
         }
     }
 

@@ -30,6 +30,7 @@ pub mod host_files;
 mod image_data;
 mod image_sizes;
 pub mod imports;
+mod inspection;
 pub mod inventory;
 pub mod join_tokens;
 mod leader;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
+use dunlin_model::inspection::{HostDetails, InspectHostRequest};
 use dunlin_model::load::{LoadQuery, Loads};
 use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
@@ -19,6 +20,7 @@ use super::advice::{self, About, Balanced, Flavour, Wish};
 use super::certificates::{self, Authorities, Credentials, Joining, Revocation, Revoked};
 use super::each::{self, Settled};
 use super::host_files::{self, FileQuery, FileSize};
+use super::inspection;
 use super::join_tokens::{self, JoinTokenMade, NewJoinToken};
 use super::load;
 use super::many::{self, MadeVms, NewVms};
@@ -51,6 +53,7 @@ pub enum Question {
     /// Name or uid of a network.
     CheckNetwork(String),
     FindHostFile(FileQuery),
+    InspectHost(InspectHostRequest),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
     ListLoad(LoadQuery),
@@ -106,6 +109,7 @@ impl Question {
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::CheckNetwork(network) => answer!(network_check::check_here(node, caller, network)),
             Self::FindHostFile(query) => answer!(host_files::find_here(node, caller, query)),
+            Self::InspectHost(request) => answer!(inspection::inspect_here(node, caller, request)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
             Self::ListLoad(query) => {
                 Box::pin(async move { Ok(load::list_here(node, caller, query)?.into()) })
@@ -167,6 +171,7 @@ answers! {
     HaForecast(HaForecast),
     NetworkCheck(NetworkCheck),
     FileSize(FileSize),
+    HostDetails(HostDetails),
     Loads(Loads),
     Controllers(Controllers),
     Session(Session),

@@ -9,6 +9,7 @@ use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::{ImageFormat, ImageSpec};
+use dunlin_model::inspection::{HostInspection, InspectHostRequest};
 use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
@@ -30,6 +31,9 @@ pub trait Agent: Debug + Send + Sync {
 
     /// Has the agent take part in the check of a network.
     async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault>;
+
+    /// Has the agent list the disks, network interfaces or logs of its host.
+    async fn inspect(&self, host: &str, request: InspectHostRequest) -> Result<HostInspection, Fault>;
 
     /// The size of a regular file on the host, bytes. None if it has no such file.
     async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault>;

@@ -228,6 +228,9 @@ fn of_data(call: &str) -> Option<Requests> {
                 .map(|mode| request!(of_vm, |target| ConsoleChunk { open: open(target, mode) }))
                 .into()
         }
+        "Monitor/InspectHost" => {
+            vec![request!(Refused, |_target| InspectHostRequest { host: "h1", part: v1::HostPart::Log })]
+        }
         "Monitor/ListLoad" => vec![request!(Clean, |_target| LoadQuery { kind: Kind::Vm.to_wire() })],
         "Monitor/GetLoadHistory" => {
             vec![request!(of_vm, |target| LoadHistoryRequest { kind: Kind::Vm.to_wire(), name: target })]

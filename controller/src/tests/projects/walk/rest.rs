@@ -239,6 +239,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "start_task" => tasks().into_iter().map(|(expect, spec)| (expect, json!({"spec": spec}))).collect(),
         "cancel_task" | "pause_task" | "resume_task" => bare(Missing(Kind::Task)),
         "cancel_migration" | "explain_migration" => bare(Missing(Kind::Migration)),
+        "get_host_disks" | "get_host_interfaces" | "get_host_log" | "get_host_journal" => bare(Refused),
         "check_network" => bare(Missing(Kind::Network)),
         "decide" => vec![(Missing(Kind::Recommendation), json!({"approve": true}))],
         "explain_new_vm" => {

@@ -1,0 +1,93 @@
+//! Lists the disks, network interfaces and logs of this host, with the tools that an admin would use on it.
+
+mod parse;
+
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::process::Stdio;
+use std::time::Duration;
+
+use dunlin_model::inspection::{HostDetails, HostInterface, HostPart, InspectHostRequest};
+use dunlin_storage::durable;
+use thiserror::Error;
+use tokio::process::Command;
+
+/// How long a tool may take: less than a client waits, so that it learns which one hangs.
+const TOOL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Most bytes of a log in a response, which shares the session with heartbeats.
+const LOG_BYTES_MAX: u64 = 1 << 20;
+/// Where the agent's own log goes.
+const STDERR: &str = "/proc/self/fd/2";
+
+#[derive(Debug, Error)]
+pub(crate) enum InspectionError {
+    #[error("cannot run {0}: {1}")]
+    Run(&'static str, io::Error),
+    #[error("{0} failed: {1}")]
+    Failed(&'static str, String),
+    #[error("cannot parse the list of devices: {0}")]
+    Parse(#[from] serde_json::Error),
+    #[error("cannot read the agent's log: {0}")]
+    Log(#[from] io::Error),
+}
+
+pub(crate) async fn inspect(request: &InspectHostRequest) -> Result<HostDetails, InspectionError> {
+    let mut found = HostDetails::default();
+    match request.part {
+        HostPart::Disks => {
+            found.disks =
+                parse::disks(&run("lsblk", &["--json", "--bytes", "--output", parse::DISK_COLUMNS]).await?)?
+        }
+        HostPart::Interfaces => found.interfaces = interfaces().await?,
+        HostPart::Log | HostPart::Journal => {
+            found.log = parse::last_lines(&log(request).await?, request.lines, LOG_BYTES_MAX)
+        }
+    }
+    Ok(found)
+}
+
+async fn interfaces() -> Result<Vec<HostInterface>, InspectionError> {
+    let mut all = parse::interfaces(&run("ip", &["-json", "-details", "address"]).await?)?;
+    for interface in all.iter_mut().filter(|interface| interface.kind == "ether") {
+        // Without a link the file is unreadable, or says -1.
+        let speed = tokio::fs::read_to_string(format!("/sys/class/net/{}/speed", interface.name)).await;
+        interface.speed_mbps = speed.ok().and_then(|text| text.trim().parse().ok());
+    }
+    Ok(all)
+}
+
+/// An agent logs to a file, or else to the journal.
+async fn log(request: &InspectHostRequest) -> Result<Vec<u8>, InspectionError> {
+    let is_own = request.part == HostPart::Log;
+    if is_own && let Some(end) = durable::in_time(end_of_log_file).await? {
+        return Ok(end);
+    }
+    let lines = format!("--lines={}", request.lines);
+    let mut arguments = vec!["--quiet", "--no-pager", "--output=short-iso", &lines];
+    arguments.extend(is_own.then_some("--identifier=dunlin"));
+    run("journalctl", &arguments).await
+}
+
+fn end_of_log_file() -> io::Result<Option<Vec<u8>>> {
+    let metadata = std::fs::metadata(STDERR)?;
+    if !metadata.is_file() {
+        return Ok(None);
+    }
+    let (mut file, mut end) = (std::fs::File::open(STDERR)?, Vec::new());
+    // More than is sent, so that the line which this cuts is left out.
+    file.seek(SeekFrom::Start(metadata.len().saturating_sub(LOG_BYTES_MAX + 1)))?;
+    file.read_to_end(&mut end)?;
+    Ok(Some(end))
+}
+
+async fn run(program: &'static str, arguments: &[&str]) -> Result<Vec<u8>, InspectionError> {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(TOOL_TIMEOUT, output).await.unwrap_or_else(|late| Err(late.into()));
+    let output = output.map_err(|error| InspectionError::Run(program, error))?;
+    if !output.status.success() {
+        return Err(InspectionError::Failed(
+            program,
+            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        ));
+    }
+    Ok(output.stdout)
+}

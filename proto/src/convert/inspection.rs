@@ -1,0 +1,16 @@
+//! Conversions of what a host reports on request.
+
+use dunlin_model::{Invalid, inspection as model};
+
+use super::{Wire, missing, read, refuse};
+use crate::v1;
+
+choices!(HostPart { Disks, Interfaces, Log, Journal });
+
+records!(InspectHostRequest { host, part, lines });
+
+records!([default] HostDetails { disks, interfaces, log });
+
+records!(BlockDevice { name, parent, kind, size_bytes, model, serial, file_system, mount_point, used_bytes });
+
+records!(HostInterface { name, kind, up, mac, mtu, speed_mbps, master, addresses });
