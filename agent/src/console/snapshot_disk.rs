@@ -81,7 +81,7 @@ pub(super) async fn open(
         disk.name.clone(),
         FileVersion::default(),
         pool,
-        false,
+        asked.vmdk,
         asked.unhashed.then(|| asked.sha256.clone()),
     );
     let disk = SnapshotDisk {
@@ -90,8 +90,10 @@ pub(super) async fn open(
         path,
         source: if order.copy_before_write { SnapshotSource::Process } else { SnapshotSource::Disk },
     };
-    let (host, source) =
-        (Arc::clone(host), Source::Snapshot { driver, vm, disk, unhashed: stays && asked.unhashed });
+    let (host, source) = (
+        Arc::clone(host),
+        Source::Snapshot { driver, vm, disk, unhashed: stays && asked.unhashed, vmdk: asked.vmdk },
+    );
     let wanted = Wanted { host, key, source, pool: directory };
     Ok(Reading { stays, ..Reading::new(wanted, asked.sha256, asked.offset) })
 }

@@ -43,7 +43,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Fleet/DownloadBlob", &["download_blob"]),
     ("Fleet/DownloadSnapshotDisk", &["download_snapshot_disk", "download_snapshot_ova"]),
     ("Fleet/DownloadVolume", &["download_volume"]),
-    ("Fleet/Get", &["get_KIND"]),
+    ("Fleet/Get", &["get_KIND", "get_vm_xml"]),
     ("Fleet/List", &["list_KIND"]),
     ("Fleet/ListUnmanaged", &["list_unmanaged"]),
     ("Fleet/Patch", &["patch_KIND"]),

@@ -102,7 +102,7 @@ alike!(Verified <-> VerifyAuditResponse {
     missing,
     missing_since = missing_since_ms as Timestamp,
 });
-alike!(DiskQuery <-> DownloadSnapshotDiskRequest { snapshot, disk, sha256, offset, store, pool });
+alike!(DiskQuery <-> DownloadSnapshotDiskRequest { snapshot, disk, sha256, offset, store, pool, vmdk });
 
 impl Of<DiskCopy> for v1::DiskCopy {
     fn of(DiskCopy { sha256, size_bytes, offset, disk_bytes, format }: DiskCopy) -> Self {

@@ -115,6 +115,23 @@ pub(super) fn create(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     })
 }
 
+pub(super) fn domain_xml(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let (name, call) = (incoming.name(), incoming.call(&rest.node, CALL_DEADLINE)?);
+        let xml = match reads::get(&rest.node, &call, (Kind::Vm, &name), Consistency::Linearizable).await? {
+            Object::Vm(vm) => dunlin_domain_xml::write(&vm).map_err(|e| e.to_string()),
+            other => Err(format!("is a {}", other.kind())),
+        };
+        let xml = xml.map_err(|problem| Invalid::new(name, problem, "a VM that domain XML can describe"))?;
+        // Users write the elements in its metadata, so a browser must not render it.
+        Ok((
+            [(header::CONTENT_TYPE, "text/xml; charset=utf-8"), (header::CONTENT_DISPOSITION, "attachment")],
+            xml,
+        )
+            .into_response())
+    })
+}
+
 pub(super) fn replace(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         incoming.expect_json()?;

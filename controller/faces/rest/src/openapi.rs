@@ -158,6 +158,7 @@ fn answers(route: &Route, generator: &mut SchemaGenerator) -> Option<Value> {
         Answers::Events => json!({"text/event-stream": {"schema": {"type": "string"}}}),
         Answers::Bytes => binary(BYTES),
         Answers::Picture => binary("image/png"),
+        Answers::Xml => json!({"text/xml": {"schema": {"type": "string"}}}),
     })
 }
 

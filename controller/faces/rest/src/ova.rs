@@ -1,4 +1,4 @@
-//! Downloads of snapshots as OVA: a tar archive of the descriptor, the disks as qcow2, and the manifest. Nothing of it is stored here.
+//! Downloads of snapshots as OVA: a tar archive of the descriptor, the disks as qcow2 or VMDK, and the manifest. Nothing is stored here.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use axum::response::IntoResponse as _;
 use dunlin_appliance::manifest;
 use dunlin_appliance::ovf::{self, ExportedDisk};
 use dunlin_model::vm::{DiskFormat, Vm};
-use dunlin_model::{Fault, hex};
+use dunlin_model::{Fault, Invalid, hex};
 use dunlin_service::blob::Digest;
 use dunlin_service::calls::snapshot_disks::{self, DiskQuery};
 use dunlin_service::calls::{Call, Node, TRANSFER_DEADLINE};
@@ -16,6 +16,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::blobs::BYTES;
 use super::incoming::Incoming;
+use super::param::OVA_FORMAT;
 use super::snapshot_disks::{body, whole};
 use super::{Rest, Served};
 
@@ -70,9 +71,18 @@ fn zeros(count: u64) -> DiskParts {
 pub(super) fn download(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let (call, snapshot) = (incoming.call(&rest.node, TRANSFER_DEADLINE)?, incoming.name());
+        let format = match incoming.text(&OVA_FORMAT).to_ascii_lowercase().as_str() {
+            "" | "qcow2" => DiskFormat::Qcow2,
+            "vmdk" => DiskFormat::Vmdk,
+            other => {
+                return Err(
+                    Invalid::new("format", format!("{other:?} is not supported"), "qcow2 or vmdk").into()
+                );
+            }
+        };
         let place = rest.node.streams.enter(call.client)?;
         let vm = snapshot_disks::vm_to_export(&rest.node, &call, &snapshot).await?;
-        let members = members(&rest.node, &call, &snapshot, &vm).await?;
+        let members = members(&rest.node, &call, &snapshot, &vm, format).await?;
         let length = members.iter().map(Member::archived_bytes).sum::<u64>() + 2 * BLOCK_BYTES;
         let headers = [
             (header::CONTENT_TYPE, BYTES.to_owned()),
@@ -87,15 +97,25 @@ pub(super) fn download(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
 }
 
 /// The data of each disk wait on a connection of their own until their turn, so that the host keeps the copy.
-async fn members(node: &Arc<Node>, call: &Call, snapshot: &str, vm: &Vm) -> Result<Vec<Member>, Fault> {
+async fn members(
+    node: &Arc<Node>,
+    call: &Call,
+    snapshot: &str,
+    vm: &Vm,
+    format: DiskFormat,
+) -> Result<Vec<Member>, Fault> {
     let (mut members, mut disks) = (Vec::new(), Vec::new());
     for (disk, number) in vm.spec.disks.iter().zip(1..) {
-        let query =
-            DiskQuery { snapshot: snapshot.to_owned(), disk: disk.name.to_string(), ..DiskQuery::default() };
+        let query = DiskQuery {
+            snapshot: snapshot.to_owned(),
+            disk: disk.name.to_string(),
+            vmdk: format == DiskFormat::Vmdk,
+            ..DiskQuery::default()
+        };
         let mut data = snapshot_disks::read(node, call, &query).await?;
         let copy = whole(call, &mut data).await?;
-        let name = format!("{}-disk{number}.qcow2", vm.metadata.name);
-        let file = Some((name.clone(), DiskFormat::Qcow2, copy.size_bytes));
+        let name = format!("{}-disk{number}.{}", vm.metadata.name, format.as_str());
+        let file = Some((name.clone(), format, copy.size_bytes));
         disks.push(ExportedDisk { capacity_bytes: copy.disk_bytes, file });
         members.push(Member { name, size_bytes: copy.size_bytes, sha256: copy.sha256, data });
     }

@@ -168,5 +168,10 @@ pub(super) const UPLOAD: Param =
     query("upload", "string", "A caller-chosen name for the upload, used to resume it.");
 pub(super) const FORMAT: Param =
     query("format", "string", "Format of the file: `raw` (the default), `qcow2` or `vmdk`.");
+pub(super) const OVA_FORMAT: Param = query(
+    "format",
+    "string",
+    "Format of the disks: `qcow2` (the default), or `vmdk` for VMware and VirtualBox.",
+);
 pub(super) const OWNER: Param =
     query("project", "string", "The project that the image will belong to. The default is a public image.");

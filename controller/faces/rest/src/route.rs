@@ -46,6 +46,7 @@ pub(super) enum Answers {
     Events,
     Bytes,
     Picture,
+    Xml,
     /// No body.
     Nothing,
 }
@@ -122,6 +123,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(inspection::of_hosts());
     all.extend(vms::of_adoption());
     all.push(vms::plan_import());
+    all.push(vms::domain_xml());
     all.extend(vms::of_guests());
     all.extend(fleet::of_advice());
     all.extend(fleet::of_streams());

@@ -16,10 +16,17 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Has a host copy a disk of a snapshot, and returns the copy.
 pub(super) async fn read(agent: &AgentConnection, host: &str, order: DiskOrder) -> Result<DiskParts, Fault> {
-    let DiskOrder { vm, snapshot, disk, sha256, offset, pool, unhashed } = order;
+    let DiskOrder { vm, snapshot, disk, sha256, offset, pool, unhashed, vmdk } = order;
     let snapshot = Some(snapshot.into());
-    let snapshot_disk =
-        Some(v1::SnapshotDiskOrder { snapshot, disk: disk.to_string(), sha256, offset, pool, unhashed });
+    let snapshot_disk = Some(v1::SnapshotDiskOrder {
+        snapshot,
+        disk: disk.to_string(),
+        sha256,
+        offset,
+        pool,
+        unhashed,
+        vmdk,
+    });
     let order = v1::OpenTunnel { vm_uid: vm.to_string(), snapshot_disk, ..v1::OpenTunnel::default() };
     read_copy(agent, host, order).await
 }

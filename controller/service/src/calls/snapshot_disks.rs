@@ -47,10 +47,18 @@ pub struct DiskQuery {
     pub store: bool,
     /// The storage pool in which the host stores the copy, instead of the controllers; empty: none.
     pub pool: String,
+    /// The copy is a stream-optimized VMDK instead of a qcow2 file. Only for one that is sent.
+    pub vmdk: bool,
 }
 
 /// Copies a disk of a snapshot. Any controller can be called.
 pub async fn read(node: &Arc<Node>, call: &Call, asked: &DiskQuery) -> Result<DiskParts, Fault> {
+    if asked.vmdk {
+        if asked.store || !asked.pool.is_empty() {
+            return Err(Invalid::new("vmdk", "does not apply to a copy that is stored", "false").into());
+        }
+        dunlin_state::reaches(&node.replica.read(), Level::VMDK_COPIES).map_err(fault::rejected)?;
+    }
     node.wait_for_leader().await;
     let parts = if node.leading().is_some() {
         read_here(node, &call.caller, asked, false).await?
@@ -82,6 +90,7 @@ pub(super) async fn read_here(
         // Only the copy for a clone may stay on its host.
         pool: if unhashed && asked.pool == LOCAL_POOL { asked.pool.clone() } else { pool_of(&view, asked)? },
         unhashed,
+        vmdk: asked.vmdk,
     };
     // A copy that is stored begins at its first byte.
     let order = if asked.store && !unhashed {
@@ -115,7 +124,9 @@ pub async fn vm_to_export(node: &Node, call: &Call, snapshot: &str) -> Result<Vm
     if matches!(spec.driver, DriverName::Lxc | DriverName::Uml) {
         return Err(Fault::new(ErrorCode::Unsupported, unsupported(spec.driver, "export as an OVA")));
     }
-    Ok(Vm { spec, ..vm.clone() })
+    let mut then = Vm { spec, ..vm.clone() };
+    then.metadata.name = vm.short_name().clone();
+    Ok(then)
 }
 
 /// Returns the error that a copy would begin with.

@@ -9,7 +9,7 @@ use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::{ImageFormat, ImageSpec};
-use dunlin_model::inspection::{HostInspection, InspectHostRequest};
+use dunlin_model::inspection::{HostDetails, InspectHostRequest};
 use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
@@ -33,7 +33,7 @@ pub trait Agent: Debug + Send + Sync {
     async fn probe(&self, host: &str, request: ProbeRequest) -> Result<ProbeResponse, Fault>;
 
     /// Has the agent list the disks, network interfaces or logs of its host.
-    async fn inspect(&self, host: &str, request: InspectHostRequest) -> Result<HostInspection, Fault>;
+    async fn inspect(&self, host: &str, request: InspectHostRequest) -> Result<HostDetails, Fault>;
 
     /// The size of a regular file on the host, bytes. None if it has no such file.
     async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault>;
@@ -149,6 +149,8 @@ pub struct DiskOrder {
     pub pool: String,
     /// In a storage pool the copy gets a random name in place of its hash, which saves reading it again.
     pub unhashed: bool,
+    /// The copy is a stream-optimized VMDK instead of a qcow2 file. Only for one that is sent.
+    pub vmdk: bool,
 }
 
 /// Messages about the copy of a disk, in this order.

@@ -50,7 +50,7 @@ const UNREAD_MAX: Duration = Duration::from_secs(600);
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies a copy: the UID of the snapshot or volume, the name of the disk, and the version of a volume's file. Then the storage pool
-/// that is to keep the copy. None: the copy is removed once it was read. Then whether the copy is raw. Last, what tells
+/// that is to keep the copy. None: the copy is removed once it was read. Then whether the copy is not qcow2. Last, what tells
 /// apart the copies for clones that must not share one.
 pub type Key = (Uuid, Name, FileVersion, Option<Name>, bool, Option<String>);
 

@@ -13,7 +13,7 @@ use crate::batches::{CreatedVms, Documents, Outcomes};
 use crate::blobs::Stored;
 use crate::param::{
     CONSOLIDATE, CONTENT_RANGE, DRY_RUN, FIELD_MANAGER, FORCE, FORMAT, IDEMPOTENCY_KEY, IF_RANGE, LEVEL,
-    OFFSET, OWNER, RANGE, UPLOAD,
+    OFFSET, OVA_FORMAT, OWNER, RANGE, UPLOAD,
 };
 use crate::questions::{BalanceBody, Balanced, CapacityBody, DrainBody};
 use crate::volume_content::{Uploaded, UploadedImage};
@@ -264,8 +264,8 @@ pub(super) fn of_disks() -> Vec<Route> {
         act(
             (Method::GET, "/v1/snapshots/{name}/ova"),
             Some(Kind::Snapshot),
-            ("download_snapshot_ova", "Download a VM as it was in a snapshot, as an OVA with qcow2 disks"),
-            &[],
+            ("download_snapshot_ova", "Download a VM as it was in a snapshot, as an OVA"),
+            &[&OVA_FORMAT],
             (Takes::Nothing, Answers::Bytes),
             ova::download,
         ),

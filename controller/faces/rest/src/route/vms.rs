@@ -170,3 +170,14 @@ pub(super) fn of_consoles() -> Vec<Route> {
         ),
     ]
 }
+
+pub(super) fn domain_xml() -> Route {
+    act(
+        (Method::GET, "/v1/vms/{name}/xml"),
+        Some(Kind::Vm),
+        ("get_vm_xml", "Get a VM as libvirt domain XML"),
+        &[],
+        (Takes::Nothing, Answers::Xml),
+        crate::objects::domain_xml,
+    )
+}

@@ -222,6 +222,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         | "open_display"
         | "open_ssh"
         | "read_serial_log"
+        | "get_vm_xml"
         | "get_vm_load_history" => bare(vm),
         "list_vm_load"
         | "list_host_load"

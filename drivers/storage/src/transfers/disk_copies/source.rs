@@ -2,15 +2,17 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::hypervisor::{OnPercent, SnapshotDisk};
+use dunlin_drivers::import::to_streamed_vmdk;
 use dunlin_drivers::qemu::DiskFile;
-use dunlin_model::VmId;
 use dunlin_model::image::ImageFormat;
+use dunlin_model::{VmId, causes};
 
 use super::CopyError;
 use crate::durable;
@@ -24,6 +26,8 @@ pub enum Source {
         disk: SnapshotDisk,
         /// The copy gets a random name in place of its hash.
         unhashed: bool,
+        /// The copy is a stream-optimized VMDK, which is converted from a qcow2 one.
+        vmdk: bool,
     },
     /// The file of a volume, in this version. No lock keeps VMs on any host from starting with the volume: whether one has written to it is
     /// checked afterwards. The copy gets this format.
@@ -34,6 +38,7 @@ impl Source {
     /// The format of the copy.
     pub(super) const fn format(&self) -> ImageFormat {
         match self {
+            Self::Snapshot { vmdk: true, .. } => ImageFormat::Vmdk,
             Self::Snapshot { .. } => ImageFormat::Qcow2,
             Self::Volume(.., format) => *format,
         }
@@ -42,8 +47,8 @@ impl Source {
     /// Most bytes that a copy can take.
     pub(super) async fn measure(&self) -> Result<u64, CopyError> {
         Ok(match self {
-            Self::Snapshot { driver, vm, disk, .. } => {
-                driver.measure_snapshot_disk(*vm, disk.clone()).await?
+            Self::Snapshot { driver, vm, disk, vmdk, .. } => {
+                driver.measure_snapshot_disk(*vm, disk.clone()).await? * if *vmdk { 2 } else { 1 }
             }
             Self::Volume(file, ..) => file.measure().await?,
         })
@@ -52,6 +57,10 @@ impl Source {
     /// Copies it to a new file.
     pub(super) async fn copy(&self, to: PathBuf, packed: bool, tell: OnPercent) -> Result<(), CopyError> {
         match self {
+            Self::Snapshot { driver, vm, disk, vmdk: true, .. } => {
+                driver.copy_snapshot_disk(*vm, disk.clone(), to.clone(), false, tell).await?;
+                Ok(replace_by_vmdk(&to).await?)
+            }
             Self::Snapshot { driver, vm, disk, .. } => {
                 Ok(driver.copy_snapshot_disk(*vm, disk.clone(), to, packed, tell).await?)
             }
@@ -65,6 +74,16 @@ impl Source {
             }
         }
     }
+}
+
+/// The qcow2 file is unlinked first, so that nothing is left of it however this ends.
+async fn replace_by_vmdk(path: &Path) -> io::Result<()> {
+    let qcow2 = tokio::fs::File::open(path).await?;
+    tokio::fs::remove_file(path).await?;
+    let unlinked = format!("/proc/{}/fd/{}", std::process::id(), qcow2.as_raw_fd());
+    to_streamed_vmdk(Path::new(&unlinked), path)
+        .await
+        .map_err(|error| io::Error::other(causes::chain(&error)))
 }
 
 /// The version of a file, which changes when somebody writes to it. That of a disk in a snapshot is always the default.
