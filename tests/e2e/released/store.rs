@@ -63,7 +63,10 @@ fn what_release_0_4_stored_opens_whole() -> anyhow::Result<()> {
             let findings = site.run(&["doctor"])?.stdout;
             ensure!(findings.contains("run `dunlin cluster set --isolation on`"), "{findings}");
             site.ok(&["cluster", "set", "--isolation", "on"])?;
-            ensure!(isolation()? == json!({"host_grants": true, "token_limits": true, "closed_ports": true}));
+            ensure!(
+                isolation()?
+                    == json!({"host_grants": true, "token_limits": true, "closed_ports": true, "placement_limits": true, "full_quotas": true})
+            );
             Ok(())
         })
     })

@@ -17,10 +17,13 @@ fn names_are_served_beside_a_server_of_the_host() {
     let guest = on_blue(&mut lab, 2, 0, json!({"publish": ["53:53"]}));
     lab.port(3, json!({"network": "red", "ip": "10.91.0.3"}));
     lab.port(4, json!({"network": "blue", "ip": "10.90.0.4"}));
+    lab.port(5, json!({"network": "blue", "ip": "10.90.0.5"}));
     let second = serde_json::from_value(json!({"network": "red", "mac": "52:54:00:00:01:02"})).unwrap();
     lab.table.vms.get_mut(&vm(2)).unwrap().ports.push(second);
-    for (entry, project) in lab.table.vms.values_mut().zip(["shop", "shop", "lab"]) {
+    for (entry, project) in lab.table.vms.values_mut().zip(["shop", "shop", "lab", "lab"]) {
         entry.project = project.parse().ok();
+        // In `shop` it has the name that a VM of `lab` has in the cluster.
+        entry.name_in_project = "vm5".parse().ok().filter(|_| entry.name.as_str() == "vm2");
     }
     lab.send();
     for (query, answer) in [
@@ -30,6 +33,8 @@ fn names_are_served_beside_a_server_of_the_host() {
         ("vm4.blue.internal", "10.90.0.4"),
         ("10.90.0.4", "NXDOMAIN"),
         ("vm4.", "SERVFAIL"),
+        ("vm5.", "10.90.0.2"),
+        ("vm5.blue.internal", "10.90.0.2"),
     ] {
         let output = guest.sh(&format!("busybox nslookup {query} 10.90.0.1 || true"));
         assert!(output.contains(answer), "{query}: {output}");

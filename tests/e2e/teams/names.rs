@@ -1,0 +1,149 @@
+//! Tests names that several projects use.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use super::{User, cluster, users};
+
+const STACK: &str = "
+kind: SecurityGroup
+metadata: {name: ssh}
+spec: {rules: [{group: ssh}]}
+---
+kind: Volume
+metadata: {name: data}
+spec: {pool: share, size_mib: 8}
+---
+kind: Vm
+metadata: {name: web}
+spec:
+  driver: test
+  mem_mib: 64
+  nics: [{network: {network: blue}, groups: [ssh]}]
+  disks: [{name: vda, source: {volume: data}}]
+";
+
+#[test]
+fn two_members_apply_the_same_file() -> anyhow::Result<()> {
+    let fleet = cluster(3, "test")?;
+    let [admin, shop, bank] = users(&fleet)?;
+    admin.ok("network create blue --subnet 10.90.0.0/24")?;
+    std::fs::write(fleet.scratch().join("stack.yaml"), STACK)?;
+    assert_eq!(shop.ok("apply -f stack.yaml")?, bank.ok("apply -f stack.yaml")?);
+    for (member, project) in [(&shop, "shop"), (&bank, "bank")] {
+        for (noun, name) in [("vm", "web"), ("volume", "data"), ("security-group", "ssh")] {
+            assert_eq!(member.names(&format!("{noun} list"))?, [name]);
+            assert_eq!(member.project_of(noun, name)?, project);
+            assert_eq!(admin.project_of(noun, &format!("{project}/{name}"))?, project);
+            assert_eq!(admin.names(&format!("{noun} list --project {project}"))?, [name]);
+        }
+        assert_eq!(member.names("api-token list")?, ["ci"]);
+        assert_eq!(member.json("vm show web")?["spec"]["disks"][0]["source"]["volume"], "data");
+        member.ok("diff -f stack.yaml")?;
+        member.refused("vm create web --driver test", "already_exists")?;
+        member.refused("volume create data --pool share --size 1", "already_exists")?;
+        member.refused("security-group delete ssh", "in_use")?;
+    }
+    assert_eq!(admin.json("vm show bank/web")?["status"]["ports"][0]["groups"], json!(["bank.ssh"]));
+    bank.refused("vm show shop/web", "not_found")?;
+    bank.refused("vm list -n shop", "not_found")?;
+    virsh_has_short_names(&admin)?;
+    members_do_not_redirect_an_admin(&admin, &shop, &bank)?;
+    bank.ok("api-token delete ci")?;
+    bank.refused("whoami", "revoked")?;
+    shop.ok("whoami").map(drop)
+}
+
+fn virsh_has_short_names(admin: &User<'_>) -> anyhow::Result<()> {
+    let uri = admin.fleet.line("libvirt uri --project bank")?;
+    let virsh = Command::new("virsh")
+        .args(["-q", "-c", uri.trim(), "list --all --name; domuuid web; domblklist web"])
+        .output()?;
+    let stdout = String::from_utf8(virsh.stdout)?;
+    let cells: Vec<&str> = stdout.split_whitespace().collect();
+    assert_eq!(json!(cells[..2]), json!(["web", admin.json("vm show bank/web")?["metadata"]["uid"]]));
+    assert!(stdout.trim().ends_with("/share/data"), "{stdout}");
+    Ok(())
+}
+
+fn members_do_not_redirect_an_admin(
+    admin: &User<'_>,
+    shop: &User<'_>,
+    bank: &User<'_>,
+) -> anyhow::Result<()> {
+    assert_eq!(admin.names("vm list")?, ["bank.web", "web"]);
+    bank.ok("volume create data --pool local --size 1")?;
+    for (noun, name) in [("vm", "web"), ("volume", "data"), ("volume", "share/data")] {
+        assert_eq!(admin.project_of(noun, name)?, "shop");
+    }
+    admin.refused("vm create web --driver test", "already_exists")?;
+    admin.refused("vm set web --project bank", "already has a VM called web")?;
+
+    // A name that looks like one with a prefix.
+    shop.ok("vm create bank.db --driver test")?;
+    shop.ok("vm create db --driver test")?;
+    bank.ok("vm create db --driver test")?;
+    assert_eq!(admin.project_of("vm", "bank/db")?, "bank");
+    bank.ok("vm create app --driver test")?;
+    bank.ok("vm rename app cache")?;
+    assert_eq!(bank.names("vm list")?, ["cache", "db", "web"]);
+
+    shop.ok("delete -f stack.yaml")?;
+    admin.refused("vm show web", "bank.web")?;
+    admin.refused("volume show share/data", "not_found")?;
+    assert_eq!(bank.project_of("vm", "web")?, "bank");
+    Ok(())
+}
+
+#[test]
+fn an_admins_file_can_have_one_name_in_two_projects() -> anyhow::Result<()> {
+    let fleet = cluster(1, "test")?;
+    let [admin, ..] = users(&fleet)?;
+    let file = |name, projects: &[&str]| {
+        let vm = |project| json!({"kind": "Vm", "metadata": {"name": "web"}, "spec": {"project": project, "mem_mib": 64}});
+        std::fs::write(
+            fleet.scratch().join(name),
+            json!({"kind": "List", "items": projects.iter().map(vm).collect::<Vec<_>>()}).to_string(),
+        )
+    };
+    file("shop.json", &["shop"])?;
+    file("bank.json", &["bank"])?;
+    file("both.json", &["shop", "bank"])?;
+    admin.ok("apply -f bank.json")?;
+    // As in release 0.4.
+    assert!(admin.run("apply -f shop.json")?.stderr.contains("moves web"));
+    assert_eq!(admin.project_of("vm", "web")?, "shop");
+    admin.ok("apply -f both.json")?;
+    admin.ok("diff -f both.json")?;
+    assert_eq!(admin.names("vm list")?, ["bank.web", "web"]);
+    admin.ok("delete -f bank.json")?;
+    assert_eq!(admin.json("vm show web")?["status"]["phase"], "Stopped");
+    Ok(())
+}
+
+#[test]
+fn real_qemu_a_short_name_survives_migration_clone_and_restore() -> anyhow::Result<()> {
+    let fleet = cluster(1, "qemu")?;
+    let [admin, shop, bank] = users(&fleet)?;
+    for name in ["web", "copy", "other"] {
+        shop.ok(&format!("vm create {name}"))?;
+    }
+    bank.ok("vm create web --mem-mib 64 --disk empty=8,pool=share --start --wait")?;
+    bank.ok("vm migrate web --wait")?;
+    bank.ok("snapshot create web before --wait")?;
+    assert_eq!(bank.json("snapshot list web")?["items"][0]["spec"]["vm_name"], "web");
+    bank.ok("snapshot delete web/before --wait")?;
+    assert_eq!(admin.json("vm clone bank/web copy")?["metadata"]["name"], "bank.copy");
+    bank.ok("vm rename copy other")?;
+    bank.ok("vm backup web --to share --wait")?;
+    bank.ok("vm delete web --wait")?;
+    assert_eq!(bank.names("vm backups web")?.len(), 1);
+    bank.ok("vm restore web --backup latest --start --wait")?;
+
+    fleet.controller(1)?.kill()?;
+    fleet.up()?;
+    assert_eq!(bank.names("vm list")?, ["other", "web"]);
+    assert_eq!(admin.json("vm show web")?["status"]["phase"], "Stopped");
+    Ok(())
+}
