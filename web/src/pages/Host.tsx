@@ -17,6 +17,7 @@ import { useRoute } from "../url";
 import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
 import { cordonAction, drainAction, otherActions } from "./hosts/actions";
+import { Disks, Interfaces, Log } from "./hosts/Inspection";
 import { powerActions } from "./hosts/power";
 import { stateOfHost } from "./hosts/summaries";
 import { VmList } from "./vms/VmList";
@@ -74,6 +75,9 @@ export default function HostPage(): ReactNode {
               tabs={[
                 { id: "summary", label: "Summary", content: <Summary host={shown} /> },
                 { id: "vms", label: "VMs", content: <VmList host={name} /> },
+                { id: "disks", label: "Disks", content: <Disks host={name} /> },
+                { id: "interfaces", label: "Interfaces", content: <Interfaces host={name} /> },
+                can("operate", "Host") && { id: "log", label: "Log", content: <Log host={name} /> },
                 { id: "events", label: "Events", content: <Events about={shown.metadata.uid} /> },
                 yamlTab(shown, can("update", "Host")),
               ]}

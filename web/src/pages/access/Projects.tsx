@@ -11,6 +11,7 @@ import { EditDialog } from "../../ui/EditDialog";
 import { Checkbox, FormDialog, Input, Row } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
+import { labelsText } from "../../ui/quoting";
 import { SizeInput } from "../../ui/SizeInput";
 import { Empty } from "../../ui/states";
 import type { Column } from "../../ui/Table";
@@ -36,7 +37,12 @@ const specOf = (values: Values): Project["spec"] => ({
     networks: values.integer("networks"),
     floating_addresses: values.integer("floating_addresses"),
   },
-  grants: { drivers: values.flag("drivers"), displays: values.flag("displays") },
+  grants: {
+    drivers: values.flag("drivers"),
+    displays: values.flag("displays"),
+    ha_priority_max: values.integer("ha_priority_max"),
+    taints: values.labels("taints"),
+  },
 });
 
 function PoolQuotas({ limits = {} }: { limits?: Record<string, number | undefined> }): ReactNode {
@@ -101,6 +107,21 @@ function ProjectFields({ spec = {} }: { spec?: Project["spec"] }): ReactNode {
         label="Displays on a host's address or a chosen port"
         defaultChecked={spec.grants?.displays}
       />
+      <Row>
+        <Input
+          name="ha_priority_max"
+          label="Highest HA priority"
+          placeholder="50"
+          inputMode="numeric"
+          defaultValue={spec.grants?.ha_priority_max ?? ""}
+        />
+        <Input
+          name="taints"
+          label="Taints that VMs may tolerate"
+          placeholder="gpu=yes"
+          defaultValue={labelsText(spec.grants?.taints)}
+        />
+      </Row>
     </>
   );
 }

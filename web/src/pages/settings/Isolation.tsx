@@ -31,6 +31,16 @@ const RESTRICTIONS = [
     label: "Close storage ports and BMCs",
     hint: "Guests cannot reach the storage ports of the pools' servers, or BMCs.",
   },
+  {
+    name: "placement_limits",
+    label: "Limit members' placement",
+    hint: "Their placement rules match only their own project, and high HA priorities and tolerations need a grant.",
+  },
+  {
+    name: "full_quotas",
+    label: "Count everything in quotas",
+    hint: "Backups, snapshots, saved memory and changes for the next start count too.",
+  },
 ] as const;
 
 const isolationOf = (values: Values): Fields<Cluster> => ({
