@@ -65,8 +65,8 @@ Work = TypeVar("Work", Task, Migration, Snapshot, Backup)
 class Cluster:
     """A connection to the controllers of a cluster. Generated functions take its `client`."""
 
-    def __init__(self, context: Context | None = None) -> None:
-        """Uses that context, or else the current one of the command line."""
+    def __init__(self, context: Context | None = None, project: str | None = None) -> None:
+        """Uses that context, or else the current one of the command line. With a project, all calls are within it."""
         self.context = context or Context.load()
         self._http = httpx.Client(
             base_url="https://cluster.invalid",
@@ -74,6 +74,8 @@ class Cluster:
             headers={"Authorization": f"Bearer {self.context.token}"} if self.context.token else {},
             timeout=httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S),
         )
+        if project:
+            self._http.headers["Dunlin-Project"] = project
         self.client = AuthenticatedClient(base_url="", token="").set_httpx_client(self._http)
 
     @classmethod
