@@ -64,6 +64,9 @@ pub fn make_endorsed(now: Timestamp, before: &Authority) -> Result<Authority, Pk
     Ok(Authority { endorsement: Some(endorsed.pem()), ..authority })
 }
 
+/// A name in the certificate of every controller. nginx verifies one DNS name for all of its upstream servers, and no IP address.
+const ANY_CONTROLLER: &str = "controller.dunlin.internal";
+
 /// Signs a certificate, and returns it as PEM.
 pub fn sign(authority: &Authority, key: &PublicKey, grant: &Grant) -> Result<String, PkiError> {
     let mut params = CertificateParams::default();
@@ -82,6 +85,7 @@ pub fn sign(authority: &Authority, key: &PublicKey, grant: &Grant) -> Result<Str
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if grant.identity.role() == Role::Controller {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        params.subject_alt_names.push(SanType::DnsName(ANY_CONTROLLER.try_into()?));
     }
     params.use_authority_key_identifier_extension = true;
     Ok(params.signed_by(key, &issuer(authority)?)?.pem())
