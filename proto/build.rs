@@ -1,9 +1,16 @@
 //! Compiles the `.proto` files with a protobuf compiler written in Rust, so that building needs no `protoc`.
 
 /// Messages that contain a password or a token.
-const SECRET: [&str; 6] = [
+const SECRET: [&str; 13] = [
     "LoginRequest",
     "LoginByProviderRequest",
+    "LoginByCodeRequest",
+    "LoginLink",
+    "LinkRedemption",
+    "TwoFactorKey",
+    "TwoFactorEnrolment",
+    "Reauthentication",
+    "RecoveryCodes",
     "Session",
     "SetPasswordRequest",
     "CreateApiTokenResponse",

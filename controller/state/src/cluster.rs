@@ -37,6 +37,7 @@ pub(crate) fn found(
     if level >= Level::ISOLATION {
         spec.isolation = Isolation::all();
     }
+    spec.login.strict_passwords = level >= Level::LOGINS;
     if level >= Level::MEMORY_HEADROOM {
         spec.headroom = Headroom::RECOMMENDED;
     }

@@ -2,6 +2,7 @@
 
 mod claim;
 mod ha;
+mod login;
 mod maintenance;
 mod object;
 mod rights;
@@ -34,6 +35,7 @@ use serde::{Deserialize, Serialize};
 
 pub use claim::{Claim, Expected};
 pub use ha::HaChange;
+pub use login::{LoginWrite, OneTimeCode, PendingLink, SecondFactor};
 pub use maintenance::{MaintenanceStep, StandbyChange, WaveHost};
 pub use object::ObjectWrite;
 pub use rights::{RightsSpec, RightsWrite};
@@ -410,6 +412,7 @@ impl Write {
             Self::UpdateCluster { spec, .. } if !spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::UpdateCluster { spec, .. } if !spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::UpdateCluster { spec, .. } if !spec.headroom.is_default() => Level::MEMORY_HEADROOM,
+            Self::UpdateCluster { spec, .. } if !spec.login.is_default() => Level::LOGINS,
             Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,
             Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,
             Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,

@@ -157,6 +157,11 @@ fn check_rights(state: &State) -> Result<(), String> {
     }
     let tokens = state.api_tokens().count();
     ensure(state.bearers.len() == tokens, || "a token's hash is left behind".to_owned())?;
+    let enrolled =
+        state.users().filter(|user| user.status.two_factor.is_some()).map(|user| &user.metadata.uid);
+    ensure(enrolled.eq(state.second_factors.keys()), || "users and second factors do not match".to_owned())?;
+    let mut invited = state.login_links.values().filter_map(|link| link.user);
+    ensure(invited.all(|user| state.user(user).is_some()), || "a login link is left behind".to_owned())?;
     for user in state.passwords.keys() {
         let known = state.user(*user).is_some_and(|user| user.status.password_set.is_some());
         ensure(known, || format!("the password of {user} is left behind"))?;

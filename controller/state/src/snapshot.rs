@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::answers::Answer;
 use crate::changes::History;
+use crate::command::{PendingLink, SecondFactor};
 use crate::draft::is_active;
 use crate::owners::Owners;
 use crate::reserve::hosts_of;
@@ -68,6 +69,8 @@ enum Line {
     Authority(Box<Authority>),
     Holder(Identity, Holder),
     Password(UserId, Secret),
+    SecondFactor(UserId, SecondFactor),
+    LoginLink(Secret, PendingLink),
     Bearer(Secret, ApiTokenId),
     Answer(String, Answer),
     Owners(Kind, Uuid, Owners),
@@ -103,6 +106,11 @@ pub fn encode(state: &State, to: &mut impl Write) -> Result<(), SnapshotError> {
     let holders = state.trust.holders.iter();
     holders.clone().try_for_each(|(who, holder)| put(&Line::Holder(who.clone(), holder.clone())))?;
     state.passwords.iter().try_for_each(|(user, hash)| put(&Line::Password(*user, hash.clone())))?;
+    state
+        .second_factors
+        .iter()
+        .try_for_each(|(user, factor)| put(&Line::SecondFactor(*user, factor.clone())))?;
+    state.login_links.iter().try_for_each(|(hash, link)| put(&Line::LoginLink(hash.clone(), *link)))?;
     state.bearers.iter().try_for_each(|(hash, token)| put(&Line::Bearer(hash.clone(), *token)))?;
     let mut answers = state.answers.iter();
     answers.try_for_each(|(key, answer)| put(&Line::Answer(key.to_string(), answer.clone())))?;
@@ -163,6 +171,8 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
         Line::Authority(authority) => Arc::make_mut(&mut state.trust.authorities).push(*authority),
         Line::Holder(who, holder) => drop(state.trust.holders.insert(who, holder)),
         Line::Password(user, hash) => state.passwords.insert(user, hash),
+        Line::SecondFactor(user, factor) => state.second_factors.insert(user, factor),
+        Line::LoginLink(hash, link) => state.login_links.insert(hash, link),
         Line::Bearer(hash, token) => state.bearers.insert(hash, token),
         Line::Answer(key, answer) => state.answers.insert(&key, answer),
         Line::Owners(kind, uid, own) => crate::owners::store(state, (kind, uid), own),

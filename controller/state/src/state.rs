@@ -19,6 +19,7 @@ use crate::addresses::ByMac;
 use crate::answers::Answers;
 use crate::changes::History;
 use crate::claims::Claims;
+use crate::command::{PendingLink, SecondFactor};
 use crate::lookup::Lookups;
 pub use crate::orders::OrderFor;
 use crate::orders::Orders;
@@ -65,6 +66,9 @@ pub struct State {
     pub(crate) owners: Tracked<(Kind, Uuid), Arc<Owners>>,
     /// Hashes of users' passwords, in PHC form.
     pub(crate) passwords: Tracked<UserId, Secret>,
+    pub(crate) second_factors: Tracked<UserId, SecondFactor>,
+    /// Login links by the SHA-256 of their token, hex.
+    pub(crate) login_links: Tracked<Secret, PendingLink>,
     /// API tokens by the SHA-256 of their secret, hex.
     pub(crate) bearers: Tracked<Secret, ApiTokenId>,
     /// What the VMs and volumes of each project use together. Projects without any have no entry.
@@ -375,7 +379,9 @@ impl State {
             objects, names, by_host, moves, kept, own_names, active, carried, avoided, macs, fences, trust,
             tokens, owners, passwords, bearers, usage, promised, claims, last_vm_id,
         ];
+        let logins: [&mut dyn Undo; 2] = [&mut self.second_factors, &mut self.login_links];
         all.into_iter()
+            .chain(logins)
             .chain(orders.tracked())
             .chain(lookups.tracked())
             .chain(self.copies.tracked())

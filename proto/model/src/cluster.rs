@@ -9,6 +9,7 @@ use crate::ha::{HaSettings, LEASE_S};
 use crate::headroom::Headroom;
 use crate::hours::Hours;
 use crate::isolation::Isolation;
+use crate::login::LoginSettings;
 use crate::migration::MigrationSettings;
 use crate::network::Networking;
 use crate::power_saving::PowerSaving;
@@ -82,6 +83,9 @@ pub struct ClusterSpec {
     /// Memory that is not given to guests. An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "Headroom::is_default")]
     pub headroom: Headroom,
+    /// How users log in. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "LoginSettings::is_default")]
+    pub login: LoginSettings,
 }
 
 /// Whether memory and disks of a VM are encrypted when it migrates.
@@ -192,6 +196,7 @@ impl Default for ClusterSpec {
             ha: HaSettings::default(),
             power_saving: PowerSaving::default(),
             isolation: Isolation::default(),
+            login: LoginSettings::default(),
             networking: Networking::default(),
             headroom: Headroom::default(),
             migration: MigrationSettings::default(),
@@ -215,6 +220,7 @@ impl ClusterSpec {
         in_range("spec.ha.lease_s", self.ha.lease_s.into(), LEASE_S)?;
         self.power_saving.validate()?;
         self.isolation.validate()?;
+        self.login.validate()?;
         self.networking.validate()?;
         self.headroom.validate()?;
         self.migration.validate()?;

@@ -8,6 +8,9 @@ use crate::{ErrorCode, Invalid, Object};
 /// Longest message, bytes. Only one that repeats a long input has more.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
+/// How the message of [`Fault::code_required`] begins.
+const CODE_REQUIRED: &str = "a two-factor code is required";
+
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -24,6 +27,19 @@ impl Fault {
     /// An error with that code.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: shortened(&message.into(), MESSAGE_BYTES_MAX).into_owned(), current: None }
+    }
+
+    /// The password is right, but a code is missing. Older clients know no other error code, so newer ones find the field `code` in the details.
+    #[must_use]
+    pub fn code_required() -> Self {
+        let advice = "if your client cannot send one, as virsh and Dunlin 0.4 cannot, use an API token";
+        Self::new(ErrorCode::Unauthenticated, format!("{CODE_REQUIRED}; {advice}"))
+    }
+
+    /// Is the error about this field of the request?
+    #[must_use]
+    pub fn is_about(&self, field: &str) -> bool {
+        self.details().field.as_deref() == Some(field)
     }
 
     /// The same, with the current object. Its secrets are removed, because the error is sent to clients.
@@ -47,6 +63,9 @@ impl Fault {
                     details.field = Some(field.to_owned());
                     details.allowed = Some(allowed.to_owned());
                 }
+            }
+            ErrorCode::Unauthenticated if self.message.starts_with(CODE_REQUIRED) => {
+                details.field = Some("code".to_owned());
             }
             ErrorCode::NotFound => {
                 if let Some((_, names)) = self.message.split_once("; did you mean ") {

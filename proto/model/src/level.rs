@@ -197,6 +197,8 @@ impl Level {
 
     /// The cluster has settings for isolation, which new clusters begin with. Projects have grants, and API tokens a parent.
     pub const ISOLATION: Self = Self(5);
+    /// Two-factor login, login links, and the cluster's settings for logins.
+    pub const LOGINS: Self = Self(5);
     /// Hosts report why the guests of a driver are not fully confined.
     pub const CONFINEMENT: Self = Self(5);
     /// The certificate of an admin can belong to the machine of a controller, and is revoked when that controller is removed.

@@ -45,6 +45,7 @@ pub mod level;
 pub mod listing;
 pub mod load;
 pub mod local_pool;
+pub mod login;
 mod mac;
 pub mod maintenance;
 pub mod merge;

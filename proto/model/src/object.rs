@@ -166,6 +166,8 @@ impl Object {
             Self::Notifier(notifier) => notifier.spec.level(),
             Self::Network(network) => network.spec.level(),
             Self::SecurityGroup(group) => group.spec.level(),
+            Self::User(user) if user.spec.require_two_factor => Level::LOGINS,
+            Self::Cluster(cluster) if !cluster.spec.login.is_default() => Level::LOGINS,
             Self::Cluster(cluster) if !cluster.spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::Cluster(cluster) if !cluster.spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::Cluster(cluster) if !cluster.spec.headroom.is_default() => Level::MEMORY_HEADROOM,

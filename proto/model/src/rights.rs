@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
+use crate::login::TwoFactorStatus;
 use crate::{ApiTokenId, BindingId, Invalid, Kind, Level, Name, Resource, RoleId, Timestamp, UserId};
 
 /// Longest display name or name of a group, bytes.
@@ -137,6 +138,10 @@ pub struct UserSpec {
     /// password. A login through a provider never becomes a user of this cluster with the same name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub vouched_by: String,
+    /// The user needs a second factor, even if the cluster does not require one. An update that replaces the whole spec and lacks this
+    /// field keeps it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_two_factor: bool,
 }
 
 /// State of a user.
@@ -145,6 +150,9 @@ pub struct UserStatus {
     /// When the current password was set; none if the user has no password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_set: Option<Timestamp>,
+    /// None if the user has not set up two-factor login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub two_factor: Option<TwoFactorStatus>,
 }
 
 /// What a role allows.
@@ -249,6 +257,10 @@ impl UserSpec {
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("spec.display_name (bytes)", self.display_name.len() as u64, 0..=WORDS_MAX)?;
         in_range("spec.vouched_by (bytes)", self.vouched_by.len() as u64, 0..=2 * WORDS_MAX)?;
+        if self.require_two_factor && !self.vouched_by.is_empty() {
+            let problem = "this user logs in through an identity provider, so require it there";
+            return Err(Invalid::new("spec.require_two_factor", problem, "false"));
+        }
         validate_groups(&self.groups)
     }
 }
@@ -284,6 +296,19 @@ impl RoleSpec {
 }
 
 impl BindingSpec {
+    /// Gives a role to one user.
+    #[must_use]
+    pub fn of_user(user: Name, role: Name, project: Option<Name>) -> Self {
+        Self { role, users: [user].into(), groups: BTreeSet::new(), project }
+    }
+
+    /// Names for a binding that is created with its user, the best first. That one may be too long, or left over from a deleted user.
+    pub fn names(&self, user: UserId) -> impl Iterator<Item = Name> + use<> {
+        let parts: Vec<_> =
+            self.users.iter().chain([&self.role]).chain(&self.project).map(Name::as_str).collect();
+        [parts.join("-"), format!("user-{user}")].into_iter().filter_map(|name| name.parse().ok())
+    }
+
     /// Refuses too long or too many subjects. Whether role, users and project exist is checked when the binding is written.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("spec.users", self.users.len() as u64, 0..=SET_MAX)?;

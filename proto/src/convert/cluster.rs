@@ -30,6 +30,7 @@ records!([default] ClusterSpec {
     networking,
     migration,
     headroom,
+    login,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });

@@ -18,6 +18,7 @@ mod host;
 mod identity;
 mod inspection;
 mod load;
+mod login;
 mod maintenance;
 mod migration;
 mod network;

@@ -11,9 +11,9 @@ use crate::v1;
 choices!(Verb { Read, Create, Update, Delete, Operate, Console, Audit, Any, Exec, Fetch });
 
 records!(Right { project, kind, verbs });
-records!([default] UserSpec { display_name, groups, disabled, vouched_by });
+records!([default] UserSpec { display_name, groups, disabled, vouched_by, require_two_factor or false });
 
-records!([default] UserStatus { password_set as password_set_ms });
+records!([default] UserStatus { password_set as password_set_ms, two_factor });
 
 records!([default] RoleSpec { rules });
 
@@ -59,6 +59,13 @@ macro_rules! hidden {
 hidden! {
     LoginRequest { user }
     LoginByProviderRequest {}
+    LoginByCodeRequest {}
+    LoginLink {}
+    LinkRedemption {}
+    TwoFactorKey {}
+    TwoFactorEnrolment {}
+    Reauthentication {}
+    RecoveryCodes {}
     Session { user, expires_ms }
     SetPasswordRequest { user }
     CreateApiTokenResponse { object }

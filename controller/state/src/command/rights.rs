@@ -6,6 +6,8 @@ use dunlin_model::{Kind, Labels, Level, Name, Revision, Secret, UserId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::LoginWrite;
+
 /// A user's write of an object of `dunlin_model::rights` or `dunlin_model::project`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -20,12 +22,21 @@ pub enum RightsWrite {
     SetPassword { user: UserId, hash: Option<Secret> },
     /// An identity provider has authenticated this user, who is created or gets other groups.
     Vouch { uid: UserId, name: Name, spec: UserSpec },
+    /// Writes of second factors and login links.
+    Login(LoginWrite),
 }
 
 impl RightsWrite {
     /// The feature level that this write needs.
     pub(super) fn level(&self) -> Level {
         match self {
+            Self::Login(_) => Level::LOGINS,
+            Self::Create { spec: RightsSpec::User(user), .. }
+            | Self::Update { spec: RightsSpec::User(user), .. }
+                if user.require_two_factor =>
+            {
+                Level::LOGINS
+            }
             Self::Create { spec: RightsSpec::Role(role), .. }
             | Self::Update { spec: RightsSpec::Role(role), .. } => role.level(),
             Self::Create { spec: RightsSpec::Project(project), .. }

@@ -6,6 +6,7 @@
 
 mod allowed;
 mod host_grants;
+mod login_links;
 mod needs;
 mod nics;
 mod people;
@@ -16,14 +17,15 @@ mod sight;
 #[cfg(test)]
 mod tests;
 mod token_limits;
+mod two_factor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use dunlin_model::rights::{Right, RoleRule, User, Verb};
+use dunlin_model::rights::{ApiToken, Right, RoleRule, User, Verb};
 use dunlin_model::{ApiTokenId, ErrorCode, Kind, Name, Secret, TaskId, Timestamp, UserId};
 
-use crate::command::{RightsSpec, RightsWrite};
+use crate::command::{LoginWrite, RightsSpec, RightsWrite};
 use crate::draft::Draft;
 use crate::{Rejected, State};
 
@@ -186,9 +188,20 @@ impl State {
                 return Ok(Grants { fleet, ..Grants::nothing() });
             }
             Subject::Workflow(task) => return self.grants_of_workflow(task),
-            Subject::User { user, token } => (self.user(user), self.api_token(token)),
+            Subject::User { user, token } => self.authenticate(user, token, now)?,
         };
-        let (Some(user), Some(token)) = (user, token) else {
+        self.refuse_unenrolled(user, token)?;
+        Ok(self.narrowed(self.bound_to(user), &token.spec.roles, token.spec.project.as_ref()))
+    }
+
+    /// A user and a token of that user, unless one of them is gone, disabled or expired.
+    pub fn authenticate(
+        &self,
+        user: UserId,
+        token: ApiTokenId,
+        now: Timestamp,
+    ) -> Result<(&User, &ApiToken), Rejected> {
+        let (Some(user), Some(token)) = (self.user(user), self.api_token(token)) else {
             return Err(unauthenticated("the token was revoked"));
         };
         if token.spec.expires <= now {
@@ -197,7 +210,7 @@ impl State {
         if user.spec.disabled {
             return Err(unauthenticated(format!("the user {} is disabled", user.metadata.name)));
         }
-        Ok(self.narrowed(self.bound_to(user), &token.spec.roles, token.spec.project.as_ref()))
+        Ok((user, token))
     }
 
     fn grants_of_workflow(&self, task: TaskId) -> Result<Grants, Rejected> {
@@ -288,6 +301,24 @@ pub(crate) fn write(draft: &mut Draft, write: &RightsWrite) -> Result<(), Reject
         RightsWrite::Delete { kind, uid } => policy::delete(draft, *kind, *uid),
         RightsWrite::SetPassword { user, hash } => people::set_password(draft, *user, hash.as_ref()),
         RightsWrite::Vouch { uid, name, spec } => people::vouch(draft, *uid, name, spec),
+        RightsWrite::Login(write) => write_login(draft, write),
+    }
+}
+
+fn write_login(draft: &mut Draft, write: &LoginWrite) -> Result<(), Rejected> {
+    match write {
+        LoginWrite::EnableTwoFactor { user, factor, session } => {
+            two_factor::enable(draft, *user, factor, *session)
+        }
+        LoginWrite::SpendCode { user, code } => two_factor::spend(draft, *user, code),
+        LoginWrite::RenewRecoveryCodes { user, hashes } => {
+            two_factor::renew_recovery_codes(draft, *user, hashes)
+        }
+        LoginWrite::RemoveTwoFactor { user, session } => two_factor::remove(draft, *user, *session),
+        LoginWrite::CreateLink { sha256, link } => login_links::create(draft, sha256, *link),
+        LoginWrite::RedeemLink { sha256, uid, name, password } => {
+            login_links::redeem(draft, sha256, *uid, name, password)
+        }
     }
 }
 

@@ -528,6 +528,13 @@ impl State {
                 let gives = self.user(*user).map(|user| self.rules_of_user(user)).unwrap_or_default();
                 Asked { gives, own: Some(*user), ..asked }
             }
+            RightsWrite::Login(write) => match write.user().and_then(|user| self.user(user)) {
+                Some(user) => Asked {
+                    gives: self.rules_of_user(user),
+                    ..Asked::fleet(Verb::Update, self, Kind::User, user.metadata.uid.0)
+                },
+                None => Asked::new(Verb::Create, Kind::User, Scope::Fleet, &"first admin"),
+            },
             RightsWrite::Vouch { name, .. } => Asked::new(Verb::Create, Kind::User, Scope::Fleet, name),
         }
     }

@@ -4,7 +4,7 @@ use dunlin_model::rights::{ApiToken, ApiTokenSpec, ApiTokenStatus, Binding, User
 use dunlin_model::{ApiTokenId, ErrorCode, Invalid, Kind, Labels, Name, Revision, Secret, Timestamp, UserId};
 use uuid::Uuid;
 
-use crate::command::RightsSpec;
+use crate::command::{PendingLink, RightsSpec};
 use crate::draft::{Draft, refuse_more, refuse_stale};
 use crate::namespace::Names;
 use crate::{Rejected, State};
@@ -36,7 +36,7 @@ pub(super) fn create(
     }
 }
 
-fn create_user(
+pub(super) fn create_user(
     draft: &mut Draft,
     uid: UserId,
     name: &Name,
@@ -54,7 +54,7 @@ fn create_user(
     draft.put(User {
         metadata,
         spec: spec.clone(),
-        status: UserStatus { password_set: password.map(|_| now) },
+        status: UserStatus { password_set: password.map(|_| now), two_factor: None },
     });
     Ok(())
 }
@@ -104,6 +104,21 @@ pub(super) fn vouch(draft: &mut Draft, uid: UserId, name: &Name, spec: &UserSpec
 
 pub(super) fn set_password(draft: &mut Draft, uid: UserId, hash: Option<&Secret>) -> Result<(), Rejected> {
     let mut user = draft.take::<User>(uid)?;
+    refuse_vouched(&user)?;
+    match hash {
+        Some(hash) => draft.state.passwords.insert(uid, hash.clone()),
+        None => drop(draft.state.passwords.remove(&uid)),
+    }
+    // Sessions of somebody who knew the old password must end.
+    end_sessions(draft, &user, None);
+    drop_links(draft, |link| link.user == Some(uid));
+    user.status.password_set = hash.map(|_| draft.now());
+    draft.put(user);
+    Ok(())
+}
+
+/// Refuses a user of an identity provider.
+pub(super) fn refuse_vouched(user: &User) -> Result<(), Rejected> {
     if !user.spec.vouched_by.is_empty() {
         let message = format!(
             "user {} logs in through an identity provider and has no password here",
@@ -111,17 +126,22 @@ pub(super) fn set_password(draft: &mut Draft, uid: UserId, hash: Option<&Secret>
         );
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
-    match hash {
-        Some(hash) => draft.state.passwords.insert(uid, hash.clone()),
-        None => drop(draft.state.passwords.remove(&uid)),
-    }
-    // Sessions of somebody who knew the old password must end.
-    for session in tokens_of(draft.state, &user.metadata.name, true) {
-        remove_token(draft, session);
-    }
-    user.status.password_set = hash.map(|_| draft.now());
-    draft.put(user);
     Ok(())
+}
+
+pub(super) fn end_sessions(draft: &mut Draft, user: &User, except: Option<ApiTokenId>) {
+    for session in tokens_of(draft.state, &user.metadata.name, true) {
+        if Some(session) != except {
+            remove_token(draft, session);
+        }
+    }
+}
+
+pub(super) fn drop_links(draft: &mut Draft, is_void: impl Fn(&PendingLink) -> bool) {
+    let void = draft.state.login_links.iter().filter(|(_, link)| is_void(link));
+    for sha256 in void.map(|(sha256, _)| sha256.clone()).collect::<Vec<_>>() {
+        draft.state.login_links.remove(&sha256);
+    }
 }
 
 pub(super) fn delete_user(draft: &mut Draft, uid: UserId) -> Result<(), Rejected> {
@@ -139,6 +159,8 @@ pub(super) fn delete_user(draft: &mut Draft, uid: UserId) -> Result<(), Rejected
         draft.put(binding);
     }
     draft.state.passwords.remove(&uid);
+    draft.state.second_factors.remove(&uid);
+    drop_links(draft, |link| link.user == Some(uid));
     draft.remove(Kind::User, uid.0);
     draft.answer(Kind::User, uid.0);
     Ok(())

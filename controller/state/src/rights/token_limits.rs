@@ -16,8 +16,9 @@ impl State {
         self.api_token(token).filter(|token| has_limits && !token.spec.session)
     }
 
-    /// Refuses a write by which the API token of this subject would outlive itself.
+    /// Refuses a write by which the API token of this subject would outlive itself, or weaken two-factor login.
     pub fn refuse_lasting_access(&self, subject: Subject, write: &Write) -> Result<(), Rejected> {
+        self.refuse_weaker_login(subject, write)?;
         let Some(token) = self.limited_token(subject) else { return Ok(()) };
         let Some(what) = self.lasting_access(token, write) else { return Ok(()) };
         let message = format!(
