@@ -9,6 +9,7 @@ mod ha;
 mod headroom;
 mod hosts;
 mod isolation;
+mod logins;
 mod networks;
 mod notifiers;
 mod pools;
@@ -24,7 +25,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 17] = [
+const CHECKS: [(&str, &str); 18] = [
     ("quorum", "every controller responds, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the log disks are fast enough"),
@@ -40,6 +41,7 @@ const CHECKS: [(&str, &str); 17] = [
     ("network", "all hosts have the managed networks, and no NIC names a missing one"),
     ("pool", "storage pools are available where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
+    ("login", "trivial passwords are refused, and two-factor login is set up where it is required"),
     ("notifier", "all notifiers are delivering their events"),
     ("isolation", "members need grants, API tokens are limited, and storage and BMCs are closed to guests"),
 ];
@@ -140,6 +142,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
     sizing::backups(state, &mut found);
+    logins::logins(state, &mut found);
     notifiers::notifiers(state, &mut found);
     isolation::isolation(state, &mut found);
     for (check, fine) in CHECKS {

@@ -11,6 +11,7 @@ mod failover;
 mod isolation;
 mod libvirt;
 mod lists;
+mod logins;
 mod notifiers;
 mod objects;
 mod observing;

@@ -90,7 +90,7 @@ impl Site {
     }
 
     async fn login(&self, user: &str, password: &str) -> Result<String, Fault> {
-        let request = v1::LoginRequest { user: user.into(), password: password.into() };
+        let request = v1::LoginRequest { user: user.into(), password: password.into(), ..Default::default() };
         Ok(self.access(1, "").login(request).await.or_fault()?.into_inner().token)
     }
 
@@ -228,7 +228,8 @@ impl Site {
             assert!(!seen.contains(secret), "{secret} is seen");
             assert!(!seen.contains(&mint::sha256_hex(secret)), "the hash of {secret} is seen");
         }
-        let request = v1::LoginRequest { user: "viv".into(), password: PASSWORD.into() };
+        let request =
+            v1::LoginRequest { user: "viv".into(), password: PASSWORD.into(), ..Default::default() };
         assert!(!format!("{request:?}").contains(PASSWORD));
     }
 }
@@ -319,7 +320,11 @@ async fn tokens_end() {
         v1::DeleteRequest { kind: v1::Kind::ApiToken.into(), name: "long".into(), ..Default::default() };
     site.fleet(1, &root).delete(revoke).await.unwrap();
     assert_eq!(code(site.fleet(1, &long).list(all(v1::Kind::Vm)).await).0, ErrorCode::Unauthenticated);
-    let new = v1::SetPasswordRequest { user: "root".into(), password: "another-password".into() };
+    let new = v1::SetPasswordRequest {
+        user: "root".into(),
+        password: "another-password".into(),
+        old_password: PASSWORD.into(),
+    };
     site.access(1, &root).set_password(new).await.unwrap();
     assert_eq!(code(site.fleet(1, &root).list(all(v1::Kind::Vm)).await).0, ErrorCode::Unauthenticated);
     let root = site.login("root", "another-password").await.unwrap();

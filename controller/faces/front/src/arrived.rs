@@ -4,16 +4,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::Request;
 use axum::http::{Extensions, HeaderMap};
 use tonic::transport::server::TcpConnectInfo;
 
 use dunlin_service::caller::{Caller, FORWARDED};
-use dunlin_service::calls::Arrived;
+use dunlin_service::calls::{Arrived, Node, callers};
 
 /// Header of a client's trace (W3C Trace Context).
 pub const TRACEPARENT: &str = "traceparent";
 /// Header of the time that a client waits (gRPC over HTTP/2, "Requests").
 const TIMEOUT: &str = "grpc-timeout";
+/// Header in which reverse proxies list the addresses that a request came from.
+const FORWARDED_FOR: &str = "x-forwarded-for";
+
+/// The client of a request that has that header.
+#[derive(Clone, Copy)]
+struct ForwardedClient(IpAddr);
 
 /// The caller of a request, as `authenticate` has found out; an unknown one if it was not asked.
 pub fn caller(extensions: &Extensions) -> Arc<Caller> {
@@ -35,7 +42,17 @@ pub fn arrived(headers: &HeaderMap, extensions: &Extensions) -> Arrived {
 
 /// The address that a request comes from; none on the local socket.
 pub(super) fn client(extensions: &Extensions) -> Option<IpAddr> {
-    Some(extensions.get::<TcpConnectInfo>()?.remote_addr?.ip())
+    let forwarded = extensions.get::<ForwardedClient>().map(|client| client.0);
+    forwarded.or_else(|| Some(extensions.get::<TcpConnectInfo>()?.remote_addr?.ip()))
+}
+
+/// Makes [`client`] return the address that a trusted proxy has passed on.
+pub(super) fn resolve_proxy(node: &Node, request: &mut Request) {
+    let lines = request.headers().get_all(FORWARDED_FOR).iter();
+    let list = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
+    if let Some(peer) = client(request.extensions()).filter(|_| !list.is_empty()) {
+        request.extensions_mut().insert(ForwardedClient(callers::forwarded_client(node, peer, &list)));
+    }
 }
 
 /// Reads a timeout: up to eight digits and a unit.

@@ -12,7 +12,7 @@ use dunlin_proto::{CODE_KEY, WARNING_KEY};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::arrived::client;
+use super::arrived::{client, resolve_proxy};
 use super::{browser, gate};
 use dunlin_service::caller::{AUTHORIZATION, CORRELATION, Caller, FORWARDED, FROM, PROJECT, Peer};
 use dunlin_service::calls::Node;
@@ -70,6 +70,7 @@ fn code(answer: &Response) -> String {
 }
 
 async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
+    resolve_proxy(node, &mut request);
     browser::use_cookie(&mut request);
     let gate = gate::gate(&node.keys, &mut request).and_then(|()| browser::refuse_foreign(&request));
     let shown = shown(request.headers(), request.extensions());

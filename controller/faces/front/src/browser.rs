@@ -44,7 +44,9 @@ pub(super) fn refuse_foreign(request: &Request) -> Result<(), Fault> {
     if only_reads || browser_agrees || is_ours {
         return Ok(());
     }
-    Err(Fault::new(ErrorCode::Forbidden, "the request comes from a different origin; nothing was done"))
+    let message =
+        "the request comes from a different origin, or a proxy has changed its Host header; nothing was done";
+    Err(Fault::new(ErrorCode::Forbidden, message))
 }
 
 #[cfg(test)]

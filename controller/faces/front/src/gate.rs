@@ -30,11 +30,14 @@ const LOG_IN: &str = ", and no token: log in first (`dunlin login USER`)";
 const OPEN: &[&str] = &[
     "/dunlin.v1.Identities/Join",
     "/dunlin.v1.Access/Login",
+    "/dunlin.v1.Access/LoginByCode",
     "/dunlin.v1.Access/LoginByProvider",
+    "/dunlin.v1.Access/RedeemLoginLink",
     "/dunlin.v1.Access/ShowProvider",
     "/v1/certificates/join",
     "/v1/login",
     "/v1/login/id-token",
+    "/v1/login/link",
     "/v1/login/oidc",
     "/v1/login/oidc/callback",
 ];

@@ -61,12 +61,18 @@ impl Writes for v1::UpdateRequest {
                     (Kept::Isolation, spec.isolation.is_none()),
                     (Kept::Headroom, spec.headroom.is_none()),
                     (Kept::Networking, spec.networking.is_none()),
+                    (Kept::Login, spec.login.is_none()),
                     (Kept::Migration, spec.migration.is_none()),
                 ];
                 return settings.into_iter().filter_map(|(kept, lacks)| lacks.then_some(kept)).collect();
             }
             Some(Choice::Project(new)) if new.spec.as_ref().is_none_or(|spec| spec.grants.is_none()) => {
                 &[Kept::Grants, Kept::NetworkQuota]
+            }
+            Some(Choice::User(new))
+                if new.spec.as_ref().is_none_or(|spec| spec.require_two_factor.is_none()) =>
+            {
+                &[Kept::RequireTwoFactor]
             }
             Some(Choice::Host(new)) => match new.spec.as_ref().and_then(|spec| spec.bmc.as_ref()) {
                 Some(bmc) if bmc.privilege == 0 => &[Kept::BmcPrivilege],

@@ -9,6 +9,7 @@ use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::inspection::HostDetails;
 use dunlin_model::load::{FrameId, Loads};
+use dunlin_model::login::{LoginLink, RecoveryCodes};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
@@ -37,7 +38,9 @@ use dunlin_service::calls::members::Controllers;
 use dunlin_service::calls::operations::{Operation, Steps};
 use dunlin_service::calls::snapshot_disks::DiskQuery;
 use dunlin_service::calls::volume_content::{UploadQuery, VolumeQuery};
-use dunlin_service::calls::{Answer, Call, Others, PeerCluster, Question, TRANSFER_DEADLINE, blobs};
+use dunlin_service::calls::{
+    Answer, Call, LoginChange, Others, PeerCluster, Question, TRANSFER_DEADLINE, blobs,
+};
 use dunlin_service::fault;
 use dunlin_service::hosts::{ConsoleParts, DiskPart, DiskParts, Typed, UploadData, UploadParts};
 
@@ -57,6 +60,33 @@ async fn find_host_file(
 ) -> Result<Answer, Fault> {
     let found = libvirt(channel).find_host_file(pass_on(call, v1::FindHostFileRequest { path, host })).await;
     Ok(FileSize(found.or_fault()?.into_inner().size_bytes).into())
+}
+
+async fn change_login(channel: Channel, call: &Call, change: LoginChange) -> Result<Answer, Fault> {
+    macro_rules! answer {
+        ($method:ident($request:expr), $read:expr) => {{
+            let response = access(channel).$method(pass_on(call, $request)).await;
+            let response = response.map_err(|status| unless_older(&status, "change how users log in"))?;
+            Ok($read(response.into_inner()).map_err(unreadable)?.into())
+        }};
+    }
+    match change {
+        LoginChange::CreateLink(new) => answer!(create_login_link(new.into()), LoginLink::try_from),
+        LoginChange::RedeemLink(link) => answer!(redeem_login_link(link.into()), done),
+        LoginChange::EnableTwoFactor(new) => answer!(enable_two_factor(new.into()), RecoveryCodes::try_from),
+        LoginChange::RenewRecoveryCodes(proof) => {
+            answer!(renew_recovery_codes(proof.into()), RecoveryCodes::try_from)
+        }
+        LoginChange::DisableTwoFactor(proof) => answer!(disable_two_factor(proof.into()), done),
+        LoginChange::ResetTwoFactor(user) => {
+            answer!(reset_two_factor(v1::ResetTwoFactorRequest { user }), done)
+        }
+    }
+}
+
+/// Reads an empty response.
+fn done<T>(_: T) -> Result<(), dunlin_model::Invalid> {
+    Ok(())
 }
 
 #[async_trait]
@@ -113,14 +143,9 @@ impl Others for Peers {
             Question::LogInByProvider(who) => {
                 answer!(access.login_by_provider(v1::LoginByProviderRequest::of(who)) => Session)
             }
-            Question::LogOut => {
-                answer!(access.logout(v1::LogoutRequest {}));
-                Ok(().into())
-            }
-            Question::SetPassword(new) => {
-                answer!(access.set_password(v1::SetPasswordRequest::of(new)));
-                Ok(().into())
-            }
+            Question::LogOut => answer!(access.logout(v1::LogoutRequest {}), done),
+            Question::SetPassword(new) => answer!(access.set_password(v1::SetPasswordRequest::of(new)), done),
+            Question::ChangeLogin(change) => Box::pin(change_login(channel, call, change)).await,
             Question::CreateApiToken(new) => {
                 answer!(access.create_api_token(v1::CreateApiTokenRequest::of(new)), api_token_made)
             }

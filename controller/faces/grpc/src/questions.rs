@@ -46,8 +46,8 @@ impl Of<Wish> for v1::PlanBalanceRequest {
 }
 
 impl Of<LogIn> for v1::LoginRequest {
-    fn of(LogIn { user, password }: LogIn) -> Self {
-        Self { user, password: password.expose().to_owned() }
+    fn of(LogIn { user, password, code }: LogIn) -> Self {
+        Self { user, password: password.to_wire(), code: code.to_wire() }
     }
 }
 
@@ -58,8 +58,8 @@ impl Of<LogInByProvider> for v1::LoginByProviderRequest {
 }
 
 impl Of<SetPassword> for v1::SetPasswordRequest {
-    fn of(SetPassword { user, password }: SetPassword) -> Self {
-        Self { user, password: password.expose().to_owned() }
+    fn of(SetPassword { user, password, old_password }: SetPassword) -> Self {
+        Self { user, password: password.to_wire(), old_password: old_password.to_wire() }
     }
 }
 

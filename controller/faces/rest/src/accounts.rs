@@ -27,12 +27,20 @@ pub(super) struct PasswordBody {
     /// Empty: the user cannot log in by password.
     #[schemars(with = "String")]
     password: Secret,
+    /// The current password, if callers change their own.
+    #[serde(default)]
+    #[schemars(with = "Option<String>")]
+    old_password: Option<Secret>,
 }
 
 pub(super) fn set_password(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
-        let PasswordBody { password } = incoming.body().await?;
-        let question = Question::SetPassword(SetPassword { user: incoming.name(), password });
+        let PasswordBody { password, old_password } = incoming.body().await?;
+        let question = Question::SetPassword(SetPassword {
+            user: incoming.name(),
+            password,
+            old_password: old_password.unwrap_or_default(),
+        });
         ask::<()>(&rest.node, &incoming.call(&rest.node, CALL_DEADLINE)?, &question).await?;
         Ok(StatusCode::NO_CONTENT.into_response())
     })

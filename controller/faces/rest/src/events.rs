@@ -64,7 +64,8 @@ pub(super) fn watch(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
             true => summarize(changes).boxed(),
             false => changes.map(|change| change.map_or_else(failure, event)).boxed(),
         };
-        Ok(Sse::new(events.map(Ok::<_, Infallible>)).into_response())
+        // Without this header, nginx holds events back until its buffer is full.
+        Ok(([("x-accel-buffering", "no")], Sse::new(events.map(Ok::<_, Infallible>))).into_response())
     })
 }
 

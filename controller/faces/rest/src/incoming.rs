@@ -124,6 +124,11 @@ impl Incoming {
         self.head.headers.get(param.name)?.to_str().ok()
     }
 
+    /// Would a browser show the response as a page?
+    pub(super) fn is_navigation(&self) -> bool {
+        self.head.headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate")
+    }
+
     pub(super) fn cookie(&self, name: &str) -> Option<&str> {
         browser::cookie(&self.head.headers, name)
     }

@@ -27,6 +27,7 @@ mod imports;
 mod incoming;
 mod load;
 mod login;
+mod login_changes;
 mod objects;
 mod openapi;
 mod operations;

@@ -3,6 +3,8 @@
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use dunlin_front::browser::SESSION_COOKIE;
+use dunlin_model::invalid::shortened;
+use dunlin_model::login::ProviderRefusal;
 use dunlin_model::{ErrorCode, Fault, Invalid, Secret, Timestamp, hex};
 use dunlin_service::calls::accounts::{self, LogIn, LogInByProvider, SESSION_TTL_S, Session};
 use dunlin_service::calls::{CALL_DEADLINE, Question, ask};
@@ -12,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::incoming::Incoming;
-use super::param::{CODE, ERROR, RETURN_TO, STATE};
+use super::param::{CODE, ERROR, ERROR_DESCRIPTION, RETURN_TO, STATE};
 use super::problem::Refused;
 use super::{Rest, Served, json};
 
@@ -24,6 +26,10 @@ const FLOW_COOKIE: &str = "__Host-dunlin-login";
 const FLOW_TTL_S: u64 = 600;
 /// Longest path to return to, bytes: as hex it has to fit into a cookie of 4 KiB.
 const RETURN_TO_BYTES_MAX: usize = 1_500;
+/// The cookie from which the portal reads why a login at the provider has failed, as hex. Unlike a query, no link can set it.
+const ERROR_COOKIE: &str = "__Host-dunlin-login-error";
+/// Longest message in it, bytes: nginx takes 4 KiB for all headers of a response.
+const ERROR_BYTES_MAX: usize = 1_000;
 
 /// How one can log in, besides by password.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -31,6 +37,9 @@ pub(super) struct LoginMethods {
     /// The OpenID Connect provider, if the cluster has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     provider: Option<Provider>,
+    /// The `Host` of this request as it arrived. If a proxy has changed it, browsers cannot open websockets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
 }
 
 /// An OpenID Connect provider.
@@ -43,14 +52,15 @@ struct Provider {
     scope: String,
 }
 
-pub(super) fn methods(rest: &Rest, _: Incoming) -> Served<'_> {
+pub(super) fn methods(rest: &Rest, incoming: Incoming) -> Served<'_> {
+    let host = incoming.authority().ok().map(str::to_owned);
     let provider = rest.node.config.provider.clone();
     let provider = provider.map(|known| Provider {
         issuer: known.issuer,
         client_id: known.client_id,
         scope: known.scope,
     });
-    Box::pin(async move { Ok(json(StatusCode::OK, &LoginMethods { provider })) })
+    Box::pin(async move { Ok(json(StatusCode::OK, &LoginMethods { provider, host })) })
 }
 
 /// A login by password.
@@ -60,6 +70,10 @@ pub(super) struct LoginBody {
     user: String,
     #[schemars(with = "String")]
     password: Secret,
+    /// With two-factor login: a code of the authenticator app, or a recovery code. If it is needed and missing, the problem has the `field` `code`.
+    #[serde(default)]
+    #[schemars(with = "Option<String>")]
+    code: Option<Secret>,
     /// Put the token into a cookie instead of the response.
     #[serde(default)]
     cookie: bool,
@@ -89,9 +103,10 @@ pub(super) struct SessionShown {
 
 pub(super) fn by_password(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
-        let LoginBody { user, password, cookie } = incoming.body().await?;
+        let LoginBody { user, password, code, cookie } = incoming.body().await?;
+        let login = LogIn { user, password, code: code.unwrap_or_default() };
         let call = incoming.call(&rest.node, CALL_DEADLINE)?;
-        Ok(begun(ask(&rest.node, &call, &Question::LogIn(LogIn { user, password })).await?, cookie))
+        Ok(begun(ask(&rest.node, &call, &Question::LogIn(login)).await?, cookie))
     })
 }
 
@@ -124,7 +139,7 @@ pub(super) fn logout(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
 
 /// Sends a browser to the provider.
 pub(super) fn begin_at_provider(rest: &Rest, incoming: Incoming) -> Served<'_> {
-    Box::pin(async move {
+    or_login_page(incoming.is_navigation(), async move {
         let return_to = own_path(incoming.text(&RETURN_TO))?;
         let flow = flow(&incoming, mint::secret())?;
         let url = accounts::provider(&rest.node)?.authorization_url(&flow).await?;
@@ -136,27 +151,47 @@ pub(super) fn begin_at_provider(rest: &Rest, incoming: Incoming) -> Served<'_> {
 
 /// Begins the session of a browser that the provider has sent back.
 pub(super) fn callback(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
-    Box::pin(async move {
+    or_login_page(incoming.is_navigation(), async move {
         let refuse = |message: String| Refused::from(Fault::new(ErrorCode::Unauthenticated, message));
         let (secret, return_to) =
             incoming.cookie(FLOW_COOKIE).and_then(read_flow_cookie).ok_or_else(|| {
                 refuse("no login was started in this browser, or it timed out; log in again".to_owned())
             })?;
         let (state, code) = (incoming.text(&STATE), incoming.text(&CODE));
-        if code.is_empty() {
-            return Err(refuse(format!(
-                "the identity provider refused the login: {:?}",
-                incoming.text(&ERROR)
-            )));
-        }
+        let refusal = ProviderRefusal {
+            error: incoming.text(&ERROR),
+            error_description: incoming.text(&ERROR_DESCRIPTION),
+        };
+        let code = if code.is_empty() { Err(refusal) } else { Ok(code) };
         let (flow, call) = (flow(&incoming, secret)?, incoming.call(&rest.node, CALL_DEADLINE)?);
-        let session = accounts::log_in_by_code(&rest.node, &call, &flow, (&state, &code)).await?;
+        let session = accounts::finish_code_flow(&rest.node, &call, &flow, &state, code).await?;
         let headers = [
             (header::LOCATION, return_to),
             session_cookie(&session.token, SESSION_TTL_S),
             flow_cookie("", 0),
         ];
         Ok((StatusCode::SEE_OTHER, AppendHeaders(headers)).into_response())
+    })
+}
+
+/// Sends a browser whose login has failed back to the portal, which shows the reason.
+fn or_login_page<'a>(
+    is_browser: bool,
+    step: impl Future<Output = Result<Response, Refused>> + Send + 'a,
+) -> Served<'a> {
+    Box::pin(async move {
+        match step.await {
+            Err(refused) if is_browser => {
+                let reason = hex::encode(shortened(refused.message(), ERROR_BYTES_MAX).as_bytes());
+                let cookie = format!("{ERROR_COOKIE}={reason}; Max-Age=60; Path=/; Secure; SameSite=Lax");
+                Ok((
+                    StatusCode::SEE_OTHER,
+                    [(header::LOCATION, "/".to_owned()), (header::SET_COOKIE, cookie)],
+                )
+                    .into_response())
+            }
+            result => result,
+        }
     })
 }
 

@@ -134,6 +134,8 @@ pub(super) const CODE: Param = query("code", "string", "The authorization code."
 pub(super) const STATE: Param = query("state", "string", "The state that was sent to the provider.");
 pub(super) const ERROR: Param =
     query("error", "string", "The error that the provider returned instead of a code.");
+pub(super) const ERROR_DESCRIPTION: Param =
+    query("error_description", "string", "A description of that error.");
 pub(super) const USER: Param = query("user", "string", "Only lines for this user.");
 pub(super) const VERB: Param = query("verb", "string", "Only lines with this verb.");
 pub(super) const OUTCOME: Param =

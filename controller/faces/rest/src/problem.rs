@@ -62,6 +62,10 @@ impl Refused {
         Self { status, ..self }
     }
 
+    pub(super) fn message(&self) -> &str {
+        &self.fault.message
+    }
+
     /// The error as it is sent.
     pub(super) fn problem(&self) -> Problem {
         let Fault { code, message, current } = &*self.fault;

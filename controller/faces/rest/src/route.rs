@@ -133,6 +133,8 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend([Kind::Vm, Kind::Host, Kind::Pool].into_iter().flat_map(load::of_kind));
     all.extend(access::of_logins());
     all.extend(access::of_accounts());
+    all.extend(access::of_login_links());
+    all.extend(access::of_two_factor());
     all.extend(cluster::of_controllers());
     all.extend(cluster::of_certificates());
     all

@@ -3,7 +3,7 @@
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, Power, VmPhase, VmSpec};
 use dunlin_model::{BackupId, Kind, Name, Object, VmId};
-use dunlin_state::command::{ObjectWrite, RightsWrite};
+use dunlin_state::command::{LoginWrite, ObjectWrite, OneTimeCode, RightsWrite};
 use dunlin_state::{State, Write};
 
 /// The act of a write, and what it was done with. Contains names of objects, and no other values.
@@ -19,6 +19,19 @@ fn act(act: &'static str) -> Description {
 
 fn with(act: &'static str, detail: impl Into<String>) -> Description {
     Description { act, detail: detail.into() }
+}
+
+fn login(write: &LoginWrite) -> Description {
+    match write {
+        LoginWrite::EnableTwoFactor { .. } => act("enable-two-factor"),
+        LoginWrite::SpendCode { code: OneTimeCode::Step(_), .. } => act("use-code"),
+        LoginWrite::SpendCode { code: OneTimeCode::Recovery(_), .. } => act("use-recovery-code"),
+        LoginWrite::RenewRecoveryCodes { .. } => act("renew-recovery-codes"),
+        LoginWrite::RemoveTwoFactor { session: Some(_), .. } => act("disable-two-factor"),
+        LoginWrite::RemoveTwoFactor { session: None, .. } => act("reset-two-factor"),
+        LoginWrite::CreateLink { .. } => act("create-link"),
+        LoginWrite::RedeemLink { .. } => with("set-password", "with a login link"),
+    }
 }
 
 /// Describes a write that is about to be applied to `state`. Every write is listed, so that a new one does not compile without a name.
@@ -53,6 +66,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::CreateSnapshot { spec, .. } => with("snapshot", vm_named(state, spec.vm)),
         Write::CreateToken { .. } => act("create-token"),
         Write::Rights(RightsWrite::SetPassword { .. }) => act("set-password"),
+        Write::Rights(RightsWrite::Login(write)) => login(write),
         Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
             Object::Backup(backup) => with("backup", format!("vm {}", backup.spec.vm_name)),
             _ => act("create"),

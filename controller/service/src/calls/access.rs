@@ -23,6 +23,14 @@ pub(super) fn grants(node: &Node, caller: &Caller, state: &State) -> Result<Gran
         .map_err(|fault| refuse(node, Entry::of(caller, "authenticate"), fault))
 }
 
+/// Is the caller in a valid session that can do nothing but set up two-factor login, show its account and end?
+pub(super) fn must_enrol(node: &Node, caller: &Caller, state: &State) -> bool {
+    let Ok(Subject::User { user, token }) = caller.subject else { return false };
+    state
+        .authenticate(user, token, node.time.now())
+        .is_ok_and(|(user, token)| token.spec.session && state.must_enrol(user))
+}
+
 /// Refuses a caller who has no right to `verb` objects of `kind` in `scope`. `name` is for the audit log.
 pub(super) fn authorise(
     node: &Node,

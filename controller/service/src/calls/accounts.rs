@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::invalid::in_range;
+use dunlin_model::login::ProviderRefusal;
 use dunlin_model::rights::{ApiToken, ApiTokenSpec, Right, User, UserSpec};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object, Secret, Timestamp, UserId};
 use dunlin_state::command::{RightsSpec, RightsWrite};
@@ -17,10 +18,10 @@ use serde::Serialize;
 use super::call::Call;
 use super::node::Node;
 use super::question::Question;
-use super::{access, certificates, commit, leader, reads};
+use super::{access, certificates, commit, credentials, leader, reads, two_factor};
 use crate::audit::Entry;
 use crate::caller::Caller;
-use crate::login::{CodeFlow, Proof, Provider};
+use crate::login::{CodeFlow, CodeGrant, Proof, Provider, refuse_trivial};
 use crate::{clock, fault, mint};
 
 /// How long a login session lasts, s: a working day.
@@ -39,6 +40,8 @@ const SESSION_DIGITS: usize = 8;
 pub struct LogIn {
     pub user: String,
     pub password: Secret,
+    /// A code of the authenticator app, or a recovery code; empty if none was typed.
+    pub code: Secret,
 }
 
 /// A login with an ID token of the identity provider.
@@ -68,6 +71,8 @@ pub struct Session {
 pub struct SetPassword {
     pub user: String,
     pub password: Secret,
+    /// The current password, if callers change their own.
+    pub old_password: Secret,
 }
 
 /// An API token to create.
@@ -102,6 +107,9 @@ pub struct Account {
     pub rights: Vec<Right>,
     /// When the token or session ends.
     pub expires: Option<Timestamp>,
+    /// The session can do nothing until its user has set up two-factor login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_enrol: bool,
 }
 
 /// Creates an API token, here or at the leader.
@@ -125,30 +133,47 @@ pub fn provider(node: &Node) -> Result<&Provider, Fault> {
     node.provider.as_ref().ok_or_else(none)
 }
 
-/// Finishes the login of a browser that the provider has sent back with this state and code.
-pub async fn log_in_by_code(
+/// Finishes the login of a browser that the provider has sent back with this state, and a code or the reason why there is none.
+pub async fn finish_code_flow(
     node: &Node,
     call: &Call,
     flow: &CodeFlow,
-    (state, code): (&str, &str),
+    state: &str,
+    code: Result<String, ProviderRefusal>,
 ) -> Result<Session, Fault> {
+    let refuse = |fault| access::refuse(node, Entry::of(&call.caller, "login"), fault);
     if state != flow.state() {
-        let fault = Fault::new(
+        return Err(refuse(Fault::new(
             ErrorCode::Unauthenticated,
             "this login was not started in this browser; log in again",
-        );
-        return Err(access::refuse(node, Entry::of(&call.caller, "login"), fault));
+        )));
     }
-    let id_token = provider(node)?.redeem(flow, code).await?;
-    let asked =
-        LogInByProvider { id_token, nonce: String::new(), nonce_secret: flow.secret.expose().to_owned() };
+    log_in_by_code(node, call, flow.grant(&code.map_err(|refusal| refuse(refusal.into()))?)).await
+}
+
+/// Redeems an authorization code at the provider, and begins a session.
+pub async fn log_in_by_code(node: &Node, call: &Call, grant: CodeGrant) -> Result<Session, Fault> {
+    let provider = provider(node)?;
+    if grant.nonce_secret.is_empty() {
+        return Err(Invalid::new("nonce_secret", "is empty", "the text whose hash was the nonce").into());
+    }
+    let id_token = provider
+        .redeem(&grant)
+        .await
+        .map_err(|fault| access::refuse(node, Entry::of(&call.caller, "login"), fault))?;
+    let asked = LogInByProvider {
+        id_token,
+        nonce: String::new(),
+        nonce_secret: grant.nonce_secret.expose().to_owned(),
+    };
     leader::ask(node, call, &Question::LogInByProvider(asked)).await
 }
 
 /// Who the caller is to this controller, and which roles that user has.
 pub fn show(node: &Node, caller: &Caller) -> Result<Account, Fault> {
     let view = node.replica.read();
-    let rights = access::grants(node, caller, &view)?.list();
+    let must_enrol = access::must_enrol(node, caller, &view);
+    let rights = if must_enrol { Vec::new() } else { access::grants(node, caller, &view)?.list() };
     let via = caller.via.as_str().to_owned();
     let Ok(Subject::User { user, token }) = caller.subject else {
         let name = caller.name.clone();
@@ -177,11 +202,11 @@ pub fn show(node: &Node, caller: &Caller) -> Result<Account, Fault> {
         bound,
         rights,
         expires: token.map(|token| token.spec.expires),
+        must_enrol,
     })
 }
 
 pub(super) async fn log_in(node: &Node, caller: &Caller, asked: &LogIn) -> Result<Session, Fault> {
-    let now = node.time.now();
     // A password may have been typed as the name: only names of existing users are written down.
     let view = node.replica.read();
     let user = asked.user.parse::<Name>().ok().and_then(|name| view.user_named(&name)).cloned();
@@ -189,32 +214,40 @@ pub(super) async fn log_in(node: &Node, caller: &Caller, asked: &LogIn) -> Resul
         user.as_ref().map_or_else(|| "unknown user".to_owned(), |user| user.metadata.name.to_string());
     let entry = Entry::of(caller, "login").about("User", &known, None);
     let refuse = |entry: Entry, fault| access::refuse(node, entry, fault);
-    let delay =
-        node.attempts.admit(&asked.user, &caller.from, now).map_err(|fault| refuse(entry.clone(), fault))?;
+    let user = user.filter(|user| !user.spec.disabled);
     let hash = user.as_ref().and_then(|user| view.password(user.metadata.uid)).cloned();
+    let factor = user.as_ref().and_then(|user| view.second_factor(user.metadata.uid)).cloned();
     drop(view);
-    // Also before the right password, or a guesser would learn the result by not waiting.
-    tokio::time::sleep(delay).await;
-    let fits = node.passwords.fits(asked.password.clone(), hash.clone()).await;
+    let fits = credentials::verify(node, caller, &asked.user, &asked.password, hash.clone()).await;
     let fits = fits.map_err(|fault| refuse(entry.clone(), fault))?;
-    let Some(user) = user.filter(|user| fits && !user.spec.disabled) else {
-        node.attempts.failed(&asked.user, &caller.from, now);
+    let Some(user) = user.filter(|_| fits) else {
         let fault = Fault::new(ErrorCode::Unauthenticated, "the user or the password is wrong");
         return Err(refuse(entry, fault));
     };
+    let (uid, entry) = (user.metadata.uid, Entry { who: known, ..entry });
+    if let Some(factor) = &factor {
+        if asked.code.is_empty() {
+            node.audit.refusal(entry.with_outcome("code_required"));
+            return Err(Fault::code_required());
+        }
+        two_factor::spend_code(node, &entry, uid, factor, &asked.code).await?;
+    }
     let session = begin_session(node, entry.clone(), &user, mint::secret()).await?;
     let view = node.replica.read();
-    if view.password(user.metadata.uid) == hash.as_ref() {
-        node.attempts.succeeded(&asked.user, &caller.from);
+    let has_same_key = view.second_factor(uid).map(|now| &now.key) == factor.as_ref().map(|then| &then.key);
+    if view.password(uid) == hash.as_ref() && has_same_key {
         return Ok(session);
     }
-    // The password was changed while this one was checked. That has ended all sessions, but this one has begun afterwards.
+    // A factor was changed while it was checked. That has ended all sessions, but this one has begun afterwards.
     if let Some(Subject::User { token, .. }) = view.bearer(&Secret::new(mint::sha256_hex(&session.token))) {
         let write = Write::Rights(RightsWrite::Delete { kind: Kind::ApiToken, uid: token.0 });
         drop(view);
         commit::noted(node, Entry::of(caller, "logout"), mint::secret(), write).await?;
     }
-    let fault = Fault::new(ErrorCode::Unauthenticated, "the password has just been changed; log in again");
+    let fault = Fault::new(
+        ErrorCode::Unauthenticated,
+        "the password or second factor has just changed; log in again",
+    );
     Err(refuse(entry, fault))
 }
 
@@ -287,16 +320,27 @@ pub(super) async fn set_password(node: &Node, caller: &Caller, asked: &SetPasswo
     let view = node.replica.read();
     let grants = access::grants(node, caller, &view)?;
     let user = reads::find(&view, Kind::User, &asked.user).map_err(|fault| access::hide(fault, &grants))?;
-    let user = UserId(user.uid());
+    let (name, user) = (user.name().clone(), UserId(user.uid()));
     let write = |hash| Write::Rights(RightsWrite::SetPassword { user, hash });
     // Checked before the password is hashed, which takes much CPU time: only callers who may set it can cause that.
     let entry = access::allow(node, caller, &view, &grants, &write(None))?;
+    let entry = Entry { verb: "set_password".to_owned(), ..entry };
+    // No client of release 0.4 sends the old password, so one that does can be held to the rules in any cluster.
+    let is_strict = !asked.old_password.is_empty()
+        || view.cluster().is_some_and(|cluster| cluster.spec.login.strict_passwords);
+    let replaces_own = grants.user() == Some(&name) && view.password(user).is_some();
     drop(view);
+    if is_strict && replaces_own {
+        let confirmed = credentials::confirm(node, caller, &name, "old_password", &asked.old_password).await;
+        confirmed.map_err(|fault| access::refuse(node, entry.clone(), fault))?;
+    }
+    if is_strict && !asked.password.is_empty() {
+        refuse_trivial(asked.password.expose(), name.as_str())?;
+    }
     let hash = match asked.password.expose().is_empty() {
         true => None,
         false => Some(node.passwords.hash(asked.password.clone()).await?),
     };
-    let entry = Entry { verb: "set_password".to_owned(), ..entry };
     commit::noted(node, entry, mint::secret(), write(hash)).await.map(drop)
 }
 
@@ -333,7 +377,9 @@ pub(super) async fn create_token(
 
 pub(super) async fn log_out(node: &Node, caller: &Caller) -> Result<(), Fault> {
     let view = node.replica.read();
-    access::grants(node, caller, &view)?;
+    if !access::must_enrol(node, caller, &view) {
+        access::grants(node, caller, &view)?;
+    }
     let Ok(Subject::User { token, .. }) = caller.subject else {
         let message = "no token was presented, so there is no session to end";
         return Err(Fault::new(ErrorCode::WrongState, message));

@@ -1,5 +1,6 @@
 //! Finds out who calls, by certificate or token, before the request itself is read.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use dunlin_model::{ErrorCode, Fault, Role, Secret};
@@ -9,6 +10,7 @@ use dunlin_state::rights::Subject;
 use super::node::Node;
 use crate::audit::Entry;
 use crate::caller::{Caller, LOCAL_ADMIN, Peer, Via};
+use crate::login::forwarded;
 use crate::mint;
 
 /// What a request says about its sender.
@@ -41,6 +43,13 @@ impl Shown {
         let via = if local { Via::Socket } else { Via::Certificate };
         Caller { subject: Ok(subject), name, via, peer: Some(peer), ..nobody }
     }
+}
+
+/// The address of the client, for a request from `peer` with this `X-Forwarded-For`.
+pub fn forwarded_client(node: &Node, peer: IpAddr, forwarded_for: &str) -> IpAddr {
+    let view = node.replica.read();
+    view.cluster()
+        .map_or(peer, |cluster| forwarded::client(peer, forwarded_for, &cluster.spec.login.trusted_proxies))
 }
 
 /// Finds out who calls: by the token if one is shown, or else by the certificate.

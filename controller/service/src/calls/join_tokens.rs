@@ -41,12 +41,7 @@ pub async fn create(node: &Node, call: &Call, asked: NewJoinToken) -> Result<Joi
 
 pub(super) async fn make(node: &Node, caller: &Caller, asked: &NewJoinToken) -> Result<JoinTokenMade, Fault> {
     let role = asked.role;
-    let view = node.replica.read();
-    let founding = || Fault::new(ErrorCode::Unavailable, "the cluster is still being created");
-    let signer = view.trust().signer().ok_or_else(founding)?;
-    let authority = pem_certificates(&signer.certificate).ok().and_then(|mut all| all.pop());
-    let fingerprint = fingerprint(&authority.ok_or_else(founding)?);
-    drop(view);
+    let fingerprint = authority_fingerprint(node)?;
     let life_ms = asked.ttl_s * 1000;
     let (expires, shown) = (Timestamp(node.time.now().0 + life_ms), Timestamp(clock::now().0 + life_ms));
     if asked.dry_run {
@@ -59,4 +54,13 @@ pub(super) async fn make(node: &Node, caller: &Caller, asked: &NewJoinToken) -> 
     // not used. A token whose answer was lost is known to nobody, and expires.
     commit::commit(node, caller, mint::secret(), false, |_| Ok(write)).await?;
     Ok(JoinTokenMade { token, expires: shown })
+}
+
+/// The fingerprint by which newcomers recognise the controllers.
+pub(super) fn authority_fingerprint(node: &Node) -> Result<String, Fault> {
+    let view = node.replica.read();
+    let founding = || Fault::new(ErrorCode::Unavailable, "the cluster is still being created");
+    let signer = view.trust().signer().ok_or_else(founding)?;
+    let authority = pem_certificates(&signer.certificate).ok().and_then(|mut all| all.pop());
+    Ok(fingerprint(&authority.ok_or_else(founding)?))
 }

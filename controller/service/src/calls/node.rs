@@ -23,7 +23,7 @@ use crate::correlation::CorrelationIds;
 use crate::disk_reserve::DiskReserve;
 use crate::fault;
 use crate::hosts::{HostReports, Meters, NetworkUpdates, Sessions};
-use crate::login::{Attempts, Passwords, Provider};
+use crate::login::{Attempts, CodeAttempts, Passwords, Provider};
 use crate::trust::Keys;
 use dunlin_raft::fleet::{Replica, View};
 
@@ -69,6 +69,7 @@ pub struct Node {
     pub audit: Audit,
     pub passwords: Passwords,
     pub attempts: Attempts,
+    pub code_attempts: CodeAttempts,
     pub provider: Option<Provider>,
     /// One permit for each question to the leader about an unknown token.
     news: Semaphore,
@@ -122,6 +123,7 @@ impl Node {
             audit,
             passwords: Passwords::default(),
             attempts: Attempts::default(),
+            code_attempts: CodeAttempts::default(),
             provider,
             news: Semaphore::new(NEWS_MAX),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),

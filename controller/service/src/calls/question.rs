@@ -9,6 +9,9 @@ use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::inspection::{HostDetails, InspectHostRequest};
 use dunlin_model::load::{LoadQuery, Loads};
+use dunlin_model::login::{
+    LinkRedemption, LoginLink, NewLoginLink, Reauthentication, RecoveryCodes, TwoFactorEnrolment,
+};
 use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::observed::Unmanaged;
@@ -30,6 +33,7 @@ use super::node::Node;
 use super::warnings;
 use super::workflows;
 use super::writes::{self, Ask, WriteOptions, Written};
+use super::{login_links, two_factor};
 use crate::caller::Caller;
 use dunlin_pki::PublicKey;
 
@@ -62,12 +66,25 @@ pub enum Question {
     LogInByProvider(LogInByProvider),
     LogOut,
     SetPassword(SetPassword),
+    ChangeLogin(LoginChange),
     CreateApiToken(NewApiToken),
     Join(Joining),
     Renew(PublicKey),
     Revoke(Revocation),
     /// The id of the authority to drop; empty: make a new one.
     Rotate(String),
+}
+
+/// A change of login links or of two-factor login.
+#[derive(Clone, Debug)]
+pub enum LoginChange {
+    CreateLink(NewLoginLink),
+    RedeemLink(LinkRedemption),
+    EnableTwoFactor(TwoFactorEnrolment),
+    RenewRecoveryCodes(Reauthentication),
+    DisableTwoFactor(Reauthentication),
+    /// Name or uid of a user.
+    ResetTwoFactor(String),
 }
 
 impl Question {
@@ -119,6 +136,14 @@ impl Question {
             Self::LogInByProvider(asked) => answer!(accounts::log_in_by_provider(node, caller, asked)),
             Self::LogOut => answer!(accounts::log_out(node, caller)),
             Self::SetPassword(asked) => answer!(accounts::set_password(node, caller, asked)),
+            Self::ChangeLogin(change) => match change {
+                LoginChange::CreateLink(request) => answer!(login_links::create(node, caller, request)),
+                LoginChange::RedeemLink(request) => answer!(login_links::redeem(node, caller, request)),
+                LoginChange::EnableTwoFactor(request) => answer!(two_factor::enable(node, caller, request)),
+                LoginChange::RenewRecoveryCodes(proof) => answer!(two_factor::renew(node, caller, proof)),
+                LoginChange::DisableTwoFactor(proof) => answer!(two_factor::disable(node, caller, proof)),
+                LoginChange::ResetTwoFactor(user) => answer!(two_factor::reset(node, caller, user)),
+            },
             Self::CreateApiToken(asked) => answer!(accounts::create_token(node, caller, asked)),
             Self::Join(asked) => answer!(certificates::join(node, caller, asked)),
             Self::Renew(key) => answer!(certificates::renew(node, caller, key)),
@@ -175,6 +200,8 @@ answers! {
     Loads(Loads),
     Controllers(Controllers),
     Session(Session),
+    LoginLink(LoginLink),
+    RecoveryCodes(RecoveryCodes),
     ApiTokenMade(ApiTokenMade),
     Credentials(Credentials),
     Revoked(Revoked),

@@ -41,13 +41,33 @@ impl CodeFlow {
         ]
     }
 
-    pub(super) fn token_request(&self, client_id: &str, code: &str) -> [(&'static str, String); 5] {
-        [
-            ("grant_type", "authorization_code".to_owned()),
-            ("code", code.to_owned()),
-            ("redirect_uri", self.redirect_uri.clone()),
-            ("client_id", client_id.to_owned()),
-            ("code_verifier", self.derive("verifier")),
+    /// What redeems the code that the browser has brought.
+    pub fn grant(&self, code: &str) -> CodeGrant {
+        CodeGrant {
+            code: Secret::new(code),
+            redirect_uri: self.redirect_uri.clone(),
+            verifier: Secret::new(self.derive("verifier")),
+            nonce_secret: self.secret.clone(),
+        }
+    }
+}
+
+/// An authorization code, with the proofs that its bearer has begun the login.
+#[derive(Clone, Debug)]
+pub struct CodeGrant {
+    pub code: Secret,
+    pub redirect_uri: String,
+    pub verifier: Secret,
+    pub nonce_secret: Secret,
+}
+
+impl CodeGrant {
+    pub(super) fn token_request(&self) -> Vec<(&'static str, &str)> {
+        vec![
+            ("grant_type", "authorization_code"),
+            ("code", self.code.expose()),
+            ("redirect_uri", self.redirect_uri.as_str()),
+            ("code_verifier", self.verifier.expose()),
         ]
     }
 }

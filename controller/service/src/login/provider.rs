@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use dunlin_model::login::ProviderRefusal as Refusal;
 use dunlin_model::rights::{SET_MAX, UserSpec, WORDS_MAX};
 use dunlin_model::{ErrorCode, Fault, Invalid, Name, Secret};
-use reqwest::Url;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{RequestBuilder, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::code_flow::CodeFlow;
+use super::code_flow::{CodeFlow, CodeGrant};
 use super::id_token::{Claims, Expected, Keys, Proof, TokenError, verify};
 use crate::clock;
 
@@ -27,6 +30,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Largest answer that is read, bytes: enough for a dozen keys with their certificates.
 const ANSWER_MAX: usize = 256 << 10;
+/// What is escaped in the id and secret of a client for HTTP Basic (RFC 6749, 2.3.1).
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Which identity provider is trusted, and what its tokens contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +40,8 @@ pub struct ProviderConfig {
     pub issuer: String,
     /// The client id of this cluster at the provider.
     pub client_id: String,
+    /// The file with the client secret. None: the cluster is a public client.
+    pub client_secret_file: Option<PathBuf>,
     /// The scopes that clients ask for: `openid`, and those that bring the claims below.
     pub scope: String,
     /// The claim with the name of the user.
@@ -53,7 +60,21 @@ impl ProviderConfig {
                 "the client id of this cluster at the provider",
             ));
         }
+        self.client_secret()?;
         safe(&self.issuer).map(drop)
+    }
+
+    /// Read for each login, so that a new secret needs no restart.
+    fn client_secret(&self) -> Result<Option<Secret>, Invalid> {
+        let Some(path) = &self.client_secret_file else { return Ok(None) };
+        let refuse = |problem: String| {
+            Invalid::new("oidc_client_secret_file", problem, "a file with the client secret")
+        };
+        let text = std::fs::read_to_string(path).map_err(|e| refuse(format!("{}: {e}", path.display())))?;
+        match text.trim_start_matches('\u{feff}').trim() {
+            "" => Err(refuse(format!("{} is empty", path.display()))),
+            secret => Ok(Some(Secret::new(secret))),
+        }
     }
 }
 
@@ -95,6 +116,31 @@ struct Discovered {
     authorization_endpoint: String,
     #[serde(default)]
     token_endpoint: String,
+    #[serde(default)]
+    token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// How the cluster identifies itself at the token endpoint.
+#[derive(Clone, Copy)]
+enum ClientAuthentication<'a> {
+    Public,
+    Basic(&'a str),
+    Post(&'a str),
+}
+
+impl Discovered {
+    /// The methods to try. A provider that supports two may still allow a client only the one that it was registered with.
+    fn client_authentication<'a>(&self, secret: Option<&'a Secret>) -> Vec<ClientAuthentication<'a>> {
+        use ClientAuthentication::{Basic, Post, Public};
+        let supports =
+            |method: &str| self.token_endpoint_auth_methods_supported.iter().any(|name| name == method);
+        match secret.map(Secret::expose) {
+            None => vec![Public],
+            Some(secret) if !supports("client_secret_post") => vec![Basic(secret)],
+            Some(secret) if !supports("client_secret_basic") => vec![Post(secret)],
+            Some(secret) => vec![Basic(secret), Post(secret)],
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -155,6 +201,7 @@ impl Provider {
             display_name,
             groups,
             disabled: false,
+            require_two_factor: false,
             vouched_by: format!("{}#{subject}", self.config.issuer),
         };
         Ok(Vouched { name: user_name(called)?, spec })
@@ -169,16 +216,46 @@ impl Provider {
         Ok(url.into())
     }
 
-    /// Exchanges the code that a browser has brought for an ID token.
-    pub async fn redeem(&self, flow: &CodeFlow, code: &str) -> Result<Secret, Fault> {
-        let url = safe(&self.known(KEYS_TTL).await?.endpoints.token_endpoint).map_err(unavailable)?;
-        let request = self.http.post(url).form(&flow.token_request(&self.config.client_id, code));
-        let response = request.send().await.map_err(unavailable)?;
-        if response.status().is_client_error() {
-            let message = "the identity provider has refused the code; log in again";
-            return Err(Fault::new(ErrorCode::Unauthenticated, message));
+    /// Exchanges an authorization code for an ID token.
+    pub async fn redeem(&self, grant: &CodeGrant) -> Result<Secret, Fault> {
+        let endpoints = self.known(KEYS_TTL).await?.endpoints;
+        let url = safe(&endpoints.token_endpoint).map_err(unavailable)?;
+        let secret = self.config.client_secret()?;
+        let mut refusal = Refusal::default();
+        for method in endpoints.client_authentication(secret.as_ref()) {
+            let response =
+                self.token_request(url.clone(), grant, method).send().await.map_err(unavailable)?;
+            let status = response.status();
+            if !status.is_client_error() {
+                return Ok(read::<Tokens>(response).await?.id_token);
+            }
+            refusal = body(response)
+                .await
+                .unwrap_or_else(|_| Refusal { error: status.to_string(), ..Refusal::default() });
+            if refusal.error != "invalid_client" {
+                break;
+            }
         }
-        Ok(read::<Tokens>(response).await?.id_token)
+        if let Some(secret) = secret {
+            refusal.error_description = refusal.error_description.replace(secret.expose(), Secret::REDACTED);
+        }
+        Err(refusal.into())
+    }
+
+    fn token_request(&self, url: Url, grant: &CodeGrant, method: ClientAuthentication<'_>) -> RequestBuilder {
+        let (mut request, mut form, id) =
+            (self.http.post(url), grant.token_request(), self.config.client_id.as_str());
+        match method {
+            ClientAuthentication::Public => form.push(("client_id", id)),
+            ClientAuthentication::Post(secret) => form.extend([("client_id", id), ("client_secret", secret)]),
+            ClientAuthentication::Basic(secret) => {
+                request = request.basic_auth(
+                    utf8_percent_encode(id, RESERVED),
+                    Some(utf8_percent_encode(secret, RESERVED)),
+                );
+            }
+        }
+        request.form(&form)
     }
 
     /// The provider's addresses and keys, fetched within the last `oldest`.
@@ -214,7 +291,10 @@ impl Provider {
 }
 
 async fn read<T: DeserializeOwned>(response: reqwest::Response) -> Result<T, Fault> {
-    let mut response = response.error_for_status().map_err(unavailable)?;
+    body(response.error_for_status().map_err(unavailable)?).await
+}
+
+async fn body<T: DeserializeOwned>(mut response: reqwest::Response) -> Result<T, Fault> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
         if body.len() + chunk.len() > ANSWER_MAX {

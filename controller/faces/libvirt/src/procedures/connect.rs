@@ -62,7 +62,8 @@ fn supports(session: &Session, feature: i32) -> bool {
     }
 }
 
-/// The password may be a token. Then the name of the user does not matter.
+/// The password may be a token. Then the name of the user does not matter. Users with a second factor need one: SASL PLAIN has no
+/// place for a code.
 async fn log_in(session: Session, call: AuthSaslStart) -> Result<SaslStep> {
     let refused = || Error::new(AUTH_FAILED, "one login with SASL PLAIN is expected");
     let message = String::from_utf8(call.data.0)
@@ -72,7 +73,11 @@ async fn log_in(session: Session, call: AuthSaslStart) -> Result<SaslStep> {
     let [_, user, password] = message.split('\0').collect::<Vec<_>>()[..] else { return Err(refused()) };
     let is_by_password = !password.starts_with(TOKEN_PREFIX);
     let token = if is_by_password {
-        let question = Question::LogIn(LogIn { user: user.to_owned(), password: Secret::new(password) });
+        let question = Question::LogIn(LogIn {
+            user: user.to_owned(),
+            password: Secret::new(password),
+            code: Secret::default(),
+        });
         ask::<accounts::Session>(session.node(), &session.call(), &question).await?.token
     } else {
         password.to_owned()

@@ -2,6 +2,10 @@
 
 use axum::http::Method;
 use dunlin_model::Kind;
+use dunlin_model::login::{
+    LinkRedemption, LoginLink, NewLoginLink, Reauthentication, RecoveryCodes, TwoFactorEnrolment,
+    TwoFactorKey,
+};
 use dunlin_service::calls::accounts::Account;
 use dunlin_service::calls::audit_log::Verified;
 
@@ -10,9 +14,10 @@ use crate::accounts::{ApiTokenBody, NewToken, PasswordBody};
 use crate::audit::AuditLog;
 use crate::login::{IdTokenBody, LoginBody, LoginMethods, SessionShown};
 use crate::param::{
-    AFTER_LINE, CODE, CONTROLLER, ERROR, LINES, OF_VM, OUTCOME, RETURN_TO, SINCE, STATE, USER, VERB,
+    AFTER_LINE, CODE, CONTROLLER, ERROR, ERROR_DESCRIPTION, LINES, OF_VM, OUTCOME, RETURN_TO, SINCE, STATE,
+    USER, VERB,
 };
-use crate::{accounts, audit, login};
+use crate::{accounts, audit, login, login_changes};
 
 pub(super) fn of_logins() -> Vec<Route> {
     vec![
@@ -59,7 +64,7 @@ pub(super) fn of_logins() -> Vec<Route> {
                 (Method::GET, login::CALLBACK),
                 None,
                 ("finish_oidc_login", "Complete a browser login after the identity provider redirects back"),
-                &[&CODE, &STATE, &ERROR],
+                &[&CODE, &STATE, &ERROR, &ERROR_DESCRIPTION],
                 (Takes::Nothing, Answers::Nothing),
                 login::callback,
             )
@@ -125,6 +130,81 @@ pub(super) fn of_accounts() -> Vec<Route> {
             &[&CONTROLLER],
             (Takes::Nothing, Answers::Json(schema::<Verified>)),
             audit::verify,
+        ),
+    ]
+}
+
+pub(super) fn of_login_links() -> Vec<Route> {
+    vec![
+        act(
+            (Method::POST, "/v1/login-links"),
+            None,
+            ("create_login_link", "Create a link with which a password can be set, once"),
+            &[],
+            (Takes::Json(schema::<NewLoginLink>), Answers::Json(schema::<LoginLink>)),
+            login_changes::create_login_link,
+        ),
+        empty(
+            204,
+            act(
+                (Method::POST, "/v1/login/link"),
+                None,
+                ("redeem_login_link", "Set a password with a login link"),
+                &[],
+                (Takes::Json(schema::<LinkRedemption>), Answers::Nothing),
+                login_changes::redeem_login_link,
+            ),
+        ),
+    ]
+}
+
+pub(super) fn of_two_factor() -> Vec<Route> {
+    vec![
+        act(
+            (Method::POST, "/v1/account/two-factor/key"),
+            None,
+            ("create_two_factor_key", "Generate a key for an authenticator app; nothing is stored"),
+            &[],
+            (Takes::Nothing, Answers::Json(schema::<TwoFactorKey>)),
+            login_changes::create_two_factor_key,
+        ),
+        act(
+            (Method::POST, "/v1/account/two-factor/enable"),
+            None,
+            ("enable_two_factor", "Set up two-factor login, which ends the caller's other sessions"),
+            &[],
+            (Takes::Json(schema::<TwoFactorEnrolment>), Answers::Json(schema::<RecoveryCodes>)),
+            login_changes::enable_two_factor,
+        ),
+        act(
+            (Method::POST, "/v1/account/two-factor/recovery-codes"),
+            None,
+            ("renew_recovery_codes", "Replace the caller's recovery codes"),
+            &[],
+            (Takes::Json(schema::<Reauthentication>), Answers::Json(schema::<RecoveryCodes>)),
+            login_changes::renew_recovery_codes,
+        ),
+        empty(
+            204,
+            act(
+                (Method::POST, "/v1/account/two-factor/disable"),
+                None,
+                ("disable_two_factor", "Remove the caller's second factor"),
+                &[],
+                (Takes::Json(schema::<Reauthentication>), Answers::Nothing),
+                login_changes::disable_two_factor,
+            ),
+        ),
+        empty(
+            204,
+            act(
+                (Method::DELETE, "/v1/users/{name}/two-factor"),
+                Some(Kind::User),
+                ("reset_two_factor", "Remove the second factor of another user, whose sessions end"),
+                &[],
+                (Takes::Nothing, Answers::Nothing),
+                login_changes::reset_two_factor,
+            ),
         ),
     ]
 }

@@ -16,6 +16,8 @@ pub enum Kept {
     Isolation,
     Migration,
     Headroom,
+    Login,
+    RequireTwoFactor,
     Grants,
     Networking,
     NetworkQuota,
@@ -33,6 +35,8 @@ impl Kept {
             (Self::Isolation, Kind::Cluster, "", "isolation"),
             (Self::Migration, Kind::Cluster, "", "migration"),
             (Self::Headroom, Kind::Cluster, "", "headroom"),
+            (Self::Login, Kind::Cluster, "", "login"),
+            (Self::RequireTwoFactor, Kind::User, "", "require_two_factor"),
             (Self::Networking, Kind::Cluster, "", "networking"),
             (Self::Grants, Kind::Project, "", "grants"),
             (Self::BmcPrivilege, Kind::Host, "/bmc", "privilege"),
@@ -65,6 +69,12 @@ impl Kept {
             }
             (Self::Headroom, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.headroom = stored.spec.headroom;
+            }
+            (Self::Login, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.login.clone_from(&stored.spec.login);
+            }
+            (Self::RequireTwoFactor, Object::User(new), Object::User(stored)) => {
+                new.spec.require_two_factor = stored.spec.require_two_factor;
             }
             (Self::Grants, Object::Project(new), Object::Project(stored)) => {
                 new.spec.grants.clone_from(&stored.spec.grants);

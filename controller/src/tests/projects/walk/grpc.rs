@@ -297,7 +297,11 @@ fn of_cluster(call: &str) -> Requests {
             vec![request!(user, |target| CreateApiTokenRequest { name: "new", user: target, ttl_s: 60_u64 })]
         }
         "Access/Login" => vec![request!(user, |target| LoginRequest { user: target, password: "a guess" })],
+        "Access/CreateLoginLink" => vec![request!(user, |target| NewLoginLink { user: target.to_owned() })],
+        "Access/RedeemLoginLink" => vec![request!(user, |target| LinkRedemption { user: target })],
+        "Access/ResetTwoFactor" => vec![request!(user, |target| ResetTwoFactorRequest { user: target })],
         "Access/ShowAccount"
+        | "Access/CreateTwoFactorKey"
         | "Access/ShowProvider"
         | "Access/Logout"
         | "Identities/ShowAuthorities"
@@ -309,6 +313,10 @@ fn of_cluster(call: &str) -> Requests {
         | "Advisor/PlanBalance"
         | "Advisor/ApplyBalance"
         | "Access/LoginByProvider"
+        | "Access/LoginByCode"
+        | "Access/EnableTwoFactor"
+        | "Access/DisableTwoFactor"
+        | "Access/RenewRecoveryCodes"
         | "Access/ListAudit"
         | "Access/VerifyAudit"
         | "Identities/Join"

@@ -279,6 +279,14 @@ fn of_cluster(id: &str) -> Vec<(Expect, Value)> {
         "login" => (user, json!({"user": TARGET, "password": "a guess"})),
         "login_by_id_token" => (Refused, json!({"id_token": "a.b.c", "nonce_secret": "d"})),
         "set_password" => (Refused, json!({"password": "a new password"})),
+        "create_login_link" => (user, json!({"user": TARGET})),
+        "redeem_login_link" => {
+            (user, json!({"user": TARGET, "token": "a guess", "password": "a new password"}))
+        }
+        "create_two_factor_key" => (Clean, Value::Null),
+        "enable_two_factor" => (Refused, json!({"password": "", "key": "", "code": ""})),
+        "disable_two_factor" | "renew_recovery_codes" => (Refused, json!({"password": "", "code": ""})),
+        "reset_two_factor" => (Refused, Value::Null),
         "create_api_token" => (user, json!({"name": "new", "user": TARGET, "ttl_s": 60})),
         "get_login_methods" | "get_account" | "logout" | "list_controllers" | "list_authorities" => {
             (Clean, Value::Null)
