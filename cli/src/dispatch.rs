@@ -15,7 +15,7 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
     match cli.noun {
         Noun::Context(verb) => return context::run(verb, cli.context.as_deref(), around, format).await,
         Noun::Admin(verb) => return boxed::admin(verb, &around.contexts).await,
-        Noun::Login(args) if !args.controllers.is_empty() => {
+        Noun::Login(args) if args.name_a_cluster() => {
             return boxed::login_at(args, &around.contexts).await;
         }
         Noun::Ca(CaVerb::Init { dir, members }) => return offline::init(&dir, &members),

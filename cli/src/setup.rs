@@ -12,6 +12,7 @@ mod args;
 mod checks;
 mod env_file;
 mod plan;
+mod portal;
 mod service;
 mod steps;
 
@@ -29,6 +30,7 @@ use dunlin_model::{ControllerId, ErrorCode, Kind, Role};
 pub(crate) use self::args::{InitArgs, JoinArgs};
 use self::checks::Checks;
 use self::plan::Plan;
+use self::portal::Portal;
 use crate::{daemon, local};
 
 /// Life of the token with which the host on a controller's machine joins at once, s.
@@ -58,7 +60,8 @@ pub(crate) async fn init(args: &InitArgs, contexts: &Path, format: Format) -> Re
     if plan.is_host {
         create_network(&fleet, args.subnet).await?;
     }
-    conclude(&plan, api.ip(), Some(&fleet), format).await
+    let portal = Portal::invite(&fleet, api).await;
+    conclude(&plan, api.ip(), Some(&fleet), Some(&portal), format).await
 }
 
 /// Joins the cluster of a token, as what the token says.
@@ -92,14 +95,14 @@ pub(crate) async fn join(
     if !is_controller {
         let options = plan.agent_options(api.ip(), &endpoints)?;
         steps::start_host(&plan.agent, &options, async || Ok(token.text())).await?;
-        return conclude(&plan, api.ip(), None, format).await;
+        return conclude(&plan, api.ip(), None, None, format).await;
     }
     if !plan.controller.has_joined() {
         steps::admit_controller(&plan.controller, &token, api).await?;
     }
     steps::promote_controller(&plan.controller, &endpoints).await?;
     let fleet = finish_controller(&plan, api.ip()).await?;
-    conclude(&plan, api.ip(), Some(&fleet), format).await
+    conclude(&plan, api.ip(), Some(&fleet), None, format).await
 }
 
 /// Checks that this machine belongs to no cluster but one that it has founded alone, and returns its address.
@@ -164,6 +167,7 @@ async fn conclude(
     plan: &Plan<'_>,
     address: IpAddr,
     fleet: Option<&Fleet>,
+    portal: Option<&Portal>,
     format: Format,
 ) -> Result<(), Failure> {
     if plan.args.no_systemd {
@@ -184,7 +188,7 @@ async fn conclude(
     if matches!(format, Format::Json | Format::Yaml) {
         return output::value(
             format,
-            &serde_json::json!({"address": address, "controller": controller, "host": host}),
+            &serde_json::json!({"address": address, "controller": controller, "host": host, "portal": portal.map(Portal::json)}),
         );
     }
     let roles = [controller.map(|id| format!("controller {id}")), host.map(|name| format!("host {name}"))];
@@ -203,5 +207,6 @@ async fn conclude(
     };
     output::line(&format!(
         "the cluster has {state}\nto add a machine:\n    dunlin token create --for {role}    # here\n    dunlin join TOKEN                 # there, as root"
-    ))
+    ))?;
+    portal.map_or(Ok(()), |portal| output::line(&portal.text()))
 }

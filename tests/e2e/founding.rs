@@ -62,6 +62,22 @@ impl Drop for Machines {
 }
 
 #[test]
+fn init_ends_with_a_way_to_log_in() -> anyhow::Result<()> {
+    let all = Machines::new()?;
+    let log_in =
+        |file: &str| format!("echo planted-password | on 5 login ada --force --link $(grep /welcome {file})");
+    all.check("set_up 1 init --no-host | tee first.txt", 0, &["the portal is at https://10.0.0.1:7100"])?;
+    all.check("set_up 1 init --no-host -o json", 0, &["/welcome#token="])?;
+    all.check(&format!("{}; on 5 whoami", log_in("first.txt")), 0, &["admin in the whole cluster"])?;
+    all.check("set_up 1 init --no-host", 0, &["dunlin user link NAME"])?;
+
+    // A script that creates its own admin finds all names free, and leaves no link that works.
+    all.check("set_up 2 init --no-host >second.txt; echo planted-password | on 2 user create admin", 0, &[])?;
+    all.check("on 2 binding create admins --role admin --user admin", 0, &[])?;
+    all.check(&log_in("second.txt"), 4, &["already has an admin"]).map(drop)
+}
+
+#[test]
 fn three_machines_become_a_cluster_that_outlives_the_first() -> anyhow::Result<()> {
     let all = Machines::new()?;
     all.check("set_up 1 init --check -- --qemu-program /no/qemu", 17, &["apt install qemu-system-x86"])?;

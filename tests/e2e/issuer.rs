@@ -9,13 +9,23 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
 /// The client ID of the test cluster.
 pub(crate) const CLIENT: &str = "dunlin-test";
+/// Its secret, if it has one.
+pub(crate) const SECRET: &str = "planted+secret";
+
+/// How the client is registered to authenticate.
+#[derive(Clone, Copy)]
+pub(crate) enum Client {
+    Public,
+    Basic,
+    Post,
+}
 
 /// The provider. It runs until the test process ends.
 pub(crate) struct Issuer {
@@ -26,6 +36,7 @@ pub(crate) struct Issuer {
 struct Shared {
     url: String,
     key: EcdsaKeyPair,
+    client: Client,
     /// Claims of the next user who logs in.
     person: Mutex<Value>,
     /// The request that each code belongs to.
@@ -33,7 +44,7 @@ struct Shared {
 }
 
 impl Issuer {
-    pub(crate) fn start() -> anyhow::Result<Self> {
+    pub(crate) fn start(client: Client) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let url = format!("http://{}", listener.local_addr()?);
         let random = SystemRandom::new();
@@ -41,8 +52,13 @@ impl Issuer {
         let made = made.context("a key")?;
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, made.as_ref(), &random);
         let key = key.ok().context("the key")?;
-        let shared =
-            Shared { url: url.clone(), key, person: Mutex::new(Value::Null), codes: Mutex::default() };
+        let shared = Shared {
+            url: url.clone(),
+            key,
+            client,
+            person: Mutex::new(Value::Null),
+            codes: Mutex::default(),
+        };
         let shared = Arc::new(shared);
         let serves = Arc::clone(&shared);
         std::thread::spawn(move || {
@@ -91,10 +107,14 @@ impl Shared {
         let mut reader = BufReader::new(stream.try_clone()?);
         let (mut first, mut length) = (String::new(), 0);
         reader.read_line(&mut first)?;
+        let mut basic = Vec::new();
         loop {
             let mut line = String::new();
             if reader.read_line(&mut line)? <= 2 {
                 break;
+            }
+            if let Some(value) = line.strip_prefix("authorization: Basic ") {
+                basic = STANDARD.decode(value.trim())?;
             }
             if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                 length = value.trim().parse()?;
@@ -108,6 +128,11 @@ impl Shared {
             "/.well-known/openid-configuration" => ("200 OK", String::new(), self.discovery()),
             "/keys" => ("200 OK", String::new(), self.keys()),
             "/authorize" => ("302 Found", self.authorize(pairs(query))?, Value::Null),
+            "/token" if !self.knows_client(&basic, &pairs(std::str::from_utf8(&body)?)) => {
+                let refusal =
+                    json!({"error": "invalid_client", "error_description": "The secret has expired."});
+                ("401 Unauthorized", String::new(), refusal)
+            }
             "/token" => match self.token(&pairs(std::str::from_utf8(&body)?)) {
                 Ok(tokens) => ("200 OK", String::new(), tokens),
                 Err(_) => ("400 Bad Request", String::new(), json!({"error": "invalid_grant"})),
@@ -124,10 +149,22 @@ impl Shared {
         Ok(())
     }
 
+    fn knows_client(&self, basic: &[u8], form: &BTreeMap<String, String>) -> bool {
+        let posted = form.get("client_secret").map(String::as_str);
+        match self.client {
+            Client::Public => basic.is_empty() && posted.is_none(),
+            Client::Basic => {
+                basic == format!("{CLIENT}:{}", SECRET.replace('+', "%2B")).as_bytes() && posted.is_none()
+            }
+            Client::Post => basic.is_empty() && posted == Some(SECRET),
+        }
+    }
+
     fn discovery(&self) -> Value {
         let at = |path: &str| format!("{}{path}", self.url);
         json!({"issuer": self.url, "jwks_uri": at("/keys"), "authorization_endpoint": at("/authorize"),
-               "token_endpoint": at("/token")})
+               "token_endpoint": at("/token"),
+               "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"]})
     }
 
     fn keys(&self) -> Value {

@@ -45,6 +45,7 @@ mod linear;
 mod linked;
 mod load;
 mod local_pool;
+mod login;
 mod lost_host;
 mod lun;
 mod manual;

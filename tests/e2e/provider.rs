@@ -10,7 +10,7 @@ use dunlin_proto::v1::LoginByProviderRequest;
 use dunlin_proto::v1::access_client::AccessClient;
 use dunlin_tests::{client, fleet};
 
-use crate::issuer::{self, Issuer};
+use crate::issuer::{self, Client, Issuer};
 use crate::site::Site;
 
 /// Logs in as the provider's current user. Returns whether it worked, and the output of the CLI.
@@ -52,7 +52,7 @@ fn as_user(site: &Site, who: &str, words: &[&str]) -> anyhow::Result<(i32, Strin
 /// after the next login. A login never gives access to an existing user of the same name, neither a local one nor another person's.
 #[test]
 fn the_identity_provider_vouches() -> anyhow::Result<()> {
-    let (site, issuer) = (Site::new()?, Issuer::start()?);
+    let (site, issuer) = (Site::new()?, Issuer::start(Client::Public)?);
     let data = site.path("controller");
     let words = ["--oidc-issuer", issuer.url.as_str(), "--oidc-client-id", issuer::CLIENT];
     let controller = site.controller_with(&data, &words)?;
@@ -86,6 +86,36 @@ fn the_identity_provider_vouches() -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(tokens_log_in_once(&site, issuer, &print))?;
     browser_logs_in(&site)?;
     drop(controller);
+    Ok(())
+}
+
+#[test]
+fn controllers_keep_the_client_secret() -> anyhow::Result<()> {
+    for client in [Client::Basic, Client::Post] {
+        let (site, issuer) = (Site::new()?, Issuer::start(client)?);
+        let file = site.path("secret").display().to_string();
+        std::fs::write(&file, "expired")?;
+        let words = [
+            "--oidc-issuer",
+            &issuer.url,
+            "--oidc-client-id",
+            issuer::CLIENT,
+            "--oidc-client-secret-file",
+            &file,
+        ];
+        let _controller = site.controller_with(&site.path("controller"), &words)?;
+        site.wait_answering()?;
+        let authorities = site.json(&["ca", "show"])?;
+        let print = authorities["authorities"][0]["fingerprint"].as_str().context("no fingerprint")?;
+        issuer.person("7", "Ada.L", &[]);
+        let (done, output) = login(&site, "ada", print)?;
+        ensure!(!done && output.contains("invalid_client: The secret has expired."), "{output}");
+
+        std::fs::write(&file, format!("{}\r\n", issuer::SECRET))?;
+        let (done, output) = login(&site, "ada", print)?;
+        ensure!(done, "{output}");
+        browser_logs_in(&site)?;
+    }
     Ok(())
 }
 

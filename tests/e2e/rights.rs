@@ -14,7 +14,7 @@ use crate::site::Site;
 const PASSWORD: &str = "planted-password-42";
 
 /// Runs a command as a user with a separate context file. `input` is the password, if it is needed.
-fn typed(site: &Site, who: &str, words: &[&str], input: &str) -> anyhow::Result<Output> {
+pub(crate) fn typed(site: &Site, who: &str, words: &[&str], input: &str) -> anyhow::Result<Output> {
     let mut command = Command::new(fleet::binary()?);
     command.args(words).env_remove("DUNLIN_ENDPOINT").env_remove("DUNLIN_API_TOKEN");
     command.env("DUNLIN_CONFIG", contexts(site, who));

@@ -48,6 +48,7 @@ pub(crate) const TARGETS: &[Target] = &[
     readers::LISTING,
     readers::WEEKDAYS,
     readers::FIELDS,
+    readers::LOGIN_TEXTS,
     readers::POLICY,
     readers::VM_SPEC,
     readers::SSH_KEYS,

@@ -39,9 +39,12 @@ pub(crate) struct DaemonArgs {
     /// Issuer URL of the OpenID Connect identity provider that authenticates users, https://...
     #[arg(long, value_name = "URL", requires = "oidc_client_id")]
     pub(crate) oidc_issuer: Option<String>,
-    /// Client ID of this cluster at the identity provider, registered there as a public client with redirect URI http://127.0.0.1
+    /// Client ID of this cluster at the identity provider
     #[arg(long, value_name = "ID", requires = "oidc_issuer")]
     pub(crate) oidc_client_id: Option<String>,
+    /// File with the client secret, if the identity provider has issued one; it is read again for each login
+    #[arg(long, value_name = "FILE", requires = "oidc_issuer")]
+    pub(crate) oidc_client_secret_file: Option<PathBuf>,
     /// Scopes to request from the identity provider
     #[arg(long, value_name = "WORDS", default_value = "openid profile groups")]
     pub(crate) oidc_scope: String,

@@ -40,6 +40,7 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
             dunlin_controller::ProviderConfig {
                 issuer,
                 client_id,
+                client_secret_file: args.oidc_client_secret_file,
                 scope: args.oidc_scope,
                 name_claim: args.oidc_name_claim,
                 groups_claim: args.oidc_groups_claim,

@@ -79,11 +79,15 @@ class Cluster:
         self.client = AuthenticatedClient(base_url="", token="").set_httpx_client(self._http)
 
     @classmethod
-    def login(cls, context: Context, user: str, password: str) -> Self:
-        """Begins a session. Of the context it uses only the controllers and the authorities."""
+    def login(cls, context: Context, user: str, password: str, code: str | None = None) -> Self:
+        """Begins a session. Of the context it uses only the controllers and the authorities.
+
+        With two-factor login, `code` is that of the authenticator app, or a recovery code.
+        """
         anonymous = replace(context, certificate=None, token=None)
         with cls(anonymous) as cluster:
-            session = ok(login.sync(client=cluster.client, body=LoginBody(user=user, password=password)))
+            body = LoginBody(user=user, password=password, code=code or UNSET)
+            session = ok(login.sync(client=cluster.client, body=body))
         return cls(replace(anonymous, token=session.token or None))
 
     def __enter__(self) -> Self:

@@ -1,8 +1,12 @@
 """Every way to connect and to log in."""
 
+import base64
+import hmac
 import os
 import re
 import socket
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -31,17 +35,38 @@ def test_a_token_has_the_rights_of_its_user(token, transport):
     assert virsh("list --all --name") == "inside"
 
 
+def with_password(uri, user, password):
+    login = f"[credentials-mine]\nauthname={user}\npassword={password}\n[auth-libvirt-default]\ncredentials=mine\n"
+    Path("auth.conf").write_text(login)
+    return Virsh(re.sub(r"authfile=.*", f"authfile={Path.cwd()}/auth.conf", uri))
+
+
 def test_a_password_has_the_quota_and_the_audit_lines_of_its_user(token):
     uri = run("dunlin libvirt uri --transport tls", DUNLIN_API_TOKEN=token)
-    virsh = Virsh(re.sub(r"authfile=.*", f"authfile={Path.cwd()}/auth.conf", uri))
-    login = "[credentials-mine]\nauthname=lab\npassword={}\n[auth-libvirt-default]\ncredentials=mine\n"
-    Path("auth.conf").write_text(login.format("a guess"))
-    assert "authentication failed" in virsh.refusal("list")
-    Path("auth.conf").write_text(login.format("password of lab"))
+    assert "authentication failed" in with_password(uri, "lab", "a guess").refusal("list")
+    virsh = with_password(uri, "lab", "password of lab")
     virsh("desc inside --title Mine")
     assert "inside" in run("dunlin audit list --user lab")
     run("dunlin project set lab --vms 1")
     assert "may have 1 vms" in virsh.refusal(f"define {domain('second')}")
+
+
+def totp(key):
+    mac = hmac.digest(base64.b32decode(key), int(time.time() // 30).to_bytes(8), "sha1")
+    return f"{int.from_bytes(mac[mac[-1] % 16 :][:4]) % 2**31 % 10**6:06}"
+
+
+def test_a_password_does_not_get_past_a_second_factor():
+    token, password = member("vault"), "password of vault"
+    own = {"DUNLIN_CONFIG": f"{Path.cwd()}/vault/contexts.yaml"}
+    run(f"dunlin login --link {run('dunlin user link vault')}", stdin=password, **own)
+    pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    with subprocess.Popen(["dunlin", "user", "two-factor", "enable"], env={**os.environ, **own}, **pipes) as enable:
+        key = next(line.split()[1] for line in enable.stderr if line.startswith("key: "))
+        enable.communicate(f"{password}\n{totp(key)}\n")
+    uri = run("dunlin libvirt uri --transport tls", DUNLIN_API_TOKEN=token)
+    Virsh(uri)("list")
+    assert "use an API token" in with_password(uri, "vault", password).refusal("list")
 
 
 def test_ssh(token):

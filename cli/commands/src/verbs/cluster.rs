@@ -12,6 +12,7 @@ use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
 use super::isolation_flags::IsolationFlags;
+use super::login_flags::LoginFlags;
 use super::migration_flags::MigrationFlags;
 use super::network::RangeFlags;
 use super::new_vm_flags::NewVmFlags;
@@ -116,6 +117,8 @@ pub struct ClusterSetArgs {
     restrictions: IsolationFlags,
     #[command(flatten)]
     ranges: RangeFlags,
+    #[command(flatten)]
+    login: LoginFlags,
 }
 
 /// `cluster capacity`.
@@ -196,9 +199,11 @@ impl ClusterSetArgs {
         });
         let weights = weights.collect::<Result<Vec<_>, _>>()?;
         let migration = self.migration.change()?;
+        let login = self.login.change()?;
         let restrict = self.restrictions.change()?;
         Ok(move |spec: &mut ClusterSpec| {
             migration(&mut spec.migration);
+            login(&mut spec.login);
             restrict(&mut spec.isolation);
             spec.networking = self.ranges.onto(spec.networking);
             set(&mut spec.placement, placement);
@@ -275,6 +280,7 @@ impl ClusterSetArgs {
             || self.without.is_some()
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
+            || self.login != LoginFlags::default()
             || self.ranges != RangeFlags::default()
             || !self.weights.is_empty();
         if given {

@@ -12,7 +12,7 @@ use super::vm_flags::set;
 use crate::args::{key_value, once};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Switch {
+pub(super) enum Switch {
     On,
     Off,
 }
@@ -48,7 +48,8 @@ impl IsolationFlags {
         let [host_grants, token_limits, closed_ports, placement_limits, full_quotas] =
             [self.host_grants, self.token_limits, self.closed_ports, self.placement_limits, self.full_quotas]
                 .map(|own| own.or(self.isolation).map(|switch| switch == Switch::On));
-        let open = self.open_to_guests.as_deref().map(subnets).transpose()?;
+        let open =
+            self.open_to_guests.as_deref().map(|texts| subnets("--open-to-guests", texts)).transpose()?;
         Ok(move |isolation: &mut Isolation| {
             set(&mut isolation.host_grants, host_grants);
             set(&mut isolation.token_limits, token_limits);
@@ -60,8 +61,8 @@ impl IsolationFlags {
     }
 }
 
-fn subnets(texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
-    let subnet = |text: &str| text.parse().map_err(|e| Invalid { field: "--open-to-guests".to_owned(), ..e });
+pub(super) fn subnets(flag: &str, texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
+    let subnet = |text: &str| text.parse().map_err(|e| Invalid { field: flag.to_owned(), ..e });
     listed(texts).map(subnet).collect()
 }
 

@@ -4,18 +4,21 @@
 //!  controllers: which provider? --> its addresses --> a link, opened in a browser --> 127.0.0.1:PORT?code
 //!                                     code + verifier --> ID token --> controllers: a session
 //! ```
+//! If the client has a secret, the controllers get code and verifier, and fetch the ID token themselves.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_client::Fleet;
-use dunlin_model::Secret;
 use dunlin_model::causes::chain;
-use dunlin_pki::Sha256;
+use dunlin_model::login::ProviderRefusal;
+use dunlin_model::{Fault, Secret};
+use dunlin_pki::{Sha256, login_nonce};
 use dunlin_proto::v1;
-use reqwest::Url;
+use reqwest::{RequestBuilder, Url};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -49,33 +52,61 @@ fn random() -> Result<String, Failure> {
 }
 
 /// Starts a session through the provider that the controllers trust.
-pub(super) async fn begin(fleet: &Fleet) -> Result<v1::Session, Failure> {
+pub(super) async fn begin(fleet: &Fleet, redirect_port: Option<u16>) -> Result<v1::Session, Failure> {
     let ask = async |mut client: v1::access_client::AccessClient<dunlin_client::AuthorizedChannel>| {
         client.show_provider(v1::ShowProviderRequest {}).await
     };
     let provider = fleet.access(ask).await?;
-    // Anyone who sees the token can read its nonce. Only the controllers get the secret that the nonce is made from.
-    let secret = Secret::new(random()?);
-    let nonce = dunlin_pki::login_nonce(secret.expose());
-    let id_token = id_token(&provider, &nonce).await?;
-    let request = || v1::LoginByProviderRequest {
-        id_token: id_token.expose().to_owned(),
-        nonce: nonce.clone(),
-        nonce_secret: secret.expose().to_owned(),
+    let http = reqwest::Client::builder().timeout(ANSWER_TIMEOUT).build().map_err(|e| unreachable(&e))?;
+    let discovery = http.get(format!("{}{DISCOVERY}", provider.issuer.trim_end_matches('/')));
+    let found: Discovered = fetch(discovery).await?;
+    let grant = authorize(&provider, &found, redirect_port.unwrap_or(0)).await?;
+    if provider.confidential {
+        return Ok(fleet.access(async |mut client| client.login_by_code(grant.clone()).await).await?);
+    }
+    let form = [
+        ("grant_type", "authorization_code"),
+        ("code", &grant.code),
+        ("redirect_uri", &grant.redirect_uri),
+        ("client_id", &provider.client_id),
+        ("code_verifier", &grant.code_verifier),
+    ];
+    let Tokens { id_token } = fetch(http.post(&found.token_endpoint).form(&form)).await?;
+    let request = v1::LoginByProviderRequest {
+        id_token,
+        nonce: login_nonce(&grant.nonce_secret),
+        nonce_secret: grant.nonce_secret,
     };
-    Ok(fleet.access(async |mut client| client.login_by_provider(request()).await).await?)
+    Ok(fleet.access(async |mut client| client.login_by_provider(request.clone()).await).await?)
 }
 
-/// Gets a token with this nonce from the provider.
-async fn id_token(provider: &v1::Provider, nonce: &str) -> Result<Secret, Failure> {
-    let talk = |e: reqwest::Error| Failure::Local(format!("the identity provider: {}", chain(&e)));
-    let http = reqwest::Client::builder().timeout(ANSWER_TIMEOUT).build().map_err(talk)?;
-    let issuer = provider.issuer.trim_end_matches('/');
-    let found = http.get(format!("{issuer}{DISCOVERY}")).send().await;
-    let found: Discovered =
-        found.and_then(reqwest::Response::error_for_status).map_err(talk)?.json().await.map_err(talk)?;
+fn unreachable(error: &reqwest::Error) -> Failure {
+    Failure::Local(format!("the identity provider: {}", chain(error)))
+}
+
+fn refused(refusal: ProviderRefusal) -> Failure {
+    Failure::Local(Fault::from(refusal).message)
+}
+
+async fn fetch<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Failure> {
+    let response = request.send().await.map_err(|e| unreachable(&e))?;
+    match response.error_for_status_ref().err() {
+        Some(status) => Err(response.json().await.map_or_else(|_| unreachable(&status), refused)),
+        None => response.json().await.map_err(|e| unreachable(&e)),
+    }
+}
+
+/// Has the user log in at the provider, and returns the code with what redeems it.
+async fn authorize(
+    provider: &v1::Provider,
+    found: &Discovered,
+    port: u16,
+) -> Result<v1::LoginByCodeRequest, Failure> {
+    // Anyone who sees the token can read its nonce. Only the controllers get the secret that the nonce is made from.
+    let nonce_secret = random()?;
+    let nonce = login_nonce(&nonce_secret);
     let listener =
-        TcpListener::bind("127.0.0.1:0").await.map_err(Failure::io("listening for the browser"))?;
+        TcpListener::bind(("127.0.0.1", port)).await.map_err(Failure::io("listening for the browser"))?;
     let port = listener.local_addr().map_err(Failure::io("listening for the browser"))?.port();
     let redirect = format!("http://127.0.0.1:{port}/");
     let (state, verifier) = (random()?, random()?);
@@ -86,7 +117,7 @@ async fn id_token(provider: &v1::Provider, nonce: &str) -> Result<Secret, Failur
         ("redirect_uri", &redirect),
         ("scope", &provider.scope),
         ("state", &state),
-        ("nonce", nonce),
+        ("nonce", &nonce),
         ("code_challenge", &challenge),
         ("code_challenge_method", "S256"),
     ];
@@ -96,21 +127,12 @@ async fn id_token(provider: &v1::Provider, nonce: &str) -> Result<Secret, Failur
     let code = tokio::time::timeout(BROWSER_TIMEOUT, code(&listener, &state)).await;
     let code =
         code.map_err(|_| Failure::Local("the login in the browser was not completed in time".into()))??;
-    let fields = [
-        ("grant_type", "authorization_code"),
-        ("code", code.expose()),
-        ("redirect_uri", &redirect),
-        ("client_id", &provider.client_id),
-        ("code_verifier", &verifier),
-    ];
-    // A form is encoded like the query of a URL.
-    let form = Url::parse_with_params("http://form.invalid/", fields).map_err(strange)?;
-    let request =
-        http.post(&found.token_endpoint).header("content-type", "application/x-www-form-urlencoded");
-    let answer = request.body(form.query().unwrap_or_default().to_owned()).send().await;
-    let tokens: Tokens =
-        answer.and_then(reqwest::Response::error_for_status).map_err(talk)?.json().await.map_err(talk)?;
-    Ok(Secret::new(tokens.id_token))
+    Ok(v1::LoginByCodeRequest {
+        code: code.expose().to_owned(),
+        redirect_uri: redirect,
+        code_verifier: verifier,
+        nonce_secret,
+    })
 }
 
 /// The code that the browser brings for this login.
@@ -124,13 +146,11 @@ async fn code(listener: &TcpListener, state: &str) -> Result<Secret, Failure> {
         if said("state").as_deref() != Some(state) {
             continue;
         }
-        return match (said("code"), said("error")) {
-            (Some(code), _) => Ok(Secret::new(code)),
-            (None, error) => {
-                let why = error.unwrap_or_else(|| "it sent no authorization code".to_owned());
-                Err(Failure::Local(format!("the identity provider refused: {why}")))
-            }
-        };
+        let [error, error_description] =
+            ["error", "error_description"].map(|name| said(name).unwrap_or_default());
+        return said("code")
+            .map(Secret::new)
+            .ok_or_else(|| refused(ProviderRefusal { error, error_description }));
     }
 }
 

@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::project::{Project, ProjectSpec, Quota};
-use dunlin_model::rights::{Binding, BindingSpec, Role, RoleRule, RoleSpec, User, UserSpec, Verb};
+use dunlin_model::rights::{Binding, BindingSpec, Role, RoleRule, RoleSpec, Verb};
 use dunlin_model::{Invalid, Kind, Labels, Metadata, Name, Object, Resource};
 use dunlin_proto::v1;
 use uuid::Uuid;
 
+use super::login_link::{self, LinkArgs};
+use super::two_factor::{self, TwoFactorVerb};
+use super::user_create::{self, CreateArgs};
 use super::{Session, access, host, isolation_flags, listing, size};
 use crate::args::{Format, ListArgs, key_value, once, whole};
 use crate::failure::Failure;
@@ -18,30 +21,27 @@ use crate::output;
 #[derive(Debug, Subcommand)]
 pub enum UserVerb {
     /// Create a user; the password is prompted for, or read from standard input
-    Create {
-        name: Name,
-        /// Full name, for display
-        #[arg(long, default_value = "")]
-        display_name: String,
-        /// Group to add the user to, for use in bindings
-        #[arg(long = "group")]
-        groups: Vec<String>,
-        /// Create the user without a password; the user cannot log in, but can have tokens
-        #[arg(long)]
-        no_password: bool,
-    },
+    Create(CreateArgs),
     /// List users
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show one user
     Show { name: String },
     /// Change the password of a user, or your own if no name is given; ends the user's sessions
+    ///
+    /// From standard input, the first line is the new password. To change your own, give the current one as the second line.
     Passwd {
         name: Option<String>,
         /// Remove the password: the user can no longer log in
         #[arg(long)]
         none: bool,
     },
+    /// Create a single-use link with which a user sets a password: for a new colleague, or a forgotten password
+    #[command(aliases = ["invite", "reset-password"])]
+    Link(LinkArgs),
+    /// Set up, require or reset two-factor login
+    #[command(subcommand, visible_alias = "2fa", aliases = ["totp", "tfa", "mfa"])]
+    TwoFactor(TwoFactorVerb),
     /// Disable a user immediately; the user can no longer do anything
     Disable { name: String },
     /// Enable a disabled user again, with the same bindings
@@ -194,18 +194,9 @@ pub(super) async fn delete(session: &Session, kind: Kind, name: &str) -> Result<
 
 pub async fn user(session: &Session, verb: UserVerb) -> Result<(), Failure> {
     match verb {
-        UserVerb::Create { name, display_name, groups, no_password } => {
-            let password = if no_password { None } else { Some(access::new_password()?) };
-            let groups = groups.into_iter().collect();
-            let spec = UserSpec { display_name, groups, ..UserSpec::default() };
-            spec.validate()?;
-            let user: User = new_object(name, dunlin_model::UserId, spec, Default::default());
-            let made = create(session, user).await?;
-            if let Some(password) = password {
-                access::set_password(session, made.name().as_str(), password).await?;
-            }
-            output::done(session.format, "created", &made)
-        }
+        UserVerb::Create(args) => user_create::run(session, args).await,
+        UserVerb::Link(args) => login_link::run(session, args).await,
+        UserVerb::TwoFactor(verb) => two_factor::run(session, verb).await,
         UserVerb::List(args) => listing::run(session, Kind::User, &args).await,
         UserVerb::Show { name } => host::show(session, Kind::User, &name).await,
         UserVerb::Passwd { name, none } => access::passwd(session, name, none).await,

@@ -19,6 +19,7 @@ impl Columns for User {
         let state = match (self.spec.disabled, self.status.password_set, self.spec.vouched_by.is_empty()) {
             (true, _, _) => "disabled",
             (false, _, false) => "identity provider",
+            (false, Some(_), true) if self.status.two_factor.is_some() => "two-factor",
             (false, Some(_), true) => "password",
             (false, None, true) => "no password",
         };
