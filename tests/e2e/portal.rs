@@ -15,15 +15,19 @@ fn playwright(spec: &str) -> Command {
 }
 
 fn run(spec: &str, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
+    run_command(&mut playwright(spec), controllers, drivers)
+}
+
+fn run_command(playwright: &mut Command, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers })?;
     pool::share(&fleet, "nas", 2)?;
-    let status = playwright(spec)
+    let status = playwright
         .env("DUNLIN", binary()?)
         .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
         .env("CLUSTER", fleet.dir())
         .env("GUEST", guest_dir()?)
         .status()?;
-    ensure!(status.success(), "{spec}: {status}");
+    ensure!(status.success(), "{playwright:?}: {status}");
     Ok(())
 }
 
@@ -47,6 +51,21 @@ fn real_qemu_users_run_a_cluster_from_the_browser() -> anyhow::Result<()> {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn users_get_in() -> anyhow::Result<()> {
+        sealed::run(|_| run("tasks/login.spec.ts", 1, "test"))
+    }
+
+    #[test]
+    fn the_main_path_works_behind_nginx() -> anyhow::Result<()> {
+        sealed::run(|_| run_command(playwright("main.spec.ts").env("BEHIND_NGINX", "1"), 1, "qemu"))
+    }
+
+    #[test]
+    fn proxies_pass_on_addresses_and_their_mistakes_are_shown() -> anyhow::Result<()> {
+        sealed::run(|_| run("proxy.spec.ts", 1, "test"))
+    }
 
     #[test]
     fn every_form_does_what_it_says() -> anyhow::Result<()> {

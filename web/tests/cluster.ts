@@ -14,7 +14,8 @@ export function dunlin(command: string, input = "") {
 
 export const json = (command: string) => JSON.parse(dunlin(`${command} -o json`));
 
-export const endpoint = (index = 0): string => json("cluster show").status.controllers[index].endpoint;
+export const endpoint = (index = 0): string =>
+  process.env.PROXY_ORIGIN ?? json("cluster show").status.controllers[index].endpoint;
 
 export function addUser(name: string, role: string, project = "") {
   dunlin(`user create ${name}`, `${PASSWORD}\n`);

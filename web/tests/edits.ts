@@ -332,6 +332,14 @@ export const EDITS = {
     input: { "Require grants for hosts": false, "Open to guests": "10.0.0.5" },
     result: { spec: { isolation: { host_grants: false, open_to_guests: ["10.0.8.0/24", "10.0.0.5"] } } },
   },
+  EditLogins: {
+    object: "cluster",
+    path: "/settings",
+    opener: ["Edit login settings"],
+    colleague: { spec: { login: { strict_passwords: false, trusted_proxies: ["10.0.8.0/24"] } } },
+    input: { "Trusted proxies": "10.0.0.5" },
+    result: { spec: { login: { trusted_proxies: ["10.0.8.0/24", "10.0.0.5"] } } },
+  },
   EditAddressRanges: {
     object: "cluster",
     path: "/settings",

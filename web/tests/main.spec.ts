@@ -18,6 +18,7 @@ import {
   visit,
 } from "./browser";
 import { addUser, dunlin, endpoint, GUEST, json, portal } from "./cluster";
+import { nginx } from "./nginx";
 import { descriptor, expectData, importFiles, ova, vmdk, withManifest } from "./ova";
 
 const hostOf = (vm: string): string => json(`vm show ${vm}`).status.host_name;
@@ -44,7 +45,8 @@ async function calculate(page: Page, factor: number) {
 const statusOf = (page: Page, method: string, path: string) =>
   page.evaluate(async (request) => (await fetch(request.path, request)).status, { method, path });
 
-test.beforeAll(() => {
+test.beforeAll(async () => {
+  if (process.env.BEHIND_NGINX) process.env.PROXY_ORIGIN = await nginx(8443);
   dunlin("project create shop");
   addUser("admin", "admin");
   addUser("member", "operator", "shop");

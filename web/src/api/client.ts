@@ -3,6 +3,7 @@
 import { QueryClient } from "@tanstack/react-query";
 import createClient from "openapi-fetch";
 import { Store } from "../store";
+import { proxyProblem, type Problem } from "./proxy";
 import type { paths } from "./schema";
 import type { Kind, Schema } from "./types";
 
@@ -10,8 +11,6 @@ import type { Kind, Schema } from "./types";
 const READ_RETRIES = 2;
 /** How long the data of a page that was left are kept. Short, so that searches do not pile up in memory. */
 const CACHE_MS = 60_000;
-
-type Problem = Pick<Schema["Problem"], "code" | "detail" | "retryable" | "field">;
 
 export class ApiError extends Error {
   constructor(readonly problem: Problem) {
@@ -67,7 +66,5 @@ export async function result<T>(request: Promise<{ data?: T; error?: unknown; re
   if (response.ok) return data as T;
   if (response.status === 401) isLoggedOut.set(true);
   const isProblem = typeof error === "object" && error !== null && "code" in error;
-  throw isProblem
-    ? new ApiError(error as Problem)
-    : unavailable(`the server has responded with status ${response.status}`);
+  throw new ApiError(isProblem ? (error as Problem) : proxyProblem(response.status));
 }

@@ -45,7 +45,7 @@ const KEYS = new Map([
 ]);
 
 /** Lists whose items are added and removed independently. Any other list is one value. */
-const SETS = /\.(after|groups|open_to_guests|publish|reasons|rules|users)$/;
+const SETS = /\.(after|groups|open_to_guests|publish|reasons|rules|trusted_proxies|users)$/;
 
 type Fields = Record<string, unknown>;
 

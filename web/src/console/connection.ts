@@ -1,14 +1,17 @@
 // Keeps a websocket to a console open: a migration, a reboot or a lost controller ends one, and the next is opened.
 
-import { api, isPassing, hasCode, messageOf, result } from "../api/client";
+import { api, isPassing, isProxied, hasCode, messageOf, result } from "../api/client";
 import { named } from "../api/objects";
 import type { LayoutName } from "./keyboard";
+import { changedHost, NO_WEBSOCKETS } from "../api/proxy";
 
 const RETRY_MS = 500;
 /** After a refusal, which is not likely to pass soon and is written to the audit log. */
 const REFUSED_RETRY_MS = 10_000;
 /** Tries at the short interval, each a little later than the one before: enough for a guest to start. */
 const QUICK_TRIES = 10;
+/** Failed handshakes before a proxy is suspected. A single one may have met a controller that was starting. */
+const UNEXPLAINED_TRIES = 3;
 
 export type Mode = "display" | "console";
 
@@ -32,7 +35,7 @@ export interface ViewProps {
 }
 
 /** A browser hides why a handshake has failed. The same request without an upgrade tells. */
-async function refusal(name: string, mode: Mode): Promise<unknown> {
+async function refusal(name: string, mode: Mode, failures: number): Promise<unknown> {
   const request = api.GET(`/v1/vms/{name}/${mode}`, named(name));
   const error = await result(request).then(
     () => undefined,
@@ -42,7 +45,18 @@ async function refusal(name: string, mode: Mode): Promise<unknown> {
     ({ response }) => response.status === 426,
     () => false,
   );
-  return isAllowed || isPassing(error) || hasCode(error, "unauthenticated") ? undefined : error;
+  if (isAllowed) return isProxied ? undefined : proxyRefusal(failures);
+  return isPassing(error) || hasCode(error, "unauthenticated") ? undefined : error;
+}
+
+/** Only a change to the proxy helps, so the console does not try again. */
+class ProxyError extends Error {}
+
+async function proxyRefusal(failures: number): Promise<Error | undefined> {
+  const methods = await result(api.GET("/v1/login")).catch(() => undefined);
+  const reason = changedHost(location.host, methods?.host);
+  if (reason) return new ProxyError(reason);
+  return failures >= UNEXPLAINED_TRIES ? new Error(NO_WEBSOCKETS) : undefined;
 }
 
 /** Calls `attach` with each new socket, until the returned function is called. */
@@ -70,10 +84,11 @@ export function keepOpen(
     attach(socket);
   };
   const retry = async (openedMs: number): Promise<void> => {
-    const error = openedMs === Infinity && !isClosed ? await refusal(name, mode) : undefined;
+    const error = openedMs === Infinity && !isClosed ? await refusal(name, mode, failures) : undefined;
     if (isClosed) return;
     failures = Date.now() - openedMs > REFUSED_RETRY_MS ? 0 : failures + 1;
     onState(error ? { state: "Refused", reason: messageOf(error) } : { state: "Connecting" });
+    if (error instanceof ProxyError) return;
     timer = window.setTimeout(
       open,
       failures > QUICK_TRIES || hasCode(error, "forbidden") ? REFUSED_RETRY_MS : RETRY_MS * failures,

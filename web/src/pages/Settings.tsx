@@ -13,6 +13,7 @@ import { Findings, useDiagnosis } from "./overview/Attention";
 import { AddressRanges } from "./settings/AddressRanges";
 import { General } from "./settings/General";
 import { Isolation } from "./settings/Isolation";
+import { Logins } from "./settings/Logins";
 import { Notifiers } from "./settings/Notifiers";
 import { Policies } from "./settings/Policies";
 
@@ -40,6 +41,7 @@ export default function Settings(): ReactNode {
                     </div>
                     <div className="stack">
                       <Controllers />
+                      <Logins cluster={cluster} />
                       <Isolation cluster={cluster} />
                       <AddressRanges cluster={cluster} />
                     </div>

@@ -114,6 +114,7 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   "cluster set --spare-hosts": action("Cluster", "Edit HA settings"),
   "cluster set --isolation": action("Cluster", "Edit isolation"),
   "cluster set --open-to-guests": action("Cluster", "Edit isolation"),
+  "cluster set --strict-passwords": action("Cluster", "Edit login settings"),
   "cluster set --floating-range": action("Cluster", "Edit address ranges"),
   "cluster set --project-range": action("Cluster", "Edit address ranges"),
   cluster: page("Settings", "/settings", "Cluster"),

@@ -1,14 +1,13 @@
-import { KeyRound, LogOut, Moon, Sun, SunMoon, UserRound } from "lucide-react";
+import { LogOut, Moon, Sun, SunMoon, UserRound } from "lucide-react";
 import type { ReactNode } from "react";
+import { passwordAction } from "../account/ChangePassword";
+import { logOut } from "../account/session";
+import { twoFactorActions } from "../account/TwoFactor";
 import { useAccount } from "../api/account";
-import { api, isProxied, result } from "../api/client";
-import { named } from "../api/objects";
+import { isProxied } from "../api/client";
+import { useObject } from "../api/objects";
 import { useStore } from "../store";
-import { openDialog } from "../ui/Dialog";
-import { FormDialog, Input } from "../ui/Form";
 import { Menu, type Action } from "../ui/Menu";
-import { perform } from "../ui/Toasts";
-import { InputError, type Values } from "../ui/values";
 import { chosenTheme } from "./theme";
 
 const THEMES = [
@@ -24,37 +23,18 @@ export const themeActions = (): Action[] =>
     run: () => chosenTheme.set(id),
   }));
 
-export function passwordAction(user: string): Action {
-  const save = async (values: Values): Promise<string> => {
-    if (values.raw("password") !== values.raw("again")) throw new InputError("again", "the two passwords differ");
-    await result(api.PUT("/v1/users/{name}/password", { ...named(user), body: { password: values.raw("password") } }));
-    return `Changed the password of ${user}`;
-  };
-  const dialog = (
-    <FormDialog shape="box" title={`Change the password of ${user}`} submit="Change" onSubmit={save}>
-      <Input name="password" label="New password" type="password" autoComplete="new-password" required />
-      <Input name="again" label="Repeat it" type="password" autoComplete="new-password" required />
-    </FormDialog>
-  );
-  return { label: "Change password", icon: KeyRound, run: () => openDialog(dialog) };
-}
-
 export function AccountMenu(): ReactNode {
   const { name = "", via } = useAccount().data ?? {};
   useStore(chosenTheme);
-  const logOut = (): void =>
-    perform(
-      result(api.POST("/v1/logout")).then(() => location.assign("/")),
-      "Logged out",
-    );
   const isUser = via === "token";
+  const user = useObject("User", name, isUser).data;
   return (
     <span className="account">
       <Menu
         label={`Account of ${name}`}
         actions={[
           ...themeActions(),
-          isUser && passwordAction(name),
+          ...(user?.status.password_set ? [passwordAction(name), ...twoFactorActions(user)] : []),
           isUser && !isProxied && { label: "Log out", icon: LogOut, run: logOut },
         ]}
       >

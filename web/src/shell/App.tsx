@@ -3,6 +3,7 @@
 import { Compass } from "lucide-react";
 import { lazy, Suspense, useEffect, type ReactNode } from "react";
 import { Route, Switch, useLocation } from "wouter";
+import { WELCOME_PATH } from "../account/links";
 import { useAccount } from "../api/account";
 import { isLoggedOut } from "../api/client";
 import { followChanges } from "../api/live";
@@ -12,8 +13,9 @@ import { DialogHost } from "../ui/Dialog";
 import { Page } from "../ui/Page";
 import { Boundary, Empty, Failed, Skeleton } from "../ui/states";
 import { Toasts } from "../ui/Toasts";
-import { LoginDialog, LoginPage } from "./Login";
+import { EnrolmentPage, LoginDialog, LoginPage } from "./Login";
 import { Shell } from "./Shell";
+import { Welcome } from "./Welcome";
 
 const ConsoleWindow = lazy(() => import("../console/ConsoleWindow"));
 
@@ -37,9 +39,11 @@ const ROUTES = {
   "/settings/:tab?": lazy(() => import("../pages/Settings")),
 };
 
-export function App(): ReactNode {
+export const App = (): ReactNode => (useLocation()[0] === WELCOME_PATH ? <Welcome /> : <Portal />);
+
+function Portal(): ReactNode {
   const [account, hasEnded] = [useAccount(), useStore(isLoggedOut)];
-  const isLive = !!account.data && !hasEnded;
+  const isLive = !!account.data && !account.data.must_enrol && !hasEnded;
   useEffect(() => (isLive ? followChanges() : undefined), [isLive]);
   if (!account.data) {
     if (hasEnded) return <LoginPage />;
@@ -48,6 +52,11 @@ export function App(): ReactNode {
   return (
     <>
       <Switch>
+        {account.data.must_enrol && (
+          <Route>
+            <EnrolmentPage user={account.data.name} />
+          </Route>
+        )}
         <Route path="/console/:name">
           <Suspense>
             <ConsoleWindow />

@@ -1,24 +1,26 @@
 // The login: as a page at first, and as a dialog over the page when a session ends.
 
 import { useQuery } from "@tanstack/react-query";
-import { useEffect, type ReactNode } from "react";
-import { api, hasCode, isLoggedOut, isProxied, messageOf, result } from "../api/client";
+import { useEffect, useState, type ReactNode } from "react";
+import { Code } from "../account/fields";
+import { ERROR_COOKIE, providerError } from "../account/links";
+import { logIn, logOut } from "../account/session";
+import { Enrolment } from "../account/TwoFactor";
+import { api, isLoggedOut, isProxied, result } from "../api/client";
+import { capitalized } from "../format";
 import { Modal } from "../ui/Dialog";
 import { Form, Input } from "../ui/Form";
-import { InputError, type Values } from "../ui/values";
+import { Notice } from "../ui/states";
+import type { Values } from "../ui/values";
 import { Logo } from "./Logo";
-
-async function logIn(values: Values): Promise<undefined> {
-  const body = { user: values.text("user"), password: values.raw("password"), cookie: true };
-  await result(api.POST("/v1/login", { body })).catch((error: unknown) => {
-    throw hasCode(error, "unauthenticated") ? new InputError("password", messageOf(error)) : error;
-  });
-  isLoggedOut.set(false);
-}
 
 /** `user` is the one whose session has ended. The page behind has their data, so nobody else can log in over it. */
 function Methods({ user }: { user?: string }): ReactNode {
   const methods = useQuery({ queryKey: ["login"], queryFn: () => result(api.GET("/v1/login")), enabled: !isProxied });
+  const [needsCode, setNeedsCode] = useState(false);
+  const submit = async (values: Values): Promise<undefined> => {
+    setNeedsCode(!(await logIn(values.text("user"), values.raw("password"), values.text("code") || undefined)));
+  };
   if (isProxied)
     return (
       <p>
@@ -29,7 +31,7 @@ function Methods({ user }: { user?: string }): ReactNode {
   const provider = methods.data?.provider;
   return (
     <>
-      <Form submit="Log in" onSubmit={logIn}>
+      <Form submit="Log in" onSubmit={submit}>
         <Input
           name="user"
           label="User"
@@ -38,8 +40,10 @@ function Methods({ user }: { user?: string }): ReactNode {
           defaultValue={user}
           readOnly={!!user}
           autoFocus={!user}
+          onChange={() => setNeedsCode(false)}
         />
         <Input name="password" label="Password" type="password" autoComplete="current-password" required />
+        {needsCode && <Code autoFocus />}
       </Form>
       {provider && (
         <a className="button" href={href} target={user && "_blank"}>
@@ -50,18 +54,46 @@ function Methods({ user }: { user?: string }): ReactNode {
   );
 }
 
-export function LoginPage(): ReactNode {
+/** A page that is shown in place of the portal. */
+export function Entrance({
+  title,
+  subtitle,
+  children,
+}: {
+  title: string;
+  subtitle: string;
+  children: ReactNode;
+}): ReactNode {
   return (
     <main className="login-page">
       <div className="login panel">
         <Logo />
-        <h1>Log in to Dunlin</h1>
-        <p className="muted">{location.host}</p>
-        <Methods />
+        <h1>{title}</h1>
+        <p className="muted">{subtitle}</p>
+        {children}
       </div>
     </main>
   );
 }
+
+export function LoginPage(): ReactNode {
+  const [refusal] = useState(() => providerError(document.cookie));
+  useEffect(() => {
+    document.cookie = `${ERROR_COOKIE}=; Max-Age=0; Path=/; Secure`;
+  }, []);
+  return (
+    <Entrance title="Log in to Dunlin" subtitle={location.host}>
+      {refusal && <Notice tone="bad">{capitalized(refusal)}</Notice>}
+      <Methods />
+    </Entrance>
+  );
+}
+
+export const EnrolmentPage = ({ user }: { user: string }): ReactNode => (
+  <Entrance title="Set up two-factor login" subtitle={`It is required for ${user}.`}>
+    <Enrolment onCancel={logOut} />
+  </Entrance>
+);
 
 export function LoginDialog({ user }: { user: string }): ReactNode {
   useEffect(() => {

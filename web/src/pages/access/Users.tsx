@@ -1,22 +1,24 @@
 import { Pencil, Users as UsersIcon } from "lucide-react";
-import { useRef, type ReactNode } from "react";
-import { useCan } from "../../api/account";
-import { api, result } from "../../api/client";
-import { saveEdit } from "../../api/edit";
-import { create, get, named } from "../../api/objects";
+import { useState, type ReactNode } from "react";
+import { passwordAction } from "../../account/ChangePassword";
+import { twoFactorActions } from "../../account/TwoFactor";
+import { useAccount, useCan } from "../../api/account";
+import { api, hasCode, result } from "../../api/client";
+import { create, named, remove, useObject } from "../../api/objects";
 import type { Schema } from "../../api/types";
-import { passwordAction } from "../../shell/AccountMenu";
 import { AddButton } from "../../ui/AddButton";
 import { deletion } from "../../ui/confirm";
-import { openDialog } from "../../ui/Dialog";
+import { closeDialog, Dialog, openDialog } from "../../ui/Dialog";
 import { None, Status, Tags } from "../../ui/display";
 import { EditDialog } from "../../ui/EditDialog";
-import { Checkbox, FormDialog, Input } from "../../ui/Form";
+import { Checkbox, Form, Input, Row, Select } from "../../ui/Form";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { namesText } from "../../ui/quoting";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
+import { useNames } from "../choices";
+import { linkAction, resetAction, showNewLink } from "./userLogins";
 
 type User = Schema["User"];
 
@@ -24,6 +26,7 @@ const specOf = (values: Values): User["spec"] => ({
   display_name: values.text("display_name"),
   groups: values.names("groups"),
   disabled: values.flag("disabled"),
+  require_two_factor: values.flag("require_two_factor"),
 });
 
 function UserFields({ spec = {} }: { spec?: User["spec"] }): ReactNode {
@@ -36,37 +39,68 @@ function UserFields({ spec = {} }: { spec?: User["spec"] }): ReactNode {
         hint="Separated by commas. Put a name that contains one in double quotes."
         defaultValue={namesText(spec.groups)}
       />
+      {!spec.vouched_by && (
+        <Checkbox
+          name="require_two_factor"
+          label="Require two-factor login"
+          hint="They must set it up before doing anything else."
+          defaultChecked={spec.require_two_factor}
+        />
+      )}
     </>
   );
 }
 
+const LOGINS = [
+  ["password", "A password that I set now"],
+  ["link", "A link, with which they choose a password"],
+  ["none", "None: a program with API tokens"],
+] as const;
+
+async function grant({ metadata: { name, uid } }: User, role: string, project?: string): Promise<unknown> {
+  const bind = (binding: string): Promise<unknown> =>
+    create("Binding", { metadata: { name: binding }, spec: { role, users: [name], project } });
+  // The readable name may be too long, or left over from a deleted user.
+  return bind([name, role, project].filter(Boolean).join("-")).catch((error: unknown) => {
+    if (hasCode(error, "already_exists") || hasCode(error, "invalid_argument")) return bind(`user-${uid}`);
+    throw error;
+  });
+}
+
+async function createUser(values: Values): Promise<string> {
+  const [name, role, password] = [values.text("name"), values.text("role"), values.raw("password")];
+  const user = await create("User", { metadata: { name }, spec: specOf(values) });
+  try {
+    if (password) await result(api.PUT("/v1/users/{name}/password", { ...named(name), body: { password } }));
+    if (role) await grant(user, role, values.text("project") || undefined);
+    if (values.text("login") === "link") await showNewLink(name);
+    else closeDialog();
+  } catch (error) {
+    // So that the corrected form can be sent again. The first error is the one to show.
+    await remove("User", user.metadata.uid).catch(() => undefined);
+    throw error;
+  }
+  return role ? `Created user ${name}` : `Created user ${name}, without a role of their own`;
+}
+
 function NewUser(): ReactNode {
-  // The password is a request of its own. If it is refused, the next try must not create the user again.
-  const created = useRef<User>(undefined);
-  const save = async (values: Values): Promise<string> => {
-    const [name, spec, earlier] = [values.text("name"), specOf(values), created.current];
-    if (earlier?.metadata.name === name) await saveEdit(earlier, { spec: earlier.spec }, { spec });
-    created.current = await (earlier?.metadata.name === name
-      ? get("User", name)
-      : create("User", { metadata: { name }, spec }));
-    if (values.raw("password"))
-      await result(
-        api.PUT("/v1/users/{name}/password", { ...named(name), body: { password: values.raw("password") } }),
-      );
-    return `Created user ${name}. A binding gives them a role.`;
-  };
+  const [login, setLogin] = useState("password");
+  const [roles, projects] = [useNames("Role"), useNames("Project")];
   return (
-    <FormDialog title="Create a user" submit="Create user" onSubmit={save}>
-      <Input name="name" label="Name" required />
-      <UserFields />
-      <Input
-        name="password"
-        label="Password"
-        type="password"
-        autoComplete="new-password"
-        hint="Leave it empty for a program that uses API tokens."
-      />
-    </FormDialog>
+    <Dialog title="Create a user">
+      <Form submit="Create user" onSubmit={createUser} onCancel={closeDialog}>
+        <Input name="name" label="Name" required />
+        <Select name="login" label="Login" options={LOGINS} onChange={({ target }) => setLogin(target.value)} />
+        {login === "password" && (
+          <Input name="password" label="Password" type="password" autoComplete="new-password" minLength={8} required />
+        )}
+        <Row>
+          <Select name="role" label="Role" options={[["", "None"], ...roles]} />
+          <Select name="project" label="Project" options={[["", "The whole cluster"], ...projects]} />
+        </Row>
+        <UserFields />
+      </Form>
+    </Dialog>
   );
 }
 
@@ -85,11 +119,17 @@ function EditUser({ user }: { user: User }): ReactNode {
 }
 
 export function Users(): ReactNode {
-  const can = useCan();
+  const [can, me] = [useCan(), useAccount().data?.name];
+  const isRequired = useObject("Cluster", "", can("read", "Cluster")).data?.spec.login?.require_two_factor;
+  const loginActions = (user: User): Actions => {
+    const { name } = user.metadata;
+    if (name === me) return [passwordAction(name), ...twoFactorActions(user)];
+    return [passwordAction(name), linkAction(name), !!user.status.two_factor && resetAction(name)];
+  };
   const tools = can("create", "User") && <AddButton dialog={<NewUser />}>Create user</AddButton>;
   const actionsOf = (user: User): Actions => [
     can("update", "User") && { label: "Edit", icon: Pencil, run: () => openDialog(<EditUser user={user} />) },
-    can("update", "User") && !user.spec.vouched_by && passwordAction(user.metadata.name),
+    ...(can("update", "User") && !user.spec.vouched_by ? loginActions(user) : []),
     can("delete", "User") && deletion(user, "Their password, sessions and API tokens are lost. Their VMs stay."),
   ];
   return (
@@ -107,9 +147,17 @@ export function Users(): ReactNode {
         { title: "Full name", cell: ({ spec }) => spec.display_name || <None /> },
         { title: "State", cell: ({ spec }) => <Status state={spec.disabled ? "Disabled" : "Active"} /> },
         {
-          title: "Logs in by",
+          title: "Login",
           cell: ({ spec, status }) =>
-            spec.vouched_by ? "identity provider" : status.password_set ? "password" : "API token",
+            spec.vouched_by ? "identity provider" : status.password_set ? "password" : "no password",
+        },
+        {
+          title: "Two-factor",
+          cell: ({ spec, status }) => {
+            if (status.two_factor) return "on";
+            if (!status.password_set) return <None />;
+            return isRequired || spec.require_two_factor ? "required, not set up" : "off";
+          },
         },
         { title: "Groups", look: "text", cell: ({ spec }) => <Tags items={spec.groups ?? []} /> },
         menuColumn(actionsOf),

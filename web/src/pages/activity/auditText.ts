@@ -22,15 +22,18 @@ const PHRASES: Record<string, string> = {
   cordon: "cordon @",
   create: "create @",
   "create-image": "create # from @",
+  "create-link": "create a login link for @",
   "create-template": "create # from @",
   "create-token": "create a join token",
   delete: "delete @ #",
+  "disable-two-factor": "turn off two-factor login for @",
   "discard-disk": "delete # of @",
   dismiss: "dismiss @",
   display: "open the display of @",
   download: "download @",
   drain: "drain @",
   "drain-pool": "drain @ #",
+  "enable-two-factor": "set up two-factor login for @",
   exec: "execute a command in @",
   fence: "fence @",
   "import-image": "import @ #",
@@ -53,7 +56,9 @@ const PHRASES: Record<string, string> = {
   release: "release @",
   remove: "remove @",
   rename: "rename @ #",
+  "renew-recovery-codes": "replace the recovery codes of @",
   reset: "reset @",
+  "reset-two-factor": "reset the two-factor login of @",
   restore: "restore @ from #",
   resume: "resume @",
   revert: "revert @ to #",
@@ -68,6 +73,8 @@ const PHRASES: Record<string, string> = {
   unprotect: "allow the deletion of @",
   update: "change @",
   upload: "upload @",
+  "use-code": "use a two-factor code",
+  "use-recovery-code": "use a recovery code",
 };
 
 export const ACTS = Object.keys(PHRASES);
@@ -88,15 +95,18 @@ const pastOf = (verb: string): string => IRREGULAR[verb] ?? `${verb.replace(/y$/
 const isKeptImage = ({ from, kind, act, outcome }: Line): boolean =>
   !from && kind === "Image" && act === "delete" && outcome === "in_use";
 
-export const isRefusal = (line: Line): boolean => !["ok", "begun"].includes(line.outcome) && !isKeptImage(line);
+export const isRefusal = (line: Line): boolean =>
+  !["ok", "begun", "code_required"].includes(line.outcome) && !isKeptImage(line);
 
 function phraseOf(line: Line): string {
   const { verb, act, kind = "", name = "", detail = "" } = line;
   if (kind === "Cluster" && verb === "operate" && !act)
     return name === "backup" ? "back up the cluster" : `start to ${name}`;
   if (act === "create-token") return `create a ${name.replace(" of ", " for ")}`;
+  if (line.outcome === "code_required") return "enter the password";
   if (verb === "login" && name && isRefusal(line)) return `log in as ${name}`;
-  const key = ["login", "logout"].includes(verb) ? verb : (act || verb).replaceAll("_", "-");
+  const key =
+    ["login", "logout"].includes(verb) && !act?.startsWith("use-") ? verb : (act || verb).replaceAll("_", "-");
   const phrase = PHRASES[key] ?? `request “${words(key)}” for @`;
   const object = kind === "Cluster" ? "the cluster" : `${words(kind)} ${name}`.trim();
   const template = detail && !phrase.includes("#") ? `${phrase} (#)` : phrase;
@@ -113,6 +123,7 @@ export function actionText(line: Line): string {
 export const OUTCOMES: Record<string, string> = {
   ok: "OK",
   begun: "Started",
+  code_required: "Code requested",
   forbidden: "Permission denied",
   unauthenticated: "Not authenticated",
   too_many_attempts: "Too many attempts",

@@ -9,11 +9,13 @@ import { AddHost } from "../hosts/AddHost";
 import { EditAddressRanges } from "./AddressRanges";
 import { UPGRADE } from "./General";
 import { EditIsolation } from "./Isolation";
+import { EditLogins } from "./Logins";
 
 export const actionsOf = (cluster: Schema["Cluster"]): Actions => [
   ...haActions(cluster),
   UPGRADE,
   dialogAction("Add host", Plus, <AddHost />),
   dialogAction("Edit isolation", Pencil, <EditIsolation cluster={cluster} />),
+  dialogAction("Edit login settings", Pencil, <EditLogins cluster={cluster} />),
   dialogAction("Edit address ranges", Pencil, <EditAddressRanges cluster={cluster} />),
 ];
