@@ -30,6 +30,7 @@ fn two_members_apply_the_same_file() -> anyhow::Result<()> {
     let [admin, shop, bank] = users(&fleet)?;
     admin.ok("network create blue --subnet 10.90.0.0/24")?;
     std::fs::write(fleet.scratch().join("stack.yaml"), STACK)?;
+    shop.ok("apply -f stack.yaml --dry-run")?;
     assert_eq!(shop.ok("apply -f stack.yaml")?, bank.ok("apply -f stack.yaml")?);
     for (member, project) in [(&shop, "shop"), (&bank, "bank")] {
         for (noun, name) in [("vm", "web"), ("volume", "data"), ("security-group", "ssh")] {

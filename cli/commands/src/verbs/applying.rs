@@ -285,7 +285,10 @@ fn conclude(
     promised: &RefCell<BTreeSet<String>>,
 ) -> Result<Applied, Failure> {
     let lacks = |fault: &Fault| {
-        let named = promised.borrow().iter().any(|name| fault.message.contains(&format!("{name:?}")));
+        let named = promised.borrow().iter().any(|name| {
+            fault.message.contains(&format!("{name:?}"))
+                || fault.message.ends_with(&format!(" security group {name}"))
+        });
         dry_run && named && fault.code == ErrorCode::NotFound
     };
     let after = match answer {
@@ -305,7 +308,7 @@ fn conclude(
 
 /// Can other objects in the same files refer to objects of this kind?
 pub(super) fn is_needed(kind: Kind) -> bool {
-    matches!(kind, Kind::Image | Kind::Pool | Kind::Volume)
+    matches!(kind, Kind::Image | Kind::Pool | Kind::Volume | Kind::Network | Kind::SecurityGroup)
 }
 
 /// The object after a dry run, calculated here because it refers to an object that would only be created. The cluster refuses such
