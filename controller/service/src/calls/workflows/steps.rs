@@ -367,7 +367,12 @@ impl Steps {
         let caller = Caller { subject: Ok(Subject::Everything), ..self.caller.clone() };
         for (kind, uid) in left {
             let deletion = Ask::Delete(Deletion::of(kind, uid.to_string()));
-            match self.write(&caller, mint::secret(), deletion).await {
+            // A dry run first, so that an image which the result uses leaves no refusal in the audit log.
+            let deleted = async {
+                Rehearsal { node: &self.node, caller: &caller }.write(deletion.clone()).await?;
+                self.write(&caller, mint::secret(), deletion).await
+            };
+            match deleted.await {
                 Err(fault) if matches!(fault.code, ErrorCode::NotFound | ErrorCode::InUse) => {}
                 deleted => deleted?,
             }
