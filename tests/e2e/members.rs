@@ -43,7 +43,16 @@ fn members_and_their_tokens_are_limited_until_an_admin_says_otherwise() -> anyho
     member(display)?.ok()?;
     refused(container, "--grant drivers")?;
 
-    refused("api-token create long --ttl-s 7200", "beyond its own end")?;
+    ensure!(member("api-token create capped")?.stderr.contains("the one that created it"));
+    let expiry = |token| {
+        anyhow::Ok(
+            admin(&format!("api-token show {token}"))?
+                .lines()
+                .find(|line| line.contains("expires"))
+                .map(str::to_owned),
+        )
+    };
+    ensure!(expiry("short")?.is_some() && expiry("capped")? == expiry("short")?);
     refused("user passwd --none", "password")?;
     let child = member("api-token create child --ttl-s 600")?.ok()?;
     let grandchild = with_token(&site, &child, "api-token create grandchild --ttl-s 300")?.ok()?;

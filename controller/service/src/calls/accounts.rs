@@ -360,8 +360,15 @@ pub(super) async fn create_token(
     };
     let write = |state: &State| {
         let shown = state.limited_token(caller.subject.clone()?);
-        let parent = shown.filter(|token| token.spec.user == spec.user).map(|token| token.metadata.uid);
-        Ok(token_write(asked.name.clone(), ApiTokenSpec { parent, ..spec }, &asked.token))
+        let parent = shown.filter(|token| token.spec.user == spec.user);
+        let expires = parent.map_or(spec.expires, |parent| parent.spec.expires.min(spec.expires));
+        if expires < spec.expires {
+            caller
+                .warning
+                .set(&format!("the token expires at {expires}, together with the one that created it"));
+        }
+        let parent = parent.map(|token| token.metadata.uid);
+        Ok(token_write(asked.name.clone(), ApiTokenSpec { expires, parent, ..spec }, &asked.token))
     };
     // Made from the token, so that a repeated request has the same key. It differs from the hash under which the token is stored.
     let key = mint::sha256_hex(&format!("create {}", asked.token));
