@@ -123,6 +123,6 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   notifier: page("Notifications", "/settings/notifications", "Notifier"),
   task: page("Tasks", "/activity", "Task"),
   project: page("Projects", "/access/projects", "Project"),
-  user: page("Users", "/access", "User"),
+  "user link": page("Users", "/access", "User"),
   "api-token": page("API tokens", "/access/tokens", "ApiToken"),
 };

@@ -50,7 +50,7 @@ function BindingFields({ role, project, users, groups }: Partial<Spec>): ReactNo
   );
 }
 
-export function GrantRole({ users }: Pick<Spec, "users">): ReactNode {
+function GrantRole(): ReactNode {
   const taken = useNames("Binding");
   const save = async (values: Values): Promise<string> => {
     const spec = specOf(values);
@@ -60,7 +60,7 @@ export function GrantRole({ users }: Pick<Spec, "users">): ReactNode {
   };
   return (
     <FormDialog title="Grant a role" submit="Grant" onSubmit={save}>
-      <BindingFields users={users} />
+      <BindingFields />
     </FormDialog>
   );
 }

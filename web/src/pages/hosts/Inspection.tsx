@@ -1,13 +1,16 @@
 // What the agent finds on its host right now: disks, network interfaces and logs.
 
 import { useQuery, type UseQueryResult } from "@tanstack/react-query";
-import { useState, type ReactNode } from "react";
+import type { ReactNode } from "react";
 import { api, result } from "../../api/client";
 import type { Schema } from "../../api/types";
 import { bytes, number } from "../../format";
 import { None, Status, Usage } from "../../ui/display";
+import { SearchBox } from "../../ui/ObjectList";
+import { Segments } from "../../ui/Page";
 import { Loaded } from "../../ui/states";
 import { Table, type Columns } from "../../ui/Table";
+import { useParam } from "../../url";
 
 /** Each request runs a program on the host. */
 const REFRESH_INTERVAL_MS = 10_000;
@@ -76,25 +79,14 @@ export function Interfaces({ host }: { host: string }): ReactNode {
 }
 
 export function Log({ host }: { host: string }): ReactNode {
-  const [part, setPart] = useState<Part>("log");
-  const [search, setSearch] = useState("");
+  const [[source, setSource], [search]] = [useParam("source", "log"), useParam("search")];
+  const part = source === "journal" ? source : "log";
   const matches = (line: string): boolean => line.toLowerCase().includes(search.trim().toLowerCase());
   return (
     <section className="panel">
-      <div className="toolbar filters">
-        <select aria-label="Source" value={part} onChange={({ target }) => setPart(target.value as Part)}>
-          {Object.entries(LOGS).map(([value, label]) => (
-            <option key={value} value={value}>
-              {label}
-            </option>
-          ))}
-        </select>
-        <input
-          type="search"
-          aria-label="Filter lines"
-          placeholder="Filter lines"
-          onChange={({ target }) => setSearch(target.value)}
-        />
+      <div className="toolbar">
+        <SearchBox label="Filter lines" />
+        <Segments label="Source" options={Object.entries(LOGS)} value={part} onChange={setSource} />
       </div>
       <Loaded query={useDetails(host, part)}>
         {({ log }) => (
