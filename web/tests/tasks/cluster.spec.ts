@@ -3,7 +3,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
-import { button, link, logIn, row, send, state, test, visit } from "../browser";
+import { button, link, logIn, row, state, test, visit } from "../browser";
 import { CLUSTER, DUNLIN, dunlin, json, PASSWORD } from "../cluster";
 import { apply } from "../demo";
 import { asAdmin, complete, downloaded, review, startVm } from "./admin";
@@ -41,8 +41,11 @@ test("task 18: a user with a role in a project", async ({ page }) => {
     Memory: "8",
     "Storage in nas": "100",
     "Storage in local": "0",
+    "Highest HA priority": "70",
+    "Taints that VMs may tolerate": "gpu=yes",
   });
   expect(json("project show shop").spec.quota).toEqual({ mem_mib: 8192, pools_mib: { nas: 102_400, local: 0 } });
+  expect(json("project show shop").spec.grants).toMatchObject({ ha_priority_max: 70, taints: { gpu: "yes" } });
   await link(page, "Users").click();
   await complete(page, "Create user", { Name: "dev", Password: PASSWORD });
   await link(page, "Bindings").click();
@@ -141,6 +144,9 @@ test("policies, baseline, upgrade and backup of the cluster", async ({ page }) =
     without: ["Numa"],
     cpu_baseline: "x86-64-v2",
   });
+  await complete(page, "Edit isolation", { "Count everything in quotas": false });
+  const { placement_limits, full_quotas = false } = json("cluster show").spec.isolation;
+  expect([placement_limits, full_quotas]).toEqual([true, false]);
   await review(page, "Settings");
   await complete(page, "Raise feature level");
   await expect(page.locator(".toasts")).toContainText(dunlin("cluster upgrade").trim(), { ignoreCase: true });

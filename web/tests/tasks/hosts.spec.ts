@@ -2,7 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { expect } from "@playwright/test";
-import { button, choose, fill, link, send, state, test, visit } from "../browser";
+import { button, choose, fill, link, row, send, state, test, visit } from "../browser";
 import { CLUSTER, DUNLIN, dunlin, endpoint, json, PASSWORD } from "../cluster";
 import { asAdmin, complete, review, startVm } from "./admin";
 import { redfishBmc } from "./mocks";
@@ -49,6 +49,26 @@ test("task 14: add a host", async ({ page }) => {
   execFileSync("bash", ["-c", `dunlin() { "$0" "$@"; }; ${command} ${here}`, DUNLIN], { stdio: "ignore" });
   await expect(page.getByText("host-3 has joined.")).toBeVisible();
   expect(json("host show host-3").status.phase).toBe("Up");
+});
+
+test("task 23: a host's disks, interfaces and log", async ({ page }) => {
+  const details = (part: string) => page.evaluate(async (url) => (await fetch(url)).json(), `/v1/hosts/host-1/${part}`);
+  await visit(page, "/hosts/host-1");
+  await link(page, "Disks").click();
+  await expect(row(page, (await details("disks")).disks[0].name)).toContainText(/\d [KMGT]?i?B/);
+  await review(page, "Host disks");
+  await link(page, "Interfaces").click();
+  await expect(
+    page.getByRole("row", { name: `${json("host show host-1").status.capabilities.address}/` }),
+  ).toContainText("Up");
+  await review(page, "Host interfaces");
+  const { log } = await details("log");
+  await link(page, "Log").click();
+  const lines = page.getByRole("group", { name: "Log lines" });
+  await expect(lines).toContainText(log.at(-1));
+  await review(page, "Host log");
+  await page.getByLabel("Filter lines").fill(log[0].slice(0, 100));
+  await expect(lines).toHaveText(log[0]);
 });
 
 test("task 24: set a BMC, and power cycle the host", async ({ page }) => {

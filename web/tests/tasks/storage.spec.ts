@@ -2,8 +2,8 @@
 
 import { cpSync, mkdirSync } from "node:fs";
 import { expect, type Page } from "@playwright/test";
-import { button, choose, fill, link, row, send, submit, test, visit } from "../browser";
-import { CLUSTER, dunlin, json, PASSWORD } from "../cluster";
+import { button, choose, fill, link, logIn, row, send, submit, test, visit } from "../browser";
+import { addUser, CLUSTER, dunlin, json, PASSWORD } from "../cluster";
 import { asAdmin, complete, review, startVm } from "./admin";
 
 test.beforeEach(asAdmin);
@@ -116,6 +116,19 @@ test("grow, rename and move a volume, and drain its pool", async ({ page }) => {
   await complete(page, ["More actions", "Drain"], { "Destination pool": "nas" });
   await expect.poll(() => json("volume show homes").spec.pool).toBe("nas");
   dunlin("vm power-off files --wait");
+});
+
+test("a member changes their own volume, though another project has its name", async ({ page }) => {
+  await addPool(page, "bulk");
+  dunlin("volume create logs --pool nas --size 8");
+  dunlin("project create shop");
+  addUser("dev", "operator", "shop");
+  await logIn(page, "dev", "/storage/volumes");
+  await complete(page, "Create volume", { Name: "logs", "Storage pool": "nas", Size: "8M" });
+  await complete(page, ["Actions for logs", "Grow"], { "New size": "16" });
+  await complete(page, ["Actions for logs", "Move"], { "Storage pool": "bulk" });
+  await expect.poll(() => json("volume show shop.logs").spec).toMatchObject({ pool: "bulk", size_mib: 16 });
+  expect(json("volume show logs").spec).toMatchObject({ pool: "nas", size_mib: 8 });
 });
 
 test("verify backups and reclaim their space", async ({ page }) => {
