@@ -75,6 +75,8 @@ pub(super) struct Network {
     identity: Arc<Identity>,
     wire: Option<Wire>,
     peers: Arc<Mutex<HashMap<(u64, String), Peer>>>,
+    /// New addresses of controllers that the membership does not have yet.
+    redirects: Arc<Mutex<HashMap<u64, String>>>,
     /// The store each controller had when it first answered.
     stores: Arc<Mutex<HashMap<u64, u64>>>,
     durable: watch::Receiver<Durable>,
@@ -114,6 +116,7 @@ impl Network {
             identity,
             wire,
             peers: Arc::default(),
+            redirects: Arc::default(),
             stores: Arc::default(),
             durable,
             backlog,
@@ -141,6 +144,11 @@ impl Network {
             carried: Arc::default(),
         });
         peer.clone()
+    }
+
+    /// Has the core reach these controllers at these addresses, and all others at those in the membership.
+    pub(super) fn redirect(&self, addresses: HashMap<u64, String>) {
+        *lock(&self.redirects) = addresses;
     }
 
     /// Sets the metrics of the core.
@@ -193,7 +201,8 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { named: node.store, ..self.peer(target, &node.raft) }
+        let redirect = lock(&self.redirects).get(&target).cloned();
+        Peer { named: node.store, ..self.peer(target, redirect.as_ref().unwrap_or(&node.raft)) }
     }
 }
 
@@ -409,6 +418,8 @@ impl RaftNetwork<Types> for Peer {
             header: self.header(),
             vote: Some(vote_to_wire(&request.vote)),
             last_log: request.last_log_id.as_ref().map(log_id_to_wire),
+            raft_endpoint: self.identity.advertised.raft.clone(),
+            api_endpoint: self.identity.advertised.api.clone(),
         };
         let response = self.other.vote(message).await.map_err(|status| self.failed(&status))?.into_inner();
         let vote = response.vote.map(vote_from_wire).ok_or_else(|| meaningless(self.id))?;

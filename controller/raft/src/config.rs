@@ -36,6 +36,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Where the raft transport listens.
     pub listen: SocketAddr,
+    /// Where the others reach this controller. The membership follows a change. Empty: it announces no address.
+    pub advertised: Member,
     /// Certificates for connections between controllers, and whom to trust. None: no TLS, only for tests of this crate.
     pub wire: Option<Wire>,
     /// Heartbeat and election.
@@ -57,6 +59,7 @@ impl Config {
             cluster: None,
             data_dir: data_dir.into(),
             listen,
+            advertised: Member::default(),
             wire: None,
             timers: Timers::default(),
             snapshots: SnapshotPolicy::default(),

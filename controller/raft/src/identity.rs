@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::engine::{LogEngine, MetaKey};
 use super::log_store::LogStore;
 use super::types::Membership;
-use super::{Config, StoreError, record};
+use super::{Config, Member, StoreError, record};
 
 /// The layout of the data directory. 1: sled `log` and `meta` trees, snapshot files. 2: the log in `wal`, the rest as before.
 const FORMAT: u32 = 2;
@@ -37,6 +37,7 @@ const FILE: &str = "IDENTITY";
 /// Identity of this controller and of its store.
 pub(super) struct Identity {
     pub(super) me: ControllerId,
+    pub(super) advertised: Member,
     /// Random number of the store, drawn when it was created.
     pub(super) store: u64,
     format: AtomicU32,
@@ -73,6 +74,7 @@ impl Identity {
         };
         let this = Self {
             me: config.id,
+            advertised: config.advertised.clone(),
             store: identity.store,
             format: AtomicU32::new(identity.format),
             lost: AtomicBool::new(false),

@@ -30,6 +30,7 @@ mod machine;
 mod membership;
 pub mod metrics;
 mod monitor;
+mod moves;
 mod proposer;
 mod reads;
 mod record;

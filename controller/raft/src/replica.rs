@@ -20,6 +20,7 @@ use super::hung_leader::LeaderWatch;
 use super::identity::{self, Identity};
 use super::last_heard::LastHeard;
 use super::log_store::LogStore;
+use super::moves::{Announcements, MoveWatch};
 use super::proposer::{self, COMMAND_BYTES_MAX, Proposal, Slots};
 use super::reads::ReadIndex;
 use super::server::{self, Running, Service};
@@ -195,23 +196,32 @@ impl<M: Machine> Replica<M> {
         let reads = ReadIndex::start(raft.clone(), config.deadline);
         let (gone, leaders_gone) = mpsc::unbounded_channel();
         let last_heard = LastHeard::new();
+        let (me, deadline, announcements) = (config.id.0, config.deadline, Announcements::default());
+        announcements.note(me, config.advertised.clone());
         let service = Service {
             raft: raft.clone(),
             identity: Arc::clone(&identity),
             reads: reads.clone(),
             last_heard: last_heard.clone(),
             backlog: backlog.clone(),
+            announcements: announcements.clone(),
         };
         let running = server::start(listener, config.wire.clone(), service, gone);
-        let me = config.id.0;
         tokio::spawn(elector::run(raft.clone(), me, leaders_gone));
         tokio::spawn(LeaderWatch { raft: raft.clone(), me, network: network.clone(), last_heard }.run());
         let (proposals, slots) = start_proposer(&raft, &pending, &config);
-        let changes = stores::name(&raft, &identity, &network, &view, config.deadline);
+        let changes = stores::name(&raft, &identity, &network, &view, deadline);
+        let moves = MoveWatch {
+            raft: raft.clone(),
+            network: network.clone(),
+            announcements,
+            changes: Arc::clone(&changes),
+            deadline,
+        };
+        tokio::spawn(moves.run());
         let (leadership, stopped) =
             monitor::watch(&raft, pending, bytes_since_snapshot, snapshots.clone(), &backlog, &config);
         let running = Mutex::new(Some(Closing { server: running, snapshots, log: closed }));
-        let deadline = config.deadline;
         let inner = Inner {
             raft,
             deadline,

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use dunlin_proto::v1 as wire;
 use dunlin_proto::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
@@ -21,21 +22,25 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status};
 
-use super::ReadError;
 use super::backlog::Backlog;
 use super::client::MESSAGE_BYTES_MAX;
 use super::identity::{Identity, lost_store, may_vote};
 use super::last_heard::LastHeard;
+use super::moves::Announcements;
 use super::reads::ReadIndex;
 use super::types::{
     DecodeError, Raft, Types, entry_from_wire, log_id_from_wire, log_id_to_wire, meta_from_wire,
     vote_from_wire, vote_to_wire,
 };
 use super::wire::{PeerStream, Wire, accept};
+use super::{Member, ReadError};
 
 /// Index of the last entry that founding a cluster may take: its members, and one entry for each election that the first
 /// controller won just before it died. A working cluster is past it within moments.
 const FOUNDING: u64 = 16;
+
+/// How long peers may take to close their connections when this controller stops. One that is cut off never does.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service of one controller.
 pub(super) struct Service {
@@ -44,19 +49,24 @@ pub(super) struct Service {
     pub(super) reads: ReadIndex,
     pub(super) last_heard: LastHeard,
     pub(super) backlog: Backlog,
+    pub(super) announcements: Announcements,
 }
 
 /// A running listener.
 pub(super) struct Running {
     stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
+    serving: JoinHandle<()>,
+    accepting: JoinHandle<()>,
 }
 
 impl Running {
-    /// Stops listening and closes every connection.
-    pub(super) async fn stop(self) {
+    /// Stops listening and closes the connections. Those of silent peers end with the threads of the core.
+    pub(super) async fn stop(mut self) {
         drop(self.stop);
-        drop(self.task.await);
+        if tokio::time::timeout(CLOSE_TIMEOUT, &mut self.serving).await.is_err() {
+            self.serving.abort();
+        }
+        drop(self.accepting.await);
     }
 }
 
@@ -85,13 +95,12 @@ pub(super) fn start(
     let serving = Server::builder().add_service(service).serve_with_incoming_shutdown(incoming, async {
         drop(stopped.await);
     });
-    let task = tokio::spawn(async move {
+    let serving = tokio::spawn(async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the raft transport stopped");
         }
-        drop(accepting.await);
     });
-    Running { stop, task }
+    Running { stop, serving, accepting }
 }
 
 /// A connection that knows which controller it is from, and reports when it closes.
@@ -160,7 +169,7 @@ impl AsyncWrite for Connection {
 }
 
 impl Service {
-    async fn admit(&self, caller: Option<Caller>, header: Option<wire::RaftHeader>) -> Result<(), Status> {
+    async fn admit(&self, caller: Option<Caller>, header: Option<wire::RaftHeader>) -> Result<u64, Status> {
         let from = self.identity.admit(header).await?;
         if let Some(caller) = caller {
             if caller.proved.is_some_and(|proved| proved != from) {
@@ -170,7 +179,7 @@ impl Service {
             caller.spoken.store(from, Ordering::Relaxed);
         }
         self.last_heard.note(from);
-        Ok(())
+        Ok(from)
     }
 
     fn may_vote(&self) -> bool {
@@ -215,8 +224,9 @@ impl RaftTransport for Service {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let caller = caller(&request);
-        let wire::VoteRequest { header, vote, last_log } = request.into_inner();
-        self.admit(caller, header).await?;
+        let wire::VoteRequest { header, vote, last_log, raft_endpoint, api_endpoint } = request.into_inner();
+        let from = self.admit(caller, header).await?;
+        self.announcements.note(from, Member { raft: raft_endpoint, api: api_endpoint, store: None });
         let vote = vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
         let last_log_id = last_log.map(log_id_from_wire);
         let is_blank = self.raft.metrics().borrow().last_log_index.is_none();

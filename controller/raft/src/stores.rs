@@ -20,7 +20,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::client::Network;
 use super::identity::Identity;
-use super::types::{Raft, RaftMetrics};
+use super::types::{Membership, Raft, RaftMetrics};
 use super::{Machine, Member, View};
 
 /// How often a leader looks for members without a named store. A new member has its store named before people look.
@@ -39,10 +39,17 @@ impl Changes {
         self.0.acquire().await.expect("nobody closes it")
     }
 
-    /// A permit to name stores, if nobody changes the members.
-    fn none(&self) -> Option<SemaphorePermit<'_>> {
+    /// A permit to rewrite the records of members, if nobody changes the members.
+    pub(super) fn none(&self) -> Option<SemaphorePermit<'_>> {
         self.0.try_acquire_many(CHANGES_MAX).ok()
     }
+}
+
+/// The newest membership, committed or not. None during a change of the voters, or once the core has stopped.
+pub(super) async fn effective_membership(raft: &Raft) -> Option<Membership> {
+    let read =
+        |state: &openraft::RaftState<u64, Member, _>| state.membership_state.effective().membership().clone();
+    raft.with_raft_state(read).await.ok().filter(|now| now.get_joint_config().len() <= 1)
 }
 
 /// Starts the task that names the stores of members whenever this controller leads. `deadline` is how long it waits for a quorum.
@@ -112,16 +119,13 @@ impl<M: Machine> Namer<M> {
 
     async fn name(&self, stores: BTreeMap<u64, u64>) {
         let Some(_alone) = self.changes.none() else { return };
-        let now = |state: &openraft::RaftState<u64, Member, _>| {
-            state.membership_state.effective().membership().clone()
-        };
-        let Ok(now) = self.raft.with_raft_state(now).await else { return };
+        let Some(now) = effective_membership(&self.raft).await else { return };
         let with_store = |(id, store): (u64, u64)| {
             let member = now.get_node(&id).filter(|member| member.store.is_none())?;
             Some((id, Member { store: Some(store), ..member.clone() }))
         };
         let named: BTreeMap<_, _> = stores.into_iter().filter_map(with_store).collect();
-        if named.is_empty() || now.get_joint_config().len() > 1 {
+        if named.is_empty() {
             return;
         }
         let members: Vec<_> = named.keys().copied().collect();
