@@ -19,6 +19,7 @@ use self::args::AgentVerb;
 pub(crate) use self::args::{AgentArgs, DaemonArgs, DriverArg, LeaseDaemonArgs, LogFormat};
 pub(crate) use self::config::own_member;
 use dunlin_commands::failure::Failure;
+use dunlin_commands::output;
 use dunlin_commands::trace::{Sender, Traces};
 
 /// A controller has a worker thread for each core, and at least so many: one slow call must not hold up the sessions.
@@ -29,6 +30,8 @@ const CONTROLLER_THREADS_MAX: usize = 16;
 const AGENT_BLOCKING_THREADS_MAX: usize = 8;
 /// Stack of an agent's blocking threads. Small, because their calls are not deep and it counts as resident memory.
 const AGENT_STACK_BYTES: usize = 512 << 10;
+/// Limit for a daemon to stop after a signal: longer than its orderly steps take. Every daemon is safe to end at any point.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is logged by default: the messages of dunlin itself. openraft reports every missed heartbeat as an error, and `controller/raft`
 /// logs what matters of that. The callers of the other crates report their errors. `RUST_LOG=debug` does not enable these crates,
@@ -174,7 +177,7 @@ fn log_filter(asked: Option<&str>) -> Result<EnvFilter, Invalid> {
     })
 }
 
-/// A token that SIGTERM and SIGINT cancel.
+/// A token that SIGTERM and SIGINT cancel. The process then ends within [`STOP_TIMEOUT`].
 fn on_signal() -> Result<CancellationToken, Failure> {
     let stop = CancellationToken::new();
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
@@ -183,6 +186,12 @@ fn on_signal() -> Result<CancellationToken, Failure> {
         tokio::spawn(async move {
             signals.recv().await;
             stop.cancel();
+            // A thread, because dropping the runtime waits for its blocking work, which may hang on a client or a file server.
+            std::thread::spawn(|| {
+                std::thread::sleep(STOP_TIMEOUT);
+                output::remark("work is still under way; stopping without it");
+                std::process::exit(0);
+            });
         });
     }
     Ok(stop)

@@ -113,8 +113,12 @@ fn whole(config: Config, shutdown: LocalBoxFuture<'_, ()>) -> LocalBoxFuture<'_,
     Box::pin(until(config, shutdown))
 }
 
-async fn until(config: Config, shutdown: LocalBoxFuture<'_, ()>) -> Result<(), RunError> {
-    let controller = Controller::start(config).await?;
+async fn until(config: Config, mut shutdown: LocalBoxFuture<'_, ()>) -> Result<(), RunError> {
+    let controller = tokio::select! {
+        started = Controller::start(config) => started?,
+        // A controller that joins may wait for others here.
+        () = &mut shutdown => return Ok(()),
+    };
     tokio::select! {
         () = shutdown => {
             controller.stop().await;
@@ -192,11 +196,14 @@ impl Controller {
     pub async fn stop(mut self) {
         self.node.closing.cancel();
         self.served.cancel();
-        while self.loops.join_next().await.is_some() {}
-        let drained = tokio::time::timeout(DRAIN_TIMEOUT, &mut self.server).await;
-        if drained.is_err() {
+        let drained = async {
+            while self.loops.join_next().await.is_some() {}
+            (&mut self.server).await
+        };
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::debug!("calls under way were cut off");
             self.server.abort();
+            self.loops.shutdown().await;
         }
         self.node.audit.written().await;
         self.node.replica.shutdown().await;
