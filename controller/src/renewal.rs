@@ -57,7 +57,8 @@ async fn follow(node: &Node) {
         if let Err(error) = node.keys.mend(&believed) {
             tracing::error!(%error, "the certificate of this controller has expired and could not be replaced");
         }
-        if (node.keys.is_due() || is_refused_by_libvirt(node)) && renew_from <= Instant::now() {
+        let is_due = node.keys.is_due() || is_refused_by_libvirt(node) || lacks_address(node);
+        if is_due && renew_from <= Instant::now() {
             let pause = renew(node).await;
             renew_from = Instant::now() + pause;
         }
@@ -78,6 +79,16 @@ fn is_refused_by_libvirt(node: &Node) -> bool {
         && node.keys.keyring.ring().shown.is_some_and(|shown| shown.has_key_usage())
 }
 
+/// Whether the certificate is from before this controller joined or moved, and the leader would now put its address into one.
+fn lacks_address(node: &Node) -> bool {
+    let config = &node.config;
+    node.keys.keyring.ring().shown.is_some_and(|shown| shown.lacks_name(config.api_host()))
+        && node
+            .controllers()
+            .iter()
+            .any(|known| known.id == config.id && known.endpoint == config.api_endpoint)
+}
+
 /// Renews the certificate. Returns how long to wait before the next renewal, even if one is due again.
 async fn renew(node: &Node) -> Duration {
     let began = node.config.clock.now();
@@ -85,7 +96,8 @@ async fn renew(node: &Node) -> Duration {
         Ok(()) => {
             tracing::info!("renewed the certificate of this controller");
             // A certificate that is due only because the clock was set meanwhile says nothing about the leader's clock.
-            if node.keys.is_due_at(began) && node.keys.is_due() { APART_AFTER } else { Duration::ZERO }
+            let is_due_again = node.keys.is_due_at(began) && node.keys.is_due();
+            if is_due_again || lacks_address(node) { APART_AFTER } else { Duration::ZERO }
         }
         Err(fault) => {
             tracing::debug!(%fault, "the certificate of this controller is not renewed yet");

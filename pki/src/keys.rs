@@ -110,6 +110,14 @@ impl Shown {
         self.certificate().is_ok_and(|der| der.windows(EXTENSION.len()).any(|bytes| bytes == EXTENSION))
     }
 
+    /// Whether a client that connects to this host name or address would miss it in the certificate.
+    #[must_use]
+    pub fn lacks_name(&self, host: &str) -> bool {
+        let (Ok(der), Ok(name)) = (self.certificate(), host.try_into()) else { return false };
+        webpki::EndEntityCert::try_from(&der)
+            .is_ok_and(|own| own.verify_is_valid_for_subject_name(&name).is_err())
+    }
+
     /// The certificate in DER.
     pub fn certificate(&self) -> Result<CertificateDer<'static>, PkiError> {
         CertificateDer::from_pem_slice(self.certificate.as_bytes())
