@@ -210,6 +210,7 @@ impl Daemon {
 }
 
 /// Name of the file with the table.
+/// `charts/debian/prerm` looks for guests in this file.
 const TABLE: &str = "table.json";
 
 fn load(folder: &Path) -> io::Result<Stored> {
