@@ -243,6 +243,11 @@ impl Identity {
     }
 }
 
+/// The controllers that the host with this data folder has last heard of.
+pub(crate) fn stored_controllers(folder: &Path) -> Result<Vec<String>, IdentityError> {
+    Ok(read(&folder.join("identity.json"))?.map(|stored| stored.controllers).unwrap_or_default())
+}
+
 fn read(path: &Path) -> Result<Option<OnDisk>, IdentityError> {
     let damaged = |problem: String| IdentityError::Damaged { path: path.to_owned(), problem };
     match std::fs::read(path) {

@@ -15,6 +15,7 @@ mod console;
 mod controllers;
 mod converge;
 mod credentials;
+pub mod departure;
 mod device_change;
 mod guests;
 mod host;

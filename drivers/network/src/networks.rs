@@ -67,6 +67,18 @@ impl Networks {
         );
     }
 
+    /// Removes all links and firewall rules of managed networks from the host, in place of [`Networks::run`].
+    pub async fn tear_down(self) -> Result<(), Error> {
+        if self.0.config.mode != Mode::Kernel || !self.0.config.file.exists() {
+            return Ok(());
+        }
+        self.0.desired.send_replace(Desired::default());
+        tokio::select! {
+            () = Box::pin(converge::run(&self.0)) => Ok(()),
+            done = self.change("", |_| {}) => done,
+        }
+    }
+
     /// Takes in a message of the leader.
     pub fn update(&self, update: NetworkUpdate) {
         self.0.desired.send_modify(|desired| desired.update(update));

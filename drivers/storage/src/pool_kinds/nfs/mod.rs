@@ -245,6 +245,17 @@ pub async fn clear(host: HostView<'_>) {
     }
 }
 
+/// Unmounts every share that the agent with this data folder has mounted. Returns those that stay, each with the error.
+pub async fn release_all(data_dir: &Path) -> Vec<String> {
+    let (folder, mut failures) = (data_dir.join(FOLDER), Vec::new());
+    for mounted in noted(&folder).unwrap_or_default() {
+        if let Err(error) = release(&mounted, &folder).await {
+            failures.push(format!("{} is still mounted: {error}", mounted.path));
+        }
+    }
+    failures
+}
+
 /// Unmounts a share and removes its note. It may be mounted more than once, if an agent was interrupted while it mounted it.
 async fn release(mounted: &Mounted, folder: &Path) -> io::Result<()> {
     loop {
