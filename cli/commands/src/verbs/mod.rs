@@ -79,6 +79,7 @@ mod vm_display;
 pub mod vm_export;
 mod vm_flags;
 pub mod vm_import;
+mod vm_list;
 mod vm_migrate;
 mod vm_rename;
 pub mod vm_set;
@@ -97,6 +98,7 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Secret};
 use dunlin_pki::Keyring;
 use dunlin_proto::{GrpcFault as _, is_unknown_call};
 
+pub use self::vm_choice::confirm;
 use crate::args::Format;
 use crate::connect::of_this_command;
 use crate::failure::Failure;

@@ -18,15 +18,16 @@ use super::vm_create::VmCreateArgs;
 use super::vm_display::{self, DisplayArgs};
 use super::vm_export::{self, VmExportArgs};
 use super::vm_import::{self, VmImportArgs};
+use super::vm_list::{self, VmListArgs};
 use super::vm_migrate::VmMigrateArgs;
 use super::vm_rename::{self, RenameArgs};
 use super::vm_set::VmSetArgs;
 use super::vm_ssh::{self, IpArgs, SshArgs};
 use super::{
-    Session, adoption, console, disk_move, guest, host, listing, rights, vm_backup, vm_clone, vm_create,
-    vm_migrate, vm_set,
+    Session, adoption, console, disk_move, guest, host, rights, vm_backup, vm_clone, vm_create, vm_migrate,
+    vm_set,
 };
-use crate::args::{ListArgs, VmActArgs, WaitArgs, whole};
+use crate::args::{VmActArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
 
@@ -42,13 +43,7 @@ pub enum VmVerb {
     Export(VmExportArgs),
     /// List VMs
     #[command(visible_alias = "ls")]
-    List {
-        #[command(flatten)]
-        list: ListArgs,
-        /// List guests that run on the hosts but are not managed by the cluster
-        #[arg(long)]
-        unmanaged: bool,
-    },
+    List(VmListArgs),
     /// Show one VM
     #[command(visible_alias = "status")]
     Show {
@@ -205,8 +200,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Clone(args) => vm_clone::run(session, &args).await,
         VmVerb::Import(args) => Box::pin(vm_import::run(session, &args)).await,
         VmVerb::Export(args) => Box::pin(vm_export::run(session, &args)).await,
-        VmVerb::List { list, unmanaged: false } => listing::run(session, Kind::Vm, &list).await,
-        VmVerb::List { unmanaged: true, .. } => adoption::list(session).await,
+        VmVerb::List(args) => vm_list::run(session, args).await,
         VmVerb::Adopt(args) => adoption::adopt(session, args).await,
         VmVerb::Release(args) => {
             each(session, &args.names, async |name| adoption::release(session, name, args.wait).await).await

@@ -103,7 +103,7 @@ fn plan(to: &str, names: &[String]) -> String {
 }
 
 /// Shows the plan, and asks unless `yes` is set. `objects`: what it is about, in the plural.
-pub(super) fn confirm(plan: &str, yes: bool, objects: &str) -> Result<(), Failure> {
+pub fn confirm(plan: &str, yes: bool, objects: &str) -> Result<(), Failure> {
     if yes {
         output::remark(plan);
         return Ok(());
