@@ -7,7 +7,7 @@ use dunlin_model::Kind;
 use crate::daemon::{AgentArgs, DaemonArgs, LeaseDaemonArgs};
 use crate::local::{DownArgs, NatDaemonArgs, UpArgs};
 use crate::offline::{self, RestoreArgs};
-use crate::setup::{InitArgs, JoinArgs};
+use crate::setup::{InitArgs, JoinArgs, LeaveArgs, SetAddressArgs};
 use dunlin_commands::verbs::Session;
 use dunlin_commands::verbs::access::LoginArgs;
 use dunlin_commands::verbs::apply::{ApplyArgs, DeleteArgs, DocumentArgs};
@@ -76,6 +76,16 @@ pub(crate) enum Noun {
     /// Checks the machine, writes the service options to /etc/dunlin, starts them, and waits until the controller is a voter and the
     /// host is up. After an interruption, run it again with the same token.
     Join(JoinArgs),
+    /// Take this machine out of its cluster: undo `init` or `join`
+    ///
+    /// Removes its host and controller from the cluster, stops the services, and deletes their options, data and contexts. Refuses if VMs,
+    /// data or the quorum would be lost. After an interruption, run it again.
+    Leave(LeaveArgs),
+    /// Move this machine's controller and host to a new IP address
+    ///
+    /// Run it once the machine has the address, on one controller at a time. Rewrites the service options and your contexts, restarts the
+    /// services, and waits until the cluster has followed. VMs keep running.
+    SetAddress(SetAddressArgs),
     /// Run a controller (daemon), or manage the cluster's controllers
     Controller(ControllerArgs),
     /// Run the agent of this host (daemon)
@@ -265,6 +275,8 @@ impl Noun {
             | Self::NatDaemon(_)
             | Self::Init(_)
             | Self::Join(_)
+            | Self::Leave(_)
+            | Self::SetAddress(_)
             | Self::Up(_)
             | Self::Down(_)
             | Self::Restore(_)

@@ -1,7 +1,7 @@
 //! Runs the command, and opens a session if it needs one.
 
 use crate::command::{Cli, Noun};
-use crate::offline;
+use crate::{offline, setup};
 use dunlin_client::ContextError;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
@@ -29,6 +29,9 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
     let mut session = match (open(&cli.endpoint, cli.context.as_deref(), around, format), &cli.noun) {
         (Err(Failure::Context(ContextError::Nowhere)), Noun::Vm(VmVerb::Import(args))) if args.dry_run => {
             return boxed::import_offline(args, format).await;
+        }
+        (Err(Failure::Context(ContextError::Nowhere)), _) => {
+            return Err(Failure::NoContext(setup::why_no_context(&around.contexts)));
         }
         (session, _) => session?,
     };

@@ -54,6 +54,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Noun::LeaseDaemon(args) => daemon::lease_daemon(args, logs().as_deref()),
         Noun::Init(args) => wait_for(setup::init(&args, &contexts, cli.output)),
         Noun::Join(args) => wait_for(setup::join(&args, join_token(), &contexts, cli.output)),
+        Noun::Leave(args) => wait_for(setup::leave(&args, &contexts)),
+        Noun::SetAddress(args) => wait_for(setup::set_address(&args, &contexts)),
         Noun::Up(args) => wait_for(local::up(args, &contexts)),
         Noun::Down(args) => wait_for(local::down(&args, &contexts)),
         Noun::NatDaemon(args) => wait_for(async {

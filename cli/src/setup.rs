@@ -1,8 +1,8 @@
-//! `init` and `join`: make this machine a part of a cluster, with services that start at boot.
+//! `init` and `join`: make this machine a part of a cluster, with services that start at boot. `leave` undoes them.
 //!
 //! ```text
-//!   init: checks --> controller founds the cluster ------------------> context --> host --> network `default`
-//!   join: checks --> controller: certificate, start, learner, voter --> context --> host
+//!   init: checks --> controller founds the cluster -----------> context --> host --> network `default`
+//!   join: checks --> controller: certificate, start, learner --> context --> host --> voter
 //! ```
 //! Nothing is changed before all checks have passed. What is done is read from the daemons' own files and from the cluster, and recorded
 //! nowhere else: so a command that is run again continues where it was.
@@ -10,28 +10,36 @@
 mod addresses;
 mod args;
 mod checks;
+mod cleanup;
 mod env_file;
+mod leave;
+mod new_address;
 mod plan;
 mod portal;
+mod preflight;
 mod service;
 mod steps;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use dunlin_client::Fleet;
+use dunlin_client::{Contexts, Fleet};
 use dunlin_commands::args::Format;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
+use dunlin_commands::verbs::enrol::machine::Seat;
 use dunlin_commands::verbs::enrol::{self, machine, token};
 use dunlin_model::network::Subnet;
-use dunlin_model::{ControllerId, ErrorCode, Kind, Role};
+use dunlin_model::{ErrorCode, Kind, Role};
 
-pub(crate) use self::args::{InitArgs, JoinArgs};
+pub(crate) use self::args::{InitArgs, JoinArgs, LeaveArgs, SetAddressArgs};
 use self::checks::Checks;
+pub(crate) use self::leave::leave;
+pub(crate) use self::new_address::set_address;
 use self::plan::Plan;
 use self::portal::Portal;
-use crate::{daemon, local};
+use self::service::Service;
+use crate::local;
 
 /// Life of the token with which the host on a controller's machine joins at once, s.
 const HOST_TOKEN_TTL_S: u64 = 60;
@@ -51,7 +59,7 @@ pub(crate) async fn init(args: &InitArgs, contexts: &Path, format: Format) -> Re
     let Some(api) = api.filter(|_| !plan.args.check) else { return Ok(()) };
 
     if !plan.controller.has_joined() {
-        let mut options = steps::controller_options(ControllerId(1), api);
+        let mut options = steps::controller_options(steps::FOUNDER, api);
         options.extend(args.cluster.iter().map(|name| format!("--cluster={name}")));
         plan.controller.write_options(&options)?;
     }
@@ -78,8 +86,8 @@ pub(crate) async fn join(
     for service in [&plan.controller, &plan.agent] {
         Plan::check_cluster(service, std::slice::from_ref(&token.fingerprint), &mut checks)?;
     }
-    let reached = checks.controllers(&token).await;
-    let address = plan.known_address()?.or(reached.map(|reached| reached.from));
+    let (answering, reached): (Vec<_>, Vec<_>) = checks.controllers(&token).await.into_iter().unzip();
+    let address = plan.known_address()?.or(reached.first().map(|reached| reached.from));
     let api = address.map(|address| SocketAddr::new(address, plan.args.port));
     if let Some(api) =
         api.filter(|api| is_controller && !plan.controller.has_joined() && machine::names(&token, *api))
@@ -89,6 +97,9 @@ pub(crate) async fn join(
     }
     let endpoints = token.endpoints();
     plan.check(address, &endpoints, &mut checks)?;
+    if let Some(api) = api {
+        preflight::check(&plan, &token, &answering, api, &mut checks).await?;
+    }
     checks.report(format, !plan.args.check)?;
     let Some(api) = api.filter(|_| !plan.args.check) else { return Ok(()) };
 
@@ -100,9 +111,34 @@ pub(crate) async fn join(
     if !plan.controller.has_joined() {
         steps::admit_controller(&plan.controller, &token, api).await?;
     }
-    steps::promote_controller(&plan.controller, &endpoints).await?;
+    // The vote comes last, so that the quorum never depends on a machine whose join has failed.
+    steps::add_controller(&plan.controller, &endpoints, Seat::Learner).await?;
     let fleet = finish_controller(&plan, api.ip()).await?;
+    steps::add_controller(&plan.controller, &endpoints, Seat::Voter).await?;
     conclude(&plan, api.ip(), Some(&fleet), None, format).await
+}
+
+/// Why the user has no current context, and what to do about it.
+pub(crate) fn why_no_context(contexts: &Path) -> &'static str {
+    if Contexts::read(contexts).is_ok_and(|known| !known.contexts.is_empty()) {
+        return "no context is selected; see `dunlin context list`, and run `dunlin context use NAME`";
+    }
+    let root = Path::new("/");
+    match Service::controller(root, false).identity.shown.try_exists() {
+        Err(_) => {
+            "this machine is a controller, but your user has no context; run the command with sudo, or use `dunlin login`"
+        }
+        Ok(true) => {
+            "this machine is a controller, but you have no context; run `dunlin admin enroll --data-dir /var/lib/dunlin`"
+        }
+        Ok(false) if Service::agent(root, false).has_joined() => {
+            "this machine is only a host; run the command on a controller, or use `dunlin login` or `dunlin context join`"
+        }
+        Ok(false) => {
+            "this machine is not part of a cluster; run `sudo dunlin init` to create one, or `sudo dunlin join TOKEN`. For a remote \
+             cluster, use `dunlin login`, `dunlin context join` or --endpoint"
+        }
+    }
 }
 
 /// Checks that this machine belongs to no cluster but one that it has founded alone, and returns its address.
@@ -112,7 +148,7 @@ fn check_founder(plan: &Plan<'_>, checks: &mut Checks) -> Result<Option<IpAddr>,
         checks.error(
             "cluster",
             found,
-            "`dunlin cluster show` shows it; `dunlin join` continues an interrupted join",
+            "`dunlin leave` takes it out of that cluster; `dunlin join` continues an interrupted join",
         );
     }
     Plan::check_cluster(&plan.agent, &plan.controller.fingerprints()?, checks)?;
@@ -121,17 +157,17 @@ fn check_founder(plan: &Plan<'_>, checks: &mut Checks) -> Result<Option<IpAddr>,
     }
     match &addresses::candidates(&addresses::interfaces(), &addresses::routes())[..] {
         [only] => return Ok(Some(*only)),
-        [] => checks.error("address", "`ip address` shows none but the loopback", "give --address"),
+        [] => checks.error("address", "this machine has only loopback addresses", "pass --address"),
         several => {
             let several = several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let found = format!("this machine has no default route, and several addresses: {several}");
-            checks.error("address", found, "give --address with the one that the other machines reach");
+            checks.error("address", found, "pass --address with the one that other machines can reach");
         }
     }
     Ok(None)
 }
 
-/// What follows once the controller runs and votes: the admin's context, and the host beside it.
+/// What follows once the controller has the state: the admin's context, and the host beside it.
 async fn finish_controller(plan: &Plan<'_>, address: IpAddr) -> Result<Fleet, Failure> {
     let fleet = steps::local_fleet(&plan.controller).await?;
     steps::create_context(&plan.controller, &fleet, plan.name.clone(), plan.context).await?;
@@ -172,7 +208,7 @@ async fn conclude(
 ) -> Result<(), Failure> {
     if plan.args.no_systemd {
         output::remark(
-            "the daemons run, but nothing starts them at boot: have your init system run these, and restart them",
+            "the daemons are running, but will not start at boot: configure your init system to run and supervise these commands",
         );
         for service in plan.services() {
             service
@@ -182,9 +218,7 @@ async fn conclude(
         }
     }
     let controller = plan.existing_controller()?.map(|own| own.id);
-    let agent =
-        plan.agent.has_joined().then(|| daemon::agent_config(plan.agent.parse(&plan.agent.options()?)?));
-    let host = agent.transpose()?.map(|config| config.name);
+    let host = plan.agent.host()?.map(|config| config.name);
     if matches!(format, Format::Json | Format::Yaml) {
         return output::value(
             format,

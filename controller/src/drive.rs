@@ -22,7 +22,7 @@ use dunlin_raft::fleet::View;
 use dunlin_raft::{Leadership, ProposeError};
 use dunlin_reconcile::ha::BOOT_MS;
 use dunlin_reconcile::{Memory, Observed, PLACED_PER_STEP_MAX};
-use dunlin_service::calls::{Node, agents, found, workflows};
+use dunlin_service::calls::{Node, agents, follow_moves, found, workflows};
 use dunlin_service::metrics;
 
 /// Longest pause of the loop: what only depends on time (timeouts of migrations, sweeps) is noticed this late at most.
@@ -70,6 +70,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
             () = power::run(&node, term) => {}
             () = host_upkeep::maintain(&node, term) => {}
             () = host_upkeep::save_power(&node, term) => {}
+            () = follow_moves(&node, term) => {}
             () = notifiers::run(&node, term) => {}
             () = workflows::run(&node, term) => {}
             () = agents::notify(&node) => {}

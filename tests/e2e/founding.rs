@@ -1,6 +1,8 @@
 //! Tests `dunlin init` and `dunlin join`, without systemd. The machines are folders and addresses in one network namespace of the test.
 //! `tests/package/cluster` does the same with the packages.
 
+mod mistakes;
+
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
@@ -11,10 +13,12 @@ use dunlin_tests::{eventually, fleet, process};
 use crate::site::LIMIT;
 
 /// `on N ...` runs a command with the contexts of machine N. `set_up N COMMAND ...` runs `init` or `join` there; `host` does so for a host.
+/// `here N ...` runs `leave` or `set-address` there.
 const FUNCTIONS: &str = r#"
 on() { n=$1; shift; DUNLIN_CONFIG=$ROOT/$n/contexts.yaml "$DUNLIN" "$@"; }
 set_up() { n=$1 verb=$2; shift 2; on $n $verb --no-systemd --root $ROOT/$n --address 10.0.0.$n --port 7${n}00 "$@"; }
 host() { set_up "$@" --name m$1 -- --driver test --no-managed-networks; }
+here() { n=$1; shift; on $n "$@" --root $ROOT/$n; }
 exec 2>&1
 "#;
 
@@ -47,8 +51,17 @@ impl Machines {
         Ok(stdout)
     }
 
+    /// Repeats a script until it succeeds and prints all of these texts.
+    fn await_output(&self, script: &str, texts: &[&str]) -> anyhow::Result<()> {
+        eventually(script, LIMIT, || self.check(script, 0, texts).map(drop).map_err(|e| e.to_string()))
+    }
+
+    fn daemons(&self, machine: &str) -> Vec<process::Process> {
+        process::below(&self.root.path().join(machine))
+    }
+
     fn lose(&self, machine: &str) -> anyhow::Result<()> {
-        let daemons = process::below(&self.root.path().join(machine));
+        let daemons = self.daemons(machine);
         ensure!(!daemons.is_empty(), "nothing runs on machine {machine}");
         daemons.iter().try_for_each(process::Process::kill)
     }
@@ -86,7 +99,7 @@ fn three_machines_become_a_cluster_that_outlives_the_first() -> anyhow::Result<(
 
     // This host, like the context on machine 1, knows only the first controller.
     all.check("on 1 token create --for host | fold -w 40 >host.txt", 0, &[])?;
-    all.check("set_up 4 join --name m1 -- --driver test <host.txt", 4, &["give --name"])?;
+    all.check("set_up 4 join --name m1 -- --driver test <host.txt", 4, &["pass --name"])?;
     all.check("host 4 join $(cat host.txt)", 0, &["as host m4"])?;
     all.check("host 4 join --token-file host.txt", 0, &["keeps its options", "as host m4"])?;
 

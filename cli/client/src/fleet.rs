@@ -1,11 +1,14 @@
 //! A client for the controllers of a cluster. Each request is sent to one of them after the other until it is answered.
 
+mod unanswered;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Name, Secret};
-use dunlin_pki::{Keyring, NotOurs, UnixDialer};
-use dunlin_proto::{GrpcFault as _, LEVEL_KEY, WARNING_KEY, v1};
+use dunlin_pki::{Keyring, UnixDialer};
+use dunlin_proto::{LEVEL_KEY, WARNING_KEY, v1};
 use tokio::time::Instant;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -16,9 +19,11 @@ use v1::fleet_client::FleetClient;
 use v1::identities_client::IdentitiesClient;
 use v1::libvirt_client::LibvirtClient;
 use v1::operator_client::OperatorClient;
+use v1::setup_client::SetupClient;
 
+use self::unanswered::{Failed, fault_of};
+use crate::Error;
 use crate::endpoint::{SOCKET, endpoint};
-use crate::{Error, older};
 
 /// Longest time for a request with all retries: longer than two elections and a slow disk.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,6 +53,8 @@ const NO_GRPC: &str = "grpc-status header missing";
 pub struct Fleet {
     endpoints: Vec<String>,
     channels: Vec<Channel>,
+    /// For each of them, whether the last attempt to connect has failed.
+    unreachable: Arc<[AtomicBool]>,
     try_timeout: Duration,
     request_timeout: Duration,
     credentials: Credentials,
@@ -114,6 +121,7 @@ impl Fleet {
         let correlation = uuid::Uuid::new_v4().simple().to_string();
         let credentials = Credentials { token: None, correlation, project: None };
         Ok(Self {
+            unreachable: endpoints.iter().map(|_| AtomicBool::new(false)).collect(),
             endpoints,
             channels,
             try_timeout: TRY_TIMEOUT,
@@ -193,9 +201,7 @@ impl Fleet {
     where
         F: AsyncFn(FleetClient<AuthorizedChannel>) -> Result<tonic::Response<T>, tonic::Status>,
     {
-        let stale = v1::Consistency::Stale.into();
-        let kind = v1::Kind::from(Kind::Cluster).into();
-        let probe = v1::GetRequest { kind, consistency: stale, ..v1::GetRequest::default() };
+        let probe = cluster_request(v1::Consistency::Stale);
         let mut last = Fault::new(ErrorCode::Unavailable, "no controller was given");
         for channel in &self.channels {
             let channel = InterceptedService::new(channel.clone(), self.credentials.clone());
@@ -267,6 +273,28 @@ impl Fleet {
         self.until_answered(async |channel| call(OperatorClient::new(channel)).await).await
     }
 
+    /// Like [`Fleet::call`], for the service `Setup`: machines that join or leave.
+    pub async fn setup<T, F>(&self, call: F) -> Result<T, Fault>
+    where
+        F: AsyncFn(SetupClient<AuthorizedChannel>) -> Result<tonic::Response<T>, tonic::Status>,
+    {
+        self.until_answered(async |channel| call(SetupClient::new(channel)).await).await
+    }
+
+    /// The endpoints to which the last attempt to connect has failed.
+    #[must_use]
+    pub fn unreachable(&self) -> Vec<&String> {
+        let flagged = self.endpoints.iter().zip(self.unreachable.iter());
+        flagged.filter_map(|(endpoint, flag)| flag.load(Ordering::Relaxed).then_some(endpoint)).collect()
+    }
+
+    /// The order in which to try the controllers, so that a lost one delays only the first request.
+    fn reachable_first(&self) -> Vec<usize> {
+        let mut order: Vec<_> = (0..self.channels.len()).collect();
+        order.sort_by_cached_key(|index| self.unreachable[*index].load(Ordering::Relaxed));
+        order
+    }
+
     /// Tries all controllers again and again, until one gives an answer that is not about a problem of that controller.
     async fn until_answered<T, F>(&self, call: F) -> Result<T, Fault>
     where
@@ -275,35 +303,37 @@ impl Fleet {
         let began = Instant::now();
         let mut remarked = false;
         loop {
-            let mut last = None;
-            let mut foreign = 0;
-            for channel in &self.channels {
-                let Failed { fault, is_foreign } = match self.attempt(channel, &call).await {
+            let mut failures = Vec::new();
+            for index in self.reachable_first() {
+                let result = self.attempt(&self.channels[index], &call).await;
+                let is_unreachable = result.as_ref().is_err_and(|failed| failed.is_unreachable);
+                self.unreachable[index].store(is_unreachable, Ordering::Relaxed);
+                let failed = match result {
                     Ok(answer) => return Ok(answer),
                     Err(failed) => failed,
                 };
-                if fault.message.starts_with(NO_GRPC) {
+                if failed.fault.message.starts_with(NO_GRPC) {
                     let why =
                         Fault::new(ErrorCode::Unavailable, "the server there is not a Dunlin controller");
                     return Err(self.unanswered(why));
                 }
-                if !may_another_answer(fault.code) {
-                    return Err(fault);
+                if !may_another_answer(failed.fault.code) {
+                    return Err(failed.fault);
                 }
-                foreign += usize::from(is_foreign);
-                last = Some(fault);
+                failures.push((index, failed));
             }
-            let fault = last.unwrap_or_else(|| Fault::new(ErrorCode::Unavailable, "no controller was given"));
-            // Another authority is a permanent error, so retries would not help.
-            if foreign > 0 && foreign == self.channels.len() {
-                return Err(self.unanswered(fault));
+            failures.sort_by_key(|(index, _)| *index);
+            let failures: Vec<_> = failures.into_iter().map(|(_, failed)| failed).collect();
+            let fault = self.summary(&failures);
+            if failures.iter().all(|failed| failed.is_permanent) {
+                return Err(fault);
             }
             let left = self.request_timeout.saturating_sub(began.elapsed());
             if left <= RETRY_PAUSE {
-                return Err(self.unanswered(fault));
+                return Err(Box::pin(self.diagnosed(fault)).await);
             }
             if began.elapsed() > REMARK_AFTER && !std::mem::replace(&mut remarked, true) {
-                (self.on_delay)(&self.unanswered(fault), left);
+                (self.on_delay)(&fault, left);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -323,27 +353,19 @@ impl Fleet {
                 }
                 Ok(response.into_inner())
             }
-            Ok(Err(status)) => Err(Failed { fault: fault_of(&status), is_foreign: is_foreign(&status) }),
-            Err(_) => Err(Failed { fault: self.timed_out(), is_foreign: false }),
+            Ok(Err(status)) => Err(Failed::of(&status)),
+            Err(_) => Err(Failed { fault: self.timed_out(), is_unreachable: false, is_permanent: false }),
         }
     }
 
     fn timed_out(&self) -> Fault {
         Fault::new(ErrorCode::Deadline, format!("no answer within {:?}", self.try_timeout))
     }
-
-    /// The error after all retries, with the last answer and the controllers that were tried.
-    fn unanswered(&self, last: Fault) -> Fault {
-        let message = format!("no answer from {}: {}", self.endpoints.join(" or "), last.message);
-        Fault { message, ..last }
-    }
 }
 
-/// Why an attempt has failed.
-struct Failed {
-    fault: Fault,
-    /// The controller has a certificate of another authority.
-    is_foreign: bool,
+fn cluster_request(consistency: v1::Consistency) -> v1::GetRequest {
+    let kind = v1::Kind::from(Kind::Cluster).into();
+    v1::GetRequest { kind, consistency: consistency.into(), ..v1::GetRequest::default() }
 }
 
 /// Is this a problem of one controller, or a temporary one? Every other refusal would be the same from all controllers.
@@ -352,33 +374,4 @@ fn may_another_answer(code: ErrorCode) -> bool {
         code,
         ErrorCode::NotLeader | ErrorCode::Unavailable | ErrorCode::Deadline | ErrorCode::Overloaded
     )
-}
-
-/// The server's error or, if the connection failed on this side, the error with all causes. The status itself has only the first one.
-fn fault_of(status: &tonic::Status) -> Fault {
-    let mut fault = Fault::from_status(status);
-    let mut cause = std::error::Error::source(status);
-    while let Some(inner) = cause {
-        let text = inner.to_string();
-        if !fault.message.contains(&text) && text != "transport error" {
-            fault.message = format!("{}: {text}", fault.message);
-        }
-        cause = inner.source();
-    }
-    // A server that does not speak gRPC is no controller of an older release.
-    if fault.message.starts_with(NO_GRPC) { fault } else { older::explained(fault, status) }
-}
-
-/// Did the server have a certificate of another authority? [`io::Error`](std::io::Error) does not return its own cause as a source, so it
-/// is unwrapped.
-fn is_foreign(status: &tonic::Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(inner) = cause {
-        let wrapped = inner.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        if inner.is::<NotOurs>() || wrapped.and_then(|wrapped| wrapped.downcast_ref::<NotOurs>()).is_some() {
-            return true;
-        }
-        cause = inner.source();
-    }
-    false
 }

@@ -29,6 +29,9 @@ pub enum Failure {
     /// There is no usable context.
     #[error("{}", advised(.0))]
     Context(#[from] ContextError),
+    /// There is no current context, for this reason.
+    #[error("{}: {}", ContextError::Nowhere, .0)]
+    NoContext(&'static str),
     /// `--wait` has ended without the expected result.
     #[error("{0}")]
     Wait(String),
@@ -61,7 +64,7 @@ impl Failure {
         match self {
             Self::Fleet(fault) => fault.code.exit(),
             Self::Invalid(_) => ErrorCode::InvalidArgument.exit(),
-            Self::Context(_) => ErrorCode::InvalidArgument.exit(),
+            Self::Context(_) | Self::NoContext(_) => ErrorCode::InvalidArgument.exit(),
             Self::Wait(_) => EXIT_WAIT,
             Self::Differs(_) => EXIT_DIFFERS,
             Self::Sick(_) => EXIT_SICK,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::args::{DownArgs, Namespaces, NatDaemonArgs, UpArgs};
 pub(crate) use self::network::{create_default_network, default_network};
-pub(crate) use self::process::Daemon;
+pub(crate) use self::process::{Daemon, stop_daemon};
 use self::record::FleetRecord;
 pub(crate) use self::way_out::keep_open;
 use dunlin_commands::connect::connect;
@@ -154,13 +154,9 @@ pub(crate) async fn down(args: &DownArgs, contexts: &Path) -> Result<(), Failure
         way_out::close(&plan).await?;
     }
     let is_empty = remove(&dir)?;
-    let mut known = Contexts::read(contexts)?;
     // The context may belong to another cluster by now.
-    if known.is_at(&plan.context, &plan.endpoints()) {
-        IdentityFiles::of(contexts, &plan.context).remove();
-        known.contexts.remove(&plan.context);
-        known.current = known.current.filter(|name| *name != plan.context);
-        known.write(contexts)?;
+    if Contexts::read(contexts)?.is_at(&plan.context, &plan.endpoints()) {
+        dunlin_commands::verbs::context::delete(contexts, &plan.context)?;
     }
     let rest = if is_empty { "" } else { ", except files that `up` did not create" };
     output::remark(&format!("stopped {stopped} processes, removed {}{rest}", dir.display()));

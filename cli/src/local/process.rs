@@ -116,7 +116,7 @@ pub(super) fn stop_all(dir: &Path) -> Result<usize, Failure> {
         let (daemons, guests): (Vec<_>, Vec<_>) = mine.into_iter().partition(Process::is_daemon);
         let batch = if daemons.is_empty() { guests } else { daemons };
         stopped += batch.len();
-        end(&batch, dir)?;
+        end(&batch, |process| process.belongs_to(dir))?;
         batch.iter().filter_map(Process::container).for_each(remove_groups);
     }
 }
@@ -134,9 +134,16 @@ fn remove_groups(container: &str) {
     }
 }
 
-fn end(batch: &[Process], dir: &Path) -> Result<(), Failure> {
+/// Stops the daemon with this command and data directory, if it runs.
+pub(crate) fn stop_daemon(noun: &str, data: &Path) -> Result<(), Failure> {
+    let is_it = |process: &Process| process.is_daemon_of(data) && process.words[1] == noun;
+    end(&processes()?.into_iter().filter(is_it).collect::<Vec<_>>(), is_it)
+}
+
+/// `is_ours` tells these processes from later ones with their pids.
+fn end(batch: &[Process], is_ours: impl Fn(&Process) -> bool) -> Result<(), Failure> {
+    let alive = || batch.iter().filter(|process| read(process.pid).is_some_and(|now| is_ours(&now)));
     for (signal, grace) in [(Signal::TERM, TERM_GRACE), (Signal::KILL, KILL_GRACE)] {
-        let alive = || batch.iter().filter(|process| process.still(dir));
         for process in alive() {
             // The process may end before the signal, but its pid is not reused that soon.
             let _ = rustix::process::kill_process(process.pid, signal);
@@ -146,7 +153,7 @@ fn end(batch: &[Process], dir: &Path) -> Result<(), Failure> {
             std::thread::sleep(POLL_PAUSE);
         }
     }
-    match batch.iter().find(|process| process.still(dir)) {
+    match alive().next() {
         None => Ok(()),
         Some(process) => {
             Err(Failure::Local(format!("process {} cannot be stopped", process.pid.as_raw_nonzero())))
@@ -199,11 +206,6 @@ impl Process {
 
     fn is_daemon_of(&self, data: &Path) -> bool {
         self.is_daemon() && self.words.iter().any(|word| Path::new(word) == data)
-    }
-
-    /// Is the process still running, and not another one with its pid?
-    fn still(&self, dir: &Path) -> bool {
-        read(self.pid).is_some_and(|now| now.belongs_to(dir))
     }
 }
 

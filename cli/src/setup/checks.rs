@@ -4,15 +4,18 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
 
+use dunlin_agent::Network;
 use dunlin_commands::args::Format;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output::{self, table};
 use dunlin_commands::verbs::enrol::machine::{self, Reached};
+use dunlin_drivers::libvirt::LibvirtConfig;
 use dunlin_drivers::qemu::QemuConfig;
+use dunlin_model::{ErrorCode, Fault};
 use dunlin_pki::JoinToken;
 use serde::Serialize;
 
-use super::service::{Service, run};
+use super::service::{Service, run, runs_systemd};
 
 /// A larger difference between clocks is a warning, ms. It is measured in whole seconds.
 const CLOCK_ODD_MS: u64 = 3_000;
@@ -36,6 +39,9 @@ struct Finding {
     check: &'static str,
     found: String,
     advice: String,
+    /// Set if the cluster has refused the join.
+    #[serde(skip)]
+    code: Option<ErrorCode>,
 }
 
 /// The findings so far.
@@ -50,7 +56,7 @@ impl Checks {
         found: impl Into<String>,
         advice: impl Into<String>,
     ) {
-        self.0.push(Finding { grade, check, found: found.into(), advice: advice.into() });
+        self.0.push(Finding { grade, check, found: found.into(), advice: advice.into(), code: None });
     }
 
     pub(super) fn fine(&mut self, check: &'static str, found: impl Into<String>) {
@@ -70,9 +76,18 @@ impl Checks {
         self.add(Grade::Error, check, found, advice);
     }
 
+    pub(super) fn refusal(&mut self, check: &'static str, fault: Fault, advice: &str) {
+        self.0.push(Finding {
+            grade: Grade::Error,
+            check,
+            found: fault.message,
+            advice: advice.to_owned(),
+            code: Some(fault.code),
+        });
+    }
+
     pub(super) fn systemd(&mut self, services: &[&Service]) {
-        // The test of sd_booted(3).
-        if !Path::new("/run/systemd/system").is_dir() {
+        if !runs_systemd() {
             let advice =
                 "add --no-systemd: it starts the daemons, and prints the commands for your init system";
             return self.error("services", "this machine does not run systemd", advice);
@@ -90,12 +105,12 @@ impl Checks {
 
     /// Whether the address belongs to this machine.
     pub(super) fn address(&mut self, address: IpAddr) -> bool {
-        let is_own = !address.is_unspecified() && TcpListener::bind((address, 0)).is_ok();
+        let is_own = is_local(address);
         if !is_own {
-            let advice = "give --address one of those that `ip address` shows";
+            let advice = "pass --address with an address listed by `ip address`";
             self.error("address", format!("{address} is not an address of this machine"), advice);
         } else if address.is_loopback() {
-            self.warning("address", format!("no other machine can reach {address}"), "give --address");
+            self.warning("address", format!("no other machine can reach {address}"), "pass --address");
         } else {
             self.fine("address", format!("other machines reach this one at {address}"));
         }
@@ -107,34 +122,34 @@ impl Checks {
         match TcpListener::bind(address) {
             Ok(_) => self.fine("ports", format!("{address} is free")),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                let advice = format!("stop what `ss -ltnp sport = {port}` shows, or give --port");
+                let advice = format!("stop the process shown by `ss -ltnp sport = {port}`, or pass --port");
                 self.error("ports", format!("{address} is in use"), advice);
             }
-            Err(error) => self.error("ports", format!("cannot listen on {address}: {error}"), "give --port"),
+            Err(error) => self.error("ports", format!("cannot listen on {address}: {error}"), "pass --port"),
         }
     }
 
-    /// Tries each controller of the token, and compares the clock with the first that answers. Returns what that one has shown.
-    pub(super) async fn controllers(&mut self, token: &JoinToken) -> Option<Reached> {
-        let (mut first, mut failures) = (None, Vec::new());
+    /// Tries each controller of the token, and compares the clock with the first that answers. Returns all that answer.
+    pub(super) async fn controllers(&mut self, token: &JoinToken) -> Vec<(String, Reached)> {
+        let (mut answering, mut failures) = (Vec::new(), Vec::new());
         for address in &token.controllers {
             match machine::probe(token, address).await {
                 Ok(reached) => {
                     self.fine("controllers", format!("{address} answers"));
-                    first = first.or(Some(reached));
+                    answering.push((address.clone(), reached));
                 }
                 Err(failure) => failures.push(failure.to_string()),
             }
         }
-        let grade = if first.is_some() { Grade::Warning } else { Grade::Error };
+        let grade = if answering.is_empty() { Grade::Error } else { Grade::Warning };
         for failure in failures {
             let advice = "check `dunlin controller list` on a controller, and that firewalls let this machine reach its API port";
             self.add(grade, "controllers", failure, advice);
         }
-        if let Some(ahead_ms) = first.and_then(|reached| reached.ahead_ms) {
+        if let Some(ahead_ms) = answering.first().and_then(|(_, reached)| reached.ahead_ms) {
             self.clock_difference(ahead_ms);
         }
-        first
+        answering
     }
 
     fn clock_difference(&mut self, ahead_ms: i64) {
@@ -161,6 +176,47 @@ impl Checks {
         if config.qemu {
             self.qemu(config);
         }
+        if config.lxc {
+            self.program(
+                Grade::Warning,
+                "drivers",
+                ("lxc-start", "--version", "lxc"),
+                "containers cannot run",
+            );
+        }
+        if config.uml {
+            self.program(
+                Grade::Warning,
+                "drivers",
+                ("linux.uml", "--version", "user-mode-linux"),
+                "UML guests cannot run",
+            );
+        }
+        if let Some(Err(invalid)) =
+            config.libvirt.as_ref().map(|uri| LibvirtConfig::new(config.data_dir.clone(), uri))
+        {
+            self.error("drivers", invalid.to_string(), "correct --libvirt-uri");
+        }
+        if let Some(address) =
+            config.migration_address.as_ref().filter(|address| !address.parse().is_ok_and(is_local))
+        {
+            self.warning(
+                "address",
+                format!("{address} is not an address of this machine"),
+                "correct --migration-address",
+            );
+        }
+        for (name, network) in &config.networks {
+            if let Network::Bridge(bridge) = network
+                && !Path::new("/sys/class/net").join(bridge).exists()
+            {
+                self.warning(
+                    "networks",
+                    format!("bridge {bridge} for network {name} does not exist"),
+                    "create it, or correct --network",
+                );
+            }
+        }
         if config.manages_networks {
             let lost = "VMs on managed networks cannot run here";
             self.program(Grade::Warning, "networks", ("ip", "-V", "iproute2"), lost);
@@ -172,7 +228,12 @@ impl Checks {
         let usual = QemuConfig::new(&config.data_dir);
         let program = config.qemu_program.as_ref().unwrap_or(&usual.binary).display().to_string();
         self.program(Grade::Error, "qemu", (&program, "--version", "qemu-system-x86"), "no VM can run");
-        self.program(Grade::Error, "qemu", ("qemu-img", "--version", "qemu-utils"), "no disk can be made");
+        self.program(
+            Grade::Error,
+            "qemu",
+            ("qemu-img", "--version", "qemu-utils"),
+            "disks cannot be created",
+        );
         if usual.kvm.exists() {
             self.fine("kvm", format!("{} exists", usual.kvm.display()));
         } else {
@@ -235,13 +296,19 @@ impl Checks {
                 |one: &Finding| vec![grade(one), one.check.to_owned(), one.found.clone(), one.advice.clone()];
             output::line(&table::columns(&["GRADE", "CHECK", "FOUND", "ADVICE"], self.0.iter().map(row)))?;
         }
-        if self.0.iter().any(|finding| finding.grade == Grade::Error) {
-            return Err(Failure::Sick(
-                "this machine has not passed the checks; nothing was changed".to_owned(),
-            ));
-        }
-        Ok(())
+        let Some(first) = self.0.iter().find(|finding| finding.grade == Grade::Error) else { return Ok(()) };
+        let message = "this machine has not passed the checks; nothing was changed";
+        // A refusal has the exit status that the join itself would have had.
+        Err(match first.code.filter(|_| is_brief) {
+            Some(code) => Fault::new(code, message).into(),
+            None => Failure::Sick(message.to_owned()),
+        })
     }
+}
+
+/// Whether the address belongs to this machine.
+pub(super) fn is_local(address: IpAddr) -> bool {
+    !address.is_unspecified() && TcpListener::bind((address, 0)).is_ok()
 }
 
 fn has_uefi() -> bool {

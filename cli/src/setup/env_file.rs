@@ -33,7 +33,7 @@ pub(super) fn validate(options: &[String]) -> Result<(), Invalid> {
             || option.contains(|c: char| c.is_whitespace() || c.is_control() || SPECIAL.contains(&c))
     };
     options.iter().find(is_unfit).map_or(Ok(()), |option| {
-        let problem = format!("{option:?} cannot be written to the file of options");
+        let problem = format!("{option:?} cannot be written to the options file");
         Err(Invalid::new("AGENT_OPTIONS", problem, "options without white space, quotes, \\ and $"))
     })
 }

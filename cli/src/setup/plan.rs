@@ -6,10 +6,12 @@ use std::path::Path;
 use dunlin_client::{Contexts, check_name};
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::enrol::Place;
+use dunlin_model::meta::validate_labels;
 use dunlin_model::{Invalid, Name};
 
 use super::args::{METRICS_PORT_OFFSET, MachineArgs};
-use super::checks::Checks;
+use super::checks::{Checks, is_local};
+use super::cleanup::Cleanup;
 use super::service::Service;
 use super::{env_file, steps};
 use crate::daemon::{self, AgentArgs, DaemonArgs};
@@ -35,21 +37,20 @@ impl<'a> Plan<'a> {
         check_name(&args.save_as)?;
         env_file::validate(&args.agent_options)?;
         if !is_host && !args.agent_options.is_empty() {
-            return Err(Invalid::new("AGENT_OPTIONS", "this machine becomes no host", "none").into());
+            return Err(Invalid::new("AGENT_OPTIONS", "this machine will not be a host", "none").into());
         }
-        if args.root.is_none() && !rustix::process::geteuid().is_root() {
-            return Err(Failure::Local("this command needs root: run it with sudo".to_owned()));
+        let [controller, agent] = Service::both(args.root.as_deref(), !args.no_systemd)?;
+        if Cleanup::interrupted(&controller)?.is_some() {
+            return Err(Failure::Local(
+                "`dunlin leave` was interrupted on this machine: run it again first".to_owned(),
+            ));
         }
-        let root = std::path::absolute(args.root.as_deref().unwrap_or(Path::new("/")))
-            .map_err(Failure::io("--root"))?;
         let name = match &args.name {
             Some(name) => name.clone(),
             None => {
                 daemon::node_name().map_err(|invalid| Invalid { field: "--name".to_owned(), ..invalid })?
             }
         };
-        let (controller, agent) =
-            (Service::controller(&root, !args.no_systemd), Service::agent(&root, !args.no_systemd));
         let context = Place { contexts, name: &args.save_as, force: false };
         Ok(Self { args, name, is_controller, is_host, controller, agent, context })
     }
@@ -112,11 +113,8 @@ impl<'a> Plan<'a> {
         checks: &mut Checks,
     ) -> Result<(), Failure> {
         if service.has_joined() && !service.fingerprints()?.iter().any(|known| fingerprints.contains(known)) {
-            let (noun, unit, data) = (service.noun, service.unit(), service.data_dir.display());
-            let advice = format!(
-                "to leave it, remove this machine there, stop {unit}, and move {data} away with all that is in it"
-            );
-            checks.error("cluster", format!("the {noun} of this machine belongs to another cluster"), advice);
+            let found = format!("this machine's {} belongs to another cluster", service.noun);
+            checks.error("cluster", found, "run `dunlin leave` first");
         }
         Ok(())
     }
@@ -142,12 +140,19 @@ impl<'a> Plan<'a> {
             if let Some(metrics) = config.metrics_listen.filter(|_| !self.agent.has_joined()) {
                 checks.port(metrics);
             }
+            validate_labels(&config.labels)?;
             checks.host(&config);
         }
         for service in self.services().into_iter().filter(|service| service.has_joined()) {
             let (noun, file) = (service.noun, service.options_file.display());
             let found = format!("the {noun} has joined before, and keeps its options");
-            checks.warning("options", found, format!("to change them, edit {file} and restart it"));
+            checks.warning(
+                "options",
+                found,
+                format!(
+                    "for a new address run `dunlin set-address`; for other changes edit {file} and restart it"
+                ),
+            );
         }
         Ok(())
     }
@@ -163,9 +168,18 @@ impl<'a> Plan<'a> {
             checks.port(api);
             checks.port(steps::raft_address(api));
         }
+        if let Some(old) = self.existing_controller()?.map(|own| own.listen.ip())
+            && !old.is_unspecified()
+            && !is_local(old)
+        {
+            let found = format!("the controller is set up for {old}, which this machine no longer has");
+            checks.error("address", found, "run `dunlin set-address NEW_ADDRESS`");
+        }
         let vacant = Contexts::read(self.context.contexts)?.vacant(self.context.name, endpoints, false);
         if let (Err(taken), false) = (vacant, steps::is_context_of(&self.controller, self.context)?) {
-            checks.error("context", taken.to_string(), "give --as with another name");
+            let advice =
+                format!("pass --as with another name, or run `dunlin context delete {}`", self.context.name);
+            checks.error("context", taken.to_string(), advice);
         }
         Ok(())
     }

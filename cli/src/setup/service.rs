@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use dunlin_client::IdentityFiles;
+use dunlin_commands::args::MemberArg;
 use dunlin_commands::failure::Failure;
 use dunlin_model::Invalid;
 use dunlin_pki::{fingerprint, read_roots, write_private};
 
 use super::env_file;
-use crate::local::Daemon;
+use crate::daemon;
+use crate::local::{Daemon, stop_daemon};
 
 /// Limit for a daemon to become ready. It takes a second, and much longer on a busy machine with cold caches.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,6 +34,15 @@ pub(super) struct Service {
 }
 
 impl Service {
+    /// The controller and the agent, for a user who may change them.
+    pub(super) fn both(root: Option<&Path>, has_systemd: bool) -> Result<[Self; 2], Failure> {
+        if root.is_none() && !rustix::process::geteuid().is_root() {
+            return Err(Failure::Local("this command needs root: run it with sudo".to_owned()));
+        }
+        let root = std::path::absolute(root.unwrap_or(Path::new("/"))).map_err(Failure::io("--root"))?;
+        Ok([Self::controller(&root, has_systemd), Self::agent(&root, has_systemd)])
+    }
+
     pub(super) fn controller(root: &Path, has_systemd: bool) -> Self {
         Self::new(root, "controller", ("var/lib/dunlin", "tls"), has_systemd)
     }
@@ -102,12 +113,18 @@ impl Service {
             let message = error.to_string();
             let problem = message.lines().next().unwrap_or_default().trim_start_matches("error: ");
             let noun = self.noun;
-            Invalid::new(
-                format!("options of the {noun}"),
-                problem,
-                format!("those of `dunlin {noun} --help`"),
-            )
+            Invalid::new(format!("{noun} options"), problem, format!("the options in `dunlin {noun} --help`"))
         })
+    }
+
+    /// The number and addresses in the options of a controller.
+    pub(super) fn member(&self) -> Result<MemberArg, Failure> {
+        Ok(daemon::own_member(&self.parse(&self.options()?)?)?)
+    }
+
+    /// The configuration of an agent. None: it has not joined.
+    pub(super) fn host(&self) -> Result<Option<dunlin_agent::Config>, Failure> {
+        self.has_joined().then(|| daemon::agent_config(self.parse(&self.options()?)?)).transpose()
     }
 
     fn arguments(&self, noun: &str, options: &[String]) -> Vec<String> {
@@ -129,7 +146,7 @@ impl Service {
     fn daemons(&self) -> Result<Vec<Daemon>, Failure> {
         let daemon = |mut arguments: Vec<String>| {
             arguments.insert(1, "--own-session".to_owned());
-            Daemon::new(self.root.join("var/log/dunlin").join(&arguments[0]), arguments, None)
+            Daemon::new(self.log_dir().join(&arguments[0]), arguments, None)
         };
         self.commands()?.into_iter().map(daemon).collect()
     }
@@ -142,9 +159,28 @@ impl Service {
         self.daemons()?.iter().try_for_each(|daemon| daemon.start().map(drop))
     }
 
-    /// Stops it if systemd runs it. The guests of an agent keep running.
+    /// Stops it. The guests of an agent keep running, and so does their lease daemon.
     pub(super) fn stop(&self) -> Result<(), Failure> {
-        if self.has_systemd { systemctl(&["stop", &self.unit()]).map(drop) } else { Ok(()) }
+        if self.has_systemd && self.is_installed() {
+            systemctl(&["stop", &self.unit()])?;
+        }
+        stop_daemon(self.noun, &self.data_dir)
+    }
+
+    /// Stops it for good, together with the lease daemon of an agent.
+    pub(super) fn disable(&self) -> Result<(), Failure> {
+        self.stop()?;
+        if self.has_systemd && self.is_installed() {
+            systemctl(&["disable", &self.unit()])?;
+            if self.noun == "agent" && systemctl(&["cat", "dunlin-lease"]).is_ok() {
+                systemctl(&["stop", "dunlin-lease"])?;
+            }
+        }
+        stop_daemon("lease-daemon", &self.data_dir)
+    }
+
+    pub(super) fn log_dir(&self) -> PathBuf {
+        self.root.join("var/log/dunlin")
     }
 
     /// Fails with the last line of its log if it has ended.
@@ -166,7 +202,7 @@ impl Service {
         if self.has_systemd {
             return format!("`journalctl -u {}`", self.unit());
         }
-        self.root.join(format!("var/log/dunlin/{}/log", self.noun)).display().to_string()
+        self.log_dir().join(self.noun).join("log").display().to_string()
     }
 
     /// Waits for the condition, as long as the daemon runs.
@@ -190,6 +226,11 @@ impl Service {
             }),
         }
     }
+}
+
+/// The test of `sd_booted(3)`.
+pub(super) fn runs_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir()
 }
 
 fn systemctl(arguments: &[&str]) -> Result<String, Failure> {

@@ -11,17 +11,20 @@ use dunlin_client::{Contexts, Fleet, IdentityFiles};
 use dunlin_commands::connect::connect;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
-use dunlin_commands::verbs::enrol::machine::{self, Admission};
+use dunlin_commands::verbs::enrol::machine::{self, Admission, Seat};
 use dunlin_commands::verbs::enrol::{self, Place};
 use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Name, Secret};
 use dunlin_pki::{Clock, JoinToken, KeyPair, Shown, read_roots, read_shown, write_private};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::service::Service;
-use crate::daemon::{self, DaemonArgs};
+use crate::daemon;
 
 /// Longest time for an agent on this machine to say whether it is ready.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const FOUNDER: ControllerId = ControllerId(1);
+pub(super) const NAME_TAKEN: &str = "pass --name with another name; if that host is an earlier installation of this machine, run `dunlin host remove NAME` first";
 
 /// The options of a controller with its API at this address.
 pub(super) fn controller_options(id: ControllerId, api: SocketAddr) -> Vec<String> {
@@ -34,6 +37,11 @@ pub(super) fn raft_address(api: SocketAddr) -> SocketAddr {
     SocketAddr::new(api.ip(), api.port() + 1)
 }
 
+/// The file with the key of a join that has no response yet.
+pub(super) fn pending_key(service: &Service) -> std::path::PathBuf {
+    service.identity.shown.with_file_name("joining.pem")
+}
+
 /// Exchanges the token for the number and the certificate of a controller.
 pub(super) async fn admit_controller(
     service: &Service,
@@ -41,7 +49,7 @@ pub(super) async fn admit_controller(
     api: SocketAddr,
 ) -> Result<(), Failure> {
     // Stored first: if the response is lost, the same key gets it again.
-    let key_file = service.identity.shown.with_file_name("joining.pem");
+    let key_file = pending_key(service);
     if !key_file.exists() {
         write_private(&key_file, KeyPair::generate()?.to_pem().expose().as_bytes())?;
     }
@@ -53,20 +61,21 @@ pub(super) async fn admit_controller(
     std::fs::remove_file(&key_file).map_err(in_key_file())
 }
 
-/// Starts the controller, and has the cluster at these endpoints make it a voter.
-pub(super) async fn promote_controller(service: &Service, endpoints: &[String]) -> Result<(), Failure> {
-    let own = service.parse::<DaemonArgs>(&service.options()?).and_then(|args| daemon::own_member(&args))?;
+/// Starts the controller, and has the cluster at these endpoints add it.
+pub(super) async fn add_controller(
+    service: &Service,
+    endpoints: &[String],
+    seat: Seat,
+) -> Result<(), Failure> {
+    let own = service.member()?;
     service.start()?;
     service.wait(async || socket_of(service).exists()).await?;
     let fleet = connect(endpoints, service.identity.open()?.as_ref())?;
-    machine::promote(&fleet, own.id, &own.api, &own.raft).await.map_err(|failure| {
+    machine::add(&fleet, &own, seat).await.map_err(|failure| {
         let Failure::Fleet(fault) = failure else { return failure };
         let advice = match fault.code {
             ErrorCode::Unauthenticated => {
-                format!(
-                    "if it was removed, stop it and delete {} before it joins anew",
-                    service.data_dir.display()
-                )
+                "if it was removed, run `dunlin leave` before joining again".to_owned()
             }
             ErrorCode::Deadline => {
                 format!("firewalls must let the other controllers reach {} and {}", own.api, own.raft)
@@ -98,6 +107,13 @@ pub(super) fn is_context_of(service: &Service, place: Place<'_>) -> Result<bool,
     Ok(known.iter().any(|authority| ours.contains(authority)))
 }
 
+/// The names of the contexts for the cluster of this service.
+pub(super) fn contexts_of(service: &Service, contexts: &Path) -> Result<Vec<String>, Failure> {
+    let is_ours =
+        |name: &String| is_context_of(service, Place { contexts, name, force: false }).unwrap_or(false);
+    Ok(Contexts::read(contexts)?.contexts.into_keys().filter(is_ours).collect())
+}
+
 /// Creates the context of the admin `name`, unless it exists and is valid.
 pub(super) async fn create_context(
     service: &Service,
@@ -116,12 +132,17 @@ pub(super) async fn create_context(
     if is_ours && exists && is_valid(&IdentityFiles::of(place.contexts, place.name).shown)? {
         return Ok(());
     }
-    let own = service.parse::<DaemonArgs>(&service.options()?).and_then(|args| daemon::own_member(&args))?;
+    let own = service.member()?;
+    // Two machines with one admin would lose it together, when either is removed.
+    let is_taken = !is_ours && own.id != FOUNDER && machine::has_admin(fleet, &name).await?;
+    let name = if is_taken { format!("{name}-{}", own.id).parse()? } else { name };
     enrol::enroll(fleet, name.clone(), Some(own.id), Place { force: is_ours, ..place }).await?;
     // The controller of this machine comes first: no other is as likely to answer.
     let mut known = Contexts::read(place.contexts)?;
     let mut endpoints = known.endpoints(Some(place.name))?;
-    endpoints.sort_by_key(|endpoint| endpoint.strip_prefix("https://") != Some(&own.api));
+    let first = format!("https://{}", own.api);
+    endpoints.retain(|endpoint| *endpoint != first);
+    endpoints.insert(0, first);
     known.set(place.name, endpoints);
     known.write(place.contexts)?;
     output::remark(&format!(
@@ -139,19 +160,12 @@ pub(super) async fn start_host(
     token: impl AsyncFnOnce() -> Result<String, Failure>,
 ) -> Result<(), Failure> {
     let config = daemon::agent_config(service.parse(options)?)?;
-    // An agent that was set up by hand may have no port to say it on.
     let health = config.metrics_listen;
-    let is_ready = async || match health {
-        Some(address) => tokio::time::timeout(PROBE_TIMEOUT, has_session(address))
-            .await
-            .is_ok_and(|has| has.unwrap_or(false)),
-        None => true,
-    };
     if !service.has_joined() {
         service.write_options(options)?;
     }
     // A host that has joined and is not ready may have been revoked, or off until its certificate expired. The token lets it in again.
-    if !service.has_joined() || !is_ready().await {
+    if !service.has_joined() || !is_host_ready(health).await {
         service.stop()?;
         let config = dunlin_agent::Config { token: Some(Secret::new(token().await?)), ..config };
         match dunlin_agent::enrol(&config).await {
@@ -160,7 +174,7 @@ pub(super) async fn start_host(
         }
     }
     service.start()?;
-    service.wait(is_ready).await
+    service.wait(async || is_host_ready(health).await).await
 }
 
 fn refusal(error: &IdentityError) -> Failure {
@@ -168,13 +182,17 @@ fn refusal(error: &IdentityError) -> Failure {
         IdentityError::Token { .. } => {
             (ErrorCode::Unauthenticated, "create another with `dunlin token create --for host`")
         }
-        IdentityError::NameTaken { .. } => {
-            (ErrorCode::AlreadyExists, "give --name, or first `dunlin host remove` the old host")
-        }
+        IdentityError::NameTaken { .. } => (ErrorCode::AlreadyExists, NAME_TAKEN),
         IdentityError::Join(fault) => (fault.code, "run this command again to continue"),
         _ => return Failure::Local(error.to_string()),
     };
     Fault::new(code, format!("{error}; {advice}")).into()
+}
+
+/// Whether the agent with this health port has a session. One that was set up by hand may have no such port, and counts as ready.
+pub(super) async fn is_host_ready(health: Option<SocketAddr>) -> bool {
+    let Some(address) = health else { return true };
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, has_session(address)).await, Ok(Ok(true)))
 }
 
 async fn has_session(address: SocketAddr) -> std::io::Result<bool> {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use dunlin_model::cluster::Controller;
 pub use dunlin_model::cluster::host_of;
 use dunlin_model::{ControllerId, Invalid, Level, Name, Secret};
 use dunlin_pki::{Clock, PublicFiles};
@@ -153,16 +152,6 @@ impl Config {
         let peers = self.peers.iter().map(|peer| (peer.id, member(&peer.raft_endpoint, &peer.api_endpoint)));
         let all = peers.chain([(self.id, this)]);
         all.filter(|(id, _)| self.init.contains(id)).collect()
-    }
-
-    /// This controller and its configured peers, by id.
-    pub fn controllers(&self) -> Vec<Controller> {
-        let this = Controller { id: self.id, endpoint: self.api_endpoint.clone() };
-        let peers =
-            self.peers.iter().map(|peer| Controller { id: peer.id, endpoint: peer.api_endpoint.clone() });
-        let mut all: Vec<_> = peers.chain([this]).collect();
-        all.sort_by_key(|controller| controller.id);
-        all
     }
 }
 

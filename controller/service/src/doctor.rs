@@ -70,6 +70,8 @@ pub struct Finding {
 pub struct Member {
     pub id: ControllerId,
     pub votes: bool,
+    /// According to the membership.
+    pub raft_endpoint: String,
     pub report: Option<ControllerReport>,
 }
 
@@ -98,6 +100,8 @@ pub struct ControllerReport {
     pub machine_memory_bytes: u64,
     /// How long it has been slowing new work; 0 if it is not.
     pub overloaded_ms: u64,
+    /// According to its own options; empty if unknown.
+    pub raft_endpoint: String,
     pub free_bytes: u64,
     pub certificate: Option<Timestamp>,
     /// When the operator's own certificate ends.
@@ -123,6 +127,7 @@ pub struct HostReport {
 pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: Option<i64>) -> Vec<Finding> {
     let mut found = Vec::new();
     controllers::quorum(members, &mut found);
+    controllers::addresses(members, &mut found);
     clocks::compared(state, members, asker_ahead_ms, &mut found);
     clocks::log_time(state, now, &mut found);
     for member in members {

@@ -84,9 +84,10 @@ const SAME: &[(&str, &[&str])] = &[
 ];
 
 /// The beginnings of calls that agents and controllers make among themselves, and of those that only carry libvirt's protocol.
-const INTERNAL: [&str; 6] = [
+const INTERNAL: [&str; 7] = [
     "Libvirt/",
     "AgentGate/",
+    "Setup/",
     "RaftTransport/",
     "Operator/Inspect",
     "Monitor/ListFrames",

@@ -15,6 +15,24 @@ impl State {
     pub fn has_token(&self, sha256: &str) -> bool {
         self.tokens.contains_key(sha256)
     }
+
+    /// Refuses a token that is unknown, expired or for another role.
+    pub fn check_token(&self, sha256: &str, role: Role, now: Timestamp) -> Result<(), Rejected> {
+        match self.tokens.get(sha256) {
+            Some(token) if token.expires <= now => {
+                Err(Rejected::new(ErrorCode::Unauthenticated, "the token has expired"))
+            }
+            Some(token) if token.role != role => {
+                let message = format!("the token is for the role {}, not for {role}", token.role);
+                Err(Rejected::new(ErrorCode::Forbidden, message))
+            }
+            Some(_) => Ok(()),
+            None => {
+                let message = "the token is unknown or was used before";
+                Err(Rejected::new(ErrorCode::Unauthenticated, message))
+            }
+        }
+    }
 }
 
 pub(crate) fn create(
@@ -48,20 +66,6 @@ pub(crate) fn drop_expired(draft: &mut Draft) {
     }
 }
 
-/// Refuses a token that is unknown, expired or for another role.
 pub(crate) fn check(draft: &Draft, sha256: &str, role: Role) -> Result<(), Rejected> {
-    match draft.state.tokens.get(sha256) {
-        Some(token) if token.expires <= draft.now() => {
-            Err(Rejected::new(ErrorCode::Unauthenticated, "the token has expired"))
-        }
-        Some(token) if token.role != role => {
-            let message = format!("the token is for the role {}, not for {role}", token.role);
-            Err(Rejected::new(ErrorCode::Forbidden, message))
-        }
-        Some(_) => Ok(()),
-        None => {
-            let message = "the token is unknown or was used before";
-            Err(Rejected::new(ErrorCode::Unauthenticated, message))
-        }
-    }
+    draft.state.check_token(sha256, role, draft.now())
 }

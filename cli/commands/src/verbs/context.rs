@@ -36,6 +36,9 @@ pub enum ContextVerb {
     Join(JoinArgs),
     /// Renew the certificate now
     Renew,
+    /// Delete a context with its certificate and login from this machine; the cluster is not changed
+    #[command(visible_alias = "rm")]
+    Delete { name: String },
 }
 
 pub async fn run(
@@ -63,9 +66,25 @@ pub async fn run(
             contexts.vacant(&name, &endpoints, force)?;
             contexts.set(&name, endpoints);
         }
+        ContextVerb::Delete { name } => {
+            delete(path, &name)?;
+            output::remark(&format!("context {name} deleted"));
+            return Ok(());
+        }
         ContextVerb::Use { name } => contexts.select(&name)?,
     }
     contexts.write(path)?;
+    Ok(())
+}
+
+/// Deletes a context from the file at `path`, and its certificates. No other context becomes the current one.
+pub fn delete(path: &Path, name: &str) -> Result<(), Failure> {
+    let mut known = Contexts::read(path)?;
+    known.endpoints(Some(name))?;
+    known.contexts.remove(name);
+    known.current.take_if(|current| current == name);
+    known.write(path)?;
+    IdentityFiles::of(path, name).remove();
     Ok(())
 }
 

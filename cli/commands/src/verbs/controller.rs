@@ -66,50 +66,56 @@ pub enum ControllerVerb {
 }
 
 pub async fn run(session: &Session, verb: ControllerVerb) -> Result<(), Failure> {
+    let fleet = &session.fleet;
     match verb {
         ControllerVerb::List => list(session).await,
-        ControllerVerb::Add { id, api, raft } => add(&session.fleet, id, &api, raft, 0, false).await,
+        ControllerVerb::Add { id, api, raft } => add(fleet, addition(id, &api, raft)?).await,
         ControllerVerb::Replace { lost, id, api, raft, force } => {
             if let Some(v1::ListControllersResponse { leader, .. }) =
-                state(session).await.ok().filter(|s| s.leader == lost)
+                state(fleet).await.ok().filter(|s| s.leader == lost)
             {
-                transfer(session, leader, 0).await?;
+                transfer(fleet, leader, 0).await?;
             }
-            add(&session.fleet, id, &api, raft, lost, force).await
+            add(fleet, v1::AddControllerRequest { replaces: lost, force, ..addition(id, &api, raft)? }).await
         }
-        ControllerVerb::Remove { id, force } => {
-            let leader = state(session).await?.leader;
-            if leader == id {
-                transfer(session, leader, 0).await?;
-            }
-            let request = v1::RemoveControllerRequest { id, force };
-            let call = async |mut client: Client| client.remove_controller(request).await;
-            follow(session.fleet.operate(call).await?).await
-        }
+        ControllerVerb::Remove { id, force } => follow(remove(fleet, id, force).await?).await,
         ControllerVerb::Transfer { to } => {
-            let leader = state(session).await?.leader;
-            transfer(session, leader, to.unwrap_or(0)).await
+            let leader = state(fleet).await?.leader;
+            transfer(fleet, leader, to.unwrap_or(0)).await
         }
     }
 }
 
 pub(super) type Client = v1::operator_client::OperatorClient<AuthorizedChannel>;
 
-async fn state(session: &Session) -> Result<v1::ListControllersResponse, Fault> {
+pub(super) async fn state(fleet: &Fleet) -> Result<v1::ListControllersResponse, Fault> {
     let call = async |mut client: Client| client.list_controllers(v1::ListControllersRequest {}).await;
-    session.fleet.operate(call).await
+    fleet.operate(call).await
 }
 
-pub(super) async fn add(
+pub(super) fn addition(id: u64, api: &str, raft: String) -> Result<v1::AddControllerRequest, Failure> {
+    Ok(v1::AddControllerRequest {
+        id,
+        api_endpoint: endpoint(api)?,
+        raft_endpoint: raft,
+        ..Default::default()
+    })
+}
+
+/// Begins the removal of a controller, which hands over its leadership first. Returns the progress.
+pub(super) async fn remove(
     fleet: &Fleet,
     id: u64,
-    api: &str,
-    raft: String,
-    replaces: u64,
     force: bool,
-) -> Result<(), Failure> {
-    let api_endpoint = endpoint(api)?;
-    let request = v1::AddControllerRequest { id, api_endpoint, raft_endpoint: raft, replaces, force };
+) -> Result<Streaming<v1::OperationNews>, Failure> {
+    if state(fleet).await?.leader == id {
+        transfer(fleet, id, 0).await?;
+    }
+    let request = v1::RemoveControllerRequest { id, force };
+    Ok(fleet.operate(async |mut client: Client| client.remove_controller(request).await).await?)
+}
+
+pub(super) async fn add(fleet: &Fleet, request: v1::AddControllerRequest) -> Result<(), Failure> {
     let call = async |mut client: Client| client.add_controller(request.clone()).await;
     for _ in 0..AGAIN_MAX {
         match follow(fleet.operate(call).await?).await {
@@ -124,13 +130,13 @@ pub(super) async fn add(
 }
 
 /// Transfers the leadership. The old leader may be gone before it reports success, so the present leader decides.
-async fn transfer(session: &Session, leader: u64, to: u64) -> Result<(), Failure> {
+async fn transfer(fleet: &Fleet, leader: u64, to: u64) -> Result<(), Failure> {
     let call =
         async |mut client: Client| client.transfer_leadership(v1::TransferLeadershipRequest { to }).await;
-    let told = follow(session.fleet.operate(call).await?).await;
+    let told = follow(fleet.operate(call).await?).await;
     match told {
         Err(Failure::Fleet(fault)) if fault.code == ErrorCode::Unavailable => {
-            let now = state(session).await?.leader;
+            let now = state(fleet).await?.leader;
             if now == leader {
                 Err(fault.into())
             } else {
@@ -153,7 +159,7 @@ pub(super) async fn follow(mut news: Streaming<v1::OperationNews>) -> Result<(),
 }
 
 async fn list(session: &Session) -> Result<(), Failure> {
-    let state = state(session).await?;
+    let state = state(&session.fleet).await?;
     if matches!(session.format, Format::Json | Format::Yaml) {
         let each = |one: &v1::ControllerState| {
             serde_json::json!({

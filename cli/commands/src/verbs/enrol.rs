@@ -1,5 +1,6 @@
 //! Gets a certificate for a context, with a one-time token or through the local socket of a controller, and keeps the context up to date.
 
+pub mod departure;
 pub mod machine;
 pub mod token;
 
@@ -170,7 +171,9 @@ pub async fn controllers(fleet: &Fleet) -> Result<Vec<String>, Fault> {
 /// none by the cluster's own addresses, such as one for a load balancer, stays as it is. A failure is left to the next command.
 pub async fn learn_controllers(session: &Session) -> Option<()> {
     let (keyring, files) = session.own.as_ref()?;
-    let is_due = session.endpoints.len() < KNOWN_CONTROLLERS_MIN || keyring.is_due();
+    let unreachable = session.fleet.unreachable();
+    let is_due =
+        session.endpoints.len() < KNOWN_CONTROLLERS_MIN || !unreachable.is_empty() || keyring.is_due();
     if !is_due || session.fleet.token().is_some() || !files.shown.exists() {
         return None;
     }
@@ -182,6 +185,8 @@ pub async fn learn_controllers(session: &Session) -> Option<()> {
     if old.is_empty() || new.is_empty() {
         return None;
     }
+    // These were controllers that have moved or were replaced.
+    context.endpoints.retain(|endpoint| old.contains(endpoint) || !unreachable.contains(&endpoint));
     context.endpoints.extend(new);
     known.write(&session.contexts).ok()
 }

@@ -28,6 +28,7 @@ const REST: &str = "/v1/";
 const LOG_IN: &str = ", and no token: log in first (`dunlin login USER`)";
 /// What anybody may call: there the token or the password in the request is the proof.
 const OPEN: &[&str] = &[
+    "/dunlin.v1.Setup/CheckJoin",
     "/dunlin.v1.Identities/Join",
     "/dunlin.v1.Access/Login",
     "/dunlin.v1.Access/LoginByCode",
@@ -44,14 +45,15 @@ const OPEN: &[&str] = &[
 /// What everybody with a valid certificate may call.
 const EVERYBODYS: &[&str] =
     &["/dunlin.v1.Identities/Renew", "/dunlin.v1.Identities/WhoAmI", "/v1/certificates/renew"];
-/// What an agent may call as well: its session and tunnels, the data of images, and lists of images and templates (`List` looks at the
-/// kind).
+/// What an agent may call as well: its session and tunnels, the data of images, lists of images and templates (`List` looks at the
+/// kind), and its own removal.
 const AGENTS: &[&str] = &[
     "/dunlin.v1.AgentGate/Session",
     "/dunlin.v1.AgentGate/Tunnel",
     "/dunlin.v1.AgentGate/CertifyMigration",
     "/dunlin.v1.Fleet/DownloadBlob",
     "/dunlin.v1.Fleet/List",
+    "/dunlin.v1.Setup/Leave",
 ];
 /// What only an agent may call.
 const AGENT_GATE: &str = "/dunlin.v1.AgentGate/";

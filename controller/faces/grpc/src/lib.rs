@@ -22,6 +22,7 @@ mod others;
 mod outcomes;
 mod peers;
 mod questions;
+mod setup;
 mod standard;
 mod translate;
 mod volumes;
@@ -60,6 +61,7 @@ pub fn services(node: &Arc<Node>) -> Routes {
         .add_service(operator::service(node()))
         .add_service(monitor::service(node()))
         .add_service(identities::service(node()))
+        .add_service(setup::service(node()))
         .add_service(access::service(node()))
         .add_service(standard::health(node()))
         .add_service(standard::reflection().build_v1().expect("the descriptors were compiled"))

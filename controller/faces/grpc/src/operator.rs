@@ -65,9 +65,16 @@ pub(super) async fn forward(
                 .upgrade(marked(call, v1::UpgradeRequest { force, dry_run, to: to.map_or(0, |to| to.0) }))
                 .await
         }
-        Operation::Add(Addition { id, member, replaces, force }) => {
+        Operation::Add(Addition { id, member, replaces, force, learner_only }) => {
             let (api_endpoint, raft_endpoint, replaces) = (member.api, member.raft, number(replaces));
-            let request = v1::AddControllerRequest { id: id.0, api_endpoint, raft_endpoint, replaces, force };
+            let request = v1::AddControllerRequest {
+                id: id.0,
+                api_endpoint,
+                raft_endpoint,
+                replaces,
+                force,
+                learner_only,
+            };
             leader.add_controller(marked(call, request)).await
         }
         Operation::Remove { id, force } => {
@@ -132,6 +139,7 @@ impl Operations {
             Ok(Operation::Add(Addition {
                 id: given(asked.id)?,
                 member: members::member(asked.api_endpoint, asked.raft_endpoint)?,
+                learner_only: asked.learner_only,
                 replaces: controller(asked.replaces),
                 force: asked.force,
             }))

@@ -263,6 +263,7 @@ impl Of<Inspection> for v1::Inspection {
             resident_bytes: seen.resident_bytes,
             machine_memory_bytes: seen.machine_memory_bytes,
             overloaded_ms: seen.overloaded_ms,
+            raft_endpoint: seen.raft_endpoint,
         }
     }
 }
@@ -303,6 +304,7 @@ impl Of<v1::Inspection> for Inspection {
             resident_bytes: seen.resident_bytes,
             machine_memory_bytes: seen.machine_memory_bytes,
             overloaded_ms: seen.overloaded_ms,
+            raft_endpoint: seen.raft_endpoint,
         }
     }
 }

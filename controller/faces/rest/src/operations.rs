@@ -80,7 +80,8 @@ pub(super) fn add_controller(rest: &Rest, mut incoming: Incoming) -> Served<'_> 
             return Err(Invalid::new("id", "0 is not a controller", "1 and up").into());
         }
         let member = members::member(api_endpoint, raft_endpoint)?;
-        run(rest, incoming, Operation::Add(Addition { id, member, replaces, force })).await
+        run(rest, incoming, Operation::Add(Addition { id, member, replaces, force, learner_only: false }))
+            .await
     })
 }
 

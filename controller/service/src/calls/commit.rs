@@ -91,7 +91,7 @@ pub(super) async fn carried_out(node: &Node, entry: Entry, command: &Command) ->
 }
 
 /// The outcome that the write would have now. It is applied to a copy of the state, which costs nothing and is dropped.
-fn preview(node: &Node, key: String, write: Write) -> Result<Outcome, Fault> {
+pub(super) fn preview(node: &Node, key: String, write: Write) -> Result<Outcome, Fault> {
     let view = node.replica.read();
     let stamp = dunlin_state::Stamp { index: view.index + 1, time: node.time.now() };
     let mut copy = view.machine.for_dry_run();

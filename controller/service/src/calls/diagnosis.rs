@@ -50,6 +50,8 @@ pub struct Inspection {
     pub machine_memory_bytes: u64,
     /// How long it has been slowing new work; 0 if it is not.
     pub overloaded_ms: u64,
+    /// According to its own options; empty if unknown.
+    pub raft_endpoint: String,
 }
 
 /// An agent as its session shows it.
@@ -109,6 +111,7 @@ fn own(node: &Node) -> Inspection {
             .and_then(dunlin_pki::PublicCertificate::expires),
         certificate_expires: node.keys.keyring.ring().shown.map(|shown| shown.expires),
         hosts: if leads { hosts.collect() } else { Vec::new() },
+        raft_endpoint: node.config.raft_endpoint.clone(),
         lost_store: raft.lost_store,
         disk_hangs_ms: hangs,
         audit_trouble: node.audit.trouble(),
@@ -131,7 +134,14 @@ pub async fn diagnose(node: &Node, call: &Call, asker_now: Option<Timestamp>) ->
     let ask = raft.members.iter().map(|(id, member)| {
         let (id, votes) = (*id, raft.voters.contains(id));
         let endpoint = endpoints.get(&id).unwrap_or(&member.api);
-        async move { Member { id, votes, report: report(node, call, id, endpoint).await } }
+        async move {
+            Member {
+                id,
+                votes,
+                raft_endpoint: member.raft.clone(),
+                report: report(node, call, id, endpoint).await,
+            }
+        }
     });
     let members = join_all(ask).await;
     let (view, now) = (node.replica.read(), clock::now());
@@ -164,6 +174,7 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         resident_bytes: seen.resident_bytes,
         machine_memory_bytes: seen.machine_memory_bytes,
         overloaded_ms: seen.overloaded_ms,
+        raft_endpoint: seen.raft_endpoint,
         lost_store: seen.lost_store,
         free_bytes: seen.free_bytes,
         certificate: seen.certificate_expires,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dunlin_model::Level;
 use dunlin_model::cluster::Controller;
 use dunlin_model::local_pool::local_pool;
 use dunlin_model::project::default_project;
+use dunlin_model::{ControllerId, Level};
 use dunlin_pki::Clock;
 use dunlin_state::{Command, Rejected, State, TrustChange};
 use futures_util::future::join_all;
@@ -15,12 +15,14 @@ use super::node::Node;
 use crate::config::CLUSTER_NAME;
 use crate::config::Config;
 use dunlin_raft::fleet::{Replica, controllers};
-use dunlin_raft::{MembershipError, OpenError, ProposeError, Wire};
+use dunlin_raft::{Member, MembershipError, OpenError, ProposeError, Wire};
 
 /// Pause before a step that could not be committed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the founding of a cluster waits until all controllers have reported which feature level they read: they are started together.
 const FOUNDERS_WAIT: Duration = Duration::from_secs(3);
+/// How often the leader compares the published endpoints with the membership: an admin waits for it after a move.
+const MOVES_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens this controller's copy of the state, and forms a cluster if the configuration says so and `founds` is set: the controller was
 /// given the authority of a new cluster. One that joined by a token never forms another.
@@ -28,6 +30,11 @@ pub async fn open(config: &Config, clock: Clock, wire: Wire, founds: bool) -> Re
     let raft_config = dunlin_raft::Config {
         clock,
         wire: Some(wire),
+        advertised: Member {
+            raft: config.raft_endpoint.clone(),
+            api: config.api_endpoint.clone(),
+            store: None,
+        },
         timers: config.timers,
         snapshots: config.snapshots,
         ..dunlin_raft::Config::new(config.id, config.data_dir.join("raft"), config.raft_listen)
@@ -55,7 +62,7 @@ pub enum Opening {
 /// it has succeeded; the caller drops it when the term ends.
 pub async fn found(node: &Node, term: u64) {
     // Right after an election the replica may not list its members yet.
-    while members_now(node).is_empty() {
+    while node.replica.metrics().members.is_empty() {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     while let Some(command) = next_step(node).await {
@@ -81,8 +88,8 @@ pub async fn found(node: &Node, term: u64) {
 }
 
 async fn next_step(node: &Node) -> Option<Command> {
+    let wanted = members_now(node).await;
     let view = node.replica.read();
-    let wanted = members_now(node);
     if view.cluster().is_none() {
         let uid = node.replica.cluster()?;
         let unnamed = || CLUSTER_NAME.parse().expect("a word is a name");
@@ -122,20 +129,42 @@ async fn common_level(node: &Node, controllers: &[Controller]) -> Level {
     }
 }
 
-/// All members, each with its endpoint from this controller's configuration, or else from the state, or else the one that it joined with.
-fn members_now(node: &Node) -> Vec<Controller> {
-    let configured = node.config.controllers();
-    let view = node.replica.read();
-    let known = controllers(&view);
-    let endpoint = |list: &[Controller], id| {
-        list.iter().find(|controller| controller.id == id).map(|controller| controller.endpoint.clone())
-    };
-    let members = node.replica.metrics().members;
-    members
-        .into_iter()
-        .map(|(id, member)| {
-            let endpoint = endpoint(&configured, id).or_else(|| endpoint(known, id)).unwrap_or(member.api);
-            Controller { id, endpoint }
-        })
-        .collect()
+/// On the leader: publishes the endpoints of controllers that move, for agents and clients. The caller drops it when the term ends.
+pub async fn follow_moves(node: &Node, term: u64) {
+    loop {
+        tokio::time::sleep(MOVES_INTERVAL).await;
+        let members = node.replica.metrics().members;
+        let differs =
+            |known: &Controller| members.get(&known.id).is_some_and(|member| member.api != known.endpoint);
+        if node.controllers().iter().any(differs) {
+            found(node, term).await;
+        }
+    }
+}
+
+async fn members_now(node: &Node) -> Vec<Controller> {
+    let members = node.replica.metrics().members.into_iter();
+    join_all(
+        members.map(|(id, member)| async move {
+            Controller { id, endpoint: endpoint_of(node, id, member).await }
+        }),
+    )
+    .await
+}
+
+/// The endpoint of a member: from this controller's configuration or else from the state, unless the member has moved since.
+async fn endpoint_of(node: &Node, id: ControllerId, member: Member) -> String {
+    if id == node.config.id {
+        return node.config.api_endpoint.clone();
+    }
+    if let Some(peer) =
+        node.config.peers.iter().find(|peer| peer.id == id && peer.raft_endpoint == member.raft)
+    {
+        return peer.api_endpoint.clone();
+    }
+    let known = node.controllers().into_iter().find(|known| known.id == id && known.endpoint != member.api);
+    let Some(Controller { endpoint, .. }) = known else { return member.api };
+    let has_moved = node.others.cluster_of(&endpoint).await.is_none()
+        && node.others.cluster_of(&member.api).await.is_some();
+    if has_moved { member.api } else { endpoint }
 }

@@ -46,6 +46,8 @@ pub struct Addition {
     /// The controller that it replaces.
     pub replaces: Option<ControllerId>,
     pub force: bool,
+    /// Stop once it has caught up, before the quorum depends on it.
+    pub learner_only: bool,
 }
 
 /// A controller as the leader sees it.
@@ -131,19 +133,36 @@ pub(super) fn number_for(node: &Node, key_sha256: &str) -> Result<ControllerId, 
     if let Some(id) = certified().find(|id| trust.issued(&Identity::Controller(*id), key_sha256).is_some()) {
         return Ok(id);
     }
-    if raft.voters.len() >= CONTROLLERS_MAX {
-        let message = format!(
-            "the cluster has {CONTROLLERS_MAX} controllers, the maximum: remove one, or join this machine as a host"
-        );
-        return Err(Fault::new(ErrorCode::WrongState, message));
-    }
+    refuse_full(&raft.voters)?;
     let last = certified().chain(raft.members.into_keys()).max();
     Ok(ControllerId(last.map_or(0, |id| id.0).saturating_add(1)))
 }
 
+fn refuse_full(voters: &[ControllerId]) -> Result<(), Fault> {
+    if voters.len() < CONTROLLERS_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the cluster has {CONTROLLERS_MAX} controllers, the maximum: remove one, or join this machine as a host"
+    );
+    Err(Fault::new(ErrorCode::WrongState, message))
+}
+
+/// Refuses a new controller if the cluster has no room for it, or a member at its raft address.
+pub(super) fn check_vacancy(node: &Node, address: &str) -> Result<(), Fault> {
+    let raft = node.replica.metrics();
+    if let Some((id, _)) = raft.members.iter().find(|(_, member)| member.raft == address) {
+        let message = format!(
+            "controller {id} already has the address {address}: if it is lost, run `dunlin controller remove {id}`"
+        );
+        return Err(Fault::new(ErrorCode::WrongState, message));
+    }
+    refuse_full(&raft.voters)
+}
+
 /// Adds a controller, in place of another one if the request says so.
 pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) -> Result<(), Fault> {
-    let Addition { id, member, replaces, force } = asked;
+    let Addition { id, member, replaces, force, learner_only } = asked;
     if replaces == Some(id) {
         let problem = format!("controller {id} would replace itself");
         return Err(Invalid::new("id", problem, "a number that was never used").into());
@@ -167,6 +186,9 @@ pub async fn add(node: &Node, term: u64, asked: Addition, report: Progress<'_>) 
         node.replica.add_learner(id, member.clone()).await.map_err(|e| not_changed(&e))?;
     }
     catch_up(node, id, &member, report).await?;
+    if learner_only {
+        return Ok(());
+    }
     report(format!("controller {id} has caught up and becomes a voter"));
     // Counted again: another controller may have got its vote meanwhile, and would lose it.
     let turn = node.voter_change.acquire().await;
@@ -351,7 +373,9 @@ pub async fn remove(
             voters.len()
         ));
     }
-    report(format!("stop controller {id} permanently, and delete its data directory"));
+    report(format!(
+        "stop controller {id} permanently, and delete its data directory: `dunlin leave` on its machine does both"
+    ));
     Ok(())
 }
 

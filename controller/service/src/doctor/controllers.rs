@@ -44,8 +44,10 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
         say(found, Grade::Warning, "quorum", "cluster", what.to_owned(), advice);
     }
     for silent in members.iter().filter(|one| one.report.is_none()) {
-        let advice =
-            "check that it is running and that its address can be reached; its log says why it stopped";
+        let advice = &format!(
+            "check that it is running and can be reached at {}; its log says why it stopped. If its address has changed, run `dunlin set-address` there",
+            silent.raft_endpoint
+        );
         let about = format!("controller {}", silent.id);
         say(found, Grade::Warning, "quorum", &about, "does not answer".to_owned(), advice);
     }
@@ -66,6 +68,18 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
     if leaders.len() > 1 {
         let what = format!("controllers report different leaders: {leaders:?}");
         say(found, Grade::Warning, "quorum", "cluster", what, "try again in a moment");
+    }
+}
+
+/// Finds controllers whose options have another address than the membership.
+pub(super) fn addresses(members: &[Member], found: &mut Vec<Finding>) {
+    for Member { id, raft_endpoint: recorded, report, .. } in members {
+        let configured = report.as_ref().map_or("", |report| &report.raft_endpoint);
+        if !configured.is_empty() && configured != recorded {
+            let what = format!("its options say {configured}, but the cluster has it at {recorded}");
+            let advice = "the cluster follows once a majority reaches it at the new address and no longer at the old one: check firewalls, or correct its --member";
+            say(found, Grade::Warning, "quorum", &format!("controller {id}"), what, advice);
+        }
     }
 }
 

@@ -18,7 +18,12 @@ fn well(id: u64) -> Member {
         certificate: Some(Timestamp(8 * 24 * 3_600_000)),
         ..ControllerReport::default()
     };
-    Member { id: ControllerId(id), votes: true, report: Some(report) }
+    Member {
+        id: ControllerId(id),
+        votes: true,
+        raft_endpoint: format!("10.0.0.{id}:7401"),
+        report: Some(report),
+    }
 }
 
 fn found(members: &[Member], check: &str) -> (Grade, String, String) {
@@ -178,4 +183,12 @@ fn each_trouble_of_a_host_is_found() {
     let mut found = Vec::new();
     session("host h1", None, &mut found);
     assert_eq!(found.len(), 1, "it has not come to this leader");
+}
+
+#[test]
+fn an_address_that_the_membership_lacks_is_named() {
+    let mut moved = well(1);
+    moved.report.as_mut().unwrap().raft_endpoint = "10.0.1.1:7401".into();
+    let finding = format!("{:?}", found(&[moved], "quorum"));
+    assert!(finding.contains("10.0.1.1:7401") && finding.contains("10.0.0.1:7401"), "{finding}");
 }

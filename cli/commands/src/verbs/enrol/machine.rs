@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_client::{Fleet, IdentityFiles};
-use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Role, Timestamp};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Level, Name, Role, Timestamp};
 use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Trust};
 use dunlin_proto::{Wire as _, v1};
 
+use crate::args::MemberArg;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::verbs::controller;
@@ -103,9 +104,68 @@ impl Admission {
     }
 }
 
-/// Has the leader give the controller its vote, and prints the progress. `fleet` shows that controller's certificate.
-pub async fn promote(fleet: &Fleet, id: ControllerId, api: &str, raft: &str) -> Result<(), Failure> {
-    controller::add(fleet, id.0, api, raft.to_owned(), 0, false).await
+/// How far a controller is taken into the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seat {
+    Learner,
+    Voter,
+}
+
+/// Has the leader add the controller, and prints the progress. `fleet` shows that controller's certificate.
+pub async fn add(fleet: &Fleet, own: &MemberArg, seat: Seat) -> Result<(), Failure> {
+    let request = controller::addition(own.id.0, &own.api, own.raft.clone())?;
+    controller::add(fleet, v1::AddControllerRequest { learner_only: seat == Seat::Learner, ..request }).await
+}
+
+/// Whether the membership has the controller at this raft address, and publishes this API address.
+pub async fn is_recorded(fleet: &Fleet, own: &MemberArg) -> bool {
+    let is_own = |one: &v1::ControllerState| {
+        one.raft_endpoint == own.raft && one.api_endpoint.strip_prefix("https://") == Some(&own.api)
+    };
+    controller::state(fleet).await.is_ok_and(|state| state.controllers.iter().any(is_own))
+}
+
+/// Whether an admin of this name has a certificate.
+pub async fn has_admin(fleet: &Fleet, name: &Name) -> Result<bool, Fault> {
+    let all = fleet
+        .identities(async |mut client| client.show_authorities(v1::ShowAuthoritiesRequest {}).await)
+        .await?;
+    let identity = Identity::Admin(name.clone()).to_string();
+    Ok(all.holders.iter().any(|holder| holder.identity == identity && !holder.revoked))
+}
+
+/// The response of a controller that has no objection to a join.
+#[derive(Clone, Debug)]
+pub struct Consent {
+    pub version: String,
+    pub raft: String,
+    /// The listeners that it cannot connect to, each with the error.
+    pub unreachable: Vec<String>,
+}
+
+/// Has the controller at `address` check a join, and connect to the listeners. None: its release cannot do that.
+pub async fn check_join(
+    token: &JoinToken,
+    address: &str,
+    host_name: Option<&Name>,
+    listeners: &[SocketAddr],
+) -> Result<Option<Consent>, Failure> {
+    let request = v1::CheckJoinRequest {
+        token: token.secret.expose().to_owned(),
+        role: token.role.to_wire(),
+        host_name: host_name.map(ToString::to_string),
+        level: Level::NEWEST.0,
+        listeners: listeners.iter().map(ToString::to_string).collect(),
+    };
+    let fleet = connect(&[address.to_owned()], Some(&pinned(token)?))?;
+    match fleet.setup(async |mut client| client.check_join(request.clone()).await).await {
+        Ok(v1::CheckJoinResponse { version, raft_endpoint: raft, unreachable }) => {
+            Ok(Some(Consent { version, raft, unreachable }))
+        }
+        // Releases up to 0.4 want a certificate for every call that they do not know, in these words.
+        Err(fault) if fault.message.starts_with("no certificate was shown") => Ok(None),
+        Err(fault) => Err(fault.into()),
+    }
 }
 
 /// Whether the token names a controller at this address.

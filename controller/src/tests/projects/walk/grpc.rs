@@ -332,6 +332,8 @@ fn of_cluster(call: &str) -> Requests {
         | "Operator/Upgrade"
         | "Monitor/ListFrames"
         | "Monitor/GetFrame"
+        | "Setup/CheckJoin"
+        | "Setup/Leave"
         | "AgentGate/Session"
         | "AgentGate/Tunnel"
         | "AgentGate/CertifyMigration"
