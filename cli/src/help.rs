@@ -1,9 +1,15 @@
 //! What the command line prints when it runs no command: its help in groups, examples, and suggestions.
 
-use clap::error::{ContextKind, ContextValue};
-use clap::{Command, CommandFactory as _};
+#[cfg(test)]
+mod reference_tests;
+mod tips;
+
+use std::ffi::OsString;
+
+use clap::{Command, CommandFactory as _, Parser as _};
 
 use crate::command::Cli;
+use crate::habits;
 
 const GROUPS: [(&str, &str); 7] = [
     ("Guests", "vm snapshot template image migration"),
@@ -12,7 +18,10 @@ const GROUPS: [(&str, &str); 7] = [
     ("Monitoring", "portal doctor top event task explain notifier"),
     ("Users and rights", "login logout whoami user role binding project api-token audit"),
     ("Automation", "get apply diff delete libvirt completions errors"),
-    ("Installation", "init token join up down controller agent lease-daemon admin ca context"),
+    (
+        "Installation",
+        "init token join leave set-address up down controller agent lease-daemon admin ca context",
+    ),
 ];
 
 /// Each is shown in the help of the command that it begins with.
@@ -25,10 +34,14 @@ const EXAMPLES: &[&str] = &[
     "join TOKEN",
     "join --token-file token.txt --check",
     "join TOKEN --name rack1-07 -- --network lan=bridge:br0 --label disk=ssd",
+    "leave --check",
+    "set-address 10.0.1.5",
+    "set-address --controller 10.0.1.5:7400",
     "vm create web --memory 2G --cpus 2 --disk image=debian --nic network=default --start",
     "vm create web-2 --template web --start",
     "vm set web --memory 4G --disk-size vda=+10G",
     "vm list -l tier=front --sort -memory",
+    "vm list --host host-2 --state running",
     "vm shutdown web --wait",
     "vm reboot -l tier=front",
     "vm migrate web --to host-2 --wait",
@@ -41,19 +54,28 @@ const EXAMPLES: &[&str] = &[
     "event list --vm web --since 2h",
 ];
 
-/// Verbs that lose data or stop guests. A mistyped word is no reason to offer one.
-const DESTRUCTIVE: &str = "delete rm delete-backup destroy power-off stop reset discard-disk remove revert revoke fence off confirm-off down";
-
-/// The help or the refusal for these arguments. It is made only after they have failed to parse, so that commands do not pay for it.
-pub(crate) fn message(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> Option<clap::Error> {
-    let mut error = command().try_get_matches_from(arguments).err()?;
-    if let Some(ContextValue::Strings(mut verbs)) = error.remove(ContextKind::SuggestedSubcommand) {
-        verbs.retain(|verb| !DESTRUCTIVE.split(' ').any(|destructive| destructive == verb));
-        if !verbs.is_empty() {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(verbs));
+/// Parses the command line, also in the style of other tools. The error is the help or the refusal.
+pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    // Everything else is done only after a failure, so that commands do not pay for it.
+    let error = match Cli::try_parse_from(arguments) {
+        Ok(cli) => return Ok(cli),
+        Err(error) => message(arguments).unwrap_or(error),
+    };
+    let typed: Option<Vec<_>> =
+        arguments.iter().skip(1).map(|word| word.to_str().map(str::to_owned)).collect();
+    match typed.filter(|_| error.use_stderr()).and_then(|typed| habits::translate(&Cli::command(), &typed)) {
+        Some(translation) if translation.is_exact => {
+            let words = translation.words.into_iter().map(Into::into);
+            let arguments: Vec<_> = arguments.iter().take(1).cloned().chain(words).collect();
+            Cli::try_parse_from(&arguments).map_err(|error| message(&arguments).unwrap_or(error))
         }
+        Some(translation) => Err(tips::suggest(error, &translation)),
+        None => Err(error),
     }
-    Some(error)
+}
+
+fn message(arguments: &[OsString]) -> Option<clap::Error> {
+    command().try_get_matches_from(arguments).err().map(tips::without_misleading)
 }
 
 fn command() -> Command {
@@ -110,7 +132,9 @@ mod tests {
     use super::*;
 
     fn output(line: &str) -> Option<String> {
-        message(format!("dunlin {line}").split(' ').map(Into::into)).map(|error| error.to_string())
+        parse(&format!("dunlin {line}").split(' ').map(Into::into).collect::<Vec<_>>())
+            .err()
+            .map(|error| error.to_string())
     }
 
     #[test]
@@ -142,6 +166,21 @@ mod tests {
             assert_eq!(output(example), None);
             let before_trailing = example.split(" -- ").next().unwrap();
             assert!(output(&format!("{before_trailing} --help")).unwrap().contains(example), "{example}");
+        }
+    }
+
+    #[test]
+    fn tips_name_the_right_command_or_nothing() {
+        for (line, expected) in [
+            ("vm snapshot web a;b", &["use `dunlin snapshot create web 'a;b'`"][..]),
+            ("snapshot craete web", &["a similar subcommand exists: 'create'"]),
+            ("vm set web --memroy 1G", &["a similar argument exists: '--memory'"]),
+            ("vm replicate web", &[]),
+            ("vm start web --paused", &[]),
+        ] {
+            let refusal = output(line).unwrap();
+            let tips: Vec<_> = refusal.lines().filter_map(|line| line.strip_prefix("  tip: ")).collect();
+            assert_eq!(tips, expected, "{refusal}");
         }
     }
 

@@ -8,6 +8,7 @@
 mod command;
 mod daemon;
 mod dispatch;
+mod habits;
 mod help;
 mod local;
 mod offline;
@@ -15,16 +16,13 @@ mod setup;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 use crate::command::{Cli, ControllerArgs, Noun};
 use dunlin_commands::failure::Failure;
 use dunlin_commands::{output, trace, verbs};
 use dunlin_model::{Invalid, Name};
 
 fn main() -> ExitCode {
-    let cli =
-        Cli::try_parse().unwrap_or_else(|error| help::message(std::env::args_os()).unwrap_or(error).exit());
+    let cli = help::parse(&std::env::args_os().collect::<Vec<_>>()).unwrap_or_else(|error| error.exit());
     // Chosen explicitly, because with two linked providers the first TLS handshake would panic.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let format = cli.output;

@@ -20,7 +20,11 @@ fn the_usual_verbs_sizes_and_selectors_work() -> anyhow::Result<()> {
     assert_eq!((spec.mem_mib, spec.disks[0].size_mib, &spec.cdroms[0].medium), (2_048, Some(1_036), &None));
     ensure!(fleet.run(&["vm", "eject", "db"])?.stderr.contains("no CD-ROM drive"));
 
-    fleet.line("vm start web --wait")?;
+    fleet.line("start web --wait")?;
+    let running = fleet.line("vm list --host host-1 --state running")?;
+    ensure!(running.contains("web") && !running.contains("db"), "{running}");
+    ensure!(!fleet.line("list --inactive")?.contains("web"));
+    ensure!(fleet.run(&["vm", "list", "--host", "host-9"])?.stderr.contains("not_found"));
     for (verb, phase) in [
         ("pause", VmPhase::Paused),
         ("resume", VmPhase::Running),
