@@ -94,7 +94,7 @@ fn controllers_keep_the_client_secret() -> anyhow::Result<()> {
     for client in [Client::Basic, Client::Post] {
         let (site, issuer) = (Site::new()?, Issuer::start(client)?);
         let file = site.path("secret").display().to_string();
-        std::fs::write(&file, "expired")?;
+        std::fs::write(&file, "an old one")?;
         let words = [
             "--oidc-issuer",
             &issuer.url,
