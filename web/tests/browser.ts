@@ -108,7 +108,7 @@ export function pages(vm: string, host: string, pool: string) {
   return [
     ...["/", "/vms", "/create", "/import", "/adopt", "/rules", "/hosts", "/hosts?view=map", "/hosts?view=balance"],
     ...["/hosts?view=capacity", "/availability"],
-    ...tabs(`/vms/${vm}`, "console hardware options firewall snapshots backups events yaml"),
+    ...tabs(`/vms/${vm}`, "console hardware options firewall snapshots backups events yaml xml"),
     ...tabs(`/hosts/${host}`, "vms disks interfaces log events yaml"),
     ...tabs("/storage", "volumes backups schedules"),
     ...tabs(`/pools/${pool}`, "events yaml"),

@@ -166,6 +166,7 @@ test("a snapshot of a running guest is downloaded as an OVA, which boots again",
   await visit(page, "/vms/origin/snapshots");
   const downloaded = page.waitForEvent("download");
   await choose(page, "Actions for golden", "Download as OVA");
+  await fill(page, { "Disk format": "qcow2" });
   await button(page, "Download").click();
   const cwd = scratch();
   await (await downloaded).saveAs(`${cwd}/origin.ova`);

@@ -17,6 +17,7 @@ import { Audit } from "./activity/Audit";
 import { Events } from "./activity/Events";
 import { Backups } from "./storage/Backups";
 import { CloudInit } from "./vm/CloudInit";
+import { DomainXml } from "./vm/DomainXml";
 import { Firewall } from "./vm/Firewall";
 import { GuestAgent } from "./vm/GuestAgent";
 import { Hardware } from "./vm/Hardware";
@@ -108,6 +109,7 @@ function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
           },
           can("audit", "Cluster") && { id: "audit", label: "Audit log", content: <Audit vm={name} /> },
           yamlTab(vm, can("update", "Vm", project)),
+          { id: "xml", label: "XML", content: <DomainXml vm={vm} /> },
         ]}
       />
     </Page>

@@ -14,7 +14,7 @@ const DATA = Buffer.alloc(1 << 20, "the data of a disk");
 /** Its firmware finds nothing to boot, and idles. */
 const startQemu = (name: string, flags: string) => dunlin(`vm create ${name} --mem-mib 64 --start --wait ${flags}`);
 
-const expectContent = (qcow2: Buffer) => execFileSync("qemu-img", ["compare", ...loose({ raw: DATA, qcow2 })]);
+const expectContent = (disk: Buffer) => execFileSync("qemu-img", ["compare", ...loose({ raw: DATA, disk })]);
 
 function expectDisk(vm: string, disk: string) {
   dunlin(`snapshot create ${vm} check-${disk} --wait`);
@@ -186,11 +186,20 @@ test("a VM is exported, and a disk of the snapshot becomes a file and an image",
   startQemu("leaver", "--disk empty=8 --disk image=noise");
   await visit(page, "/vms/leaver/snapshots");
   const input = await downloaded(page, () => complete(page, ["More actions", "Export as OVA"]));
-  expectContent(execFileSync("tar", ["-xO", "leaver-disk2.qcow2"], { input }));
+  const exported = execFileSync("tar", ["-xO", "leaver-disk2.vmdk"], { input });
+  expect(exported.toString("latin1")).toContain("streamOptimized");
+  expectContent(exported);
   const menu = `Actions for ${json("snapshot list leaver").items[0].metadata.name}`;
   expectContent(await downloaded(page, () => complete(page, [menu, "Download a disk"], { Disk: "vdb" })));
   await complete(page, [menu, "Create image"], { Name: "derived", Disk: "vdb" });
   await expect.poll(() => dunlin("image list")).toContain("derived");
   startQemu("heir", "--disk image=derived");
   expectDisk("heir", "vda");
+});
+
+test("a VM is shown as domain XML", async ({ page }) => {
+  dunlin("vm create described --disk empty=8 --title <b>bold</b>");
+  await visit(page, "/vms/described/xml");
+  await expect(page.locator("pre")).toHaveText(dunlin("vm xml described"));
+  await review(page, "xml");
 });

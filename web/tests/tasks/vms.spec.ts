@@ -127,10 +127,11 @@ test("12: migrate a running VM, with limits", async ({ page }) => {
   });
 });
 
-test("22: find a VM by its IP or MAC address", async ({ page }) => {
+test("22: find a VM by its IP address, MAC address or description", async ({ page }) => {
   for (const name of ["needle", "hay"]) startVm(name, "--nic network=default");
+  dunlin("vm set needle --description Payroll");
   const [{ ip, mac }] = vmOf("needle").status.ports;
-  for (const text of [ip, mac.toUpperCase()]) {
+  for (const text of [ip, mac.toUpperCase(), "payroll"]) {
     await visit(page, "/vms");
     await expect(row(page, "hay")).toBeVisible();
     await page.getByLabel("Search VMs").fill(text);

@@ -13,6 +13,11 @@ import { projectOf } from "../vms/facts";
 
 type Snapshot = Schema["Snapshot"];
 
+const FORMATS = [
+  ["vmdk", "vmdk, for vSphere and all others"],
+  ["qcow2", "qcow2, for oVirt, Proxmox VE and Dunlin"],
+] as const;
+
 const POLL_MS = 500;
 /** Two minutes. A snapshot without memory takes seconds, unless its host is away. */
 const POLLS_MAX = 240;
@@ -42,7 +47,7 @@ export function ExportDialog({ vm, snapshot }: { vm: Vm; snapshot?: Snapshot }):
     const spec = { vm_name, quiesce: values.flag("quiesce"), description: "For an export; can be deleted afterwards" };
     const source =
       snapshot ?? (await whenReady(await create("Snapshot", { metadata: { name: datedName("export") }, spec })));
-    return downloadFrom(source, "ova", `${vm_name}.ova`);
+    return downloadFrom(source, `ova?format=${values.text("format")}`, `${vm_name}.ova`);
   };
   return (
     <FormDialog shape="box" title={`Export ${vm_name} as an OVA`} submit="Download" onSubmit={start}>
@@ -51,7 +56,7 @@ export function ExportDialog({ vm, snapshot }: { vm: Vm; snapshot?: Snapshot }):
           ? `It has the settings and disks of the snapshot ${nameOf(snapshot)}.`
           : "The VM keeps running. Its disks are read from a new snapshot, which you can delete after the download."}
       </p>
-      <p className="muted">The disks are qcow2, which oVirt, Proxmox VE and Dunlin read.</p>
+      <Select name="format" label="Disk format" options={FORMATS} />
       {!snapshot && <Quiesce vm={vm} />}
     </FormDialog>
   );
