@@ -257,7 +257,7 @@ test("networks", async ({ page }) => {
   await open(page, "Create network", { Name: "blue", Subnet: " 10.90.0.0/24 " });
   await open(page, "Create network", { Name: "lan", Kind: "LAN, on a bridge", Bridge: "br0", VLAN: "20" });
   await link(page, "lan").click();
-  await expect(row(page, "host-1")).toContainText("there is no bridge br0");
+  await expect(row(page, "host-1")).toContainText("no bridge br0");
   await visit(page, "/networking");
   await act(page, "Actions for lan", "Delete");
   await link(page, "blue").click();

@@ -121,7 +121,7 @@ test("a refused import leaves nothing", async ({ page }) => {
     );
   const refusals: [string | string[], string | RegExp, Record<string, string>?][] = [
     [ova(filesOf("bad")), /taken/, { Name: "taken" }],
-    [ova(filesOf("bad")), /quota/, { Project: "small" }],
+    [ova(filesOf("bad")), /project small.* 64/, { Project: "small" }],
     [ova(withoutDisk), "lacks the file disk.vmdk"],
     [loose(withoutDisk), "disk.vmdk is missing"],
     [ova({ ...withoutDisk, "disk.vmdk.000000000": disk, "disk.vmdk.000000002": disk }), "disk.vmdk.000000001"],
