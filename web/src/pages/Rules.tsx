@@ -80,6 +80,7 @@ function AmongVms({ rules }: { rules: SharedRule[] }): ReactNode {
         },
         { title: "Placement", cell: ({ rule }) => goalText(rule) },
         { title: "Strength", cell: ({ rule }) => strengthText(rule) },
+        { title: "Matches", cell: ({ isProjectOnly }) => (isProjectOnly ? "Its project" : "All projects") },
         { title: "VMs", look: "text", cell: ({ vms }) => <Members vms={vms} /> },
         { title: "State", cell: (shared) => <RuleState shared={shared} /> },
         {

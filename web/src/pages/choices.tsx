@@ -3,6 +3,7 @@
 import type { UseQueryResult } from "@tanstack/react-query";
 import { useState, type ComponentProps, type ReactNode } from "react";
 import { ANYWHERE, useCan, useProjects } from "../api/account";
+import { shortName } from "../api/names";
 import { useAll, useList } from "../api/objects";
 import type { Kind, Schema } from "../api/types";
 import { mib } from "../format";
@@ -72,12 +73,24 @@ export function HostSelect({ none, current, ...select }: Props & { none: string;
 export const useSecurityGroups = (project: string): UseQueryResult<Schema["SecurityGroup"][]> =>
   useAll("SecurityGroup", { project }, useCan()("read", "SecurityGroup", project));
 
-type VmChecksProps = Omit<ComponentProps<typeof CheckList>, "options"> & { project?: string; except?: string };
+type VmChecksProps = Omit<ComponentProps<typeof CheckList>, "options"> & {
+  project?: string;
+  except?: string;
+  /** For names that go into a spec. */
+  hasShortNames?: boolean;
+};
 
-export function VmChecks({ project, except, ...list }: VmChecksProps): ReactNode {
+export function VmChecks({ project, except, hasShortNames, ...list }: VmChecksProps): ReactNode {
   const [search, setSearch] = useState("");
-  const { data } = useList("Vm", { project, search, limit: VMS_OFFERED, fields: "metadata.name" });
-  const names = data?.items.map(({ metadata }) => metadata.name).filter((name) => name !== except);
+  const { data } = useList("Vm", {
+    project,
+    search,
+    limit: VMS_OFFERED,
+    fields: "metadata.name,status.phase,status.name_in_project",
+  });
+  const names = data?.items
+    .filter(({ metadata }) => metadata.name !== except)
+    .map((vm) => (hasShortNames ? shortName(vm) : vm.metadata.name));
   return (
     <CheckList {...list} options={names ?? []}>
       <input

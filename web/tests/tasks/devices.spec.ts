@@ -173,6 +173,9 @@ test("28: start, label, snapshot and back up several VMs", async ({ page }) => {
 test("30: a member imports an OVA to local storage, without naming a host", async ({ page }) => {
   dunlin("project create shop");
   addUser("member", "operator", "shop");
+  // Another project has the names already.
+  dunlin("volume create mail-sda --pool local --size 1M");
+  dunlin("vm create mail");
   await logIn(page, "member");
   await importFiles(page, ova({ "vm.ovf": descriptor("mail", "disk.vmdk", DATA.length), "disk.vmdk": vmdk(DATA) }), {
     "Storage pool": "",

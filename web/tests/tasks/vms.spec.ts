@@ -288,3 +288,36 @@ test("a member of one project is not asked for it", async ({ page }) => {
     { spec: { next: { watchdog: true }, nics: [{ groups: [expect.stringMatching(/till$/)] }] } },
   ]);
 });
+
+test("a member's names and rules stay within the project", async ({ page }) => {
+  importBootImage();
+  dunlin("project create bank");
+  addUser("teller", "operator", "bank");
+  startVm("twin");
+  dunlin("sg create twin");
+  await logIn(page, "teller");
+  await visit(page, "/create?source=boot");
+  await page.getByText("More options").click();
+  await createVm(page, { Name: "twin", Driver: "test" });
+  await complete(page, "Add rule", { "Relative to": "VMs with a label", Label: "app=db" });
+  await link(page, "Firewall").click();
+  await complete(page, "Add rule", { Ports: "22" });
+  await expect(row(page, "tcp/22")).toContainText("twin");
+  await visit(page, "/rules");
+  await expect(row(page, "app=db")).toContainText("Its project");
+  await review(page, "rules of a member");
+  expect(vmOf("bank.twin").spec).toMatchObject({
+    placement: { project_only: true },
+    nics: [{ groups: ["twin"] }],
+  });
+
+  await logIn(page, "admin", "/vms/bank.twin");
+  await complete(page, "Choose hosts", { "Its affinity rules match only VMs of its project": false });
+  expect(vmOf("bank.twin").spec.placement.project_only).toBeUndefined();
+  await link(page, "Firewall").click();
+  await expect(row(page, "tcp/22")).toBeVisible();
+  await complete(page, "Add rule", { Ports: "80" });
+  expect([json("sg show bank.twin").spec.rules.length, json("sg show twin").spec.rules]).toEqual([2, undefined]);
+  await complete(page, ["More actions", "Rename"], { Name: "vault" });
+  await expect(page).toHaveURL(/vms\/vault$/);
+});

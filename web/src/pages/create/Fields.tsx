@@ -89,7 +89,7 @@ const Size = ({ template }: { template?: VmSpec }): ReactNode => (
       <Checkbox
         name="hotplug"
         label="Hot-plug"
-        hint={`vCPUs and memory can grow up to ${HOTPLUG_FACTOR} times without a restart.`}
+        hint={`vCPUs and memory can grow to ${HOTPLUG_FACTOR} times these values without a restart.`}
       />
     )}
   </>

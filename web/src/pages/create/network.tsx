@@ -4,6 +4,7 @@ import type { UseQueryResult } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { Link } from "wouter";
 import { ANYWHERE, useCan } from "../../api/account";
+import { shortName } from "../../api/names";
 import { useAll, useObject } from "../../api/objects";
 import type { Schema } from "../../api/types";
 import { CheckList } from "../../ui/CheckList";
@@ -122,7 +123,7 @@ const isLan = ({ bridge, uplink }: Schema["NetworkSpec"]): boolean => !!(bridge 
 
 /** The settings of a card that its managed network offers. */
 function PortFields({ network, nic, project, isForNewVm }: PortProps & Props): ReactNode {
-  const groups = useSecurityGroups(project).data?.map(({ metadata }) => metadata.name) ?? [];
+  const groups = useSecurityGroups(project).data?.map(shortName) ?? [];
   const routing = <RoutingFields {...{ network, nic }} />;
   return (
     <>

@@ -64,10 +64,9 @@ export function volumeOf(
 /** The volume that an interrupted import of the same file has left. */
 export async function leftVolume({ volume, place, source }: Disk): Promise<Schema["Volume"] | undefined> {
   const { items } = await list("Volume", { project: place.project, search: volume });
-  // The API may have put the project before the name.
   return items.find(
     ({ metadata, spec, status }) =>
-      `.${status.name_in_pool ?? metadata.name}`.endsWith(`.${volume}`) &&
+      [metadata.name, status.name_in_project, status.name_in_pool].includes(volume) &&
       !status.vms?.length &&
       spec.upload?.source === source &&
       spec.pool === place.pool &&

@@ -1,4 +1,5 @@
 import { useId, useState, type ReactNode } from "react";
+import { shortName } from "../../api/names";
 import { Input, NumberInput, Options, Row, Select } from "../../ui/Form";
 import { useSecurityGroups } from "../choices";
 
@@ -34,7 +35,7 @@ export function SecurityRuleFields({ project }: { project: string }): ReactNode 
         list={peers}
       />
       <datalist id={peers}>
-        <Options options={groups.map(({ metadata }) => metadata.name)} />
+        <Options options={groups.map(shortName)} />
       </datalist>
     </>
   );

@@ -5,6 +5,7 @@ import { Checkbox, Input } from "../../ui/Form";
 import { labelsText } from "../../ui/quoting";
 import { HostSelect } from "../choices";
 import { hostRulesOf, preferencesText } from "./hostRules";
+import { rulesOf } from "./rules";
 
 export function EditHostRules({ vm }: { vm: Vm }): ReactNode {
   const { host, host_labels, prefers, tolerates, resources, ...placement } = vm.spec.placement ?? {};
@@ -35,6 +36,13 @@ export function EditHostRules({ vm }: { vm: Vm }): ReactNode {
         placeholder="device/gpu=1, licence/db=1"
         defaultValue={labelsText(resources)}
       />
+      {rulesOf(placement).length > 0 && (
+        <Checkbox
+          name="project_only"
+          label="Its affinity rules match only VMs of its project"
+          defaultChecked={placement.project_only}
+        />
+      )}
       <Checkbox
         name="no_balancing"
         label="Exclude from balancing"

@@ -12,7 +12,7 @@ import { labelOf, violator, type SharedRule } from "./rules";
 export function RuleState({ shared }: { shared: SharedRule }): ReactNode {
   const [can, hosts, { over = "host" }] = [useCan(), useHostSummaries().data, shared.rule];
   const query = {
-    project: shared.project,
+    project: shared.isProjectOnly ? shared.project : undefined,
     label_selector: labelOf(shared.rule).join("="),
     fields: "metadata.name,status.phase,status.host_name",
   };

@@ -22,6 +22,7 @@ export const hostRulesOf = (values: Values): Schema["Placement"] => ({
   prefers: Object.fromEntries(values.names("prefers").map(preference)),
   tolerates: values.labels("tolerates"),
   resources: values.amounts("resources"),
+  project_only: values.flag("project_only"),
   no_balancing: values.flag("no_balancing"),
   shut_down_for_maintenance: values.flag("shut_down_for_maintenance"),
 });

@@ -16,6 +16,8 @@ const MEMBER = "member";
 export interface SharedRule {
   key: string;
   project: string;
+  /** VMs of other projects do not count, even if they have the label. */
+  isProjectOnly?: boolean;
   rule: Rule;
   vms: Vm[];
 }
@@ -70,9 +72,10 @@ export function sharedRules(vms: Vm[]): SharedRule[] {
   const shared = new Map<string, SharedRule>();
   for (const vm of vms) {
     const { project = "default", placement } = vm.spec;
+    const isProjectOnly = placement?.project_only;
     for (const rule of rulesOf(placement)) {
-      const key = `${titleOf(rule)} ${project} ${keyOf(rule)}`;
-      const entry = shared.get(key) ?? { key, project, rule, vms: [] };
+      const key = `${titleOf(rule)} ${project} ${isProjectOnly} ${keyOf(rule)}`;
+      const entry = shared.get(key) ?? { key, project, isProjectOnly, rule, vms: [] };
       if (entry.vms.at(-1) !== vm) entry.vms.push(vm);
       shared.set(key, entry);
     }

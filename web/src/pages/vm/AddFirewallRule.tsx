@@ -3,6 +3,7 @@
 import { useState, type ReactNode } from "react";
 import { hasCode } from "../../api/client";
 import { append, saveEdit } from "../../api/edit";
+import { isAmong, shortName } from "../../api/names";
 import { create, remove } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
 import { count } from "../../format";
@@ -22,7 +23,7 @@ type Group = Schema["SecurityGroup"];
 const NAME_TRIES = 9;
 
 async function createGroup(vm: Vm, rule: SecurityRule, number = 1): Promise<Group> {
-  const name = vm.metadata.name + (number > 1 ? `-${number}` : "");
+  const name = shortName(vm) + (number > 1 ? `-${number}` : "");
   try {
     return await create("SecurityGroup", { metadata: { name }, spec: { project: projectOf(vm), rules: [rule] } });
   } catch (error) {
@@ -35,14 +36,11 @@ async function allow(vm: Vm, nic: Schema["Nic"], existing: Group | undefined, va
   const [rule, network] = [securityRuleOf(values), values.optional("network")];
   const isSame = (other: SecurityRule): boolean => securityRuleText(other) === securityRuleText(rule);
   if (existing) await append(existing, "rules", ({ spec }) => (spec.rules?.some(isSame) ? [] : [rule]));
-  const { name, uid } = (existing ?? (await createGroup(vm, rule))).metadata;
-  const card = {
-    ...nic,
-    groups: [...new Set([...(nic.groups ?? []), name])],
-    ...(network && { network: { network } }),
-  };
+  const group = existing ?? (await createGroup(vm, rule));
+  const groups = isAmong(group, nic.groups) ? nic.groups : [...(nic.groups ?? []), shortName(group)];
+  const card = { ...nic, groups, ...(network && { network: { network } }) };
   await saveEdit(vm, { spec: { nics: [nic] } }, { spec: { nics: [card] } }).catch(async (error: unknown) => {
-    if (!existing) await Promise.allSettled([remove("SecurityGroup", uid)]);
+    if (!existing) await Promise.allSettled([remove("SecurityGroup", group.metadata.uid)]);
     throw error;
   });
   return `Allowed ${securityRuleText(rule)}`;
@@ -54,7 +52,7 @@ export function AddFirewallRule({ vm, nic, groups }: { vm: Vm; nic: Schema["Nic"
   const networks = useNetworks().filter(
     ({ spec }) => !spec.host_defined && !spec.no_subnet && (spec.project ?? project) === project,
   );
-  const own = groups.find(({ metadata, status }) => nic.groups?.includes(metadata.name) && status.vms === 1);
+  const own = groups.find((one) => isAmong(one, nic.groups) && one.status.vms === 1);
   const [name, setName] = useState(own?.metadata.name ?? "");
   const group = groups.find(({ metadata }) => metadata.name === name);
   const options = groups.map(({ metadata: { name }, status }): Option => [

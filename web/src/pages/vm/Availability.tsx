@@ -62,6 +62,7 @@ function EditAvailability({ vm }: { vm: Vm }): ReactNode {
         label="Start after"
         hint="VMs that have to run first."
         project={projectOf(vm)}
+        hasShortNames
         except={metadata.name}
         defaultChecked={spec.ha?.after}
       />

@@ -4,6 +4,7 @@ import { Network, Plus, Shield, ShieldOff, Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { saveEdit } from "../../api/edit";
+import { isAmong, shortName } from "../../api/names";
 import type { Schema, Vm } from "../../api/types";
 import { capitalized, count } from "../../format";
 import { confirm } from "../../ui/confirm";
@@ -44,7 +45,7 @@ function Card({ vm, nic, groups }: { vm: Vm; nic: Schema["Nic"]; groups: Group[]
   const can = useCan();
   const mayEdit = can("update", "Vm", projectOf(vm)) && can("update", "SecurityGroup", projectOf(vm));
   const entries = groups
-    .filter(({ metadata }) => nic.groups?.includes(metadata.name))
+    .filter((group) => isAmong(group, nic.groups))
     .flatMap((group) => (group.spec.rules ?? []).map((rule) => ({ group, rule })));
   const actions = mayEdit && (
     <>
@@ -76,7 +77,7 @@ function Card({ vm, nic, groups }: { vm: Vm; nic: Schema["Nic"]; groups: Group[]
             { title: "Allows", cell: ({ rule }) => <b>{trafficText(rule)}</b> },
             { title: "Direction", cell: ({ rule }) => capitalized(rule.direction ?? "inbound") },
             { title: "Other end", cell: ({ rule }) => peerText(rule) },
-            { title: "Security group", cell: ({ group }) => group.metadata.name },
+            { title: "Security group", cell: ({ group }) => shortName(group) },
             mayEdit && deviceMenu<Entry>(({ rule }) => securityRuleText(rule), actionsOf),
           ]}
         />

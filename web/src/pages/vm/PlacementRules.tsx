@@ -29,7 +29,10 @@ export function PlacementRules({ vm }: { vm: Vm }): ReactNode {
       <ul className="rows wrapping">
         {rules.map((shared) => (
           <li key={shared.key}>
-            <span className="grow">{ruleText(shared.rule)}</span>
+            <span className="grow">
+              {ruleText(shared.rule)}
+              {shared.isProjectOnly && ", in its project"}
+            </span>
             <RuleState shared={shared} />
             {mayEdit && (
               <Button

@@ -3,6 +3,7 @@
 import type { ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { useCan, useProjects } from "../../api/account";
+import { shortName } from "../../api/names";
 import { create, startTask } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
 import { datedName } from "../../format";
@@ -172,7 +173,7 @@ export function RenameDialog({ vm }: Props): ReactNode {
       onSaved={(values) => (follow(vm), `Renamed ${name} to ${values.text("name")}`)}
     >
       <p>Its UUID, disks, addresses, snapshots and backups stay. Its name in DNS changes.</p>
-      <Input name="name" label="Name" defaultValue={name} required />
+      <Input name="name" label="Name" defaultValue={shortName(vm)} required />
     </EditDialog>
   );
 }
@@ -193,7 +194,7 @@ export function CloneDialog({ vm }: Props): ReactNode {
   };
   return (
     <FormDialog title={`Clone ${name}`} submit="Clone" onSubmit={start}>
-      <Input name="name" label="Name" defaultValue={`${name}-copy`} required />
+      <Input name="name" label="Name" defaultValue={`${shortName(vm)}-copy`} required />
       <ProjectSelect kind="Vm" defaultValue={projectOf(vm)} />
       <PoolSelect none="The same as the original" />
       <Checkbox name="linked" label="Linked clone" hint="Stores only what differs. Needs a shared pool." />

@@ -1,0 +1,11 @@
+interface InProject {
+  metadata: { name: string };
+  status: { name_in_project?: string | null };
+}
+
+/** The name by which specs of its project refer to an object. Requests and links need `metadata.name`. */
+export const shortName = ({ metadata, status }: InProject): string => status.name_in_project ?? metadata.name;
+
+/** Whether the names in a spec include this object, in either form. */
+export const isAmong = (object: InProject, names: string[] = []): boolean =>
+  names.includes(shortName(object)) || names.includes(object.metadata.name);
