@@ -137,7 +137,7 @@ test("a refused import leaves nothing", async ({ page }) => {
       "expands to more than 66 MiB",
     ],
     // Only the host finds this out.
-    [ova(filesOf("bad", disk.subarray(0, 100))), /vmdk/],
+    [ova(filesOf("bad", disk.subarray(0, 100))), "it is truncated"],
   ];
   await logIn(page, "admin");
   for (const [files, message, fields] of refusals) {
