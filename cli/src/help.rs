@@ -6,6 +6,7 @@ mod tips;
 
 use std::ffi::OsString;
 
+use clap::error::ContextKind;
 use clap::{Command, CommandFactory as _, Parser as _};
 
 use crate::command::Cli;
@@ -61,17 +62,33 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         Ok(cli) => return Ok(cli),
         Err(error) => message(arguments).unwrap_or(error),
     };
+    if let Some(arguments) = selecting_project(arguments, &error) {
+        return parse(&arguments);
+    }
     let typed: Option<Vec<_>> =
         arguments.iter().skip(1).map(|word| word.to_str().map(str::to_owned)).collect();
     match typed.filter(|_| error.use_stderr()).and_then(|typed| habits::translate(&Cli::command(), &typed)) {
         Some(translation) if translation.is_exact => {
             let words = translation.words.into_iter().map(Into::into);
             let arguments: Vec<_> = arguments.iter().take(1).cloned().chain(words).collect();
-            Cli::try_parse_from(&arguments).map_err(|error| message(&arguments).unwrap_or(error))
+            Cli::try_parse_from(&arguments).or_else(|error| match selecting_project(&arguments, &error) {
+                Some(arguments) => parse(&arguments),
+                None => Err(message(&arguments).unwrap_or(error)),
+            })
         }
         Some(translation) => Err(tips::suggest(error, &translation)),
         None => Err(error),
     }
+}
+
+/// Turns `--project` into `--in-project` where the command lacks it. It cannot be an alias, because `vm set --project` moves a VM.
+fn selecting_project(arguments: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
+    error.get(ContextKind::InvalidArg).filter(|unknown| unknown.to_string() == "--project")?;
+    let mut arguments = arguments.to_vec();
+    let option =
+        arguments.iter_mut().find(|one| one.to_string_lossy().split('=').next() == Some("--project"))?;
+    *option = option.to_str()?.replacen("--", "--in-", 1).into();
+    Some(arguments)
 }
 
 fn message(arguments: &[OsString]) -> Option<clap::Error> {
