@@ -98,7 +98,7 @@ pub(crate) const DNS: Target = Target {
         let networks = [(port.network.clone(), network)].into();
         let table = NetworkTable {
             networks,
-            vms: [(vm, VmPorts { name, ports: vec![port], project: None })].into(),
+            vms: [(vm, VmPorts { name_in_project: None, name, ports: vec![port], project: None })].into(),
             ..NetworkTable::default()
         };
         let resolve =

@@ -121,6 +121,7 @@ fn placement() -> impl Strategy<Value = Placement> {
     let prefers = btree_map("[a-z]{1,4}=[ -~é]{0,4}", 1_u32..=100, 0..3);
     (of(name()), labels(), labels(), vec(rule(), 0..3), prefers, labels()).prop_map(
         |(host, host_labels, apart_from, rules, prefers, tolerates)| Placement {
+            project_only: false,
             host,
             host_labels,
             apart_from,

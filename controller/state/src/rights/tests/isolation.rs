@@ -31,9 +31,9 @@ fn update(fleet: &Fleet, spec: VmSpec) -> Write {
     Write::UpdateVm { uid: vm_id(1), revision, labels: Labels::new(), spec }
 }
 
-fn granting(fleet: &Fleet, grants: HostGrants) -> Write {
+fn granting(fleet: &Fleet, grants: &HostGrants) -> Write {
     let revision = fleet.state.project_named(&name("web")).unwrap().metadata.revision;
-    let spec = RightsSpec::Project(ProjectSpec { grants, ..ProjectSpec::default() });
+    let spec = RightsSpec::Project(ProjectSpec { grants: grants.clone(), ..ProjectSpec::default() });
     Write::Rights(RightsWrite::Update { uid: uid("web"), revision, labels: Labels::new(), spec })
 }
 
@@ -59,8 +59,8 @@ fn ways(fleet: &Fleet, spec: &VmSpec) -> [Write; 5] {
 #[test]
 fn hosts_are_used_only_with_the_right_grant() {
     let (drivers, displays) = (
-        HostGrants { drivers: true, ..HostGrants::default() },
-        HostGrants { displays: true, ..HostGrants::default() },
+        &HostGrants { drivers: true, ..HostGrants::default() },
+        &HostGrants { displays: true, ..HostGrants::default() },
     );
     for (settings, grant, other) in [
         (json!({"driver": "lxc"}), drivers, displays),
@@ -80,7 +80,7 @@ fn hosts_are_used_only_with_the_right_grant() {
         }
         fleet.write_ok(granting(&fleet, grant));
         writes.iter().for_each(|write| allowed(&fleet, "t-ada", write).unwrap());
-        fleet.write_ok(granting(&fleet, HostGrants::default()));
+        fleet.write_ok(granting(&fleet, &HostGrants::default()));
         fleet.write_ok(isolating(&fleet, Isolation { host_grants: false, ..Isolation::all() }));
         writes.iter().for_each(|write| allowed(&fleet, "t-ada", write).unwrap());
     }
@@ -132,13 +132,13 @@ fn only_who_operates_hosts_gives_grants() {
     let rule = RoleRule { verbs: [Verb::Any].into(), kinds: [Kind::Project].into(), any_kind: false };
     fleet.write_ok(create("clerk", RightsSpec::Role(RoleSpec { rules: vec![rule] }), None));
     fleet.write_ok(bind("clerks", "clerk", "ada", None));
-    let grants = HostGrants { drivers: true, ..HostGrants::default() };
-    let spec = RightsSpec::Project(ProjectSpec { grants, ..ProjectSpec::default() });
+    let grants = &HostGrants { drivers: true, ..HostGrants::default() };
+    let spec = RightsSpec::Project(ProjectSpec { grants: grants.clone(), ..ProjectSpec::default() });
     denied(&fleet, "t-ada", &create("other", spec, None), "operate on Host");
     denied(&fleet, "t-ada", &granting(&fleet, grants), "operate on Host");
     fleet.write_ok(granting(&fleet, grants));
     allowed(&fleet, "t-ada", &granting(&fleet, grants)).unwrap();
-    allowed(&fleet, "t-ada", &granting(&fleet, HostGrants::default())).unwrap();
+    allowed(&fleet, "t-ada", &granting(&fleet, &HostGrants::default())).unwrap();
 }
 
 fn token_with(called: &str, user: &str, change: impl FnOnce(&mut ApiTokenSpec)) -> Write {
