@@ -35,11 +35,11 @@ pub(crate) async fn inspect(request: &InspectHostRequest) -> Result<HostDetails,
     match request.part {
         HostPart::Disks => {
             found.disks =
-                parse::disks(&run("lsblk", &["--json", "--bytes", "--output", parse::DISK_COLUMNS]).await?)?
+                parse::disks(&run("lsblk", &["--json", "--bytes", "--output", parse::DISK_COLUMNS]).await?)?;
         }
         HostPart::Interfaces => found.interfaces = interfaces().await?,
         HostPart::Log | HostPart::Journal => {
-            found.log = parse::last_lines(&log(request).await?, request.lines, LOG_BYTES_MAX)
+            found.log = parse::last_lines(&log(request).await?, request.lines, LOG_BYTES_MAX);
         }
     }
     Ok(found)

@@ -97,7 +97,7 @@ impl Machine<'_> {
         match self.membership().await {
             Ok(membership) => removals.controller = membership,
             Err(failure) => {
-                self.tolerate(failure, &format!("controller remove {}", self.controller.member()?.id))?
+                self.tolerate(failure, &format!("controller remove {}", self.controller.member()?.id))?;
             }
         }
         if let Some(last) = removals.controller.take_if(|own| own.standing == Standing::Last) {

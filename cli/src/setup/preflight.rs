@@ -104,7 +104,7 @@ async fn check_connections(address: &str, Consent { raft, unreachable, .. }: &Co
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(raft)).await;
     match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(_) if unreachable.is_empty() => {
-            checks.fine("firewall", format!("{address} and this machine reach each other"))
+            checks.fine("firewall", format!("{address} and this machine reach each other"));
         }
         Ok(_) => {}
         Err(error) => checks.error(

@@ -6,12 +6,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
-use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Name, Secret, Timestamp};
-use dunlin_state::State;
+use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Name, Secret};
 use dunlin_state::keys::OWNER_DIGITS;
-use dunlin_state::rights::{Grants, Subject};
+use dunlin_state::rights::Subject;
 
-use crate::{fault, mint};
+use crate::mint;
 
 /// Header with a token: `Bearer TOKEN` (RFC 6750).
 pub const AUTHORIZATION: &str = "authorization";
@@ -140,12 +139,6 @@ impl Caller {
     /// This controller itself.
     pub fn itself(peer: Peer) -> Self {
         Self { subject: Ok(Subject::Controller), peer: Some(peer), own: true, ..Self::nobody("") }
-    }
-
-    /// What the caller may do at this time. Nothing is written to the audit log.
-    pub(crate) fn grants(&self, state: &State, now: Timestamp) -> Result<Grants, Fault> {
-        let grants = state.grants(self.subject.clone()?, now);
-        grants.and_then(|grants| grants.selecting(state, self.project.as_ref())).map_err(fault::rejected)
     }
 
     /// To whom the caller's idempotency keys belong: to the user, whatever token is shown, or else to the name in the certificate.

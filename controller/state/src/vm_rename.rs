@@ -76,7 +76,7 @@ fn with_new_name(object: &Object, vm: &Vm, Names { unique: to, alias }: &Names) 
     match &mut object {
         Object::Snapshot(snapshot) => snapshot.spec.vm_name = to.clone(),
         Object::Backup(backup) => {
-            (backup.spec.vm_name, backup.status.vm_name_in_project) = (to.clone(), alias.clone())
+            (backup.spec.vm_name, backup.status.vm_name_in_project) = (to.clone(), alias.clone());
         }
         Object::Migration(migration) => migration.spec.vm_name = to.clone(),
         Object::Task(task) => task.spec.name = to.clone(),

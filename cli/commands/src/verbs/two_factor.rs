@@ -91,7 +91,7 @@ async fn enable(session: &Session) -> Result<v1::RecoveryCodes, Failure> {
         match fleet.access(async |mut client| client.enable_two_factor(request.clone()).await).await {
             // Starting over would mean scanning another key.
             Err(fault) if may_retry && (fault.is_about("code") || fault.is_about("password")) => {
-                output::remark(&fault.message)
+                output::remark(&fault.message);
             }
             result => return Ok(result?),
         }

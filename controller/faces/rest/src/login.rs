@@ -53,14 +53,16 @@ struct Provider {
 }
 
 pub(super) fn methods(rest: &Rest, incoming: Incoming) -> Served<'_> {
-    let host = incoming.authority().ok().map(str::to_owned);
     let provider = rest.node.config.provider.clone();
     let provider = provider.map(|known| Provider {
         issuer: known.issuer,
         client_id: known.client_id,
         scope: known.scope,
     });
-    Box::pin(async move { Ok(json(StatusCode::OK, &LoginMethods { provider, host })) })
+    Box::pin(async move {
+        let host = incoming.authority().ok().map(str::to_owned);
+        Ok(json(StatusCode::OK, &LoginMethods { provider, host }))
+    })
 }
 
 /// A login by password.

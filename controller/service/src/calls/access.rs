@@ -1,7 +1,7 @@
 //! Checks whether a caller may do something, and writes every refusal to the audit log.
 
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, Kind};
+use dunlin_model::{ErrorCode, Fault, Kind, Timestamp};
 use dunlin_state::rights::{Asked, Grants, Scope, Subject};
 use dunlin_state::{Rejected, State, Write};
 
@@ -18,8 +18,7 @@ pub(super) fn refuse(node: &Node, entry: Entry, fault: Fault) -> Fault {
 
 /// What a caller may do, according to `state`.
 pub(super) fn grants(node: &Node, caller: &Caller, state: &State) -> Result<Grants, Fault> {
-    caller
-        .grants(state, node.time.now())
+    grants_at(caller, state, node.time.now())
         .map_err(|fault| refuse(node, Entry::of(caller, "authenticate"), fault))
 }
 
@@ -29,6 +28,12 @@ pub(super) fn must_enrol(node: &Node, caller: &Caller, state: &State) -> bool {
     state
         .authenticate(user, token, node.time.now())
         .is_ok_and(|(user, token)| token.spec.session && state.must_enrol(user))
+}
+
+/// The same at a given time, without a line in the audit log.
+pub(super) fn grants_at(caller: &Caller, state: &State, now: Timestamp) -> Result<Grants, Fault> {
+    let grants = state.grants(caller.subject.clone()?, now);
+    grants.and_then(|grants| grants.selecting(state, caller.project.as_ref())).map_err(fault::rejected)
 }
 
 /// Refuses a caller who has no right to `verb` objects of `kind` in `scope`. `name` is for the audit log.

@@ -12,7 +12,7 @@ use dunlin_state::{NewVm, State, Write};
 use super::call::Call;
 use super::node::Node;
 use super::question::Question;
-use super::{commit, leader, own_key, writes};
+use super::{access, commit, leader, own_key, writes};
 use crate::caller::Caller;
 
 /// Most VMs in one call: their command is then far smaller than the log allows, and applied within milliseconds.
@@ -53,7 +53,7 @@ pub(super) async fn make_all(node: &Node, caller: &Caller, asked: &NewVms) -> Re
     let outcome = commit::commit(node, caller, asked.key.clone(), asked.dry_run, write).await?;
     let uids = if outcome.repeated {
         let view = node.replica.read();
-        let grants = caller.grants(&view, node.time.now())?;
+        let grants = access::grants(node, caller, &view)?;
         let uid = |(_, name, project)| {
             let project = grants.home(Kind::Vm).filter(|_| is_default(&project)).unwrap_or(&project);
             view.in_project::<Vm>(project, &name).map(|vm| vm.metadata.uid)

@@ -58,11 +58,11 @@ impl ShortNames<'_> {
                 snapshot.status.vm_spec.iter_mut().for_each(|spec| self.in_spec(spec));
             }
             Object::Backup(backup) if self.grants.namespace(Kind::Backup).is_some() => {
-                backup.spec.vm_name = backup.short_vm_name().clone()
+                backup.spec.vm_name = backup.short_vm_name().clone();
             }
             Object::Migration(migration) => self.shorten(Kind::Vm, &mut migration.spec.vm_name),
             Object::Recommendation(recommendation) => {
-                self.shorten(Kind::Vm, &mut recommendation.spec.vm_name)
+                self.shorten(Kind::Vm, &mut recommendation.spec.vm_name);
             }
             Object::Task(task) => self.shorten(task.spec.kind, &mut task.spec.name),
             Object::Event(event) => self.shorten(event.spec.about.kind, &mut event.spec.about.name),

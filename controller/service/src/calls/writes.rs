@@ -206,7 +206,7 @@ impl Ask {
             Self::Adopt(asked) => adoption::write(state, observed, asked),
             Self::Release { vm } => Ok(Write::ReleaseVm { uid: VmId(find(state, Kind::Vm, vm)?.uid()) }),
             Self::Restore(asked) => {
-                restore::write(asked, &options.key, state, &caller.grants(state, state.time())?)
+                restore::write(asked, &options.key, state, &access::grants_at(caller, state, state.time())?)
             }
             Self::StartTask { kind, name, act } => start_task(*kind, name, act, (caller, state)),
             Self::Cancel { kind, name } => cancel(*kind, name, state),
@@ -301,7 +301,7 @@ pub(super) async fn carry_out(
 fn written(node: &Node, caller: &Caller, outcome: Outcome) -> Written {
     let view = node.replica.read();
     // The write itself may have taken the caller's rights away.
-    let grants = caller.grants(&view, node.time.now()).unwrap_or_else(|_| Grants::nothing());
+    let grants = access::grants_at(caller, &view, node.time.now()).unwrap_or_else(|_| Grants::nothing());
     let object = outcome.object.filter(|object| !outcome.repeated || grants.knows(&view, object));
     Written(object.map(|object| Box::new(show(node, &view, &grants, &object))))
 }

@@ -36,11 +36,11 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
                     Act::CreateTemplate(new)
                         if new.project.is_none() && state.template_named(&new.name).is_none() =>
                     {
-                        new.project = Some(home.clone())
+                        new.project = Some(home.clone());
                     }
                     Act::CreateImage(new) if new.project.is_none() => new.project = Some(home.clone()),
                     Act::ImportImage(_) if *kind == Kind::Cluster => {
-                        (*kind, *name) = (Kind::Project, home.to_string())
+                        (*kind, *name) = (Kind::Project, home.to_string());
                     }
                     _ => {}
                 }
