@@ -129,3 +129,25 @@ fn odd_words_never_run_a_destructive_verb() {
         }
     }
 }
+
+/// The words of all guesses in any order, with some that no table expects.
+#[test]
+fn no_line_becomes_a_deletion_that_it_did_not_name() {
+    let (program, mut dice) = (Cli::command(), dunlin_model::dice::Dice::new(57));
+    let lines: Vec<Vec<String>> = GUESSES
+        .lines()
+        .map(|line| words(line.split(" = ").flat_map(|guess| guess.split(" ~ ")).next().unwrap()))
+        .collect();
+    let all: Vec<&str> =
+        lines.iter().flatten().map(String::as_str).chain(["", "-", "--=", ".", "/", "-é"]).collect();
+    for _ in 0..300 {
+        let mut line = lines[dice.below(lines.len())].clone();
+        let at = dice.below(line.len());
+        line.splice(at..at + dice.below(2), [all[dice.below(all.len())].to_owned()]);
+        let Some(run) = translate(&program, &line).filter(|translation| translation.is_exact) else {
+            continue;
+        };
+        let is_named = line.iter().any(|word| is_destructive(word));
+        assert!(is_named || !run.words.iter().any(|word| is_destructive(word)), "{line:?}: {run:?}");
+    }
+}

@@ -168,7 +168,7 @@ async fn each_refusal_has_its_code_and_its_line() {
     }
     site.create(2, &opa, vm_in("mine", "web")).await.unwrap();
     assert_eq!(code(site.create(3, &opa, vm_in("more", "web")).await).0, ErrorCode::QuotaExceeded);
-    assert_eq!(code(site.create(3, &opa, vm_in("more", "default")).await).0, ErrorCode::Forbidden);
+    assert_eq!(code(site.create(3, &opa, vm_in("more", "lab")).await).0, ErrorCode::Forbidden);
     site.create(1, &root, vm_in("other", "default")).await.unwrap();
     // opa cannot see the VM of the other project: it can neither be read, listed nor deleted.
     assert_eq!(code(site.fleet(2, &opa).get(get(v1::Kind::Vm, "other")).await).0, ErrorCode::NotFound);
@@ -186,7 +186,7 @@ async fn each_refusal_has_its_code_and_its_line() {
         ..v1::CreateApiTokenRequest::default()
     };
     let narrow = site.access(3, &root).create_api_token(narrow).await.unwrap().into_inner().token;
-    assert_eq!(code(site.create(1, &narrow, vm_in("x", "default")).await).0, ErrorCode::Forbidden);
+    assert_eq!(code(site.create(1, &narrow, vm_in("x", "lab")).await).0, ErrorCode::Forbidden);
     assert_eq!(code(site.create(1, &narrow, vm_in("x", "web")).await).0, ErrorCode::QuotaExceeded);
     let denied = ["forbidden"; 3];
     assert_eq!(site.outcomes(&root, "viv", "create").await, denied);

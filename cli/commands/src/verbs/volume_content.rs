@@ -334,7 +334,7 @@ mod tests {
         };
         check(None, Ok(8));
         check(Some(9), Ok(9));
-        check(Some(7), Err("8 and more, or nothing"));
+        check(Some(7), Err("at least 8, or omit it"));
     }
 
     /// An upload continues only with the same settings. Otherwise the volume would not be where the user expects it.

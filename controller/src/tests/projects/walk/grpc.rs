@@ -274,7 +274,6 @@ fn of_data(call: &str) -> Option<Requests> {
 
 /// The calls that are about the whole cluster, or about the caller.
 fn of_cluster(call: &str) -> Requests {
-    let empty = |expect| vec![(expect, Box::new(|_: &str| framed(&())) as Body)];
     let user = MissingName(Kind::User);
     match call {
         "Fleet/Adopt" => vec![request!(Refused, |_target| AdoptRequest { name: "guest", project: "shop" })],
@@ -300,6 +299,14 @@ fn of_cluster(call: &str) -> Requests {
         "Access/CreateLoginLink" => vec![request!(user, |target| NewLoginLink { user: target.to_owned() })],
         "Access/RedeemLoginLink" => vec![request!(user, |target| LinkRedemption { user: target })],
         "Access/ResetTwoFactor" => vec![request!(user, |target| ResetTwoFactorRequest { user: target })],
+        other => without_fields(other),
+    }
+}
+
+/// The calls for which an empty request will do.
+fn without_fields(call: &str) -> Requests {
+    let empty = |expect| vec![(expect, Box::new(|_: &str| framed(&())) as Body)];
+    match call {
         "Access/ShowAccount"
         | "Access/CreateTwoFactorKey"
         | "Access/ShowProvider"
