@@ -49,6 +49,8 @@ fn two_members_apply_the_same_file() -> anyhow::Result<()> {
     assert_eq!(admin.json("vm show bank/web")?["status"]["ports"][0]["groups"], json!(["bank.ssh"]));
     bank.refused("vm show shop/web", "not_found")?;
     bank.refused("vm list -n shop", "not_found")?;
+    let audit = admin.ok("audit list -n bank --vm web")?;
+    assert!(audit.contains("bank.web") && !audit.contains("shop"), "{audit}");
     virsh_has_short_names(&admin)?;
     members_do_not_redirect_an_admin(&admin, &shop, &bank)?;
     bank.ok("api-token delete ci")?;
@@ -93,6 +95,9 @@ fn members_do_not_redirect_an_admin(
     shop.ok("delete -f stack.yaml")?;
     admin.refused("vm show web", "bank.web")?;
     admin.refused("volume show share/data", "not_found")?;
+    admin.ok("binding create both --role operator --user shop --project bank")?;
+    shop.refused("vm delete web", "not_found")?;
+    assert_eq!(shop.project_of("vm", "bank/web")?, "bank");
     assert_eq!(bank.project_of("vm", "web")?, "bank");
     Ok(())
 }
@@ -115,6 +120,7 @@ fn an_admins_file_can_have_one_name_in_two_projects() -> anyhow::Result<()> {
     // As in release 0.4.
     assert!(admin.run("apply -f shop.json")?.stderr.contains("moves web"));
     assert_eq!(admin.project_of("vm", "web")?, "shop");
+    admin.refused("apply -n shop -f bank.json", "spec.project")?;
     admin.ok("apply -f both.json")?;
     admin.ok("diff -f both.json")?;
     assert_eq!(admin.names("vm list")?, ["bank.web", "web"]);

@@ -72,7 +72,7 @@ impl AuditQuery {
             verb: self.verb.clone(),
             outcome: self.outcome.clone(),
             vm: self.vm.clone(),
-            vm_uid: super::reads::find(state, Kind::Vm, &self.vm).ok().map(|vm| dunlin_model::VmId(vm.uid())),
+            vm_uid: self.vm.parse().ok().and_then(|name| state.vm_named(&name)).map(|vm| vm.metadata.uid),
             since_ms: self.since_ms,
             limit: limit.unwrap_or(LINES_MAX),
             after: (self.controller != 0 && self.after != u64::MAX).then_some(self.after),
@@ -87,6 +87,7 @@ pub async fn list(node: &Node, call: &Call, query: &AuditQuery) -> Result<AuditL
         // Controllers of an older release would send all of their lines.
         dunlin_state::reaches(&node.replica.read(), Level::RENAMES).map_err(fault::rejected)?;
     }
+    let query = &AuditQuery { vm: unique_vm(node, &call.caller, &query.vm)?, ..query.clone() };
     let wanted = query.wanted(&node.replica.read());
     if query.controller == 0 {
         return list_all(node, call, query, wanted).await;
@@ -98,6 +99,13 @@ pub async fn list(node: &Node, call: &Call, query: &AuditQuery) -> Result<AuditL
     let lines = lines_here(node, wanted).await?;
     let more = lines.len() >= limit;
     Ok(AuditLines { lines: lines.into_iter().map(|(_, line)| line).collect(), missing: Vec::new(), more })
+}
+
+/// The name that lines have for the VM that a caller means. That of a deleted VM stays as it is.
+fn unique_vm(node: &Node, caller: &Caller, name: &str) -> Result<String, Fault> {
+    let view = node.replica.read();
+    let found = super::own_names::meant(&view, &access::grants(node, caller, &view)?, (Kind::Vm, name));
+    Ok(found.map_or(name, |vm| vm.name().as_str()).to_owned())
 }
 
 /// Checks the log of that controller; 0: of this one.

@@ -1,8 +1,8 @@
 //! Names as people write them: `NAME`, or with what tells it from others of that name: `PROJECT/NAME`, `USER/TOKEN`, `VM/SNAPSHOT`,
 //! `POOL/VOLUME` or `PROJECT/POOL/VOLUME`.
 //!
-//! For a caller who sees all projects, an alias alone means nothing. Otherwise members could redirect an admin's script, by creating
-//! and deleting objects of that name.
+//! An alias alone means nothing to a caller with several projects. Otherwise the name would pass to another project's object when its
+//! holder is deleted, and a repeated deletion would take both.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -73,12 +73,7 @@ pub(super) fn only<'a>(
 }
 
 fn ambiguous(kind: Kind, name: &Name, allowed: String) -> Invalid {
-    let what = match kind {
-        Kind::Volume => "pools have a volume",
-        Kind::Snapshot => "VMs have a snapshot",
-        Kind::Vm => "projects have a VM",
-        _ => "projects have an object",
-    };
+    let what = if kind == Kind::Volume { "pools have a volume" } else { "VMs have a snapshot" };
     Invalid::new("name", format!("several {what} called {name}"), allowed)
 }
 
@@ -100,7 +95,7 @@ pub(super) fn settled<'a>(
     let Some(name) = name.parse::<Name>().ok().filter(|_| has_owner(kind) && !is_uid) else {
         return unchanged;
     };
-    let aliased = (!grants.sees_all(kind)).then(|| state.aliased(kind, &name)).into_iter().flatten();
+    let aliased = grants.namespace(kind).map(|_| state.aliased(kind, &name)).into_iter().flatten();
     let mut all: Vec<_> =
         state.objects_called(kind, &name).chain(aliased).filter(|one| is_in_pool(one, pool)).collect();
     let is_contested = all.iter().filter(|one| one.alias() != Some(&name)).count() > 1;
@@ -117,7 +112,7 @@ pub(super) fn settled<'a>(
         [only] if matches!(kind, Kind::Volume | Kind::Snapshot) => Ok(only.uid().to_string().into()),
         [only] => Ok(only.name().to_string().into()),
         _ => {
-            let mut names: Vec<String> = all.iter().map(|object| with_owner(object)).collect();
+            let mut names: Vec<String> = all.iter().filter_map(|object| with_owner(object)).collect();
             names.sort();
             Err(ambiguous(kind, &name, names.join(", ")).into())
         }
@@ -133,11 +128,11 @@ pub(super) fn meant<'a>(
     find(state, kind, &settled(state, grants, (kind, text))?)
 }
 
-fn with_owner(object: &Object) -> String {
+fn with_owner(object: &Object) -> Option<String> {
     let (owner, name) = match object {
-        Object::Snapshot(snapshot) => (Some(&snapshot.spec.vm_name), snapshot.called()),
-        Object::Volume(volume) => (Some(&volume.spec.pool), volume.called()),
-        _ => (object.namespace(), object.short_name()),
+        Object::Snapshot(snapshot) => (&snapshot.spec.vm_name, snapshot.called()),
+        Object::Volume(volume) => (&volume.spec.pool, volume.called()),
+        _ => return None,
     };
-    format!("{}{OF_OWNER}{name}", owner.map_or("", Name::as_str))
+    Some(format!("{owner}{OF_OWNER}{name}"))
 }

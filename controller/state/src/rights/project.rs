@@ -30,12 +30,12 @@ impl Grants {
         matches!((scope, &self.selected), (Scope::Project(project), Some(selected)) if project != selected)
     }
 
-    /// The only project or user whose objects of this kind the request sees. Their short names are unique for it.
+    /// The only project or user whose objects of this kind exist for the request. Their short names are unique for it.
     #[must_use]
     pub fn namespace(&self, kind: Kind) -> Option<&Name> {
         match kind {
             Kind::ApiToken => self.user().filter(|_| !self.sees_all(kind)),
-            _ => self.only_project(Verb::Read, kind),
+            _ => self.only_project(&Verb::NEEDED, kind),
         }
     }
 
@@ -44,12 +44,13 @@ impl Grants {
     pub fn home(&self, kind: Kind) -> Option<&Name> {
         // Members create networks with their right on VMs.
         let is_members = kind == Kind::Network && !self.fleet.has(Verb::Create, kind);
-        self.only_project(Verb::Create, if is_members { Kind::Vm } else { kind })
+        self.only_project(&[Verb::Create], if is_members { Kind::Vm } else { kind })
     }
 
-    fn only_project(&self, verb: Verb, kind: Kind) -> Option<&Name> {
+    fn only_project(&self, verbs: &[Verb], kind: Kind) -> Option<&Name> {
+        let has_any = |allowed: &Allowed| verbs.iter().any(|verb| allowed.has(*verb, kind));
         let mut all =
-            self.projects.iter().filter(|(_, allowed)| allowed.has(verb, kind)).map(|(project, _)| project);
-        self.selected().or_else(|| all.next().filter(|_| !self.fleet.has(verb, kind) && all.next().is_none()))
+            self.projects.iter().filter(|(_, allowed)| has_any(allowed)).map(|(project, _)| project);
+        self.selected().or_else(|| all.next().filter(|_| !has_any(&self.fleet) && all.next().is_none()))
     }
 }

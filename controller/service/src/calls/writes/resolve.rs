@@ -3,7 +3,7 @@
 use dunlin_model::project::default_project;
 use dunlin_model::rights::Verb;
 use dunlin_model::task::Act;
-use dunlin_model::{Fault, Kind, Level, Name, Object};
+use dunlin_model::{Fault, Invalid, Kind, Level, Name, Object};
 use dunlin_state::State;
 use dunlin_state::rights::Grants;
 use serde_json::Value;
@@ -23,6 +23,17 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
             vm_of(state, grants, object)
         }
         Ask::Apply(request) if request.kind.is_namespaced() => {
+            let project = request.document.pointer("/spec/project").and_then(Value::as_str);
+            if let Some((named, selected)) =
+                project.zip(grants.selected()).filter(|(named, selected)| *named != selected.as_str())
+            {
+                return Err(Invalid::new(
+                    "spec.project",
+                    format!("is {named}, but project {selected} is selected"),
+                    format!("{selected}, or none"),
+                )
+                .into());
+            }
             qualify(state, caller, grants, request);
             Ok(())
         }
@@ -30,6 +41,12 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
             Some(Value::String(vm)) => text(Kind::Vm, vm),
             _ => Ok(()),
         },
+        Ask::StartTask { act: Act::Recover { .. }, .. } if grants.selected().is_some() => Err(Invalid::new(
+            "project",
+            "a recovery cannot be limited to a project",
+            "no selected project, and VMs by their uids",
+        )
+        .into()),
         Ask::StartTask { kind, name, act } => {
             if let Some(home) = grants.home(Kind::Image).filter(|_| act.is_workflow()) {
                 match act {
@@ -106,16 +123,8 @@ fn qualify(state: &State, caller: &Caller, grants: &Grants, request: &mut Applie
         }
         return;
     }
-    let own = || {
-        meant(state, grants, (kind, name.as_str()))
-            .ok()
-            .filter(|own| own.alias() == Some(&name))?
-            .project()
-            .cloned()
-    };
-    if let Some(project) =
-        project.or_else(own).or_else(|| merging::stored(request, state).map(|_| default_project()))
-    {
+
+    if let Some(project) = project.or_else(|| merging::stored(request, state).map(|_| default_project())) {
         request.name = format!("{project}{OF_OWNER}{name}");
     }
 }
