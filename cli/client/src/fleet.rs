@@ -147,6 +147,12 @@ impl Fleet {
         fleet
     }
 
+    /// The project that [`Fleet::in_project`] has selected.
+    #[must_use]
+    pub const fn project(&self) -> Option<&Name> {
+        self.credentials.project.as_ref()
+    }
+
     /// The token that is sent with each request.
     #[must_use]
     pub const fn token(&self) -> Option<&Secret> {

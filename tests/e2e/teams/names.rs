@@ -51,6 +51,8 @@ fn two_members_apply_the_same_file() -> anyhow::Result<()> {
     bank.refused("vm list -n shop", "not_found")?;
     let audit = admin.ok("audit list -n bank --vm web")?;
     assert!(audit.contains("bank.web") && !audit.contains("shop"), "{audit}");
+    admin.ok("volume detach data --vm bank/web")?;
+    admin.ok("volume attach bank/share/data --vm bank/web")?;
     virsh_has_short_names(&admin)?;
     members_do_not_redirect_an_admin(&admin, &shop, &bank)?;
     bank.ok("api-token delete ci")?;
@@ -59,7 +61,7 @@ fn two_members_apply_the_same_file() -> anyhow::Result<()> {
 }
 
 fn virsh_has_short_names(admin: &User<'_>) -> anyhow::Result<()> {
-    let uri = admin.fleet.line("libvirt uri --project bank")?;
+    let uri = admin.fleet.line("libvirt uri -n bank")?;
     let virsh = Command::new("virsh")
         .args(["-q", "-c", uri.trim(), "list --all --name; domuuid web; domblklist web"])
         .output()?;
@@ -137,15 +139,18 @@ fn real_qemu_a_short_name_survives_migration_clone_and_restore() -> anyhow::Resu
         shop.ok(&format!("vm create {name}"))?;
     }
     bank.ok("vm create web --mem-mib 64 --disk empty=8,pool=share --start --wait")?;
-    bank.ok("vm migrate web --wait")?;
-    bank.ok("snapshot create web before --wait")?;
+    admin.ok("vm migrate bank/web --wait")?;
+    admin.ok("snapshot create bank/web before --wait")?;
+    assert_eq!(admin.names("snapshot list bank/web")?, ["before"]);
+    assert!(admin.ok("event list --vm bank/web")?.contains("SnapshotTaken"));
     assert_eq!(bank.json("snapshot list web")?["items"][0]["spec"]["vm_name"], "web");
     bank.ok("snapshot delete web/before --wait")?;
     assert_eq!(admin.json("vm clone bank/web copy")?["metadata"]["name"], "bank.copy");
     bank.ok("vm rename copy other")?;
     bank.ok("vm backup web --to share --wait")?;
+    admin.ok("vm backup bank/web --to share --wait")?;
     bank.ok("vm delete web --wait")?;
-    assert_eq!(bank.names("vm backups web")?.len(), 1);
+    assert_eq!(bank.names("vm backups web")?.len(), 2);
     bank.ok("vm restore web --backup latest --start --wait")?;
 
     fleet.controller(1)?.kill()?;

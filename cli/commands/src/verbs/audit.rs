@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use dunlin_model::{Invalid, Kind, Level, Name, Object, Timestamp};
+use dunlin_model::{Invalid, Kind, Level, Object, Timestamp};
 use dunlin_proto::v1;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ pub struct AuditListArgs {
     outcome: String,
     /// Only entries about this VM, its snapshots, backups, migrations and tasks
     #[arg(long)]
-    vm: Option<Name>,
+    vm: Option<String>,
     /// Only entries since this time or within this period, e.g. 2026-11-23T10:00:00Z, 2h or 30m
     #[arg(long)]
     since: Option<String>,
@@ -72,7 +72,7 @@ async fn list(session: &Session, args: AuditListArgs) -> Result<(), Failure> {
         session.fleet.refuse_newer(Level::RENAMES).await?;
     }
     let request = v1::ListAuditRequest {
-        vm: args.vm.as_ref().map(Name::to_string).unwrap_or_default(),
+        vm: args.vm.clone().unwrap_or_default(),
         user: args.user,
         verb: args.verb,
         outcome: args.outcome,

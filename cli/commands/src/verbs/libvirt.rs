@@ -101,7 +101,8 @@ async fn uri(session: &Session, args: &UriArgs) -> Result<String, Failure> {
         Transport::Unix => format!("qemu:///system?socket={socket}"),
         Transport::Ssh => format!("qemu+ssh://root@{host}/system?socket={socket}&proxy=netcat"),
     };
-    for (key, value) in [("project", &args.project), ("host", &args.host), ("pool", &args.pool)] {
+    let project = args.project.as_ref().or(session.fleet.project()).cloned();
+    for (key, value) in [("project", &project), ("host", &args.host), ("pool", &args.pool)] {
         uri.extend(value.iter().map(|value| format!("&{key}={value}")));
     }
     Ok(uri)

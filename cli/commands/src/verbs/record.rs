@@ -47,7 +47,7 @@ pub enum EventVerb {
     List {
         /// Only events for this VM
         #[arg(long)]
-        vm: Option<dunlin_model::Name>,
+        vm: Option<String>,
         /// Only events since this time or within this period, e.g. 2026-11-23T10:00:00Z, 2h or 30m
         #[arg(long, conflicts_with = "sort")]
         since: Option<String>,
@@ -65,7 +65,7 @@ pub async fn events(
         // By its uid if it exists, since it may have had another name.
         let about = match session.fleet.get(Kind::Vm, vm.as_str()).await {
             Ok(found) => format!("uid={}", found.uid()),
-            Err(_) => format!("name={vm}"),
+            Err(_) => format!("name={}", super::vm::reference(session, &vm).await?),
         };
         list.field_selector = format!("spec.about.kind=Vm,spec.about.{about}{more}{}", list.field_selector);
     }

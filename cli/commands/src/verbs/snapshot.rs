@@ -24,7 +24,7 @@ pub enum SnapshotVerb {
     #[command(visible_alias = "ls")]
     List {
         /// Only snapshots of this VM
-        vm: Option<Name>,
+        vm: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -78,7 +78,7 @@ pub async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Failure> {
     match verb {
         SnapshotVerb::Create(args) => create(session, args).await,
         SnapshotVerb::List { vm, list } => {
-            listing::run(session, Kind::Snapshot, &list.of_vm(vm.as_ref())).await
+            listing::run(session, Kind::Snapshot, &super::vm::list_of(session, list, vm).await?).await
         }
         SnapshotVerb::Show { name } => host::show(session, Kind::Snapshot, &name).await,
         SnapshotVerb::Download(args) => snapshot_disk::download(session, &args).await,
@@ -103,7 +103,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<(), Failure> {
     let spec = SnapshotSpec {
         // The controller finds the VM by its name.
         vm: VmId(uuid::Uuid::nil()),
-        vm_name: args.vm.parse()?,
+        vm_name: super::vm::reference(session, &args.vm).await?,
         memory: args.memory,
         quiesce: args.quiesce,
         copy_before_write: false,

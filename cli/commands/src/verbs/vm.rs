@@ -27,7 +27,7 @@ use super::{
     Session, adoption, console, disk_move, guest, host, rights, vm_backup, vm_clone, vm_create, vm_migrate,
     vm_set,
 };
-use crate::args::{VmActArgs, WaitArgs, whole};
+use crate::args::{ListArgs, VmActArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
 
@@ -268,6 +268,21 @@ async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {
     output::line(&text)
 }
 
+/// The name by which other objects refer to a VM that is given as `NAME` or `PROJECT/NAME`.
+pub(super) async fn reference(session: &Session, text: &str) -> Result<Name, Failure> {
+    if text.contains('/') { Ok(fetch(session, text).await?.metadata.name) } else { Ok(text.parse()?) }
+}
+
+/// Restricts a list to the objects of a VM, if one is given.
+pub(super) async fn list_of(
+    session: &Session,
+    list: ListArgs,
+    vm: Option<String>,
+) -> Result<ListArgs, Failure> {
+    let Some(vm) = vm else { return Ok(list) };
+    Ok(list.of_vm(Some(&reference(session, &vm).await?)))
+}
+
 /// Fetches one VM by name.
 pub async fn fetch(session: &Session, name: &str) -> Result<Vm, Failure> {
     match session.fleet.get(Kind::Vm, name).await? {
@@ -437,5 +452,5 @@ async fn delete(session: &Session, vms: VmEndChoice, volumes: bool) -> Result<()
 
 /// A name for something that is made from a VM.
 pub fn derived_name(vm: &str, uid: uuid::Uuid) -> Result<Name, Invalid> {
-    Name::with_tail(vm, &uid.simple().to_string()[..8])
+    Name::with_tail(&vm.replace('/', "."), &uid.simple().to_string()[..8])
 }

@@ -41,7 +41,7 @@ pub struct BackupArgs {
 #[derive(Debug, Args)]
 pub struct BackupsArgs {
     /// Only backups of this VM
-    vm: Option<Name>,
+    vm: Option<String>,
     #[command(flatten)]
     list: ListArgs,
 }
@@ -74,7 +74,11 @@ pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Fa
     // One after the other, also for a selector: the snapshot of a backup that waits for its turn keeps growing.
     each(session, &act.names, async |vm| {
         let (description, bandwidth_mib_s) = (description.clone(), speed.bandwidth_mib_s);
-        let spec = BackupSpec { description, bandwidth_mib_s, ..BackupSpec::new(vm.parse()?, pool.clone()) };
+        let spec = BackupSpec {
+            description,
+            bandwidth_mib_s,
+            ..BackupSpec::new(super::vm::reference(session, vm).await?, pool.clone())
+        };
         let name = derived_name(vm, uuid::Uuid::new_v4())?;
         let backup: Backup = new_object(name, BackupId, spec, BackupStatus::default());
         let backup = create(session, backup).await?;
@@ -105,7 +109,7 @@ async fn snapshot_removed(session: &Session, backup: &Name, wait: WaitArgs) -> R
 
 /// Lists backups by the time that their disks are of. With `--limit` those are the newest.
 pub(super) async fn list(session: &Session, args: BackupsArgs) -> Result<(), Failure> {
-    let args = args.list.of_vm(args.vm.as_ref());
+    let args = super::vm::list_of(session, args.list, args.vm).await?;
     listing::run_in_order(session, Kind::Backup, &args, Some(time_of)).await
 }
 

@@ -12,7 +12,7 @@ impl Columns for Vm {
     fn heads(&self) -> Heads {
         (
             &["NAME", "PHASE", "HOST", "CPUS", "MEMORY", "AGE", "REASON", "ADDRESSES"],
-            &["INCARNATION", "PID", "VNC", "RESTARTS", "MESSAGE"],
+            &["INCARNATION", "PID", "VNC", "RESTARTS", "MESSAGE", "PROJECT"],
         )
     }
 
@@ -48,6 +48,7 @@ impl Columns for Vm {
             dash(status.vnc.clone()),
             status.restarts.to_string(),
             message,
+            self.spec.project.to_string(),
         ];
         (narrow, more)
     }

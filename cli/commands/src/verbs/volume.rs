@@ -287,7 +287,12 @@ async fn rename(session: &Session, name: &str, to: &Name) -> Result<(), Failure>
 
 async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failure> {
     let VolumeAttachArgs { name, vm, read_only, bus, wait } = args;
-    let text = format!("volume={name},bus={bus}{}", if *read_only { ",ro" } else { "" });
+    // A disk names a volume of its VM's project.
+    let volume = match name.matches('/').count() {
+        0 | 1 => name.clone(),
+        _ => session.fleet.get(Kind::Volume, name).await?.name().to_string(),
+    };
+    let text = format!("volume={volume},bus={bus}{}", if *read_only { ",ro" } else { "" });
     // Finds typing errors without the cluster.
     disk_flag::disk(&text, 0)?;
     let edit = |object: &mut Object| {
@@ -301,7 +306,13 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
 }
 
 async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArgs) -> Result<(), Failure> {
-    let Object::Volume(volume) = session.fleet.get(Kind::Volume, name).await? else {
+    let found = match &vm {
+        Some(vm) => {
+            session.fleet.get_in(&vm::fetch(session, vm).await?.spec.project, Kind::Volume, name).await?
+        }
+        None => session.fleet.get(Kind::Volume, name).await?,
+    };
+    let Object::Volume(volume) = found else {
         return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };
     let vm = holder(&volume, vm)?;
