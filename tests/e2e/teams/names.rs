@@ -92,6 +92,9 @@ fn members_do_not_redirect_an_admin(
     assert_eq!(admin.project_of("vm", "bank/db")?, "bank");
     bank.ok("vm create app --driver test")?;
     bank.ok("vm rename app cache")?;
+    assert_eq!(bank.json("template create gold --vm db")?["spec"]["project"], "bank");
+    admin.refused("template create gold --vm shop/db", "belongs to project bank")?;
+    shop.refused("template create gold --vm db", "already_exists")?;
     assert_eq!(bank.names("vm list")?, ["cache", "db", "web"]);
 
     shop.ok("delete -f stack.yaml")?;

@@ -68,9 +68,10 @@ pub struct TemplateCreateArgs {
 pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
     match verb {
         TemplateVerb::Create(args) => {
+            let project = args.project.clone();
             let args = with_project(session, *args).await?;
             let made = match workflow::is_available(session).await {
-                true => create_by_task(session, args).await?,
+                true => create_by_task(session, TemplateCreateArgs { project, ..args }).await?,
                 false => create(session, &args).await?,
             };
             image::done(session, "created", &made)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_model::project::is_default;
 use dunlin_model::template::{Template, TemplateSpec, TemplateVersion, VERSIONS_MAX};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmClone, VmSpec};
 use dunlin_model::workflow::NewTemplate;
@@ -9,6 +10,7 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Labels, Level, Metadata, Name, Obj
 use uuid::Uuid;
 
 use super::steps::{DiskImage, Rehearsal, Steps, Stop, new_object};
+use crate::calls::access;
 use crate::calls::node::Node;
 use crate::calls::writes::Ask;
 use crate::mint;
@@ -35,7 +37,7 @@ fn with_version(
     original: &Vm,
     (vm, images): (VmSpec, BTreeSet<Name>),
 ) -> Ask {
-    let version = TemplateVersion { number: 1, vm, images, source: format!("VM {}", original.metadata.name) };
+    let version = TemplateVersion { number: 1, vm, images, source: source_of(original) };
     let Some(mut template) = stored else {
         let description = new.description.clone().unwrap_or_default();
         let spec = TemplateSpec { description, versions: vec![version], project: new.project.clone() };
@@ -54,6 +56,36 @@ fn with_version(
     Ask::Update(Object::Template(template))
 }
 
+/// Templates are named cluster-wide, so a member may hold the name that somebody chooses for another project's VM.
+fn refuse_foreign(
+    rehearsal: &Rehearsal<'_>,
+    stored: &Template,
+    original: &Vm,
+    new: &NewTemplate,
+) -> Result<(), Fault> {
+    let Some(owner) = stored.spec.project.as_ref().filter(|owner| **owner != original.spec.project) else {
+        return Ok(());
+    };
+    let (name, view) = (&new.name, rehearsal.node.replica.read());
+    let is_known =
+        access::grants(rehearsal.node, rehearsal.caller, &view)?.knows(&view, &stored.clone().into());
+    let is_meant = new.project.is_some()
+        || is_default(&original.spec.project)
+        || stored.spec.versions.iter().any(|version| version.source == source_of(original));
+    let message = match (is_known, is_meant) {
+        (true, true) => return Ok(()),
+        (true, false) => format!(
+            "template {name} belongs to project {owner}; choose another name, or name that project to give it a copy of this VM"
+        ),
+        (false, _) => format!("a template called {name} exists in another project; choose another name"),
+    };
+    Err(Fault::new(ErrorCode::AlreadyExists, message))
+}
+
+fn source_of(original: &Vm) -> String {
+    format!("VM {}", original.metadata.name)
+}
+
 pub(super) async fn rehearse(
     rehearsal: &Rehearsal<'_>,
     original: &Vm,
@@ -67,6 +99,7 @@ pub(super) async fn rehearse(
         rehearsal.snapshot(original, (&new.name, new.quiesce)).await?;
     }
     let (spec, stored) = (spec_of(&original.spec, new)?, stored(rehearsal.node, new));
+    stored.iter().try_for_each(|stored| refuse_foreign(rehearsal, stored, original, new))?;
     let without_disks = (VmSpec { disks: Vec::new(), ..spec.clone() }, BTreeSet::new());
     let tried = rehearsal.write(with_version(stored.clone(), new, original, without_disks)).await;
     tried.map_err(|fault| {
