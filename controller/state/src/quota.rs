@@ -9,7 +9,7 @@ use dunlin_model::project::{Project, ProjectSpec, Used, is_default};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Vm, VmSpec, VmStatus};
 use dunlin_model::volume::{Volume, VolumeSpec};
-use dunlin_model::{ErrorCode, Name};
+use dunlin_model::{ErrorCode, Level, Name};
 
 use crate::disks::{kept, sizes};
 use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_network, taken_by_volume};
@@ -99,8 +99,14 @@ fn refuse_beyond(state: &State, project: &Name, now: &Used, after: &Used) -> Res
     refuse("networks", now.networks, after.networks, quota.networks)?;
     refuse("floating addresses", now.floating_addresses, after.floating_addresses, quota.floating_addresses)?;
     refuse("vcpus", now.vcpus, after.vcpus, quota.vcpus)?;
-    refuse("mem_mib", now.mem_mib, after.mem_mib, quota.mem_mib)?;
-    refuse("storage_mib", now.storage_mib, after.storage_mib, quota.storage_mib)?;
+    // Events may quote a refusal, so older feature levels keep their wording.
+    let (memory, storage) = if state.level() >= Level::MEMBER_LIMITS {
+        ("MiB of memory", "MiB of storage")
+    } else {
+        ("mem_mib", "storage_mib")
+    };
+    refuse(memory, now.mem_mib, after.mem_mib, quota.mem_mib)?;
+    refuse(storage, now.storage_mib, after.storage_mib, quota.storage_mib)?;
     quota.pools_mib.iter().try_for_each(|(pool, most)| {
         let in_pool = |used: &Used| used.pools_mib.get(pool).copied().unwrap_or(0);
         refuse(&format!("MiB in pool {pool}"), in_pool(now), in_pool(after), Some(*most))

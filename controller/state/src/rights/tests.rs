@@ -440,9 +440,9 @@ fn quotas_hold() {
     });
     for (spec, says) in [
         (VmSpec { cpus: 2, ..vm("small") }, "project small may have 3 vcpus, has 2, and would have 4"),
-        (VmSpec { mem_mib: 137, ..vm("small") }, "200 mem_mib, has 64, and would have 201"),
-        (VmSpec { disks: vec![disk], ..vm("small") }, "10 storage_mib, has 0, and would have 11"),
-        (VmSpec { disks: vec![grown], ..vm("small") }, "10 storage_mib, has 0, and would have 12"),
+        (VmSpec { mem_mib: 137, ..vm("small") }, "200 MiB of memory, has 64, and would have 201"),
+        (VmSpec { disks: vec![disk], ..vm("small") }, "10 MiB of storage, has 0, and would have 11"),
+        (VmSpec { disks: vec![grown], ..vm("small") }, "10 MiB of storage, has 0, and would have 12"),
     ] {
         let refused = fleet.write_refused(make(2, spec));
         assert!(refused.code == ErrorCode::QuotaExceeded && refused.message.contains(says), "{refused}");

@@ -36,10 +36,6 @@ fn holders<'a>(
     })
 }
 
-fn taken(name: &Name, pool: &Name) -> Rejected {
-    Rejected::new(ErrorCode::AlreadyExists, format!("a volume called {name} exists in pool {pool}"))
-}
-
 /// The names in its storage pool of a volume with this spec that is to be called `name`.
 pub(crate) fn choose(
     state: &State,
@@ -49,7 +45,10 @@ pub(crate) fn choose(
 ) -> Result<Names, Rejected> {
     let holders = || holders(state, uid, name, &spec.pool);
     if holders().any(|other| other.spec.project == spec.project || state.level() < Level::NAMESPACES) {
-        return Err(taken(name, &spec.pool));
+        return Err(Rejected::new(
+            ErrorCode::AlreadyExists,
+            format!("a volume called {name} exists in pool {}", spec.pool),
+        ));
     }
     Ok(match holders().all(|other| other.status.name_in_project.as_ref() == Some(name)) {
         true => Names::plain(name),
@@ -62,7 +61,11 @@ pub(crate) fn refuse_move(state: &State, volume: &Volume, to: &VolumeSpec) -> Re
     let choose = |name| choose(state, volume.metadata.uid, to, name);
     for name in [volume.called(), &volume.metadata.name] {
         if choose(name)?.alias.is_some() {
-            return Err(taken(name, &to.pool));
+            let message = format!(
+                "another project has a volume called {name} in pool {}; rename one first with `dunlin volume rename`",
+                to.pool
+            );
+            return Err(Rejected::new(ErrorCode::AlreadyExists, message));
         }
     }
     choose(volume.short_name()).map(drop)
