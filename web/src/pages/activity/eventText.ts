@@ -87,7 +87,7 @@ const INTRODUCTIONS: Record<string, string> = {
   VmRecovered: "was restarted by HA:",
   VmRenamed: "was renamed:",
   VmRestored: "was restored",
-  VmReverted: "was reverted:",
+  VmReverted: "was reverted to",
   VmSaved: "was suspended to disk:",
   VmScheduled: "was placed",
   VmStartRefused: "could not start:",
@@ -137,7 +137,8 @@ export const readable = (message: string): string =>
     .replace("is to leave host", "will migrate away from host")
     .replace("makes ready for", "is preparing to receive")
     .replace("its process was ended as asked", "it was forced off")
-    .replace("its machine is as its spec asks", "the changes are in effect");
+    .replace(/^it (was reverted to|is what it was in) snapshot/, "snapshot")
+    .replace(/its machine is as its spec asks|its process matches its spec/, "the changes are in effect");
 
 /** `text` continues after `subject`, which can be a link, or is the whole sentence. */
 export interface Sentence {
