@@ -96,9 +96,13 @@ impl Probe {
                 fault("is allowed");
             }
             // A probe that cannot be read would never reach the check that it is there for.
-            if ["unknown field", "missing field", ": is missing", "Unsupported Media"]
-                .iter()
-                .any(|text| answer.text.replace("%20", " ").contains(text))
+            // But labels alone are enough to change a VM, and are refused as a new one in the caller's own project.
+            let is_new_vm = self.path.to_lowercase().contains("/apply")
+                && answer.text.replace("%20", " ").contains("spec: is missing");
+            if !is_new_vm
+                && ["unknown field", "missing field", ": is missing", "Unsupported Media"]
+                    .iter()
+                    .any(|text| answer.text.replace("%20", " ").contains(text))
             {
                 fault("is malformed");
             }
