@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use dunlin_client::{Contexts, Fleet, endpoint};
 use dunlin_commands::args::MemberArg;
@@ -9,12 +10,16 @@ use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
 use dunlin_commands::verbs::enrol::{self, machine};
 use dunlin_model::Invalid;
+use tokio::net::TcpStream;
 
 use super::args::SetAddressArgs;
 use super::checks::is_local;
 use super::service::Service;
 use super::steps;
 use crate::daemon::{self, AgentArgs, DaemonArgs};
+
+/// How long a controller may take to accept a connection: two lost packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn set_address(args: &SetAddressArgs, contexts: &Path) -> Result<(), Failure> {
     let [controller, agent] = args.installation.services()?;
@@ -34,6 +39,17 @@ pub(crate) async fn set_address(args: &SetAddressArgs, contexts: &Path) -> Resul
             Invalid::new("--controller", "this machine is a controller itself", "only ADDRESS").into()
         );
     }
+    if let Some(target) = &target {
+        refuse_silent(target).await?;
+    }
+    if args.address.is_some_and(|address| address.is_loopback()) && !is_on_loopback(&controller, &agent)? {
+        return Err(Invalid::new(
+            "ADDRESS",
+            "no other machine can reach a loopback address",
+            "an address on your network",
+        )
+        .into());
+    }
     if let Some(address) = args.address.filter(|_| controller.has_joined()) {
         target = Some(move_controller(&controller, address, contexts).await?);
     }
@@ -41,6 +57,25 @@ pub(crate) async fn set_address(args: &SetAddressArgs, contexts: &Path) -> Resul
         move_agent(&agent, args.address, target).await?;
     }
     Ok(())
+}
+
+async fn refuse_silent(endpoint: &str) -> Result<(), Invalid> {
+    let address = endpoint.trim_start_matches("https://");
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    connected.unwrap_or_else(|late| Err(late.into())).map(drop).map_err(|error| {
+        Invalid::new(
+            "--controller",
+            format!("cannot reach {address}: {error}; nothing was changed"),
+            "a running controller",
+        )
+    })
+}
+
+fn is_on_loopback(controller: &Service, agent: &Service) -> Result<bool, Failure> {
+    if controller.has_joined() {
+        return Ok(controller.member()?.api.parse::<SocketAddr>().is_ok_and(|api| api.ip().is_loopback()));
+    }
+    Ok(agent.parse::<AgentArgs>(&agent.options()?)?.address.is_loopback())
 }
 
 /// Returns the new endpoint.

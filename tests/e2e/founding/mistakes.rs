@@ -55,6 +55,8 @@ fn the_cluster_follows_a_controller_to_its_new_address() -> anyhow::Result<()> {
     let all = Machines::new()?;
     all.check("host 1 init && host 4 join $(on 1 token create --for host)", 0, &[])?;
     all.check("here 1 set-address 10.0.0.9", 2, &["not an address of this machine"])?;
+    all.check("here 1 set-address 127.0.0.1", 2, &["loopback"])?;
+    all.check("here 4 set-address --controller 10.0.0.5:7100", 2, &["nothing was changed"])?;
     all.check("here 1 set-address 10.0.0.5", 0, &["set-address --controller 10.0.0.5:7100"])?;
     all.check("here 4 set-address --controller 10.0.0.5:7100", 0, &["host is up"])?;
     all.await_output("curl -fsS --noproxy '*' --cacert 1/default-ca.pem https://10.0.0.5:7100/healthz", &[])?;
