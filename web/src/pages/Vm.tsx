@@ -3,6 +3,7 @@ import type { ReactNode } from "react";
 import { Link, Redirect } from "wouter";
 import { useCan } from "../api/account";
 import { hasCode } from "../api/client";
+import { linkName } from "../api/names";
 import { useObject } from "../api/objects";
 import type { Vm } from "../api/types";
 import { Console } from "../console/Console";
@@ -34,8 +35,8 @@ export default function VmPage(): ReactNode {
   const query = useObject("Vm", name);
   if (query.data && query.isFetchedAfterMount && hasCode(query.error, "not_found"))
     return <Redirect to="/vms" replace />;
-  if (query.data?.metadata.uid === name && query.data.metadata.name !== name && query.isFetchedAfterMount)
-    return <Redirect to={`/vms/${query.data.metadata.name}${tab ? `/${tab}` : ""}`} replace />;
+  if (query.data && linkName(query.data) !== name && query.isFetchedAfterMount)
+    return <Redirect to={`/vms/${linkName(query.data)}${tab ? `/${tab}` : ""}`} replace />;
   if (!query.data)
     return (
       <Page title={name}>
@@ -67,7 +68,7 @@ function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
         </Button>
       )}
       {hasConsole && vm.status.phase === "Running" && tab !== "console" && (
-        <Link className="button accent" href={`/vms/${name}/console`}>
+        <Link className="button accent" href={`/vms/${linkName(vm)}/console`}>
           <SquareTerminal />
           Open console
         </Link>
@@ -84,7 +85,7 @@ function Details({ vm, tab }: { vm: Vm; tab?: string }): ReactNode {
     <Page title={name} badge={<Status state={stateOfVm(vm)} />} actions={actions}>
       <Notices vm={vm} isOnSummary={!tab} />
       <Tabs
-        base={`/vms/${name}`}
+        base={`/vms/${linkName(vm)}`}
         current={tab}
         tabs={[
           { id: "summary", label: "Summary", content: <Summary vm={vm} /> },

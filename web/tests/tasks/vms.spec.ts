@@ -321,3 +321,15 @@ test("a member's names and rules stay within the project", async ({ page }) => {
   await complete(page, ["More actions", "Rename"], { Name: "vault" });
   await expect(page).toHaveURL(/vms\/vault$/);
 });
+
+test("the address of a member's VM means the same VM to an admin", async ({ page }) => {
+  dunlin("project create bank");
+  addUser("teller", "operator", "bank");
+  dunlin("vm create twin --driver test");
+  dunlin("vm create twin --driver test --project bank");
+  await logIn(page, "teller", "/vms/twin/hardware");
+  await expect(page).toHaveURL(new RegExp(`${vmOf("bank/twin").metadata.uid}/hardware`));
+  await expect(page.locator("h1")).toHaveText("twin");
+  await logIn(page, "admin", new URL(page.url()).pathname);
+  await expect(page.locator("h1")).toHaveText("bank.twin");
+});
