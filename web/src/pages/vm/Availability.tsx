@@ -80,7 +80,7 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
   });
   const forecast = data?.vms[0];
   const [state, verdict] = !ha
-    ? ["Disabled", "If its host fails, this VM stays down."]
+    ? ["Disabled", "Off. If its host fails, this VM stays down."]
     : forecast?.bound_s
       ? ["Fine", `If its host fails, it runs again within ${forecast.bound_s} s.`]
       : ["Warning", "On, but not protected now."];
