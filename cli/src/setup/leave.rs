@@ -122,6 +122,7 @@ impl Machine<'_> {
     async fn membership(&self) -> Result<Option<Membership>, Failure> {
         let service = self.controller;
         if !service.data_dir.join("raft").is_dir() {
+            warn_of_unfinished_join(service);
             return Ok(None);
         }
         let (id, socket) = (service.member()?.id, vec![enrol::socket(&service.data_dir)]);
@@ -132,6 +133,7 @@ impl Machine<'_> {
             service.wait(async || local.list(Kind::Cluster, true).await.is_ok()).await?;
         }
         let Some(Object::Cluster(known)) = local.list(Kind::Cluster, true).await?.objects.pop() else {
+            warn_of_unfinished_join(service);
             return Ok(None);
         };
         let others =
@@ -231,6 +233,16 @@ impl Machine<'_> {
         }
         confirm(&format!("{found}; they will be shut down"), self.args.yes, "VMs")?;
         dunlin_agent::stop_guests(host.clone(), SHUTDOWN_TIMEOUT).await.map_err(local)
+    }
+}
+
+/// A controller that has not received the state knows no other controller, so it cannot remove itself.
+fn warn_of_unfinished_join(controller: &Service) {
+    if controller.has_joined() {
+        let id = controller.member().map_or_else(|_| "ID".to_owned(), |member| member.id.to_string());
+        output::remark(&format!(
+            "warning: this controller did not finish joining, and cannot remove itself\n    on the cluster, run `dunlin controller remove {id}` if it is listed, otherwise `dunlin ca revoke controller/{id}`"
+        ));
     }
 }
 
