@@ -60,8 +60,11 @@ fn real_qemu_a_project_has_images_of_its_own() -> anyhow::Result<()> {
     std::fs::write(&file, b"ledger--".repeat(1 << 17))?;
     let import = |name: &str, more: &str| format!("image import {name} {}{more}", file.display());
 
-    ensure!(shop.run(&import("base", ""))?.status == 16, "a public image takes rights in the whole cluster");
-    let imported = shop.run(&import("base", " --project shop --pool share"))?;
+    let imported = shop.run(&import("base", " --pool share"))?;
+    ensure!(
+        fleet.json(&["image", "show", "base"])?["spec"]["project"] == "shop",
+        "a member's image is not public"
+    );
     ensure!(imported.status == 0 && imported.stderr.contains("only project shop"), "{}", imported.stderr);
     shop.ok("vm create web --project shop --mem-mib 32 --disk image=base,pool=share --dry-run")?;
     shop.ok("vm create web --project shop --mem-mib 32 --disk image=base,pool=share --start --wait")?;

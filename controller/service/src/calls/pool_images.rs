@@ -52,7 +52,8 @@ pub(super) async fn upload(
         if unhashed {
             dunlin_state::reaches(&view, Level::RESUMABLE_UPLOADS).map_err(fault::rejected)?;
         }
-        let right = (Verb::Create, Kind::Image, Scope::of(image.project.as_ref()));
+        let home = access::grants(node, caller, &view)?.home(Kind::Image).cloned();
+        let right = (Verb::Create, Kind::Image, Scope::of(image.project.as_ref().or(home.as_ref())));
         let grants = access::authorise(node, caller, &view, right, "")?;
         image.validate_file()?;
         image_data::refuse_beyond(image.size_bytes, image_data::allowance_bytes(&view, &grants))?;
