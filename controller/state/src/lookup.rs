@@ -34,6 +34,8 @@ pub enum Lookup {
     Alias(Name),
     /// VMs that need this backup until they run.
     Restoring(Name),
+    /// VMs whose spec for the next start names this volume.
+    NextVolume(Name),
     /// VMs that name a file by its path.
     Paths,
     /// VMs with a disk in this storage pool, and its volumes.
@@ -184,6 +186,7 @@ fn of_vm(vm: &Vm) -> Vec<Lookup> {
     all.extend(vm.spec.disks.iter().chain(in_process).filter_map(network_disk::lookup));
     all.extend(vm.spec.disks.iter().filter_map(|disk| disk.pool.clone()).map(Lookup::InPool));
     all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
+    all.extend(vm.spec.next.iter().flat_map(|next| next.named_volumes()).cloned().map(Lookup::NextVolume));
     all
 }
 

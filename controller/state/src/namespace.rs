@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_model::vm::Vm;
+use dunlin_model::vm::{Vm, VmSpec};
 use dunlin_model::{ErrorCode, Kind, Level, Name, Object};
 use uuid::Uuid;
 
@@ -68,11 +68,31 @@ impl State {
 }
 
 /// Refuses to move a VM to a project that has one of its name.
-pub(crate) fn refuse_move(state: &State, vm: &Vm, to: &Name) -> Result<(), Rejected> {
-    let is_taken = |name: &&Name| *to != vm.spec.project && state.in_project::<Vm>(to, name).is_some();
-    let Some(name) = [vm.short_name(), &vm.metadata.name].into_iter().find(is_taken) else { return Ok(()) };
+pub(crate) fn refuse_move(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
+    let to = &spec.project;
+    if *to == vm.spec.project || state.level() < Level::NAMESPACES {
+        return Ok(());
+    }
+    let is_taken = |name: &&Name| state.in_project::<Vm>(to, name).is_some();
+    if let Some(name) = [vm.short_name(), &vm.metadata.name].into_iter().find(is_taken) {
+        let message = format!(
+            "project {to} already has a VM called {name}; rename one of the two first with `dunlin vm rename`"
+        );
+        return Err(Rejected::new(ErrorCode::AlreadyExists, message));
+    }
+    // Disks name their volumes within the project, so these would silently get somebody else's data.
+    let is_kept = |name: &Name| {
+        vm.spec
+            .named_volumes()
+            .any(|had| had == name || state.volume_named(had).is_some_and(|had| had.short_name() == name))
+    };
+    let has_namesake = |name: &Name| state.in_namespace(Kind::Volume, to, name).next().is_some();
+    let Some(name) = spec.named_volumes().find(|name| is_kept(name) && has_namesake(name)) else {
+        return Ok(());
+    };
     let message = format!(
-        "project {to} already has a VM called {name}; rename one of the two first with `dunlin vm rename`"
+        "project {to} has another volume called {name}; detach it from VM {} first with `dunlin volume detach`",
+        vm.metadata.name
     );
     Err(Rejected::new(ErrorCode::AlreadyExists, message))
 }

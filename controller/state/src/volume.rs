@@ -11,13 +11,13 @@ use dunlin_model::pool::Pool;
 use dunlin_model::vm::sector::SECTOR_BYTES;
 use dunlin_model::vm::{Disk, DiskFormat, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Invalid, Kind, Name, VmId, VolumeId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::command::ObjectWrite;
 use crate::draft::Draft;
 use crate::plain::{self, Plain};
-use crate::{Rejected, State, disks, own_names, pool, quota, vm};
+use crate::{Lookup, Rejected, State, disks, own_names, pool, quota, vm};
 pub(crate) use upload::end as end_upload;
 
 impl Plain for Volume {
@@ -279,6 +279,21 @@ fn refuse_held(state: &State, volume: &Volume, what: &str) -> Result<(), Rejecte
         let named = state.vms_with_paths().find(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
         named.map(|vm| format!("VM {} names its file by its path", vm.metadata.name))
     };
-    let Some(why) = held.or_else(by_path) else { return Ok(()) };
+    let at_next_start = || {
+        let vm = &awaited_by(state, volume).next()?.metadata.name;
+        Some(format!(
+            "VM {vm} gets it at its next start; `dunlin vm set {vm} --no-next` discards that change"
+        ))
+    };
+    let Some(why) = held.or_else(by_path).or_else(at_next_start) else { return Ok(()) };
     Err(Rejected::new(ErrorCode::InUse, format!("volume {name} cannot be {what}: {why}")))
+}
+
+/// The VMs that do not have a volume yet, but get it at their next start.
+fn awaited_by<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Vm> {
+    state.lookup::<Vm>(Lookup::NextVolume(volume.metadata.name.clone())).filter(|vm| {
+        state.level() >= Level::NAMESPACES
+            && vm.spec.project == volume.spec.project
+            && !volume.status.vms.contains(&vm.metadata.name)
+    })
 }

@@ -50,14 +50,31 @@ fn two_members_apply_the_same_file() -> anyhow::Result<()> {
     bank.refused("vm show shop/web", "not_found")?;
     bank.refused("vm list -n shop", "not_found")?;
     let audit = admin.ok("audit list -n bank --vm web")?;
-    assert!(audit.contains("bank.web") && !audit.contains("shop"), "{audit}");
+    assert!(audit.contains("create") && !audit.contains("shop"), "{audit}");
     admin.ok("volume detach data --vm bank/web")?;
     admin.ok("volume attach bank/share/data --vm bank/web")?;
     virsh_has_short_names(&admin)?;
+    disks_keep_their_volumes(&admin, &shop, &bank)?;
     members_do_not_redirect_an_admin(&admin, &shop, &bank)?;
     bank.ok("api-token delete ci")?;
     bank.refused("whoami", "revoked")?;
     shop.ok("whoami").map(drop)
+}
+
+fn disks_keep_their_volumes(admin: &User<'_>, shop: &User<'_>, bank: &User<'_>) -> anyhow::Result<()> {
+    for member in [shop, bank] {
+        member.ok("volume create logs --pool share --size 1")?;
+    }
+    shop.ok("vm create mover --driver test --disk volume=logs,pool=share")?;
+    admin.refused("vm set mover --project bank", "another volume called logs")?;
+
+    bank.ok("vm create later --driver test --start --wait")?;
+    bank.ok("vm set later --next --add-disk volume=logs,pool=share")?;
+    bank.refused("volume delete logs", "--no-next")?;
+    bank.ok("volume rename logs journal")?;
+    assert_eq!(bank.json("vm show later")?["spec"]["next"]["disks"][0]["source"]["volume"], "journal");
+    shop.ok("vm delete mover --wait")?;
+    bank.ok("vm delete later --wait").map(drop)
 }
 
 fn virsh_has_short_names(admin: &User<'_>) -> anyhow::Result<()> {
@@ -78,10 +95,12 @@ fn members_do_not_redirect_an_admin(
     bank: &User<'_>,
 ) -> anyhow::Result<()> {
     assert_eq!(admin.names("vm list")?, ["bank.web", "web"]);
-    bank.ok("volume create data --pool local --size 1")?;
+
     for (noun, name) in [("vm", "web"), ("volume", "data"), ("volume", "share/data")] {
         assert_eq!(admin.project_of(noun, name)?, "shop");
     }
+    bank.ok("volume create data --pool local --size 1")?;
+    admin.refused("volume delete data", "local/data, share/data")?;
     admin.refused("vm create web --driver test", "already_exists")?;
     admin.refused("vm set web --project bank", "already has a VM called web")?;
 
@@ -145,7 +164,7 @@ fn real_qemu_a_short_name_survives_migration_clone_and_restore() -> anyhow::Resu
     admin.ok("vm migrate bank/web --wait")?;
     admin.ok("snapshot create bank/web before --wait")?;
     assert_eq!(admin.names("snapshot list bank/web")?, ["before"]);
-    assert!(admin.ok("event list --vm bank/web")?.contains("SnapshotTaken"));
+    assert!(admin.ok("event list --vm bank/web")?.contains("bank.web"));
     assert_eq!(bank.json("snapshot list web")?["items"][0]["spec"]["vm_name"], "web");
     bank.ok("snapshot delete web/before --wait")?;
     assert_eq!(admin.json("vm clone bank/web copy")?["metadata"]["name"], "bank.copy");

@@ -100,8 +100,10 @@ pub(super) fn settled<'a>(
         state.objects_called(kind, &name).chain(aliased).filter(|one| is_in_pool(one, pool)).collect();
     let is_contested = all.iter().filter(|one| one.alias() != Some(&name)).count() > 1;
     all.retain(|one| grants.knows(state, one));
-    // The project that had the name first keeps it.
-    let is_first = |one: &&&Arc<Object>| *one.name() == name || pool.is_some() && one.alias().is_none();
+    // The first holder keeps the name. That of volumes in several pools stays ambiguous, because it passes on when one is deleted.
+    let is_first = |one: &&&Arc<Object>| {
+        if kind == Kind::Volume { pool.is_some() && one.alias().is_none() } else { *one.name() == name }
+    };
     if let Some(first) = all.iter().find(is_first).copied() {
         all.retain(|one| one.namespace() == first.namespace());
     }

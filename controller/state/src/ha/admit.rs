@@ -12,7 +12,7 @@ use dunlin_model::{ErrorCode, Invalid, Name, VmId};
 use crate::command::Write;
 use crate::disks::volume;
 use crate::protection::{Gap, offers};
-use crate::{Rejected, State};
+use crate::{Rejected, State, namespace};
 
 pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
     match write {
@@ -40,6 +40,9 @@ pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
 /// A gap that the VM had before is no reason: other changes must stay possible while it lasts.
 fn refuse_spec(state: &State, name: &Name, spec: &VmSpec, before: Option<&VmSpec>) -> Result<(), Rejected> {
     let Some(ha) = &spec.ha else { return Ok(()) };
+    if let Some(vm) = before.and(state.vm_named(name)) {
+        namespace::refuse_move(state, vm, spec)?;
+    }
     let mut spec = spec.clone();
     volume::fill(state, name, &mut spec)?;
     // These have better messages of their own, from the write itself.

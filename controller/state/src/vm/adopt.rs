@@ -38,7 +38,7 @@ pub(crate) fn adopt(
     let host = running_on(draft, host)?;
     let Names { unique: ref name, alias: name_in_project } = match &behind {
         Some(vm) => {
-            namespace::refuse_move(draft.state, vm, &spec.project)?;
+            namespace::refuse_move(draft.state, vm, spec)?;
             Names { unique: vm.metadata.name.clone(), alias: vm.status.name_in_project.clone() }
         }
         None => Names::choose(draft.state, (Kind::Vm, uid.0), &spec.project, name)?,

@@ -233,7 +233,7 @@ pub(super) fn change(
     refuse_deleting(&vm)?;
     meta::validate_labels(labels)?;
     protected::refuse_transient(&vm.metadata.name, spec)?;
-    namespace::refuse_move(draft.state, &vm, &spec.project)?;
+    namespace::refuse_move(draft.state, &vm, spec)?;
     let mut spec = spec.clone();
     keep_secrets(&mut spec, Some(&vm.spec))?;
     volume::resolve_aliases(draft.state, &vm.metadata.name, &mut spec);

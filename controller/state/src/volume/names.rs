@@ -11,7 +11,7 @@ use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Kind, Level, Name, VolumeId};
 
-use super::refuse_moving;
+use super::{awaited_by, refuse_moving};
 use crate::disks::volume::moved_by;
 use crate::draft::Draft;
 use crate::namespace::Names;
@@ -112,7 +112,7 @@ fn give(draft: &mut Draft<'_>, volume: &Volume, own: &Name) -> Volume {
     draft.put(named.clone());
     let names = (&volume.metadata.name, &named.metadata.name);
     let vms = volume.status.vms.iter().filter_map(|vm| draft.state.vm_named(vm));
-    for vm in vms.cloned().collect::<Vec<_>>() {
+    for vm in vms.chain(awaited_by(draft.state, volume)).cloned().collect::<Vec<_>>() {
         in_vm(draft, vm, names);
     }
     named
@@ -134,6 +134,9 @@ fn in_vm(draft: &mut Draft<'_>, mut vm: Vm, (from, to): (&Name, &Name)) {
     }
     let before = vm.spec.clone();
     rename(&mut vm.spec.disks);
+    if let Some(next) = vm.spec.next.as_mut().filter(|_| draft.state.level() >= Level::NAMESPACES) {
+        rename(&mut next.disks);
+    }
     if let Some(built) = &mut vm.status.built {
         rename(&mut built.disks);
     }

@@ -3,9 +3,14 @@
 use serde::de::{Deserialize as _, Deserializer, Error as _};
 
 use super::{Disk, VmSpec};
-use crate::Invalid;
+use crate::{Invalid, Name};
 
 impl VmSpec {
+    /// The volumes that its disks name, now or at the next start.
+    pub fn named_volumes(&self) -> impl Iterator<Item = &Name> {
+        self.disks.iter().chain(self.next.iter().flat_map(|next| &next.disks)).filter_map(Disk::volume)
+    }
+
     /// The spec with which the VM will start next.
     #[must_use]
     pub fn at_next_start(&self) -> Self {
