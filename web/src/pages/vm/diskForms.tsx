@@ -34,7 +34,10 @@ export function AddDisk({ vm }: { vm: Vm }): ReactNode {
   const [project, [volume, setVolume]] = [projectOf(vm), useState("")];
   const volumes = (useAll("Volume", { project }, useCan()("read", "Volume", project)).data ?? [])
     .filter(({ spec, status }) => spec.shareable || (status.vms ?? []).every((name) => name === vm.metadata.name))
-    .map(({ metadata: { name }, spec }): Option => [name, `Volume ${name} (${mib(spec.size_mib ?? 0)})`]);
+    .map(({ metadata: { name }, spec, status }): Option => {
+      const called = status.name_in_pool ? `${status.name_in_pool} in ${spec.pool}` : name;
+      return [name, `Volume ${called} (${mib(spec.size_mib ?? 0)})`];
+    });
   const save = async (values: Values): Promise<string> => {
     const bus = busOf(values);
     const content = volume
