@@ -88,7 +88,7 @@ pub async fn raise(node: &Node, term: u64, asked: Raise, report: Progress<'_>) -
     }
     if to == level {
         let more = if level >= highest { ", the highest that any controller supports" } else { "" };
-        report(format!("the feature level is already {level}{more}"));
+        report(format!("the feature level is {level} already{more}"));
         return Ok(());
     }
     let mut behind = controllers_behind(&readers, to);
