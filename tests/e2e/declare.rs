@@ -85,7 +85,7 @@ fn a_fleet_is_as_its_files_say() -> anyhow::Result<()> {
     run(&["get", "vm", "-l", "app in (web,db)", "--field-selector", "status.phase=Stopped"], "", 0)?;
     run(&["get", "vm", "-l", "app!=web"], "", 0)?;
     run(&["get", "vm", "--field-selector", "status.fase=x"], "", 2)?;
-    run(&["get", "pod"], "", 2)?;
+    run(&["get", "gizmo"], "", 2)?;
     for (selector, is_listed) in [("spec.project=default", true), ("spec.project!=default", false)] {
         assert_eq!(
             fleet.ok(&["get", "vm", "--field-selector", selector])?.contains("web"),

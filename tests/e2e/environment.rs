@@ -78,7 +78,7 @@ fn foreign_folders(site: &Site) -> anyhow::Result<()> {
 
 fn strange_agents(site: &Site, used: &str) -> anyhow::Result<()> {
     let (data, copy) = (site.path("h1"), site.path("h1-copy"));
-    site.agent("again", &data, None, "test")?.ends_saying(&["another agent", "uses", "h1"])?;
+    site.agent("again", &data, None, "test")?.ends_saying(&["another agent", "is using", "h1"])?;
     copied(&data, &copy)?;
     let says = ["another agent with the identity of host", "was copied", "h1-copy"];
     site.agent("copied", &copy, None, "test")?.ends_saying(&says)?;

@@ -46,7 +46,7 @@ fn members_and_their_tokens_are_limited_until_an_admin_says_otherwise() -> anyho
     ensure!(member("api-token create capped")?.stderr.contains("the one that created it"));
     let expiry = |token| {
         anyhow::Ok(
-            admin(&format!("api-token show {token}"))?
+            admin(&format!("get apitoken {token} -o yaml"))?
                 .lines()
                 .find(|line| line.contains("expires"))
                 .map(str::to_owned),

@@ -115,7 +115,7 @@ fn a_connection_survives_a_migration(fleet: &Fleet) -> anyhow::Result<()> {
     send(fleet, "before")?;
     fleet.line("vm set web --no-host")?;
     let moved = fleet.run(&["vm", "migrate", "web", "--to", "host-3", "--wait"])?;
-    ensure!(moved.status == 0 && moved.stderr.contains("through NAT end"), "{moved:?}");
+    ensure!(moved.status == 0 && moved.stderr.contains("through NAT are dropped"), "{moved:?}");
     send(fleet, "after")?;
     fleet.in_guest("db", "! ping -c 1 -W 1 10.90.0.2")?;
     eventually("the source keeps nothing", LIMIT, || {

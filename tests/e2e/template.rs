@@ -42,7 +42,7 @@ fn real_qemu_a_disk_becomes_a_template() -> anyhow::Result<()> {
         ensure!(ran.status != 0 && ran.stderr.contains(why), "{}", ran.stderr);
         Ok(())
     };
-    refused(&["image", "create", "template", "--snapshot", "golden"], "called template exists")?;
+    refused(&["image", "create", "template", "--snapshot", "golden"], "called template already exists")?;
     refused(&["snapshot", "download", "golden", "-", "--disk", "vdb"], "allowed: vda")?;
     refused(&["snapshot", "download", "silver", "-"], "no snapshot is called")?;
 
