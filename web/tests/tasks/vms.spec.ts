@@ -323,13 +323,13 @@ test("a member's names and rules stay within the project", async ({ page }) => {
 });
 
 test("the address of a member's VM means the same VM to an admin", async ({ page }) => {
-  dunlin("project create bank");
-  addUser("teller", "operator", "bank");
-  dunlin("vm create twin --driver test");
-  dunlin("vm create twin --driver test --project bank");
-  await logIn(page, "teller", "/vms/twin/hardware");
-  await expect(page).toHaveURL(new RegExp(`${vmOf("bank/twin").metadata.uid}/hardware`));
-  await expect(page.locator("h1")).toHaveText("twin");
+  dunlin("project create mill");
+  addUser("miller", "operator", "mill");
+  dunlin("vm create wheel --driver test");
+  dunlin("vm create wheel --driver test --project mill");
+  await logIn(page, "miller", "/vms/wheel/hardware");
+  await expect(page).toHaveURL(new RegExp(`${vmOf("mill/wheel").metadata.uid}/hardware`));
+  await expect(page.locator("h1")).toHaveText("wheel");
   await logIn(page, "admin", new URL(page.url()).pathname);
-  await expect(page.locator("h1")).toHaveText("bank.twin");
+  await expect(page.locator("h1")).toHaveText("mill.wheel");
 });
