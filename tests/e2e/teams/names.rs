@@ -65,15 +65,20 @@ fn disks_keep_their_volumes(admin: &User<'_>, shop: &User<'_>, bank: &User<'_>) 
     for member in [shop, bank] {
         member.ok("volume create logs --pool share --size 1")?;
     }
-    shop.ok("vm create mover --driver test --disk volume=logs,pool=share")?;
+    shop.ok("vm create mover --driver test --disk volume=logs,pool=share --start --wait")?;
+    shop.ok("vm destroy mover --wait")?;
     admin.refused("vm set mover --project bank", "another volume called logs")?;
+    shop.ok("snapshot create mover before --wait")?;
+    shop.ok("volume detach logs --vm mover")?;
+    admin.ok("vm set mover --project bank")?;
+    bank.refused("snapshot revert mover/before", "belongs to another project")?;
 
     bank.ok("vm create later --driver test --start --wait")?;
     bank.ok("vm set later --next --add-disk volume=logs,pool=share")?;
     bank.refused("volume delete logs", "--no-next")?;
     bank.ok("volume rename logs journal")?;
     assert_eq!(bank.json("vm show later")?["spec"]["next"]["disks"][0]["source"]["volume"], "journal");
-    shop.ok("vm delete mover --wait")?;
+    bank.ok("vm delete mover --wait")?;
     bank.ok("vm delete later --wait").map(drop)
 }
 

@@ -16,7 +16,7 @@ use dunlin_model::snapshot::{
     SNAPSHOTS_MAX, Snapshot, SnapshotPhase, SnapshotSize, SnapshotSpec, SnapshotStatus,
 };
 use dunlin_model::task::{Act, Task, TaskSpec};
-use dunlin_model::vm::{Disk, Power, SavedState, Vm, VmPhase};
+use dunlin_model::vm::{Disk, Power, SavedState, Vm, VmPhase, VmSpec};
 use dunlin_model::{
     ErrorCode, HostId, Invalid, Kind, Labels, Level, Name, Revision, SnapshotId, TaskId, VmId, meta,
 };
@@ -251,6 +251,7 @@ pub(crate) fn revert(
                 format!("VM {} cannot be reverted to snapshot {name}: {}", vm.metadata.name, refused.message);
             Rejected { message, ..refused }
         };
+        refuse_foreign_volumes(draft.state, &then).map_err(before)?;
         volume::refresh(draft.state, &mut then);
         volume::fill(draft.state, &vm.metadata.name, &mut then).map_err(before)?;
         check_spec(draft.state, &then, &then.disks).map_err(before)?;
@@ -266,6 +267,15 @@ pub(crate) fn revert(
     disks::firmware::stay_on(&mut vm, host.metadata.uid);
     hand_to(draft, vm, uid, host.metadata.uid);
     Ok(task)
+}
+
+/// Refuses the volumes that a VM had in its former project. Its new project may have others with the same short names.
+fn refuse_foreign_volumes(state: &State, then: &VmSpec) -> Result<(), Rejected> {
+    let is_foreign =
+        |name: &&Name| state.volume_named(name).is_some_and(|volume| volume.spec.project != then.project);
+    let foreign = then.disks.iter().filter_map(Disk::volume).find(is_foreign);
+    let Some(name) = foreign.filter(|_| state.level() >= Level::NAMESPACES) else { return Ok(()) };
+    Err(Rejected::new(ErrorCode::NotFound, format!("its volume {name} belongs to another project")))
 }
 
 /// Refuses to revert to a snapshot that the disks do not have.
