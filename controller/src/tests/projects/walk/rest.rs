@@ -28,6 +28,7 @@ pub(super) fn probes(site: &Site, document: &Value) -> Vec<Probe> {
             for (expect, body) in of_kinds(site, id).unwrap_or_else(|| of_route(id)) {
                 let name = if matches!(expect, Refused | Clean) { public_name(path) } else { TARGET };
                 let path = path
+                    .replace("{name}/image-upload", &format!("share/image-upload?project={TARGET}"))
                     .replace("{name}", name)
                     .replace("{sha256}", TARGET)
                     .replace("{disk}", "vda")
@@ -256,7 +257,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
         "stat_blob" | "download_blob" => bare(MissingData),
         "upload_blob" | "upload_blob_part" => vec![(Clean, json!("data"))],
-        "upload_pool_image" => vec![(Refused, json!("data"))],
+        "upload_pool_image" => vec![(MissingName(Kind::Project), json!("data"))],
         "forecast_ha" | "watch" | "healthz" | "readyz" => bare(Clean),
         "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
