@@ -109,15 +109,11 @@ pub async fn run(session: &Session, kind: Kind, verb: RecordVerb) -> Result<(), 
 
 /// Has the migration or task ended, successfully or not?
 fn ended(change: &Change) -> Verdict {
-    for judge in [wait::task_done, wait::migration_done] {
-        if !matches!(judge(change), Verdict::Missed(why) if why.starts_with("the cluster answered")) {
-            return match judge(change) {
-                Verdict::Missed(_) => Verdict::Reached,
-                other => other,
-            };
-        }
+    let judge = if change.object.kind() == Kind::Task { wait::task_done } else { wait::migration_done };
+    match judge(change) {
+        Verdict::Missed(_) => Verdict::Reached,
+        other => other,
     }
-    Verdict::Missed("is neither a task nor a migration".to_owned())
 }
 
 impl Columns for Migration {
