@@ -65,6 +65,8 @@ pub(crate) fn carry(block: &Block, target: &Value, [old, new]: [&Value; 2], reac
             _ if is_restored && (field.key() == Some("source") || field.name == "linked") => own.clone(),
             _ if is_displaced => Value::Null,
             _ if before == after => own.clone(),
+            // The NICs of a template have none, and a NIC that goes back to one of them is still the same.
+            _ if field.name == "mac" && after.is_null() => own.clone(),
             Type::Blocks(inner) => carry_list(inner, items(own), [items(before), items(after)], reach).into(),
             _ if reach == Reach::Managed && own.is_null() && field.role == Role::Optional => Value::Null,
             Type::Block(inner) if !after.is_null() => carry(inner, own, [before, after], reach),

@@ -130,3 +130,10 @@ fn another_image_replaces_a_vm_and_a_restore_does_not() {
     let (state, _) = vms().refresh(&config("old"), &vms().observe(&object(config("old"))), &restored);
     assert_eq!(state["disk"], config("old")["disk"]);
 }
+
+#[test]
+fn a_nic_that_is_left_to_the_template_keeps_its_address() {
+    let prior = vm(json!({"nic": [{"mac": "52:54:00:00:00:07"}]}));
+    let (live, template) = (object(prior.clone()), json!({"nic": [{}]}));
+    assert_eq!(vms().changed_object(&live, &template, [&prior, &vm(json!({}))]).unwrap(), live);
+}
