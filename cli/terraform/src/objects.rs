@@ -2,7 +2,7 @@
 
 use dunlin_commands::cloud_init;
 use dunlin_model::merge::{difference, patch};
-use dunlin_model::{Invalid, Kind, Object, document};
+use dunlin_model::{Invalid, Kind, Name, Object, document};
 use serde_json::{Value, json};
 
 use crate::catalog::Resource;
@@ -20,6 +20,18 @@ fn intent(object: &Object) -> Value {
         intent["spec"] = json!(vm::as_configured(&vm.spec));
     }
     intent
+}
+
+/// If another project had the name of a volume first, members see `NAME` and admins `PROJECT.NAME`. Both may refresh the same state.
+fn keep_short_names(fresh: &mut Value, state: &Value, project: &Name) {
+    for disk in fresh.get_mut("disk").and_then(Value::as_array_mut).into_iter().flatten() {
+        let had = items(&state["disk"]).iter().find(|had| had["name"] == disk["name"]);
+        if let Some(short) = had.and_then(|had| had["volume"].as_str())
+            && disk["volume"] == format!("{project}.{short}")
+        {
+            disk["volume"] = short.into();
+        }
+    }
 }
 
 impl Resource {
@@ -54,6 +66,7 @@ impl Resource {
                 let known = if vm::awaits_report(vm) { state } else { &live };
                 (fresh["address"], fresh["addresses"]) =
                     (known["address"].clone(), known["addresses"].clone());
+                keep_short_names(&mut fresh, state, &vm.spec.project);
             }
             // It has followed its VM to another host.
             Object::Volume(volume) if volume.status.first_host.is_some() => {

@@ -137,3 +137,13 @@ fn a_nic_that_is_left_to_the_template_keeps_its_address() {
     let (live, template) = (object(prior.clone()), json!({"nic": [{}]}));
     assert_eq!(vms().changed_object(&live, &template, [&prior, &vm(json!({}))]).unwrap(), live);
 }
+
+#[test]
+fn the_full_name_of_a_volume_is_no_drift() {
+    let config = |volume| vm(json!({"project": "shop", "disk": [{"name": "a", "volume": volume}]}));
+    let baseline = vms().observe(&object(config("data")));
+    for (live, shown) in [("shop.data", "data"), ("shop.other", "shop.other")] {
+        let (state, _) = vms().refresh(&config("data"), &baseline, &object(config(live)));
+        assert_eq!(state["disk"][0]["volume"], shown);
+    }
+}
