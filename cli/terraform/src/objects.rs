@@ -68,9 +68,17 @@ impl Resource {
                     (known["address"].clone(), known["addresses"].clone());
                 keep_short_names(&mut fresh, state, &vm.spec.project);
             }
-            // It has followed its VM to another host.
-            Object::Volume(volume) if volume.status.first_host.is_some() => {
-                fresh["host"] = state["host"].clone();
+            Object::Volume(volume) => {
+                // It has followed its VM to another host.
+                if volume.status.first_host.is_some() {
+                    fresh["host"] = state["host"].clone();
+                }
+                // An upload has replaced the data, which must not make Terraform replace the volume.
+                if live["uid"] != state["uid"] {
+                    for name in ["image", "linked"] {
+                        fresh[name] = state[name].clone();
+                    }
+                }
             }
             _ => {}
         }

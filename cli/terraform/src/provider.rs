@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::Surroundings;
-use dunlin_model::{Kind, Name};
+use dunlin_model::{Kind, Name, VolumeId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -78,6 +78,8 @@ pub(crate) struct Private {
     applied: String,
     /// The uid of the cluster that has the object.
     cluster: Option<Uuid>,
+    /// See [`dunlin_model::volume::Volume::first_uid`]. None: it is the uid in the state.
+    first_uid: Option<VolumeId>,
     is_imported: bool,
     journal_entry: Option<Uuid>,
 }

@@ -23,6 +23,9 @@ const DESCRIPTION_MAX: u64 = 1_024;
 /// One volume.
 pub type Volume = Resource<VolumeId, VolumeSpec, VolumeStatus>;
 
+/// The label of a volume that has replaced another one of its name, in an upload or a wipe. It has the uid of the first in that line.
+pub const FIRST_UID_LABEL: &str = "dunlin.dev/first-uid";
+
 /// Settings of a volume. Its description and its size can change. So can its project while no VM has it, and whether it is shareable while
 /// no VM uses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -101,6 +104,16 @@ pub struct VolumeStatus {
 }
 
 impl Volume {
+    /// An identity that survives uploads and wipes, together with the name.
+    #[must_use]
+    pub fn first_uid(&self) -> VolumeId {
+        self.metadata
+            .labels
+            .get(FIRST_UID_LABEL)
+            .and_then(|uid| uid.parse().ok())
+            .unwrap_or(self.metadata.uid)
+    }
+
     /// Name of the volume among those of its storage pool.
     #[must_use]
     pub fn called(&self) -> &Name {

@@ -1,21 +1,27 @@
 //! Refreshes and imports resources, and reads data sources.
 
 use dunlin_commands::failure::Failure;
+use dunlin_model::{Fault, Kind, Object, VolumeId};
 use serde_json::{Value, json};
 
 use super::requests::is_deleting;
-use super::{Instance, Provider, text};
+use super::{Cluster, Instance, Provider, text};
 use crate::schema::Block;
 use crate::value::{entries, or};
 
 impl Provider {
     pub(crate) async fn refresh(&self, instance: &mut Instance) -> Result<(), Failure> {
         self.confirm(instance);
-        let Instance { resource, state, private, warnings } = instance;
         let cluster = self.cluster()?;
-        match cluster.find(resource.kind, text(&state["uid"])).await? {
+        let found = match cluster.find(instance.resource.kind, text(&instance.state["uid"])).await? {
+            None if instance.resource.kind == Kind::Volume => successor(cluster, instance).await?,
+            found => found,
+        };
+        let Instance { resource, state, private, warnings } = instance;
+        match found {
             Some(object) if !is_deleting(&object) => {
-                private.cluster = cluster.uid;
+                self.seen().uids.insert(object.uid());
+                (private.cluster, private.first_uid) = (cluster.uid, first_uid(&object));
                 (*state, private.baseline) = resource.refresh(state, or(&private.baseline, state), &object);
             }
             None if private.cluster.zip(cluster.uid).is_some_and(|(then, now)| then != now) => {
@@ -64,4 +70,16 @@ impl Provider {
         *state = found;
         Ok(())
     }
+}
+
+/// The volume by which `virsh vol-upload` or `vol-wipe` has replaced that of the state.
+async fn successor(cluster: &Cluster, instance: &Instance) -> Result<Option<Object>, Fault> {
+    let Instance { resource, state, private, .. } = instance;
+    let first = private.first_uid.or_else(|| text(&state["uid"]).parse().ok());
+    Ok(cluster.find(Kind::Volume, &resource.path(state)).await?.filter(|volume| first_uid(volume) == first))
+}
+
+fn first_uid(object: &Object) -> Option<VolumeId> {
+    let Object::Volume(volume) = object else { return None };
+    Some(volume.first_uid())
 }

@@ -1,5 +1,7 @@
 //! Changes that must not cost data.
 
+use std::process::Command;
+
 use dunlin_tests::tofu::Tofu;
 use dunlin_tests::{Fleet, FleetOptions, fleet, pool};
 
@@ -61,4 +63,22 @@ fn other_spellings_and_other_clusters_replace_nothing() -> anyhow::Result<()> {
     let (_other_fleet, other) = simulated(1)?;
     tofu.contexts = other.contexts;
     tofu.refuses(&config("disk", ""), &["in another cluster"])
+}
+
+#[test]
+fn a_volume_stays_in_the_state_when_virsh_replaces_its_data() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    pool::share(&fleet, "nas", 1)?;
+    let config = resource("volume", "data", r#"pool = "nas"; size_mib = 8"#);
+    tofu.apply(&config, [1, 0, 0])?;
+    let uri = fleet.line("libvirt uri --transport unix")?;
+    for script in ["vol-upload data main.tf nas; vol-wipe data nas", "vol-upload data main.tf nas"] {
+        let mut virsh = Command::new("virsh");
+        virsh.current_dir(tofu.file("")).args(["--connect", uri.trim(), script]);
+        assert!(virsh.status()?.success(), "{script}");
+        tofu.apply(&config, [0, 0, 0])?;
+    }
+    fleet.line("volume delete data")?;
+    fleet.line("volume create data --pool nas --size 8M")?;
+    tofu.refuses(&config, &["already exists"])
 }

@@ -4,8 +4,9 @@ use std::io::SeekFrom;
 use std::sync::Arc;
 
 use dunlin_model::image::{HEADER_BYTES, disk_in};
+use dunlin_model::meta::LABELS_MAX;
 use dunlin_model::vm::DiskFormat;
-use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus, VolumeUpload};
+use dunlin_model::volume::{FIRST_UID_LABEL, Volume, VolumeSpec, VolumeStatus, VolumeUpload};
 use dunlin_model::{ErrorCode, Fault, Kind, Metadata, Name, VolumeId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
@@ -119,7 +120,11 @@ fn spec_for(old: &VolumeSpec, size_bytes: u64, head: &[u8]) -> VolumeSpec {
 }
 
 fn creation(old: &Volume, name: Name, spec: VolumeSpec) -> Ask {
-    let metadata = Metadata::new(name, VolumeId(Uuid::nil()), old.metadata.labels.clone());
+    let mut labels = old.metadata.labels.clone();
+    if labels.len() < LABELS_MAX {
+        labels.insert(FIRST_UID_LABEL.to_owned(), old.first_uid().to_string());
+    }
+    let metadata = Metadata::new(name, VolumeId(Uuid::nil()), labels);
     Ask::Create(Volume { metadata, spec, status: VolumeStatus::default() }.into())
 }
 
@@ -139,11 +144,14 @@ async fn make(
     let uid = VolumeId(writes::step(node, caller, false, creation).await?.ok_or_else(interrupted)?.uid());
     let call = || Call::on_behalf_of(Arc::clone(caller), CALL_DEADLINE);
     let uploaded = async {
-let mut parts = upload(node, &call(), &UploadQuery { becomes: Becomes::Volume(uid.to_string()), offset: 0 }, data).await?;
-while !matches!(parts.try_next().await?.ok_or_else(interrupted)?, UploadPart::State(state) if state.done) {}
-inventory::catch_up(node, &call()).await?;
-node.replica.read().volume(uid).cloned().ok_or_else(interrupted)
-}.await;
+        let query = UploadQuery { becomes: Becomes::Volume(uid.to_string()), offset: 0 };
+        let mut parts = upload(node, &call(), &query, data).await?;
+        let is_last = |part| matches!(part, UploadPart::State(state) if state.done);
+        while !is_last(parts.try_next().await?.ok_or_else(interrupted)?) {}
+        inventory::catch_up(node, &call()).await?;
+        node.replica.read().volume(uid).cloned().ok_or_else(interrupted)
+    }
+    .await;
     if uploaded.is_err() {
         // A file that the host refuses has deleted its volume already.
         let _ = writes::step(node, caller, false, deletion(uid)).await;
