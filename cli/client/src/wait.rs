@@ -104,7 +104,11 @@ pub fn snapshot_taken(change: &Change) -> Verdict {
 
 /// Waits until an object is deleted.
 pub fn gone(change: &Change) -> Verdict {
-    if change.deleted { Verdict::Reached } else { Verdict::Going(50, "being removed".to_owned()) }
+    match &change.object {
+        _ if change.deleted => Verdict::Reached,
+        Object::Vm(vm) if vm.status.reason == HOST_DOWN => Verdict::Going(50, why(vm)),
+        _ => Verdict::Going(50, "being removed".to_owned()),
+    }
 }
 
 /// Waits until a task has succeeded.
@@ -188,6 +192,15 @@ mod tests {
         let mut vm: Vm = Resource { metadata, spec: spec.into(), status: Default::default() };
         (vm.status.phase, vm.status.reason) = (phase, reason.to_owned());
         vm
+    }
+
+    #[test]
+    fn a_deletion_says_that_it_waits_for_a_host() {
+        let object = vm(VmPhase::Deleting, HOST_DOWN, Power::Stopped).into();
+        assert_eq!(
+            gone(&Change { object, deleted: false }),
+            Verdict::Going(50, "Deleting HostDown".to_owned())
+        );
     }
 
     /// A VM counts as running only while its host is up, and not while its process is being stopped.
