@@ -5,6 +5,7 @@ mod addresses;
 mod architectures;
 mod clocks;
 mod closed_ports;
+mod compatibility;
 mod controllers;
 mod devices;
 mod ha;
@@ -146,6 +147,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
     headroom::headroom(state, &mut found);
+    compatibility::defaults(state, &mut found);
     pinning::pinning(state, &mut found);
     vms::vms(state, state.all::<Vm>(), now, &mut found);
     ha::high_availability(state, now, &mut found);

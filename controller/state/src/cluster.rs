@@ -39,6 +39,7 @@ pub(crate) fn found(
     }
     spec.login.strict_passwords = level >= Level::LOGINS;
     spec.import_pinning = level >= Level::PINNING;
+    spec.strict_libvirt = level >= Level::STRICT_LIBVIRT;
     if level >= Level::MEMORY_HEADROOM {
         spec.headroom = Headroom::RECOMMENDED;
     }

@@ -415,6 +415,7 @@ impl Write {
             Self::UpdateCluster { spec, .. } if !spec.login.is_default() => Level::LOGINS,
             Self::UpdateCluster { spec, .. } if !spec.isolation.is_default() => Level::ISOLATION,
             Self::UpdateCluster { spec, .. } if spec.import_pinning => Level::PINNING,
+            Self::UpdateCluster { spec, .. } if spec.strict_libvirt => Level::STRICT_LIBVIRT,
             Self::UpdateCluster { spec, .. } if !spec.power_saving.is_default() => Level::POWER_SAVING,
             Self::UpdateCluster { spec, .. } if spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::UpdateCluster { spec, .. } if !spec.ha.is_default() => Level::HIGH_AVAILABILITY,

@@ -90,6 +90,10 @@ pub struct ClusterSpec {
     /// update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub import_pinning: bool,
+    /// libvirt's clients get libvirtd's rules where release 0.4 had others, as for inactive pools and networks. An update that replaces the
+    /// whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict_libvirt: bool,
 }
 
 /// What a cluster takes from the VM definitions of other products.
@@ -228,6 +232,7 @@ impl Default for ClusterSpec {
             headroom: Headroom::default(),
             migration: MigrationSettings::default(),
             import_pinning: false,
+            strict_libvirt: false,
         }
     }
 }

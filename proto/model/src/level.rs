@@ -287,6 +287,8 @@ impl Level {
     pub const GUEST_ACCESS: Self = Self(5);
     /// A VM that only keeps the firmware state of an undefined domain can get another UUID.
     pub const KEPT_FIRMWARE: Self = Self(5);
+    /// The cluster can give libvirt's clients the rules of libvirtd instead of those of release 0.4.
+    pub const STRICT_LIBVIRT: Self = Self(5);
     /// VMs have other architectures than x86, images have an architecture, and hosts report their emulators.
     pub const ARCHITECTURES: Self = Self(5);
     /// Hosts report their PCI and USB devices, which VMs request by class.

@@ -173,6 +173,7 @@ impl Object {
             Self::Cluster(cluster) if !cluster.spec.headroom.is_default() => Level::MEMORY_HEADROOM,
             Self::Cluster(cluster) if !cluster.spec.isolation.is_default() => Level::ISOLATION,
             Self::Cluster(cluster) if cluster.spec.import_pinning => Level::PINNING,
+            Self::Cluster(cluster) if cluster.spec.strict_libvirt => Level::STRICT_LIBVIRT,
             Self::Cluster(cluster) if cluster.spec.balance.hours.is_some() => Level::BALANCE_LIMITS,
             Self::Cluster(cluster) if !cluster.spec.ha.is_default() => Level::HIGH_AVAILABILITY,
             _ => Level::OLDEST,

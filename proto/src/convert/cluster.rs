@@ -32,6 +32,7 @@ records!([default] ClusterSpec {
     headroom,
     login,
     import_pinning or false,
+    strict_libvirt or false,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });

@@ -68,6 +68,7 @@ fn what_release_0_4_stored_opens_whole() -> anyhow::Result<()> {
                     == json!({"host_grants": true, "token_limits": true, "closed_ports": true, "placement_limits": true, "full_quotas": true})
             );
             ensure!(findings.contains("run `dunlin cluster set --import-pinning on`"), "{findings}");
+            ensure!(findings.contains("run `dunlin cluster set --strict-libvirt on`"), "{findings}");
             pinning_is_imported_on_request(site)
         })
     })

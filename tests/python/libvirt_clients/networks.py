@@ -96,3 +96,18 @@ def test_a_bridge_name_that_two_networks_have_connects_nothing(conn, virsh):
 def test_unusable_addresses_are_refused(conn):
     for ip, problem in [("'10.44.0.1' netmask='255.0.255.0'", "has gaps"), ("'fd00::1' prefix='64'", "has only IPv6")]:
         assert problem in refusal(conn.networkDefineXML, network("odd", f"<ip address={ip}/>"))
+
+
+def test_a_script_for_release_0_4_works_unless_the_cluster_is_strict(conn, virsh):
+    run("dunlin cluster set --strict-libvirt off")
+    try:
+        for uuid in [UUID.replace("1", "3"), UUID.replace("1", "4")]:
+            net = conn.networkDefineXML(network("older", f"<uuid>{uuid}</uuid><ip address='10.95.0.1' prefix='24'/>"))
+        assert net.isActive() and net.autostart()
+        virsh(f"pool-define-as older dir --target {Path.cwd()}/older")
+        for line in 2 * ["net-destroy", "pool-destroy", "vol-list", "pool-refresh"]:
+            virsh(f"{line} older")
+        conn.createXML(guest("older", "network", "older"))
+        assert [lease["ipaddr"] for lease in net.DHCPLeases()] == ["10.95.0.2"]
+    finally:
+        run("dunlin cluster set --strict-libvirt on")

@@ -118,6 +118,7 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   "cluster set --open-to-guests": action("Cluster", "Edit isolation"),
   "cluster set --strict-passwords": action("Cluster", "Edit login settings"),
   "cluster set --import-pinning": action("Cluster", "Edit policies"),
+  "cluster set --strict-libvirt": action("Cluster", "Edit policies"),
   "cluster set --floating-range": action("Cluster", "Edit address ranges"),
   "cluster set --project-range": action("Cluster", "Edit address ranges"),
   cluster: page("Settings", "/settings", "Cluster"),

@@ -114,6 +114,9 @@ pub struct ClusterSetArgs {
     /// Keep the dedicated CPUs, huge pages and NUMA nodes of domain XML and imports. On in new clusters
     #[arg(long, ignore_case = true)]
     import_pinning: Option<Switch>,
+    /// Give libvirt's clients the rules of libvirtd where release 0.4 had others. On in new clusters
+    #[arg(long, ignore_case = true)]
+    strict_libvirt: Option<Switch>,
     #[command(flatten)]
     migration: MigrationFlags,
     #[command(flatten)]
@@ -209,6 +212,7 @@ impl ClusterSetArgs {
             login(&mut spec.login);
             restrict(&mut spec.isolation);
             set(&mut spec.import_pinning, self.import_pinning.map(|switch| switch == Switch::On));
+            set(&mut spec.strict_libvirt, self.strict_libvirt.map(|switch| switch == Switch::On));
             spec.networking = self.ranges.onto(spec.networking);
             set(&mut spec.placement, placement);
             for (name, weight) in &weights {
@@ -283,6 +287,7 @@ impl ClusterSetArgs {
             || self.host_reserve_mib.or(self.vm_overhead_mib).is_some()
             || self.without.is_some()
             || self.import_pinning.is_some()
+            || self.strict_libvirt.is_some()
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
             || self.login != LoginFlags::default()

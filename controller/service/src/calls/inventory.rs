@@ -45,6 +45,11 @@ impl Inventory {
         self.view.level()
     }
 
+    /// Whether clients get libvirtd's rules where release 0.4 had others.
+    pub fn is_strict(&self) -> bool {
+        self.view.cluster().is_some_and(|cluster| cluster.spec.strict_libvirt)
+    }
+
     /// Whether domain XML keeps dedicated CPUs, huge pages and NUMA nodes.
     pub fn imports_pinning(&self) -> bool {
         self.view.cluster().is_some_and(|cluster| cluster.spec.import_pinning)

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::Level;
 use dunlin_model::host::Host;
 use dunlin_model::numa::{NumaNode, PageSize, PinnedNode};
 use dunlin_model::vm::{Vm, VmPhase};
@@ -11,12 +10,6 @@ use dunlin_state::State;
 use super::{Finding, Grade, say};
 
 pub(super) fn pinning(state: &State, found: &mut Vec<Finding>) {
-    if state.level() >= Level::PINNING && state.cluster().is_some_and(|cluster| !cluster.spec.import_pinning)
-    {
-        let what = "VMs from domain XML and imports lose their dedicated CPUs, huge pages and NUMA nodes";
-        let advice = "run `dunlin cluster set --import-pinning on` (docs/numa.md)";
-        say(found, Grade::Warning, "pinning", "cluster", what.to_owned(), advice);
-    }
     PageSize::ALL.into_iter().for_each(|size| huge_pages(state, size, found));
     state.hosts().for_each(|host| pinned_vms(state, host, found));
 }

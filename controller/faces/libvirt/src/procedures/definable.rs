@@ -61,8 +61,12 @@ pub(super) async fn define<T: Definable>(
 ) -> Result<Uuid> {
     let view = session.view()?;
     let Some(stored) = find_stored::<T>(&view, document.identity().0, uuid)? else {
-        let phase = if mode == Mode::Create { Phase::Transient } else { Phase::Defined };
-        Activation { phase, autostart: false, uuid }.store(document.labels_mut());
+        let (phase, autostart) = match mode {
+            Mode::Create => (Phase::Transient, false),
+            Mode::Define if view.inventory.is_strict() => (Phase::Defined, false),
+            Mode::Define => (Phase::Active, true),
+        };
+        Activation { phase, autostart, uuid }.store(document.labels_mut());
         let uid = session.write(Ask::Create(document.into())).await?.uid();
         return Ok(uuid.unwrap_or(uid));
     };
@@ -101,7 +105,8 @@ pub(super) fn find_stored<T: Definable>(
         return other.map_or(Ok(None), |other| Err(conflict(&other, "is already defined")));
     };
     // Release 0.4 did not keep the UUID of a document, which must still redefine its object.
-    let is_older = Activation::of(stored.identity().2) == Activation::ALWAYS_ON;
+    let is_older =
+        !view.inventory.is_strict() || Activation::of(stored.identity().2) == Activation::ALWAYS_ON;
     if uuid.is_some_and(|uuid| uuid != stored.uuid()) && !is_older {
         return Err(conflict(&stored, "already exists"));
     }
@@ -117,13 +122,17 @@ pub(super) async fn start<T: Definable>(session: &Session, object: &T) -> Result
     store(session, object, Activation { phase: Phase::Active, ..stored }).await
 }
 
-/// Starts an object that was never started, and refuses one that was stopped.
+/// Starts an inactive object. A strict cluster refuses one that was stopped.
 pub(super) async fn start_for_use<T: Definable>(session: &Session, object: &T) -> Result<()> {
     let stored = Activation::of(object.identity().2);
     match stored.phase {
-        Phase::Stopped => return Err(wrong_state(object, "is not active")),
+        Phase::Stopped if session.inventory()?.is_strict() => {
+            return Err(wrong_state(object, "is not active"));
+        }
         // If the caller may not change the object, it counts as active while it is used.
-        Phase::Defined => drop(store(session, object, Activation { phase: Phase::Active, ..stored }).await),
+        Phase::Defined | Phase::Stopped => {
+            drop(store(session, object, Activation { phase: Phase::Active, ..stored }).await);
+        }
         Phase::Active | Phase::Transient => {}
     }
     Ok(())
@@ -133,7 +142,9 @@ pub(super) async fn destroy<T: Definable>(session: &Session, object: &T) -> Resu
     let view = session.view()?;
     let activation = object.activation(&view);
     match activation.phase {
-        Phase::Defined | Phase::Stopped => Err(wrong_state(object, "is not active")),
+        Phase::Defined | Phase::Stopped if view.inventory.is_strict() => {
+            Err(wrong_state(object, "is not active"))
+        }
         Phase::Transient => session.delete(T::KIND, object.identity().1).await,
         // libvirt would disconnect the guests. It leaves them their disks in a pool.
         _ if T::KIND == Kind::Network && object.is_used(&view) => {

@@ -169,10 +169,20 @@ async fn define(session: Session, text: String, mode: Mode) -> Result<wire::Netw
         (spec.no_dhcp, spec.no_dns, spec.domain, spec.authoritative) = Default::default();
         spec.xml.take_if(|xml| xml.metadata.is_empty());
     }
+    if !session.inventory()?.is_strict() {
+        keep_services(&session.view()?, &name, &mut spec);
+    }
     let metadata = Metadata::new(name.clone(), NetworkId(Uuid::nil()), Labels::new());
     let network = Network { metadata, spec, status: NetworkStatus::default() };
     let uuid = definable::define(&session, network, uuid.map(|uuid| uuid.0), mode).await?;
     Ok(wire::Network { name: name.to_string(), uuid: uuid.into_bytes() })
+}
+
+/// Release 0.4 served DHCP and DNS whatever a document said, so guests may depend on them.
+fn keep_services(view: &View<'_>, name: &Name, spec: &mut NetworkSpec) {
+    let stored = view.network_named(name.as_str());
+    spec.no_dhcp &= stored.as_ref().is_some_and(|stored| stored.spec.no_dhcp);
+    spec.no_dns &= stored.as_ref().is_some_and(|stored| stored.spec.no_dns);
 }
 
 /// Puts a NIC that names a bridge on the network with that bridge, among those that its VM's project may use.

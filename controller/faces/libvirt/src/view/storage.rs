@@ -190,10 +190,10 @@ impl View<'_> {
         }
     }
 
-    /// Refuses a pool that has yet to be started.
+    /// In a strict cluster, refuses a pool that has yet to be started.
     pub(crate) fn started_pool(&self, name: &str) -> Result<PoolView> {
         Some(self.pool(name)?)
-            .filter(|pool| pool.activation.is_active())
+            .filter(|pool| pool.activation.is_active() || !self.inventory.is_strict())
             .ok_or_else(|| Error::wrong_state(format_args!("storage pool '{name}' is not active")))
     }
 

@@ -18,6 +18,7 @@ pub enum Kept {
     Headroom,
     Login,
     ImportPinning,
+    StrictLibvirt,
     RequireTwoFactor,
     Grants,
     Networking,
@@ -38,6 +39,7 @@ impl Kept {
             (Self::Headroom, Kind::Cluster, "", "headroom"),
             (Self::Login, Kind::Cluster, "", "login"),
             (Self::ImportPinning, Kind::Cluster, "", "import_pinning"),
+            (Self::StrictLibvirt, Kind::Cluster, "", "strict_libvirt"),
             (Self::RequireTwoFactor, Kind::User, "", "require_two_factor"),
             (Self::Networking, Kind::Cluster, "", "networking"),
             (Self::Grants, Kind::Project, "", "grants"),
@@ -77,6 +79,9 @@ impl Kept {
             }
             (Self::ImportPinning, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.import_pinning = stored.spec.import_pinning;
+            }
+            (Self::StrictLibvirt, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.strict_libvirt = stored.spec.strict_libvirt;
             }
             (Self::RequireTwoFactor, Object::User(new), Object::User(stored)) => {
                 new.spec.require_two_factor = stored.spec.require_two_factor;

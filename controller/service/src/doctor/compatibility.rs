@@ -1,0 +1,21 @@
+//! Recommends the defaults of new clusters to an upgraded one, which treats libvirt's clients and imports as release 0.4 did.
+
+use dunlin_model::Level;
+use dunlin_state::State;
+
+use super::{Finding, Grade, say};
+
+pub(super) fn defaults(state: &State, found: &mut Vec<Finding>) {
+    let Some(cluster) = state.cluster() else { return };
+    if state.level() >= Level::PINNING && !cluster.spec.import_pinning {
+        let what = "VMs from domain XML and imports lose their dedicated CPUs, huge pages and NUMA nodes";
+        let advice = "run `dunlin cluster set --import-pinning on` (docs/numa.md)";
+        say(found, Grade::Warning, "pinning", "cluster", what.to_owned(), advice);
+    }
+
+    if state.level() >= Level::STRICT_LIBVIRT && !cluster.spec.strict_libvirt {
+        let what = "libvirt's clients get the rules of release 0.4 instead of libvirtd's";
+        let advice = "run `dunlin cluster set --strict-libvirt on` (docs/libvirt.md)";
+        say(found, Grade::Warning, "version", "cluster", what.to_owned(), advice);
+    }
+}
