@@ -230,7 +230,7 @@ records!(SavedState { host, path, size_bytes });
 
 boxed!(Halted, SavedState);
 
-records!([default] DeviceAddresses { root_ports, ports, slots, targets });
+records!([default] DeviceAddresses { root_ports, ports, slots, targets, ascending });
 
 impl Wire<Option<Box<v1::DeviceAddresses>>> for model::DeviceAddresses {
     fn to_wire(self) -> Option<Box<v1::DeviceAddresses>> {

@@ -13,7 +13,7 @@ from harness import KERNEL, Virsh, attempt, domain, eventually, run, show
 DEVICES = """<channel type='unix'><target type='virtio' name='org.qemu.guest_agent.0'/></channel>
 <disk type='file'><source file='/dunlin/image/disk'/><target dev='vda'/></disk>
 <disk type='volume'><source pool='default' volume='data'/><target dev='vdb'/></disk>
-<disk type='file' device='cdrom'><target dev='sda' bus='sata'/></disk>"""
+<disk type='file' device='cdrom'><target dev='hdc' bus='ide'/></disk>"""
 NIC = "<interface type='network'><source network='counted'/><model type='virtio'/></interface>"
 
 
@@ -21,8 +21,7 @@ NIC = "<interface type='network'><source network='counted'/><model type='virtio'
 def dom(virsh):
     run("dunlin network create counted --subnet 10.61.0.0/24")
     virsh("vol-create-as default data 8M --format qcow2")
-    # On q35 the guest numbers its devices in the order of the document.
-    xml = Path(domain("guest", DEVICES + 2 * NIC, KERNEL)).read_text().replace("'pc'", "'q35'")
+    xml = Path(domain("guest", DEVICES + 2 * NIC, KERNEL)).read_text()
     dom = libvirt.open(virsh.uri).defineXML(xml)
     run("dunlin vm set guest --guest-agent=exec")
     dom.create()
@@ -66,7 +65,7 @@ def test_each_device_has_its_own_counters(virsh, dom):
     shell(dom, "dd if=/dev/zero of=/dev/vdb bs=4096 count=3 conv=fsync")
     _, _, writes, written, _ = dom.blockStats("vdb")
     assert writes > 0 and written == 3 * 4096
-    assert "vdb wr_bytes 12288" in virsh("domblkstat guest vdb") and "wr_req 0" in virsh("domblkstat guest sda")
+    assert "vdb wr_bytes 12288" in virsh("domblkstat guest vdb") and "wr_req 0" in virsh("domblkstat guest hdc")
     assert re.findall(r"vnet\d", virsh("domiflist guest")) == ["vnet0", "vnet1"]
     # The guest brings up only its first NIC.
     eventually(lambda: re.search("tx_packets [1-9]", virsh("domifstat guest vnet0")))
@@ -102,6 +101,15 @@ def test_limits_and_links_change_while_it_runs(virsh, dom):
         virsh(f"domif-setlink guest vnet0 {state}")
         assert virsh("domif-getlink guest vnet0") == f"vnet0 {state}"
         eventually(lambda carrier=carrier: shell(dom, "cat /sys/class/net/eth0/carrier") == carrier)
+
+
+def test_an_attached_disk_stays_the_last_one(virsh, dom):
+    virsh("vol-create-as default third 3M --format qcow2")
+    virsh("attach-disk guest /dunlin/local/third vdc --persistent")
+    dom.destroy()
+    dom.create()
+    eventually(lambda: attempt("dunlin vm guest ping guest").returncode == 0)
+    assert shell(dom, "cat /sys/block/vd[bc]/size").split() == [str(mib << 11) for mib in [8, 3]]
 
 
 def with_role(role):

@@ -44,7 +44,7 @@ pub(crate) fn create(
         Names::choose(draft.state, (Kind::Vm, uid.0), &spec.project, name)?;
     volume::fill(draft.state, name, &mut spec)?;
     check_spec(draft.state, &spec, &[])?;
-    if !spec.addresses.is_default() {
+    if spec.addresses.has_devices() {
         spec.addresses = spec.device_addresses();
     }
     backup_disk::pin(draft.state, &mut spec, None);
@@ -298,11 +298,12 @@ fn warn_of_ignored(draft: &mut Draft, vm: &Vm) {
 fn keep_addresses(state: &State, vm: &Vm, spec: &mut VmSpec) {
     let is_copy = !vm.status.disk_copies.is_empty()
         || !vm.status.restoring.is_empty()
-        || !vm.spec.addresses.is_default();
+        || vm.spec.addresses.has_devices();
     if state.level() >= Level::DEVICE_ADDRESSES && (is_copy || !vm.status.is_unstarted()) {
         spec.keep_addresses(&vm.spec);
     } else {
         spec.addresses.clone_from(&vm.spec.addresses);
+        spec.addresses.ascending &= spec.machine == vm.spec.machine;
     }
     if let Some(next) = &mut spec.next {
         next.addresses.clone_from(&spec.addresses);

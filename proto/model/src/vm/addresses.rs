@@ -38,6 +38,9 @@ pub struct DeviceAddresses {
     pub slots: BTreeMap<String, u32>,
     /// The position of each disk and drive on SCSI, SATA or IDE, counted over all controllers of its bus.
     pub targets: BTreeMap<String, u32>,
+    /// On pc, devices get the lowest free slot instead of the highest, so that Linux numbers them in the order of the spec.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ascending: bool,
 }
 
 /// The key of a disk or CD-ROM drive.
@@ -70,9 +73,22 @@ impl DeviceAddresses {
         *self == Self::default()
     }
 
+    /// Has any device a recorded address?
+    #[must_use]
+    pub fn has_devices(&self) -> bool {
+        *self != self.without_devices()
+    }
+
+    fn without_devices(&self) -> Self {
+        Self { ascending: self.ascending, ..Self::default() }
+    }
+
     /// How many ports the machine gets at a start.
     #[must_use]
     pub fn port_count(&self, machine: MachineType) -> u32 {
+        if self.ascending && machine == MachineType::Pc {
+            return PC_PORTS_MAX;
+        }
         let wanted = u32::try_from(self.ports.len()).unwrap_or_default() + SPARE_PORTS;
         self.ports
             .values()
@@ -88,16 +104,18 @@ impl DeviceAddresses {
     }
 }
 
-/// Gives each key its recorded number if that is free, and then the others the lowest ones, as far as they last.
+/// Gives each key its recorded number if that is free, and then the others the first ones, as far as they last.
 fn assign(
     keys: &[String],
     recorded: &BTreeMap<String, u32>,
     free: impl Iterator<Item = u32>,
 ) -> BTreeMap<String, u32> {
-    let mut free: BTreeSet<u32> = free.collect();
+    let order: Vec<u32> = free.collect();
+    let mut free: BTreeSet<u32> = order.iter().copied().collect();
     let kept: BTreeMap<String, u32> =
         keys.iter().filter_map(|key| Some((key.clone(), free.take(recorded.get(key)?)?))).collect();
-    keys.iter().filter(|key| !kept.contains_key(*key)).cloned().zip(free).chain(kept.clone()).collect()
+    let left = order.into_iter().filter(|number| free.contains(number));
+    keys.iter().filter(|key| !kept.contains_key(*key)).cloned().zip(left).chain(kept.clone()).collect()
 }
 
 impl VmSpec {
@@ -109,9 +127,10 @@ impl VmSpec {
 
     /// Records the addresses that the devices have in `before`, unless they have them anyway.
     pub fn keep_addresses(&mut self, before: &Self) {
-        self.addresses = DeviceAddresses::default();
+        self.addresses = before.addresses.without_devices();
         let is_same_board = (self.driver, self.machine) == (before.driver, before.machine);
         if !is_same_board || self.driver != DriverName::Qemu || self.machine == MachineType::Microvm {
+            self.addresses.ascending = false;
             return;
         }
         let had = before.device_addresses();
@@ -142,7 +161,7 @@ impl VmSpec {
     }
 
     fn addresses_with(&self, recorded: &DeviceAddresses) -> DeviceAddresses {
-        let (mut all, is_pc) = (DeviceAddresses::default(), self.machine == MachineType::Pc);
+        let (mut all, is_pc) = (recorded.without_devices(), self.machine == MachineType::Pc);
         for bus in DiskBus::SCSI.into_iter().chain([DiskBus::Sata, DiskBus::Ide]) {
             let keys = self.keys_on(bus);
             let most = if bus == DiskBus::Ide { bus.disks_per_controller() } else { DISKS_MAX };
@@ -156,11 +175,9 @@ impl VmSpec {
         let is_free = |number: u32, others: &BTreeMap<String, u32>| {
             !is_pc || others.values().all(|other| *other != LAST_SLOT - number)
         };
-        all.ports = assign(
-            &pluggable,
-            &recorded.ports,
-            (0..self.machine.ports_max()).filter(|port| is_free(*port, &recorded.slots)),
-        );
+        let ports = (0..self.machine.ports_max())
+            .map(|port| if is_pc && recorded.ascending { PC_PORTS_MAX - 1 - port } else { port });
+        all.ports = assign(&pluggable, &recorded.ports, ports.filter(|port| is_free(*port, &recorded.slots)));
         all.root_ports = match recorded.root_ports {
             _ if !self.machine.is_pcie() => 0,
             0 => all.port_count(self.machine),
@@ -284,8 +301,9 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn no_remaining_device_moves(is_pc: bool, changes in prop::collection::vec((0..10_u8, 0..99_usize), 1..90)) {
+        fn no_remaining_device_moves(is_pc: bool, ascending: bool, changes in prop::collection::vec((0..10_u8, 0..99_usize), 1..90)) {
             let mut spec = VmSpec { machine: if is_pc { MachineType::Pc } else { MachineType::Q35 }, ..VmSpec::new(64) };
+            spec.addresses.ascending = ascending;
             for (serial, step) in (0..).zip(changes) {
                 let mut next = spec.clone();
                 change(&mut next, serial, step);

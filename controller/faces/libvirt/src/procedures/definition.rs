@@ -6,10 +6,11 @@ use dunlin_libvirt_wire::calls::{
     DomainCreateXml, DomainDefine, DomainDefineXml, DomainRename, DomainUndefine, DomainUndefineFlags,
 };
 use dunlin_libvirt_wire::fault::CONFIG_UNSUPPORTED;
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::Image;
 use dunlin_model::project::is_default;
 use dunlin_model::vm::firmware::UNDEFINED_LABEL;
-use dunlin_model::vm::{Disk, Power, Vm, VmPhase, VmSpec, VmStatus};
+use dunlin_model::vm::{Disk, MachineType, Power, Vm, VmPhase, VmSpec, VmStatus};
 use dunlin_model::{Kind, Labels, Level, Metadata, Name, Revision, VmId};
 use dunlin_service::calls::writes::{Ask, Patched};
 use serde_json::json;
@@ -102,6 +103,8 @@ async fn read(session: &Session, xml: &str) -> Result<Document> {
         spec.nics.iter_mut().try_for_each(|nic| networks::resolve_bridge(&view, &spec.project, nic))?;
         spec.placement.host = view.options.host.clone().or(spec.placement.host);
         (spec.uuid, spec.power) = (uuid.map(|uuid| uuid.0), Power::Stopped);
+        spec.addresses.ascending =
+            view.inventory.is_strict() && (spec.driver, spec.machine) == (DriverName::Qemu, MachineType::Pc);
     }
     paths::resolve(session, &name, &mut spec, &specs).await?;
     if let Some(vm) = stored.as_mut().filter(|vm| state::only_keeps_firmware(vm)) {
