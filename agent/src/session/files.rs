@@ -31,7 +31,7 @@ pub(super) fn measure(
 
 pub(super) fn list_pool(
     host: &Arc<Host>,
-    v1::ListPool { id, request }: v1::ListPool,
+    v1::ListPool { id, request, used_paths }: v1::ListPool,
     outgoing: &mpsc::Sender<v1::FromAgent>,
 ) {
     let (own, outgoing) = (Arc::clone(host), outgoing.downgrade());
@@ -41,9 +41,14 @@ pub(super) fn list_pool(
                 PoolFilesRequest::try_from(request.unwrap_or_default()).map_err(|e| e.to_string())?;
             let directory = own.pools.marked_directory(&pool)?;
             let data_dir = own.config.data_dir.clone();
-            durable::in_time(move || loose_files::list(&directory, delete.as_deref(), &data_dir))
-                .await
-                .map_err(|e| e.to_string())
+            durable::in_time(move || {
+                if let Some(name) = delete {
+                    loose_files::delete(&directory, &name, &data_dir, &used_paths)?;
+                }
+                loose_files::list(&directory)
+            })
+            .await
+            .map_err(|e| e.to_string())
         };
         let (response, error) =
             listed.await.map_or_else(|error| (None, error), |files| (Some(files.into()), String::new()));

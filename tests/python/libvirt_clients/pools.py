@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from harness import Virsh, domain, member, run, show
+from harness import Virsh, background, domain, eventually, member, run, show
 
 UUID = "11111111-1111-1111-1111-111111111111"
 
@@ -93,7 +93,13 @@ def test_files_that_disks_depend_on_are_not_deleted(virsh):
     run("qemu-img create -f qcow2 -b base -F raw outer/top")
     assert "backing file of top" in virsh.refusal("vol-delete base outer")
     Path("link").symlink_to("outer")
-    disk = f"<disk type='file'><source file='{Path.cwd()}/link/top'/><target dev='vda'/></disk>"
-    virsh(f"create {domain('linked', disk)}")
-    assert "is in use" in virsh.refusal("vol-delete top outer")
-    virsh("destroy linked")
+    run("qemu-img create -f qcow2 -b link/top -F qcow2 elsewhere")
+    for path in ["link/top", "elsewhere"]:
+        disk = f"<disk type='file'><source file='{Path.cwd()}/{path}'/><target dev='vda'/></disk>"
+        virsh(f"define {domain('linked', disk)}")
+        assert f"the VM that has {Path.cwd()}/{path}" in virsh.refusal("vol-delete top outer")
+        virsh("undefine linked")
+    with background(f"qemu-nbd --socket {Path.cwd()}/nbd --pid-file nbd.pid --persistent outer/top"):
+        eventually(Path("nbd.pid").exists)
+        assert "is in use" in virsh.refusal("vol-delete top outer")
+    virsh("vol-delete top outer")

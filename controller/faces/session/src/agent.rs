@@ -72,9 +72,14 @@ impl Agent for AgentConnection {
         response.await.unwrap_or_else(|_| Err(not_connected(host)))
     }
 
-    async fn list_pool(&self, host: &str, request: PoolFilesRequest) -> Result<PoolFiles, Fault> {
+    async fn list_pool(
+        &self,
+        host: &str,
+        request: PoolFilesRequest,
+        used_paths: Vec<String>,
+    ) -> Result<PoolFiles, Fault> {
         let (id, response) = self.pool_files.expect();
-        if !self.say(Message::ListPool(v1::ListPool { id, request: Some(request.into()) })) {
+        if !self.say(Message::ListPool(v1::ListPool { id, request: Some(request.into()), used_paths })) {
             return Err(not_connected(host));
         }
         Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)

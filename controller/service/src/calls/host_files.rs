@@ -1,5 +1,6 @@
 //! Finds out whether hosts have a file, such as an ISO that a VM is to boot from, and which files are in the directory of a pool.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::{Disk, Vm};
+use dunlin_model::vm::Disk;
 use dunlin_model::{ErrorCode, Fault, Kind, Level};
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
@@ -23,6 +24,8 @@ use crate::fault;
 
 /// Most hosts that are asked. A VM that is tied to no host needs the file on all of them anyway.
 const ASKED_MAX: usize = 16;
+/// Most bytes of the paths that a host checks before a deletion: some 20,000 paths, which fit in one message.
+const USED_PATHS_BYTES_MAX: usize = 1 << 20;
 /// How long a host may take: its disk may have to spin up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -73,14 +76,15 @@ pub(super) async fn of_pool_here(
     if pool.spec.path.is_empty() {
         return Err(Fault::new(ErrorCode::Unsupported, format!("pool {name} has no shared directory")));
     }
+    let mut used = Vec::new();
     if let Some(file) = &request.delete {
         access::authorise(node, caller, &view, (Verb::Delete, Kind::Volume, Scope::Fleet), file)?;
-        refuse_used(&view, &Path::new(&pool.spec.path).join(file))?;
+        used = other_used_paths(&view, &Path::new(&pool.spec.path).join(file))?;
     }
     let host = host_with(&view, &request.pool, 0)?;
     let agent = node.sessions.agent(&host)?;
     let late = |_| Err(Fault::new(ErrorCode::Deadline, format!("host {} does not answer", host.1)));
-    let files = tokio::time::timeout(ANSWER_TIMEOUT, agent.list_pool(&host.1, request.clone()))
+    let files = tokio::time::timeout(ANSWER_TIMEOUT, agent.list_pool(&host.1, request.clone(), used))
         .await
         .unwrap_or_else(late);
     if let Some(file) = &request.delete {
@@ -93,16 +97,22 @@ pub(super) async fn of_pool_here(
     files
 }
 
-/// Refuses a file that a VM has now, in its process, or at its next start.
-fn refuse_used(state: &State, file: &Path) -> Result<(), Fault> {
-    let has_it = |vm: &&Vm| {
+/// The paths that VMs have now, in their processes, or at their next starts. Refuses a file that is one of them.
+fn other_used_paths(state: &State, file: &Path) -> Result<Vec<String>, Fault> {
+    let refusal = |code, why: &str| Fault::new(code, format!("{} cannot be deleted: {why}", file.display()));
+    let mut paths = BTreeSet::new();
+    for vm in state.vms() {
         let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
         let next = vm.spec.next.iter().flat_map(|next| next.paths());
-        vm.spec.paths().chain(next).chain(built).any(|path| Path::new(path) == file)
-    };
-    let Some(vm) = state.vms().find(has_it) else { return Ok(()) };
-    Err(Fault::new(
-        ErrorCode::InUse,
-        format!("{} cannot be deleted: VM {} has it", file.display(), vm.metadata.name),
-    ))
+        for path in vm.spec.paths().chain(next).chain(built) {
+            if Path::new(path) == file {
+                return Err(refusal(ErrorCode::InUse, &format!("VM {} has it", vm.metadata.name)));
+            }
+            paths.insert(path);
+        }
+    }
+    if paths.iter().map(|path| path.len()).sum::<usize>() > USED_PATHS_BYTES_MAX {
+        return Err(refusal(ErrorCode::TooLarge, "VMs have too many files to check; remove it on a host"));
+    }
+    Ok(paths.into_iter().map(str::to_owned).collect())
 }

@@ -47,7 +47,12 @@ pub trait Agent: Debug + Send + Sync {
     async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault>;
 
     /// The files in the directory of a pool.
-    async fn list_pool(&self, host: &str, request: PoolFilesRequest) -> Result<PoolFiles, Fault>;
+    async fn list_pool(
+        &self,
+        host: &str,
+        request: PoolFilesRequest,
+        used_paths: Vec<String>,
+    ) -> Result<PoolFiles, Fault>;
 
     /// Sends the open connections of a guest that migrates to the host. They are dropped if there is no room for them.
     fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>);

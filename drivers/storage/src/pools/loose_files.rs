@@ -8,33 +8,40 @@ use std::path::{Path, PathBuf};
 use dunlin_model::document::is_unprintable;
 use dunlin_model::image::{HEADER_BYTES, disk_in};
 use dunlin_model::pool_files::{PoolFile, PoolFiles};
-use dunlin_model::vm::DiskFormat;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
 /// Most files that are listed: each is opened, and all go into one message.
 const FILES_MAX: usize = 1_000;
 /// Longest name of a backing file that qcow2 allows, bytes.
 const BACKING_BYTES_MAX: u32 = 1_023;
+/// Most images of a backing chain that are followed, as in libvirt. It also ends a loop.
+const CHAIN_MAX: usize = 200;
 
-/// Lists the files, after deleting the one named `delete`. Only a file that would be listed can be deleted, and none in the agent's
-/// `data_dir`.
-pub fn list(directory: &Path, delete: Option<&str>, data_dir: &Path) -> io::Result<PoolFiles> {
+/// Lists the files.
+pub fn list(directory: &Path) -> io::Result<PoolFiles> {
     let entries = std::fs::read_dir(directory)?;
-    let mut files: Vec<_> = entries.filter_map(|entry| describe(&entry.ok()?)).take(FILES_MAX).collect();
-    if let Some(name) = delete {
-        let at = files.iter().position(|file| file.name == name).ok_or(io::ErrorKind::NotFound)?;
-        let directory = directory.canonicalize()?;
-        refuse_managed(&directory, data_dir)?;
-        let file = directory.join(files.swap_remove(at).name);
-        let is_on_it = |other: &&PoolFile| {
-            other.format == DiskFormat::Qcow2 && backing_file(&directory, &other.name).as_ref() == Some(&file)
-        };
-        if let Some(overlay) = files.iter().find(is_on_it) {
-            return Err(io::Error::other(format!("{name} is the backing file of {}", overlay.name)));
+    Ok(PoolFiles { files: entries.filter_map(|entry| describe(&entry.ok()?)).take(FILES_MAX).collect() })
+}
+
+/// Deletes a listed file, unless it is in the agent's `data_dir`, or a file beside it or one of the `used_paths` depends on it.
+pub fn delete(directory: &Path, name: &str, data_dir: &Path, used_paths: &[String]) -> io::Result<()> {
+    list(directory)?.files.iter().find(|file| file.name == name).ok_or(io::ErrorKind::NotFound)?;
+    let directory = directory.canonicalize()?;
+    refuse_managed(&directory, data_dir)?;
+    let file = directory.join(name);
+    for entry in std::fs::read_dir(&directory)? {
+        let entry = entry?;
+        if chain(&entry.path()).skip(1).any(|image| image == file) {
+            return Err(io::Error::other(format!(
+                "{name} is the backing file of {}",
+                entry.file_name().display()
+            )));
         }
-        remove_unless_locked(&file)?;
     }
-    Ok(PoolFiles { files })
+    if let Some(path) = used_paths.iter().find(|path| chain(path.as_ref()).any(|image| image == file)) {
+        return Err(io::Error::other(format!("{name} is in use by the VM that has {path}")));
+    }
+    remove_unless_locked(&file)
 }
 
 /// Refuses a directory in which Dunlin may keep disks itself.
@@ -49,14 +56,22 @@ fn refuse_managed(directory: &Path, data_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The canonical path of the file on which a qcow2 builds.
-fn backing_file(directory: &Path, name: &str) -> Option<PathBuf> {
-    let (file, mut offset, mut length) = (File::open(directory.join(name)).ok()?, [0; 8], [0; 4]);
+/// The canonical paths of an image and of those on which it builds.
+fn chain(image: &Path) -> impl Iterator<Item = PathBuf> {
+    let images = std::iter::successors(Some(image.to_owned()), |image| backing_file(image));
+    images.take(CHAIN_MAX).filter_map(|image| image.canonicalize().ok())
+}
+
+/// The file on which a qcow2 builds. Devices and pipes are not opened, since that can block.
+fn backing_file(image: &Path) -> Option<PathBuf> {
+    let file = image.is_file().then(|| File::open(image))?.ok()?;
+    let (mut magic, mut offset, mut length) = ([0; 4], [0; 8], [0; 4]);
+    file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *b"QFI\xfb")?;
     file.read_exact_at(&mut offset, 8).and(file.read_exact_at(&mut length, 16)).ok()?;
     let length = Some(u32::from_be_bytes(length)).filter(|bytes| (1..=BACKING_BYTES_MAX).contains(bytes))?;
     let mut path = vec![0; length as usize];
     file.read_exact_at(&mut path, u64::from_be_bytes(offset)).ok()?;
-    directory.join(String::from_utf8(path).ok()?).canonicalize().ok()
+    Some(image.parent()?.join(String::from_utf8(path).ok()?))
 }
 
 /// QEMU locks every image that it has open, by whichever path.

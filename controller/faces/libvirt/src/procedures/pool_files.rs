@@ -70,10 +70,13 @@ fn listable(session: &Session, pool: &str) -> Result<Option<Box<Pool>>> {
 async fn listing(session: &Session, pool: &Pool) -> Arc<PoolFiles> {
     let known =
         session.pool_files.lock().unwrap_or_else(PoisonError::into_inner).get(&pool.metadata.uid).cloned();
-    match known {
-Some(files) => files,
-None => fetch(session, pool, None).await.inspect_err(|error| tracing::warn!(pool = %pool.metadata.name, %error, "could not list the files of a pool")).unwrap_or_default(),
-}
+    if let Some(files) = known {
+        return files;
+    }
+    fetch(session, pool, None).await.unwrap_or_else(|error| {
+        tracing::warn!(pool = %pool.metadata.name, %error, "could not list the files of a pool");
+        Arc::default()
+    })
 }
 
 async fn fetch(session: &Session, pool: &Pool, delete: Option<String>) -> Result<Arc<PoolFiles>> {
