@@ -64,8 +64,7 @@ def test_only_an_empty_folder_is_deleted(virsh):
 
 
 def test_a_path_in_the_folder_names_a_volume(virsh):
-    virsh(f"pool-define {document('real')}")
-    virsh("pool-start --build real")
+    virsh(f"pool-create --build {document('real')}")
     virsh("vol-create-as real web.img 1M")
     virsh("vol-upload web.img pool.xml --pool real")
     path = Path("real/web.img").absolute()

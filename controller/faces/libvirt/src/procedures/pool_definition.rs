@@ -92,7 +92,8 @@ fn stand_in(view: &View<'_>, name: &Name, spec: &PoolSpec) -> Result<Option<Pool
         Some(owner) if spec.nfs.is_some() || !is_named_after(name, &spec.path) => {
             Err(taken(&spec.path, &owner))
         }
-        owner => Ok(owner),
+        // The handle has no UUID, so that what virt-install sets for its new pool does not change this one.
+        owner => Ok(owner.map(|owner| PoolView { uid: PoolId(Uuid::nil()), ..owner })),
     }
 }
 

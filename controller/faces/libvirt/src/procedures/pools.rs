@@ -168,6 +168,10 @@ async fn set_autostart(
     session: Session,
     PoolSetAutostart { pool, autostart }: PoolSetAutostart,
 ) -> Result<()> {
+    // The handle of a stand-in from `define`.
+    if Uuid::from_bytes(pool.uuid).is_nil() {
+        return Ok(());
+    }
     let Some(stored) = stored(&session.view()?, &pool)? else {
         return if autostart == 0 { Err(built_in(&pool)) } else { Ok(()) };
     };
