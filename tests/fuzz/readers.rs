@@ -259,24 +259,30 @@ pub(crate) const BACKUP_SETTINGS: Target = Target {
 
 /// Login links, keys, codes, passwords and `X-Forwarded-For`.
 pub(crate) const LOGIN_TEXTS: Target = Target {
-name: "login-texts",
-seeds: &[
-b"GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ",
-b"203.0.113.9, [2001:db8::1]:80, 10.0.0.2",
-b"https://[::1]:7400/welcome#user=ada&token=0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a\
+    name: "login-texts",
+    seeds: &[
+        b"GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ",
+        b"203.0.113.9, [2001:db8::1]:80, 10.0.0.2",
+        b"https://[::1]:7400/welcome#user=ada\
+          &token=0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a\
           &ca=1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b1b",
-],
-words: &[",", " ", "-", "&", "#", "::ffff:"],
-run: |bytes| {
-let text = String::from_utf8_lossy(bytes);
-let (proxy, client) = ([10, 0, 0, 1].into(), std::net::IpAddr::from([192, 0, 2, 7]));
-let trusted = ["10.0.0.0/24".parse().expect("it is a subnet")].into();
-assert_eq!(forwarded::client(client, &text, &trusted), client);
-assert_eq!(forwarded::client(proxy, &format!("{text},{client}"), &trusted), client);
-assert_eq!(recovery_code::hash(&text), recovery_code::hash(&format!(" {}-", text.to_ascii_uppercase())));
-assert!(refuse_trivial(&format!("{text} owl, 7 lamps"), "ada").is_ok());
-totp::Key::parse(&text).is_ok() || text.parse::<Link>().is_ok() || forwarded::client(proxy, &text, &trusted) != proxy
-},
+    ],
+    words: &[",", " ", "-", "&", "#", "::ffff:"],
+    run: |bytes| {
+        let text = String::from_utf8_lossy(bytes);
+        let (proxy, client) = ([10, 0, 0, 1].into(), std::net::IpAddr::from([192, 0, 2, 7]));
+        let trusted = ["10.0.0.0/24".parse().expect("it is a subnet")].into();
+        assert_eq!(forwarded::client(client, &text, &trusted), client);
+        assert_eq!(forwarded::client(proxy, &format!("{text},{client}"), &trusted), client);
+        assert_eq!(
+            recovery_code::hash(&text),
+            recovery_code::hash(&format!(" {}-", text.to_ascii_uppercase()))
+        );
+        assert!(refuse_trivial(&format!("{text} owl, 7 lamps"), "ada").is_ok());
+        totp::Key::parse(&text).is_ok()
+            || text.parse::<Link>().is_ok()
+            || forwarded::client(proxy, &text, &trusted) != proxy
+    },
 };
 
 /// Lists of fields.

@@ -88,15 +88,19 @@ impl VmSpec {
     pub fn carry_nic_settings(&mut self, before: &Self) {
         let Some(mut next) = self.next.clone() else { return };
         next.nics.retain_mut(|nic| {
-let [had, has] = [before, self].map(|spec| spec.nics.iter().find(|other| other.mac == nic.mac));
-let Some((had, has)) = had.zip(has) else { return had.is_none() };
+            let [had, has] = [before, self].map(|spec| spec.nics.iter().find(|other| other.mac == nic.mac));
+            let Some((had, has)) = had.zip(has) else { return had.is_none() };
             macro_rules! carry {
-                ($($field:ident)*) => { $(if has.$field != had.$field { nic.$field.clone_from(&has.$field); })* };
+                ($($field:ident)*) => {
+                    $(if has.$field != had.$field { nic.$field.clone_from(&has.$field); })*
+                };
             }
-carry!(groups allow_spoofing publish floating default_route limits link_down);
-if nic.network == had.network { carry!(network ip ip6 prefix_len gateway dns vlan trunk); }
-true
-});
+            carry!(groups allow_spoofing publish floating default_route limits link_down);
+            if nic.network == had.network {
+                carry!(network ip ip6 prefix_len gateway dns vlan trunk);
+            }
+            true
+        });
         if next.validate().is_ok() {
             self.set_next(*next);
         }
