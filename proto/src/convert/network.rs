@@ -70,7 +70,7 @@ choices!([default] Direction { Inbound, Outbound });
 choices!([default] Protocol { Any, Tcp, Udp, Icmp, Other });
 
 objects! {
-    Network NetworkSpec NetworkStatus NetworkSpec::validate;
+    Network NetworkSpec NetworkStatus NetworkSpec::validate_request;
     SecurityGroup SecurityGroupSpec SecurityGroupStatus SecurityGroupSpec::validate;
 }
 

@@ -204,7 +204,8 @@ fn a_group_goes_with_its_last_use_and_blocks_may_be_unknown() -> anyhow::Result<
 fn a_member_needs_only_a_token() -> anyhow::Result<()> {
     let (fleet, mut tofu) = simulated(1)?;
     for line in [
-        "project create shop",
+        "cluster set --project-range 10.128.0.0/12",
+        "project create shop --networks 1",
         "user create dev --no-password",
         "binding create dev --role operator --user dev --project shop",
         "vm create web --driver test",
@@ -218,14 +219,20 @@ fn a_member_needs_only_a_token() -> anyhow::Result<()> {
     let provider = format!(
         r#"provider "dunlin" {{; endpoints = {endpoints:?}; authority = {authority}; token = {token:?}; }};"#
     );
-    let config = |body| provider.clone() + &vm("web", body) + &resource("security_group", "web", "");
+    let config = |body| {
+        provider.clone()
+            + &vm("web", body)
+            + &resource("security_group", "web", "")
+            + &resource("network", "own", "")
+    };
     tofu.refuses(&(config("") + &resource("project", "own", "")), &["not allowed"])?;
     tofu.refuses(&config("").replace(token.trim(), ""), &["token: is empty"])?;
     tofu.refuses(&(provider.clone() + &vm("db", r#"project = "default""#)), &["works in shop"])?;
-    tofu.apply(&config(""), [2, 0, 0])?;
+    tofu.apply(&config(""), [3, 0, 0])?;
+    assert_eq!(fleet.json(&["network", "show", "own"])?["spec"]["subnet"], "10.128.0.0/24");
     tofu.apply(&config(r#"title = "ours""#), [0, 1, 0])?;
     assert_eq!(fleet.vm("shop/web")?.spec.title, "ours");
-    tofu.apply(&provider, [0, 0, 2])?;
+    tofu.apply(&provider, [0, 0, 3])?;
     assert_eq!((count(&fleet, "vm")?, fleet.vm("web")?.spec.title.as_str()), (1, ""));
     Ok(())
 }

@@ -92,7 +92,7 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
 
 /// Creates a network, and returns it once the hosts have reported whether they have it.
 pub async fn create(fleet: &Fleet, name: Name, spec: NetworkSpec) -> Result<Network, Failure> {
-    spec.validate()?;
+    spec.validate_request()?;
     let mut object = fleet
         .create(rights::new_object(name, NetworkId, spec, NetworkStatus::default()), &idempotency_key())
         .await?;

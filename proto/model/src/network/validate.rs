@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use super::{NetworkSpec, Ranges, Subnet};
 use crate::Invalid;
 use crate::invalid::in_range;
+use crate::project::default_project;
 
 /// 0 and 4095 are reserved (IEEE 802.1Q).
 const VLANS: RangeInclusive<u64> = 1..=4094;
@@ -22,6 +23,13 @@ const RECORDS_MAX: u64 = 1_024;
 const XML_METADATA_BYTES_MAX: u64 = 32 << 10;
 
 impl NetworkSpec {
+    /// Like [`Self::validate`], before a member's network has got its project, and with that a subnet.
+    pub fn validate_request(&self) -> Result<(), Invalid> {
+        self.validate().or_else(|invalid| {
+            Self { project: Some(default_project()), ..self.clone() }.validate().map_err(|_| invalid)
+        })
+    }
+
     /// Refuses settings of the other kind of network, and addresses that do not fit together.
     pub fn validate(&self) -> Result<(), Invalid> {
         if self.host_defined {
