@@ -4,6 +4,7 @@
 
 mod agent_command;
 mod hardware;
+mod key_names;
 
 use core::net::IpAddr;
 

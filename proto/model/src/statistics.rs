@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
+use serde::Serialize;
+
 use crate::Name;
 use crate::cpu_list::CpuList;
 
 /// What a guest has used since its process started.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct GuestStatistics {
     /// CPU time of the process in user mode and in the guest.
     pub user_ms: u64,
@@ -21,7 +24,7 @@ pub struct GuestStatistics {
 }
 
 /// The thread of a vCPU.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct VcpuStatistics {
     /// Its CPU time.
     pub cpu_ms: u64,
@@ -32,7 +35,7 @@ pub struct VcpuStatistics {
 }
 
 /// The requests of a guest to one disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DiskStatistics {
     /// Reads.
     pub read: IoCounters,
@@ -43,7 +46,7 @@ pub struct DiskStatistics {
 }
 
 /// Completed requests of one kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct IoCounters {
     /// Their number.
     pub requests: u64,
@@ -54,7 +57,7 @@ pub struct IoCounters {
 }
 
 /// The traffic of a NIC, as its guest sees it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct NicStatistics {
     /// Position of the NIC in the spec.
     pub index: u32,
@@ -65,7 +68,7 @@ pub struct NicStatistics {
 }
 
 /// One direction of a network interface.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct PacketCounters {
     /// Bytes that have passed.
     pub bytes: u64,

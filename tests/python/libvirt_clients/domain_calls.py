@@ -1,12 +1,13 @@
 """Calls about domains and the node, with guests that run only their firmware."""
 
+import base64
 import re
 import uuid
 from pathlib import Path
 
 import libvirt
 import pytest
-from harness import LIMIT_S, domain, eventually, run, show, subscribe
+from harness import LIMIT_S, domain, eventually, rest, run, show, subscribe
 
 PHYSICAL = libvirt.VIR_MEMORY_PHYSICAL
 
@@ -48,6 +49,12 @@ def test_keys_reach_the_buffer_of_the_bios(virsh):
         return b"A\x1e" in dom.memoryPeek(0x41E, 32, PHYSICAL)
 
     eventually(has_capital_a)
+    run("dunlin vm send-key typed shift-b c")
+    rest("vms/typed/keys", {"keys": "Shift+D"})
+    buffer = {"address": 0x41E, "bytes": 32}
+    eventually(lambda: b"D\x20" in base64.b64decode(rest("vms/typed/read-memory", buffer)["data"]))
+    run("dunlin vm read-memory typed 0x41e 32 buffer")
+    assert b"B\x30c\x2eD\x20" in 2 * Path("buffer").read_bytes()
     dom.destroy()
 
 

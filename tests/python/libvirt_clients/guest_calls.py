@@ -8,7 +8,7 @@ from pathlib import Path
 import libvirt
 import libvirt_qemu
 import pytest
-from harness import KERNEL, Virsh, attempt, domain, eventually, run, show
+from harness import KERNEL, Virsh, attempt, domain, eventually, rest, run, show
 
 DEVICES = """<channel type='unix'><target type='virtio' name='org.qemu.guest_agent.0'/></channel>
 <disk type='file'><source file='/dunlin/image/disk'/><target dev='vda'/></disk>
@@ -58,6 +58,8 @@ def test_the_guest_agent_reports_and_changes(virsh, dom):
     dom.authorizedSSHKeysSet("root", ["ssh-ed25519 AAAA one", "ssh-ed25519 BBBB two"])
     dom.authorizedSSHKeysSet("root", ["ssh-ed25519 AAAA one"], libvirt.VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_REMOVE)
     assert virsh("get-user-sshkeys guest root") == "ssh-ed25519 BBBB two"
+    assert run("""dunlin vm guest command guest guest-sync '{"id": 7}'""") == "7"
+    assert rest("vms/guest/guest/command", {"name": "guest-get-host-name"}) == {"result": {"host-name": "ticker"}}
     assert "not JSON" in virsh.refusal("qemu-agent-command guest ping")
 
 
@@ -74,6 +76,8 @@ def test_each_device_has_its_own_counters(virsh, dom):
     assert (stats["block.1.wr.reqs"], stats["net.1.name"], stats["net.1.tx.bytes"]) == (writes, "vnet1", 0)
     assert 0 < stats["vcpu.0.time"] <= dom.vcpus()[0][0][2] <= dom.getCPUStats(True)[0]["cpu_time"]
     assert "system_time" in virsh("cpu-stats guest")
+    for counters in [json.loads(run("dunlin vm counters guest -o json")), rest("vms/guest/counters")]:
+        assert counters["disks"]["vdb"]["write"]["bytes"] == written
 
 
 def test_a_file_system_is_listed_trimmed_and_frozen(virsh, dom):

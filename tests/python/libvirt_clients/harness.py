@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import queue
+import re
 import shlex
 import subprocess
 import threading
@@ -51,6 +52,14 @@ def eventually(probe):
 
 def show(noun, name):
     return json.loads(run(f"dunlin {noun} show {name} -o json"))
+
+
+def rest(route, body=None):
+    """Calls the REST API as the admin. With a body, it is a POST."""
+    [authority] = Path.cwd().glob("*-ca.pem")
+    endpoint = re.search(r"https://[\d.:]+", run("dunlin context show"))[0]
+    options = f"--cacert {authority} --cert {str(authority).replace('-ca.pem', '.pem')} {'--json @-' if body else ''}"
+    return json.loads(run(f"curl -sS --fail-with-body {options} {endpoint}/v1/{route}", stdin=json.dumps(body)) or "{}")
 
 
 def example(language):

@@ -89,6 +89,13 @@ test("the guest agent reports, freezes and runs commands", async ({ page }) => {
   await button(page, "Close").click();
   await choose(page, menu, "Forbid commands");
   await expect.poll(() => vmOf("helped").spec.guest_agent).toEqual({ exec: false });
+  await choose(page, menu, "Send a request");
+  await fill(page, { "Agent command": "guest-get-host-name" });
+  await send(page);
+  await expect(page.getByRole("dialog").getByRole("status")).toContainText("ticker");
+  await visit(page, "/vms/helped/hardware");
+  await button(page, "Read counters").click();
+  await expect(page.getByText(/last on CPU \d/)).toBeVisible();
 });
 
 test("a guest that was started by hand is adopted and released", async ({ page }) => {

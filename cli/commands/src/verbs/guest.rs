@@ -1,12 +1,12 @@
-//! Commands for running guests: questions to the guest agent, and screenshots.
+//! Commands for running guests that go through the guest agent.
 
 use std::io::IsTerminal as _;
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Subcommand;
-use dunlin_model::guest::{GuestAnswer, GuestFacts, GuestQuestion, Program, Ran};
+use dunlin_model::guest::{AgentCommand, GuestAnswer, GuestFacts, GuestQuestion, Program, Ran};
 use dunlin_proto::v1;
+use serde_json::Value;
 
 use super::Session;
 use crate::args::{Format, whole};
@@ -26,6 +26,15 @@ pub enum GuestVerb {
     Freeze { name: String },
     /// Thaw the guest's file systems
     Thaw { name: String },
+    /// Pass any command to the guest agent and print its result
+    Command {
+        name: String,
+        /// Command, such as guest-get-fsinfo; guest-info lists them
+        command: String,
+        /// Its arguments, as a JSON object
+        #[arg(default_value = "{}", value_parser = str::parse::<Value>)]
+        arguments: Value,
+    },
     /// Run a program in the guest and return its output and exit status
     Exec {
         name: String,
@@ -57,6 +66,9 @@ pub async fn run(session: &Session, verb: GuestVerb) -> Result<(), Failure> {
             }
             other => Err(another(&other)),
         },
+        GuestVerb::Command { name, command, arguments } => {
+            pass(session, &name, AgentCommand::new(&command, &arguments)?).await
+        }
         GuestVerb::Exec { name, timeout_s, command } => {
             let mut words = command.into_iter();
             let path = words.next().unwrap_or_default();
@@ -65,13 +77,17 @@ pub async fn run(session: &Session, verb: GuestVerb) -> Result<(), Failure> {
     }
 }
 
-async fn ask(session: &Session, name: &str, question: GuestQuestion) -> Result<GuestAnswer, Failure> {
+pub(super) async fn ask(
+    session: &Session,
+    name: &str,
+    question: GuestQuestion,
+) -> Result<GuestAnswer, Failure> {
     let asked = v1::AskGuestRequest { vm: name.to_owned(), question: Some(question.into()) };
     let answer = session.fleet.once(async |mut client| client.ask_guest(asked.clone()).await).await?;
     Ok(answer.try_into()?)
 }
 
-fn another(answer: &GuestAnswer) -> Failure {
+pub(super) fn another(answer: &GuestAnswer) -> Failure {
     Failure::Local(format!("unexpected response from the cluster: {answer:?}"))
 }
 
@@ -101,6 +117,12 @@ async fn addresses(session: &Session, name: &str) -> Result<(), Failure> {
     output::line(&table::columns(&["INTERFACE", "MAC", "ADDRESSES"], rows))
 }
 
+async fn pass(session: &Session, name: &str, command: AgentCommand) -> Result<(), Failure> {
+    let answer = ask(session, name, GuestQuestion::Command(command)).await?;
+    let GuestAnswer::Returned(json) = &answer else { return Err(another(&answer)) };
+    output::value(session.format, &json.parse::<Value>().map_err(|_| another(&answer))?)
+}
+
 async fn execute(session: &Session, name: &str, program: Program) -> Result<(), Failure> {
     program.validate()?;
     let Ran { status, stdout, stderr, truncated } =
@@ -121,33 +143,11 @@ async fn execute(session: &Session, name: &str, program: Program) -> Result<(), 
 }
 
 /// Writes the output of a guest: unchanged to a file or pipe, and without control characters to a terminal.
-fn print(to: &mut impl std::io::Write, said: &[u8], is_terminal: bool) -> Result<(), Failure> {
+pub(super) fn print(to: &mut impl std::io::Write, said: &[u8], is_terminal: bool) -> Result<(), Failure> {
     let shown =
         if is_terminal { sanitized(&String::from_utf8_lossy(said)).into_bytes() } else { said.to_vec() };
     match to.write_all(&shown).and_then(|()| to.flush()) {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         other => other.map_err(Failure::io("writing the output of the guest")),
     }
-}
-
-/// Writes a screenshot to a file, or to standard output for `-`.
-pub async fn screenshot(session: &Session, name: &str, file: &Path) -> Result<(), Failure> {
-    let png = match ask(session, name, GuestQuestion::Screenshot).await? {
-        GuestAnswer::Picture(png) => png,
-        other => return Err(another(&other)),
-    };
-    if file == Path::new("-") {
-        return print(&mut std::io::stdout().lock(), &png, false);
-    }
-    let failed = Failure::io(format!("writing {}", file.display()));
-    std::fs::write(file, &png).map_err(failed)?;
-    output::line(&format!("{}: {} bytes", file.display(), png.len()))
-}
-
-/// Where a picture goes.
-#[derive(Debug, clap::Args)]
-pub struct ScreenshotArgs {
-    pub name: String,
-    /// PNG file to write; - for standard output
-    pub file: PathBuf,
 }

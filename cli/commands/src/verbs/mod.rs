@@ -27,6 +27,7 @@ pub mod explain;
 pub mod files;
 pub mod get;
 pub mod guest;
+pub mod guest_hardware;
 pub mod ha;
 mod ha_flags;
 mod hardware_flags;

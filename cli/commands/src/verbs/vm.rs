@@ -10,7 +10,8 @@ use dunlin_model::{Invalid, Kind, Name, Object};
 
 use super::adoption::VmAdoptArgs;
 use super::backup_files::{self, BackupFilesArgs, RestoreFileArgs};
-use super::guest::{GuestVerb, ScreenshotArgs};
+use super::guest::GuestVerb;
+use super::guest_hardware::{self, HardwareVerb};
 use super::load::{self, StatsArgs};
 use super::vm_backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use super::vm_choice::{VmChoice, VmEndChoice};
@@ -159,8 +160,8 @@ pub enum VmVerb {
     /// Query and control a VM through its guest agent
     #[command(subcommand)]
     Guest(GuestVerb),
-    /// Save a screenshot of a VM's display as a PNG image
-    Screenshot(ScreenshotArgs),
+    #[command(flatten)]
+    Hardware(HardwareVerb),
     /// Print a VM as libvirt domain XML
     Xml { name: String },
 }
@@ -263,7 +264,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Logs { name, follow } => console::log(session, name, follow).await,
         VmVerb::Stats(args) => load::stats(session, Kind::Vm, &args).await,
         VmVerb::Guest(verb) => guest::run(session, verb).await,
-        VmVerb::Screenshot(args) => guest::screenshot(session, &args.name, &args.file).await,
+        VmVerb::Hardware(verb) => guest_hardware::run(session, verb).await,
         VmVerb::Xml { name } => print_xml(session, name).await,
     }
 }

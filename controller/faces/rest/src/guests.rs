@@ -2,10 +2,12 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use dunlin_model::guest::{GuestAnswer, GuestQuestion, Program, Ran};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use dunlin_model::guest::{AgentCommand, GuestAnswer, GuestQuestion, KeyPress, MemoryRange, Program, Ran};
 use dunlin_model::{ErrorCode, Fault};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::incoming::Incoming;
 use super::problem::Refused;
@@ -38,6 +40,42 @@ pub(super) struct RanShown {
     stderr: String,
     /// Whether the output is incomplete: a guest agent keeps only the beginning of a long one.
     truncated: bool,
+}
+
+/// A command of qemu-guest-agent.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AgentCommandRequest {
+    /// Its name, such as `guest-get-time`.
+    name: String,
+    /// Its arguments.
+    #[serde(default)]
+    arguments: Map<String, Value>,
+}
+
+/// The result of such a command.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AgentCommandResponse {
+    /// What the guest agent has returned. Do not trust its texts.
+    result: Value,
+}
+
+/// Keys to press together.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SendKeysRequest {
+    /// Their names, as in `ctrl-alt-delete`.
+    keys: String,
+    /// How long they are held, up to 10000. 0: the hypervisor decides.
+    #[serde(default)]
+    hold_ms: u32,
+}
+
+/// The content of a guest's memory.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ReadMemoryResponse {
+    /// The bytes, in base64.
+    data: String,
 }
 
 async fn ask(rest: &Rest, incoming: &mut Incoming, question: GuestQuestion) -> Result<GuestAnswer, Refused> {
@@ -106,5 +144,47 @@ pub(super) fn screenshot(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let kind = [(header::CONTENT_TYPE, HeaderValue::from_static("image/png"))];
         let response: Response = (kind, png).into_response();
         Ok(response)
+    })
+}
+
+pub(super) fn command(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let AgentCommandRequest { name, arguments } = incoming.body().await?;
+        let question = GuestQuestion::Command(AgentCommand::new(&name, &arguments.into())?);
+        let GuestAnswer::Returned(text) = ask(rest, &mut incoming, question).await? else {
+            return Err(another());
+        };
+        let result = serde_json::from_str(&text).map_err(|_| another())?;
+        Ok(json(StatusCode::OK, &AgentCommandResponse { result }))
+    })
+}
+
+pub(super) fn send_keys(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let SendKeysRequest { keys, hold_ms } = incoming.body().await?;
+        ask(rest, &mut incoming, GuestQuestion::Press(KeyPress::named(&keys, hold_ms)?)).await?;
+        Ok(StatusCode::NO_CONTENT.into_response())
+    })
+}
+
+pub(super) fn read_memory(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let range: MemoryRange = incoming.body().await?;
+        range.validate()?;
+        match ask(rest, &mut incoming, GuestQuestion::ReadMemory(range)).await? {
+            GuestAnswer::Memory(bytes) => {
+                Ok(json(StatusCode::OK, &ReadMemoryResponse { data: BASE64_STANDARD.encode(bytes) }))
+            }
+            _ => Err(another()),
+        }
+    })
+}
+
+pub(super) fn counters(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        match ask(rest, &mut incoming, GuestQuestion::Statistics).await? {
+            GuestAnswer::Statistics(statistics) => Ok(json(StatusCode::OK, &statistics)),
+            _ => Err(another()),
+        }
     })
 }

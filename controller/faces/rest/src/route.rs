@@ -126,6 +126,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.push(vms::plan_import());
     all.push(vms::domain_xml());
     all.extend(vms::of_guests());
+    all.extend(vms::of_hardware());
     all.extend(fleet::of_advice());
     all.extend(fleet::of_streams());
     all.extend(fleet::of_disks());

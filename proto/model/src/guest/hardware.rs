@@ -1,5 +1,9 @@
 //! Requests for the keyboard and the memory of a guest, which need no guest agent.
 
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::key_names::scan_code;
 use crate::Invalid;
 use crate::invalid::in_range;
 
@@ -20,6 +24,17 @@ pub struct KeyPress {
 }
 
 impl KeyPress {
+    /// Reads a combination such as `ctrl-alt-delete`.
+    pub fn named(combination: &str, hold_ms: u32) -> Result<Self, Invalid> {
+        let allowed = "letters, digits and names such as enter, space, minus, up or f1, joined as in ctrl-c";
+        let code = |name| {
+            scan_code(name).ok_or_else(|| Invalid::new("keys", format!("{name:?} is not a key"), allowed))
+        };
+        let press =
+            Self { keys: combination.split(['-', '+']).map(code).collect::<Result<_, _>>()?, hold_ms };
+        press.validate().map(|()| press)
+    }
+
     /// Refuses no keys, too many, and too long a time.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("keys", self.keys.len() as u64, 1..=KEYS_MAX)?;
@@ -28,13 +43,15 @@ impl KeyPress {
 }
 
 /// A part of a guest's memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct MemoryRange {
     /// Where it begins.
     pub address: u64,
-    /// Its length.
+    /// Its length, up to 1 MiB.
     pub bytes: u32,
     /// The address is translated as by the first vCPU.
+    #[serde(default)]
     pub is_virtual: bool,
 }
 

@@ -1,7 +1,7 @@
 // What the guest agent reports, and what can be done through it.
 
 import { useQuery } from "@tanstack/react-query";
-import { Activity, Ban, Snowflake, SquareTerminal, Sun } from "lucide-react";
+import { Activity, Ban, Send, Snowflake, SquareTerminal, Sun } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { useCan, type Can } from "../../api/account";
 import { api, messageOf, result } from "../../api/client";
@@ -64,6 +64,27 @@ function RunCommand({ vm }: { vm: Vm }): ReactNode {
   );
 }
 
+function SendRequest({ vm: { metadata } }: { vm: Vm }): ReactNode {
+  const [response, setResponse] = useState<Schema["AgentCommandResponse"]>();
+  const send = async (values: Values): Promise<undefined> => {
+    setResponse(undefined);
+    const body = {
+      name: values.text("name"),
+      arguments: JSON.parse(values.text("arguments")) as Record<string, unknown>,
+    };
+    setResponse(await result(api.POST("/v1/vms/{name}/guest/command", { ...named(metadata.name), body })));
+  };
+  return (
+    <Dialog title={`Send a request to the agent of ${metadata.name}`}>
+      <Form submit="Send" onSubmit={send}>
+        <Input name="name" label="Agent command" hint="guest-info lists them." defaultValue="guest-info" required />
+        <Input name="arguments" label="Arguments, as JSON" defaultValue="{}" required />
+        {response && <pre role="status">{JSON.stringify(response.result, null, 2)}</pre>}
+      </Form>
+    </Dialog>
+  );
+}
+
 function actionsOf(vm: Vm, can: Can): Actions {
   const [request, project] = [named(vm.metadata.name), projectOf(vm)];
   const ping = (): void => perform(result(api.GET("/v1/vms/{name}/guest/ping", request)), "The guest agent responds");
@@ -82,6 +103,7 @@ function actionsOf(vm: Vm, can: Can): Actions {
     mayOperate && { label: "Ping", icon: Activity, run: ping },
     mayOperate && { label: "Freeze file systems", icon: Snowflake, run: freeze },
     mayOperate && { label: "Thaw file systems", icon: Sun, run: thaw },
+    mayOperate && { label: "Send a request", icon: Send, run: () => openDialog(<SendRequest vm={vm} />) },
     can("exec", "Vm", project) && {
       label: "Run a command",
       icon: SquareTerminal,

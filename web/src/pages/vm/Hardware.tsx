@@ -8,6 +8,7 @@ import { count, mib } from "../../format";
 import { Facts } from "../../ui/display";
 import { Panel } from "../../ui/Page";
 import { projectOf } from "../vms/facts";
+import { Counters } from "./Counters";
 import { bootOrder } from "./devices";
 import { Disks, KeptDisks } from "./Disks";
 import { Drives } from "./Drives";
@@ -109,6 +110,7 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
       <Panel title="Host hardware" actions={<EditButton vm={vm} form={EditHostHardware} what="host hardware" />}>
         <PlannedFacts vm={vm} factsOf={(spec) => ({ ...hostFacts(spec), ...assignedFacts(vm) })} />
       </Panel>
+      {vm.spec.driver === "qemu" && vm.status.phase === "Running" && <Counters vm={vm} />}
     </>
   );
 }

@@ -2,12 +2,15 @@
 
 use axum::http::Method;
 use dunlin_model::Kind;
-use dunlin_model::guest::{GuestFacts, Program};
+use dunlin_model::guest::{GuestFacts, MemoryRange, Program};
+use dunlin_model::statistics::GuestStatistics;
 use dunlin_model::vm::VmClone;
 
 use super::{Answers, CHANGE, Route, Takes, WRITE, act, created, empty, schema};
 use crate::acts::{AdoptBody, PowerBody, RestoreBody, UnmanagedVms};
-use crate::guests::{Frozen, RanShown, Thawed};
+use crate::guests::{
+    AgentCommandRequest, AgentCommandResponse, Frozen, RanShown, ReadMemoryResponse, SendKeysRequest, Thawed,
+};
 use crate::imports::{PlanImportRequest, PlanImportResponse};
 use crate::param::FOLLOW;
 use crate::{acts, consoles, guests, imports};
@@ -107,7 +110,7 @@ pub(super) fn of_guests() -> Vec<Route> {
         empty(
             204,
             ask(
-                get.clone(),
+                get,
                 "/v1/vms/{name}/guest/ping",
                 "ping_guest",
                 "Check whether the guest agent answers",
@@ -132,20 +135,54 @@ pub(super) fn of_guests() -> Vec<Route> {
             guests::thaw,
         ),
         act(
-            (post, "/v1/vms/{name}/guest/exec"),
+            (post.clone(), "/v1/vms/{name}/guest/exec"),
             Some(Kind::Vm),
             ("run_in_guest", exec),
             &[],
             (Takes::Json(schema::<Program>), Answers::Json(schema::<RanShown>)),
             guests::run,
         ),
-        ask(
-            get,
-            "/v1/vms/{name}/screenshot",
-            "take_screenshot",
-            "Take a screenshot of a guest's display",
-            Answers::Picture,
+        act(
+            (post, "/v1/vms/{name}/guest/command"),
+            Some(Kind::Vm),
+            ("send_agent_command", "Pass a command to the guest agent"),
+            &[],
+            (Takes::Json(schema::<AgentCommandRequest>), Answers::Json(schema::<AgentCommandResponse>)),
+            guests::command,
+        ),
+    ]
+}
+
+/// Requests that need no guest agent.
+pub(super) fn of_hardware() -> Vec<Route> {
+    let route = |target, about, bodies, serve| act(target, Some(Kind::Vm), about, &[], bodies, serve);
+    vec![
+        route(
+            (Method::GET, "/v1/vms/{name}/screenshot"),
+            ("take_screenshot", "Take a screenshot of a guest's display"),
+            (Takes::Nothing, Answers::Picture),
             guests::screenshot,
+        ),
+        route(
+            (Method::GET, "/v1/vms/{name}/counters"),
+            ("read_counters", "Read the counters of each vCPU, disk and NIC"),
+            (Takes::Nothing, Answers::Json(schema::<GuestStatistics>)),
+            guests::counters,
+        ),
+        route(
+            (Method::POST, "/v1/vms/{name}/read-memory"),
+            ("read_memory", "Read a part of a guest's memory"),
+            (Takes::Json(schema::<MemoryRange>), Answers::Json(schema::<ReadMemoryResponse>)),
+            guests::read_memory,
+        ),
+        empty(
+            204,
+            route(
+                (Method::POST, "/v1/vms/{name}/keys"),
+                ("send_keys", "Press keys on a guest's keyboard"),
+                (Takes::Json(schema::<SendKeysRequest>), Answers::Nothing),
+                guests::send_keys,
+            ),
         ),
     ]
 }

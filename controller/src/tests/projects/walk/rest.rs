@@ -216,12 +216,16 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
             vec![(vm, json!({"backup": "latest"})), (vm, json!({"backup": "latest", "name": "new"}))]
         }
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
+        "send_agent_command" => vec![(vm, json!({"name": "guest-ping"}))],
+        "send_keys" => vec![(vm, json!({"keys": "a"}))],
+        "read_memory" => vec![(vm, json!({"address": 0, "bytes": 1}))],
         "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],
         "release_vm"
         | "look_into_guest"
         | "freeze_guest"
         | "thaw_guest"
         | "take_screenshot"
+        | "read_counters"
         | "explain_vm"
         | "forecast_vm"
         | "ping_guest"
