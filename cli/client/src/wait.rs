@@ -33,8 +33,20 @@ impl Fleet {
         judge: impl Fn(&Change) -> Verdict,
         tell: impl FnMut(u64, &str),
     ) -> Result<Object, Error> {
-        let title = format!("{} {}", object.kind().to_string().to_lowercase(), object.name());
-        let ended = tokio::time::timeout(limit, follow(self.watch_object(object), &title, judge, tell)).await;
+        Box::pin(self.watch_object(object).wait(limit, judge, tell)).await
+    }
+}
+
+impl ObjectWatch {
+    /// Like [`Fleet::wait`], for the states that this watch returns.
+    pub async fn wait(
+        self,
+        limit: Duration,
+        judge: impl Fn(&Change) -> Verdict,
+        tell: impl FnMut(u64, &str),
+    ) -> Result<Object, Error> {
+        let title = self.title();
+        let ended = tokio::time::timeout(limit, follow(self, &title, judge, tell)).await;
         ended.unwrap_or_else(|_| Err(Error::Late { object: title, limit }))
     }
 }

@@ -33,6 +33,14 @@ impl Fleet {
     pub fn watch_object(&self, object: Object) -> ObjectWatch {
         ObjectWatch { fleet: self.clone(), last: object, watch: None }
     }
+
+    /// Watches an object from the change that gave it this state, which saves reading it again. If that is too long ago, it begins with the
+    /// present state.
+    pub async fn watch_changes(&self, object: Object) -> ObjectWatch {
+        let request = watch_request(object.kind(), Revision(object.revision().0.saturating_sub(1)));
+        let watch = self.watch(v1::WatchRequest { name: object.name().to_string(), ..request }).await.ok();
+        ObjectWatch { watch, ..self.watch_object(object) }
+    }
 }
 
 impl Watch {
@@ -82,6 +90,11 @@ pub struct ObjectWatch {
 }
 
 impl ObjectWatch {
+    /// The object's kind and name, for messages.
+    pub(crate) fn title(&self) -> String {
+        format!("{} {}", self.last.kind().to_string().to_lowercase(), self.last.name())
+    }
+
     /// The first call returns the present state, later ones wait for a change. Ends with the deletion of the object.
     pub async fn next(&mut self) -> Result<Change, Fault> {
         let change = loop {

@@ -60,6 +60,8 @@ struct Seen {
     created: Vec<Uuid>,
     /// The paths of the objects in the configuration.
     paths: BTreeSet<(Kind, String)>,
+    /// Those that a dry run has found free. Terraform plans each resource again just before it applies it.
+    free: BTreeSet<(Kind, String)>,
     /// The names of the objects that are yet to be created or changed.
     pending: BTreeSet<(Kind, String)>,
     /// The labels and specs of the VMs whose placement was checked.

@@ -45,7 +45,10 @@ impl Provider {
 
     async fn create(&self, instance: &mut Instance, planned: &Value) -> Result<Object, Failure> {
         let (resource, id) = (instance.resource, self.journal_id(instance.resource, planned));
-        let holder = match self.cluster()?.find(resource.kind, &resource.path(planned)).await? {
+        let path = resource.path(planned);
+        let is_free = self.seen().free.remove(&(resource.kind, path.clone()));
+        let holder = if is_free { None } else { self.cluster()?.find(resource.kind, &path).await? };
+        let holder = match holder {
             Some(holder) if is_deleting(&holder) => {
                 self.or_interrupt(self.wait(holder, wait::gone)).await.map(|_| None)?
             }

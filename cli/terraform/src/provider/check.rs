@@ -126,6 +126,7 @@ impl Provider {
         }
         let refusal = match cluster.rehearse_creation(object.clone()).await {
             Ok(created) => {
+                self.seen().free.insert((resource.kind, resource.path(planned)));
                 refuse_other_project(&created, planned)?;
                 self.refuse_missing_networks(&created)?;
                 let misfit = self.misfit(cluster, &object, created).await;

@@ -95,12 +95,15 @@ impl Provider {
         object: Object,
         judge: impl Fn(&Change) -> Verdict,
     ) -> Result<Object, Failure> {
-        let (cluster, now, mut last) = (self.cluster()?, Change { object, deleted: false }, String::new());
-        if judge(&now) == Verdict::Reached {
-            return Ok(now.object);
-        }
+        let (cluster, now) = (self.cluster()?, Change { object, deleted: false });
+        let fleet = &cluster.session.fleet;
+        let (watch, mut last) = match judge(&now) {
+            Verdict::Reached => return Ok(now.object),
+            Verdict::Going(_, doing) => (Box::pin(fleet.watch_changes(now.object)).await, doing),
+            Verdict::Missed(_) => (fleet.watch_object(now.object), String::new()),
+        };
         let note = |_, doing: &str| doing.clone_into(&mut last);
-        let result = Box::pin(cluster.session.fleet.wait(now.object, cluster.timeout, judge, note)).await;
+        let result = Box::pin(watch.wait(cluster.timeout, judge, note)).await;
         match result {
             Err(late @ Error::Late { .. }) => Err(Failure::Wait(format!("{late}: {last}"))),
             result => Ok(result?),
