@@ -27,6 +27,18 @@ pub(crate) fn follow(state: &State, vm: &mut Vm) {
     vm.status.ports = Allocation::of(state, vm).ports;
 }
 
+/// Gives ports to the NICs that a revert brings back, before the VM gets its memory. They would otherwise count as unmanaged.
+pub(crate) fn add_returning(state: &State, vm: &mut Vm, before: &[Nic]) {
+    if state.level() < Level::MORE_NETWORKING {
+        return;
+    }
+    let is_managed = |port: &Port| {
+        let nic = before.iter().find(|nic| nic.has_port(port));
+        nic.is_none_or(|nic| vm.status.ports.iter().any(|had| nic.has_port(had)))
+    };
+    vm.status.ports = Allocation::of(state, vm).ports.into_iter().filter(is_managed).collect();
+}
+
 /// Has the VM a process or saved memory?
 pub(crate) const fn has_guest(vm: &Vm) -> bool {
     vm.status.host.is_some() || vm.status.saved.is_some()

@@ -14,14 +14,14 @@ DEVICES = """<channel type='unix'><target type='virtio' name='org.qemu.guest_age
 <disk type='file'><source file='/dunlin/image/disk'/><target dev='vda'/></disk>
 <disk type='volume'><source pool='default' volume='data'/><target dev='vdb'/></disk>
 <disk type='file' device='cdrom'><target dev='hdc' bus='ide'/></disk>"""
-NIC = "<interface type='network'><source network='counted'/><model type='virtio'/></interface>"
+NIC = "<interface type='network'><source network='{}'/><model type='virtio'/></interface>"
 
 
 @pytest.fixture(scope="module")
 def dom(virsh):
     run("dunlin network create counted --subnet 10.61.0.0/24")
     virsh("vol-create-as default data 8M --format qcow2")
-    xml = Path(domain("guest", DEVICES + 2 * NIC, KERNEL)).read_text()
+    xml = Path(domain("guest", DEVICES + NIC.format("counted") + NIC.format("default"), KERNEL)).read_text()
     dom = libvirt.open(virsh.uri).defineXML(xml)
     run("dunlin vm set guest --guest-agent=exec")
     dom.create()
@@ -114,6 +114,16 @@ def test_an_attached_disk_stays_the_last_one(virsh, dom):
     dom.create()
     eventually(lambda: attempt("dunlin vm guest ping guest").returncode == 0)
     assert shell(dom, "cat /sys/block/vd[bc]/size").split() == [str(mib << 11) for mib in [8, 3]]
+
+
+def test_a_revert_brings_back_a_detached_nic(virsh, dom):
+    ports = show("vm", "guest")["status"]["ports"]
+    virsh("snapshot-create-as guest both")
+    virsh(f"detach-interface guest network --mac {ports[1]['mac']} --persistent")
+    eventually(lambda: len(show("vm", "guest")["status"]["ports"]) == 1)
+    virsh("snapshot-revert guest both")
+    assert show("vm", "guest")["status"]["ports"] == ports
+    eventually(lambda: attempt("dunlin vm guest ping guest").returncode == 0)
 
 
 def with_role(role):

@@ -25,6 +25,7 @@ use super::write::check_spec;
 use super::{VmEvent, enter, storage, unbind};
 use crate::disks::{kept, made, volume};
 use crate::draft::{Draft, refuse_stale};
+use crate::ports;
 use crate::state::OrderFor;
 use crate::{Rejected, State, disks, own_names, quota, task};
 
@@ -375,7 +376,7 @@ pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState
         volume::refresh(draft.state, &mut then_spec);
         vm.status = kept::status_after(draft.state, &vm, &then_spec);
         let had_firmware = vm.spec.has_local_firmware();
-        vm.spec = then_spec.into();
+        let before = std::mem::replace(&mut vm.spec, then_spec.into());
         vm.spec.power = power;
         vm.note_rollback(draft.now());
         vm.metadata.generation = vm.metadata.generation.next();
@@ -392,6 +393,7 @@ pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState
             // Its firmware data may have been all that tied it to that host.
             disks::untie(draft.state, &mut vm);
         }
+        ports::add_returning(draft.state, &mut vm, &before.nics);
         vm.status.saved = saved.cloned();
         vm.status.restarts = 0;
         vm.status.snapshot = Some(snapshot.metadata.name.clone());
