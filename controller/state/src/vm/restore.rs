@@ -2,8 +2,8 @@
 
 use dunlin_model::backup::Backup;
 use dunlin_model::event::EventLevel;
-use dunlin_model::vm::Vm;
-use dunlin_model::{BackupId, Invalid};
+use dunlin_model::vm::{Vm, VmSpec};
+use dunlin_model::{BackupId, Invalid, Level};
 
 use super::write::{self, Intent};
 use crate::disks::sizes;
@@ -17,6 +17,12 @@ pub(crate) fn restore(
     write: &Write,
 ) -> Result<(), Rejected> {
     let backup = draft.take::<Backup>(backup)?;
+    let then = backup.status.vm_spec.as_ref().filter(|_| draft.state.level() >= Level::DEVICE_ADDRESSES);
+    let with_addresses = |spec: &VmSpec| {
+        let mut spec = spec.clone();
+        then.into_iter().for_each(|then| spec.keep_addresses_of_backup(then));
+        spec
+    };
     let uid = match write {
         Write::CreateVm { uid, name, labels, spec, .. } => {
             // The files of the deleted VM may still be on their way out: `State::awaited_removal` keeps this one from starting until then.
@@ -24,11 +30,11 @@ pub(crate) fn restore(
             if !is_same_machine {
                 pool::refuse_discarded(draft.state, *uid)?;
             }
-            write::create(draft, *uid, is_same_machine, name, labels, spec)?;
+            write::create(draft, *uid, is_same_machine, name, labels, &with_addresses(spec))?;
             *uid
         }
         Write::UpdateVm { uid, revision, labels, spec } => {
-            write::change(draft, *uid, *revision, labels, spec, Intent::Restore)?;
+            write::change(draft, *uid, *revision, labels, &with_addresses(spec), Intent::Restore)?;
             *uid
         }
         _ => return Err(Invalid::new("write", "restores no VM", "the creation or a change of one").into()),

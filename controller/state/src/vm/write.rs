@@ -249,7 +249,9 @@ pub(super) fn change(
     kept::keep_sizes(draft.state, &vm, &mut spec);
     volume::fill(draft.state, &vm.metadata.name, &mut spec)?;
     keep_uuid(draft.state, &vm, &mut spec, intent)?;
-    keep_addresses(draft.state, &vm, &mut spec);
+    if intent != Intent::Restore {
+        keep_addresses(draft.state, &vm, &mut spec);
+    }
     admit_next(draft.state, Some(&vm), &mut spec)?;
     if spec != *vm.spec {
         if intent != Intent::Restore {

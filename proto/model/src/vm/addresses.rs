@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::cloud_init::SEED_DISK;
 use super::slots::Q35_PORTS_MAX;
 use super::spec::DISKS_MAX;
-use super::{Cdrom, DiskBus, MachineType, NicModel, VmSpec};
+use super::{Cdrom, Disk, DiskBus, MachineType, NicModel, VmSpec};
 use crate::capabilities::DriverName;
 
 /// Free ports after a start. Without KVM each one makes the boot 25 ms longer, and with KVM it costs next to nothing.
@@ -149,6 +149,23 @@ impl VmSpec {
         }
     }
 
+    /// The same for the spec of a backup, whose disks a restore may have renamed.
+    pub fn keep_addresses_of_backup(&mut self, then: &Self) {
+        let mut renamed = then.clone();
+        for had in renamed.disks.iter_mut().filter(|had| self.disks.iter().all(|disk| disk.name != had.name))
+        {
+            let is_copy = |disk: &&Disk| disk.backup().is_some_and(|from| from.disk == had.name);
+            let Some(copy) = self.disks.iter().find(is_copy) else { continue };
+            let DeviceAddresses { ports, slots, targets, .. } = &mut renamed.addresses;
+            for numbers in [ports, slots, targets] {
+                let number = numbers.remove(&disk_key(&had.name));
+                numbers.extend(number.map(|number| (disk_key(&copy.name), number)));
+            }
+            had.name = copy.name.clone();
+        }
+        self.keep_addresses(&renamed);
+    }
+
     /// The same entries, with the indexes that the NICs have now. One with a new MAC address takes the place of the one that it replaces.
     fn renumbered(&self, before: &Self, had: &BTreeMap<String, u32>) -> BTreeMap<String, u32> {
         let find = |spec: &Self, mac| spec.nics.iter().position(|nic| nic.mac.is_some() && nic.mac == mac);
@@ -251,7 +268,7 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::vm::{Disk, DiskSource, Mac, Nic};
+    use crate::vm::{BackupDisk, DiskSource, Mac, Nic};
 
     /// The address of each device, with NICs by their MAC addresses. Checks that each has one of its own.
     fn listed(spec: &VmSpec) -> BTreeMap<String, String> {
@@ -316,6 +333,22 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn restored_disks_are_where_they_were() {
+        let mut first = VmSpec::new(64);
+        change(&mut first, 0, (0, 0));
+        let mut then = first.clone();
+        change(&mut then, 1, (0, 0));
+        then.keep_addresses(&first);
+        let mut restored = then.clone();
+        for disk in &mut restored.disks {
+            let from = BackupDisk { name: "nightly".parse().unwrap(), disk: disk.name.clone(), uid: None };
+            *disk = Disk::new(format!("{}-0123abcd", disk.name).parse().unwrap(), DiskSource::Backup(from));
+        }
+        restored.keep_addresses_of_backup(&then);
+        assert!(listed(&restored).values().eq(listed(&then).values()));
     }
 
     #[test]
