@@ -11,8 +11,8 @@ import pytest
 from harness import KERNEL, Virsh, attempt, domain, eventually, rest, run, show
 
 DEVICES = """<channel type='unix'><target type='virtio' name='org.qemu.guest_agent.0'/></channel>
-<disk type='file'><source file='/dunlin/image/disk'/><target dev='vda'/></disk>
 <disk type='volume'><source pool='default' volume='data'/><target dev='vdb'/></disk>
+<disk type='file'><source file='/dunlin/image/disk'/><target dev='vda'/></disk>
 <disk type='file' device='cdrom'><target dev='hdc' bus='ide'/></disk>"""
 NIC = "<interface type='network'><source network='{}'/><model type='virtio'/></interface>"
 
@@ -73,7 +73,7 @@ def test_each_device_has_its_own_counters(virsh, dom):
     eventually(lambda: re.search("tx_packets [1-9]", virsh("domifstat guest vnet0")))
     assert "tx_packets 0" in virsh("domifstat guest vnet1")
     [(_, stats)] = dom.connect().domainListGetStats([dom])
-    assert (stats["block.1.wr.reqs"], stats["net.1.name"], stats["net.1.tx.bytes"]) == (writes, "vnet1", 0)
+    assert (stats["block.0.wr.reqs"], stats["net.1.name"], stats["net.1.tx.bytes"]) == (writes, "vnet1", 0)
     assert 0 < stats["vcpu.0.time"] <= dom.vcpus()[0][0][2] <= dom.getCPUStats(True)[0]["cpu_time"]
     assert "system_time" in virsh("cpu-stats guest")
     for counters in [json.loads(run("dunlin vm counters guest -o json")), rest("vms/guest/counters")]:
@@ -94,7 +94,7 @@ def test_limits_and_links_change_while_it_runs(virsh, dom):
     virsh("blkdeviotune guest vdb --total-iops-sec 50 --total-bytes-sec 5000000")
     virsh("blkdeviotune guest vdb --read-iops-sec 70")
     virsh("domiftune guest vnet1 --inbound 2048 --config")
-    assert show("vm", "guest")["spec"]["disks"][1]["limits"] == {"read_iops": 70, "mib_s": 5}
+    assert show("vm", "guest")["spec"]["disks"][0]["limits"] == {"read_iops": 70, "mib_s": 5}
     sides = [libvirt.VIR_DOMAIN_AFFECT_LIVE, libvirt.VIR_DOMAIN_AFFECT_CONFIG]
     assert [dom.blockIoTune("vdb", side)["read_iops_sec"] for side in sides] == [70, 0]
     assert [dom.interfaceParameters("vnet1", side)["inbound.average"] for side in sides] == [0, 2048]

@@ -103,14 +103,23 @@ async fn read(session: &Session, xml: &str) -> Result<Document> {
         spec.nics.iter_mut().try_for_each(|nic| networks::resolve_bridge(&view, &spec.project, nic))?;
         spec.placement.host = view.options.host.clone().or(spec.placement.host);
         (spec.uuid, spec.power) = (uuid.map(|uuid| uuid.0), Power::Stopped);
-        spec.addresses.ascending =
-            view.inventory.is_strict() && (spec.driver, spec.machine) == (DriverName::Qemu, MachineType::Pc);
+        if view.inventory.is_strict() && spec.driver == DriverName::Qemu {
+            address_by_targets(&mut spec);
+        }
     }
     paths::resolve(session, &name, &mut spec, &specs).await?;
     if let Some(vm) = stored.as_mut().filter(|vm| state::only_keeps_firmware(vm)) {
         kept_firmware::take_over(session, vm, &spec).await?;
     }
     Ok(Document { name, spec: Box::new(spec), stored })
+}
+
+/// Lets Linux name the disks as their targets do. Their order in the spec stays, since it is also the boot order.
+fn address_by_targets(spec: &mut VmSpec) {
+    let mut sorted = spec.clone();
+    sorted.addresses.ascending = spec.machine == MachineType::Pc;
+    sorted.disks.sort_by_key(|disk| (disk.name.as_str().len(), disk.name.clone()));
+    spec.keep_addresses(&sorted);
 }
 
 /// A VM that is pinned already stays so when its XML is edited.
