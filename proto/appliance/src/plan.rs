@@ -81,6 +81,7 @@ impl Plan {
                     .to_owned();
             self.remarks.push(Remark { loss: Loss::Part, subject, message });
         }
+        self.spec.addresses.ascending &= level >= Level::DEVICE_ADDRESSES;
         if !keeps_pinning && self.spec.unpin() {
             let (subject, message) = ImportTarget::UNPINNED;
             self.remarks.push(Remark {

@@ -90,6 +90,7 @@ fn dunlin(hardware: Element<'_>, machine: &mut Machine) {
     spec.guest_agent = is_on("dunlin.guest_agent").then(GuestAgent::default);
     (spec.rng, spec.watchdog) = (is_on("dunlin.rng"), is_on("dunlin.watchdog"));
     spec.generation_id = is_on("dunlin.generation_id");
+    spec.addresses.ascending = is_on("dunlin.ascending_slots");
     spec.arch = hardware.config("dunlin.arch").and_then(|arch| arch.parse().ok()).or(spec.arch);
     spec.cpu_model = hardware.config("dunlin.cpu_model").unwrap_or_default().to_owned();
     spec.title = hardware.config("dunlin.title").unwrap_or_default().to_owned();

@@ -252,6 +252,7 @@ impl Xml {
             config("vmw", "uuid", spec.uuid.unwrap_or(vm.metadata.uid.0)),
             config("dunlin", "dunlin.arch", spec.arch()),
             config("dunlin", "dunlin.machine", spec.machine.as_str()),
+            config("dunlin", "dunlin.ascending_slots", spec.addresses.ascending),
             config("dunlin", "dunlin.cpu_model", &spec.cpu_model),
             config("dunlin", "dunlin.local_clock", spec.clock == Clock::Local),
             config("dunlin", "dunlin.guest_agent", spec.guest_agent.is_some()),
