@@ -101,10 +101,14 @@ def test_unusable_addresses_are_refused(conn):
 def test_a_script_for_release_0_4_works_unless_the_cluster_is_strict(conn, virsh):
     run("dunlin cluster set --strict-libvirt off")
     try:
-        for uuid in [UUID.replace("1", "3"), UUID.replace("1", "4")]:
-            net = conn.networkDefineXML(network("older", f"<uuid>{uuid}</uuid><ip address='10.95.0.1' prefix='24'/>"))
+        ignored = f"<uuid>{UUID}</uuid><bridge name='longer-than-linux-allows'/>"
+        conn.networkDefineXML(network("twin", ignored))
+        net = conn.networkDefineXML(network("older", f"{ignored}<ip address='10.95.0.1' prefix='24'/>"))
         assert net.isActive() and net.autostart()
         virsh(f"pool-define-as older dir --target {Path.cwd()}/older")
+        virsh("pool-build older")
+        Path("older/notes").touch()
+        assert "notes" not in virsh("vol-list older")
         for line in 2 * ["net-destroy", "pool-destroy", "vol-list", "pool-refresh"]:
             virsh(f"{line} older")
         conn.createXML(guest("older", "network", "older"))

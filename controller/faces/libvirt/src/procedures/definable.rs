@@ -60,6 +60,8 @@ pub(super) async fn define<T: Definable>(
     mode: Mode,
 ) -> Result<Uuid> {
     let view = session.view()?;
+    // Release 0.4 ignored the UUID, so a script may have copied it from another object.
+    let uuid = uuid.filter(|_| view.inventory.is_strict());
     let Some(stored) = find_stored::<T>(&view, document.identity().0, uuid)? else {
         let (phase, autostart) = match mode {
             Mode::Create => (Phase::Transient, false),
@@ -105,8 +107,7 @@ pub(super) fn find_stored<T: Definable>(
         return other.map_or(Ok(None), |other| Err(conflict(&other, "is already defined")));
     };
     // Release 0.4 did not keep the UUID of a document, which must still redefine its object.
-    let is_older =
-        !view.inventory.is_strict() || Activation::of(stored.identity().2) == Activation::ALWAYS_ON;
+    let is_older = Activation::of(stored.identity().2) == Activation::ALWAYS_ON;
     if uuid.is_some_and(|uuid| uuid != stored.uuid()) && !is_older {
         return Err(conflict(&stored, "already exists"));
     }

@@ -170,7 +170,7 @@ async fn define(session: Session, text: String, mode: Mode) -> Result<wire::Netw
         spec.xml.take_if(|xml| xml.metadata.is_empty());
     }
     if !session.inventory()?.is_strict() {
-        keep_services(&session.view()?, &name, &mut spec);
+        read_leniently(&session.view()?, &name, &mut spec);
     }
     let metadata = Metadata::new(name.clone(), NetworkId(Uuid::nil()), Labels::new());
     let network = Network { metadata, spec, status: NetworkStatus::default() };
@@ -178,11 +178,16 @@ async fn define(session: Session, text: String, mode: Mode) -> Result<wire::Netw
     Ok(wire::Network { name: name.to_string(), uuid: uuid.into_bytes() })
 }
 
-/// Release 0.4 served DHCP and DNS whatever a document said, so guests may depend on them.
-fn keep_services(view: &View<'_>, name: &Name, spec: &mut NetworkSpec) {
+/// Release 0.4 served DHCP and DNS whatever a document said, so guests may depend on them. It ignored the name of an overlay's bridge.
+fn read_leniently(view: &View<'_>, name: &Name, spec: &mut NetworkSpec) {
     let stored = view.network_named(name.as_str());
     spec.no_dhcp &= stored.as_ref().is_some_and(|stored| stored.spec.no_dhcp);
     spec.no_dns &= stored.as_ref().is_some_and(|stored| stored.spec.no_dns);
+    if spec.validate_request().is_err()
+        && let Some(xml) = &mut spec.xml
+    {
+        xml.bridge = None;
+    }
 }
 
 /// Puts a NIC that names a bridge on the network with that bridge, among those that its VM's project may use.

@@ -70,7 +70,9 @@ pub(super) async fn define(session: &Session, document: &str, mode: Mode) -> Res
     let labels = Labels::from([(DEFINED_BY.0.to_owned(), DEFINED_BY.1.to_owned())]);
     let metadata = Metadata::new(name.clone(), PoolId(Uuid::nil()), labels);
     let (pool, uuid) = (Pool { metadata, spec, status: PoolStatus::default() }, uuid.map(|uuid| uuid.0));
-    Box::pin(relocate(session, &pool, uuid)).await?;
+    if session.inventory()?.is_strict() {
+        Box::pin(relocate(session, &pool, uuid)).await?;
+    }
     let uuid = Box::pin(definable::define(session, pool, uuid, mode)).await?;
     Ok(wire::Pool { name: name.to_string(), uuid: uuid.into_bytes() })
 }

@@ -208,9 +208,12 @@ impl View<'_> {
     }
 
     /// The pool, if its XML has its directory on the hosts as the target: a client has defined it, and the caller may use such paths.
+    /// Scripts for release 0.4 must not see that directory: one that deletes all volumes would delete its files too.
     pub(crate) fn with_real_path(&self, name: &Name) -> Option<Cow<'_, Pool>> {
         self.inventory.named::<Pool>(name.as_str()).filter(|pool| {
-            pool.metadata.labels.contains_key(DEFINED_BY.0) && self.inventory.may_use_host_files()
+            pool.metadata.labels.contains_key(DEFINED_BY.0)
+                && self.inventory.may_use_host_files()
+                && self.inventory.is_strict()
         })
     }
 
