@@ -49,8 +49,8 @@ impl Provider {
             return Ok(Vec::new());
         }
         // Terraform plans a replacement a second time, as a creation with the private state of the old object.
-        let is_replacement = is_new && !std::mem::take(&mut instance.private).baseline.is_null();
-        if !is_replacement {
+        let replaced = if is_new { std::mem::take(&mut instance.private).baseline } else { Value::Null };
+        if replaced.is_null() {
             self.claim(resource, config)?;
         }
         let planned = plan::state(resource, &instance.state, config, instance.private.is_imported);
@@ -68,7 +68,7 @@ impl Provider {
         {
             load_base(cluster, instance, config).await?;
             let checked = if is_new {
-                Box::pin(self.check_creation(cluster, instance, &known, is_replacement)).await
+                Box::pin(self.check_creation(cluster, instance, &known, &replaced)).await
             } else {
                 Box::pin(self.check_update(cluster, instance, &known)).await
             };
@@ -110,7 +110,7 @@ impl Provider {
         cluster: &Cluster,
         instance: &mut Instance,
         planned: &Value,
-        is_replacement: bool,
+        replaced: &Value,
     ) -> Result<(), Fault> {
         let resource = instance.resource;
         let object = resource.new_object(&instance.private.base, planned)?;
@@ -128,6 +128,7 @@ impl Provider {
             Ok(created) => {
                 self.seen().free.insert((resource.kind, resource.path(planned)));
                 refuse_other_project(&created, planned)?;
+                refuse_move(resource, &created, planned, replaced)?;
                 self.refuse_missing_networks(&created)?;
                 let misfit = self.misfit(cluster, &object, created).await;
                 instance.warnings.extend(misfit.map(|detail| ("No host can run this VM now", detail)));
@@ -139,25 +140,13 @@ impl Provider {
             Some(holder) if !self.is_own(&holder, self.journal_id(resource, planned)) => {
                 Err(taken(resource, planned))
             }
-            None if !is_replacement => Err(refusal),
+            None if replaced.is_null() => Err(refusal),
             holder => {
                 holder.iter().try_for_each(|holder| self.note_ending(&holder.uid().to_string()))?;
-                self.check_successor(cluster, object).await
+                let Some(created) = rehearse_successor(cluster, object).await? else { return Ok(()) };
+                refuse_move(resource, &created, planned, replaced)?;
+                self.refuse_missing_networks(&created)
             }
-        }
-    }
-
-    /// The old object still has its name, addresses and share of the quota. So only some refusals say anything about the new one.
-    async fn check_successor(&self, cluster: &Cluster, mut object: Object) -> Result<(), Fault> {
-        if let Object::Volume(volume) = &object {
-            let sector_bytes = volume.spec.sector_bytes.or(volume.spec.usual_sector_bytes());
-            VolumeSpec { sector_bytes, ..volume.spec.clone() }.validate()?;
-        }
-        object.set_name(Name::with_tail("plan", &Uuid::new_v4().simple().to_string())?);
-        match cluster.rehearse_creation(object).await {
-            Ok(created) => self.refuse_missing_networks(&created),
-            Err(fault) if matches!(fault.code, ErrorCode::NotFound | ErrorCode::Forbidden) => Err(fault),
-            Err(_) => Ok(()),
         }
     }
 
@@ -202,7 +191,7 @@ impl Provider {
             objects => objects?,
         };
         let [Object::Vm(before), Object::Vm(after)] = &*objects else { return Ok(()) };
-        instance.warnings.extend(disk_warnings(before, after));
+        instance.warnings.extend(disk_warnings(&instance.resource.path(planned), before, after));
         if before.spec.nics == after.spec.nics { Ok(()) } else { self.refuse_missing_networks(&objects[1]) }
     }
 
@@ -239,6 +228,38 @@ impl Provider {
     }
 }
 
+/// The old object still has its name, addresses and share of the quota. So only some refusals say anything about the new one.
+async fn rehearse_successor(cluster: &Cluster, mut object: Object) -> Result<Option<Object>, Fault> {
+    if let Object::Volume(volume) = &object {
+        let sector_bytes = volume.spec.sector_bytes.or(volume.spec.usual_sector_bytes());
+        VolumeSpec { sector_bytes, ..volume.spec.clone() }.validate()?;
+    }
+    object.set_name(Name::with_tail("plan", &Uuid::new_v4().simple().to_string())?);
+    match cluster.rehearse_creation(object).await {
+        Err(fault) if matches!(fault.code, ErrorCode::NotFound | ErrorCode::Forbidden) => Err(fault),
+        created => Ok(created.ok()),
+    }
+}
+
+/// Without `project`, a replacement goes to the project of whoever applies it, where the same names mean other volumes and groups.
+fn refuse_move(
+    resource: &Resource,
+    created: &Object,
+    planned: &Value,
+    replaced: &Value,
+) -> Result<(), Invalid> {
+    let field =
+        resource.block.field("project").filter(|_| !replaced.is_null() && !planned["project"].is_string());
+    match field.and_then(|field| field.effective(replaced).as_str()) {
+        Some(old) if created.project().is_none_or(|new| new.as_str() != old) => Err(Invalid::new(
+            "project",
+            format!("is not set, so the replacement would leave {old}"),
+            "a project in the resource or the provider block",
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// To the cluster, `default` also stands for a member's only project.
 fn refuse_other_project(created: &Object, planned: &Value) -> Result<(), Invalid> {
     match planned["project"].as_str().zip(created.project()) {
@@ -252,10 +273,10 @@ fn refuse_other_project(created: &Object, planned: &Value) -> Result<(), Invalid
 }
 
 /// Changes that leave data where the configuration does not suggest it.
-fn disk_warnings(before: &Vm, after: &Vm) -> impl Iterator<Item = (&'static str, String)> {
+fn disk_warnings(vm: &str, before: &Vm, after: &Vm) -> impl Iterator<Item = (&'static str, String)> {
     let with_data = before.spec.disks.iter().filter(|disk| disk.is_own() && !before.status.is_unstarted());
-    with_data.filter_map(|disk| {
-        let (vm, name) = (&before.metadata.name, &disk.name);
+    with_data.filter_map(move |disk| {
+        let name = &disk.name;
         match after.spec.disks.iter().find(|other| other.name == *name) {
             None => Some((
                 "A disk is detached",

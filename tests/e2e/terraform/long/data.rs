@@ -82,3 +82,14 @@ fn a_volume_stays_in_the_state_when_virsh_replaces_its_data() -> anyhow::Result<
     fleet.line("volume create data --pool nas --size 8M")?;
     tofu.refuses(&config, &["already exists"])
 }
+
+#[test]
+fn a_replacement_does_not_leave_its_project_unasked() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    fleet.line("project create shop")?;
+    tofu.apply(&vm("web", r#"project = "shop""#), [1, 0, 0])?;
+    tofu.apply(&vm("web", ""), [0, 0, 0])?;
+    let refusal = tofu.ok("plan -replace dunlin_vm.web").expect_err("the admin works in default");
+    assert!(format!("{refusal:#}").contains("would leave shop"), "{refusal:#}");
+    Ok(())
+}
