@@ -2,7 +2,7 @@
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::task::{Act, Task};
-use dunlin_model::volume::{Volume, VolumeSpec, VolumeUpload};
+use dunlin_model::volume::{FIRST_UID_LABEL, Volume, VolumeSpec, VolumeUpload};
 use dunlin_model::workflow::VolumeCopy;
 use dunlin_model::{ErrorCode, Fault, Kind, Metadata, Object, VolumeId};
 use dunlin_state::State;
@@ -40,7 +40,9 @@ fn spec_of(original: &Volume, new: &VolumeCopy, source: String) -> VolumeSpec {
 }
 
 fn creation(original: &Volume, new: &VolumeCopy, spec: VolumeSpec) -> Ask {
-    let metadata = Metadata::new(new.name.clone(), VolumeId(Uuid::nil()), original.metadata.labels.clone());
+    let mut metadata =
+        Metadata::new(new.name.clone(), VolumeId(Uuid::nil()), original.metadata.labels.clone());
+    metadata.labels.remove(FIRST_UID_LABEL);
     Ask::Create(Object::Volume(new_object(metadata, spec)))
 }
 
