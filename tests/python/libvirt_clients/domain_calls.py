@@ -55,6 +55,7 @@ def test_keys_reach_the_buffer_of_the_bios(virsh):
     eventually(lambda: b"D\x20" in base64.b64decode(rest("vms/typed/read-memory", buffer)["data"]))
     run("dunlin vm read-memory typed 0x41e 32 buffer")
     assert b"B\x30c\x2eD\x20" in 2 * Path("buffer").read_bytes()
+    assert Path("buffer").stat().st_mode & 0o077 == 0
     dom.destroy()
 
 

@@ -1,7 +1,9 @@
 //! Commands for the display, keyboard, memory and counters of a running guest, which need no guest agent.
 
-use std::io::IsTerminal as _;
+use std::fs::File;
+use std::io::{IsTerminal as _, Write as _};
 use std::num::ParseIntError;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -82,14 +84,19 @@ pub async fn run(session: &Session, verb: HardwareVerb) -> Result<(), Failure> {
 }
 
 async fn save(session: &Session, name: &str, question: GuestQuestion, file: &Path) -> Result<(), Failure> {
-    let (bytes, is_sanitized) = match ask(session, name, question).await? {
+    let (bytes, is_memory) = match ask(session, name, question).await? {
         GuestAnswer::Picture(png) => (png, false),
-        GuestAnswer::Memory(bytes) => (bytes, std::io::stdout().is_terminal()),
+        GuestAnswer::Memory(bytes) => (bytes, true),
         other => return Err(another(&other)),
     };
     if file == Path::new("-") {
-        return print(&mut std::io::stdout().lock(), &bytes, is_sanitized);
+        return print(&mut std::io::stdout().lock(), &bytes, is_memory && std::io::stdout().is_terminal());
     }
-    std::fs::write(file, &bytes).map_err(Failure::io(format!("writing {}", file.display())))?;
+    // Memory has the guest's secrets.
+    let mode = if is_memory { 0o600 } else { 0o666 };
+    let opened = File::options().write(true).create(true).truncate(true).mode(mode).open(file);
+    opened
+        .and_then(|mut opened| opened.write_all(&bytes))
+        .map_err(Failure::io(format!("writing {}", file.display())))?;
     output::line(&format!("{}: {} bytes", file.display(), bytes.len()))
 }

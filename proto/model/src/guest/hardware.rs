@@ -56,8 +56,9 @@ pub struct MemoryRange {
 }
 
 impl MemoryRange {
-    /// Refuses more than a response can have.
+    /// Refuses more than a response can have, and a range that wraps around.
     pub fn validate(&self) -> Result<(), Invalid> {
-        in_range("bytes", self.bytes.into(), 0..=MEMORY_BYTES_MAX)
+        in_range("bytes", self.bytes.into(), 0..=MEMORY_BYTES_MAX)?;
+        in_range("address", self.address, 0..=u64::MAX - u64::from(self.bytes.saturating_sub(1)))
     }
 }
