@@ -115,13 +115,12 @@ impl<'a> Draft<'a> {
             ports::follow(self.state, vm);
             devices::follow(vm);
             vm_ids::follow(self.state, vm);
-            let is_edit = |stored: &&Vm| {
-                stored.spec.next.is_some() && stored.spec.next == vm.spec.next && stored.spec != vm.spec
-            };
+            let is_edit = |stored: &&Vm| vm.spec.has_next_of(&stored.spec) && stored.spec != vm.spec;
             if let Some(stored) = self.state.vm(vm.metadata.uid).filter(is_edit) {
                 vm.spec.carry_changes(&stored.spec);
                 if self.state.level() >= Level::MORE_NETWORKING {
                     vm.spec.carry_nic_settings(&stored.spec);
+                    vm.spec.carry_detached_disks(&stored.spec);
                 }
             }
         }

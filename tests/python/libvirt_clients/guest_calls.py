@@ -126,6 +126,16 @@ def test_a_revert_brings_back_a_detached_nic(virsh, dom):
     eventually(lambda: attempt("dunlin vm guest ping guest").returncode == 0)
 
 
+def test_only_live_changes_end_with_the_process(virsh, dom):
+    for volume in ["lasting", "brief"]:
+        virsh(f"vol-create-as default {volume} 1M --format qcow2")
+    virsh("blkdeviotune guest vdc --total-iops-sec 60 --live")
+    run("dunlin volume attach lasting --vm guest --wait")
+    virsh("attach-disk guest /dunlin/local/brief vdz --live")
+    run("dunlin volume detach third --vm guest --wait")
+    assert re.findall("/local/(.*)", virsh("domblklist guest --inactive")) == ["data", "lasting"]
+
+
 def with_role(role):
     run(f"dunlin user create {role}", stdin=f"password of {role}\n")
     run(f"dunlin binding create guest-{role} --role {role} --user {role} --project default")

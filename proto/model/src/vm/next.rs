@@ -42,6 +42,14 @@ impl VmSpec {
         }
     }
 
+    /// Do both have the same next spec? Its addresses do not count, since they follow those of the running devices.
+    #[must_use]
+    pub fn has_next_of(&self, other: &Self) -> bool {
+        self.next.as_deref().zip(other.next.as_deref()).is_some_and(|(own, other)| {
+            own == other || Self { addresses: other.addresses.clone(), ..own.clone() } == *other
+        })
+    }
+
     /// Repeats in the next spec what has changed since `before`, so that the next start does not undo it.
     pub fn carry_changes(&mut self, before: &Self) {
         let Some(mut next) = self.next.take() else { return };
@@ -82,6 +90,18 @@ impl VmSpec {
             return Err(Invalid::new(field, "is a backup", "another source, or the disk in spec.disks"));
         }
         next.validate().map_err(in_next)
+    }
+
+    /// Like [`Self::carry_changes`], for detached disks that have other settings in the next spec.
+    pub fn carry_detached_disks(&mut self, before: &Self) {
+        let Some(mut next) = self.next.clone() else { return };
+        next.disks.retain(|disk| {
+            self.disks.iter().any(|has| has.name == disk.name)
+                || !before.disks.iter().any(|had| (&had.name, &had.source) == (&disk.name, &disk.source))
+        });
+        if next.validate().is_ok() {
+            self.set_next(*next);
+        }
     }
 
     /// Like [`Self::carry_changes`], for NICs of which the next spec has changed another setting.
