@@ -147,3 +147,17 @@ fn the_full_name_of_a_volume_is_no_drift() {
         assert_eq!(state["disk"][0]["volume"], shown);
     }
 }
+
+#[test]
+fn an_apply_leaves_what_only_the_running_vm_has() {
+    let spec = |names: &[&str]| {
+        let disks: Value = names.iter().map(|name| json!({"name": name, "empty_mib": 1})).collect();
+        let Object::Vm(vm) = object(json!({"disk": disks})) else { unreachable!() };
+        (*vm.spec).clone()
+    };
+    let mut running = spec(&["root", "removed", "live"]);
+    running.set_next(spec(&["root", "removed", "unplugged"]));
+    let wanted = spec(&["root", "unplugged", "added"]);
+    let changed = crate::vm::deferred(&running, &wanted);
+    assert_eq!((changed.at_next_start(), changed.disks), (wanted, spec(&["root", "live", "added"]).disks));
+}

@@ -75,13 +75,42 @@ pub(crate) fn keep_restored(had: &VmSpec, wanted: &mut VmSpec) {
 
 /// The spec that changes now what a running VM can follow, and the rest at its next start.
 pub(crate) fn deferred(running: &VmSpec, wanted: &VmSpec) -> VmSpec {
-    let VmSpec { title, description, restart, .. } = wanted.clone();
+    let live = with_live_changes(running, wanted);
+    let VmSpec { title, description, restart, .. } = live.clone();
     let least = VmSpec { title, description, restart, ..running.clone().with_policy_of(wanted) };
     let most = VmSpec {
         cpu_model: least.cpu_model.clone(),
-        nics: wanted.nics.clone(),
-        ..Built::of(wanted).onto(&least)
+        nics: live.nics.clone(),
+        ..Built::of(&live).onto(&least)
     };
     // Not `set_next`, to which two different secrets look the same once they are redacted.
     VmSpec { next: Some(Box::new(wanted.clone())), ..if most.validate().is_ok() { most } else { least } }
+}
+
+/// Adds what only the running VM has, as after `virsh attach-disk --live`. A plan does not show that, so its apply must not undo it.
+fn with_live_changes(running: &VmSpec, wanted: &VmSpec) -> VmSpec {
+    if running.next.is_none() {
+        return wanted.clone();
+    }
+    let shown = running.at_next_start();
+    let mut merged =
+        VmSpec { next: Some(Box::new(VmSpec { next: None, ..running.clone() })), ..wanted.clone() };
+    merged.carry_changes(&shown);
+    VmSpec {
+        disks: merge_devices([&running.disks, &shown.disks, &wanted.disks], |a, b| a.name == b.name),
+        nics: merge_devices([&running.nics, &shown.nics, &wanted.nics], |a, b| a.mac == b.mac),
+        ..merged.at_next_start()
+    }
+}
+
+/// The running devices, except for those that the plan changes.
+fn merge_devices<T: Clone + PartialEq>(
+    [running, shown, wanted]: [&[T]; 3],
+    is_same: fn(&T, &T) -> bool,
+) -> Vec<T> {
+    let find = |all: &[T], device: &T| all.iter().find(|other| is_same(other, device)).cloned();
+    let added = wanted.iter().filter(|device| find(running, device).is_none());
+    let merge =
+        |device| find(if find(shown, device) == find(wanted, device) { running } else { wanted }, device);
+    running.iter().chain(added).filter_map(merge).collect()
 }
