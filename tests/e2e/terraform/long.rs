@@ -94,7 +94,7 @@ fn user_data_is_secret_and_changes_without_drift() -> anyhow::Result<()> {
     tofu.apply(&config("hunter3", r#"title = "shop""#), [0, 1, 0])?;
     let waiting = fleet.vm("web")?;
     assert!(waiting.spec.next.is_some() && waiting.spec.title == "shop");
-    tofu.apply(&config("hunter3", "allow_reboot = true"), [0, 1, 0])?;
+    assert!(tofu.apply(&config("hunter3", "allow_reboot = true"), [0, 1, 0])?.contains("reboots the VM"));
     assert!(fleet.vm("web")?.spec.next.is_none());
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::{explain, image, template};
-use dunlin_model::vm::{Power, Vm};
+use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::volume::VolumeSpec;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object};
 use serde_json::{Value, json};
@@ -192,6 +192,14 @@ impl Provider {
         };
         let [Object::Vm(before), Object::Vm(after)] = &*objects else { return Ok(()) };
         instance.warnings.extend(disk_warnings(&instance.resource.path(planned), before, after));
+        if planned["allow_reboot"] == true
+            && planned["power"] != "stopped"
+            && before.status.phase == VmPhase::Running
+            && (after.spec.next.is_some() || !after.status.needs_restart.is_empty())
+        {
+            let detail = "This change, or an earlier one, waits for its next start, and allow_reboot is set.";
+            instance.warnings.push(("The apply reboots the VM", detail.to_owned()));
+        }
         if before.spec.nics == after.spec.nics { Ok(()) } else { self.refuse_missing_networks(&objects[1]) }
     }
 

@@ -20,6 +20,13 @@ impl Provider {
         let Instance { resource, state, private, warnings } = instance;
         match found {
             Some(object) if !is_deleting(&object) => {
+                if matches!(&object, Object::Vm(vm) if vm.is_undefined()) {
+                    let detail = format!(
+                        "{} only keeps its UEFI variables or TPM. Apply with -replace.",
+                        object.name()
+                    );
+                    warnings.push(("virsh has undefined the VM", detail));
+                }
                 self.seen().uids.insert(object.uid());
                 (private.cluster, private.first_uid) = (cluster.uid, first_uid(&object));
                 (*state, private.baseline) = resource.refresh(state, or(&private.baseline, state), &object);
