@@ -96,6 +96,7 @@ def test_kept_variables_go_to_the_next_domain_of_that_name(virsh, is_running):
     dom = start("<disk type='volume'><source pool='default' volume='efi'/><target dev='vda'/></disk>")
     [variables] = Path.cwd().glob(f"f/**/nvram/{show('vm', 'efi')['metadata']['uid']}.fd")
     variables.write_bytes(variables.read_bytes()[: -len(mark)] + mark)
+    run("dunlin vm set efi --label tier=prod")
     if is_running:
         virsh("undefine efi --keep-nvram")
         assert not dom.isPersistent()
@@ -111,6 +112,7 @@ def test_kept_variables_go_to_the_next_domain_of_that_name(virsh, is_running):
     virsh("vol-delete efi --pool default")
 
     dom = start()
+    assert not show("vm", "efi")["metadata"].get("labels")
     assert mark in b"".join(dom.memoryPeek(mib << 20, 1 << 20, PHYSICAL) for mib in range(4092, 4096))
     dom.destroy()
     virsh("undefine efi --nvram")

@@ -47,6 +47,7 @@ pub(super) async fn release(session: &Session, vm: &Vm) -> Result<()> {
         snapshots::remove(session, snapshot).await?;
     }
     let strip = |vm: &mut Vm| {
+        vm.metadata.labels.clear();
         mark(vm);
         let spec = &mut *vm.spec;
         (spec.disks, spec.cdroms, spec.floppy, spec.nics, spec.devices, spec.ha) = Default::default();
