@@ -71,7 +71,7 @@ def test_each_device_has_its_own_counters(virsh, dom):
     assert re.findall(r"vnet\d", virsh("domiflist guest")) == ["vnet0", "vnet1"]
     # The guest brings up only its first NIC.
     eventually(lambda: re.search("tx_packets [1-9]", virsh("domifstat guest vnet0")))
-    assert "tx_packets 0" in virsh("domifstat guest vnet1")
+    assert "tx_packets 0" in virsh("domifstat guest net1")
     [(_, stats)] = dom.connect().domainListGetStats([dom])
     assert (stats["block.0.wr.reqs"], stats["net.1.name"], stats["net.1.tx.bytes"]) == (writes, "vnet1", 0)
     assert 0 < stats["vcpu.0.time"] <= dom.vcpus()[0][0][2] <= dom.getCPUStats(True)[0]["cpu_time"]

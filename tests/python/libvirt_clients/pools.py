@@ -35,6 +35,7 @@ def test_a_pool_starts_at_its_first_use_and_not_after_a_stop(virsh):
 def test_name_and_uuid_identify_a_pool(virsh):
     virsh(f"pool-create --build {document('brief', UUID)}")
     assert listed(virsh, "--transient") == [virsh(f"pool-name {UUID}")] == ["brief"]
+    assert "belongs to pool" in virsh.refusal(f"pool-define-as brief2 dir --target {Path.cwd()}/brief")
     assert "already active" in virsh.refusal("pool-create pool.xml")
     virsh("pool-destroy brief")
     assert "brief" not in listed(virsh, "--all")

@@ -48,14 +48,12 @@ pub(crate) fn find_disk<'a>(view: &View<'_>, vm: &Name, spec: &'a VmSpec, text: 
     found.ok_or_else(|| Error::argument(format_args!("invalid path {text} not assigned to domain")))
 }
 
-/// The position of the NIC that a client names by its target or its MAC address.
+/// The position of the NIC that a client names by its target, its MAC address, or as `domifaddr` does.
 pub(crate) fn find_nic(spec: &VmSpec, text: &str) -> Result<usize> {
     let mac = text.parse().ok();
-    let found = spec
-        .nics
-        .iter()
-        .enumerate()
-        .position(|(index, nic)| mac.is_some() && nic.mac == mac || nic_target(index, nic) == text);
+    let found = spec.nics.iter().enumerate().position(|(index, nic)| {
+        mac.is_some() && nic.mac == mac || nic_target(index, nic) == text || text == format!("net{index}")
+    });
     found.ok_or_else(|| Error::argument(format_args!("'{text}' is not a known interface")))
 }
 

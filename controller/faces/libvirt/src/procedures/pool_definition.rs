@@ -103,7 +103,9 @@ fn stand_in(view: &View<'_>, name: &Name, spec: &PoolSpec) -> Result<Option<Pool
 fn is_named_after(name: &Name, directory: &str) -> bool {
     let base = directory.rsplit('/').next().unwrap_or_default().replace(' ', "_");
     let rest = name.as_str().strip_prefix(&base);
-    rest.is_some_and(|rest| rest.chars().all(|c| c == '-' || c.is_ascii_digit()))
+    rest.is_some_and(|rest| {
+        rest.is_empty() || rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok())
+    })
 }
 
 fn taken(directory: &str, owner: &PoolView) -> Error {
