@@ -316,6 +316,7 @@ proptest! {
         (sockets, cores) in (1..4_u32, 1..4_u32),
         model in prop::sample::select(&["virtio", "e1000", "e1000e", "rtl8139", "vmxnet3"][..]),
         (os, bios) in (prop::sample::select(&["l26", "win10"][..]), prop::sample::select(&["seabios", "ovmf"][..])),
+        ascending: bool,
         notes in "[a-z][ -~é\n]{0,20}[a-z]",
     ) {
         let disks: String = buses.iter().zip(0..).map(|(bus, number)| format!("{bus}{number}: a:b\n")).collect();
@@ -323,6 +324,7 @@ proptest! {
         let mut spec = read(&format!("{system}{disks}ide2: none,media=cdrom\nnet0: {model}=BC:24:11:01:02:03,bridge=lan,tag=7\n")).spec;
         // An export lists the ids of SCSI disks as left out.
         spec.clear_device_settings();
+        spec.addresses.ascending = ascending;
         (spec.description, spec.uuid) = (notes, Some(uuid::Uuid::from_u128(7)));
         let files = vec![ovf::ExportedDisk { capacity_bytes: 1 << 30, file: Some(("disk.vmdk".into(), DiskFormat::Vmdk, 1)) }; buses.len()];
         let metadata = Metadata::new(name("web"), VmId(uuid::Uuid::nil()), Labels::from([("tier".into(), "web".into())]));
