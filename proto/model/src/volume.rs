@@ -104,6 +104,12 @@ pub struct VolumeStatus {
 }
 
 impl Volume {
+    /// Is it to replace another volume, but lacks some of its data? It stays so if a controller dies in the upload.
+    #[must_use]
+    pub fn is_unfinished_replacement(&self) -> bool {
+        self.status.uploading && self.metadata.labels.contains_key(FIRST_UID_LABEL)
+    }
+
     /// An identity that survives uploads and wipes, together with the name.
     #[must_use]
     pub fn first_uid(&self) -> VolumeId {

@@ -63,6 +63,22 @@ def test_a_short_upload_keeps_the_old_data(virsh, pool):
     assert content(virsh, volume) == DATA
 
 
+def test_an_upload_that_never_ends_is_hidden_and_gives_way(virsh, pool):
+    def stall(volume):
+        own = libvirt.open(virsh.uri).storagePoolLookupByName("default")
+        stream = send(own, own.storageVolLookupByName(volume.name()), DATA[:-CHUNK_BYTES])
+        eventually(lambda: "uploading" in run("dunlin volume list"))
+        return stream
+
+    _first = stall(create(pool, "stalled"))
+    assert "stalled" not in pool.listVolumes() and "not found" in virsh.refusal("vol-info stalled default")
+    volume = create(pool, "stalled")
+    send(pool, volume, bytes(len(DATA))).finish()
+    _second = stall(volume)
+    send(pool, volume, DATA).finish()
+    assert content(virsh, volume) == DATA and "uploading" not in run("dunlin volume list")
+
+
 def test_a_wipe_that_the_quota_refuses_leaves_the_volume():
     run("dunlin project create tight")
     tight = Virsh(run("dunlin libvirt uri --project tight"))

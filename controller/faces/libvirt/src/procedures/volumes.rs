@@ -83,7 +83,7 @@ async fn look_up(
     if view.pool(&pool.name)?.activation.phase != Phase::Defined {
         view.started_pool(&pool.name)?;
     }
-    match view.item(&pool.name, &name).map(|item| item.reference(&pool.name)) {
+    match view.finished_item(&pool.name, &name).map(|item| item.reference(&pool.name)) {
         Err(missing) => Ok(pool_files::find(&session, &pool.name, &name).await?.ok_or(missing)?.0),
         found => found,
     }
@@ -119,11 +119,7 @@ async fn create(session: Session, call: VolumeCreateXml, from: Option<String>) -
     let stored = pools::stored(&view, &call.pool)?.ok_or_else(images_are_read_only)?;
     definable::start_for_use(&session, &*stored).await?;
     let real_path = view.with_real_path(&pool.name).map(|pool| pool_files::path_in(&pool, name));
-    pool_files::forget(&session);
-    let hides_file = pool_files::find(&session, &call.pool.name, name).await?.is_some();
-    if hides_file || view.item(&call.pool.name, name).is_ok() {
-        return Err(Error::new(VOLUME_EXISTS, format_args!("storage volume '{name}' exists already")));
-    }
+    free_name(&session, &view, &call.pool.name, name).await?;
     if let Some(path) = from.as_ref().or(new.backing.as_ref())
         && split_path(path).is_none()
         && view.item_at(path).is_err()
@@ -145,6 +141,19 @@ async fn create(session: Session, call: VolumeCreateXml, from: Option<String>) -
     }
     complete_definitions(&session, &view, &new.name, real_path.as_deref()).await;
     Ok(session.view()?.item(&call.pool.name, name)?.reference(&call.pool.name))
+}
+
+/// Refuses the name of a volume or file. An unfinished upload, which clients do not see, gives way.
+async fn free_name(session: &Session, view: &View<'_>, pool: &str, name: &str) -> Result<()> {
+    pool_files::forget(session);
+    if pool_files::find(session, pool, name).await?.is_some() || view.finished_item(pool, name).is_ok() {
+        return Err(Error::new(VOLUME_EXISTS, format_args!("storage volume '{name}' exists already")));
+    }
+    let Ok(unfinished) = view.item(pool, name).and_then(writable).map(Box::new) else { return Ok(()) };
+    if unfinished.spec.project == view.project()? {
+        session.delete(Kind::Volume, unfinished.metadata.uid.0).await?;
+    }
+    Ok(())
 }
 
 async fn copy(

@@ -263,7 +263,7 @@ impl View<'_> {
             .filter(|volume| {
                 volume.spec.pool == pool.target || pool.name != pool.target && stays_in_default(volume)
             })
-            .filter(|volume| self.shows(Some(&volume.spec.project)))
+            .filter(|volume| self.shows(Some(&volume.spec.project)) && !volume.is_unfinished_replacement())
             .map(Item::Volume)
             .collect())
     }
@@ -271,6 +271,17 @@ impl View<'_> {
     /// The pool that has the volumes of the one with this name.
     pub(crate) fn target(&self, pool: &str) -> Result<Name> {
         if pool == DEFAULT_POOL { Ok(self.pool(pool)?.target) } else { Ok(pool.parse()?) }
+    }
+
+    /// Like [`Self::item`], for a client without a handle. It would take a volume whose upload has not ended for the whole file.
+    pub(crate) fn finished_item(&self, pool: &str, name: &str) -> Result<Item<'_>> {
+        match self.item(pool, name)? {
+            Item::Volume(volume) if volume.is_unfinished_replacement() => Err(Error::new(
+                NO_VOLUME,
+                format_args!("the upload of storage vol '{name}' has not finished"),
+            )),
+            item => Ok(item),
+        }
     }
 
     pub(crate) fn item(&self, pool: &str, name: &str) -> Result<Item<'_>> {
@@ -295,14 +306,14 @@ impl View<'_> {
         let (directory, name) = path.rsplit_once('/').filter(|_| split_path(path).is_none())?;
         let pool = self.pool_in(directory).filter(|pool| self.with_real_path(&pool.name).is_some())?;
         let project = self.project().ok()?;
-        self.item(pool.name.as_str(), name)
+        self.finished_item(pool.name.as_str(), name)
             .ok()
             .filter(|item| matches!(item, Item::Volume(volume) if volume.spec.project == project))
     }
 
     pub(crate) fn item_at(&self, path: &str) -> Result<Item<'_>> {
         let found = split_path(path)
-            .and_then(|(pool, name)| self.item(pool, name).ok())
+            .and_then(|(pool, name)| self.finished_item(pool, name).ok())
             .or_else(|| self.item_in_directory(path));
         found.ok_or_else(|| Error::new(NO_VOLUME, format_args!("no storage vol with matching path '{path}'")))
     }

@@ -83,6 +83,9 @@ pub async fn replace(
         }
         return made.map(drop);
     }
+    for unfinished in earlier_attempts(node, old) {
+        write(deletion(unfinished)).await?;
+    }
     let staged = Name::with_tail(old.short_name().as_str(), &format!("upload-{}", mint::suffix()))?;
     let mut new = make(node, caller, creation(old, staged, spec), data).await?;
     if let Err(fault) = write(deletion(old.metadata.uid)).await {
@@ -91,6 +94,16 @@ pub async fn replace(
     let staged = new.clone().into();
     new.metadata.name = old.short_name().clone();
     write(Ask::Patch(Patched::between(&staged, &new.into()))).await.map(drop)
+}
+
+/// The unfinished uploads into this volume. They count for the quota, and only one can succeed.
+fn earlier_attempts(node: &Node, old: &Volume) -> Vec<VolumeId> {
+    let is_attempt = |other: &&Volume| {
+        other.is_unfinished_replacement()
+            && other.first_uid() == old.first_uid()
+            && other.spec.project == old.spec.project
+    };
+    node.replica.read().volumes().filter(is_attempt).map(|other| other.metadata.uid).collect()
 }
 
 /// The beginning of a file, which shows its format.
