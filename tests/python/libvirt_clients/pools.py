@@ -90,6 +90,7 @@ def test_files_that_disks_depend_on_are_not_deleted(virsh):
         virsh(f"pool-create --build {document(name, folder=folder)}")
         run(f"qemu-img create {folder}/base 1M")
     assert "inside another pool" in virsh.refusal("vol-delete base inner")
+    assert eventually(lambda: run("dunlin audit list").count("inner/base")) == 1
     run("qemu-img create -f qcow2 -b base -F raw outer/top")
     assert "backing file of top" in virsh.refusal("vol-delete base outer")
     Path("link").symlink_to("outer")

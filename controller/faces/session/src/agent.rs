@@ -10,7 +10,7 @@ use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
-use dunlin_model::{Fault, MigrationId, VmId};
+use dunlin_model::{ErrorCode, Fault, MigrationId, VmId};
 use dunlin_proto::v1::to_agent::Message;
 use dunlin_proto::{Wire as _, v1};
 use dunlin_service::hosts::{
@@ -78,11 +78,14 @@ impl Agent for AgentConnection {
         request: PoolFilesRequest,
         used_paths: Vec<String>,
     ) -> Result<PoolFiles, Fault> {
+        // The refusal of a deletion is final, and must not be retried.
+        let code = if request.delete.is_some() { ErrorCode::WrongState } else { ErrorCode::Unavailable };
         let (id, response) = self.pool_files.expect();
         if !self.say(Message::ListPool(v1::ListPool { id, request: Some(request.into()), used_paths })) {
             return Err(not_connected(host));
         }
-        Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)
+        let files = response.await.map_err(|_| not_connected(host))?;
+        Ok(files.map_err(|fault| Fault::new(code, fault.message))?.try_into()?)
     }
 
     fn send_flows(&self, migration: MigrationId, vm: VmId, flows: Vec<Flow>) {
