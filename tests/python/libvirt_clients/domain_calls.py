@@ -127,6 +127,21 @@ def test_a_clone_that_never_ran_is_not_undefined_with_its_data(virsh):
     assert "would be deleted with it" in virsh.refusal("undefine copy")
 
 
+def test_a_restore_leaves_disks_at_their_addresses(virsh):
+    def ports():
+        spec = show("vm", "restored")["spec"]
+        return [spec["addresses"]["ports"][f"disk:{disk['name']}"] for disk in spec["disks"]]
+
+    virsh(f"pool-create-as vault dir --target {Path.cwd()}/vault --build")
+    run("dunlin vm create restored --mem-mib 64 --disk empty=1 --disk empty=2 --start --wait")
+    virsh("destroy restored")
+    run("dunlin vm set restored --remove-disk vda")
+    assert ports() == [1]
+    run("dunlin vm backup restored --to vault --wait")
+    run("dunlin vm restore restored --backup latest --wait")
+    assert ports() == [1]
+
+
 def test_the_node_is_the_sum_of_its_hosts(virsh):
     both, one = libvirt.openReadOnly(virsh.uri), libvirt.openReadOnly(f"{virsh.uri}&host=host-1")
     total_kib = int(Path("/proc/meminfo").read_text().split()[1])
