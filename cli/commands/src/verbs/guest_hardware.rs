@@ -48,7 +48,7 @@ pub enum HardwareVerb {
         #[arg(long = "virtual")]
         is_virtual: bool,
     },
-    /// Show the counters of each vCPU, disk and NIC of a VM
+    /// Show the counters of each vCPU, disk and network card of a VM
     Counters { name: String },
 }
 
