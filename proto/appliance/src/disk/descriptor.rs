@@ -61,6 +61,12 @@ pub struct Descriptor {
     pub parent_id: Option<u32>,
 }
 
+/// QEMU ends a descriptor at its first NUL, and leaves the end of a longer one behind that. UTF-16 has a NUL in its first character.
+fn before_nul(file: &[u8]) -> &[u8] {
+    let end = file.iter().position(|byte| *byte == 0).filter(|end| *end >= size_of::<[u16; 2]>());
+    &file[..end.unwrap_or(file.len())]
+}
+
 impl Descriptor {
     /// Reads a file that is a descriptor, or the beginning of a sparse file that contains one.
     ///
@@ -68,8 +74,8 @@ impl Descriptor {
     /// If it is invalid, or the disk is encrypted or has no file.
     pub fn parse(file: &[u8]) -> Result<Self, DiskError> {
         let is_embedded = file.starts_with(b"KDMV");
-        let embedded = || file.get(SECTOR_BYTES..)?.split(|byte| *byte == 0).next();
-        let text = crate::text::decode(if is_embedded { embedded().unwrap_or_default() } else { file })
+        let text = if is_embedded { file.get(SECTOR_BYTES..).unwrap_or_default() } else { file };
+        let text = crate::text::decode(before_nul(text))
             .map_err(|_| DiskError::Damaged("its descriptor is not a text file of at most 1 MiB"))?;
         let mut descriptor = Self::default();
         for line in text.lines() {

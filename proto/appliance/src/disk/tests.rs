@@ -132,3 +132,12 @@ proptest! {
         prop_assert!(matches!(Streamed::open(part).and_then(convert), Err(DiskError::CutOff)));
     }
 }
+
+#[test]
+fn a_descriptor_ends_at_its_first_nul() {
+    let text = "# Disk DescriptorFile\nversion=1\ncreateType=\"monolithicFlat\"\nRW 2048 FLAT \"disk-flat.vmdk\" 0\n";
+    let read = |file: &[u8]| format!("{:?}", super::descriptor::Descriptor::parse(file).unwrap());
+    let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(read(format!("{text}\0\"\n\0\0").as_bytes()), read(text.as_bytes()));
+    assert_eq!(read(&wide), read(text.as_bytes()));
+}
