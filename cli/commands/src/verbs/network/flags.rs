@@ -110,7 +110,7 @@ impl NetworkFlags {
         let domain = given_or(self.domain.clone(), spec.domain);
         NetworkSpec {
             subnet: self.subnets(true).next().or(spec.subnet),
-            subnet6: self.subnets(false).next().or(spec.subnet6),
+            subnet6: self.subnets(false).next().or(spec.subnet6.filter(|_| self.no_ipv6 != Some(true))),
             range: given_or(self.range, spec.range),
             gateway: given_or(self.gateway, spec.gateway),
             mtu: given_or(self.mtu, spec.mtu),
