@@ -17,7 +17,10 @@
 //! - Level 5: isolation of guests and members, grants of projects, admins that end with their machine, reports about confinement,
 //!   the user and SSH keys of guests, controllers that are down, assessments of protection, repeated restarts, careful fencing,
 //!   shutdowns for maintenance, formats and headers of webhooks, certificates of mail servers, operators of BMCs, disks that
-//!   have no data yet, migration of local volumes and of VMs that are off, and memory files in storage pools.
+//!   have no data yet, migration of local volumes and of VMs that are off, memory files in storage pools, Ceph, SANs, S3, encrypted
+//!   backups, and host devices.
+//! - Level 6: one admission for every spec that a VM gets, pending changes that are merged by field, addresses and boot entries in
+//!   copies, resets of firmware state, and boots from a CD for one start.
 //!
 //! The constants of [`Level`] describe each feature.
 //!
@@ -39,7 +42,7 @@ impl Level {
     /// The level of a cluster whose level was never raised.
     pub const OLDEST: Self = Self(1);
     /// The highest level that this release reads.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// Hosts have resources besides CPUs and memory, which VMs can request.
     pub const RESOURCES: Self = Self(2);
@@ -297,6 +300,19 @@ impl Level {
     pub const VMDK_COPIES: Self = Self(5);
     /// Storage pools can be in Ceph or on a SAN.
     pub const BLOCK_POOLS: Self = Self(5);
+
+    /// Every spec that a VM gets passes the same admission, and every holder of a reference counts in deletions, renames and moves.
+    pub const ADMISSION: Self = Self(6);
+    /// Pending changes are merged field by field, and outlast reverts.
+    pub const MERGED_FIELDS: Self = Self(6);
+    /// Backups and records of VMs have the addresses of their NICs, and snapshots the boot entries of their firmware.
+    pub const PINNED_COPIES: Self = Self(6);
+    /// A VM can reset its UEFI variables and its TPM, and boot from another drive for one start.
+    pub const BOOT_REQUESTS: Self = Self(6);
+    /// A repeated write makes the host try again what the guest has refused.
+    pub const REPEATED_CHANGES: Self = Self(6);
+    /// Tasks are accepted for a storage pool that their host has not checked yet, and wait for it.
+    pub const AWAITED_POOLS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -6,6 +6,7 @@
 //! | 0.2 | VMs of two drivers, one of them saved, snapshots, users, rights and quotas |
 //! | 0.3 | also two storage pools, whose folders `share` and `backups` are included, a volume, backups, a schedule, a template and a linked VM |
 //! | 0.4 | also networks, a security group, a notifier, a highly available VM, a spec for a next start, and a history of load |
+//! | 0.5 | also names that two projects have, a floating address, a device class, and a saved VM with a volume and a pending change |
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -70,6 +71,24 @@ fn what_release_0_4_stored_opens_whole() -> anyhow::Result<()> {
             ensure!(findings.contains("run `dunlin cluster set --import-pinning on`"), "{findings}");
             ensure!(findings.contains("run `dunlin cluster set --strict-libvirt on`"), "{findings}");
             pinning_is_imported_on_request(site)
+        })
+    })
+}
+
+#[test]
+fn what_release_0_5_stored_opens_whole() -> anyhow::Result<()> {
+    in_own_network(|| {
+        opens_whole("0.5", 40, |site| {
+            let (then, now) = (stored(&site.path("objects/vm.json"))?, site.json(&["get", "vm"])?);
+            for part in ["/status/ports", "/status/saved", "/status/disk_copies", "/spec/next"] {
+                let found = |vms: &[Value]| {
+                    let parts = vms.iter().filter_map(|vm| Some((vm["metadata"]["uid"].to_string(), vm.pointer(part)?.clone())));
+                    parts.collect::<std::collections::BTreeMap<_, _>>()
+                };
+                ensure!(!found(&then).is_empty(), "the store has no {part}");
+                assert_eq!(found(now["items"].as_array().context("a list")?), found(&then), "{part}");
+            }
+            Ok(())
         })
     })
 }
