@@ -1,5 +1,6 @@
 //! Converts the model's [`Fault`] to a gRPC status and back.
 
+use dunlin_model::fault::{Details, ObjectName};
 use dunlin_model::{ErrorCode, Fault, Object};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -11,6 +12,10 @@ use crate::v1;
 pub const CODE_KEY: &str = "dunlin-code";
 /// Metadata key of the current object, which is sent as a [`v1::Object`].
 const CURRENT_KEY: &str = "dunlin-current-bin";
+/// Metadata key of the details, which are sent as [`v1::ErrorDetails`].
+const DETAILS_KEY: &str = "dunlin-details-bin";
+/// Longest text in the details, bytes. They share the headers with the message.
+const DETAIL_BYTES_MAX: usize = 1 << 10;
 /// Metadata key that tells gRPC clients how long to wait before they try again (gRPC A6, "Pushback").
 const PUSHBACK_KEY: &str = "grpc-retry-pushback-ms";
 /// That wait, ms. Calls that were in the way have usually ended by then.
@@ -41,12 +46,14 @@ impl GrpcFault for Fault {
             let object = v1::Object::decode(bytes).ok()?;
             Object::try_from(object).ok().map(Box::new)
         });
-        Self { code, message: status.message().to_owned(), current }
+        let details = status.metadata().get_bin(DETAILS_KEY).and_then(|value| v1::ErrorDetails::decode(value.to_bytes().ok()?).ok());
+        received(code, status.message().to_owned(), current, details)
     }
 
     fn into_status(self) -> Status {
-        let Self { code, message, current } = self;
+        let Self { code, message, current, details } = self;
         let mut metadata = MetadataMap::new();
+        metadata.insert_bin(DETAILS_KEY, MetadataValue::from_bytes(&v1::ErrorDetails::from(*details).encode_to_vec()));
         metadata.insert(CODE_KEY, MetadataValue::from_static(code.as_str()));
         if matches!(code, ErrorCode::Overloaded | ErrorCode::TooMany) {
             metadata.insert(PUSHBACK_KEY, MetadataValue::from_static(PUSHBACK_MS));
@@ -57,7 +64,7 @@ impl GrpcFault for Fault {
                 metadata.insert_bin(CURRENT_KEY, MetadataValue::from_bytes(&bytes));
             }
         }
-        Status::with_metadata(Code::from_i32(code.grpc()), cut(message), metadata)
+        Status::with_metadata(Code::from_i32(code.grpc()), cut(message, MESSAGE_BYTES_MAX), metadata)
     }
 }
 
@@ -107,22 +114,46 @@ fn code_of(status: &Status) -> ErrorCode {
 }
 
 impl From<Fault> for v1::Failure {
-    fn from(Fault { code, message, current }: Fault) -> Self {
-        let current = current.map(|current| (*current).into());
-        Self { code: code.as_str().to_owned(), message: cut(message), current }
+    fn from(Fault { code, message, current, details }: Fault) -> Self {
+        let (current, details) = (current.map(|current| (*current).into()), Some((*details).into()));
+        Self { code: code.as_str().to_owned(), message: cut(message, MESSAGE_BYTES_MAX), current, details }
     }
 }
 
 impl From<v1::Failure> for Fault {
-    fn from(v1::Failure { code, message, current }: v1::Failure) -> Self {
+    fn from(v1::Failure { code, message, current, details }: v1::Failure) -> Self {
         let current = current.and_then(|current| Object::try_from(current).ok()).map(Box::new);
-        Self { code: code.parse().unwrap_or(ErrorCode::Internal), message, current }
+        received(code.parse().unwrap_or(ErrorCode::Internal), message, current, details)
     }
 }
 
-/// The message, shortened at a character boundary if it is too long to be sent.
-fn cut(mut message: String) -> String {
-    let mut end = MESSAGE_BYTES_MAX.min(message.len());
+fn received(code: ErrorCode, message: String, current: Option<Box<Object>>, details: Option<v1::ErrorDetails>) -> Fault {
+    let details = details.map_or_else(|| Details::of_older_message(code, &message), Details::from);
+    Fault { code, message, current, details: Box::new(details) }
+}
+
+impl From<Details> for v1::ErrorDetails {
+    fn from(Details { object, field, allowed, near, reason, hint }: Details) -> Self {
+        let (kind, name) = object.map(|object| (object.kind.to_string(), object.name)).unzip();
+        let reason = reason.and_then(|reason| Some(serde_json::to_value(reason).ok()?.as_str()?.to_owned()));
+        let [kind, name, field, allowed, reason, hint] =
+            [kind, name, field, allowed, reason, hint].map(|text| cut(text.unwrap_or_default(), DETAIL_BYTES_MAX));
+        Self { kind, name, field, allowed, near, reason, hint }
+    }
+}
+
+/// A kind or reason of a later release is left out.
+impl From<v1::ErrorDetails> for Details {
+    fn from(v1::ErrorDetails { kind, name, field, allowed, near, reason, hint }: v1::ErrorDetails) -> Self {
+        let [field, allowed, hint] = [field, allowed, hint].map(|text| Some(text).filter(|text| !text.is_empty()));
+        let object = kind.parse().ok().map(|kind| ObjectName { kind, name });
+        Self { object, field, allowed, near, reason: serde_json::from_value(reason.into()).ok(), hint }
+    }
+}
+
+/// The text, shortened at a character boundary if it is too long to be sent.
+fn cut(mut message: String, bytes_max: usize) -> String {
+    let mut end = bytes_max.min(message.len());
     while !message.is_char_boundary(end) {
         end -= 1;
     }

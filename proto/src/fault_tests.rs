@@ -121,10 +121,26 @@ async fn a_refused_connection_is_unavailable() {
     assert_eq!(fault.code, ErrorCode::Unavailable);
 }
 
-/// Fields and similar names can be read from a message, also after it was sent.
 #[test]
-fn details_are_in_the_message() {
-    let over_the_wire = |fault: Fault| Fault::from_status(&fault.into_status()).details();
+fn details_travel_beside_the_message() {
+    let details = Details {
+        object: Some(dunlin_model::fault::ObjectName { kind: dunlin_model::Kind::SecurityGroup, name: "www".into() }),
+        field: Some("spec.nics[0].groups".into()),
+        allowed: Some("web".into()),
+        near: vec!["web".into()],
+        reason: Some(dunlin_model::fault::ErrorReason::PendingChange),
+        hint: Some("try web".into()),
+    };
+    for details in [details, Details::default()] {
+        let fault = Fault { details: Box::new(details), ..Fault::new(ErrorCode::InvalidArgument, "a: b; allowed: c") };
+        assert_eq!(Fault::from_status(&fault.clone().into_status()), fault);
+        assert_eq!(Fault::from(v1::Failure::from(fault.clone())), fault);
+    }
+}
+
+#[test]
+fn the_details_of_an_older_release_are_read_from_its_message() {
+    let over_the_wire = |fault: Fault| *Fault::from(v1::Failure { details: None, ..fault.into() }).details;
     let invalid = Invalid::new(
         "spec.disks[0].bus",
         "\"x\": is not known; allowed: never",
@@ -134,6 +150,7 @@ fn details_are_in_the_message() {
     assert_eq!(details.field, Some(invalid.field));
     assert_eq!(details.allowed, Some(invalid.allowed));
     let near = Fault::new(ErrorCode::NotFound, "no vm is called \"wbe\"; did you mean web, web-1?");
+    assert!(over_the_wire(near.clone()).names(dunlin_model::Kind::Vm, "wbe"));
     assert_eq!(over_the_wire(near).near, ["web", "web-1"]);
     let plain = Fault::new(ErrorCode::Internal, "a: b; allowed: c");
     assert_eq!(over_the_wire(plain), Details::default());

@@ -3,7 +3,9 @@
 use std::fmt::Display;
 
 use dunlin_model::causes::chain;
+use dunlin_model::fault::ErrorReason;
 use dunlin_model::{ErrorCode, Fault};
+use dunlin_pki::Refusal;
 use dunlin_raft::{MembershipError, ProposeError, ReadError};
 use dunlin_state::Rejected;
 
@@ -11,11 +13,17 @@ use crate::blob::BlobError;
 
 /// `apply` has refused a command.
 pub fn rejected(rejected: Rejected) -> Fault {
-    let fault = Fault::new(rejected.code, rejected.message);
+    let fault = Fault { details: rejected.details, ..Fault::new(rejected.code, rejected.message) };
     match rejected.current {
         Some(current) => fault.with_current(*current),
         None => fault,
     }
+}
+
+/// A certificate was not accepted.
+pub fn unauthenticated(refusal: &Refusal) -> Fault {
+    let fault = Fault::new(ErrorCode::Unauthenticated, refusal.to_string());
+    if matches!(refusal, Refusal::Revoked(_)) { fault.because(ErrorReason::Revoked) } else { fault }
 }
 
 /// A command was not proposed, or its outcome is not known.

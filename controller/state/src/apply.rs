@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_model::cluster::ClusterSpec;
+use dunlin_model::fault::ErrorReason;
 use dunlin_model::host::HostSpec;
 use dunlin_model::recommendation::RecommendationPhase;
 use dunlin_model::task::{Act, TaskSpec};
@@ -63,7 +64,7 @@ pub fn readable(state: &State, command: &Command) -> Result<(), Rejected> {
 /// Refuses what needs a higher feature level than the cluster has.
 pub fn reaches(state: &State, needs: Level) -> Result<(), Rejected> {
     let refusal = needs.refusal(state.level());
-    refusal.map_or(Ok(()), |message| Err(Rejected::new(ErrorCode::WrongState, message)))
+    refusal.map_or(Ok(()), |message| Err(Rejected::new(ErrorCode::WrongState, message).because(ErrorReason::FeatureLevel)))
 }
 
 fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {

@@ -9,7 +9,7 @@ use dunlin_model::passthrough::{
     self, AssignedDevice, DeviceClass, DeviceClassStatus, DeviceRequest, DeviceSlot, HostDevice,
 };
 use dunlin_model::vm::{Mac, Power, Vm, VmSpec};
-use dunlin_model::{ErrorCode, Invalid, Name, Object, VmId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, Object, VmId};
 
 use crate::reserve::{held, vm_holds};
 use crate::{Rejected, State, pinning};
@@ -21,7 +21,7 @@ impl State {
             let message = format!(
                 "there is no device class {name}; see `dunlin device-class list`, or have an admin run `dunlin device-class create {name}`"
             );
-            return Err(Rejected::new(ErrorCode::NotFound, message));
+            return Err(Rejected::new(ErrorCode::NotFound, message).about(Kind::DeviceClass, name.as_str()));
         };
         if class.spec.is_open_to(project) {
             return Ok(class);
@@ -29,7 +29,7 @@ impl State {
         let message = format!(
             "project {project} may not use device class {name}; an admin can allow it with `dunlin device-class set {name} --project {project}`"
         );
-        Err(Rejected::new(ErrorCode::Forbidden, message))
+        Err(Rejected::new(ErrorCode::Forbidden, message).about(Kind::DeviceClass, name.as_str()))
     }
 
     /// Refuses to start a VM that requests a class which is missing, or closed to its project.

@@ -384,5 +384,5 @@ pub(crate) fn refuse_stale(object: impl Into<Object>, read: Revision) -> Result<
     let (kind, name, is) = (object.kind(), object.name().clone(), object.revision());
     let noun = kind.to_string().to_ascii_lowercase();
     let message = format!("{noun} {name} was read at revision {read} and is at {is} now");
-    Err(Rejected { code: ErrorCode::StaleRevision, message, current: Some(Box::new(object)) })
+    Err(Rejected { current: Some(Box::new(object)), ..Rejected::new(ErrorCode::StaleRevision, message) })
 }

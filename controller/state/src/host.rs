@@ -269,7 +269,13 @@ fn refuse_moving(state: &State, host: &Host) -> Result<(), Rejected> {
     let (name, what, task) = (&host.metadata.name, &task.spec.name, &task.metadata.name);
     let message =
         format!("host {name} is moving a disk of {what} (task {task}); wait for that task. {FORCE}");
-    Err(Rejected::new(ErrorCode::InUse, message))
+    Err(needs_force(host, message))
+}
+
+fn needs_force(host: &Host, message: String) -> Rejected {
+    let mut refusal = Rejected::new(ErrorCode::InUse, message).about(Kind::Host, host.metadata.name.as_str());
+    refusal.details.hint = Some(FORCE.to_owned());
+    refusal
 }
 
 /// A forced removal is the admin's word that no guest of this host runs any more: its VMs become Failed, and a guest
@@ -289,7 +295,7 @@ pub(crate) fn remove(draft: &mut Draft, id: HostId, force: bool) -> Result<(), R
         if !lost.is_empty() {
             message.push_str(&format!(". This would be lost with it: {}", losses::summary(&lost)));
         }
-        return Err(Rejected::new(ErrorCode::InUse, message));
+        return Err(needs_force(&host, message));
     }
     if !force {
         refuse_moving(draft.state, &host)?;

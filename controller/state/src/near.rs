@@ -1,6 +1,6 @@
 //! Names similar to an unknown one, for the hint "did you mean".
 
-use dunlin_model::{ErrorCode, Kind, Name};
+use dunlin_model::{Kind, Name};
 
 use crate::{Rejected, State, Typed};
 
@@ -76,10 +76,12 @@ impl State {
     #[must_use]
     pub fn unknown(&self, kind: Kind, text: &str) -> Rejected {
         let near: Vec<String> = self.near_names(kind, text).iter().map(ToString::to_string).collect();
-        let noun = kind.to_string().to_ascii_lowercase();
-        let hint =
-            if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
-        Rejected::new(ErrorCode::NotFound, format!("no {noun} is called {text:?}{hint}"))
+        let mut missing = Rejected::not_found(kind, text);
+        if !near.is_empty() {
+            missing = missing.hint(&format!("did you mean {}?", near.join(", ")));
+            missing.details.near = near;
+        }
+        missing
     }
 
     /// The object of that type and name, or an error with similar names.

@@ -237,6 +237,12 @@ impl Default for ClusterSpec {
     }
 }
 
+/// The last step of the removal of a controller. `dunlin leave` does not print it.
+#[must_use]
+pub fn removal_advice(id: crate::ControllerId) -> String {
+    format!("stop controller {id} permanently, and delete its data directory: `dunlin leave` on its machine does both")
+}
+
 impl ClusterSpec {
     /// Refuses values outside their ranges.
     pub fn validate(&self) -> Result<(), Invalid> {

@@ -112,7 +112,7 @@ pub fn kind(document: &Value) -> Result<Kind, Invalid> {
             let known = Kind::ALL.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(text));
             known.ok_or_else(|| {
                 let known = Kind::ALL.map(|kind| kind.to_string());
-                Invalid::new("kind", format!("{text:?} is not known"), choices(text, &known))
+                unknown("kind", format!("{text:?} is not known"), text, &known)
             })
         }
         Some(other) => Err(Invalid::new("kind", format!("{other} is not a kind"), all())),
@@ -201,7 +201,7 @@ fn refusal(words: &str) -> Invalid {
         let (written, known) = (written.strip_prefix('`').unwrap_or(written), &quoted(known));
         let problem =
             if problem.is_empty() { format!("{written:?} is not known") } else { problem.to_owned() };
-        return Invalid::new("", problem, choices(written, known));
+        return unknown("", problem, written, known);
     }
     for prefix in ["invalid type: ", "invalid value: "] {
         let Some((found, expected)) =
@@ -221,21 +221,17 @@ fn refusal(words: &str) -> Invalid {
     }
 }
 
-/// The known names and the one that was probably meant, for the `allowed` part of a refusal.
-pub fn choices(written: &str, known: &[String]) -> String {
-    let all = if known.is_empty() { "nothing".to_owned() } else { known.join(", ") };
+/// The error for a name that is none of the known ones, with the one that was probably meant.
+pub fn unknown(field: &str, problem: impl Into<String>, written: &str, known: &[String]) -> Invalid {
+    let invalid = Invalid::new(field, problem, if known.is_empty() { "nothing".to_owned() } else { known.join(", ") });
     // The search takes time by the product of both lengths.
     if written.len() > NEAR_BYTES_MAX {
-        return all;
+        return invalid;
     }
     let written = written.to_lowercase();
     let near = known.iter().map(|name| (strsim::damerau_levenshtein(&written, name), name)).min();
-    match near {
-        Some((edits, name)) if edits * NEAR_SHARE <= written.chars().count() => {
-            format!("{all}; did you mean `{name}`?")
-        }
-        _ => all,
-    }
+    let near = near.filter(|(edits, _)| edits * NEAR_SHARE <= written.chars().count());
+    Invalid { near: near.map(|(_, name)| name.clone()), ..invalid }
 }
 
 /// Is the character escaped wherever text is shown? These control a terminal, reorder or break lines, or cannot be seen. Joiners are not

@@ -12,7 +12,7 @@ const PROBLEM_BYTES_MAX: usize = 1_024;
 
 /// An invalid field. Only the first one that is found is reported, and the whole input is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[error("{field}: {problem}; allowed: {allowed}")]
+#[error("{field}: {problem}; allowed: {allowed}{}", near.as_ref().map(|near| format!("; did you mean `{near}`?")).unwrap_or_default())]
 pub struct Invalid {
     /// Path of the field, as it is written in YAML: `spec.disks[0].bus`.
     pub field: String,
@@ -20,12 +20,15 @@ pub struct Invalid {
     pub problem: String,
     /// What is allowed.
     pub allowed: String,
+    /// The allowed value that was probably meant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub near: Option<String>,
 }
 
 impl Invalid {
     /// An error about `field`.
     pub fn new(field: impl Into<String>, problem: impl Into<String>, allowed: impl Into<String>) -> Self {
-        Self { field: field.into(), problem: problem.into(), allowed: allowed.into() }
+        Self { field: field.into(), problem: problem.into(), allowed: allowed.into(), near: None }
     }
 
     /// The same error without the middle of a long name or value, so that it still says what is wrong and what is allowed.

@@ -285,10 +285,7 @@ fn conclude(
     promised: &RefCell<BTreeSet<String>>,
 ) -> Result<Applied, Failure> {
     let lacks = |fault: &Fault| {
-        let named = promised.borrow().iter().any(|name| {
-            fault.message.contains(&format!("{name:?}"))
-                || fault.message.ends_with(&format!(" security group {name}"))
-        });
+        let named = fault.details.object.as_ref().is_some_and(|object| promised.borrow().contains(&object.name));
         dry_run && named && fault.code == ErrorCode::NotFound
     };
     let after = match answer {

@@ -39,6 +39,7 @@ fn kind(text: &str) -> Result<Kind, String> {
     let singular = |ending| text.strip_suffix(ending)?.replace('-', "").parse().ok();
     ["", "s", "es"].into_iter().find_map(singular).ok_or_else(|| {
         let known = Kind::ALL.map(|kind| kind.to_string().to_lowercase());
-        format!("{text:?} is not a kind; allowed: {}", document::choices(text, &known))
+        let unknown = document::unknown("", format!("{text:?} is not a kind"), text, &known);
+        unknown.to_string().trim_start_matches(": ").to_owned()
     })
 }

@@ -217,21 +217,19 @@ impl Provider {
 
     /// Is the refusal about an object that the same plan creates or changes first? The dry run is repeated after that.
     fn may_pass_later(&self, fault: &Fault, config: &Value) -> bool {
-        // Suggestions follow the semicolon.
-        let problem = fault.message.split(';').next().unwrap_or_default();
-        let mentions = |name: &str| problem.split([' ', '"', ':', ',', '/']).any(|word| word == name);
+        let details = &fault.details;
         let refers_to = |name: &str| {
             entries(config).any(|(key, value)| key != "name" && contains(value, &|inner| inner == name))
         };
         self.seen().pending.iter().any(|(kind, name)| match (kind, fault.code) {
             (_, ErrorCode::AlreadyExists) => false,
-            (Kind::Project, ErrorCode::QuotaExceeded) => mentions(name),
-            (Kind::Project, ErrorCode::NotFound) => mentions(name) && problem.starts_with("no project"),
+            (Kind::Project, ErrorCode::QuotaExceeded | ErrorCode::NotFound) => details.names(*kind, name),
             (Kind::Project, _) | (_, ErrorCode::QuotaExceeded) => false,
             (Kind::Network, ErrorCode::InvalidArgument) => {
-                problem.starts_with("spec.nics") && refers_to(name)
+                details.field.as_ref().is_some_and(|field| field.starts_with("spec.nics")) && refers_to(name)
             }
-            _ => mentions(name) && refers_to(name),
+            // A refusal that names no object may be about any that the configuration refers to.
+            _ => details.object.as_ref().is_none_or(|object| object.name == *name) && refers_to(name),
         })
     }
 }

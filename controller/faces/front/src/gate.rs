@@ -135,7 +135,7 @@ fn allowed(path: &str, who: Result<&Peer, Refusal>, token: bool) -> Result<(), F
     }
     let peer = who.map_err(|refusal| {
         let way = if matches!(refusal, Refusal::Missing) { LOG_IN } else { "" };
-        Fault::new(ErrorCode::Unauthenticated, format!("{refusal}{way}"))
+        Fault { message: format!("{refusal}{way}"), ..dunlin_service::fault::unauthenticated(&refusal) }
     })?;
     let may = EVERYBODYS.contains(&path)
         || match peer.identity.role() {

@@ -251,7 +251,7 @@ fn known(params: &[&Param], name: &str) -> Result<(), Invalid> {
     if params.iter().any(|known| known == name) {
         return Ok(());
     }
-    Err(Invalid::new(name, "this route has no such parameter", document::choices(name, &params)))
+    Err(document::unknown(name, "this route has no such parameter", name, &params))
 }
 
 /// Reads the whole body, which may have `most` bytes.

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use dunlin_model::fault::Details;
 use dunlin_model::{ErrorCode, Fault, Invalid, Object};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,15 +36,8 @@ pub(super) struct Problem {
     code: ErrorCode,
     /// Whether the same request may succeed later.
     retryable: bool,
-    /// Path of the invalid field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    field: Option<String>,
-    /// Values that are allowed there.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    allowed: Option<String>,
-    /// Existing names that are similar to the one in the request.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    near: Vec<String>,
+    #[serde(flatten)]
+    details: Details,
     /// With `stale_revision`: the object as it is now.
     #[serde(skip_serializing_if = "Option::is_none")]
     current: Option<Value>,
@@ -68,8 +62,7 @@ impl Refused {
 
     /// The error as it is sent.
     pub(super) fn problem(&self) -> Problem {
-        let Fault { code, message, current } = &*self.fault;
-        let details = self.fault.details();
+        let Fault { code, message, current, details } = &*self.fault;
         Problem {
             kind: format!("urn:dunlin:error:{code}"),
             title: code.meaning(),
@@ -77,9 +70,7 @@ impl Refused {
             detail: message.clone(),
             code: *code,
             retryable: code.retryable(),
-            field: details.field,
-            allowed: details.allowed,
-            near: details.near,
+            details: Details::clone(details),
             current: current.as_deref().map(|object: &Object| json(object)),
         }
     }

@@ -99,7 +99,7 @@ pub(super) fn hide(fault: Fault, granted: &Grants) -> Fault {
     if fault.code != ErrorCode::NotFound || all {
         return fault;
     }
-    Fault { message: Rejected::without_hint(fault.message), ..fault }
+    fault.without_hint()
 }
 
 /// Returns the request, or why it could not be read. A caller without the right to make it is told that instead.

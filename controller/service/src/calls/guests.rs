@@ -100,7 +100,7 @@ pub(super) fn permitted_vm<'a>(
         return Err(Fault::new(ErrorCode::Internal, "the object of this name is not a VM"));
     };
     if !grants.sees(state, found) {
-        let fault = Fault::new(ErrorCode::NotFound, format!("no vm is called {name:?}"));
+        let fault = crate::fault::rejected(dunlin_state::Rejected::not_found(Kind::Vm, name));
         let entry = Entry::of(caller, verb.as_str()).about("Vm", name, None);
         return Err(access::refuse(node, entry, fault));
     }

@@ -373,9 +373,7 @@ pub async fn remove(
             voters.len()
         ));
     }
-    report(format!(
-        "stop controller {id} permanently, and delete its data directory: `dunlin leave` on its machine does both"
-    ));
+    report(dunlin_model::cluster::removal_advice(id));
     Ok(())
 }
 

@@ -33,8 +33,7 @@ fn known(field: &str, name: &str, names: &[String]) -> Result<(), Invalid> {
     let near =
         names.iter().filter(|known| name.len() <= 2 * known.len()).min_by_key(|known| distance(name, known));
     let near = near.filter(|known| distance(name, known) <= known.len() / 2);
-    let hint = near.map_or(String::new(), |near| format!("; did you mean {near}?"));
-    Err(Invalid::new(field, format!("{name:?} is not known{hint}"), names.join(", ")))
+    Err(Invalid { near: near.cloned(), ..Invalid::new(field, format!("{name:?} is not known"), names.join(", ")) })
 }
 
 #[cfg(test)]
@@ -47,7 +46,7 @@ mod tests {
         let mut spec = ClusterSpec::default();
         spec.weights.insert("spred".to_owned(), 3);
         let refused = check(&spec, None).unwrap_err().to_string();
-        assert!(refused.contains("did you mean spread?") && refused.contains("near-source"), "{refused}");
+        assert!(refused.contains("did you mean `spread`?") && refused.contains("near-source"), "{refused}");
         spec.weights.clear();
         spec.without.insert("Memory".to_owned());
         assert!(check(&spec, None).is_err(), "what cannot run is refused under every policy");

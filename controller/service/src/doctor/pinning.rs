@@ -15,8 +15,8 @@ pub(super) fn pinning(state: &State, found: &mut Vec<Finding>) {
 }
 
 fn huge_pages(state: &State, size: PageSize, found: &mut Vec<Finding>) {
-    let lacks_pages =
-        |vm: &Vm| vm.status.phase == VmPhase::Pending && vm.status.message.contains("huge pages");
+    let reason = format!("{:?}", dunlin_scheduler::filter::Reason::HugePages);
+    let lacks_pages = |vm: &Vm| vm.status.phase == VmPhase::Pending && vm.status.reason == reason;
     let vms = state.vms().filter(|vm| vm.spec.huge_pages == Some(size));
     let Some(vm) = vms.max_by_key(|vm| (lacks_pages(vm), vm.spec.mem_mib)) else { return };
     let has_pages =

@@ -190,7 +190,7 @@ impl Keys {
             return Ok(());
         };
         let shown = Verified { identity: peer.identity.clone(), serial: peer.serial, anchor: String::new() };
-        self.admit(&shown).map_err(|refusal| Fault::new(ErrorCode::Unauthenticated, refusal.to_string()))
+        self.admit(&shown).map_err(|refusal| crate::fault::unauthenticated(&refusal))
     }
 
     /// Returns when the certificate of a connected caller is revoked.

@@ -60,7 +60,7 @@ fn meant<'a>(
     match all.as_slice() {
         [] => {
             let message = format!("project {project} has no volume called {:?}", name.as_str());
-            return Err(Rejected::new(ErrorCode::NotFound, message));
+            return Err(Rejected::new(ErrorCode::NotFound, message).about(Kind::Volume, name.as_str()));
         }
         [only] => return Ok(*only),
         _ => {}
@@ -304,7 +304,7 @@ fn refuse_taken(state: &State, volume: &Volume, vm: &Name, read_only: bool) -> R
     }
     let name = &volume.metadata.name;
     let message = format!("VM {vm} cannot have volume {name}: {}", why(state, other, name));
-    Err(Rejected::new(ErrorCode::InUse, message))
+    Err(Rejected::new(ErrorCode::InUse, message).about(Kind::Volume, volume.short_name().as_str()))
 }
 
 /// How a VM has a volume, and what ends that, as text for a message.

@@ -137,7 +137,7 @@ impl<'a> Asked<'a> {
             let noun = hidden.kind().to_string().to_ascii_lowercase();
             let name = self.behind.map_or(self.name.as_str(), |behind| behind.name().as_str());
             let message = format!("no {noun} is called {name:?}, or {} may not see it", who(grants));
-            return Err(Rejected::new(ErrorCode::NotFound, message));
+            return Err(Rejected::new(ErrorCode::NotFound, message).about(hidden.kind(), name));
         }
         grants.check(verb, kind, scope).map_err(|refused| {
             match state.networking().project_range.filter(|_| kind == Kind::Network) {

@@ -28,7 +28,7 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
                 // Members read the event, and the hint may be about other projects.
                 let is_private = draft.state.level() >= Level::MEMBER_LIMITS;
                 let message =
-                    if is_private { Rejected::without_hint(refused.message) } else { refused.message };
+                    if is_private { refused.without_hint().message } else { refused.message };
                 draft.event(EventLevel::Warning, "VmNextSpecRefused", &vm, message);
             }
             Ok(())

@@ -32,5 +32,5 @@ fn long_names_are_refused_briefly() {
         let refused = Fault::from(vm(&json!({}), &json!({"mem_mib": 64, "driver": name})).unwrap_err());
         assert!(refused.message.len() < 2_000 && refused.message.contains("allowed: qemu"), "{refused}");
     }
-    assert_eq!(choices("CPUSCPUS", &["cpus".to_owned()]), "cpus; did you mean `cpus`?");
+    assert_eq!(unknown("", "", "CPUSCPUS", &["cpus".to_owned()]).near.as_deref(), Some("cpus"));
 }

@@ -107,7 +107,7 @@ fn bad_disks_are_refused_by_field() {
 }
 
 fn refuses(field: &str, spec: &VmSpec) {
-    let Invalid { field: named, problem, allowed } = spec.validate().expect_err(field);
+    let Invalid { field: named, problem, allowed, .. } = spec.validate().expect_err(field);
     assert_eq!(named, field);
     assert!(!problem.is_empty() && !allowed.is_empty(), "{field}");
 }

@@ -30,18 +30,12 @@ pub async fn remove_host(fleet: &Fleet, dry_run: bool) -> Result<bool, Fault> {
             Err(Fault::new(ErrorCode::Unsupported, message))
         }
         // The rest of the refusal is about `host remove --force`, which is not for a machine that runs.
-        Err(fault) => Err(Fault { message: without_force(&fault.message), ..fault }),
+        Err(fault) => Err(fault.without_hint()),
     }
 }
 
-fn without_force(message: &str) -> String {
-    let sentences = message.split(". ").enumerate();
-    let kept = sentences.filter(|(index, sentence)| *index == 0 || !sentence.contains("--force"));
-    kept.map(|(_, sentence)| sentence).collect::<Vec<_>>().join(". ")
-}
-
 fn is_revoked(fault: &Fault) -> bool {
-    fault.code == ErrorCode::Unauthenticated && fault.message.contains("was revoked")
+    fault.details.reason == Some(dunlin_model::fault::ErrorReason::Revoked)
 }
 
 /// The standing of the controller whose certificate `fleet` shows. Refuses one that the quorum needs.
@@ -97,7 +91,7 @@ pub async fn check_images(local: &Fleet, others: &Fleet) -> Result<(), Fault> {
 pub async fn remove_controller(fleet: &Fleet, id: ControllerId) -> Result<(), Failure> {
     let mut steps = controller::remove(fleet, id.0, false).await?;
     while let Some(step) = steps.message().await.or_fault()? {
-        if !step.text.contains("`dunlin leave`") {
+        if step.text != dunlin_model::cluster::removal_advice(id) {
             output::remark(&step.text);
         }
     }

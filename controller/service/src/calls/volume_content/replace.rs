@@ -32,7 +32,7 @@ pub async fn check_replace(node: &Node, caller: &Arc<Caller>, volume: &Volume) -
         ));
     }
     let explained = |fault: Fault| {
-        Fault::new(fault.code, format!("an upload or a wipe replaces the volume: {}", fault.message))
+        Fault { message: format!("an upload or a wipe replaces the volume: {}", fault.message), ..fault }
     };
     writes::step(node, caller, true, deletion(volume.metadata.uid)).await.map(drop).map_err(explained)
 }

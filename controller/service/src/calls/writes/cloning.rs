@@ -13,7 +13,7 @@ use dunlin_model::{
     ErrorCode, Fault, Generation, Invalid, Kind, Level, Metadata, Name, Object, Revision, Timestamp, VmId,
     hex,
 };
-use dunlin_state::{State, Write};
+use dunlin_state::{Rejected, State, Write};
 use uuid::Uuid;
 
 use super::{Caller, Node, access, find, new_vm};
@@ -27,7 +27,7 @@ pub(super) fn admit(node: &Node, caller: &Caller, name: &str) -> Result<(), Faul
     let grants = access::grants(node, caller, &view)?;
     let original = find(&view, Kind::Vm, name).map_err(|fault| access::hide(fault, &grants))?;
     if !grants.sees(&view, original) {
-        let fault = Fault::new(ErrorCode::NotFound, format!("no vm is called {name:?}"));
+        let fault = fault::rejected(Rejected::not_found(Kind::Vm, name));
         let entry = Entry::of(caller, "clone").about(&Kind::Vm.to_string(), name, None);
         return Err(access::refuse(node, entry, fault));
     }
