@@ -46,14 +46,20 @@ impl GrpcFault for Fault {
             let object = v1::Object::decode(bytes).ok()?;
             Object::try_from(object).ok().map(Box::new)
         });
-        let details = status.metadata().get_bin(DETAILS_KEY).and_then(|value| v1::ErrorDetails::decode(value.to_bytes().ok()?).ok());
+        let details = status
+            .metadata()
+            .get_bin(DETAILS_KEY)
+            .and_then(|value| v1::ErrorDetails::decode(value.to_bytes().ok()?).ok());
         received(code, status.message().to_owned(), current, details)
     }
 
     fn into_status(self) -> Status {
         let Self { code, message, current, details } = self;
         let mut metadata = MetadataMap::new();
-        metadata.insert_bin(DETAILS_KEY, MetadataValue::from_bytes(&v1::ErrorDetails::from(*details).encode_to_vec()));
+        metadata.insert_bin(
+            DETAILS_KEY,
+            MetadataValue::from_bytes(&v1::ErrorDetails::from(*details).encode_to_vec()),
+        );
         metadata.insert(CODE_KEY, MetadataValue::from_static(code.as_str()));
         if matches!(code, ErrorCode::Overloaded | ErrorCode::TooMany) {
             metadata.insert(PUSHBACK_KEY, MetadataValue::from_static(PUSHBACK_MS));
@@ -127,7 +133,12 @@ impl From<v1::Failure> for Fault {
     }
 }
 
-fn received(code: ErrorCode, message: String, current: Option<Box<Object>>, details: Option<v1::ErrorDetails>) -> Fault {
+fn received(
+    code: ErrorCode,
+    message: String,
+    current: Option<Box<Object>>,
+    details: Option<v1::ErrorDetails>,
+) -> Fault {
     let details = details.map_or_else(|| Details::of_older_message(code, &message), Details::from);
     Fault { code, message, current, details: Box::new(details) }
 }
@@ -136,8 +147,8 @@ impl From<Details> for v1::ErrorDetails {
     fn from(Details { object, field, allowed, near, reason, hint }: Details) -> Self {
         let (kind, name) = object.map(|object| (object.kind.to_string(), object.name)).unzip();
         let reason = reason.and_then(|reason| Some(serde_json::to_value(reason).ok()?.as_str()?.to_owned()));
-        let [kind, name, field, allowed, reason, hint] =
-            [kind, name, field, allowed, reason, hint].map(|text| cut(text.unwrap_or_default(), DETAIL_BYTES_MAX));
+        let [kind, name, field, allowed, reason, hint] = [kind, name, field, allowed, reason, hint]
+            .map(|text| cut(text.unwrap_or_default(), DETAIL_BYTES_MAX));
         Self { kind, name, field, allowed, near, reason, hint }
     }
 }
@@ -145,7 +156,8 @@ impl From<Details> for v1::ErrorDetails {
 /// A kind or reason of a later release is left out.
 impl From<v1::ErrorDetails> for Details {
     fn from(v1::ErrorDetails { kind, name, field, allowed, near, reason, hint }: v1::ErrorDetails) -> Self {
-        let [field, allowed, hint] = [field, allowed, hint].map(|text| Some(text).filter(|text| !text.is_empty()));
+        let [field, allowed, hint] =
+            [field, allowed, hint].map(|text| Some(text).filter(|text| !text.is_empty()));
         let object = kind.parse().ok().map(|kind| ObjectName { kind, name });
         Self { object, field, allowed, near, reason: serde_json::from_value(reason.into()).ok(), hint }
     }

@@ -124,7 +124,10 @@ async fn a_refused_connection_is_unavailable() {
 #[test]
 fn details_travel_beside_the_message() {
     let details = Details {
-        object: Some(dunlin_model::fault::ObjectName { kind: dunlin_model::Kind::SecurityGroup, name: "www".into() }),
+        object: Some(dunlin_model::fault::ObjectName {
+            kind: dunlin_model::Kind::SecurityGroup,
+            name: "www".into(),
+        }),
         field: Some("spec.nics[0].groups".into()),
         allowed: Some("web".into()),
         near: vec!["web".into()],
@@ -132,7 +135,10 @@ fn details_travel_beside_the_message() {
         hint: Some("try web".into()),
     };
     for details in [details, Details::default()] {
-        let fault = Fault { details: Box::new(details), ..Fault::new(ErrorCode::InvalidArgument, "a: b; allowed: c") };
+        let fault = Fault {
+            details: Box::new(details),
+            ..Fault::new(ErrorCode::InvalidArgument, "a: b; allowed: c")
+        };
         assert_eq!(Fault::from_status(&fault.clone().into_status()), fault);
         assert_eq!(Fault::from(v1::Failure::from(fault.clone())), fault);
     }

@@ -25,7 +25,8 @@ impl Rejected {
     /// The refusal of a name that is in use.
     pub(crate) fn taken(kind: Kind, name: &dunlin_model::Name) -> Self {
         let noun = kind.to_string().to_ascii_lowercase();
-        Self::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists")).about(kind, name.as_str())
+        Self::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists"))
+            .about(kind, name.as_str())
     }
 
     /// A refusal without details.
@@ -76,7 +77,6 @@ impl Rejected {
         let object = format!("objects[{position}]");
         self.details.field = self.details.field.take().map(|field| format!("{object}.{field}"));
         self.after(&object)
-    }]: {}", self.message), ..self }
     }
 
     /// Adds a hint about other objects to [`Self::not_found`]. The service removes it for callers who may not see them.

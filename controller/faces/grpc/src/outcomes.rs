@@ -46,8 +46,11 @@ fn named(name: String, revision: Revision) -> Choice {
 
 /// The object that is in the way of a write is left out if it does not fit, as in the answer to a single write.
 fn refused(fault: Fault, room: &mut usize) -> Choice {
-    let v1::Failure { code, message, current } = fault.into();
-    Choice::Failure(v1::Failure { code, message, current: current.filter(|current| takes(room, current)) })
+    let failure: v1::Failure = fault.into();
+    Choice::Failure(v1::Failure {
+        current: failure.current.filter(|current| takes(room, current)),
+        ..failure
+    })
 }
 
 /// Whether the object still fits into the answer. If it does, its size is subtracted from `room`.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Timestamp};
+use dunlin_model::{ControllerId, Fault, Identity, Timestamp};
 use dunlin_pki::{
     CertificateDer, FileError, Grant, KeyPair, Keyring, PkiError, PublicCertificate, Refusal, Ring, Shown,
     Trust, Usage, Verified, pem_certificates, read_roots, read_shown, sign, verify, write_roots, write_shown,

@@ -82,7 +82,9 @@ impl Details {
             ErrorCode::Unauthenticated if message.starts_with("a two-factor code is required") => {
                 details.field = Some("code".to_owned());
             }
-            ErrorCode::Unauthenticated if message.contains("was revoked") => details.reason = Some(ErrorReason::Revoked),
+            ErrorCode::Unauthenticated if message.contains("was revoked") => {
+                details.reason = Some(ErrorReason::Revoked);
+            }
             ErrorCode::NotFound => {
                 details.object = older_missing_object(message);
                 if let Some((_, names)) = message.split_once("; did you mean ") {
@@ -94,7 +96,8 @@ impl Details {
                 details.object = name.map(|name| ObjectName { kind: Kind::Project, name: name.to_owned() });
             }
             ErrorCode::InUse => {
-                details.hint = message.split(". ").skip(1).find(|one| one.contains("--force")).map(str::to_owned);
+                details.hint =
+                    message.split(". ").skip(1).find(|one| one.contains("--force")).map(str::to_owned);
             }
             _ => {}
         }
@@ -114,7 +117,12 @@ fn older_missing_object(message: &str) -> Option<ObjectName> {
 impl From<Invalid> for Details {
     fn from(invalid: Invalid) -> Self {
         let Invalid { field, allowed, near, .. } = invalid.brief();
-        Self { field: Some(field), allowed: Some(allowed), near: near.into_iter().collect(), ..Self::default() }
+        Self {
+            field: Some(field),
+            allowed: Some(allowed),
+            near: near.into_iter().collect(),
+            ..Self::default()
+        }
     }
 }
 
