@@ -5,8 +5,9 @@ use std::fmt::Debug;
 use dunlin_model::backup::{BackupFigures, BackupReport};
 use dunlin_model::recovery::PoolFinds;
 use dunlin_model::task::Act;
+use dunlin_model::vm::fields::Fields as _;
 use dunlin_model::vm::{Disk, Power, Vm, VmSpec};
-use dunlin_model::{Invalid, Object};
+use dunlin_model::{Invalid, Level, Object};
 use proptest::prelude::*;
 use prost::Message;
 use serde::Serialize;
@@ -37,6 +38,14 @@ proptest! {
             prop_assert_eq!(&through_bytes::<_, v1::Object>(&object), &object);
             prop_assert_eq!(&through_json(&object), &object);
         }
+    }
+
+    /// What a client of an older release is shown of a spec needs no higher level than that of its release.
+    #[test]
+    fn older_clients_see_no_newer_fields(vm in strategy::vm(), level in 2..=Level::NEWEST.0) {
+        let shown = VmSpec::clone(&vm.spec).at(Level(level));
+        prop_assert!(shown.field_level() <= Level(level), "{shown:?}");
+        prop_assert!(vm.spec.level() > Level(level) || shown == *vm.spec);
     }
 
     /// Desired sets and reports of hosts are read back unchanged from protobuf and from JSON.
@@ -286,6 +295,7 @@ fn the_small_ones_survive_the_wire() {
             read_bytes: 4,
             read_whole: [("vda".parse().unwrap(), "why".to_owned())].into(),
         })),
+        boot_entries: Default::default(),
     };
     assert_eq!(through_bytes::<_, v1::ActReport>(&report), report);
     let finds: PoolFinds = serde_json::from_str(&FINDS.replace("IMAGE", IMAGE)).unwrap();

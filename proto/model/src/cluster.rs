@@ -240,7 +240,9 @@ impl Default for ClusterSpec {
 /// The last step of the removal of a controller. `dunlin leave` does not print it.
 #[must_use]
 pub fn removal_advice(id: crate::ControllerId) -> String {
-    format!("stop controller {id} permanently, and delete its data directory: `dunlin leave` on its machine does both")
+    format!(
+        "stop controller {id} permanently, and delete its data directory: `dunlin leave` on its machine does both"
+    )
 }
 
 impl ClusterSpec {

@@ -205,7 +205,8 @@ pub struct Assignment {
     pub continues: Option<Incarnation>,
     /// The configuration of the VM.
     pub spec: Shared<VmSpec>,
-    /// For the destination of a migration: the configuration of the running process, where it differs from the spec.
+    /// For the destination of a migration: the configuration of the running process, where it differs from the spec. For a start from
+    /// saved memory: the media and networks that the machine gets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub built: Option<Shared<Built>>,
     /// Delete the memory of the VM that was saved on this host.
@@ -251,6 +252,9 @@ pub struct Assignment {
     /// Local volumes that migrate with the VM. When it is discarded: those of them that belong to another host now.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub carried_volumes: BTreeSet<VolumeId>,
+    /// When this number changes, the host tries the changes again that the guest has refused.
+    #[serde(default)]
+    pub repeated_changes: u32,
 }
 
 /// What a host does for the high availability of a VM.
@@ -408,6 +412,9 @@ pub struct DiskMoveOrder {
     /// Snapshots whose memory moves with the disk.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub memory: BTreeSet<SnapshotId>,
+    /// The disk has data, which another host may have written. If its file is missing, the move fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub made: bool,
 }
 
 /// What a host has to know about a snapshot.
@@ -436,6 +443,9 @@ pub struct SnapshotOrder {
     /// The storage pool with the memory. None: this host has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_pool: Option<Name>,
+    /// For a revert after which the VM starts: the media and kernels that it names by their paths. The host checks them first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boot_files: Vec<String>,
 }
 
 impl SnapshotOrder {
@@ -452,6 +462,7 @@ impl SnapshotOrder {
             copy_before_write: snapshot.spec.copy_before_write,
             disks: spec.map(|spec| spec.disks.clone()).unwrap_or_default(),
             backup: None,
+            boot_files: Vec::new(),
             memory_pool: snapshot.status.disk_with_memory().and_then(|disk| disk.pool.clone()),
         }
     }

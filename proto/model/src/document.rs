@@ -223,7 +223,8 @@ fn refusal(words: &str) -> Invalid {
 
 /// The error for a name that is none of the known ones, with the one that was probably meant.
 pub fn unknown(field: &str, problem: impl Into<String>, written: &str, known: &[String]) -> Invalid {
-    let invalid = Invalid::new(field, problem, if known.is_empty() { "nothing".to_owned() } else { known.join(", ") });
+    let invalid =
+        Invalid::new(field, problem, if known.is_empty() { "nothing".to_owned() } else { known.join(", ") });
     // The search takes time by the product of both lengths.
     if written.len() > NEAR_BYTES_MAX {
         return invalid;

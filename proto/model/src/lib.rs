@@ -38,6 +38,7 @@ pub mod guest;
 pub mod ha;
 pub mod headroom;
 pub mod hex;
+pub mod holders;
 pub mod host;
 pub mod hours;
 pub mod id;

@@ -257,6 +257,9 @@ pub struct ActReport {
     /// Result of a task about backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupReport>,
+    /// The UEFI boot entries in the snapshot that was taken.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub boot_entries: BTreeMap<String, String>,
 }
 
 impl ActReport {

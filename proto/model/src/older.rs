@@ -4,17 +4,14 @@
 //! are left out, and where a value is required, a known one takes its place. The path that replaces a newer kind of disk is refused if a
 //! client writes it back.
 
-use std::collections::BTreeMap;
-
 use crate::bmc::{Bmc, IpmiPrivilege};
 use crate::network::NetworkSpec;
 use crate::notifier::NotifierSpec;
 use crate::rights::{RoleRule, RoleSpec};
 use crate::vm::built::OLDER_LAYOUT_MAX;
+use crate::vm::fields::Fields as _;
 use crate::vm::spec::{DEVICES_MAX, IDE_MAX};
-use crate::vm::{
-    Built, Clock, CpuList, Disk, DiskBus, DiskCache, DiskSource, MachineType, Nic, NicModel, Topology, VmSpec,
-};
+use crate::vm::{Built, Disk, DiskBus, DiskSource, MachineType, Nic, NicModel, VmSpec};
 use crate::{Invalid, Level, Object, Shared};
 
 /// Folder of the paths that replace disks of kinds which an older release does not know. It exists on no host.
@@ -105,8 +102,13 @@ impl Object {
         let is_copied =
             changes.get("next").is_some_and(serde_json::Value::is_object) && stored["spec"]["next"].is_null();
         let copied = stored["spec"].as_object()?.keys();
-        let copied = copied
-            .filter(|name| is_copied && !matches!(name.as_str(), "placement" | "addresses" | "ignored"));
+        let copied = copied.filter(|name| {
+            is_copied
+                && !matches!(
+                    name.as_str(),
+                    "placement" | "addresses" | "ignored" | "uefi_reset" | "tpm_reset"
+                )
+        });
         changes.keys().chain(copied).find(differs).cloned()
     }
 }
@@ -131,7 +133,6 @@ impl VmSpec {
         }
         self.disks.iter_mut().for_each(|disk| disk.lower(level));
         self.nics.iter_mut().for_each(|nic| nic.lower(level));
-        self.devices.retain(|_| level >= Level::PASSTHROUGH);
         self.placement.no_balancing &= level >= Level::BALANCE_LIMITS;
         self.placement.project_only &= level >= Level::MEMBER_LIMITS;
         self.placement.shut_down_for_maintenance &= level >= Level::MAINTENANCE_SHUTDOWNS;
@@ -139,43 +140,17 @@ impl VmSpec {
         if let Some(cloud_init) = self.cloud_init.as_mut().filter(|_| level < Level::GUEST_LOGINS) {
             (cloud_init.user, cloud_init.ssh_keys) = Default::default();
         }
-        if level < Level::DEVICE_ADDRESSES {
-            self.addresses = Default::default();
-        }
         if level < Level::DEVICE_SETTINGS {
             self.clear_device_settings();
         }
-        self.ignored.retain(|_| level >= Level::IGNORED_SETTINGS);
         if level < Level::INITIAL_VARIABLES {
             self.uefi.iter_mut().for_each(|uefi| uefi.initial_variables.clear());
         }
-        if level < Level::SAFEGUARDS {
-            (self.protected, self.start_order) = (false, None);
-        }
-        if level < Level::LIBVIRT {
-            self.clear_notes();
-            (self.uuid, self.on_reboot, self.transient, self.autostart, self.next) = Default::default();
-        }
-        if level < Level::HIGH_AVAILABILITY {
-            (self.ha, self.watchdog) = (None, false);
-        }
-        if level >= Level::MORE_MACHINE {
-            return self;
-        }
-        if self.machine == MachineType::Pc {
+        if level < Level::MORE_MACHINE && self.machine == MachineType::Pc {
             self.uefi = None;
         }
-        Self {
-            clock: Clock::default(),
-            rng: false,
-            topology: Topology::default(),
-            io_threads: 0,
-            cpu_affinity: CpuList::default(),
-            ignition: None,
-            fw_cfg: BTreeMap::new(),
-            floppy: None,
-            ..self
-        }
+        self.clear_fields_above(level);
+        self
     }
 
     /// The first field that needs [`Level::DEVICE_SETTINGS`].
@@ -260,13 +235,7 @@ impl Built {
 
 impl Disk {
     fn lower(&mut self, level: Level) {
-        let since = match self.source {
-            DiskSource::Image(_) | DiskSource::Path(_) | DiskSource::EmptyMib(_) => Level::OLDEST,
-            DiskSource::Volume(_) => Level::VOLUMES,
-            DiskSource::Url(_) => Level::NETWORK_DISKS,
-            DiskSource::Backup(_) => Level::BACKUPS,
-        };
-        if since > level {
+        if self.source.level() > level {
             self.source = DiskSource::Path(format!("{NEWER_DISKS}{}", self.name));
             // Marked as shared and without a size, so that no client treats it as a local file or tries to grow it.
             (self.shared, self.size_mib, self.shareable) = (true, None, false);
@@ -274,44 +243,16 @@ impl Disk {
         if level < Level::MORE_DEVICES && self.bus.is_scsi() {
             self.bus = DiskBus::Virtio;
         }
-        if level < Level::DEVICE_SETTINGS {
-            (self.serial, self.boot_order) = Default::default();
-        }
         if level < Level::BACKUP_UIDS {
             self.clear_backup_uid();
         }
-        if level < Level::DETECTED_FORMATS {
-            self.detect_format = false;
-        }
-        if level < Level::POOLS {
-            self.pool = None;
-        }
-        if level < Level::NETWORK_DISKS {
-            self.auth = None;
-        }
-        if level < Level::LINKED_DISKS {
-            self.linked = false;
-        }
-        if level < Level::SECTORS {
-            self.sector_bytes = None;
-        }
-        if level < Level::MORE_MACHINE {
-            self.cache = DiskCache::default();
-        }
+        self.clear_fields_above(level);
     }
 }
 
 impl Nic {
     fn lower(&mut self, level: Level) {
-        if level < Level::DEVICE_SETTINGS {
-            (self.link_down, self.boot_order) = Default::default();
-        }
-        if level < Level::MORE_NETWORKING {
-            (self.floating, self.default_route, self.prefix_len, self.gateway, self.dns) = Default::default();
-        }
-        if level < Level::NETWORKS {
-            *self = self.card();
-        }
+        self.clear_fields_above(level);
         if level < Level::MORE_DEVICES && self.model == NicModel::Vmxnet3 {
             self.model = NicModel::E1000;
         }
@@ -364,7 +305,7 @@ mod tests {
     use crate::event::{About, EventLevel, EventSpec};
     use crate::rights::Verb;
     use crate::task::{Act, TaskSpec};
-    use crate::vm::{CloudInit, FileRef, Uefi};
+    use crate::vm::{Clock, CloudInit, DiskCache, FileRef, Topology, Uefi};
     use crate::{
         EventId, Generation, Kind, Labels, Metadata, Name, Resource, Revision, RoleId, Secret, TaskId,
         Timestamp, VmId,

@@ -76,6 +76,9 @@ impl SnapshotSpec {
 /// State of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotStatus {
+    /// The UEFI boot entries that the VM had, in the form of `uefi.initial_variables`. Clones and templates begin with them.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub boot_entries: std::collections::BTreeMap<String, String>,
     /// Phase of the snapshot.
     pub phase: SnapshotPhase,
     /// Name of the snapshot among those of its VM, if that is not its name in the cluster: another VM had a snapshot of this name
@@ -155,6 +158,20 @@ impl std::fmt::Display for SnapshotPhase {
             Self::Failed => "Failed",
             Self::Deleting => "Deleting",
         })
+    }
+}
+
+impl SnapshotStatus {
+    /// Has the VM that is made from this snapshot boot what the original did.
+    pub fn pass_boot_entries(&self, copy: &mut VmSpec) {
+        let Some(uefi) = copy.uefi.as_mut().filter(|_| !self.boot_entries.is_empty()) else { return };
+        let mut variables = uefi.initial_variables.clone();
+        variables.extend(self.boot_entries.clone());
+        // Beside the keys of an imported VM there may be no room. The host then looks for a boot loader.
+        let with_entries = crate::vm::Uefi { initial_variables: variables, ..uefi.clone() };
+        if with_entries.validate_initial_variables().is_ok() {
+            *uefi = with_entries;
+        }
     }
 }
 

@@ -174,6 +174,7 @@ fn secrets_do_not_show() {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        repeated_changes: 0,
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

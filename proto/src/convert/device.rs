@@ -67,7 +67,8 @@ records!(Nic {
     gateway,
     dns,
     boot_order,
-    link_down
+    link_down,
+    last_ip,
 });
 
 records!([default] NicLimits { in_mib_s, out_mib_s });

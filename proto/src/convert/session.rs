@@ -65,6 +65,7 @@ records!(Assignment {
     ha,
     made_disks,
     carried_volumes,
+    repeated_changes,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {
@@ -110,7 +111,7 @@ choices!(SendStep { Copy, Switch, Cancel });
 
 records!(ActOrder { task, vm, incarnation, act, cancel, snapshot, backup, disk_move, pool });
 
-records!(DiskMoveOrder { disk, to, handed_over, memory });
+records!(DiskMoveOrder { disk, to, handed_over, memory, made });
 
 records!(SnapshotOrder {
     uid,
@@ -121,7 +122,8 @@ records!(SnapshotOrder {
     quiesce_optional,
     copy_before_write,
     backup,
-    memory_pool
+    memory_pool,
+    boot_files,
 });
 
 mod observed {
@@ -198,7 +200,7 @@ mod observed {
         throttle_percent,
     });
 
-    records!(ActReport { task, phase, progress_percent, message, size, backup });
+    records!(ActReport { task, phase, progress_percent, message, size, backup, boot_entries });
 
     records!(Sample { vm, cpu_ms, wait_ms, rss_mib, dirty_mib_s, stalls });
 }

@@ -22,6 +22,7 @@ records!([default] SnapshotStatus {
     backup,
     name_in_vm,
     memory_disk,
+    boot_entries,
 });
 
 records!([default] SnapshotSize { disk_bytes, memory_bytes });

@@ -62,6 +62,9 @@ records!(VmSpec {
     ignored,
     hotplug,
     cpu_tune,
+    boot_once,
+    uefi_reset as uefi_reset_ms,
+    tpm_reset as tpm_reset_ms,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });
@@ -202,6 +205,8 @@ records!([default] VmStatus {
     unmade_disks,
     deletes_volumes,
     name_in_project,
+    repeated_changes,
+    copy_of,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

@@ -152,6 +152,7 @@ fn disk_move() -> impl Strategy<Value = DiskMoveOrder> {
         to,
         handed_over,
         memory: Default::default(),
+        made: handed_over,
     })
 }
 
@@ -183,6 +184,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
                 made_disks: Default::default(),
                 carried_volumes: Default::default(),
+                repeated_changes: u32::from(drop_saved),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -46,6 +46,7 @@ pub(crate) fn snapshot() -> BoxedStrategy<Snapshot> {
                 backup,
                 message,
                 memory_disk: None,
+                boot_entries: Default::default(),
             }
         },
     );
@@ -65,6 +66,7 @@ pub(super) fn order() -> impl Strategy<Value = SnapshotOrder> {
             disks,
             backup,
             memory_pool: None,
+            boot_files: Vec::new(),
         },
     )
 }

@@ -72,6 +72,13 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
             if spec.allows_hotplug() {
                 (spec.hotplug.max_cpus, spec.hotplug.max_mem_mib) = (io_threads, u64::from(io_threads) << 10);
             }
+            spec.uefi_reset = spec.uefi.as_ref().map(|_| dunlin_model::Timestamp(io_threads.into()));
+            spec.tpm_reset = spec.tpm.then_some(dunlin_model::Timestamp(7));
+            spec.boot_once = spec
+                .cdroms
+                .first()
+                .filter(|_| spec.boot == dunlin_model::vm::Boot::Disk)
+                .map(|drive| drive.name.clone());
             spec = if spec.clock == Clock::Local { spec.for_windows() } else { spec };
         }
         spec

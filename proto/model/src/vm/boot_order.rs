@@ -1,7 +1,8 @@
 //! The order in which the firmware tries disks, CD-ROM drives and NICs. Each device carries its place, which so goes when it is removed.
 
-use super::VmSpec;
 use super::addresses::{disk_key, nic_key};
+use super::{Boot, VmSpec};
+use crate::Invalid;
 
 impl VmSpec {
     /// The devices that have a place in the boot order, by the keys of their addresses. The firmware tries them before all others.
@@ -14,6 +15,19 @@ impl VmSpec {
         let mut all: Vec<_> = disks.chain(drives).chain(nics).collect();
         all.sort_by_key(|(place, _)| *place);
         all.into_iter().map(|(_, key)| key).collect()
+    }
+
+    pub(super) fn validate_boot_once(&self) -> Result<(), Invalid> {
+        let Some(name) = &self.boot_once else { return Ok(()) };
+        if matches!(self.boot, Boot::Kernel { .. }) {
+            return Err(Invalid::new("spec.boot_once", "the VM boots a kernel", "none"));
+        }
+        if self.cdroms.iter().any(|drive| drive.name == *name) {
+            return Ok(());
+        }
+        let allowed: Vec<&str> =
+            self.cdroms.iter().map(|drive| drive.name.as_str()).chain(["none"]).collect();
+        Err(Invalid::new("spec.boot_once", format!("the VM has no CD-ROM drive {name}"), allowed.join(", ")))
     }
 
     /// Replaces that order. Keys of devices that the VM does not have are skipped.

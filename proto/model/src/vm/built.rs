@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Cdrom, CpuTune, Disk, FileRef, Hotplug, Nic, VmSpec};
+use super::{Cdrom, CpuTune, Disk, FileRef, Hotplug, Nic, NicNetwork, VmSpec};
 use crate::invalid::in_range;
 use crate::{Invalid, Name};
 
@@ -101,6 +101,23 @@ impl Built {
         }
     }
 
+    /// Takes the media of the drives and the networks of the NICs from `other`. Saved memory fits the machine all the same, unless a NIC
+    /// changes between the hypervisor's NAT and a tap, which offer the guest different features.
+    pub fn take_backends(&mut self, other: &Self) {
+        for drive in &mut self.cdroms {
+            if let Some(wanted) = other.cdroms.iter().find(|wanted| wanted.name == drive.name) {
+                drive.medium.clone_from(&wanted.medium);
+            }
+        }
+        for nic in self.nics.iter_mut().filter(|nic| nic.network != NicNetwork::User) {
+            if let Some(wanted) =
+                other.nics.iter().find(|wanted| wanted.mac == nic.mac && wanted.network != NicNetwork::User)
+            {
+                nic.network.clone_from(&wanted.network);
+            }
+        }
+    }
+
     /// The fields in which the process differs from the spec, by their paths below `spec`. The order of disks does not count, because it
     /// matters only at boot.
     #[must_use]
@@ -148,7 +165,7 @@ impl Built {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vm::{DiskSource, NicNetwork};
+    use crate::vm::DiskSource;
 
     fn disk(name: &str) -> Disk {
         Disk::new(name.parse().unwrap(), DiskSource::EmptyMib(8))

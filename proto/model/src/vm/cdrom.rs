@@ -9,6 +9,7 @@ use crate::{Invalid, Name};
 /// A CD-ROM drive. Its medium can be changed while the VM runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(transform = super::fields::annotate::<Self>)]
 pub struct Cdrom {
     /// Name of the drive, different from the names of all disks.
     pub name: Name,

@@ -104,6 +104,9 @@ impl VmSpec {
             transient: false,
             protected: false,
             next: None,
+            boot_once: None,
+            uefi_reset: None,
+            tpm_reset: None,
             ..self.clone()
         };
         if let Some(project) = &asked.project {

@@ -5,11 +5,12 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::fields::{self, Fields as _};
 use super::{BackupDisk, DiskAuth, DiskCache, DiskLimits, MachineType, NetworkDisk};
 use crate::image::ImageFormat;
 use crate::invalid::in_range;
 use crate::local_pool::is_local;
-use crate::{Incarnation, Invalid, Name};
+use crate::{Incarnation, Invalid, Level, Name};
 
 /// Allowed size of an empty disk, MiB: up to 64 TiB.
 pub const DISK_MIB: std::ops::RangeInclusive<u64> = 1..=64 << 20;
@@ -19,6 +20,7 @@ pub const PATH_MAX: usize = 4095;
 /// One disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(transform = fields::annotate::<Self>)]
 pub struct Disk {
     /// Name of the disk, as the guest would call it: `vda`, `sda`, `hda`.
     pub name: Name,
@@ -98,6 +100,13 @@ impl Disk {
             serial: String::new(),
             boot_order: None,
         }
+    }
+
+    /// The lowest feature level at which every controller and agent can read it.
+    pub(super) fn level(&self) -> Level {
+        let of_uid = self.backup().and_then(|from| from.uid).map(|_| Level::BACKUP_UIDS);
+        let of_bus = self.bus.is_scsi().then_some(Level::MORE_DEVICES);
+        of_uid.max(of_bus).unwrap_or_default().max(self.source.level()).max(self.field_level())
     }
 
     /// Can other hosts reach the same data, so that a migration does not copy it?
@@ -433,6 +442,14 @@ pub enum DiskSource {
 }
 
 impl DiskSource {
+    pub(crate) const fn level(&self) -> Level {
+        match self {
+            Self::Image(_) | Self::Path(_) | Self::EmptyMib(_) => Level::OLDEST,
+            Self::Volume(_) => Level::VOLUMES,
+            Self::Url(_) => Level::NETWORK_DISKS,
+            Self::Backup(_) => Level::BACKUPS,
+        }
+    }
     /// The image, if the source is one.
     #[must_use]
     pub fn image(&self) -> Option<&Name> {

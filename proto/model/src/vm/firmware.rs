@@ -47,7 +47,7 @@ pub fn split_variable_key(key: &str) -> Option<(&str, uuid::Uuid)> {
 }
 
 impl Uefi {
-    fn validate_initial_variables(&self) -> Result<(), Invalid> {
+    pub(crate) fn validate_initial_variables(&self) -> Result<(), Invalid> {
         let field = "spec.uefi.initial_variables";
         let bytes: usize = self.initial_variables.iter().map(|(key, value)| key.len() + value.len()).sum();
         in_range(&format!("{field} (bytes)"), bytes as u64, 0..=INITIAL_VARIABLES_BYTES_MAX as u64)?;

@@ -28,6 +28,7 @@ pub mod cpu_level;
 pub mod cpu_tune;
 pub mod device;
 mod excess;
+pub mod fields;
 pub mod firmware;
 mod floppy;
 pub mod fw_cfg;
@@ -45,9 +46,11 @@ pub mod network_disk;
 mod next;
 pub mod nic;
 pub mod notes;
+mod pinned;
 mod pinning;
 pub mod placement;
 mod reach;
+pub mod references;
 mod restart;
 mod secrets;
 pub mod sector;
@@ -83,6 +86,7 @@ pub use hotplug::Hotplug;
 pub use limits::{DiskLimits, NicLimits};
 pub(crate) use network_disk::RBD_PORT;
 pub use network_disk::{DiskAuth, NetworkDisk, Server};
+pub use next::Winner;
 pub use nic::{Nic, NicModel, NicNetwork};
 pub use placement::{Placement, Rule, Scope, Wants};
 pub use sim::{SimFault, SimPhase, SimSpec};
@@ -288,6 +292,12 @@ pub struct VmStatus {
     /// Its name in its project, if another project had that name first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name_in_project: Option<Name>,
+    /// How often a user has repeated a change that the running guest had refused. The host tries again each time.
+    #[serde(default, skip_serializing_if = "spec::is_zero")]
+    pub repeated_changes: u32,
+    /// The VM that `disk_copies` were made from, until the first start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<VmId>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

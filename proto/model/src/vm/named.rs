@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use super::references::{Reference, Site};
 use super::{Boot, Disk, DiskSource, FileRef, NicNetwork, VmSpec};
-use crate::Name;
+use crate::{Kind, Name};
 
 impl VmSpec {
     /// The media in the CD-ROM and floppy drives.
@@ -41,47 +42,32 @@ impl VmSpec {
 
     /// All paths of files on the host that the spec names.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
+        self.disks.iter().filter_map(Disk::path).chain(self.boot_paths())
+    }
+
+    /// Those of its kernel, its initial RAM disk and its media.
+    pub fn boot_paths(&self) -> impl Iterator<Item = &str> {
         let boot = match &self.boot {
             Boot::Kernel { kernel, initrd, .. } => [Some(kernel), initrd.as_ref()],
             Boot::Disk | Boot::Cdrom => [None, None],
         };
-        let files = boot.into_iter().flatten().chain(self.media()).filter_map(|file| match file {
-            FileRef::Path(path) => Some(path.as_str()),
-            FileRef::Image(_) => None,
-        });
-        self.disks.iter().filter_map(Disk::path).chain(files)
+        boot.into_iter().flatten().chain(self.media()).filter_map(FileRef::path)
     }
 
     /// All images that the spec names, without duplicates.
     #[must_use]
     pub fn images(&self) -> BTreeSet<&Name> {
-        self.disks.iter().filter_map(|disk| disk.source.image()).chain(self.images_in_use()).collect()
+        self.image_references().map(|image| image.name).collect()
     }
 
     /// The images that every host of the VM needs, also when the disks exist: kernel, initial RAM disk and media.
     pub fn images_in_use(&self) -> impl Iterator<Item = &Name> {
-        let kernel = match &self.boot {
-            Boot::Kernel { kernel, initrd, .. } => [kernel.image(), initrd.as_ref().and_then(FileRef::image)],
-            Boot::Disk | Boot::Cdrom => [None, None],
-        };
-        self.media().map(FileRef::image).chain(kernel).flatten()
+        self.image_references()
+            .filter(|image| !matches!(image.site, Site::DiskSource(_)))
+            .map(|image| image.name)
     }
 
-    /// The same references, to be changed.
-    pub fn images_mut(&mut self) -> impl Iterator<Item = &mut Name> {
-        let kernel = match &mut self.boot {
-            Boot::Kernel { kernel, initrd, .. } => [Some(kernel), initrd.as_mut()],
-            Boot::Disk | Boot::Cdrom => [None, None],
-        };
-        let media = self.cdroms.iter_mut().filter_map(|drive| drive.medium.as_mut()).chain(&mut self.floppy);
-        let files = kernel.into_iter().flatten().chain(media).filter_map(|file| match file {
-            FileRef::Image(name) => Some(name),
-            FileRef::Path(_) => None,
-        });
-        let disks = self.disks.iter_mut().filter_map(|disk| match &mut disk.source {
-            DiskSource::Image(name) => Some(name),
-            _ => None,
-        });
-        disks.chain(files)
+    fn image_references(&self) -> impl Iterator<Item = Reference<'_>> {
+        self.machine_references().into_iter().filter(|reference| reference.kind == Kind::Image)
     }
 }

@@ -1,7 +1,12 @@
 //! The spec for the next start, which waits beside that of the running VM.
 
+mod before_level_6;
+mod merge;
+
+pub use merge::Winner;
 use serde::de::{Deserialize as _, Deserializer, Error as _};
 
+use super::fields::Fields as _;
 use super::{Disk, VmSpec};
 use crate::{Invalid, Name};
 
@@ -26,20 +31,9 @@ impl VmSpec {
 
     /// This machine, with what `other` says about its owner, its place and its life. A VM has only one version of those.
     #[must_use]
-    pub fn with_policy_of(self, other: &Self) -> Self {
-        Self {
-            project: other.project.clone(),
-            power: other.power,
-            placement: other.placement.clone(),
-            ha: other.ha.clone(),
-            uuid: other.uuid,
-            transient: other.transient,
-            autostart: other.autostart,
-            protected: other.protected,
-            start_order: other.start_order,
-            next: None,
-            ..self
-        }
+    pub fn with_policy_of(mut self, other: &Self) -> Self {
+        self.copy_fields(other, |field| field.class.is_single() && field.name != "next");
+        Self { next: None, ..self }
     }
 
     /// Do both have the same next spec? Its addresses do not count, since they follow those of the running devices.
@@ -48,32 +42,6 @@ impl VmSpec {
         self.next.as_deref().zip(other.next.as_deref()).is_some_and(|(own, other)| {
             own == other || Self { addresses: other.addresses.clone(), ..own.clone() } == *other
         })
-    }
-
-    /// Repeats in the next spec what has changed since `before`, so that the next start does not undo it.
-    pub fn carry_changes(&mut self, before: &Self) {
-        let Some(mut next) = self.next.take() else { return };
-        macro_rules! carry {
-            ($($field:ident)* ; $($other:ident)*) => {
-                // Without `..`, so that a new field does not compile until it is listed.
-                let Self { $($field,)* $($other: _,)* } = &*self;
-                $(if *$field != before.$field { next.$field.clone_from($field); })*
-            };
-        }
-        carry!(
-            devices
-            dedicated_cpus huge_pages numa_nodes
-            cpus mem_mib cpu_tune hotplug driver accel arch machine cpu_model boot vnc restart cloud_init guest_agent uefi tpm clock rng watchdog
-            topology io_threads cpu_affinity ignition fw_cfg floppy sim title description xml_metadata on_reboot os generation_id addresses smbios ignored;
-            disks cdroms nics project power placement ha uuid transient autostart protected start_order next
-        );
-        carry_devices(&mut next.disks, &before.disks, &self.disks, |a, b| a.name == b.name);
-        carry_devices(&mut next.cdroms, &before.cdroms, &self.cdroms, |a, b| a.name == b.name);
-        carry_devices(&mut next.nics, &before.nics, &self.nics, |a, b| a.mac == b.mac);
-        // Where two changes contradict each other, the later one wins.
-        if next.validate().is_ok() {
-            self.set_next(*next);
-        }
     }
 
     pub(super) fn validate_next(&self) -> Result<(), Invalid> {
@@ -91,40 +59,6 @@ impl VmSpec {
         }
         next.validate().map_err(in_next)
     }
-
-    /// Like [`Self::carry_changes`], for detached disks that have other settings in the next spec.
-    pub fn carry_detached_disks(&mut self, before: &Self) {
-        let Some(mut next) = self.next.clone() else { return };
-        next.disks.retain(|disk| {
-            self.disks.iter().any(|has| has.name == disk.name)
-                || !before.disks.iter().any(|had| (&had.name, &had.source) == (&disk.name, &disk.source))
-        });
-        if next.validate().is_ok() {
-            self.set_next(*next);
-        }
-    }
-
-    /// Like [`Self::carry_changes`], for NICs of which the next spec has changed another setting.
-    pub fn carry_nic_settings(&mut self, before: &Self) {
-        let Some(mut next) = self.next.clone() else { return };
-        next.nics.retain_mut(|nic| {
-            let [had, has] = [before, self].map(|spec| spec.nics.iter().find(|other| other.mac == nic.mac));
-            let Some((had, has)) = had.zip(has) else { return had.is_none() };
-            macro_rules! carry {
-                ($($field:ident)*) => {
-                    $(if has.$field != had.$field { nic.$field.clone_from(&has.$field); })*
-                };
-            }
-            carry!(groups allow_spoofing publish floating default_route limits link_down);
-            if nic.network == had.network {
-                carry!(network ip ip6 prefix_len gateway dns vlan trunk);
-            }
-            true
-        });
-        if next.validate().is_ok() {
-            self.set_next(*next);
-        }
-    }
 }
 
 /// Reads a next spec, unless it has one of its own: to read a long chain of them would overflow the stack.
@@ -139,19 +73,4 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<B
 /// The same refusal for a field of the next spec.
 pub(super) fn in_next(invalid: Invalid) -> Invalid {
     Invalid { field: invalid.field.replacen("spec.", "spec.next.", 1), ..invalid }
-}
-
-/// Repeats in `next` how the devices have changed. Where `next` has a change of its own for a device, that stays.
-fn carry_devices<T: Clone + PartialEq>(
-    next: &mut Vec<T>,
-    before: &[T],
-    now: &[T],
-    is_same: fn(&T, &T) -> bool,
-) {
-    let find = |all: &[T], device: &T| all.iter().find(|other| is_same(other, device)).cloned();
-    let follow = |device: T| if before.contains(&device) { find(now, &device) } else { Some(device) };
-    *next = std::mem::take(next).into_iter().filter_map(follow).collect();
-    let added: Vec<T> =
-        now.iter().filter(|device| find(before, device).or(find(next, device)).is_none()).cloned().collect();
-    next.extend(added);
 }

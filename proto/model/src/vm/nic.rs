@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::fields::{self, FieldClass, Fields as _};
 use super::{Mac, MachineType, NicLimits};
 use crate::invalid::in_range;
 use crate::network::{
     DNS_MAX, Floating, NetworkSpec, Port, PublishedPort, Ranges, Subnet, Transport, VXLAN_PORT,
     validate_vlans,
 };
-use crate::{Invalid, Name};
+use crate::{Invalid, Level, Name};
 
 /// Most security groups of a NIC: a new connection is compared with each.
 const GROUPS_MAX: u64 = 16;
@@ -22,6 +23,7 @@ const PUBLISHED_MAX: u64 = 64;
 /// One network card. The fields from `ip` to `dns` need a managed network, and those up to `floating` change at once while the VM runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(transform = fields::annotate::<Self>)]
 pub struct Nic {
     /// MAC address. Assigned when the VM is created, if it is not given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,21 +79,28 @@ pub struct Nic {
     /// Its cable is unplugged. Changes at once while the VM runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub link_down: bool,
+    /// In a backup or a recovered VM: the address that the network had assigned. The card gets it again if it is free.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_ip: Option<Ipv4Addr>,
 }
 
 impl Nic {
     /// The card without the settings of its port, which are no concern of the hypervisor.
     #[must_use]
     pub fn card(&self) -> Self {
-        Self {
-            mac: self.mac,
-            model: self.model,
-            network: self.network.clone(),
-            limits: self.limits,
-            boot_order: self.boot_order,
-            link_down: self.link_down,
-            ..Self::default()
-        }
+        let mut card = Self::default();
+        card.copy_fields(self, |field| field.class != FieldClass::Live);
+        card
+    }
+
+    /// The lowest feature level at which every controller and agent can read it.
+    pub(super) fn level(&self) -> Level {
+        let of_model = match self.model {
+            NicModel::E1000e => Level::MORE_MACHINE,
+            NicModel::Vmxnet3 => Level::MORE_DEVICES,
+            NicModel::Virtio | NicModel::E1000 | NicModel::Rtl8139 => Level::OLDEST,
+        };
+        of_model.max(self.field_level())
     }
 
     /// Is it the same device to the guest, on the same network?
@@ -103,7 +112,7 @@ impl Nic {
     /// Has it settings that need a managed network?
     #[must_use]
     pub fn needs_port(&self) -> bool {
-        *self != self.card()
+        *self != Self { last_ip: self.last_ip, ..self.card() }
     }
 
     /// The name of its network, if that has one.
@@ -200,12 +209,7 @@ impl Nic {
 
     /// Removes the addresses that were chosen for it on its network.
     pub fn clear_addresses(&mut self) {
-        (self.ip, self.ip6, self.prefix_len, self.gateway, self.dns) = Default::default();
-    }
-
-    /// Has it settings of [`crate::Level::MORE_NETWORKING`]?
-    pub(crate) const fn has_newer_settings(&self) -> bool {
-        self.floating.is_some() || self.default_route || self.prefix_len.is_some()
+        (self.ip, self.ip6, self.last_ip, self.prefix_len, self.gateway, self.dns) = Default::default();
     }
 
     /// Can the guest have a router on it? Where others serve DHCP, that is assumed.

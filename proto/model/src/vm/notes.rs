@@ -28,11 +28,7 @@ impl VmSpec {
         Ok(())
     }
 
-    pub(super) fn has_notes(&self) -> bool {
-        !(self.title.is_empty() && self.description.is_empty() && self.xml_metadata.is_empty())
-    }
-
-    /// Removes title, description and XML metadata.
+    /// Removes the title, the description and the metadata.
     pub fn clear_notes(&mut self) {
         (self.title, self.description, self.xml_metadata) = Default::default();
     }

@@ -2,6 +2,7 @@
 //!
 //! The host has the last word: it tries each change. The rules here let the answer to a write say beforehand what cannot work.
 
+use super::fields::{FieldClass, Fields};
 use super::hotplug::MEMORY_STEP_MIB;
 use super::{Built, Disk, MachineType, Nic, NicModel, Vm, VmSpec};
 use crate::capabilities::{DriverCapabilities, DriverName, DriverPower};
@@ -24,6 +25,10 @@ impl Built {
     }
 }
 
+fn waits_for_start<T: Fields>(has: &T, wants: &T) -> bool {
+    has.changed_fields(wants).any(|field| field.class == FieldClass::NextStart)
+}
+
 /// A running process beside its spec.
 struct Comparison<'a> {
     built: &'a Built,
@@ -37,11 +42,7 @@ impl Comparison<'_> {
         let Self { built, spec, .. } = self;
         let disks = built.disks.iter().chain(&spec.disks).filter(|disk| self.changes_disk(disk));
         let drives = spec.cdroms.iter().filter(|drive| {
-            self.can(DriverPower::ChangeMedium)
-                && built
-                    .cdroms
-                    .iter()
-                    .any(|has| (&has.name, has.boot_order) == (&drive.name, drive.boot_order))
+            self.can(DriverPower::ChangeMedium) && built.cdroms.iter().any(|has| !waits_for_start(has, drive))
         });
         let nics = (0..built.nics.len().max(spec.nics.len())).filter(|index| self.changes_nic(*index));
         let disks = disks.map(|disk| format!("disks[{}]", disk.name));
@@ -71,7 +72,7 @@ impl Comparison<'_> {
         match (self.built.disks.iter().find(is_it), self.spec.disks.iter().find(is_it)) {
             (Some(has), Some(wants)) => {
                 has.becomes(wants)
-                    && (&has.serial, has.boot_order) == (&wants.serial, wants.boot_order)
+                    && !waits_for_start(has, wants)
                     && (!has.grows_to(wants) || self.can(DriverPower::GrowDisk))
                     && (has.limits == wants.limits || self.can(DriverPower::LimitDisk))
             }
@@ -85,9 +86,7 @@ impl Comparison<'_> {
 
     fn changes_nic(&self, index: usize) -> bool {
         let (has, wants) = (self.built.nics.get(index), self.spec.nics.get(index));
-        if has
-            .zip(wants)
-            .is_some_and(|(has, wants)| has.is_same_device(wants) && has.boot_order != wants.boot_order)
+        if has.zip(wants).is_some_and(|(has, wants)| has.is_same_device(wants) && waits_for_start(has, wants))
         {
             return false;
         }

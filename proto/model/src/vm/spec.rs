@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::addresses::DeviceAddresses;
+use super::fields::{self, Fields};
 use super::{
     AccelChoice, Arch, Boot, Cdrom, Clock, CloudInit, CpuList, CpuTune, Disk, DiskBus, FileRef, GuestOs,
     Hotplug, MachineType, Nic, NicModel, Placement, SimSpec, StartOrder, Topology, Uefi, Vnc,
@@ -17,7 +18,7 @@ use crate::invalid::in_range;
 use crate::numa::PageSize;
 use crate::passthrough::DeviceRequest;
 use crate::project::{default_project, is_default};
-use crate::{Invalid, Level, Name, Secret};
+use crate::{Invalid, Level, Name, Secret, Timestamp};
 
 /// Allowed number of vCPUs: QEMU 7.2 supports up to 288 on machine `q35`.
 pub const CPUS: std::ops::RangeInclusive<u64> = 1..=288;
@@ -32,11 +33,10 @@ pub const IGNORED_MAX: (usize, usize) = (16, 512);
 /// Most disks and CD-ROM drives on IDE.
 pub const IDE_MAX: usize = 4;
 
-/// Configuration of a VM. Power, restart policy, high availability, placement, disks, drives, NICs, vCPUs and memory can change while
-/// the VM runs; what the running VM cannot follow waits for its next start. Everything else can change only while the
-/// VM is stopped.
+/// Configuration of a VM. Each field says in `x-dunlin-change` when a change of it takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(transform = fields::annotate::<Self>)]
 pub struct VmSpec {
     /// Project that the VM belongs to.
     #[serde(default = "default_project", skip_serializing_if = "is_default")]
@@ -197,6 +197,15 @@ pub struct VmSpec {
     /// The VM's share of its host's CPUs, and its limit.
     #[serde(default, skip_serializing_if = "CpuTune::is_default")]
     pub cpu_tune: CpuTune,
+    /// CD-ROM drive that the firmware tries first at the next start, but not when the guest reboots. Cleared when the VM has started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_once: Option<Name>,
+    /// Setting a later time discards the UEFI variables at the next start, once. An earlier time, or none, changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uefi_reset: Option<Timestamp>,
+    /// The same for the data of the TPM, with all keys in it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tpm_reset: Option<Timestamp>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -205,7 +214,7 @@ const fn is_false(value: &bool) -> bool {
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
-const fn is_zero(value: &u32) -> bool {
+pub(super) const fn is_zero(value: &u32) -> bool {
     *value == 0
 }
 
@@ -270,6 +279,9 @@ impl VmSpec {
             ignored: Vec::new(),
             smbios: BTreeMap::new(),
             addresses: DeviceAddresses::default(),
+            boot_once: None,
+            uefi_reset: None,
+            tpm_reset: None,
         }
     }
 
@@ -308,6 +320,7 @@ impl VmSpec {
         self.validate_ignition()?;
         self.validate_fw_cfg()?;
         self.validate_floppy()?;
+        self.validate_boot_once()?;
         self.validate_notes()?;
         in_range("spec.ignored", self.ignored.len() as u64, 0..=IGNORED_MAX.0 as u64)?;
         self.ignored.iter().try_for_each(|text| {
@@ -417,57 +430,27 @@ impl VmSpec {
     /// The lowest feature level at which every controller and agent can read this spec.
     #[must_use]
     pub fn level(&self) -> Level {
+        let of_devices = self.disks.iter().map(Disk::level).chain(self.nics.iter().map(Nic::level));
+        // Values that are newer than their fields.
         let needs = [
             (!self.placement.resources.is_empty()).then_some(Level::RESOURCES),
             (!self.arch().is_x86()).then_some(Level::ARCHITECTURES),
             self.cloud_init.as_ref().map(CloudInit::level),
             self.next.as_ref().map(|next| next.level()),
-            self.guest_agent.map(|_| Level::GUEST_AGENT),
-            self.disks.iter().any(|disk| disk.size_mib.is_some()).then_some(Level::MACHINE),
-            self.disks.iter().any(|disk| !disk.limits.is_none()).then_some(Level::MACHINE),
-            self.disks.iter().any(|disk| disk.detect_format).then_some(Level::DETECTED_FORMATS),
-            self.disks.iter().any(|disk| disk.pool.is_some()).then_some(Level::POOLS),
-            self.disks.iter().any(|disk| disk.volume().is_some()).then_some(Level::VOLUMES),
-            self.disks.iter().any(|disk| disk.network().is_some()).then_some(Level::NETWORK_DISKS),
-            self.disks.iter().any(|disk| disk.backup().is_some()).then_some(Level::BACKUPS),
-            self.disks.iter().find_map(|disk| disk.backup()?.uid).map(|_| Level::BACKUP_UIDS),
-            self.disks.iter().any(|disk| !disk.cache.is_default()).then_some(Level::MORE_MACHINE),
-            self.disks.iter().any(|disk| disk.linked).then_some(Level::LINKED_DISKS),
-            self.disks.iter().any(|disk| disk.sector_bytes.is_some()).then_some(Level::SECTORS),
-            self.nics.iter().any(|nic| !nic.limits.is_none()).then_some(Level::MACHINE),
-            (!self.cdroms.is_empty() || self.boot == Boot::Cdrom).then_some(Level::MACHINE),
-            (self.uefi.is_some() || self.tpm).then_some(Level::MACHINE),
+            (self.boot == Boot::Cdrom).then_some(Level::MACHINE),
             (self.uefi.is_some() && self.machine == MachineType::Pc).then_some(Level::MORE_MACHINE),
             self.uefi
                 .iter()
                 .any(|uefi| !uefi.initial_variables.is_empty())
                 .then_some(Level::INITIAL_VARIABLES),
-            (self.clock != Clock::Utc || self.rng || !self.topology.is_flat()).then_some(Level::MORE_MACHINE),
-            (self.io_threads > 0 || !self.cpu_affinity.is_empty()).then_some(Level::MORE_MACHINE),
-            self.ignition.as_ref().map(|_| Level::MORE_MACHINE),
-            (!self.fw_cfg.is_empty() || self.floppy.is_some()).then_some(Level::MORE_MACHINE),
-            self.nics.iter().any(|nic| nic.model == NicModel::E1000e).then_some(Level::MORE_MACHINE),
-            self.nics.iter().any(Nic::needs_port).then_some(Level::NETWORKS),
-            self.nics.iter().any(Nic::has_newer_settings).then_some(Level::MORE_NETWORKING),
-            (self.ha.is_some() || self.watchdog).then_some(Level::HIGH_AVAILABILITY),
-            (self.has_notes() || self.uuid.is_some() || self.next.is_some()).then_some(Level::LIBVIRT),
-            (self.transient || self.autostart || !self.on_reboot.is_restart()).then_some(Level::LIBVIRT),
-            (self.disks.len() > DEVICES_MAX).then_some(Level::MORE_DEVICES),
-            self.disks.iter().any(|disk| disk.bus.is_scsi()).then_some(Level::MORE_DEVICES),
-            self.nics.iter().any(|nic| nic.model == NicModel::Vmxnet3).then_some(Level::MORE_DEVICES),
-            (self.generation_id || !self.os.is_other() || self.has_secure_boot())
-                .then_some(Level::MORE_DEVICES),
-            (self.protected || self.start_order.is_some()).then_some(Level::SAFEGUARDS),
-            (!self.addresses.is_default()).then_some(Level::DEVICE_ADDRESSES),
-            self.device_setting().map(|_| Level::DEVICE_SETTINGS),
-            (!self.devices.is_empty()).then_some(Level::PASSTHROUGH),
-            (!self.ignored.is_empty()).then_some(Level::IGNORED_SETTINGS),
+            (self.disks.len() > DEVICES_MAX || self.has_secure_boot()).then_some(Level::MORE_DEVICES),
             self.placement.no_balancing.then_some(Level::BALANCE_LIMITS),
             self.placement.project_only.then_some(Level::MEMBER_LIMITS),
             self.placement.shut_down_for_maintenance.then_some(Level::MAINTENANCE_SHUTDOWNS),
             self.sim.as_ref().is_some_and(SimSpec::is_scripted).then_some(Level::MACHINE),
         ];
-        needs.into_iter().flatten().max().unwrap_or_default()
+        let of_fields = self.cdroms.iter().map(Cdrom::field_level).chain([self.field_level()]);
+        needs.into_iter().flatten().chain(of_devices).chain(of_fields).max().unwrap_or_default()
     }
 
     /// Does the VM have a pvscsi or mptsas controller, or a vmxnet3 card?

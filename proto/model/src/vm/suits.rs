@@ -69,6 +69,7 @@ impl VmSpec {
             (self.ignition.is_some(), "spec.ignition"),
             (!self.fw_cfg.is_empty(), "spec.fw_cfg"),
             (self.floppy.is_some(), "spec.floppy"),
+            (self.boot_once.is_some(), "spec.boot_once"),
             self.device_setting().map_or((false, ""), |field| (true, field)),
         ];
         let problem = || format!("is not supported by the driver {driver}");
