@@ -2,8 +2,8 @@
 
 use core::net::{IpAddr, Ipv4Addr};
 
-use dunlin_model::network::{Networking, Port, Transport};
-use dunlin_model::vm::Mac;
+use dunlin_model::network::{Floating, Networking, Port, Transport};
+use dunlin_model::vm::{Mac, Nic};
 use dunlin_model::{Name, Object, VmId};
 use uuid::Uuid;
 
@@ -39,6 +39,18 @@ pub(crate) fn of(port: &Port) -> impl Iterator<Item = Claim> {
         .chain(port.publish.iter().map(|published| Claim::HostPort(published.transport, published.host)))
         .chain(port.floating.map(Claim::Floating))
         .chain(port.groups.iter().cloned().map(Claim::Group))
+}
+
+/// What a NIC asks for by its own settings, and no other port may have.
+pub(crate) fn asked_by(nic: &Nic) -> Vec<Claim> {
+    let Some(network) = nic.network_name() else { return Vec::new() };
+    let addresses = nic.ip.map(IpAddr::V4).into_iter().chain(nic.ip6.map(IpAddr::V6));
+    addresses
+        .map(|address| Claim::Address(network.clone(), address))
+        .chain(nic.mac.map(|mac| Claim::Mac(network.clone(), mac)))
+        .chain(nic.publish.iter().map(|published| Claim::HostPort(published.transport, published.host)))
+        .chain(nic.floating.and_then(Floating::address).map(Claim::Floating))
+        .collect()
 }
 
 /// Updates the index after a change of an object.

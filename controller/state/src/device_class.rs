@@ -11,7 +11,6 @@ use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Invalid, Name};
 
 use crate::draft::Draft;
-use crate::network::refuse_used;
 use crate::plain::Plain;
 use crate::{Rejected, State, devices};
 
@@ -47,12 +46,6 @@ impl Plain for DeviceClass {
     fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
         refresh_hosts(draft);
         Ok(())
-    }
-
-    fn may_go(&self, state: &State) -> Result<(), Rejected> {
-        let name = &self.metadata.name;
-        let users = state.vms().filter(|vm| vm.spec.devices.iter().any(|request| request.class == *name));
-        refuse_used(state, &format!("device class {name}"), users.map(|vm| vm.metadata.uid))
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {

@@ -297,6 +297,7 @@ pub(crate) fn remove(draft: &mut Draft, id: HostId, force: bool) -> Result<(), R
         }
         return Err(needs_force(&host, message));
     }
+    crate::holders::warn_of_deletion(draft, host.clone());
     if !force {
         refuse_moving(draft.state, &host)?;
     }

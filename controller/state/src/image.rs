@@ -5,21 +5,16 @@
 pub(crate) mod exclusive;
 pub(crate) mod project;
 
-use std::collections::BTreeSet;
-
 use dunlin_model::event::EventLevel;
 use dunlin_model::image::{Image, ImageSpec, ImageStatus, MEDIUM_LABEL};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
-use dunlin_model::snapshot::Snapshot;
-use dunlin_model::vm::{Disk, Vm, VmSpec};
+use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Labels, Level, Name, Revision, Timestamp, meta};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, State, quota, usage};
+use crate::{Lookup, Rejected, State, holders, quota, usage};
 
-/// Number of users of an image named in a refusal; the rest are counted.
-const NAMED_MAX: usize = 3;
 /// How long an image may wait for its linked clone, ms: the image of the first disk exists while the other disks are still copied.
 const CLONING_MAX_MS: u64 = 24 * 3_600_000;
 /// How long the copy of a volume may wait for its VM, ms: the other media of the VM are copied meanwhile.
@@ -46,7 +41,12 @@ pub(crate) fn create(
     draft.event(EventLevel::Normal, "ImageImported", &image, message);
     draft.put(image);
     // These disks were made from a deleted image of the same name.
-    if draft.state.vms().flat_map(|vm| &vm.spec.disks).any(|disk| disk.source.image() == Some(name)) {
+    if draft
+        .state
+        .lookup::<Vm>(Lookup::of_reference(Kind::Image, name))
+        .flat_map(|vm| &vm.spec.disks)
+        .any(|disk| disk.source.image() == Some(name))
+    {
         usage::count_anew(draft.state);
     }
     Ok(())
@@ -90,14 +90,7 @@ pub(crate) fn update(
 
 pub(crate) fn delete(draft: &mut Draft, uid: ImageId) -> Result<(), Rejected> {
     let image = draft.take::<Image>(uid)?;
-    let users = users(draft.state, &image);
-    if !users.is_empty() {
-        let more = users.len().saturating_sub(NAMED_MAX);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let named = users.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-        let message = format!("image {} is used by {named}{more}", image.metadata.name);
-        return Err(Rejected::new(ErrorCode::InUse, message));
-    }
+    holders::in_use(&image.clone().into(), users(draft.state, &image).into_iter())?;
     remove(draft, &image);
     Ok(())
 }
@@ -105,7 +98,7 @@ pub(crate) fn delete(draft: &mut Draft, uid: ImageId) -> Result<(), Rejected> {
 /// Stores the size of the image for the disks that were made from it, and that count with that size.
 fn pass_size_on(draft: &mut Draft, image: &Image) {
     let is_copy = |disk: &&Disk| disk.source.image() == Some(&image.metadata.name);
-    let vms = draft.state.vms().filter(|vm| vm.spec.disks.iter().any(|disk| is_copy(&disk)));
+    let vms = draft.state.lookup::<Vm>(Lookup::of_reference(Kind::Image, &image.metadata.name));
     for mut vm in vms.cloned().collect::<Vec<_>>() {
         for disk in vm.spec.disks.iter().filter(is_copy) {
             let size_mib = usage::held_mib(draft.state, &vm.status, disk);
@@ -133,43 +126,17 @@ pub(crate) fn delete_unused(draft: &mut Draft, uids: &[ImageId]) {
     }
 }
 
-/// What needs an image, in words. Disks that were made from it long ago count too: quotas take their size from the image,
-/// and a cluster that is restored elsewhere makes them anew. In a storage pool full disks do not, or it could never be retired.
+/// What needs an image, in words: its holders, and what is made from it without a spec that says so.
 fn users(state: &State, image: &Image) -> Vec<String> {
     let name = &image.metadata.name;
     let counts_full = image.spec.pool.is_none() || state.level() < Level::SPENT_SOURCES;
-    let needs = |spec: &VmSpec, is_made: &dyn Fn(&Disk) -> bool| {
-        let mut disks = spec.disks.iter().filter(|disk| disk.source.image() == Some(name));
-        disks.any(|disk| counts_full || disk.linked || !is_made(disk))
-            || spec.images_in_use().any(|one| one == name)
-    };
-    // A medium that the guest does not eject stays in its drive, whatever the spec says by now.
-    let built =
-        |vm: &&Vm| vm.status.built.as_ref().is_some_and(|built| needs(&built.onto(&vm.spec), &|_| true));
     // Data in a storage pool exist only while an image names them, and a copy of a disk may still have to be made from them.
-    let copied = |vm: &&Vm| {
-        let mut copies = vm.status.disk_copies.values();
-        image.spec.pool.is_some() && copies.any(|copy| copy.sha256 == image.spec.sha256)
-    };
-    let next = |vm: &&Vm| {
-        image.spec.is_open_to(Some(&vm.spec.project))
-            && vm.spec.next.as_ref().is_some_and(|next| next.images().contains(name))
-    };
-    let vms = state
-        .vms()
-        .filter(|vm| needs(&vm.spec, &|disk| state.is_made(vm, disk)) || built(vm) || copied(vm) || next(vm));
-    // A VM keeps its images when it moves to another project, whose objects the owners of the image must not learn of.
-    let is_own = |vm: &Vm| image.spec.is_open_to(Some(&vm.spec.project));
-    let vms =
-        vms.map(
-            |vm| if is_own(vm) { vm.metadata.name.to_string() } else { "a VM of another project".to_owned() },
-        );
-    // To revert to the snapshot, the image is needed again.
-    let then =
-        |snapshot: &&Snapshot| snapshot.status.vm_spec.as_ref().is_some_and(|then| needs(then, &|_| true));
-    let kept = state.snapshots().filter(then).map(|kept| match state.vm(kept.spec.vm).is_none_or(is_own) {
-        true => format!("snapshot {}", kept.metadata.name),
-        false => "a snapshot of another project".to_owned(),
+    let is_copied = |vm: &&Vm| vm.status.disk_copies.values().any(|copy| copy.sha256 == image.spec.sha256);
+    let clones = image.spec.pool.iter().flat_map(|_| state.vms()).filter(is_copied).map(|vm| {
+        match image.spec.is_open_to(Some(&vm.spec.project)) {
+            true => format!("VM {}", vm.metadata.name),
+            false => "a VM of another project".to_owned(),
+        }
     });
     // A volume is made from its image when it is first used.
     let volumes = state.volumes().filter(|volume| volume.spec.image.as_ref() == Some(name));
@@ -178,9 +145,15 @@ fn users(state: &State, image: &Image) -> Vec<String> {
         true => format!("volume {}", volume.metadata.name),
         false => "a volume of another project".to_owned(),
     });
-    let templates = state.templates().filter(|template| template.spec.images().contains(name));
+    let templates = state.templates().filter(|template| {
+        template
+            .spec
+            .versions
+            .iter()
+            .any(|version| version.images.contains(name) && !version.vm.images().contains(name))
+    });
     let templates = templates.map(|template| format!("template {}", template.metadata.name));
-    vms.chain(kept).chain(volumes).chain(templates).collect()
+    holders::blockers(state, &image.clone().into()).chain(clones).chain(volumes).chain(templates).collect()
 }
 
 impl State {
@@ -195,13 +168,12 @@ impl State {
                 || exclusive::is_task_over(self, &image.spec)
                 || age_ms >= MEDIUM_WAIT_MS && image.metadata.labels.contains_key(MEDIUM_LABEL)
         };
-        let over: Vec<&Image> = self.images().filter(is_over).collect();
-        if over.is_empty() {
-            return Vec::new();
-        }
-        // VMs need most of these images, so all VMs are searched only once.
-        let named: BTreeSet<&Name> = self.vms().flat_map(|vm| vm.spec.images()).collect();
-        let spent = over.into_iter().filter(|image| !named.contains(&image.metadata.name));
+        // VMs need most of these images, and the index says so without a search.
+        let is_named = |image: &Image| {
+            let mut vms = self.lookup::<Vm>(Lookup::of_reference(Kind::Image, &image.metadata.name));
+            vms.any(|vm| vm.spec.images().contains(&image.metadata.name))
+        };
+        let spent = self.images().filter(is_over).filter(|image| !is_named(image));
         spent.filter(|image| users(self, image).is_empty()).map(|image| image.metadata.uid).collect()
     }
 }

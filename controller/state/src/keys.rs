@@ -73,7 +73,7 @@ pub(crate) fn answered(state: &State, key: &str, write: &Write) -> Result<Option
         return Err(Rejected::new(ErrorCode::KeyReused, message));
     }
     let object = state.object(answer.kind, answer.uid).cloned();
-    Ok(Some(Outcome { revision: answer.revision, object, repeated: true }))
+    Ok(Some(Outcome { revision: answer.revision, object, repeated: true, warnings: Vec::new() }))
 }
 
 pub(crate) fn remember(state: &mut State, key: &str, write: &Write, object: &Arc<Object>) {

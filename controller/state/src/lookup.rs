@@ -13,6 +13,7 @@ use dunlin_model::vm::{Arch, Vm, VncPort};
 use dunlin_model::{HostId, Kind, Name, Object, Timestamp, VmId, listing};
 use uuid::Uuid;
 
+use crate::claims::{self, Claim};
 use crate::disks::{network_disk, volume};
 use crate::tracked::{Tracked, TrackedSet, TrackedWhole, Undo};
 use crate::{State, Typed};
@@ -34,8 +35,10 @@ pub enum Lookup {
     Alias(Name),
     /// VMs that need this backup until they run.
     Restoring(Name),
-    /// VMs whose spec for the next start names this volume.
-    NextVolume(Name),
+    /// VMs, snapshots, templates and backups with a spec that has this name for an object of this kind. See [`crate::holders`].
+    Refers(Kind, Name),
+    /// VMs that ask for this address or port from their next start.
+    Awaits(Claim),
     /// VMs that name a file by its path.
     Paths,
     /// VMs with a disk in this storage pool, and its volumes.
@@ -64,6 +67,13 @@ pub enum Lookup {
     Discarded,
     /// Events that are no warnings.
     Routine,
+}
+
+impl Lookup {
+    /// What finds the holders of a reference.
+    pub(crate) fn of_reference(kind: Kind, name: &Name) -> Self {
+        if kind == Kind::Project { Self::Project(name.clone()) } else { Self::Refers(kind, name.clone()) }
+    }
 }
 
 /// Kind, project or None for all, and phase.
@@ -136,6 +146,10 @@ fn follow_snapshots(state: &mut State, vm: VmId) {
 fn lookups(object: &Object) -> Vec<Lookup> {
     let mut all = of_kind(object);
     all.extend(object.alias().cloned().map(Lookup::Alias));
+    // There may be millions of backups, and they block no deletion. So they are listed only for what can be renamed.
+    let is_listed = |kind| object.kind() != Kind::Backup || matches!(kind, Kind::Volume | Kind::Vm);
+    let references = object.spec_references().into_iter().filter(|(_, reference)| is_listed(reference.kind));
+    all.extend(references.map(|(_, reference)| Lookup::of_reference(reference.kind, reference.name)));
     all
 }
 
@@ -178,7 +192,6 @@ fn of_kind(object: &Object) -> Vec<Lookup> {
 
 fn of_vm(vm: &Vm) -> Vec<Lookup> {
     let mut all = present([
-        Some(Lookup::Project(vm.spec.project.clone())),
         Some(Lookup::Phase(vm.status.phase as usize)),
         vm.spec.paths().next().is_some().then_some(Lookup::Paths),
         vm.spec.start_order.is_some().then_some(Lookup::StartOrder),
@@ -188,7 +201,9 @@ fn of_vm(vm: &Vm) -> Vec<Lookup> {
     all.extend(vm.spec.disks.iter().chain(in_process).filter_map(network_disk::lookup));
     all.extend(vm.spec.disks.iter().filter_map(|disk| disk.pool.clone()).map(Lookup::InPool));
     all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
-    all.extend(vm.spec.next.iter().flat_map(|next| next.named_volumes()).cloned().map(Lookup::NextVolume));
+    all.extend(
+        vm.spec.next.iter().flat_map(|next| &next.nics).flat_map(claims::asked_by).map(Lookup::Awaits),
+    );
     all
 }
 

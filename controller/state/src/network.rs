@@ -12,11 +12,11 @@ use dunlin_model::fnv::Fnv;
 use dunlin_model::network::{ETHERNET_MTU, Network, NetworkSpec, Subnet};
 use dunlin_model::project::Project;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, Invalid, Level, Name, VmId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, VmId};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Rejected, State, ports, quota};
+use crate::{Lookup, Rejected, State, ports, quota};
 
 /// VXLAN identifiers have 24 bits. The lower half is left to other users of VXLAN on the hosts, who usually count from 1.
 const VNIS: std::ops::Range<u32> = 1 << 23..1 << 24;
@@ -53,7 +53,13 @@ impl Plain for Network {
         draft.put(with_defaults(draft.state, self.clone()));
         let name = &self.metadata.name;
         let names_it = |vm: &&Vm| vm.spec.nics.iter().any(|nic| nic.network_name() == Some(name));
-        for vm in draft.state.vms().filter(names_it).cloned().collect::<Vec<_>>() {
+        for vm in draft
+            .state
+            .lookup::<Vm>(Lookup::of_reference(Kind::Network, name))
+            .filter(names_it)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             if vm.status.ports.iter().any(|port| port.network == *name) {
                 let message =
                     |refusal| format!("VM {} does not allow this change: {refusal}", vm.metadata.name);
@@ -66,20 +72,14 @@ impl Plain for Network {
         Ok(())
     }
 
-    fn may_go(&self, state: &State) -> Result<(), Rejected> {
+    fn may_go(&self, _: &State) -> Result<(), Rejected> {
         let name = &self.metadata.name;
         if self.spec.host_defined {
             let message =
                 format!("network {name} is defined by agents: remove it from their option --network");
             return Err(Rejected::new(ErrorCode::InUse, message));
         }
-        refuse_used(state, &format!("network {name}"), state.vms_on_network(name))?;
-        let will_use = |vm: &&Vm| {
-            self.spec.is_open_to(&vm.spec.project)
-                && vm.spec.next.iter().flat_map(|next| &next.nics).any(|nic| nic.network_name() == Some(name))
-        };
-        let waiting = state.vms().filter(|_| state.level() >= Level::MORE_NETWORKING).filter(will_use);
-        refuse_used(state, &format!("from its next start, network {name}"), waiting.map(|vm| vm.metadata.uid))
+        Ok(())
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::command::ObjectWrite;
 use crate::draft::{Draft, refuse_more, refuse_stale};
-use crate::{Rejected, State, Typed};
+use crate::{Rejected, State, Typed, holders};
 
 /// Default limit on the number of objects of a plain kind. They are searched one by one.
 const EACH_MAX: usize = 1_000;
@@ -39,7 +39,7 @@ pub(crate) trait Plain: Typed + Clone + Into<Object> {
         Ok(())
     }
 
-    /// Refuses to delete an object that is still needed.
+    /// Refuses to delete an object that is still needed, for another reason than a spec that refers to it.
     fn may_go(&self, _: &State) -> Result<(), Rejected> {
         Ok(())
     }
@@ -141,6 +141,8 @@ where
 fn delete<T: Plain>(draft: &mut Draft, uid: Uuid) -> Result<(), Rejected> {
     let object = draft.take::<T>(T::id(uid))?;
     object.may_go(draft.state)?;
+    holders::refuse_deletion(draft.state, object.clone())?;
+    holders::warn_of_deletion(draft, object.clone());
     draft.remove(T::KIND, uid);
     object.gone(draft);
     draft.answer(T::KIND, uid);

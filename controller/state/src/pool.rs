@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Lookup, Rejected, State};
+use crate::{Lookup, Rejected, State, holders};
 pub(crate) use local::discard_on;
 pub(crate) use luns::seen_luns;
 use luns::sizes_of_luns;
@@ -210,33 +210,27 @@ fn unused(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
         true => state.hosts().any(|host| state.has_pool(host, name)),
         false => state.hosts_of_pool(pool).values().any(HostPool::is_ready),
     };
-    let vms = state.vms().filter_map(|vm| held_by(state, vm, pool, is_reached));
+    let object = pool.clone().into();
+    let vms = holders::blockers(state, &object)
+        .chain(state.vms().filter_map(|vm| held_by(state, vm, pool, is_reached)));
     let backups = state.backups().filter(|backup| backup.spec.pool == *name);
     let backups = backups.map(|backup| format!("backup {}", backup.metadata.name));
     let images = state.images().filter(|image| image.spec.pool.as_ref() == Some(name));
     let images = images.map(|image| format!("image {}", image.metadata.name));
-    let mut users = volumes.chain(backups).chain(images).chain(vms);
-    let Some(first) = users.next() else {
-        if pool.status.discard.is_empty() || !is_reached {
-            return Ok(());
-        }
-        let message = format!("cannot {verb} pool {name}: deleted disks are still being removed from it");
-        return Err(Rejected::new(ErrorCode::InUse, message));
-    };
-    let others = match users.count() {
-        0 => String::new(),
-        1 => " and 1 other".to_owned(),
-        more => format!(" and {more} others"),
-    };
-    let message = format!("cannot {verb} pool {name}: it has {first}{others}");
+    let in_use = holders::in_use(&object, volumes.chain(backups).chain(images).chain(vms));
+    in_use.map_err(|refusal| refusal.after(&format!("cannot {verb} it")))?;
+    if pool.status.discard.is_empty() || !is_reached {
+        return Ok(());
+    }
+    let message = format!("cannot {verb} pool {name}: deleted disks are still being removed from it");
     Err(Rejected::new(ErrorCode::InUse, message))
 }
 
-/// What the VM has in the pool that keeps it from being deleted, in words. Disks that were taken out count only if they can be discarded.
+/// What the VM has in the pool beside the disks in its specs, in words. Disks that were taken out count only if they can be discarded.
 fn held_by(state: &State, vm: &Vm, pool: &Pool, is_reached: bool) -> Option<String> {
     let (name, vm_name) = (&pool.metadata.name, &vm.metadata.name);
     let is_left = state.level() < Level::HOSTLESS_DISKS && vm.status.left_in.contains(name);
-    if is_left || own_pools(vm).any(|own| own == name) {
+    if is_left {
         return Some(format!("disks of VM {vm_name}"));
     }
     if names_file_of(vm, pool) {
@@ -254,11 +248,12 @@ fn names_file_of(vm: &Vm, pool: &Pool) -> bool {
     is_mounted && vm.spec.paths().any(|path| Path::new(path).starts_with(&pool.spec.path))
 }
 
-/// Refuses a host that cannot use the pool now.
+/// Refuses a host that cannot use the pool now. One that has not checked it yet waits for that.
 pub(crate) fn refuse_away(state: &State, pool: &Name, host: &Host) -> Result<(), Rejected> {
     let why = match seen_by(host, state.find::<Pool>(pool)?) {
         Some(seen) if seen.is_ready() => return Ok(()),
         Some(seen) if !seen.problem.is_empty() => seen.problem.as_str(),
+        _ if state.may_get_pool(host, pool) => return Ok(()),
         _ => "its directory is not ready yet",
     };
     let name = &host.metadata.name;
@@ -288,6 +283,15 @@ impl State {
     pub(crate) fn refuse_early_start(&self, vm: VmId, spec: &VmSpec) -> Result<(), Rejected> {
         let refused = |why| Rejected::new(ErrorCode::WrongState, format!("the VM has to wait: {why}"));
         self.awaited_removal(vm, spec).map(refused).map_or(Ok(()), Err)
+    }
+
+    /// Is the pool ready on this host, or has the host not found out yet?
+    pub(crate) fn may_get_pool(&self, host: &Host, name: &Name) -> bool {
+        let is_unchecked = |pool: &Pool| {
+            !pool.spec.maintenance && seen_by(host, pool).is_none_or(|seen| seen.problem.is_empty())
+        };
+        self.has_pool(host, name)
+            || self.level() >= Level::AWAITED_POOLS && self.pool_named(name).is_some_and(is_unchecked)
     }
 
     /// What each host has reported about a pool, by the host's name.

@@ -14,11 +14,11 @@ use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 use crate::draft::{Draft, refuse_stale};
 use crate::namespace::Names;
 use crate::vm::refuse_deleting;
-use crate::{Lookup, Rejected, State, ha};
+use crate::{Lookup, Rejected, State, admission, holders};
 
-/// The kinds of objects that can contain the name of a VM. Volumes do too, but follow their VMs by themselves.
-const REFERRING: [Kind; 7] =
-    [Kind::Snapshot, Kind::Backup, Kind::Migration, Kind::Task, Kind::Recommendation, Kind::Pool, Kind::Vm];
+/// The kinds of objects that are about a VM, and have its name. Volumes do too, but follow their VMs by themselves.
+const REFERRING: [Kind; 6] =
+    [Kind::Snapshot, Kind::Backup, Kind::Migration, Kind::Task, Kind::Recommendation, Kind::Pool];
 
 pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) -> Result<(), Rejected> {
     let before = draft.take::<Vm>(uid)?;
@@ -27,7 +27,10 @@ pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) ->
     refuse_busy(draft.state, &before)?;
     let names = Names::choose(draft.state, (Kind::Vm, uid.0), &before.spec.project, to)?;
     draft.refuse_taken(Kind::Vm, &names.unique)?;
-    let mut vm = before.clone();
+    let followers =
+        holders::renamed(draft.state, &before.clone().into(), names.alias.as_ref().unwrap_or(&names.unique));
+    holders::store(draft, followers);
+    let mut vm = draft.take::<Vm>(uid)?;
     (vm.metadata.name, vm.status.name_in_project) = (names.unique.clone(), names.alias.clone());
     draft.event(EventLevel::Normal, "VmRenamed", &vm, format!("it was called {}", before.short_name()));
     draft.put(vm);
@@ -36,7 +39,7 @@ pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) ->
     changed.into_iter().for_each(|object| draft.put(object));
     // Another VM may have been waiting for one of this name.
     let after = before.spec.ha.as_ref().map(|ha| &ha.after);
-    after.map_or(Ok(()), |after| ha::refuse_circle(draft.state, &before.spec.project, after, to))
+    after.map_or(Ok(()), |after| admission::refuse_circle(draft.state, &before.spec.project, after, to))
 }
 
 /// At least those objects of a kind that refer to the VM.
@@ -45,7 +48,6 @@ fn candidates<'a>(state: &'a State, kind: Kind, vm: &Vm) -> Vec<&'a Arc<Object>>
         Kind::Backup | Kind::Migration | Kind::Task => {
             state.lookup_objects(kind, Lookup::About(vm.metadata.uid.0)).collect()
         }
-        Kind::Vm => state.lookup_objects(kind, Lookup::Project(vm.spec.project.clone())).collect(),
         _ => state.objects_of(kind).collect(),
     }
 }
@@ -85,19 +87,12 @@ fn with_new_name(object: &Object, vm: &Vm, Names { unique: to, alias }: &Names) 
             move_key(&mut pool.status.overdue, from, to);
             pool.status.schedules.values_mut().for_each(|schedule| move_key(&mut schedule.skipped, from, to));
         }
-        Object::Vm(follower) => {
-            let after = &mut follower.spec.ha.as_mut()?.after;
-            after.remove(from);
-            after.remove(vm.short_name());
-            after.insert(alias.as_ref().unwrap_or(to).clone());
-            follower.metadata.generation = follower.metadata.generation.next();
-        }
         _ => {}
     }
     Some(object)
 }
 
-/// Backups and VMs of another project do not count, although the VM may have been there: its members must not learn the new name.
+/// Backups of another project do not count, although the VM may have been there: its members must not learn the new name.
 fn refers_to(object: &Object, vm: &Vm) -> bool {
     let (uid, name) = (vm.metadata.uid, &vm.metadata.name);
     let is_in_project = || object.project() == Some(&vm.spec.project);
@@ -110,14 +105,6 @@ fn refers_to(object: &Object, vm: &Vm) -> bool {
         Object::Pool(pool) => {
             pool.status.overdue.contains_key(name)
                 || pool.status.schedules.values().any(|schedule| schedule.skipped.contains_key(name))
-        }
-        Object::Vm(other) => {
-            other
-                .spec
-                .ha
-                .as_ref()
-                .is_some_and(|ha| ha.after.contains(name) || ha.after.contains(vm.short_name()))
-                && is_in_project()
         }
         _ => false,
     }

@@ -12,13 +12,13 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::vm::sector::SECTOR_BYTES;
 use dunlin_model::vm::{Disk, DiskFormat, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, VmId, VolumeId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::command::ObjectWrite;
 use crate::draft::Draft;
 use crate::plain::{self, Plain};
-use crate::{Lookup, Rejected, State, disks, own_names, pool, quota, vm};
+use crate::{Rejected, State, disks, holders, own_names, pool, quota, vm};
 pub(crate) use upload::end as end_upload;
 
 impl Plain for Volume {
@@ -69,7 +69,8 @@ impl Plain for Volume {
                     refuse_used(state, stored, self.spec.shareable)?;
                 }
                 if stored.spec.project != self.spec.project {
-                    refuse_held(state, stored, "moved to another project")?;
+                    refuse_held(state, stored)
+                        .map_err(|refusal| refusal.after("cannot move it to another project"))?;
                     names::refuse_move(state, stored, &self.spec)?;
                 }
             }
@@ -108,7 +109,7 @@ impl Plain for Volume {
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
         refuse_moving(state, self, "deleted")?;
-        refuse_held(state, self, "deleted")
+        refuse_held(state, self)
     }
 
     fn rename(&self, draft: &mut Draft<'_>, to: &Name) -> Result<(), Rejected> {
@@ -122,8 +123,7 @@ impl Plain for Volume {
             let mut spec = VmSpec::clone(&held.spec);
             disks::volume::refresh(draft.state, &mut spec);
             if spec != *held.spec && held.status.phase != VmPhase::Deleting {
-                let (uid, read) = (held.metadata.uid, held.metadata.revision);
-                vm::update(draft, uid, read, &held.metadata.labels, &spec)?;
+                vm::follow_volumes(draft, &held, &spec)?;
             }
         }
         Ok(())
@@ -274,28 +274,9 @@ fn refuse_used(state: &State, volume: &Volume, becomes_shareable: bool) -> Resul
 }
 
 /// Refuses while a VM has the volume, or names its file by its path.
-fn refuse_held(state: &State, volume: &Volume, what: &str) -> Result<(), Rejected> {
-    let (name, uid) = (&volume.metadata.name, volume.metadata.uid.to_string());
-    let held = volume.status.vms.first().map(|holder| disks::volume::why(state, holder, name));
-    let by_path = || {
-        let named = state.vms_with_paths().find(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
-        named.map(|vm| format!("VM {} names its file by its path", vm.metadata.name))
-    };
-    let at_next_start = || {
-        let vm = &awaited_by(state, volume).next()?.metadata.name;
-        Some(format!(
-            "VM {vm} gets it at its next start; `dunlin vm set {vm} --no-next` discards that change"
-        ))
-    };
-    let Some(why) = held.or_else(by_path).or_else(at_next_start) else { return Ok(()) };
-    Err(Rejected::new(ErrorCode::InUse, format!("volume {name} cannot be {what}: {why}")))
-}
-
-/// The VMs that do not have a volume yet, but get it at their next start.
-fn awaited_by<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Vm> {
-    state.lookup::<Vm>(Lookup::NextVolume(volume.metadata.name.clone())).filter(|vm| {
-        state.level() >= Level::NAMESPACES
-            && vm.spec.project == volume.spec.project
-            && !volume.status.vms.contains(&vm.metadata.name)
-    })
+fn refuse_held(state: &State, volume: &Volume) -> Result<(), Rejected> {
+    let (object, uid) = (volume.clone().into(), volume.metadata.uid.to_string());
+    let by_path = state.vms_with_paths().filter(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
+    let by_path = by_path.map(|vm| format!("VM {}, which names its file by its path", vm.metadata.name));
+    holders::in_use(&object, holders::blockers(state, &object).chain(by_path))
 }

@@ -5,8 +5,6 @@ use dunlin_model::project::Project;
 use dunlin_model::{ErrorCode, Invalid, Kind, Name};
 use uuid::Uuid;
 
-use super::refuse_used;
-use crate::claims::Claim;
 use crate::draft::Draft;
 use crate::namespace::Names;
 use crate::plain::Plain;
@@ -74,7 +72,7 @@ impl Plain for SecurityGroup {
             let message = format!("security group {name} is in use by a rule of {}", other.metadata.name);
             return Err(Rejected::new(ErrorCode::InUse, message));
         }
-        refuse_used(state, &format!("security group {name}"), state.holders(&Claim::Group(name.clone())))
+        Ok(())
     }
 }
 

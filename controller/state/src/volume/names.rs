@@ -1,17 +1,13 @@
 //! Names of volumes: each is unique in its storage pool, and can be changed. A name that another project has in the pool gets a prefix,
 //! and stays as an alias. VMs and their snapshots refer to volumes by their names in the cluster.
 //!
-//! Hosts know volumes by their uids, so a new name changes nothing there. A backup keeps the names that its VM had, and
-//! nothing is looked up by them.
-
+//! Hosts know volumes by their uids, so a new name changes nothing there.
 use dunlin_model::event::EventLevel;
-use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, Task};
-use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Kind, Level, Name, VolumeId};
 
-use super::{awaited_by, refuse_moving};
+use super::refuse_moving;
 use crate::disks::volume::moved_by;
 use crate::draft::Draft;
 use crate::namespace::Names;
@@ -105,43 +101,15 @@ pub(crate) fn moved(draft: &mut Draft<'_>, uid: VolumeId) {
     }
 }
 
-/// Renames a volume in its pool, and accordingly in the cluster and in every VM that has it.
+/// Renames a volume in its pool, and accordingly in the cluster and in every spec that names it.
 fn give(draft: &mut Draft<'_>, volume: &Volume, own: &Name) -> Volume {
     let key = (Kind::Volume, volume.metadata.uid.0);
     let named = under(volume, own, own_names::in_cluster(draft.state, key, &volume.spec.pool, own));
+    let stored = draft.state.object(key.0, key.1);
+    let rewritten = stored
+        .map(|stored| crate::holders::renamed(draft.state, stored, &named.metadata.name))
+        .unwrap_or_default();
     draft.put(named.clone());
-    let names = (&volume.metadata.name, &named.metadata.name);
-    let vms = volume.status.vms.iter().filter_map(|vm| draft.state.vm_named(vm));
-    for vm in vms.chain(awaited_by(draft.state, volume)).cloned().collect::<Vec<_>>() {
-        in_vm(draft, vm, names);
-    }
+    crate::holders::store(draft, rewritten);
     named
-}
-
-/// Renames a volume in the spec, the process and the snapshots of a VM.
-fn in_vm(draft: &mut Draft<'_>, mut vm: Vm, (from, to): (&Name, &Name)) {
-    let rename = |disks: &mut [Disk]| {
-        for disk in disks.iter_mut().filter(|disk| disk.volume() == Some(from)) {
-            disk.source = DiskSource::Volume(to.clone());
-        }
-    };
-    let snapshots: Vec<Snapshot> = draft.state.snapshots_of(vm.metadata.uid).cloned().collect();
-    for mut snapshot in snapshots {
-        if let Some(then) = &mut snapshot.status.vm_spec {
-            rename(&mut then.disks);
-        }
-        draft.put(snapshot);
-    }
-    let before = vm.spec.clone();
-    rename(&mut vm.spec.disks);
-    if let Some(next) = vm.spec.next.as_mut().filter(|_| draft.state.level() >= Level::NAMESPACES) {
-        rename(&mut next.disks);
-    }
-    if let Some(built) = &mut vm.status.built {
-        rename(&mut built.disks);
-    }
-    if vm.spec != before {
-        vm.metadata.generation = vm.metadata.generation.next();
-    }
-    draft.put(vm);
 }
