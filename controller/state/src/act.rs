@@ -1,5 +1,7 @@
 //! What tasks do: which can be created for what, and what changes when they end.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::capabilities::{DriverPower, HostPool, unsupported};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
@@ -13,7 +15,7 @@ use dunlin_model::{ErrorCode, HostId, Incarnation, Invalid, Kind, Level, Name, P
 use crate::draft::Draft;
 use crate::state::OrderFor;
 use crate::task::{begin, hold, next};
-use crate::vm::{kept, reboot, snapshot};
+use crate::vm::{kept, reboot, revert, snapshot};
 use crate::{Rejected, host, migration};
 
 /// Allowed timeouts of a shutdown or reboot, s.
@@ -41,7 +43,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         Act::Shutdown { .. } | Act::Reboot { .. } | Act::Reset | Act::Save => order(draft, uid, spec)?,
         Act::Revert { snapshot } => {
             refuse_kind(spec, Kind::Vm)?;
-            snapshot::revert(draft, uid, spec, snapshot)?
+            revert::begin(draft, uid, spec, snapshot)?
         }
         Act::DiscardDisk { disk } => {
             refuse_kind(spec, Kind::Vm)?;
@@ -241,15 +243,25 @@ pub(crate) fn progress(
 }
 
 /// A host has taken a snapshot, which ends the task.
-pub(crate) fn snapshot_taken(draft: &mut Draft, uid: TaskId, size: SnapshotSize) -> Result<(), Rejected> {
-    snapshot::taken(draft, uid, size)?;
+pub(crate) fn snapshot_taken(
+    draft: &mut Draft,
+    uid: TaskId,
+    size: SnapshotSize,
+    boot_entries: &BTreeMap<String, String>,
+) -> Result<(), Rejected> {
+    snapshot::taken(draft, uid, size, boot_entries)?;
     progress(draft, uid, TaskPhase::Succeeded, 100, "taken", None)
 }
 
 /// A host has reverted a VM to a snapshot, which ends the task.
 pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState>) -> Result<(), Rejected> {
-    snapshot::reverted(draft, uid, saved)?;
-    progress(draft, uid, TaskPhase::Succeeded, 100, "the VM is as it was", None)
+    revert::complete(draft, uid, saved)?;
+    let notes = std::mem::take(&mut draft.warnings).join("; ");
+    let message =
+        if notes.is_empty() { "the VM is as it was".to_owned() } else { format!("reverted; {notes}") };
+    progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)?;
+    revert::take_over(draft, uid);
+    Ok(())
 }
 
 fn ended(draft: &mut Draft, task: &Task) -> Result<(), Rejected> {

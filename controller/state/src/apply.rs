@@ -10,14 +10,15 @@ use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::Power;
 use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, VmId};
 
-use crate::command::{Command, Stamp, TrustChange, Write};
+use crate::admission::Path;
+use crate::command::{Command, NewVm, Stamp, TrustChange, Write};
 use crate::draft::Draft;
 use crate::host::note_unknown_guests;
 use crate::network::host_defined;
 use crate::{
-    Rejected, State, act, backup, certificates, checked, cluster, disk_move, ha, host, image, keys,
-    maintenance, migration, notifier, plain, pool, recommendation, recovery, rights, standby, sweep, token,
-    vm, volume, workflow,
+    Rejected, State, act, backup, certificates, checked, cluster, consequences, disk_move, ha, holders, host,
+    image, keys, maintenance, migration, notifier, plain, pool, recommendation, recovery, rights, standby,
+    sweep, token, vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -29,6 +30,8 @@ pub struct Outcome {
     pub object: Option<Arc<Object>>,
     /// The idempotency key was answered before, so nothing was changed now.
     pub repeated: bool,
+    /// What the command has left out, or means for other objects.
+    pub warnings: Vec<String>,
 }
 
 /// Checks a command and carries it out, completely or not at all. Every controller comes to the same result.
@@ -47,12 +50,13 @@ pub fn apply(state: &mut State, stamp: &Stamp, command: &Command) -> Result<Outc
         state.take_back();
         return Err(rejected);
     }
+    let warnings = std::mem::take(&mut draft.warnings);
     let object = draft.commit();
     state.keep();
     if let (Command::Write { key, write }, Some(object)) = (command, &object) {
         keys::remember(state, key, write, object);
     }
-    Ok(Outcome { revision: state.revision, object, repeated: false })
+    Ok(Outcome { revision: state.revision, object, repeated: false, warnings })
 }
 
 /// Refuses a command that not every controller and agent can read. Proposers call this first, because what is in the log
@@ -64,7 +68,9 @@ pub fn readable(state: &State, command: &Command) -> Result<(), Rejected> {
 /// Refuses what needs a higher feature level than the cluster has.
 pub fn reaches(state: &State, needs: Level) -> Result<(), Rejected> {
     let refusal = needs.refusal(state.level());
-    refusal.map_or(Ok(()), |message| Err(Rejected::new(ErrorCode::WrongState, message).because(ErrorReason::FeatureLevel)))
+    refusal.map_or(Ok(()), |message| {
+        Err(Rejected::new(ErrorCode::WrongState, message).because(ErrorReason::FeatureLevel))
+    })
 }
 
 fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
@@ -75,7 +81,12 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     host_defined::list(draft, networks);
     ha::follow(draft, command)?;
     standby::follow(draft, command)?;
-    backup::follow(draft, command)
+    backup::follow(draft, command)?;
+    holders::follow_volumes(draft);
+    if matches!(command, Command::Write { .. }) {
+        consequences::warn(draft);
+    }
+    Ok(())
 }
 
 fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
@@ -123,7 +134,9 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::NoteEffect { migration, effect } => migration::note_effect(draft, *migration, *effect),
         Command::SeedRights => rights::seed(draft),
         Command::NoteUse { token } => rights::note_use(draft, *token),
-        Command::SnapshotTaken { task, size } => act::snapshot_taken(draft, *task, *size),
+        Command::SnapshotTaken { task, size, boot_entries } => {
+            act::snapshot_taken(draft, *task, *size, boot_entries)
+        }
         Command::Reverted { task, saved } => act::reverted(draft, *task, saved.as_ref()),
         Command::ForgetSnapshot { snapshot } => vm::snapshot::forget(draft, *snapshot),
         Command::BackupMade { task, figures } => backup::made(draft, *task, figures),
@@ -207,7 +220,6 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
 
 /// The refusals that apply to several kinds of writes.
 fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
-    image::project::refuse_foreign(state, write)?;
     ha::refuse(state, write)?;
     crate::quota::copies::refuse(state, write)?;
     vm::protected::refuse(state, write)
@@ -218,7 +230,14 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
             pool::refuse_discarded(draft.state, *uid)?;
-            vm::create(draft, *uid, *own_uid, name, labels, spec)
+            let new = NewVm {
+                uid: *uid,
+                own_uid: *own_uid,
+                name: name.clone(),
+                labels: labels.clone(),
+                spec: spec.clone(),
+            };
+            vm::create(draft, Path::Create, &new, None).map(drop)
         }
         Write::CreateVms { vms } => {
             vms.iter().try_for_each(|vm| pool::refuse_discarded(draft.state, vm.uid))?;
@@ -249,7 +268,10 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
             host::update(draft, *uid, *revision, labels, spec)
         }
         Write::RemoveHost { uid, force } => host::remove(draft, *uid, *force).map(|()| pool::settle(draft)),
-        Write::CreateImage { uid, name, labels, spec } => image::create(draft, *uid, name, labels, spec),
+        Write::CreateImage { uid, name, labels, spec } => {
+            image::project::refuse_false_origin(draft.state, spec)?;
+            image::create(draft, *uid, name, labels, spec)
+        }
         Write::DeleteImage { uid } => image::delete(draft, *uid),
         Write::UpdateCluster { revision, labels, spec } => update_cluster(draft, *revision, labels, spec),
         Write::CreateMigration { uid, name, spec } => migration::create(draft, *uid, name, spec),

@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 use dunlin_model::backup::{Backup, BackupFigures, BackupPhase, BackupStatus};
 use dunlin_model::capabilities::unsupported;
 use dunlin_model::event::EventLevel;
-use dunlin_model::network::Floating;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::{SNAPSHOTS_MAX, SnapshotPhase, SnapshotSpec};
@@ -203,15 +202,8 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
     let mut left_out = left_out(state, &vm)?;
     left_out
         .extend(unattached.into_iter().map(|disk| (disk, "not attached to the running VM yet".to_owned())));
-    let mut then = vm.spec.clone();
+    let mut then = vm.spec.clone().with_addresses_of(&vm.status.ports, state.level());
     (then.transient, then.next) = (false, None);
-    // Clients know the address, so a restore asks for the same one.
-    for port in vm.status.ports.iter().filter(|port| port.floating.is_some()) {
-        then.nics
-            .iter_mut()
-            .filter(|nic| nic.mac == Some(port.mac))
-            .for_each(|nic| nic.floating = port.floating.map(Floating::Address));
-    }
     if !has_process(&vm) {
         // The VM may be meant to run nevertheless: see `BackupStatus::was_off`.
         then.power = Power::Stopped;

@@ -130,7 +130,13 @@ pub enum Command {
     /// An API token was used. Stored at most once an hour.
     NoteUse { token: ApiTokenId },
     /// A host has taken the snapshot of this task, which ends the task.
-    SnapshotTaken { task: TaskId, size: SnapshotSize },
+    SnapshotTaken {
+        task: TaskId,
+        size: SnapshotSize,
+        /// The UEFI boot entries of the VM.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        boot_entries: BTreeMap<String, String>,
+    },
     /// A host has reverted a VM's disks to the snapshot of this task, which ends the task. `saved`: the memory that the VM continues from.
     Reverted { task: TaskId, saved: Option<SavedState> },
     /// Removes a Deleting snapshot of which its host has nothing left.
@@ -551,6 +557,7 @@ impl Command {
             Self::OpenSession { capabilities, .. } | Self::SetCapabilities { capabilities, .. } => {
                 capabilities.level()
             }
+            Self::SnapshotTaken { boot_entries, .. } if !boot_entries.is_empty() => Level::PINNED_COPIES,
             Self::SnapshotTaken { .. } | Self::Reverted { .. } | Self::ForgetSnapshot { .. } => {
                 Level::SNAPSHOTS
             }

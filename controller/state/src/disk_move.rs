@@ -22,7 +22,7 @@ use self::place::{Place, Shift};
 use self::plan::{Moved, Way};
 use crate::draft::Draft;
 use crate::state::OrderFor;
-use crate::{Rejected, State, act, pool, quota, task, volume};
+use crate::{Rejected, State, act, admission, pool, quota, task, volume};
 
 impl State {
     /// Refuses a move of a disk that is not possible now. The error says why.
@@ -50,8 +50,24 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
     let spec = plan::about(draft.state, spec);
     let (subject, way) = plan::plan(draft.state, &spec, Some(uid))?;
     quota::admit_move(draft.state, &spec)?;
+    if let Some(warning) = lost_protection(draft.state, &spec) {
+        draft.warn(warning);
+    }
     task::begin(draft, uid, name, TaskSpec { name: subject, ..spec }, None)?;
     start(draft, uid, way)
+}
+
+/// The warning for a move after which its VM is not highly available any more.
+fn lost_protection(state: &State, spec: &TaskSpec) -> Option<String> {
+    let Moved { disk, vm, .. } = Moved::of(state, spec).ok()?;
+    let vm = vm.filter(|vm| admission::gap(state, &vm.spec).is_none())?;
+    let mut after = vm.spec.clone();
+    after.disks.iter_mut().filter(|one| one.name == disk.name).for_each(|one| one.pool = plan::target(spec));
+    Some(format!(
+        "VM {} will not be highly available, because {}",
+        vm.short_name(),
+        admission::gap(state, &after)?
+    ))
 }
 
 fn drain(draft: &mut Draft, uid: TaskId, spec: &TaskSpec, to: &Name) -> Result<TaskSpec, Rejected> {

@@ -18,7 +18,7 @@ pub(crate) mod unknown_guests;
 pub(crate) mod volume;
 
 use dunlin_model::snapshot::Snapshot;
-use dunlin_model::vm::{Disk, Vm};
+use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_model::{Incarnation, Level};
 
 use crate::State;
@@ -31,6 +31,17 @@ pub(crate) fn had_host(vm: &Vm) -> bool {
 /// May a file have been made for this disk of the VM?
 pub(crate) fn may_exist(vm: &Vm, disk: &Disk) -> bool {
     disk.is_own() && (had_host(vm) || vm.status.restored_disks.contains(&disk.name))
+}
+
+/// The spec for the next start of a VM, with what its volumes have now.
+pub(crate) fn completed_next(state: &State, vm: &Vm) -> VmSpec {
+    let mut next = vm.spec.at_next_start();
+    if state.level() >= Level::ADMISSION {
+        volume::refresh_own(state, &vm.spec.project, &mut next);
+        volume::complete(state, &vm.metadata.name, &mut next);
+        kept::keep_sizes(state, vm, &mut next);
+    }
+    next
 }
 
 /// Why the disks of a VM that was never bound to a host cannot be used yet.

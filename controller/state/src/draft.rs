@@ -3,6 +3,7 @@
 //! Updates whatever depends on objects, however they change: revisions, indexes, reservations, history, events.
 
 mod owner_changes;
+pub(crate) mod pending;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,10 @@ pub(crate) struct Draft<'a> {
     moved: BTreeMap<Key, Arc<Object>>,
     events: Vec<EventSpec>,
     result: Option<(Kind, Uuid)>,
+    /// The VMs with pending changes that have become Pending.
+    started: Vec<VmId>,
+    /// What the author of the command has to know. It is not stored, so it needs no feature level.
+    pub(crate) warnings: Vec<String>,
     /// A field manager applies a document, and will own the changed fields.
     pub(crate) claiming: bool,
 }
@@ -56,6 +61,8 @@ impl<'a> Draft<'a> {
             moved: BTreeMap::new(),
             events: Vec::new(),
             result: None,
+            started: Vec::new(),
+            warnings: Vec::new(),
             claiming: false,
         }
     }
@@ -105,8 +112,17 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Stores an object, unless it is unchanged.
+    /// Stores an object, unless it is unchanged. The pending changes of a VM follow its spec, unless they were changed too.
     pub(crate) fn put(&mut self, object: impl Into<Object>) {
+        let mut object: Object = object.into();
+        if let Object::Vm(vm) = &mut object {
+            pending::follow(self, vm);
+        }
+        self.put_with_next(object);
+    }
+
+    /// The same for a VM whose next spec is as it should be.
+    pub(crate) fn put_with_next(&mut self, object: impl Into<Object>) {
         let mut object: Object = object.into();
         let key = (object.kind(), object.uid());
         if let Object::Vm(vm) = &mut object {
@@ -115,13 +131,12 @@ impl<'a> Draft<'a> {
             ports::follow(self.state, vm);
             devices::follow(vm);
             vm_ids::follow(self.state, vm);
-            let is_edit = |stored: &&Vm| vm.spec.has_next_of(&stored.spec) && stored.spec != vm.spec;
-            if let Some(stored) = self.state.vm(vm.metadata.uid).filter(is_edit) {
-                vm.spec.carry_changes(&stored.spec);
-                if self.state.level() >= Level::MORE_NETWORKING {
-                    vm.spec.carry_nic_settings(&stored.spec);
-                    vm.spec.carry_detached_disks(&stored.spec);
-                }
+            let is_pending = |vm: &Vm| vm.status.phase == VmPhase::Pending;
+            if vm.spec.next.is_some()
+                && is_pending(vm)
+                && !self.state.vm(vm.metadata.uid).is_some_and(is_pending)
+            {
+                self.started.push(vm.metadata.uid);
             }
         }
         let old = self.state.objects.get(&key).cloned();
@@ -180,6 +195,22 @@ impl<'a> Draft<'a> {
         let (kind, uid) = (Resource::<Id, Spec, Status>::KIND, Resource::<Id, Spec, Status>::raw(*uid));
         let about = About { kind, name: name.clone(), uid };
         self.events.push(EventSpec { level, reason: reason.to_owned(), message: message.into(), about });
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// Has this command made the VM wait for a host?
+    pub(crate) fn has_started(&self, vm: VmId) -> bool {
+        self.started.contains(&vm)
+    }
+
+    /// The objects that the command has created or changed so far.
+    pub(crate) fn changed(&self) -> impl Iterator<Item = &Object> {
+        self.touched.iter().filter_map(|(key, _)| self.state.objects.get(key)).map(Arc::as_ref)
     }
 
     /// The text of an event. Events are replicated, so below its feature level the text must be that of older releases.

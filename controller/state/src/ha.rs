@@ -13,7 +13,7 @@ mod lease;
 mod outage;
 pub(crate) mod power;
 
-pub(crate) use admit::{refuse, refuse_circle};
+pub(crate) use admit::refuse;
 pub(crate) use lease::change_length;
 
 use crate::command::{Command, HaChange, MigrationEvent};

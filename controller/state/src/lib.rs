@@ -10,6 +10,7 @@
 
 mod act;
 mod addresses;
+pub mod admission;
 pub mod answers;
 pub mod apply;
 pub mod backup;
@@ -19,12 +20,14 @@ mod checked;
 pub mod claims;
 mod cluster;
 pub mod command;
+mod consequences;
 mod device_class;
 mod devices;
 mod disk_move;
 mod disks;
 mod draft;
 mod ha;
+pub mod holders;
 mod host;
 mod image;
 pub mod invariant;

@@ -6,7 +6,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{DEFAULT_NETWORK, Floating, Network, Port};
+use dunlin_model::network::{DEFAULT_NETWORK, Floating, Network, Port, Transport};
 use dunlin_model::vm::{Mac, Nic, Vm};
 use dunlin_model::{ErrorCode, Invalid, Level};
 
@@ -17,14 +17,80 @@ use crate::{Rejected, State};
 /// grow with the network.
 const ORDERED_MAX: usize = 256;
 
+/// Why a NIC cannot have the port that it asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Misfit {
+    /// The field of the NIC.
+    pub(crate) field: String,
+    /// The cause, as the end of a sentence.
+    pub(crate) cause: String,
+    /// The published port that is taken.
+    pub(crate) port: Option<(Transport, u16)>,
+    pub(crate) refusal: Rejected,
+}
+
+impl Misfit {
+    fn new(code: ErrorCode, field: &str, cause: String) -> Self {
+        Self {
+            refusal: Rejected::new(code, format!("{field}: {cause}")),
+            field: field.to_owned(),
+            cause,
+            port: None,
+        }
+    }
+
+    /// The same with the whole path of the field in its refusal.
+    fn of_nic(mut self, index: usize) -> Self {
+        self.refusal.message.insert_str(0, &format!("spec.nics[{index}]."));
+        self.refusal.details.field = Some(format!("spec.nics[{index}].{}", self.field));
+        self
+    }
+}
+
+impl From<Invalid> for Misfit {
+    fn from(invalid: Invalid) -> Self {
+        Self {
+            field: invalid.field.clone(),
+            cause: invalid.problem.clone(),
+            port: None,
+            refusal: invalid.into(),
+        }
+    }
+}
+
+/// The NICs of a VM that cannot have their ports, by their positions.
+pub(crate) fn misfits(state: &State, vm: &Vm) -> Vec<(usize, Misfit)> {
+    Allocation::of(state, vm).misfits
+}
+
 /// Refuses a VM of which a NIC cannot have its port.
 pub(crate) fn admit(state: &State, vm: &Vm) -> Result<(), Rejected> {
-    Allocation::of(state, vm).refusal.map_or(Ok(()), Err)
+    misfits(state, vm).into_iter().next().map_or(Ok(()), |(_, misfit)| Err(misfit.refusal))
 }
 
 /// Updates the ports of a VM that is about to be stored. A NIC that cannot have the port it asks for stays as it was.
 pub(crate) fn follow(state: &State, vm: &mut Vm) {
     vm.status.ports = Allocation::of(state, vm).ports;
+    let is_settled =
+        |nic: &Nic| nic.last_ip.is_some() && vm.status.ports.iter().any(|port| nic.has_port(port));
+    // Asked first, because a change would copy a spec that is shared.
+    if vm.spec.nics.iter().any(is_settled) {
+        vm.spec.nics.iter_mut().filter(|nic| is_settled(nic)).for_each(|nic| nic.last_ip = None);
+    }
+}
+
+/// A sentence for each NIC that would not get the address again that it had in a backup or a record.
+pub(crate) fn lost_addresses(state: &State, vm: &Vm) -> Vec<String> {
+    if vm.spec.nics.iter().all(|nic| nic.last_ip.is_none()) {
+        return Vec::new();
+    }
+    let ports = Allocation::of(state, vm).ports;
+    let lost = |(index, nic): (usize, &Nic)| {
+        let (had, has) = (nic.last_ip?, ports.iter().find(|port| nic.has_port(port))?.ip?);
+        (had != has)
+            .then(|| format!("network card {index} has the address {has}, because {had} is not available"))
+    };
+    vm.spec.nics.iter().enumerate().filter_map(lost).collect()
 }
 
 /// Gives ports to the NICs that a revert brings back, before the VM gets its memory. They would otherwise count as unmanaged.
@@ -58,13 +124,12 @@ struct Allocation<'a> {
     state: &'a State,
     vm: &'a Vm,
     ports: Vec<Port>,
-    /// Why the first NIC without the port that it asks for has none.
-    refusal: Option<Rejected>,
+    misfits: Vec<(usize, Misfit)>,
 }
 
 impl<'a> Allocation<'a> {
     fn of(state: &'a State, vm: &'a Vm) -> Self {
-        let mut allocation = Self { state, vm, ports: Vec::new(), refusal: None };
+        let mut allocation = Self { state, vm, ports: Vec::new(), misfits: Vec::new() };
         if (vm.spec.nics.is_empty() && vm.status.ports.is_empty()) || state.level() < Level::NETWORKS {
             return allocation;
         }
@@ -72,9 +137,8 @@ impl<'a> Allocation<'a> {
             let had = vm.status.ports.iter().find(|port| nic.has_port(port));
             match allocation.port_of(nic, had) {
                 Ok(port) => allocation.ports.extend(port),
-                Err(refusal) => {
-                    let message = format!("spec.nics[{index}].{}", refusal.message);
-                    allocation.refusal.get_or_insert(Rejected { message, ..refusal });
+                Err(misfit) => {
+                    allocation.misfits.push((index, misfit.of_nic(index)));
                     allocation.ports.extend(had.filter(|had| !allocation.ports.contains(had)).cloned());
                 }
             }
@@ -114,7 +178,7 @@ impl<'a> Allocation<'a> {
     }
 
     /// None: the NIC is not on a managed network.
-    fn port_of(&self, nic: &Nic, had: Option<&Port>) -> Result<Option<Port>, Rejected> {
+    fn port_of(&self, nic: &Nic, had: Option<&Port>) -> Result<Option<Port>, Misfit> {
         let network = nic.network_name().and_then(|name| self.state.network_named(name));
         // The network of another project does not exist for a new NIC.
         let network =
@@ -162,7 +226,7 @@ impl<'a> Allocation<'a> {
         mac: Mac,
         network: &Network,
         had: Option<&Port>,
-    ) -> Result<Option<Ipv4Addr>, Rejected> {
+    ) -> Result<Option<Ipv4Addr>, Misfit> {
         let spec = &network.spec;
         let fits = |ip: &Ipv4Addr| {
             spec.subnet.is_some_and(|subnet| subnet.has_host(*ip)) && spec.router() != Some(*ip)
@@ -172,13 +236,23 @@ impl<'a> Allocation<'a> {
         let Some(ip) =
             nic.ip.or(kept.filter(|_| has_guest(self.vm))).or(reserved).or(kept.filter(|_| !spec.no_dhcp))
         else {
-            return self.free_address(network, mac);
+            let last = nic.last_ip.filter(|ip| fits(ip) && !spec.no_dhcp && self.is_free(network, *ip));
+            return last.map_or_else(|| self.free_address(network, mac), |ip| Ok(Some(ip)));
         };
         settings::refuse_reserved(spec, ip, Some(mac)).map(|()| Some(ip))
     }
 
+    fn is_free(&self, network: &Network, ip: Ipv4Addr) -> bool {
+        let mut asked =
+            self.vm.spec.nics.iter().map(|nic| nic.ip).chain(self.ports.iter().map(|port| port.ip));
+        let mut holders = self.state.holders(&Claim::Address(network.metadata.name.clone(), ip.into()));
+        asked.all(|other| other != Some(ip))
+            && holders.all(|holder| holder == self.vm.metadata.uid)
+            && network.spec.reserved.iter().all(|one| one.ip != ip)
+    }
+
     /// A NIC keeps its floating address when it moves to another network.
-    fn floating(&self, nic: &Nic) -> Result<Option<Ipv4Addr>, Rejected> {
+    fn floating(&self, nic: &Nic) -> Result<Option<Ipv4Addr>, Misfit> {
         let Some(request) = nic.floating else { return Ok(None) };
         let range = self.state.networking().floating_range.ok_or_else(|| {
             Invalid::new(
@@ -207,9 +281,10 @@ impl<'a> Allocation<'a> {
                 range.to_string(),
             )
             .into()),
-            None => Err(Rejected::new(
+            None => Err(Misfit::new(
                 ErrorCode::WrongState,
-                format!("floating: all addresses of the range {range} are in use"),
+                "floating",
+                format!("all addresses of the range {range} are in use"),
             )),
         }
     }
@@ -226,7 +301,7 @@ impl<'a> Allocation<'a> {
     }
 
     /// None: the network assigns no addresses.
-    fn free_address(&self, network: &Network, mac: Mac) -> Result<Option<Ipv4Addr>, Rejected> {
+    fn free_address(&self, network: &Network, mac: Mac) -> Result<Option<Ipv4Addr>, Misfit> {
         let (name, Some(range)) = (&network.metadata.name, network.spec.assignable()) else {
             return Ok(None);
         };
@@ -250,11 +325,11 @@ impl<'a> Allocation<'a> {
         let found = search(first, ORDERED_MAX)
             .or_else(|| search(hashed, usize::MAX))
             .or_else(|| search(first, usize::MAX));
-        let message = || format!("ip: all addresses of network {name} are in use, from {first} to {last}");
-        found.map(Some).ok_or_else(|| Rejected::new(ErrorCode::WrongState, message()))
+        let message = || format!("all addresses of network {name} are in use, from {first} to {last}");
+        found.map(Some).ok_or_else(|| Misfit::new(ErrorCode::WrongState, "ip", message()))
     }
 
-    fn refuse_taken(&self, port: &Port) -> Result<(), Rejected> {
+    fn refuse_taken(&self, port: &Port) -> Result<(), Misfit> {
         let mut own: Vec<Claim> = self.ports.iter().flat_map(claims::of).collect();
         for claim in claims::of(port) {
             let uid = self.vm.metadata.uid;
@@ -266,28 +341,34 @@ impl<'a> Allocation<'a> {
                     .find(|holder| *holder != uid)
                     .and_then(|holder| self.state.vm(holder))
             };
-            let (holder, what) = match (holder, &claim) {
-                (None, _) | (_, Claim::Group(_) | Claim::Id(_) | Claim::Uuid(_)) => {
-                    own.push(claim);
-                    continue;
-                }
-                (Some(holder), Claim::Mac(network, mac)) => {
-                    (holder, format!("mac: {mac} on network {network}"))
-                }
-                (Some(holder), Claim::Address(network, ip)) => {
-                    (holder, format!("ip: {ip} on network {network}"))
-                }
-                (Some(holder), Claim::Floating(address)) => (holder, format!("floating: {address}")),
-                (Some(holder), Claim::HostPort(transport, port)) => {
-                    (holder, format!("publish: port {port}/{transport}"))
-                }
-            };
-            let message = match holder.spec.project == self.vm.spec.project {
-                true => format!("{what} is in use by VM {}", holder.metadata.name),
-                false => format!("{what} is in use in another project"),
-            };
-            return Err(Rejected::new(ErrorCode::InUse, message));
+            match holder.and_then(|holder| self.taken(&claim, holder)) {
+                Some(misfit) => return Err(misfit),
+                None => own.push(claim),
+            }
         }
         Ok(())
+    }
+
+    /// None: several can have this claim.
+    fn taken(&self, claim: &Claim, holder: &Vm) -> Option<Misfit> {
+        let (field, what) = match claim {
+            Claim::Group(_) | Claim::Id(_) | Claim::Uuid(_) => return None,
+            Claim::Mac(network, mac) => ("mac", format!("{mac} on network {network}")),
+            Claim::Address(network, ip) => ("ip", format!("{ip} on network {network}")),
+            Claim::Floating(address) => ("floating", address.to_string()),
+            Claim::HostPort(transport, port) => ("publish", format!("port {port}/{transport}")),
+        };
+        let by = match holder.spec.project == self.vm.spec.project {
+            true => format!("by VM {}", holder.metadata.name),
+            false => "in another project".to_owned(),
+        };
+        let misfit = Misfit::new(ErrorCode::InUse, field, format!("{what} is in use {by}"));
+        let misfit = Misfit { cause: format!("it is in use {by}"), ..misfit };
+        Some(match claim {
+            Claim::Address(_, ip) if ip.is_ipv6() => Misfit { field: "ip6".to_owned(), ..misfit },
+            Claim::HostPort(transport, port) => Misfit { port: Some((*transport, *port)), ..misfit },
+            Claim::Mac(..) => Misfit { cause: format!("its MAC address is in use {by}"), ..misfit },
+            _ => misfit,
+        })
     }
 }

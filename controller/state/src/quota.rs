@@ -91,7 +91,8 @@ fn refuse_beyond(state: &State, project: &Name, now: &Used, after: &Used) -> Res
         Some(most) if after > most && after > now => {
             let name = &metadata.name;
             let message = format!("project {name} may have {most} {what}, has {now}, and would have {after}");
-            Err(Rejected::new(ErrorCode::QuotaExceeded, message).about(dunlin_model::Kind::Project, name.as_str()))
+            Err(Rejected::new(ErrorCode::QuotaExceeded, message)
+                .about(dunlin_model::Kind::Project, name.as_str()))
         }
         _ => Ok(()),
     };

@@ -21,11 +21,12 @@ use dunlin_model::{
 };
 use uuid::Uuid;
 
-use crate::command::ObjectWrite;
+use crate::admission::Path;
+use crate::command::{NewVm, ObjectWrite};
 use crate::draft::Draft;
 use crate::plain;
 use crate::volume::names;
-use crate::{Rejected, State, act, image, pool, vm};
+use crate::{Rejected, State, act, pool, vm};
 
 /// What a task is to recover, and how.
 #[derive(Clone, Copy)]
@@ -37,15 +38,6 @@ struct Asked<'a> {
     rename: Option<&'a Name>,
     without_missing_disks: bool,
     dry_run: bool,
-}
-
-/// A recovered VM as it can be in this cluster.
-struct Returned {
-    spec: VmSpec,
-    /// Its disks that were not found.
-    missing: Vec<String>,
-    /// Everything that it comes back without, in words.
-    lacks: Vec<String>,
 }
 
 /// Recovers what a host has found in some folders. The last of them end the task.
@@ -151,7 +143,7 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
         let spec = VolumeSpec { project: spec.project.clone(), ..VolumeSpec::clone(&volume.spec) };
         volumes.extend(add_volume(draft, &VolumeRecord { spec: spec.into(), ..volume.clone() })?);
     }
-    let Returned { spec, missing, lacks } = as_here(draft.state, found);
+    let (spec, missing) = with_found_disks(draft.state, found);
     if !missing.is_empty() && !asked.without_missing_disks {
         let message = format!(
             "{} cannot be found in the storage pools; the VM can come back without: --without-missing-disks",
@@ -159,10 +151,14 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
         );
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
-    image::project::refuse_new(draft.state, &spec, &BTreeSet::new())?;
     // The uid counts as chosen by a user: after a restore the guest may still run somewhere, so the VM starts only once
     // every host has reported.
-    vm::create(draft, *uid, true, name, labels, &spec)?;
+    let new = NewVm { uid: *uid, own_uid: true, name: name.clone(), labels: labels.clone(), spec };
+    let notes = vm::create(draft, Path::Recover, &new, None)?;
+    // A VM that may run on any host lacks nothing.
+    let repairs =
+        notes.into_iter().map(|note| note.lack.unwrap_or(note.text)).filter(|lack| !lack.is_empty());
+    let lacks = missing.into_iter().chain(repairs).chain(lost_firmware(found)).collect();
     let mut vm = draft.take::<Vm>(*uid)?;
     let pooled = vm.spec.disks.iter().filter(|disk| disk.pool.is_some());
     // If one of these is gone when the VM starts, no empty disk takes its place.
@@ -205,8 +201,8 @@ fn name_with_uid(name: &Name, uid: Uuid) -> Name {
     Name::with_tail(name.as_str(), &uid.simple().to_string()[24..]).unwrap_or_else(|_| name.clone())
 }
 
-/// The VM with the disks that were found, and without anything that this cluster does not have.
-fn as_here(state: &State, found: &FoundVm) -> Returned {
+/// The spec with the disks that were found, and the others in words.
+fn with_found_disks(state: &State, found: &FoundVm) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { power: Power::Stopped, ..VmSpec::clone(&found.vm.spec) };
     let mut missing = Vec::new();
     for disk in std::mem::take(&mut spec.disks) {
@@ -215,25 +211,16 @@ fn as_here(state: &State, found: &FoundVm) -> Returned {
             None => missing.push(format!("disk {}", disk.name)),
         }
     }
-    let mut lacks = missing.clone();
-    let project = spec.project.clone();
-    lacks.extend(take_lost_media(state, Some(&project), &mut spec));
-    let closed =
-        spec.devices.extract_if(.., |request| state.device_class_for(&project, &request.class).is_err());
-    lacks.extend(closed.map(|request| format!("its device of class {}", request.class)));
-    if spec.placement.host.as_ref().is_some_and(|host| state.host_named(host).is_none()) {
-        spec.placement.host = None;
-    }
-    if !found.firmware && spec.uefi.as_ref().is_some_and(|uefi| uefi.vars.is_empty()) {
-        lacks.push("its UEFI variables".to_owned());
-    }
-    if !found.firmware && spec.tpm {
-        lacks.push("what its TPM kept".to_owned());
-    }
-    Returned { spec, missing, lacks }
+    (spec, missing)
 }
 
-/// Removes media from the drives of a VM whose images this cluster does not have for its project. Returns them in words.
+fn lost_firmware(found: &FoundVm) -> impl Iterator<Item = String> {
+    let has_variables = found.vm.spec.uefi.as_ref().is_some_and(|uefi| uefi.vars.is_empty());
+    let parts = [(has_variables, "its UEFI variables"), (found.vm.spec.tpm, "what its TPM kept")];
+    parts.into_iter().filter(|(has, _)| *has && !found.firmware).map(|(_, part)| part.to_owned())
+}
+
+/// Removes media from the drives of a template whose images this cluster does not have for its project. Returns them in words.
 fn take_lost_media(state: &State, project: Option<&Name>, spec: &mut VmSpec) -> Vec<String> {
     let mut lost = Vec::new();
     let is_gone = |medium: Option<&FileRef>| {

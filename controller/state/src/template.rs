@@ -2,7 +2,11 @@
 
 use dunlin_model::project::Project;
 use dunlin_model::template::{Template, TemplateStatus, TemplateVersion};
-use dunlin_model::{Invalid, Name};
+use dunlin_model::vm::VmSpec;
+use dunlin_model::{Invalid, Name, VmId};
+use uuid::Uuid;
+
+use crate::admission::{self, Path, Subject};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
@@ -50,6 +54,20 @@ impl Plain for Template {
 
     /// Stores the highest version number that was ever used.
     fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+        if let Some(version) =
+            self.spec.versions.last().filter(|version| version.number > self.status.last_number)
+        {
+            let (name, project) =
+                (&self.metadata.name, self.spec.project.as_ref().unwrap_or(&version.vm.project));
+            let mut spec = VmSpec { project: project.clone(), ..version.vm.clone() };
+            let notes = admission::admit(
+                draft.state,
+                Path::Template,
+                Subject::new(VmId(Uuid::nil()), (name, name)),
+                &mut spec,
+            )?;
+            notes.iter().for_each(|note| draft.warn(format!("template {name}: {}", note.text)));
+        }
         let newest = self.spec.versions.last().map_or(0, |version| version.number);
         if newest > self.status.last_number {
             let status = TemplateStatus { last_number: newest };

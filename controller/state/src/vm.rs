@@ -1,6 +1,7 @@
 //! VMs: the table of phases, and what a change of phase means for host, incarnation and status.
 
 mod adopt;
+mod create;
 pub(crate) mod ended;
 pub(crate) mod kept;
 pub(crate) mod lost;
@@ -11,18 +12,20 @@ pub(crate) mod reboot;
 mod rebuild;
 mod restore;
 mod retry;
+pub(crate) mod revert;
 mod reverted;
 pub(crate) mod snapshot;
 pub(crate) mod storage;
 mod write;
 
 pub(crate) use adopt::{adopt, release};
+pub(crate) use create::{create, create_all, create_clone};
 pub(crate) use observe::{
     bind, explain, firmware_copied, keep_disks_here, observe, refuse_moved, restarted, taker,
 };
 pub(crate) use power::{delete, forget, refuse_deleting, set_power};
 pub(crate) use restore::{note_earlier_restores, restore};
-pub(crate) use write::{create, create_all, create_clone, update};
+pub(crate) use write::{follow_volumes, update};
 
 use dunlin_model::vm::{AccelChoice, CpuLevel, Vm, VmPhase};
 use dunlin_model::{ErrorCode, Incarnation, Level, VmId};

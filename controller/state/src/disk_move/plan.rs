@@ -456,8 +456,11 @@ fn any_host(
     to: Option<&Name>,
     first: Option<HostId>,
 ) -> Result<HostId, Rejected> {
-    let mut all = first.into_iter().chain(state.hosts().map(|host| host.metadata.uid));
-    all.find(|host| able(state, moved, to, *host).is_ok()).ok_or_else(|| {
+    let all = first.into_iter().chain(state.hosts().map(|host| host.metadata.uid));
+    let has_to_wait = |host: &HostId| {
+        state.host(*host).is_none_or(|host| !moved.pools(to).all(|pool| state.has_pool(host, pool)))
+    };
+    all.filter(|host| able(state, moved, to, *host).is_ok()).min_by_key(has_to_wait).ok_or_else(|| {
         let pools: BTreeSet<&str> = moved.pools(to).map(Name::as_str).collect();
         let pools: Vec<&str> = pools.into_iter().collect();
         wrong(format!("no host that is up has the storage pools {}", pools.join(" and ")))

@@ -69,6 +69,12 @@ pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
     status
 }
 
+/// A kept disk that returns to the spec ties the VM to its host again.
+pub(crate) fn tie_returning(vm: &mut Vm, spec: &VmSpec) {
+    let mut back = spec.disks.iter().filter_map(|disk| vm.status.kept_disks.get(&disk.name));
+    vm.status.volumes_on = vm.status.volumes_on.or_else(|| back.next().map(|disk| disk.host));
+}
+
 /// Keeps the sizes of disks that a new spec leaves out, because their files have them.
 pub(crate) fn keep_sizes(state: &State, vm: &Vm, spec: &mut VmSpec) {
     let (made, in_pools) = (made(state, vm), made_in_pools(state, vm));

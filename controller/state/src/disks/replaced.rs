@@ -4,12 +4,12 @@
 //! replaced as a whole, so a document that is out of date, or a field that is left out, would name another file. Whoever means to replace a
 //! disk takes it out with one write, and adds the other with the next.
 
-use dunlin_model::vm::{Disk, DiskSource, Vm, VmSpec};
-use dunlin_model::{Invalid, Level};
+use dunlin_model::vm::{Disk, DiskSource, Vm, VmPhase, VmSpec};
+use dunlin_model::{ErrorCode, Invalid, Level, Name};
 
 use super::kept::names;
 use super::may_exist;
-use crate::State;
+use crate::{Rejected, State};
 
 /// Disks that were restored from a backup keep that source, if a document names the image or size that they were first made from.
 pub(crate) fn keep_restored(state: &State, vm: &Vm, spec: &mut VmSpec) {
@@ -31,6 +31,24 @@ pub(crate) fn keep_restored(state: &State, vm: &Vm, spec: &mut VmSpec) {
 pub(super) fn awaits_data(vm: &Vm, disk: &Disk) -> bool {
     vm.status.disk_copies.contains_key(&disk.name)
         || disk.backup().is_some_and(|from| vm.status.restoring.contains(&from.name))
+}
+
+/// The disks that a clone loses with this spec before it has made them. Nothing is kept of those.
+pub(crate) fn lost_copies<'a>(vm: &'a Vm, spec: &'a VmSpec) -> impl Iterator<Item = &'a Name> {
+    vm.status.disk_copies.keys().filter(|name| !names(&spec.disks, name))
+}
+
+/// Refuses to take such a disk out if the original is gone, or has lost the disk.
+pub(crate) fn refuse_only_copy(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
+    let Some(uid) = vm.status.copy_of else { return Ok(()) };
+    let original = state.vm(uid).filter(|original| original.status.phase != VmPhase::Deleting);
+    let is_only = |name: &&Name| original.is_none_or(|original| !names(&original.spec.disks, name));
+    let Some(disk) = lost_copies(vm, spec).find(is_only) else { return Ok(()) };
+    let message = format!(
+        "disk {disk} of VM {} may be the only copy of its data, and cannot be kept before it is made; start the VM or take a snapshot first",
+        vm.metadata.name
+    );
+    Err(Rejected::new(ErrorCode::WrongState, message).at(format!("spec.disks[{disk}]")))
 }
 
 /// Refuses a disk that keeps its name, but would have other data.

@@ -14,27 +14,34 @@ use dunlin_model::{ErrorCode, HostId, Invalid, Kind, Level, Name};
 
 use crate::{Rejected, State, Typed as _};
 
-/// Fills in what disks take over from their volumes, such as name, pool, format and size. Refuses a volume that the VM with
-/// this name may not have, and a disk that contradicts its volume. For other disks it removes the pool `local` and the
-/// usual sector size, which are the defaults.
-pub(crate) fn fill(state: &State, vm: &Name, spec: &mut VmSpec) -> Result<(), Rejected> {
-    let VmSpec { project, disks, driver, .. } = spec;
-    for disk in disks {
+/// Fills in what disks take over from their volumes, such as name, pool, format and size, unless they contradict these. For other disks it
+/// removes the pool `local` and the usual sector size, which are the defaults.
+pub(crate) fn complete(state: &State, vm: &Name, spec: &mut VmSpec) {
+    for disk in &mut spec.disks {
         let Some(name) = disk.volume() else {
             // Without a pool, a disk is on the host of its VM.
             disk.pool = disk.pool.take().filter(|pool| !is_local(pool));
             disk.sector_bytes = disk.sector_bytes.filter(|bytes| *bytes != SECTOR_BYTES);
             continue;
         };
-        let volume = meant(state, vm, project, disk, name)?;
-        refuse_other(disk, volume)?;
-        refuse_moving(state, volume, vm)?;
-        refuse_uploading(volume, vm)?;
-        refuse_taken(state, volume, vm, disk.read_only)?;
-        refuse_driver(state, disk, volume, *driver)?;
-        take_over(disk, volume);
+        if let Some(volume) = meant(state, vm, &spec.project, disk, name)
+            .ok()
+            .filter(|volume| refuse_other(disk, volume).is_ok())
+        {
+            take_over(disk, volume);
+        }
     }
-    Ok(())
+}
+
+/// Refuses a volume that the VM with this name may not have, and a disk that contradicts its volume.
+pub(crate) fn check(state: &State, vm: &Name, spec: &VmSpec, disk: &Disk) -> Result<(), Rejected> {
+    let Some(name) = disk.volume() else { return Ok(()) };
+    let volume = meant(state, vm, &spec.project, disk, name)?;
+    refuse_other(disk, volume)?;
+    refuse_moving(state, volume, vm)?;
+    refuse_uploading(volume, vm)?;
+    refuse_taken(state, volume, vm, disk.read_only)?;
+    Ok(refuse_driver(state, disk, volume, spec.driver)?)
 }
 
 /// Members are shown the aliases of volumes. A spec that they write back must compare equal to the stored one.
@@ -83,6 +90,19 @@ fn meant<'a>(
 pub(crate) fn refresh(state: &State, spec: &mut VmSpec) {
     for disk in &mut spec.disks {
         if let Some(volume) = disk.volume().and_then(|name| state.volume_named(name)) {
+            take_over(disk, volume);
+        }
+    }
+}
+
+/// The same for a next spec, which may name a volume that its project does not have yet. A disk without a pool was not completed.
+pub(crate) fn refresh_own(state: &State, project: &Name, next: &mut VmSpec) {
+    for disk in next.disks.iter_mut().filter(|disk| disk.pool.is_some()) {
+        let Some(name) = disk.volume().cloned() else { continue };
+        let mut own =
+            state.in_namespace(Kind::Volume, project, &name).filter_map(|volume| Volume::of(volume));
+        let only = own.next().filter(|_| own.all(|other| disk.pool.as_ref() != Some(&other.spec.pool)));
+        if let Some(volume) = only.filter(|volume| volume.metadata.name == name) {
             take_over(disk, volume);
         }
     }

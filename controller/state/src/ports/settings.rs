@@ -4,18 +4,19 @@ use core::net::Ipv4Addr;
 
 use dunlin_model::network::{GATEWAY_MAC, Network, NetworkSpec};
 use dunlin_model::vm::{Mac, Nic, VmSpec};
-use dunlin_model::{ErrorCode, Invalid, Name};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name};
 
+use super::Misfit;
 use crate::{Rejected, State};
 
-/// The message of a refusal begins with the field of the NIC.
-pub(super) fn check(state: &State, vm: &VmSpec, network: &Network, nic: &Nic) -> Result<(), Rejected> {
+pub(super) fn check(state: &State, vm: &VmSpec, network: &Network, nic: &Nic) -> Result<(), Misfit> {
     let project = &vm.project;
     let (name, spec) = (&network.metadata.name, &network.effective());
     if !spec.is_open_to(project) {
-        return Err(Rejected::new(
+        return Err(Misfit::new(
             ErrorCode::NotFound,
-            format!("network: project {project} has no network {name}"),
+            "network",
+            format!("project {project} has no network {name}"),
         ));
     }
     if spec.host_defined && nic.needs_port() {
@@ -24,7 +25,17 @@ pub(super) fn check(state: &State, vm: &VmSpec, network: &Network, nic: &Nic) ->
         );
         return Err(Invalid::new("network", problem, "a network from `dunlin network create`").into());
     }
-    nic.groups.iter().try_for_each(|group| state.refuse_missing_group("groups", project, group))?;
+    if let Some(refusal) =
+        nic.groups.iter().find_map(|group| state.refuse_missing_group("groups", project, group).err())
+    {
+        let cause = refusal
+            .details
+            .object
+            .iter()
+            .map(|group| format!("its security group {} is gone", group.name))
+            .collect();
+        return Err(Misfit { field: "groups".to_owned(), cause, port: None, refusal });
+    }
     if (!nic.publish.is_empty() || nic.floating.is_some()) && !spec.has_nat() {
         return Err(Invalid::new(
             if nic.floating.is_some() { "floating" } else { "publish" },
@@ -53,9 +64,9 @@ pub(super) fn check(state: &State, vm: &VmSpec, network: &Network, nic: &Nic) ->
     Ok(check_addresses(name, spec, nic)?)
 }
 
-pub(super) fn refuse_reserved(spec: &NetworkSpec, ip: Ipv4Addr, mac: Option<Mac>) -> Result<(), Rejected> {
+pub(super) fn refuse_reserved(spec: &NetworkSpec, ip: Ipv4Addr, mac: Option<Mac>) -> Result<(), Misfit> {
     match spec.reserved.iter().find(|one| one.ip == ip && one.mac != mac).and_then(|one| one.mac) {
-        Some(owner) => Err(Rejected::new(ErrorCode::InUse, format!("ip: {ip} is reserved for {owner}"))),
+        Some(owner) => Err(Misfit::new(ErrorCode::InUse, "ip", format!("{ip} is reserved for {owner}"))),
         None => Ok(()),
     }
 }
@@ -149,17 +160,7 @@ impl State {
         if self.in_project::<dunlin_model::network::SecurityGroup>(project, name).is_some() {
             return Ok(());
         }
-        Err(Rejected::new(
-            ErrorCode::NotFound,
-            format!("{field}: project {project} has no security group {name}"),
-        ))
-    }
-
-    /// The field of the NIC that its network would refuse, and why.
-    #[must_use]
-    pub fn nic_misfit(&self, vm: &VmSpec, nic: &Nic) -> Option<(String, String)> {
-        let message = check(self, vm, self.network_named(nic.network_name()?)?, nic).err()?.message;
-        let (field, why) = message.split("; ").next()?.split_once(": ")?;
-        Some((field.to_owned(), why.to_owned()))
+        let message = format!("{field}: project {project} has no security group {name}");
+        Err(Rejected::new(ErrorCode::NotFound, message).about(Kind::SecurityGroup, name.as_str()).at(field))
     }
 }

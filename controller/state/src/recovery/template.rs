@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dunlin_model::image::Image;
 use dunlin_model::recovery::{FoundObject, FoundTemplate, ImageRecord, TemplateRecord};
 use dunlin_model::template::{Template, TemplateSpec, TemplateStatus, TemplateVersion};
-use dunlin_model::{ErrorCode, Name, Object};
+use dunlin_model::{ErrorCode, Kind, Name, Object};
 
 use super::{listed, metadata_for, name_with_uid, take_lost_media};
 use crate::command::ObjectWrite;
@@ -108,7 +108,7 @@ fn as_here(
 fn renamed(version: &TemplateVersion, names: &BTreeMap<&Name, Name>) -> TemplateVersion {
     let here = |name: &Name| names.get(name).unwrap_or(name).clone();
     let mut version = version.clone();
-    version.vm.images_mut().for_each(|name| *name = here(name));
+    version.vm.rename_references(|reference| (reference.kind == Kind::Image).then(|| here(reference.name)));
     version.images = version.images.iter().map(here).collect();
     version
 }

@@ -63,7 +63,11 @@ fn snapshot(fleet: &Fleet) -> Option<SnapshotPhase> {
 }
 
 pub(super) fn taken() -> Command {
-    Command::SnapshotTaken { task: TAKING, size: SnapshotSize { disk_bytes: 7, memory_bytes: 0 } }
+    Command::SnapshotTaken {
+        task: TAKING,
+        size: SnapshotSize { disk_bytes: 7, memory_bytes: 0 },
+        boot_entries: Default::default(),
+    }
 }
 
 pub(super) fn made() -> Command {

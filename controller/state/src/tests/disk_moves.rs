@@ -228,7 +228,11 @@ fn a_move_ends_without_its_vm() {
 fn snapshots_move_while_the_vm_is_off() {
     let mut fleet = fleet();
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     let refused = fleet.write_refused(move_disk(2, "vda", Some("fast")));
     assert!(refused.message.contains("has snapshots (s1)"), "{refused}");
     stop(&mut fleet);

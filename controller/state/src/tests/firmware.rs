@@ -214,7 +214,11 @@ fn firmware_comes_and_goes() {
     change(&mut fleet, VmSpec { uefi: None, tpm: false, ..spec(&[Some("fast")]) }).unwrap();
     is(&fleet, None, &[]);
     fleet.write_ok(snapshot(1, 2, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     set(&mut fleet, &[Some("fast")]).unwrap();
     is(&fleet, None, &[]);
     run(&mut fleet, 0);
@@ -231,7 +235,11 @@ fn a_revert_ties_it_again() {
     let mut fleet = fleet(&[Some("fast")]);
     copy(&mut fleet, 0, &["fast"]);
     fleet.write_ok(snapshot(1, 2, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     is(&fleet, Some(0), &[]);
     copy(&mut fleet, 0, &["fast"]);
     let revert = |fleet: &mut Fleet, task: u64, end: Command| {

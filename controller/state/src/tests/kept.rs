@@ -98,7 +98,11 @@ fn what_is_taken_out_counts_until_it_is_discarded() {
 fn what_is_kept_elsewhere() {
     let mut fleet = fleet();
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     change(&mut fleet, &[]).unwrap();
     fleet.observe(1, Seen::Built(None)).unwrap();
     let held = fleet.write_refused(discard(2, "vda")).message;
@@ -138,7 +142,11 @@ fn what_is_kept_elsewhere() {
 fn a_host_tells_what_is_lost_with_it() {
     let mut fleet = fleet();
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     change(&mut fleet, &[("vdb", 6)]).unwrap();
     let refused = fleet.write_refused(Write::RemoveHost { uid: host_id(0), force: false }).message;
     assert!(

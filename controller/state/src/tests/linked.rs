@@ -102,7 +102,11 @@ fn a_disk_that_moves_is_linked_no_more() {
 fn a_linked_disk_with_snapshots_moves_while_its_vm_is_off() {
     let mut fleet = linked();
     fleet.write_ok(snapshot(1, 2, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     let refused = fleet.write_refused(move_disk(2, "slow"));
     assert!(refused.message.contains("only move while the VM is off"), "{refused}");
     fleet.write_ok(Write::SetPower { uid: vm_id(2), power: Power::Stopped });
@@ -146,7 +150,11 @@ fn an_image_is_in_a_pool() {
 fn an_image_of_clones_goes_by_itself() {
     let mut fleet = linked();
     fleet.write_ok(snapshot(1, 2, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     let Write::CreateImage { uid, name: golden, labels, spec } = in_pool("fast") else { unreachable!() };
     let cloned_from = Some(ClonedFrom::new(snapshot_id(1), name("vda")));
     let spec = ImageSpec { cloned_from, ..spec };

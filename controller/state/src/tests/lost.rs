@@ -144,7 +144,11 @@ fn a_host_brings_its_disks_back() {
 fn snapshots_are_lost_too() {
     let mut fleet = running(Level::NEWEST, None);
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     lose_host(&mut fleet);
     change(&mut fleet, &["vda-1"]).unwrap();
     starts(&mut fleet, true);

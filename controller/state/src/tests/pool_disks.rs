@@ -113,7 +113,11 @@ fn back_up(fleet: &mut Fleet, uid: BackupId) -> HostId {
     fleet.write_ok(begin_backup(uid));
     let taking = vm(fleet, 1).status.task.unwrap();
     let taker = fleet.state.order_of(taking).unwrap().host;
-    fleet.ok(&Command::SnapshotTaken { task: taking, size: SnapshotSize::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: taking,
+        size: SnapshotSize::default(),
+        boot_entries: Default::default(),
+    });
     assert_eq!(fleet.state.order_of(TaskId(uid.0)).unwrap().host, taker);
     let figures = BackupFigures { disks: [(name("root"), 20 << 20)].into(), ..BackupFigures::default() };
     fleet.ok(&Command::BackupMade { task: TaskId(uid.0), figures });
@@ -342,7 +346,11 @@ fn a_stopped_vm_needs_no_particular_host() {
         let mut fleet = fleet();
         fleet.write_ok(snapshot(1, 1, false));
         assert_eq!(fleet.state.order_of(task_id(1)).unwrap().host, host_id(0), "the last host comes first");
-        fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: SnapshotSize::default() });
+        fleet.ok(&Command::SnapshotTaken {
+            task: task_id(1),
+            size: SnapshotSize::default(),
+            boot_entries: Default::default(),
+        });
         lose(&mut fleet);
         reports(&mut fleet, 1, &["tin"]);
         assert_eq!(back_up(&mut fleet, FIRST), host_id(2));

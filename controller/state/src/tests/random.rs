@@ -280,7 +280,11 @@ pub(super) fn command(fleet: &Fleet, draw: Draw) -> Command {
 fn done(task: &Task) -> Option<Command> {
     let uid = task.metadata.uid;
     match task.spec.act {
-        Act::Snapshot { .. } => Some(Command::SnapshotTaken { task: uid, size: Default::default() }),
+        Act::Snapshot { .. } => Some(Command::SnapshotTaken {
+            task: uid,
+            size: Default::default(),
+            boot_entries: Default::default(),
+        }),
         Act::Revert { .. } => Some(Command::Reverted { task: uid, saved: None }),
         Act::DiscardDisk { .. } => Some(Command::Progress {
             task: uid,

@@ -49,7 +49,11 @@ fn revert(task: u64, vm: u64, number: u64) -> Write {
 }
 
 fn taken(number: u64) -> Command {
-    Command::SnapshotTaken { task: task_id(number), size: SnapshotSize { disk_bytes: 7, memory_bytes: 0 } }
+    Command::SnapshotTaken {
+        task: task_id(number),
+        size: SnapshotSize { disk_bytes: 7, memory_bytes: 0 },
+        boot_entries: Default::default(),
+    }
 }
 
 /// Two hosts, and a VM with a qcow2 disk that runs on the first.

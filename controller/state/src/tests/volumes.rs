@@ -267,7 +267,11 @@ fn a_snapshot_holds_its_volumes() {
     run(&mut fleet, 1, with(false));
     fleet.create(2, without());
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     try_set(&mut fleet, 1, without()).unwrap();
     fleet.observe(1, Seen::Built(None)).unwrap();
     refused(try_set(&mut fleet, 2, with(false)), "snapshot s1 of VM vm1 has it; delete that snapshot first");
@@ -333,7 +337,11 @@ fn a_volume_is_renamed() {
     let mut fleet = fleet();
     run(&mut fleet, 1, with(false));
     fleet.write_ok(snapshot(1, 1, false));
-    fleet.ok(&Command::SnapshotTaken { task: task_id(1), size: Default::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: task_id(1),
+        size: Default::default(),
+        boot_entries: Default::default(),
+    });
     try_set(&mut fleet, 1, VmSpec { mem_mib: 128, ..with(false) }).unwrap();
     let rename = renamed(&fleet, "archive");
     fleet.write_ok(rename);

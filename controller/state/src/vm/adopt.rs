@@ -10,12 +10,13 @@ use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::{Adoption, Disk, DiskSource, Power, Vm, VmPhase, VmSpec, VmStatus};
 use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Metadata, Name, VmId};
 
-use super::write::check_spec;
+use super::write::warn;
 use super::{VmEvent, enter, fresh_incarnation, skip_incarnations};
-use crate::disks::{network_disk, volume};
+use crate::Rejected;
+use crate::admission::{self, Path, Subject};
+use crate::disks::volume;
 use crate::draft::Draft;
 use crate::namespace::{self, Names};
-use crate::{Rejected, State, quota};
 
 /// Reason of a VM that is being released.
 const RELEASING: &str = "Releasing";
@@ -43,7 +44,13 @@ pub(crate) fn adopt(
         }
         None => Names::choose(draft.state, (Kind::Vm, uid.0), &spec.project, name)?,
     };
-    let spec = checked_spec(draft.state, (uid, name), behind.as_ref(), spec)?;
+    let mut spec = spec.clone();
+    volume::refresh(draft.state, &mut spec);
+    let subject = Subject {
+        now: behind.as_ref(),
+        ..Subject::new(uid, (name, name_in_project.as_ref().unwrap_or(name)))
+    };
+    let notes = admission::admit(draft.state, Path::Adopt, subject, &mut spec)?;
     draft.answer(Kind::Vm, uid.0);
     // The guest goes on with the addresses that the backup has for it.
     let known = behind.as_ref().filter(|_| draft.state.level() >= Level::MORE_NETWORKING);
@@ -59,6 +66,7 @@ pub(crate) fn adopt(
     let status =
         VmStatus { since: draft.now(), adoption, continues, ports, name_in_project, ..VmStatus::default() };
     let vm = Vm { metadata, spec: spec.into(), status };
+    warn(draft, &vm, &notes);
     if continues.is_some() && vm.spec.power == Power::Stopped {
         adopt_disks(draft, vm, &host);
         return Ok(());
@@ -75,22 +83,6 @@ fn refuse_other(vm: &Vm) -> Result<(), Rejected> {
     }
     let message = format!("VM {} already has the uid {}", vm.metadata.name, vm.metadata.uid);
     Err(Rejected::new(ErrorCode::AlreadyExists, message))
-}
-
-/// The spec in its stored form, if the VM may have it. `behind`: the VM as a restored backup has it.
-fn checked_spec(
-    state: &State,
-    (uid, name): (VmId, &Name),
-    behind: Option<&Vm>,
-    spec: &VmSpec,
-) -> Result<VmSpec, Rejected> {
-    let mut spec = spec.clone();
-    volume::refresh(state, &mut spec);
-    volume::fill(state, name, &mut spec)?;
-    check_spec(state, &spec, &[])?;
-    network_disk::refuse_taken(state, uid, &spec)?;
-    quota::admit(state, behind, &spec)?;
-    Ok(spec)
 }
 
 /// Stores a VM that does not run, and whose disks are on this host only.

@@ -4,11 +4,11 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Kind, Level, VmId};
 
-use super::power::delete;
+use super::power::{bars_start, delete};
 use super::write::{Intent, change};
 use crate::command::{Command, Seen};
 use crate::draft::Draft;
-use crate::{Rejected, image};
+use crate::{Rejected, disks};
 
 /// Completes a write of a VM, or a report about one.
 pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
@@ -24,14 +24,13 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
             delete(draft, vm.metadata.uid)
         }
         Command::Observe { .. } => {
-            if let Err(refused) = take_over(draft, &vm) {
-                // Members read the event, and the hint may be about other projects.
-                let is_private = draft.state.level() >= Level::MEMBER_LIMITS;
-                let message =
-                    if is_private { refused.without_hint().message } else { refused.message };
-                draft.event(EventLevel::Warning, "VmNextSpecRefused", &vm, message);
-            }
+            take_over_or_warn(draft, &vm);
             Ok(())
+        }
+        Command::Write { .. } if draft.state.level() >= Level::ADMISSION => {
+            let starts = vm.status.phase == VmPhase::Pending && draft.has_started(vm.metadata.uid);
+            take_over(draft, &vm)
+                .or_else(|refused| if starts { Err(bars_start(&vm, refused)) } else { Ok(()) })
         }
         Command::Write { .. } => match take_over(draft, &vm) {
             // As in libvirt, a definition may name a volume that is made later. Only a start needs it.
@@ -47,13 +46,23 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
     }
 }
 
+/// For a VM that nobody has asked to start now, such as one that has crashed: it goes on with its present spec if it must.
+pub(super) fn take_over_or_warn(draft: &mut Draft, vm: &Vm) {
+    if let Err(refused) = take_over(draft, vm) {
+        // Members read the event, and the hint may be about other projects.
+        let is_private = draft.state.level() >= Level::MEMBER_LIMITS;
+        let message = if is_private { refused.without_hint().message } else { refused.message };
+        draft.event(EventLevel::Warning, "VmNextSpecRefused", vm, message);
+    }
+}
+
 /// Replaces the spec by the next one, with the checks of any other change.
-fn take_over(draft: &mut Draft, Vm { metadata, spec, status }: &Vm) -> Result<(), Rejected> {
+fn take_over(draft: &mut Draft, vm: &Vm) -> Result<(), Rejected> {
+    let Vm { metadata, spec, status } = vm;
     let is_off = matches!(status.phase, VmPhase::Stopped | VmPhase::Pending);
     if spec.next.is_none() || !is_off || status.saved.is_some() || status.migration.is_some() {
         return Ok(());
     }
-    let next = spec.at_next_start();
-    image::project::refuse_new(draft.state, &next, &spec.images())?;
-    change(draft, metadata.uid, metadata.revision, &metadata.labels, &next, Intent::Edit)
+    let next = disks::completed_next(draft.state, vm);
+    change(draft, metadata.uid, metadata.revision, &metadata.labels, &next, Intent::Takeover)
 }

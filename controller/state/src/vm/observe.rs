@@ -295,6 +295,11 @@ fn runs(
     vm.status.saved = None;
     // All its disks exist by now.
     vm.status.disk_copies.clear();
+    vm.status.copy_of = None;
+    if before == VmPhase::Starting && vm.spec.boot_once.is_some() {
+        vm.spec.boot_once = None;
+        vm.metadata.generation = vm.metadata.generation.next();
+    }
     firmware::forget_copies(vm);
     keep_disks_here(vm);
     kept::settle(draft, vm);

@@ -2,12 +2,28 @@
 
 use dunlin_model::capabilities::{DriverPower, unsupported};
 use dunlin_model::event::EventLevel;
-use dunlin_model::vm::{Adoption, HaltCause, MEMORY_DROPPED, Power, Vm, VmPhase};
+use dunlin_model::fault::ErrorReason;
+use dunlin_model::vm::{Adoption, HaltCause, MEMORY_DROPPED, Power, Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Kind, Level, VmId};
 
 use super::{VmEvent, enter, lost};
+use crate::admission::{self, Path, Subject};
 use crate::draft::Draft;
-use crate::{Rejected, State, disks, ports, task};
+use crate::{Rejected, State, disks, task};
+
+pub(super) fn bars_start(vm: &Vm, refused: Rejected) -> Rejected {
+    let name = vm.short_name();
+    let refused = refused
+        .after(&format!("VM {name} cannot start with its pending changes"))
+        .because(ErrorReason::PendingChange);
+    Rejected {
+        message: format!(
+            "{}; correct them, or discard them with `dunlin vm set {name} --no-next`",
+            refused.message
+        ),
+        ..refused
+    }
+}
 
 pub(crate) fn refuse_deleting(vm: &Vm) -> Result<(), Rejected> {
     if vm.status.phase == VmPhase::Deleting {
@@ -35,6 +51,10 @@ pub(crate) fn set_power(draft: &mut Draft, uid: VmId, power: Power) -> Result<()
         && driver.lacks(DriverPower::Pause)
     {
         return Err(Rejected::new(ErrorCode::Unsupported, unsupported(vm.spec.driver, "pause")));
+    }
+    if power == Power::Stopped && draft.state.level() >= Level::ADMISSION && vm.status.saved.is_some() {
+        // A VM that waits with its memory becomes Saved first.
+        want(draft, &mut vm, power)?;
     }
     if power == Power::Stopped
         && vm.status.phase == VmPhase::Saved
@@ -75,8 +95,14 @@ pub(super) fn want(draft: &mut Draft, vm: &mut Vm, power: Power) -> Result<(), R
     let on = power != Power::Stopped;
     match vm.status.phase {
         VmPhase::Stopped | VmPhase::Failed | VmPhase::Saved if on => {
-            ports::admit(draft.state, vm)?;
-            draft.state.check_device_classes(&vm.spec)?;
+            // Pending changes take over with this start, and may be the correction.
+            let takes_over = vm.spec.next.is_some()
+                && vm.status.saved.is_none()
+                && draft.state.level() >= Level::ADMISSION;
+            let mut spec =
+                if takes_over { disks::completed_next(draft.state, vm) } else { VmSpec::clone(&vm.spec) };
+            let admitted = admission::admit(draft.state, Path::Start, Subject::of(vm), &mut spec);
+            admitted.map_err(|refused| if takes_over { bars_start(vm, refused) } else { refused })?;
             if disks::lost::has_lost_host(draft.state, vm) {
                 // The host may have been removed while the cluster was at a lower feature level.
                 disks::untie(draft.state, vm);

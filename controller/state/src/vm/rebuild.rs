@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_model::fault::ErrorReason;
 use dunlin_model::host::Reserved;
-use dunlin_model::vm::{Built, Disk, Nic, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Built, Disk, Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Level};
 
 use crate::draft::Draft;
@@ -28,36 +29,8 @@ fn follows(state: &State, vm: &Vm) -> bool {
 pub(super) fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
     let built =
         vm.status.phase.holds_reservation() || vm.status.saved.is_some() || vm.status.migration.is_some();
-    let mut same = VmSpec {
-        power: spec.power,
-        restart: spec.restart,
-        ha: spec.ha.clone(),
-        placement: spec.placement.clone(),
-        title: spec.title.clone(),
-        description: spec.description.clone(),
-        xml_metadata: spec.xml_metadata.clone(),
-        transient: spec.transient,
-        autostart: spec.autostart,
-        protected: spec.protected,
-        start_order: spec.start_order,
-        next: spec.next.clone(),
-        ignored: spec.ignored.clone(),
-        addresses: spec.addresses.clone(),
-        // What the guest agent may be used for can change. Whether there is a channel for it is part of the hardware.
-        guest_agent: vm.spec.guest_agent.and(spec.guest_agent).or(vm.spec.guest_agent),
-        ..VmSpec::clone(&vm.spec)
-    };
-    let mut may = "labels, power, restart and placement";
-    // The settings of ports are no hardware.
-    if same.nics.iter().map(Nic::card).eq(spec.nics.iter().map(Nic::card)) {
-        same.nics.clone_from(&spec.nics);
-    }
-    let follow = |same: &VmSpec| VmSpec { cpu_model: same.cpu_model.clone(), ..Built::of(spec).onto(same) };
-    if follows(state, vm) {
-        same = follow(&same);
-        may = "labels, power, restart, placement, disks, cdroms, nics, cpus and mem_mib";
-    }
-    if !built || same == *spec {
+    let waiting = vm.spec.fields_needing_stop(spec, follows(state, vm));
+    if !built || waiting.is_empty() || changes_only_backends(state, vm, spec) {
         return Ok(());
     }
     if let Some(migration) = state
@@ -68,16 +41,47 @@ pub(super) fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<()
             format!("VM {} is being migrated (migration {})", vm.metadata.name, migration.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
-    let mut message =
-        format!("VM {} is {}: only {may} can change now; stop it first", vm.metadata.name, vm.status.phase);
-    if vm.spec.devices != spec.devices {
+    let (name, fields) = (&vm.metadata.name, waiting.iter().map(|field| field.name).collect::<Vec<_>>());
+    let mut message = format!(
+        "VM {name} is {}, so {} cannot change now; stop it first",
+        vm.status.phase,
+        fields.join(", ")
+    );
+    if vm.status.saved.is_some() {
+        message.push_str(&format!(" (`dunlin vm destroy {name}` discards its saved memory)"));
+    }
+    if state.level() >= Level::LIBVIRT && waiting.iter().all(|field| !field.class.is_single()) {
         message.push_str(", or change its next start with `dunlin vm set --next`");
     }
-    if state.level() < Level::REBUILDING && may_follow(vm) && follow(&same) == *spec {
+    if state.level() < Level::REBUILDING
+        && may_follow(vm)
+        && vm.spec.fields_needing_stop(spec, true).is_empty()
+    {
         let needs = Level::REBUILDING;
         message.push_str(&format!(", or raise the feature level to {needs}: see `dunlin cluster upgrade`"));
     }
-    Err(Rejected::new(ErrorCode::WrongState, message))
+    Err(Rejected::new(ErrorCode::WrongState, message)
+        .at(format!("spec.{}", fields[0]))
+        .because(ErrorReason::NeedsRestart))
+}
+
+/// Does a VM with saved memory and no process only get other media or networks? Its machine stays the same, and it may need them to resume.
+fn changes_only_backends(state: &State, vm: &Vm, spec: &VmSpec) -> bool {
+    let is_saved = vm.status.saved.is_some() && vm.status.host.is_none() && vm.status.migration.is_none();
+    is_saved && state.level() >= Level::ADMISSION && {
+        let mut built = Built::of(&vm.spec);
+        built.take_backends(&Built::of(spec));
+        built.onto(&vm.spec).fields_needing_stop(spec, false).is_empty()
+    }
+}
+
+/// Has the host try again what the guest has refused, when a user asks for the same spec once more.
+pub(super) fn repeat_refused(state: &State, vm: &mut Vm) {
+    let is_due = state.level() >= Level::REPEATED_CHANGES && may_follow(vm) && !vm.status.pending.is_empty();
+    if let Some(built) = vm.status.built.as_mut().filter(|built| is_due && !built.note.is_empty()) {
+        built.note.clear();
+        vm.status.repeated_changes = vm.status.repeated_changes.wrapping_add(1);
+    }
 }
 
 /// Notes what the process of a VM still has to change (`pending`) until its host reports that it has. Refused if the host
@@ -85,7 +89,15 @@ pub(super) fn refuse_rebuild(state: &State, vm: &Vm, spec: &VmSpec) -> Result<()
 pub(super) fn rebuild(draft: &Draft, vm: &mut Vm, spec: &VmSpec) -> Result<(), Rejected> {
     let mut built = vm.status.built.clone().unwrap_or_else(|| Built::of(&vm.spec).into());
     let host = vm.status.host.and_then(|host| draft.state.host(host)).filter(|_| follows(draft.state, vm));
-    let Some(host) = host else { return Ok(()) };
+    let Some(host) = host else {
+        if changes_only_backends(draft.state, vm, spec)
+            && !vm.spec.fields_needing_stop(spec, false).is_empty()
+        {
+            built.take_backends(&Built::of(spec));
+            vm.status.built = Some(built);
+        }
+        return Ok(());
+    };
     let (has, asks) = (held(vm), size(spec));
     let more = asks.with(has, u64::saturating_sub);
     let has = |resource: &str| vm.spec.placement.resources.get(resource).copied().unwrap_or(0);

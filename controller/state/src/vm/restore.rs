@@ -6,9 +6,10 @@ use dunlin_model::vm::{Vm, VmSpec};
 use dunlin_model::{BackupId, Invalid, Level};
 
 use super::write::{self, Intent};
+use crate::admission::Path;
 use crate::disks::sizes;
 use crate::draft::Draft;
-use crate::{Rejected, Write, pool};
+use crate::{NewVm, Rejected, Write, pool};
 
 pub(crate) fn restore(
     draft: &mut Draft,
@@ -30,7 +31,14 @@ pub(crate) fn restore(
             if !is_same_machine {
                 pool::refuse_discarded(draft.state, *uid)?;
             }
-            write::create(draft, *uid, is_same_machine, name, labels, &with_addresses(spec))?;
+            let new = NewVm {
+                uid: *uid,
+                own_uid: is_same_machine,
+                name: name.clone(),
+                labels: labels.clone(),
+                spec: with_addresses(spec),
+            };
+            super::create(draft, Path::Copy, &new, None)?;
             *uid
         }
         Write::UpdateVm { uid, revision, labels, spec } => {

@@ -15,6 +15,9 @@ impl State {
             return spec;
         }
         spec.ha.clone_from(&now.ha);
+        if self.level() >= Level::ADMISSION {
+            spec.uuid = now.uuid;
+        }
         spec.nics.iter_mut().for_each(|nic| self.keep_port_settings(nic, now));
         if let (Some(vnc), Some(current)) = (&mut spec.vnc, &now.vnc) {
             vnc.password = current.password.clone().or(vnc.password.take());

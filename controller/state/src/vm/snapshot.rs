@@ -1,4 +1,4 @@
-//! Snapshots of VMs: when one can be taken or reverted to, and what that changes in the VM.
+//! Snapshots of VMs: when one can be taken or deleted, and what that changes in the VM. [`super::revert`] goes back to one.
 //!
 //! ```text
 //!  create --> Creating, task --host: taken--> Ready --revert, task--> (the VM ends, and starts as it was then)
@@ -9,6 +9,8 @@
 //!
 //! A snapshot for a backup has only the disks that are backed up. Nobody can revert to it, and it is deleted when the backup has ended.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::capabilities::{DriverName, DriverPower, unsupported};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
@@ -16,18 +18,14 @@ use dunlin_model::snapshot::{
     SNAPSHOTS_MAX, Snapshot, SnapshotPhase, SnapshotSize, SnapshotSpec, SnapshotStatus,
 };
 use dunlin_model::task::{Act, Task, TaskSpec};
-use dunlin_model::vm::{Disk, Power, SavedState, Vm, VmPhase, VmSpec};
-use dunlin_model::{
-    ErrorCode, HostId, Invalid, Kind, Labels, Level, Name, Revision, SnapshotId, TaskId, VmId, meta,
-};
+use dunlin_model::vm::{Disk, Power, Vm, VmPhase};
+use dunlin_model::{ErrorCode, HostId, Kind, Labels, Level, Name, Revision, SnapshotId, TaskId, VmId, meta};
 
-use super::write::check_spec;
-use super::{VmEvent, enter, storage, unbind};
-use crate::disks::{kept, made, volume};
+use super::storage;
+use crate::disks::made;
 use crate::draft::{Draft, refuse_stale};
-use crate::ports;
 use crate::state::OrderFor;
-use crate::{Rejected, State, disks, own_names, quota, task};
+use crate::{Rejected, State, disks, own_names, task};
 
 fn wrong(vm: &Vm, why: impl std::fmt::Display) -> Rejected {
     Rejected::new(ErrorCode::WrongState, format!("VM {} {why}", vm.metadata.name))
@@ -35,12 +33,18 @@ fn wrong(vm: &Vm, why: impl std::fmt::Display) -> Rejected {
 
 /// The host that is to take the snapshot, or to revert the VM. Refused if it cannot do that now. `backup_pool`: the storage pool of the
 /// backup that the snapshot is for.
-fn worker(state: &State, vm: &Vm, verb: &str, backup_pool: Option<&Name>) -> Result<Host, Rejected> {
+pub(super) fn worker(
+    state: &State,
+    vm: &Vm,
+    verb: &str,
+    backup_pool: Option<&Name>,
+) -> Result<Host, Rejected> {
     let needs_host = made::needs_host(state, vm);
     let place = match needs_host {
         true => made::choose_host(state, vm, |host| state.can_snapshot(host, vm, backup_pool)),
         false => state.disk_host(vm, backup_pool),
     };
+    let place = place.or_else(|| waiting_host(state, vm, backup_pool));
     let place = place.filter(|_| disks::had_host(vm) || state.level() >= Level::MADE_DISKS);
     let host = place.and_then(|host| state.host(host));
     if (needs_host || state.is_hostless(vm)) && host.is_none_or(|host| host.status.phase != HostPhase::Up) {
@@ -75,8 +79,20 @@ fn worker(state: &State, vm: &Vm, verb: &str, backup_pool: Option<&Name>) -> Res
     Ok(host)
 }
 
+/// A host that could do it, except that it has not checked the storage pools yet. It waits for that.
+fn waiting_host(state: &State, vm: &Vm, backup_pool: Option<&Name>) -> Option<HostId> {
+    let is_able = |host: &Host| {
+        host.status.phase == HostPhase::Up
+            && host.status.capabilities.driver(vm.spec.driver).is_some()
+            && vm.spec.pools().into_iter().chain(backup_pool).all(|pool| state.may_get_pool(host, pool))
+    };
+    let is_free =
+        state.level() >= Level::AWAITED_POOLS && (made::needs_host(state, vm) || state.is_hostless(vm));
+    made::choose_host(state, vm, |host| is_free && is_able(host))
+}
+
 /// Does the host work in place of the one that had the VM last?
-fn stands_in(state: &State, vm: &Vm, host: &Host) -> bool {
+pub(super) fn stands_in(state: &State, vm: &Vm, host: &Host) -> bool {
     state.is_hostless(vm) && vm.status.last_host != Some(host.metadata.uid)
 }
 
@@ -99,7 +115,7 @@ pub(crate) fn refuse_unsettled(state: &State, vm: &Vm) -> Result<bool, Rejected>
 }
 
 /// Gives the VM to a task until that ends.
-fn hand_to(draft: &mut Draft, mut vm: Vm, task: TaskId, host: HostId) {
+pub(super) fn hand_to(draft: &mut Draft, mut vm: Vm, task: TaskId, host: HostId) {
     let order = OrderFor { vm: vm.metadata.uid, host, incarnation: vm.status.incarnation };
     draft.state.orders.insert(task, order);
     vm.status.task = Some(task);
@@ -236,96 +252,27 @@ pub(crate) fn update(
     Ok(())
 }
 
-/// Gives the VM to the task that reverts it to a snapshot. The spec that comes back is checked first.
-pub(crate) fn revert(
-    draft: &mut Draft,
-    uid: TaskId,
-    spec: &TaskSpec,
-    name: &Name,
-) -> Result<TaskSpec, Rejected> {
-    let its_own = draft.state.snapshot_of_vm(VmId(spec.uid), name);
-    let snapshot = its_own.map_or_else(|| draft.state.find::<Snapshot>(name), Ok)?.clone();
-    let mut vm = draft.take::<Vm>(VmId(spec.uid))?;
-    if snapshot.spec.vm != vm.metadata.uid {
-        let problem = format!("snapshot {name} belongs to VM {}", snapshot.spec.vm_name);
-        return Err(Invalid::new("spec.act.snapshot", problem, "a snapshot of this VM").into());
-    }
-    refuse_of_backup(draft.state, &snapshot)?;
-    refuse_unusable(&snapshot, name)?;
-    refuse_lost(draft.state, &snapshot)?;
-    refuse_unsettled(draft.state, &vm)?;
-    let then = snapshot.status.vm_spec.as_ref().map(|then| draft.state.reverted_spec(&vm.spec, then));
-    if let Some(mut then) = then {
-        let before = |refused: Rejected| {
-            let message =
-                format!("VM {} cannot be reverted to snapshot {name}: {}", vm.metadata.name, refused.message);
-            Rejected { message, ..refused }
-        };
-        refuse_foreign_volumes(draft.state, &then).map_err(before)?;
-        volume::refresh(draft.state, &mut then);
-        volume::fill(draft.state, &vm.metadata.name, &mut then).map_err(before)?;
-        check_spec(draft.state, &then, &then.disks).map_err(before)?;
-        quota::admit(draft.state, Some(&vm), &then).map_err(before)?;
-    }
-    let host = worker(draft.state, &vm, "revert", None)?;
-    if stands_in(draft.state, &vm, &host) {
-        vm.status.last_host = Some(host.metadata.uid);
-    }
-    let act = Act::Revert { snapshot: snapshot.metadata.name };
-    let task = TaskSpec { act, name: vm.metadata.name.clone(), ..spec.clone() };
-    // However the task ends, only this host has the newest UEFI variables and TPM data then.
-    disks::firmware::stay_on(&mut vm, host.metadata.uid);
-    hand_to(draft, vm, uid, host.metadata.uid);
-    Ok(task)
-}
-
-/// Refuses the volumes that a VM had in its former project. Its new project may have others with the same short names.
-fn refuse_foreign_volumes(state: &State, then: &VmSpec) -> Result<(), Rejected> {
-    let is_foreign =
-        |name: &&Name| state.volume_named(name).is_some_and(|volume| volume.spec.project != then.project);
-    let foreign = then.disks.iter().filter_map(Disk::volume).find(is_foreign);
-    let Some(name) = foreign.filter(|_| state.level() >= Level::NAMESPACES) else { return Ok(()) };
-    Err(Rejected::new(ErrorCode::NotFound, format!("its volume {name} belongs to another project")))
-}
-
-/// Refuses to revert to a snapshot that the disks do not have.
-fn refuse_unusable(snapshot: &Snapshot, name: &Name) -> Result<(), Rejected> {
-    let message = match snapshot.status.phase {
-        SnapshotPhase::Ready if !snapshot.spec.copy_before_write => return Ok(()),
-        SnapshotPhase::Ready => {
-            format!("snapshot {name} is kept by copy-before-write, and can only be downloaded")
-        }
-        phase => format!("snapshot {name} is {phase}, not Ready"),
-    };
-    Err(Rejected::new(ErrorCode::WrongState, message))
-}
-
 /// Refuses a snapshot from which a backup is being made.
-fn refuse_of_backup(state: &State, snapshot: &Snapshot) -> Result<(), Rejected> {
+pub(super) fn refuse_of_backup(state: &State, snapshot: &Snapshot) -> Result<(), Rejected> {
     let Some(backup) = state.backup_made_from(snapshot) else { return Ok(()) };
     let message =
         format!("snapshot {} is needed for backup {}", snapshot.metadata.name, backup.metadata.name);
     Err(Rejected::new(ErrorCode::InUse, message))
 }
 
-/// Refuses a snapshot that was lost with a removed host. Its VM may have gone on elsewhere.
-fn refuse_lost(state: &State, snapshot: &Snapshot) -> Result<(), Rejected> {
-    let is_lost = snapshot.status.host.is_some_and(|host| state.host(host).is_none());
-    if !is_lost || state.level() < Level::LOST_DISKS {
-        return Ok(());
-    }
-    let host = snapshot.status.host_name.as_ref().map_or("its host", Name::as_str);
-    let message = format!("snapshot {} was lost with {host}, which was removed", snapshot.metadata.name);
-    Err(Rejected::new(ErrorCode::WrongState, message))
-}
-
 /// Makes a snapshot Ready after its host has taken it.
-pub(crate) fn taken(draft: &mut Draft, uid: TaskId, size: SnapshotSize) -> Result<(), Rejected> {
+pub(crate) fn taken(
+    draft: &mut Draft,
+    uid: TaskId,
+    size: SnapshotSize,
+    boot_entries: &BTreeMap<String, String>,
+) -> Result<(), Rejected> {
     let (mut snapshot, vm) = subject(draft, uid)?;
     if snapshot.status.phase == SnapshotPhase::Creating {
         snapshot.status.phase = SnapshotPhase::Ready;
         snapshot.status.taken = Some(draft.now());
         snapshot.status.size = size;
+        snapshot.status.boot_entries.clone_from(boot_entries);
         let message = format!("VM {} as it was: {}", snapshot.spec.vm_name, in_words(&snapshot));
         draft.event(EventLevel::Normal, "SnapshotTaken", &snapshot, message);
         if let Some(mut vm) = vm {
@@ -354,72 +301,13 @@ fn in_words(snapshot: &Snapshot) -> String {
 }
 
 /// The snapshot that a task is about, and its VM.
-fn subject(draft: &mut Draft, uid: TaskId) -> Result<(Snapshot, Option<Vm>), Rejected> {
+pub(super) fn subject(draft: &mut Draft, uid: TaskId) -> Result<(Snapshot, Option<Vm>), Rejected> {
     let task = draft.take::<Task>(uid)?;
     let none =
         || Rejected::new(ErrorCode::WrongState, format!("task {} has no snapshot", task.metadata.name));
     let snapshot = draft.state.snapshot_named(task.spec.act.snapshot().ok_or_else(none)?).cloned();
     let vm = draft.state.vm(VmId(task.spec.uid)).cloned();
     Ok((snapshot.ok_or_else(none)?, vm))
-}
-
-/// A host has reverted the disks, and no process is left: the VM gets the spec that it had. With saved memory it continues
-/// from there; without, it boots if its power is on.
-pub(crate) fn reverted(draft: &mut Draft, uid: TaskId, saved: Option<&SavedState>) -> Result<(), Rejected> {
-    let (snapshot, vm) = subject(draft, uid)?;
-    if let (Some(mut vm), Some(then)) = (vm, &snapshot.status.vm_spec)
-        && vm.status.phase != VmPhase::Deleting
-    {
-        let power = if saved.is_some() { then.power } else { vm.spec.power };
-        let on = power != Power::Stopped;
-        let mut then_spec = draft.state.reverted_spec(&vm.spec, then);
-        volume::refresh(draft.state, &mut then_spec);
-        vm.status = kept::status_after(draft.state, &vm, &then_spec);
-        let had_firmware = vm.spec.has_local_firmware();
-        let before = std::mem::replace(&mut vm.spec, then_spec.into());
-        vm.spec.power = power;
-        vm.note_rollback(draft.now());
-        vm.metadata.generation = vm.metadata.generation.next();
-        for event in way(vm.status.phase, on) {
-            enter(draft, &mut vm, *event)?;
-        }
-        if let Some(host) = vm.status.place().filter(|_| vm.spec.has_local_state()) {
-            vm.status.volumes_on = Some(host);
-        }
-        // Memory that was saved before does not fit these disks.
-        vm.status.saved = None;
-        unbind(&mut vm);
-        if had_firmware && !vm.spec.has_local_firmware() && draft.state.level() >= Level::FIRMWARE_COPIES {
-            // Its firmware data may have been all that tied it to that host.
-            disks::untie(draft.state, &mut vm);
-        }
-        ports::add_returning(draft.state, &mut vm, &before.nics);
-        vm.status.saved = saved.cloned();
-        vm.status.restarts = 0;
-        vm.status.snapshot = Some(snapshot.metadata.name.clone());
-        let how = match (on, saved) {
-            (true, Some(_)) => draft.worded("and continues from there", "and goes on from there"),
-            (true, None) => "and boots",
-            (false, _) => "and stays stopped",
-        };
-        let what = draft.worded("it was reverted to snapshot", "it is what it was in snapshot");
-        let message = format!("{what} {}, {how}", snapshot.metadata.name);
-        draft.event(EventLevel::Normal, "VmReverted", &vm, message);
-        draft.put(vm);
-    }
-    Ok(())
-}
-
-/// The steps from a phase to Pending, or to Stopped.
-const fn way(from: VmPhase, on: bool) -> &'static [VmEvent] {
-    match (from, on) {
-        (VmPhase::Starting | VmPhase::Running | VmPhase::Paused, true) => &[VmEvent::Restart],
-        (VmPhase::Starting | VmPhase::Running | VmPhase::Paused, false) => &[VmEvent::Ended],
-        (VmPhase::Pending, true) | (VmPhase::Stopped, false) => &[],
-        (VmPhase::Pending | VmPhase::Failed, false) => &[VmEvent::GiveUp],
-        (VmPhase::Saved, false) => &[VmEvent::Start, VmEvent::GiveUp],
-        (_, _) => &[VmEvent::Start],
-    }
 }
 
 /// After the end of a task that was to take a snapshot, makes the snapshot Failed unless its host has taken it.

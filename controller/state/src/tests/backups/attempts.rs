@@ -22,7 +22,11 @@ fn begun(level: Level) -> Fleet {
 /// The host takes the snapshot of the present attempt. Returns whether by copy-before-write.
 fn take(fleet: &mut Fleet) -> bool {
     let snapshot = fleet.state.snapshot(snapshot_of(backup(fleet))).unwrap().clone();
-    fleet.ok(&Command::SnapshotTaken { task: snapshot.status.task.unwrap(), size: SnapshotSize::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: snapshot.status.task.unwrap(),
+        size: SnapshotSize::default(),
+        boot_entries: Default::default(),
+    });
     snapshot.spec.copy_before_write
 }
 
