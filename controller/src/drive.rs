@@ -351,7 +351,12 @@ mod tests {
         assert_eq!(waited, [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
 
         let key = proposals.admit(&command, now).expect("it may be tried");
-        let accepted = Outcome { revision: dunlin_model::Revision(1), object: None, repeated: false };
+        let accepted = Outcome {
+            revision: dunlin_model::Revision(1),
+            object: None,
+            repeated: false,
+            warnings: Vec::new(),
+        };
         proposals.settle(key, command.clone(), &Ok(Ok(accepted)), now);
         let key = proposals.admit(&command, now).expect("nothing stands against it after a success");
         proposals.settle(key, command, &refused, now);

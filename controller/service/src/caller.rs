@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_model::{ControllerId, ErrorCode, Fault, Identity, Invalid, Name, Secret};
 use dunlin_state::keys::OWNER_DIGITS;
@@ -79,22 +79,28 @@ impl FromStr for Peer {
     }
 }
 
-/// What a response says beside its result. The first warning stands.
+/// What a response says beside its result.
 #[derive(Clone, Debug, Default)]
-pub struct Warning(Arc<OnceLock<String>>);
+pub struct Warning(Arc<Mutex<String>>);
 
 impl Warning {
     /// Longest text, characters: far less than proxies allow for the headers of a response.
-    const CHARS_MAX: usize = 1_000;
+    const CHARS_MAX: usize = 2_000;
 
-    /// Keeps the text as printable ASCII, which a header can carry.
+    /// Adds a sentence, as printable ASCII, which a header can carry.
     pub fn set(&self, text: &str) {
         let printable = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
-        self.0.get_or_init(|| text.chars().take(Self::CHARS_MAX).map(printable).collect());
+        let text: String = text.chars().take(Self::CHARS_MAX).map(printable).collect();
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !all.contains(&text) {
+            let separator = if all.is_empty() { "" } else { ". " };
+            all.extend([separator, &text]);
+            all.truncate(Self::CHARS_MAX);
+        }
     }
 
-    pub fn get(&self) -> Option<&str> {
-        self.0.get().map(String::as_str)
+    pub fn get(&self) -> Option<String> {
+        Some(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()).filter(|all| !all.is_empty())
     }
 }
 

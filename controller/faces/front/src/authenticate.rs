@@ -106,7 +106,7 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
     if let Ok(id) = HeaderValue::from_str(&caller.correlation) {
         answer.headers_mut().insert(HeaderName::from_static(CORRELATION), id);
     }
-    if let Some(Ok(warning)) = caller.warning.get().map(HeaderValue::from_str) {
+    if let Some(Ok(warning)) = caller.warning.get().map(HeaderValue::try_from) {
         answer.headers_mut().insert(HeaderName::from_static(WARNING_KEY), warning);
     }
     if is_too_large(&answer) {

@@ -32,8 +32,9 @@ pub(super) async fn commit(
         (write, entry, grants)
     };
     node.disk_reserve.admit(&write)?;
+    let warn = |outcome: &Outcome| outcome.warnings.iter().for_each(|warning| caller.warning.set(warning));
     if dry_run {
-        return preview(node, key, write).map_err(|fault| access::hide(fault, &grants));
+        return preview(node, key, write).inspect(warn).map_err(|fault| access::hide(fault, &grants));
     }
     let disk_bytes = match writes::needs_bytes(&write) {
         Some(spec) => {
@@ -44,7 +45,8 @@ pub(super) async fn commit(
     };
     // Before the write, since the host may be told of the object before the caller has his answer.
     node.correlation_ids.note(&write, &caller.correlation);
-    let made = noted(node, entry, key, write).await.map_err(|fault| access::hide(fault, &grants))?;
+    let made =
+        noted(node, entry, key, write).await.inspect(warn).map_err(|fault| access::hide(fault, &grants))?;
     match disk_bytes {
         Some(disk_bytes) => Ok(image_sizes::note(node, made, disk_bytes).await),
         None => Ok(made),

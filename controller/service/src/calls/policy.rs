@@ -33,7 +33,10 @@ fn known(field: &str, name: &str, names: &[String]) -> Result<(), Invalid> {
     let near =
         names.iter().filter(|known| name.len() <= 2 * known.len()).min_by_key(|known| distance(name, known));
     let near = near.filter(|known| distance(name, known) <= known.len() / 2);
-    Err(Invalid { near: near.cloned(), ..Invalid::new(field, format!("{name:?} is not known"), names.join(", ")) })
+    Err(Invalid {
+        near: near.cloned(),
+        ..Invalid::new(field, format!("{name:?} is not known"), names.join(", "))
+    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ use dunlin_state::{Lookup, State, Write};
 use uuid::Uuid;
 
 use super::reads::find;
-use super::writes::address_nics;
 use crate::{fault, mint};
 
 /// Stands for the newest backup of a VM, unless one of its backups has this name.
@@ -206,10 +205,9 @@ impl Plan<'_> {
         if name != *self.backup.short_vm_name() {
             spec.clear_places();
         }
-        self.fit(&mut spec);
-        address_nics(&mut spec, None, self.state);
         let (uid, labels) =
             (same.unwrap_or_else(|| VmId(mint::uuid())), self.labelled(&self.backup.status.vm_labels));
+        self.fit((uid, &name), &mut spec);
         Write::CreateVm { uid, own_uid: false, name, labels, spec }
     }
 
@@ -223,8 +221,9 @@ impl Plan<'_> {
         }
         let mut spec =
             VmSpec { disks: self.replacing_disks(vm), ..self.state.reverted_spec(&vm.spec, self.then) };
-        self.fit(&mut spec);
-        address_nics(&mut spec, None, self.state);
+        self.fit((uid, &vm.metadata.name), &mut spec);
+        // The next spec follows this one, as after any other change.
+        spec.next = vm.spec.next.clone().filter(|_| self.state.level() >= Level::MERGED_FIELDS);
         Write::UpdateVm { uid, revision, labels: self.labelled(&vm.metadata.labels), spec }
     }
 

@@ -10,7 +10,7 @@ mod clone;
 mod image;
 mod import;
 mod steps;
-mod template;
+pub(super) mod template;
 mod volume;
 
 use std::collections::BTreeMap;

@@ -31,6 +31,7 @@ enum Problem {
     NoHost,
     SlowStart,
     NextSpecRefused,
+    CannotStart,
     CpuTuneIgnored,
 }
 
@@ -45,7 +46,8 @@ impl Problem {
             Self::NoHost => ("are waiting for a host", "status.phase=Pending"),
             Self::SlowStart => ("are still starting", "status.phase=Starting"),
             Self::CpuTuneIgnored => ("run without their CPU shares and limits", "spec.cpu_tune"),
-            Self::NextSpecRefused => ("cannot apply their pending changes", "spec.next,status.phase=Stopped"),
+            Self::NextSpecRefused => ("cannot apply their pending changes", "spec.next"),
+            Self::CannotStart => ("could not start", "status.phase=Stopped"),
         }
     }
 }
@@ -90,6 +92,11 @@ fn problem(state: &State, vm: &Vm, now: Timestamp) -> Option<Problem> {
         VmPhase::Pending if !status.reason.is_empty() || for_ms >= PENDING_MS => Some(Problem::NoHost),
         VmPhase::Starting if should_run && for_ms >= STARTING_MS => Some(Problem::SlowStart),
         VmPhase::Stopped if vm.spec.next.is_some() => Some(Problem::NextSpecRefused),
+        _ if state.pending_problem(vm).is_some() => Some(Problem::NextSpecRefused),
+        // The finding about its networks names a VM that misses one.
+        VmPhase::Stopped if state.start_problem(vm).is_some() && state.missing_networks(vm).is_empty() => {
+            Some(Problem::CannotStart)
+        }
         _ => cpu_tune_problem(state, vm).map(|_| Problem::CpuTuneIgnored),
     }
 }
@@ -122,10 +129,17 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
         ],
         Problem::LostDisks => state.lost(vm)?,
         Problem::NextSpecRefused => [
-            "is stopped, and the spec for its next start could not be applied".to_owned(),
-            format!(
-                "`dunlin vm start {name}` tries again and says what is missing; `dunlin vm set {name} --no-next` discards that spec"
+            state.pending_problem(vm).map_or_else(
+                || "is stopped, and the spec for its next start could not be applied".to_owned(),
+                |problem| format!("has pending changes that cannot take effect: {problem}"),
             ),
+            format!(
+                "fix the cause before the next `dunlin vm start {name}`, or discard the changes with `dunlin vm set {name} --no-next`"
+            ),
+        ],
+        Problem::CannotStart => [
+            format!("is stopped and could not start: {}", state.start_problem(vm)?),
+            format!("fix the cause, or change the VM with `dunlin vm set {name}`"),
         ],
         Problem::Failed => [
             format!("should be running, but failed at {since}{cause}"),

@@ -1,35 +1,35 @@
-//! Takes out of a restored spec what the cluster no longer has, so that the VM is accepted and can start.
+//! Fits a restored spec to its caller, who may lack rights, and to the other VMs. The admission repairs what the cluster no longer has.
 
 use dunlin_model::host::Host;
-use dunlin_model::image::{Image, ImageFormat};
+use dunlin_model::image::Image;
 use dunlin_model::project::{default_project, is_default};
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::{Boot, FileRef, Mac, MachineType, Nic, NicNetwork, Placement, VmSpec, Vnc};
-use dunlin_model::{Kind, Name};
-use dunlin_state::claims::Claim;
+use dunlin_model::vm::references::Site;
+use dunlin_model::vm::{Boot, FileRef, Mac, Nic, NicNetwork, Placement, VmSpec, Vnc};
+use dunlin_model::{Kind, Name, VmId};
+use dunlin_state::admission::leave_out;
 use dunlin_state::rights::Scope;
 
 use super::Plan;
+use crate::calls::writes::address_nics;
 
 /// Why a file or interface of a host is left out for a caller.
 pub(super) const NEEDS_HOSTS: &str = "using it requires the right to operate hosts";
 
 impl<'a> Plan<'a> {
-    pub(super) fn fit(&mut self, spec: &mut VmSpec) {
+    pub(super) fn fit(&mut self, vm: (VmId, &Name), spec: &mut VmSpec) {
         if self.can_tell() {
             self.fit_project(spec);
-            self.fit_media(spec);
-            self.fit_boot(spec);
-            self.fit_networks(spec);
+            self.fit_files(spec);
             self.fit_display(spec);
             self.fit_grants(spec);
-            self.fit_devices(spec);
+            self.fit_device_macs(spec);
             self.fit_placement(&mut spec.placement);
         }
         self.fit_macs(spec);
-        self.fit_changed_networks(spec);
-        self.fit_floating(spec);
-        self.fit_ports(spec);
+        address_nics(spec, None, self.state);
+        self.notes.extend(self.state.fit_restored(vm, self.now, self.backup.metadata.created, spec));
+        self.fit_floating_quota(spec);
     }
 
     /// The image of that name, if the caller sees it and VMs of the project may use it.
@@ -46,24 +46,35 @@ impl<'a> Plan<'a> {
             || self.now.is_some_and(|vm| vm.spec.named_on_hosts().contains(name))
     }
 
-    /// Why the VM cannot have this medium, kernel or initial RAM disk. Those are raw: an image of another format only has the same name.
+    /// Why the caller may not give the VM this medium, kernel or initial RAM disk.
     fn why_not(&self, file: &FileRef, project: &Name) -> Option<String> {
         match file {
             FileRef::Image(name) => {
-                let is_there =
-                    self.image(name, project).is_some_and(|image| image.spec.format == ImageFormat::Raw);
-                (!is_there).then(|| format!("image {name} is gone"))
+                self.image(name, project).is_none().then(|| format!("image {name} is gone"))
             }
             FileRef::Path(path) => (!self.may_use(path)).then(|| format!("it had {path}, and {NEEDS_HOSTS}")),
         }
     }
 
-    /// Takes a file out that the VM cannot have. `result`: what that means, in words.
-    fn fit_file(&mut self, file: &mut Option<FileRef>, project: &Name, result: &str) {
-        if let Some(why) = file.as_ref().and_then(|file| self.why_not(file, project)) {
-            *file = None;
-            self.note(format!("{result}, because {why}"));
-        }
+    /// The first file or interface in the spec that the caller may not use, and why.
+    fn forbidden(&self, spec: &VmSpec) -> Option<(Site, String)> {
+        let boot = match &spec.boot {
+            Boot::Kernel { kernel, initrd, .. } => {
+                vec![(Site::Kernel, Some(kernel)), (Site::Initrd, initrd.as_ref())]
+            }
+            Boot::Disk | Boot::Cdrom => Vec::new(),
+        };
+        let media =
+            spec.cdroms.iter().enumerate().map(|(at, drive)| (Site::Medium(at), drive.medium.as_ref()));
+        let mut files = media.chain([(Site::Floppy, spec.floppy.as_ref())]).chain(boot);
+        let tap = |(at, nic): (usize, &Nic)| match &nic.network {
+            NicNetwork::Tap(tap) if !self.may_use(tap) => {
+                Some((Site::Network(at), format!("it had {tap}, and {NEEDS_HOSTS}")))
+            }
+            _ => None,
+        };
+        let file = files.find_map(|(site, file)| Some((site, self.why_not(file?, &spec.project)?)));
+        file.or_else(|| spec.nics.iter().enumerate().find_map(tap))
     }
 
     fn fit_project(&mut self, spec: &mut VmSpec) {
@@ -73,15 +84,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn fit_devices(&mut self, spec: &mut VmSpec) {
-        for mut request in std::mem::take(&mut spec.devices) {
-            if self.state.device_class_for(&spec.project, &request.class).is_err() {
-                self.note(format!(
-                    "it has no device of class {}, which is gone or closed to its project",
-                    request.class
-                ));
-                continue;
-            }
+    fn fit_device_macs(&mut self, spec: &mut VmSpec) {
+        for request in &mut spec.devices {
             let own = self.now.map(|vm| vm.metadata.uid);
             let mut others =
                 self.state.vms().filter(|vm| Some(vm.metadata.uid) != own).flat_map(|vm| &vm.spec.devices);
@@ -91,34 +95,18 @@ impl<'a> Plan<'a> {
                     request.class
                 ));
             }
-            spec.devices.push(request);
         }
     }
 
-    fn fit_media(&mut self, spec: &mut VmSpec) {
-        for drive in &mut spec.cdroms {
-            self.fit_file(&mut drive.medium, &spec.project, &format!("drive {} is empty", drive.name));
+    fn fit_files(&mut self, spec: &mut VmSpec) {
+        while let Some((site, why)) = self.forbidden(spec) {
+            self.note(leave_out(self.state.level(), spec, site, &why));
         }
-        self.fit_file(&mut spec.floppy, &spec.project, "it has no floppy disk");
         if let Some(uefi) =
             spec.uefi.as_mut().filter(|uefi| !uefi.vars.is_empty() && !self.may_use(&uefi.vars))
         {
             let path = std::mem::take(&mut uefi.vars);
             self.note(format!("its host keeps its UEFI variables, because it had {path}, and {NEEDS_HOSTS}"));
-        }
-    }
-
-    fn fit_boot(&mut self, spec: &mut VmSpec) {
-        let Boot::Kernel { kernel, initrd, .. } = &mut spec.boot else { return };
-        let Some(why) = self.why_not(kernel, &spec.project) else {
-            return self.fit_file(initrd, &spec.project, "its kernel has no initial RAM disk");
-        };
-        spec.boot = Boot::Disk;
-        spec.set_arch(spec.arch());
-        self.note(format!("it boots from its disks and not from a kernel, because {why}"));
-        if spec.machine == MachineType::Microvm {
-            spec.machine = MachineType::Q35;
-            self.note("its machine is q35, because microvm cannot boot from disks".to_owned());
         }
     }
 
@@ -159,43 +147,8 @@ impl<'a> Plan<'a> {
         self.state.hosts().next().is_some() && !self.state.hosts().any(has_it)
     }
 
-    fn fit_networks(&mut self, spec: &mut VmSpec) {
-        for (index, nic) in std::mem::take(&mut spec.nics).into_iter().enumerate() {
-            let why = match &nic.network {
-                NicNetwork::Network(name)
-                    if self
-                        .state
-                        .network_named(name)
-                        .is_none_or(|network| !network.spec.is_open_to(&spec.project))
-                        && self.is_on_no_host(|host| {
-                            host.status.capabilities.networks.contains_key(name.as_str())
-                        }) =>
-                {
-                    format!("no host has network {name}")
-                }
-                // Without its group the card would be open to all.
-                _ if nic.groups.iter().any(|group| {
-                    self.state.refuse_missing_group("groups", &spec.project, group).is_err()
-                }) =>
-                {
-                    "one of its security groups is gone".to_owned()
-                }
-                NicNetwork::Tap(tap) if !self.may_use(tap) => format!("it had {tap}, and {NEEDS_HOSTS}"),
-                _ => {
-                    spec.nics.push(nic);
-                    continue;
-                }
-            };
-            let mac = nic.mac.map(|mac| format!(" ({mac})")).unwrap_or_default();
-            self.note(format!("network card {index}{mac} is left out, because {why}"));
-        }
-    }
-
-    /// A VM that is put back has the placement of now, of which only a host that is gone would refuse the write.
+    /// A VM that is put back has the placement of now.
     fn fit_placement(&mut self, placement: &mut Placement) {
-        if let Some(host) = placement.host.take_if(|host| self.state.host_named(host).is_none()) {
-            self.note(format!("it may run on any host, because host {host} is gone"));
-        }
         if self.now.is_some() {
             return;
         }
@@ -215,52 +168,6 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Leaves out fixed addresses and published ports that another VM has by now.
-    fn fit_ports(&mut self, spec: &mut VmSpec) {
-        let (state, own) = (self.state, self.now.map(|vm| vm.metadata.uid));
-        let is_taken = |claim| state.holders(&claim).any(|holder| Some(holder) != own);
-        for (index, nic) in spec.nics.iter_mut().enumerate() {
-            let Some(network) = nic.network_name().cloned() else { continue };
-            let ip = nic
-                .ip
-                .take_if(|ip| is_taken(Claim::Address(network.clone(), (*ip).into())))
-                .map(|ip| ip.to_string());
-            let ip6 = nic
-                .ip6
-                .take_if(|ip| is_taken(Claim::Address(network.clone(), (*ip).into())))
-                .map(|ip| ip.to_string());
-            if ip.is_some() {
-                (nic.prefix_len, nic.gateway, nic.dns) = Default::default();
-            }
-            let ports =
-                nic.publish.extract_if(.., |port| is_taken(Claim::HostPort(port.transport, port.host)));
-            for taken in
-                ip.into_iter().chain(ip6).chain(ports.map(|port| format!("the published port {port}")))
-            {
-                self.note(format!("network card {index} does not get {taken}, because it is in use"));
-            }
-        }
-    }
-
-    /// A network may have another subnet by now, or no NAT.
-    fn fit_changed_networks(&mut self, spec: &mut VmSpec) {
-        for index in 0..spec.nics.len() {
-            while let Some((field, why)) = self.state.nic_misfit(spec, &spec.nics[index]) {
-                let nic = &mut spec.nics[index];
-                match field.as_str() {
-                    "ip" | "prefix_len" => nic.clear_addresses(),
-                    "ip6" => nic.ip6 = None,
-                    "floating" => nic.floating = None,
-                    "publish" => nic.publish.clear(),
-                    "default_route" => nic.default_route = false,
-                    // Without its groups or VLANs the guest would be exposed.
-                    _ => break,
-                }
-                self.note(format!("network card {index} loses its setting {field}, because {why}"));
-            }
-        }
-    }
-
     /// A network card keeps its address unless another VM has it by now: the one that was backed up may still exist.
     fn fit_macs(&mut self, spec: &mut VmSpec) {
         let (state, now) = (self.state, self.now);
@@ -273,29 +180,18 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The data matter more than a floating address that is taken, used up or beyond the quota.
-    fn fit_floating(&mut self, spec: &mut VmSpec) {
+    /// The data matter more than a floating address that is beyond the quota.
+    fn fit_floating_quota(&mut self, spec: &mut VmSpec) {
         let (state, own) = (self.state, self.now.map(|vm| vm.metadata.uid));
         let held = state.vms_with_floating().filter(|vm| Some(*vm) == own).count() as u64;
-        let range = state.networking().floating_range;
-        let unused = range
-            .map_or(0, |range| range.addresses().count())
-            .saturating_sub(state.vms_with_floating().count());
         let quota =
             state.project_named(&spec.project).and_then(|project| project.spec.quota.floating_addresses);
         let allowed = quota.unwrap_or(u64::MAX).saturating_sub(state.used(&spec.project).floating_addresses);
-        let mut available = 0..held + allowed.min(unused as u64);
-        let is_free = |address| {
-            range.is_some_and(|range| range.contains(address))
-                && state.holders(&Claim::Floating(address)).all(|holder| Some(holder) == own)
-        };
+        let mut available = 0..held.saturating_add(allowed);
         for (index, nic) in spec.nics.iter_mut().enumerate() {
-            if let Some(lost) = nic
-                .floating
-                .take_if(|request| !request.address().is_none_or(is_free) || available.next().is_none())
-            {
+            if let Some(lost) = nic.floating.take_if(|_| available.next().is_none()) {
                 self.note(format!(
-                    "network card {index} does not get floating={lost}, because it is not available"
+                    "network card {index} does not get floating={lost}, because the quota of its project is used up"
                 ));
             }
         }

@@ -151,6 +151,7 @@ impl Site {
         self.ok(&Command::SnapshotTaken {
             task: self.vm("till").status.task.unwrap(),
             size: Default::default(),
+            boot_entries: Default::default(),
         });
         let disks =
             self.vm("till").spec.backed_up().disks.into_iter().map(|disk| (disk.name, 8 << 20)).collect();

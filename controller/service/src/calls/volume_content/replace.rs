@@ -31,8 +31,9 @@ pub async fn check_replace(node: &Node, caller: &Arc<Caller>, volume: &Volume) -
             format!("volume {} is a LUN: write to its target", volume.called()),
         ));
     }
-    let explained = |fault: Fault| {
-        Fault { message: format!("an upload or a wipe replaces the volume: {}", fault.message), ..fault }
+    let explained = |fault: Fault| Fault {
+        message: format!("an upload or a wipe replaces the volume: {}", fault.message),
+        ..fault
     };
     writes::step(node, caller, true, deletion(volume.metadata.uid)).await.map(drop).map_err(explained)
 }

@@ -16,9 +16,18 @@ use crate::calls::writes::Ask;
 use crate::mint;
 
 /// The spec that VMs get from the template, with the disks as the original has them.
-fn spec_of(original: &VmSpec, new: &NewTemplate) -> Result<VmSpec, Invalid> {
+pub(in crate::calls) fn spec_of(
+    original: &VmSpec,
+    new: &NewTemplate,
+    level: Level,
+) -> Result<VmSpec, Invalid> {
     let copied = VmClone { without_disks: new.without_disks.clone(), ..VmClone::new(new.name.clone()) };
-    Ok(original.cloned(&copied)?.without_secrets())
+    let mut spec = original.cloned(&copied)?.without_secrets();
+    if level >= Level::DEVICE_ADDRESSES {
+        spec.keep_addresses(original);
+        spec.pin_devices();
+    }
+    Ok(spec)
 }
 
 fn stored(node: &Node, new: &NewTemplate) -> Option<Template> {
@@ -31,7 +40,7 @@ fn project_of(stored: Option<&Template>, new: &NewTemplate) -> Option<Name> {
 }
 
 /// The write that creates the template with this version, or adds it.
-fn with_version(
+pub(in crate::calls) fn with_version(
     stored: Option<Template>,
     new: &NewTemplate,
     original: &Vm,
@@ -98,7 +107,8 @@ pub(super) async fn rehearse(
         }
         rehearsal.snapshot(original, (&new.name, new.quiesce)).await?;
     }
-    let (spec, stored) = (spec_of(&original.spec, new)?, stored(rehearsal.node, new));
+    let level = rehearsal.node.replica.read().level();
+    let (spec, stored) = (spec_of(&original.spec, new, level)?, stored(rehearsal.node, new));
     stored.iter().try_for_each(|stored| refuse_foreign(rehearsal, stored, original, new))?;
     let without_disks = (VmSpec { disks: Vec::new(), ..spec.clone() }, BTreeSet::new());
     let tried = rehearsal.write(with_version(stored.clone(), new, original, without_disks)).await;
@@ -139,11 +149,12 @@ fn pool_for(new: &NewTemplate, disk: &Disk) -> Option<Name> {
 }
 
 pub(super) async fn run(steps: &Steps, new: &NewTemplate) -> Result<(), Stop> {
-    let original = steps.vm()?;
-    let (mut spec, mut images) = (spec_of(&original.spec, new)?, BTreeSet::new());
+    let (original, level) = (steps.vm()?, steps.node.replica.read().level());
+    let (mut spec, mut images) = (spec_of(&original.spec, new, level)?, BTreeSet::new());
     if !spec.disks.is_empty() {
         let snapshot = steps.snapshot(&original, (&new.name, new.quiesce)).await?;
-        spec = spec_of(snapshot.status.vm_spec.as_deref().unwrap_or(&original.spec), new)?;
+        spec = spec_of(snapshot.status.vm_spec.as_deref().unwrap_or(&original.spec), new, level)?;
+        snapshot.status.pass_boot_entries(&mut spec);
         let (project, count) = (project_of(stored(&steps.node, new).as_ref(), new), spec.disks.len());
         for (index, disk) in spec.disks.iter_mut().enumerate() {
             let name = steps.own_name(&format!("{}-{}", new.name, disk.name), index)?;

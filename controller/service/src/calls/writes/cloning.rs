@@ -103,7 +103,11 @@ fn at_snapshot(state: &State, original: &Vm, name: &Name) -> Result<VmSpec, Faul
     };
     let phase = snapshot.status.phase;
     match &snapshot.status.vm_spec {
-        Some(then) if phase == SnapshotPhase::Ready => Ok(original.spec.reverted_to(then)),
+        Some(then) if phase == SnapshotPhase::Ready => {
+            let mut spec = VmSpec { ha: original.spec.ha.clone(), ..original.spec.reverted_to(then) };
+            snapshot.status.pass_boot_entries(&mut spec);
+            Ok(spec)
+        }
         _ => {
             let message = format!("snapshot {name} is {phase}, not Ready");
             Err(Fault::new(ErrorCode::WrongState, message))
