@@ -88,7 +88,11 @@ fn make_of(fleet: &mut Fleet, vms: &str) {
         tasks.map(|task| (task.metadata.uid, task.spec.name.clone())).collect::<Vec<_>>()
     };
     for (task, _) in tasks(fleet, |act| matches!(act, Act::Snapshot { .. })) {
-        fleet.ok(&Command::SnapshotTaken { task, size: SnapshotSize::default() });
+        fleet.ok(&Command::SnapshotTaken {
+            task,
+            size: SnapshotSize::default(),
+            boot_entries: Default::default(),
+        });
     }
     let backups = tasks(fleet, |act| matches!(act, Act::Backup { .. }));
     for (task, _) in backups.into_iter().filter(|(_, vm)| vm.as_str().starts_with(vms)) {

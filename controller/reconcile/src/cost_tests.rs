@@ -143,7 +143,11 @@ impl Leader {
         self.create(Kind::Backup, uid, &format!("b{number}-{round}"), &spec);
         let snapshot = self.fleet.state.snapshots_of(vm(number)).next().unwrap();
         for command in [
-            Command::SnapshotTaken { task: snapshot.status.task.unwrap(), size: SnapshotSize::default() },
+            Command::SnapshotTaken {
+                task: snapshot.status.task.unwrap(),
+                size: SnapshotSize::default(),
+                boot_entries: Default::default(),
+            },
             Command::BackupMade { task: TaskId(uid), figures: BackupFigures::default() },
             Command::ForgetSnapshot { snapshot: snapshot.metadata.uid },
         ] {

@@ -165,6 +165,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         ha: HaOrder::default(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        repeated_changes: 0,
     }
 }
 
@@ -208,8 +209,13 @@ fn known(
         name: if vm.spec.driver == DriverName::Libvirt { &vm.metadata.name } else { vm.short_name() }.clone(),
         incarnation,
         continues: vm.status.continues.filter(|_| own && incarnation == vm.status.incarnation),
-        spec: if matches!(role, Role::Discard { .. }) { no_spec() } else { vm.told() },
-        built: vm.status.built.clone().filter(|_| matches!(role, Role::Receive { .. })),
+        spec: if matches!(role, Role::Discard { .. }) { no_spec() } else { spec_for_host(state, vm) },
+        built: vm
+            .status
+            .built
+            .clone()
+            .filter(|_| matches!(role, Role::Receive { .. } | Role::Run { restore_from: Some(_), .. })),
+        repeated_changes: vm.status.repeated_changes,
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
         disk_copies: copies.unwrap_or_default(),
         restored_disks: vm
@@ -231,6 +237,13 @@ fn known(
         named: Vec::new(),
         made_disks: state.made_in_pools(vm),
     })
+}
+
+/// With the addresses of its ports, because a VM is recovered and adopted from what its host has recorded.
+#[must_use]
+pub fn spec_for_host(state: &State, vm: &Vm) -> dunlin_model::Shared<dunlin_model::vm::VmSpec> {
+    let ports = if state.level() >= Level::PINNED_COPIES { &vm.status.ports[..] } else { &[] };
+    vm.told().with_addresses_of(ports, state.level())
 }
 
 /// The local volumes that a host sends or receives with a VM, or whose files it may delete with the VM's.

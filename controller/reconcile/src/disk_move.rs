@@ -22,7 +22,11 @@ pub(super) fn order(state: &State, task: &Task) -> Option<DiskMoveOrder> {
         state.order_of(task.metadata.uid).into_iter().flat_map(|order| state.snapshots_of(order.vm));
     let snapshots = snapshots.filter(|one| one.status.disk_with_memory().is_some_and(is_it));
     let memory = snapshots.map(|one| one.metadata.uid).collect();
-    Some(DiskMoveOrder { disk, to: pool.clone(), handed_over: is_handed_over(task), memory })
+    let vm = state.order_of(task.metadata.uid).and_then(|order| state.vm(order.vm));
+    let made = vm.is_some_and(|vm| {
+        state.made_in_pools(vm).contains(&disk.name) || vm.status.restored_disks.contains(&disk.name)
+    });
+    Some(DiskMoveOrder { disk, to: pool.clone(), handed_over: is_handed_over(task), memory, made })
 }
 
 fn is_handed_over(task: &Task) -> bool {

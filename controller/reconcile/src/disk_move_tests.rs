@@ -93,6 +93,7 @@ fn look(fleet: &mut Fleet) {
         message: String::new(),
         size: None,
         backup: None,
+        boot_entries: Default::default(),
     };
     let moving = told.acts.iter().filter_map(|act| Some((act.task, act.disk_move.as_ref()?)));
     let acts = moving.map(|(task, moving)| {

@@ -77,6 +77,17 @@ pub(crate) fn set_up(snapshot: &mut Snapshot, host: &Host, is_up: bool) {
     snapshot.update_host(at, &HostEntry { state, ..HostEntry::from_model(host, &snapshot.policy) });
 }
 
+/// The request for the start of a VM. With its memory in a storage pool, it resumes on another host if its own has no place for it.
+pub(crate) fn start_request(state: &State, snapshot: &mut Snapshot, vm: &Vm) -> dunlin_scheduler::Request {
+    let request = snapshot.start(&to_be_started(state, vm));
+    if !state.is_saved_in_pool(vm) || dunlin_scheduler::place(snapshot, &request).host().is_some() {
+        return request;
+    }
+    let mut free = vm.clone();
+    free.status.saved = None;
+    snapshot.start(&free)
+}
+
 /// A VM as it is to be placed. Backups and some images are only in a storage pool: until its disks are made, the VM needs
 /// that pool as if it had a disk there. Memory in a storage pool does not keep it waiting for the host that has saved it.
 pub(crate) fn to_be_started<'a>(state: &State, vm: &'a Vm) -> Cow<'a, Vm> {

@@ -302,7 +302,7 @@ impl<'a> Places<'a> {
     /// Binds a VM to a host, or says why there is none for it.
     fn bind(&mut self, state: &State, vm: &Vm, commands: &mut Vec<Command>) -> Option<&Refusal> {
         self.planned.insert(vm.metadata.uid);
-        let mut request = self.snapshot.start(&mirror::to_be_started(state, vm));
+        let mut request = mirror::start_request(state, self.snapshot, vm);
         (request.closed, request.closed_for) = (self.unheard.clone(), Reason::Unheard);
         mirror::close_other_cpus(state, self.snapshot, vm, &mut request);
         self.avoid_failed_hosts(state, vm, &mut request);

@@ -123,7 +123,7 @@ impl<'a> Room<'a> {
     fn new(fleet: &'a FleetView<'a>, reserve: Reserve, mut asleep: Vec<&'a Host>) -> Self {
         let (mut snapshot, mut booting) = (fleet.mirror(), 0);
         for host in fleet.state.hosts().filter(|host| is_booting(fleet, host)) {
-            mirror::set_up(&mut snapshot, host, true);
+            mirror::set_up(&mut snapshot, &with_new_pools(fleet.state, host), true);
             booting += 1;
         }
         // The last is taken first: the one that has been off for longest, unless it has failed to come back before.
@@ -139,9 +139,11 @@ impl<'a> Room<'a> {
         let mut waiting: Vec<_> =
             state.active_vms().filter(|vm| vm.status.phase == VmPhase::Pending).collect();
         waiting.sort_by_key(|vm| (vm.status.since, vm.metadata.uid));
-        self.asleep.iter().for_each(|host| mirror::set_up(&mut self.snapshot, host, true));
+        self.asleep
+            .iter()
+            .for_each(|host| mirror::set_up(&mut self.snapshot, &with_new_pools(state, host), true));
         for vm in waiting.into_iter().take(WAITING_MAX) {
-            let request = self.snapshot.start(&mirror::to_be_started(state, vm));
+            let request = mirror::start_request(state, &mut self.snapshot, vm);
             let Some(location) = self.location_for(&request) else { continue };
             let chosen = self.snapshot.host(location.host).uid;
             let asleep = self.asleep.iter().position(|host| host.metadata.uid == chosen);
@@ -201,11 +203,25 @@ impl<'a> Room<'a> {
             return false;
         }
         let host = self.asleep.remove(at);
-        mirror::set_up(&mut self.snapshot, host, true);
+        mirror::set_up(&mut self.snapshot, &with_new_pools(self.fleet.state, host), true);
         self.booting += 1;
         self.commands.push(wake(host, reason));
         true
     }
+}
+
+/// A host that is off has not checked the storage pools that were added meanwhile. It is expected to find what other hosts have.
+fn with_new_pools(state: &State, host: &Host) -> Host {
+    let mut host = host.clone();
+    for pool in state.pools().filter(|pool| !pool.spec.local) {
+        let (name, uid) = (&pool.metadata.name, pool.metadata.uid);
+        if host.status.capabilities.pools.get(name).is_none_or(|seen| seen.uid != uid) {
+            let ready =
+                state.hosts_of_pool(pool).into_values().find(dunlin_model::capabilities::HostPool::is_ready);
+            host.status.capabilities.pools.extend(ready.map(|seen| (name.clone(), seen)));
+        }
+    }
+    host
 }
 
 /// Is the host off, and can it be switched on now? One that has failed to come back is tried again after its time to boot.

@@ -51,7 +51,15 @@ impl Fleet {
 
     fn report_reboot(&mut self, phase: TaskPhase) {
         let message = String::new();
-        let act = ActReport { task: REBOOT, phase, progress_percent: 0, message, size: None, backup: None };
+        let act = ActReport {
+            task: REBOOT,
+            phase,
+            progress_percent: 0,
+            message,
+            size: None,
+            backup: None,
+            boot_entries: Default::default(),
+        };
         self.observed.take_in(host(0), 1, Report { acts: vec![act], ..Report::default() });
     }
 

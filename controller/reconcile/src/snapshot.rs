@@ -25,7 +25,12 @@ const fn removal(snapshot: &Snapshot) -> TaskId {
 pub(super) fn order(state: &State, act: &Act) -> Option<SnapshotOrder> {
     let snapshot = state.snapshot_named(act.snapshot()?)?;
     let backup = snapshot.status.backup.as_ref().and_then(|backup| state.backup_named(backup));
-    Some(SnapshotOrder { backup: backup.map(backup::place), ..SnapshotOrder::of(snapshot) })
+    // A stopped VM can be corrected before it starts, also one that has memory to continue from.
+    let starts =
+        state.vm(snapshot.spec.vm).is_some_and(|vm| vm.spec.power != dunlin_model::vm::Power::Stopped);
+    let then = snapshot.status.vm_spec.iter().filter(|_| starts && matches!(act, Act::Revert { .. }));
+    let boot_files = then.flat_map(|then| then.boot_paths()).map(str::to_owned).collect();
+    Some(SnapshotOrder { backup: backup.map(backup::place), boot_files, ..SnapshotOrder::of(snapshot) })
 }
 
 /// The storage pool from which the task discards a disk. None if it does something else, or the disk is on a host.
@@ -111,7 +116,9 @@ pub(super) fn act(state: &State, observed: &Observed, task: &Task) -> Option<Com
     let uid = task.metadata.uid;
     match (&task.spec.act, report.phase) {
         (Act::Snapshot { .. }, TaskPhase::Succeeded) => {
-            Some(Command::SnapshotTaken { task: uid, size: report.size.unwrap_or_default() })
+            let mut boot_entries = report.boot_entries.clone();
+            boot_entries.retain(|_, _| state.level() >= dunlin_model::Level::PINNED_COPIES);
+            Some(Command::SnapshotTaken { task: uid, size: report.size.unwrap_or_default(), boot_entries })
         }
         (Act::Revert { snapshot }, TaskPhase::Succeeded) => reverted(state, view, task, snapshot),
         (_, phase) => progress(task, phase, report.progress_percent, &report.message),

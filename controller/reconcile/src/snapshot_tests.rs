@@ -34,7 +34,11 @@ fn going_back_ends_with_the_vm() {
         task_name: "taking".parse().unwrap(),
         spec,
     });
-    fleet.ok(&Command::SnapshotTaken { task: taking, size: SnapshotSize::default() });
+    fleet.ok(&Command::SnapshotTaken {
+        task: taking,
+        size: SnapshotSize::default(),
+        boot_entries: Default::default(),
+    });
     let act = Act::Revert { snapshot: "s0".parse().unwrap() };
     let spec = TaskSpec { act, kind: Kind::Vm, uid: vm(0).0, name: "v0".parse().unwrap() };
     fleet.write(Write::CreateTask { uid: going_back, name: "going-back".parse().unwrap(), spec });
@@ -43,8 +47,15 @@ fn going_back_ends_with_the_vm() {
     fleet.ok(&Command::ForgetVm { vm: vm(0) });
 
     let (phase, message) = (TaskPhase::Succeeded, String::new());
-    let done =
-        ActReport { task: going_back, phase, progress_percent: 100, message, size: None, backup: None };
+    let done = ActReport {
+        task: going_back,
+        phase,
+        progress_percent: 100,
+        message,
+        size: None,
+        backup: None,
+        boot_entries: Default::default(),
+    };
     fleet.observed.take_in(host(0), 1, Report { acts: vec![done], ..Report::default() });
     let mut commands = Vec::new();
     task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut None, &mut commands);

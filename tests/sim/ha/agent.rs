@@ -146,6 +146,7 @@ impl Agent {
             message: phase.to_string(),
             size: (*phase == TaskPhase::Succeeded).then(SnapshotSize::default),
             backup: None,
+            boot_entries: Default::default(),
         };
         ended.map(report).collect()
     }

@@ -52,7 +52,7 @@ pub fn explain_vm(fleet: &FleetView<'_>, vm: &Vm) -> Explanation {
     let chosen = migration.and_then(|m| m.status.chosen.as_deref()).or(vm.status.chosen.as_deref());
     explanation.decided = chosen.cloned();
     let mut snapshot = fleet.mirror();
-    let request = snapshot.start(&mirror::to_be_started(fleet.state, vm));
+    let request = mirror::start_request(fleet.state, &mut snapshot, vm);
     // What a VM has itself, such as the last free cores or GPU, must not rule out its host.
     if let Some((own, at)) = request.vm.and_then(|own| Some((own, snapshot.vm(own).at?)))
         && why_not(&snapshot, &request, at.host).is_some()

@@ -65,8 +65,15 @@ fn end_program(fleet: &mut Fleet, number: u64, phase: TaskPhase) {
         crate::desired_set(&fleet.state, &fleet.observed, host(number), Timestamp(fleet.now)).unwrap().acts;
     assert_eq!(acts.len(), 1, "h{number} is told to run its program");
     let message = format!("{phase}");
-    let report =
-        ActReport { task: acts[0].task, phase, progress_percent: 0, message, size: None, backup: None };
+    let report = ActReport {
+        task: acts[0].task,
+        phase,
+        progress_percent: 0,
+        message,
+        size: None,
+        backup: None,
+        boot_entries: Default::default(),
+    };
     fleet.observed.take_in(host(number), 1, Report { acts: vec![report], ..Report::default() });
 }
 

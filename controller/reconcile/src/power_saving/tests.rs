@@ -5,8 +5,9 @@ use dunlin_model::cluster::{BalanceMode, PlacementPolicy};
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Power, VmSpec};
 use dunlin_model::{Labels, Secret};
-use dunlin_state::command::Ask;
+use dunlin_state::command::{Ask, ObjectWrite};
 use dunlin_state::{HaChange, TrustChange, Write};
+use serde_json::json;
 
 use super::*;
 use crate::balance_tests::{Fleet, host, vm};
@@ -99,6 +100,29 @@ fn a_host_is_switched_on_before_the_room_is_needed() {
     after(&mut fleet, 300);
     fleet.guest(5, 2);
     assert_eq!(after(&mut fleet, 5), "on boots on");
+}
+
+#[test]
+fn a_host_is_switched_on_for_a_pool_that_it_has_not_checked() {
+    let mut fleet = cluster(0);
+    assert_eq!(after(&mut fleet, 300), "on off off");
+    let (uid, pool) =
+        (uuid::Uuid::from_u128(77), json!({"metadata": {"name": "nas"}, "spec": {"path": "/srv/nas"}}));
+    let object = Box::new(dunlin_model::document::object(dunlin_model::Kind::Pool, &pool).unwrap());
+    fleet.write(Write::Object(ObjectWrite::Create { uid, object }));
+    let seen = json!({"uid": uid, "prepared_by": host(0), "total_mib": 999, "free_mib": 999});
+    fleet.change_capabilities(0, |has| has.pools = serde_json::from_value(json!({"nas": seen})).unwrap());
+    let disk = json!({"name": "vda", "pool": "nas", "source": {"empty_mib": 8}});
+    let spec =
+        serde_json::from_value(json!({"mem_mib": 3_500, "power": "running", "disks": [disk]})).unwrap();
+    fleet.write(Write::CreateVm {
+        uid: vm(5),
+        own_uid: false,
+        name: "v5".parse().unwrap(),
+        labels: Labels::new(),
+        spec,
+    });
+    assert_eq!(after(&mut fleet, 5), "on boots off");
 }
 
 #[test]

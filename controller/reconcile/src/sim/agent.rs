@@ -212,6 +212,7 @@ impl Host {
             message: "as it was found".to_owned(),
             size: None,
             backup: None,
+            boot_entries: Default::default(),
         };
         self.journal.insert(task, report);
     }
