@@ -479,7 +479,9 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts, threads: u32) {
         } else {
             ("ide-cd", ata.place(words, &drive.name))
         };
-        let (id, boot) = (drive_id(&drive.name), order.index(&disk_key(&drive.name)));
+        let is_first_once = BootOrder::once(launch) == Some(&drive.name);
+        let (id, boot) =
+            (drive_id(&drive.name), if is_first_once { 0 } else { order.index(&disk_key(&drive.name)) });
         words.pair("-device", format!("{model},id={id},{place},bootindex={boot}"));
     }
 }

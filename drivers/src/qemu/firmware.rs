@@ -24,7 +24,7 @@ use super::boot_file::{self, BootFile};
 use super::confinement::{Confinement, Grant};
 use super::fault::Fault;
 use super::process::Process;
-use super::{command, firmware_state, first_variables, program};
+use super::{command, firmware_changes, firmware_state, first_variables, program};
 use crate::files::{ThisMachine, rename_durably};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::RunDir;
@@ -38,12 +38,15 @@ const SECURE: [&str; 3] = ["requires-smm", "secure-boot", "enrolled-keys"];
 /// How the platform key begins in a file of variables: the GUID of UEFI's global variables, and the name `PK` in UTF-16.
 const PLATFORM_KEY: &[u8] = b"\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
 
+const RESET_ADVICE: &str =
+    "`dunlin vm reset-firmware --uefi` gives the VM new variables, without its boot entries";
+
 /// UEFI firmware, as its package describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Firmware {
     pub(super) code: PathBuf,
     /// The UEFI variables of a new machine.
-    template: PathBuf,
+    pub(super) template: PathBuf,
 }
 
 #[derive(Deserialize)]
@@ -125,19 +128,25 @@ pub(super) fn flash(dir: &RunDir, launch: &Launch) -> Result<Option<(PathBuf, Pa
     let firmware = find(launch.spec.arch(), launch.spec.machine, uefi.secure_boot).map_err(Fault::Refused)?;
     let vars = vars_file(dir, &uefi.vars);
     let failed = |source| Fault::File { verb: "cannot make", path: vars.clone(), source };
+    // Memory that arrives brings its own variables.
+    let boots = launch.mode == LaunchMode::Boot;
+    if boots {
+        firmware_changes::reset_variables(&launch.spec, &vars).map_err(failed)?;
+    }
     make_vars(&vars, || first_variables::of(launch, uefi, &firmware.template, &dir.file("")))
         .map_err(failed)?;
     if !is_as_long(&firmware.template, &vars).map_err(failed)? {
         let why = "was written by different UEFI firmware, and this host's firmware cannot read it";
-        let cure = "name another file in spec.uefi.vars, or none";
-        return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
+        return Err(Fault::Refused(format!("{} {why}: {RESET_ADVICE}", vars.display())));
     }
-    // Memory that arrives brings its own variables.
-    if uefi.secure_boot && launch.mode == LaunchMode::Boot && !has_keys(&vars).map_err(failed)? {
-        let why = "has no secure boot keys, so the firmware would boot anything";
-        let cure =
-            "delete it on the host or name another file in spec.uefi.vars; the boot entries in it are lost";
-        return Err(Fault::Refused(format!("{} {why}: {cure}", vars.display())));
+    if boots {
+        let keyed = find(launch.spec.arch(), MachineType::Q35, true).ok().map(|secure| secure.template);
+        firmware_changes::follow_secure_boot(uefi, &vars, &firmware.template, keyed.as_deref())
+            .map_err(failed)?;
+    }
+    if uefi.secure_boot && boots && !has_keys(&vars).map_err(failed)? {
+        let why = "cannot take the keys for secure boot, so the firmware would boot anything";
+        return Err(Fault::Refused(format!("{} {why}: {RESET_ADVICE}", vars.display())));
     }
     Ok(Some((firmware.code, vars)))
 }
@@ -191,7 +200,8 @@ pub(super) struct Tpm {
 }
 
 /// Starts the TPM of a VM.
-pub(super) fn start_tpm(dir: &RunDir, confinement: &Confinement) -> io::Result<Tpm> {
+pub(super) fn start_tpm(dir: &RunDir, launch: &Launch, confinement: &Confinement) -> io::Result<Tpm> {
+    firmware_changes::reset_tpm(dir, launch)?;
     let state = own_tpm_folder(dir, confinement.uid())?;
     let (ours, its) = UnixStream::pair()?;
     let mut swtpm =
@@ -223,7 +233,8 @@ fn own_tpm_folder(dir: &RunDir, uid: Option<u32>) -> io::Result<File> {
 
 /// Deletes the UEFI variables of a VM and the data of its TPM.
 pub(super) fn erase(dir: &RunDir) -> io::Result<()> {
-    let vars = [dir.vars(), firmware_state::old(&dir.vars())].map(fs::remove_file);
+    let vars =
+        [dir.vars(), firmware_state::old(&dir.vars()), firmware_state::tpm_note(dir)].map(fs::remove_file);
     for removed in vars.into_iter().chain([fs::remove_dir_all(dir.tpm())]) {
         match removed {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),

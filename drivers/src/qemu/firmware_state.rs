@@ -9,6 +9,7 @@
 //! This file owns the format. Who has both the document and a disk that is encrypted with the TPM can read the
 //! disk, so only root can read the document.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -17,6 +18,7 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_appliance::uefi::Variables;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -51,11 +53,53 @@ struct Document {
     tpm: Option<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     vars: String,
+    /// The last reset that the TPM has had, ms since the epoch. The variables note theirs themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tpm_reset_ms: Option<u64>,
+}
+
+/// The UEFI boot entries in a document, in the form of `uefi.initial_variables`. Empty if it has none, or cannot be read.
+#[must_use]
+pub fn boot_entries(state: &[u8]) -> BTreeMap<String, String> {
+    let read =
+        || Variables::read(&STANDARD.decode(serde_json::from_slice::<Document>(state).ok()?.uefi?).ok()?);
+    read().map(|variables| variables.entries_for_copy()).unwrap_or_default()
+}
+
+pub(super) fn tpm_file(dir: &RunDir) -> PathBuf {
+    dir.tpm().join(TPM_FILE)
+}
+
+/// The file with the time of the last reset. It is beside the folder that swtpm owns.
+pub(super) fn tpm_note(dir: &RunDir) -> PathBuf {
+    dir.tpm().with_extension("reset")
+}
+
+/// 0: the TPM was never reset.
+pub(super) fn tpm_reset_ms(dir: &RunDir) -> io::Result<u64> {
+    match fs::read_to_string(tpm_note(dir)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
+        text => text?.parse().map_err(io::Error::other),
+    }
+}
+
+pub(super) fn note_tpm_reset(dir: &RunDir, time_ms: u64) -> io::Result<()> {
+    if tpm_reset_ms(dir)? == time_ms {
+        Ok(())
+    } else {
+        settle(&tpm_note(dir), time_ms.to_string().as_bytes())
+    }
+}
+
+/// Takes a file away, and keeps it as the old one.
+pub(super) fn set_aside(file: &Path) -> io::Result<()> {
+    refuse_open(file)?;
+    rename_durably(&ThisMachine, file, &old(file))
 }
 
 /// The file with the UEFI variables of a VM, and that with the data of its TPM.
 fn places(dir: &RunDir, vars: &str) -> [PathBuf; 2] {
-    [vars_file(dir, vars), dir.tpm().join(TPM_FILE)]
+    [vars_file(dir, vars), tpm_file(dir)]
 }
 
 /// Path at which the old content of a replaced file is kept.
@@ -149,7 +193,15 @@ fn read(dir: &RunDir, vars: &str) -> io::Result<Option<Vec<u8>>> {
     let uefi_bytes = uefi.as_ref().map(Vec::len).filter(|bytes| *bytes > VARIABLES_BYTES_MAX);
     let [uefi, tpm] = [used, tpm.as_deref()].map(|content| Some(STANDARD.encode(content?)));
     let version = if uefi_bytes.is_some() { VERSION } else { 1 };
-    Ok(Some(serde_json::to_vec(&Document { version, uefi, uefi_bytes, tpm, vars: vars.to_owned() })?))
+    let tpm_reset_ms = Some(tpm_reset_ms(dir)?).filter(|time_ms| *time_ms > 0);
+    Ok(Some(serde_json::to_vec(&Document {
+        version,
+        uefi,
+        uefi_bytes,
+        tpm,
+        vars: vars.to_owned(),
+        tpm_reset_ms,
+    })?))
 }
 
 /// The content of a large flash chip without the blocks of zeros at its end. That of a small one as it is.
@@ -164,9 +216,13 @@ pub(super) fn without_padding(flash: &[u8]) -> &[u8] {
 /// Writes the firmware state of a VM. `vars` is the file that the spec names for its UEFI variables; `None`: the
 /// one that it named when `state` was read.
 fn write(dir: &RunDir, vars: Option<&str>, state: &[u8]) -> io::Result<()> {
-    let Document { version, uefi, uefi_bytes, tpm, vars: then } = serde_json::from_slice(state)?;
+    let Document { version, uefi, uefi_bytes, tpm, vars: then, tpm_reset_ms } =
+        serde_json::from_slice(state)?;
     if version > VERSION {
         return Err(io::Error::other("a newer version of Dunlin wrote it"));
+    }
+    if tpm.is_some() {
+        note_tpm_reset(dir, tpm_reset_ms.unwrap_or(0))?;
     }
     for (file, (content, bytes)) in
         places(dir, vars.unwrap_or(&then)).iter().zip([(uefi, uefi_bytes), (tpm, None)])
@@ -181,7 +237,7 @@ fn write(dir: &RunDir, vars: Option<&str>, state: &[u8]) -> io::Result<()> {
 }
 
 /// Replaces a file and keeps the old one beside it, since disks that the VM had may be encrypted with the old TPM.
-fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
+pub(super) fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
     match read_file(file) {
         Ok(now) if now == content => return Ok(()),
         Ok(now) => {

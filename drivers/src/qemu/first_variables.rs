@@ -10,7 +10,7 @@ use dunlin_appliance::uefi::{Variables, default_loader, find_loader};
 use dunlin_model::hex;
 use dunlin_model::vm::{Boot, DiskSource, Uefi};
 
-use super::DiskFile;
+use super::{DiskFile, firmware_changes};
 use crate::hypervisor::{Launch, LaunchDisk, LaunchMode};
 
 /// Most disks that are searched. Each takes a process, and the boot disk is nearly always the first.
@@ -39,6 +39,7 @@ pub(super) fn of(launch: &Launch, uefi: &Uefi, template: &Path, folder: &Path) -
     {
         variables.boot_from(&loader);
     }
+    variables.note_settings(firmware_changes::settings_of(&launch.spec));
     let mut template = std::fs::read(template)?;
     if !launch.spec.arch().is_x86() {
         format_if_blank(&mut template);
@@ -59,10 +60,9 @@ fn format_if_blank(flash: &mut [u8]) {
 
 /// Disks that a spec names by a path or URL are not searched: only the confined QEMU opens those.
 fn loader(launch: &Launch, folder: &Path) -> Option<String> {
+    // An empty disk may have data by now, as that of a clone has.
     let has_data = |disk: &&LaunchDisk| {
-        launch.spec.disks.iter().any(|own| {
-            own.name == disk.name && !matches!(own.source, DiskSource::EmptyMib(_) | DiskSource::Url(_))
-        })
+        launch.spec.disks.iter().any(|own| own.name == disk.name && !matches!(own.source, DiskSource::Url(_)))
     };
     let disks = launch.disks.iter().filter(|disk| !disk.is_external);
     disks.filter(has_data).take(DISKS_MAX).find_map(|disk| {

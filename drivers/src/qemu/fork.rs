@@ -107,7 +107,8 @@ impl NewProcess {
             network_disk::pipes(&self.launch.disks).map_err(failed("cannot start", &self.binary))?;
         let firmware_files =
             firmware::files(&self.launch.spec).map_err(failed("cannot start", &self.binary))?;
-        let tpm = self.launch.spec.tpm.then(|| firmware::start_tpm(&self.dir, &self.confinement));
+        let tpm =
+            self.launch.spec.tpm.then(|| firmware::start_tpm(&self.dir, &self.launch, &self.confinement));
         let tpm = tpm.transpose().map_err(failed("cannot start", Path::new("swtpm")))?;
         let host = HostResources {
             machine: &self.machine,

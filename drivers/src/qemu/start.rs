@@ -17,6 +17,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::agent::Agent;
+use super::boot_order::BootOrder;
 use super::confinement::{self, Confinement, cgroup};
 use super::dirty::DirtyRate;
 use super::fault::Fault;
@@ -36,6 +37,7 @@ use crate::error::DriverErrorKind::{Busy, Refused};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::{RecordError, RunDir};
 use crate::{DriverError, on_own_thread};
+use dunlin_model::vm::addresses::disk_key;
 
 /// How long a failed process may take to end, so that its log is complete.
 const LAST_WORDS_DEADLINE: Duration = Duration::from_secs(2);
@@ -285,6 +287,12 @@ impl Owner {
         }
         for drive in &launch.cdroms {
             self.change_medium(drive).await?;
+        }
+        if let Some(drive) = BootOrder::once(launch) {
+            // QEMU has handed the order to the firmware already, and does so again at each reset (docs/system/bootindex.rst).
+            let index = BootOrder::of(launch).index(&disk_key(drive));
+            let usual = serde_json::json!({"path": command::drive_id(drive), "property": "bootindex", "value": index});
+            self.qmp.run("qom-set", usual).await?;
         }
         if let Some(vcpus) = &self.record.pci.vcpus {
             self.plug_vcpus(&vcpus.taken).await?;

@@ -4,6 +4,7 @@
 
 mod fat;
 mod loader;
+mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use dunlin_model::vm::firmware::INITIAL_VARIABLES_BYTES_MAX;
 use uuid::{Uuid, uuid};
 
 pub use self::loader::{default_loader, find_loader};
+pub use self::settings::Settings;
 use self::store::Variable;
 pub use self::store::Variables;
 use crate::disk::field;

@@ -38,7 +38,11 @@ pub(super) struct Variable {
 
 impl Variable {
     pub(super) const fn new(data: Vec<u8>) -> Self {
-        Self { attributes: ORDINARY, time: [0; 16], data }
+        Self::with_attributes(ORDINARY, data)
+    }
+
+    pub(super) const fn with_attributes(attributes: [u8; 4], data: Vec<u8>) -> Self {
+        Self { attributes, time: [0; 16], data }
     }
 }
 
