@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::Name;
+use dunlin_model::desired::Assignment;
 use dunlin_model::vm::{Built, Cdrom, Disk, Nic, VmSpec};
 
 /// One change of a running VM's devices.
@@ -63,6 +64,11 @@ impl Change {
             }
         }
     }
+}
+
+/// Do the results of changes that were tried for one assignment hold for the other?
+pub(crate) fn asks_the_same(one: &Assignment, other: &Assignment) -> bool {
+    one.spec == other.spec && one.repeated_changes == other.repeated_changes
 }
 
 /// The next changes towards `spec`, except for fields in `stuck`, which are known not to work. A disk that differs in more than its size and

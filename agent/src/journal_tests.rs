@@ -69,6 +69,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        repeated_changes: 0,
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {
@@ -81,6 +82,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         size: None,
         copy: None,
         ended: Some((TaskPhase::Succeeded, "saved".to_owned())),
+        boot_entries: Default::default(),
     };
     Record {
         incarnation,

@@ -80,7 +80,15 @@ pub(crate) async fn run(host: Arc<Host>) {
 async fn carry_out(host: &Host, task: TaskId) {
     let report = |phase, message: String| {
         let progress_percent = if phase == TaskPhase::Succeeded { 100 } else { 0 };
-        let report = ActReport { task, phase, progress_percent, message, size: None, backup: None };
+        let report = ActReport {
+            task,
+            phase,
+            progress_percent,
+            message,
+            size: None,
+            backup: None,
+            boot_entries: Default::default(),
+        };
         host.maintenance_report.send_replace(Some(report));
     };
     let folder = host.config.data_dir.join("maintenance");

@@ -43,6 +43,34 @@ fn goes_on(fleet: &Fleet, disk: &Path, after: u64) -> anyhow::Result<u64> {
     Ok(ring.last_seq)
 }
 
+/// No disk moves if another one cannot, a task outlasts the restart of its agent, and a disk without its file does not count as moved.
+#[test]
+fn real_qemu_a_move_checks_its_disks_and_waits_for_its_pools() -> anyhow::Result<()> {
+    let fleet = fleet()?;
+    for pool in ["old", "new"] {
+        fleet.line(&format!("volume create data --pool {pool} --size 2"))?;
+    }
+    fleet.line("vm create web --mem-mib 32 --disk empty=2,pool=old --disk volume=old/data --start --wait")?;
+    fleet.line("vm destroy web --wait")?;
+    assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "new", "--wait"])?.status, 0);
+    settled(&fleet)?;
+    assert_eq!(place(&fleet.vm("web")?), Some("old"));
+
+    let agent = fleet.agent("host-1")?;
+    agent.signal(rustix::process::Signal::STOP)?;
+    fleet.line("vm migrate web --pool new --disk vda")?;
+    agent.kill()?;
+    fleet.up()?;
+    settled(&fleet)?;
+    let vm = fleet.vm("web")?;
+    assert_eq!(place(&vm), Some("new"));
+
+    std::fs::remove_file(in_pool(&fleet, "new", &vm.metadata.uid.to_string(), "vda.qcow2"))?;
+    assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "old", "--disk", "vda", "--wait"])?.status, 0);
+    assert_eq!(place(&fleet.vm("web")?), Some("new"));
+    Ok(())
+}
+
 /// Waits until all tasks have ended.
 pub(crate) fn settled(fleet: &Fleet) -> anyhow::Result<()> {
     eventually("all tasks are over", MOVE_LIMIT, || {

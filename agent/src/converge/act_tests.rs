@@ -34,6 +34,7 @@ fn step(act: &Act, begun: bool, cancel: bool, guest: Option<Guest>, now_ms: u64)
             size: None,
             copy: None,
             ended: None,
+            boot_entries: Default::default(),
         };
         record.acts = BTreeMap::from([(TASK, act)]);
     }

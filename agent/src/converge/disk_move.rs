@@ -73,6 +73,9 @@ impl Host {
         moving: &DiskMoveOrder,
         tries: u32,
     ) -> Result<(), Trouble> {
+        if !order.cancel {
+            self.await_pools(moving.disk.pool.iter().chain(&moving.to).collect()).await?;
+        }
         let copy = match self.find_places(vm, look, order, moving).await {
             Ok(copy) => copy,
             // An agent that has just started has yet to look at its storage pools.

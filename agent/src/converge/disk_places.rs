@@ -63,6 +63,7 @@ impl Host {
         }
         let is_made_volume = self.pools.volume(disk).is_some_and(|volume| volume.made);
         let was_made = live
+            || moving.made
             || is_made_volume
             || look.record.pooled.contains(&from)
             || disk.pool.is_none() && look.record.volumes.contains_key(&disk.name);

@@ -24,6 +24,7 @@ use super::act::ActStep;
 use super::force_off;
 use super::plan::Step;
 use super::worker::Next;
+use crate::device_change::asks_the_same;
 use crate::host::Host;
 use crate::journal::{ActRecord, Ended, JournalError, Record, Sending, Started, TOMBSTONES_MAX};
 use crate::metrics;
@@ -133,8 +134,8 @@ impl Host {
                 // An older agent has started the process, by the spec of then.
                 record.built = Some(Built::of(&before.spec));
             }
-            if record.assignment.as_ref().is_none_or(|before| before.spec != desired.spec) {
-                // A change that failed for the old spec may work for the new one.
+            if record.assignment.as_ref().is_none_or(|before| !asks_the_same(before, desired)) {
+                // A change that failed for the old spec may work for the new one, or by now.
                 record.stuck.clear();
                 record.waiting.clear();
             }
@@ -412,6 +413,7 @@ pub(super) fn begun(order: &ActOrder, reboots: u32, begun_ms: u64) -> ActRecord 
         size: None,
         copy: None,
         ended: None,
+        boot_entries: Default::default(),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`device_change`](crate::device_change) names one change; [`Host::change_device`] makes it. The journal has how the process is built,
 //! and gets each change when it is done. So a change that was interrupted is made again, and the driver finds it done or completes it. One
-//! that cannot be made is noted with the reason, and waits for another spec or the next start. One that only has to wait,
+//! that cannot be made is noted with the reason, and waits for another spec, a repeated request or the next start. One that only has to wait,
 //! as for the end of a backup, is tried again for as long as that takes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -152,6 +152,7 @@ mod tests {
             to: Some("fast".parse().unwrap()),
             handed_over,
             memory: Default::default(),
+            made: false,
         };
         ActOrder {
             task: TaskId(Uuid::from_u128(3)),

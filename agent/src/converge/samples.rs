@@ -38,6 +38,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        repeated_changes: 0,
     }
 }
 

@@ -4,7 +4,7 @@
 //! changes for the next start of the VM, are written together.
 
 use std::mem::discriminant;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_drivers::error::DriverErrorKind;
@@ -15,7 +15,7 @@ use dunlin_model::local_pool::is_local;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
-use dunlin_model::{Level, SnapshotId, VmId};
+use dunlin_model::{Level, Name, SnapshotId, VmId};
 use dunlin_storage::backups::log_of;
 use dunlin_storage::pools::pool_record::kept_firmware;
 use dunlin_storage::volumes::{Room, SnapshotMethod, VolumeError, detected};
@@ -58,12 +58,29 @@ impl Host {
         let missing = || Trouble::NotYet(format!("driver {} is not enabled on this host", snapshot.driver));
         let driver = self.drivers.get(&snapshot.driver).ok_or_else(missing)?;
         let act = SnapshotAct { host: self, vm, look, order, snapshot, driver, tries };
+        let pools = snapshot.disks.iter().filter_map(|disk| disk.pool.as_ref());
+        if !order.cancel
+            && !is_leaving(look)
+            && let Err(trouble) = self.await_pools(pools.collect()).await
+        {
+            return self.note_trouble(vm, order, Err(trouble)).await;
+        }
         let done = match order.act {
             Act::Snapshot { .. } => Box::pin(act.prepare_and_take()).await,
             Act::Revert { .. } => act.revert().await,
             _ => act.remove().await,
         };
         self.note_trouble(vm, order, done).await
+    }
+
+    /// Waits until this host has found out whether it can use these storage pools, as after a restart or for a new pool.
+    pub(super) async fn await_pools(&self, pools: Vec<&Name>) -> Result<(), Trouble> {
+        for pool in pools {
+            if !pool_watch::until_decided(self, pool).await {
+                return Err(Trouble::NotYet(format!("storage pool {pool} has not been checked yet")));
+            }
+        }
+        Ok(())
     }
 
     /// The file in which a snapshot keeps the firmware state of its VM.
@@ -322,11 +339,16 @@ impl SnapshotAct<'_> {
         tracing::info!(%vm, snapshot = %snapshot.uid, ?size, "took a snapshot");
         let built = machine_of(look)
             .filter(|_| snapshot.memory && snapshot.memory_pool.as_ref().is_none_or(is_local));
+        let file = self.host.firmware_file(vm, snapshot.uid);
+        // Without them the host of a copy looks for a boot loader.
+        let state =
+            durable::in_time(move || std::fs::read(file)).await.ok().filter(|_| snapshot.backup.is_none());
+        let boot_entries = state.map(|state| dunlin_drivers::qemu::boot_entries(&state)).unwrap_or_default();
         self.host
             .amend(vm, |record| {
                 record.machines.extend(built.map(|built| (snapshot.uid, built)));
                 record.acts.entry(order.task).and_modify(|act| {
-                    act.size = Some(size);
+                    (act.size, act.boot_entries) = (Some(size), boot_entries);
                     act.ended = Some((TaskPhase::Succeeded, "taken".to_owned()));
                 });
             })
@@ -338,6 +360,15 @@ impl SnapshotAct<'_> {
         let (parts, missing) = self.parts().await;
         if let Some(why) = missing.or_else(|| is_leaving(look).then(|| "the VM is being deleted".to_owned()))
         {
+            return self.end(TaskPhase::Failed, why).await;
+        }
+        let files = snapshot.boot_files.clone();
+        let missing =
+            durable::in_time(move || Ok(files.into_iter().find(|file| !Path::new(file).exists()))).await;
+        if let Some(file) = missing.map_err(|e| Trouble::NotYet(e.to_string()))? {
+            let why = format!(
+                "nothing was changed, because the VM would not start: {file} is missing. Put it back, or stop the VM first"
+            );
             return self.end(TaskPhase::Failed, why).await;
         }
         let has_firmware = host.fetch_kept_firmware(vm, snapshot.uid).await?;

@@ -380,7 +380,12 @@ fn add_disks(record: &mut Record, ready: &Ready) {
 fn built_like(desired: &Assignment, look: &Look, mode: &Start) -> Option<Built> {
     match mode {
         Start::Boot => None,
-        Start::Restore(_) => look.record.saved.as_ref().and_then(|saved| saved.built.clone()),
+        Start::Restore(_) => {
+            let mut built = look.record.saved.as_ref()?.built.clone()?;
+            // A medium or a network may have been corrected since.
+            desired.built.iter().for_each(|corrected| built.take_backends(corrected));
+            Some(built)
+        }
         Start::Receive(_) => desired.built.clone().map(Shared::into_inner),
     }
 }

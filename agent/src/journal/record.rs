@@ -161,6 +161,9 @@ pub(crate) struct Saved {
 /// A one-shot act on a VM.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ActRecord {
+    /// The UEFI boot entries in the snapshot that the act has taken.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) boot_entries: BTreeMap<String, String>,
     /// The act.
     pub(crate) act: Act,
     /// The incarnation that it is for.

@@ -30,8 +30,13 @@ fn with(pool: Option<&str>, incarnation: u64, role: Role) -> Assignment {
 
 fn moving(task: u128, from: Option<&str>, to: Option<&str>, handed_over: bool) -> ActOrder {
     let act = Act::MoveDisk { disk: name("vda"), pool: to.map(name), host: None, bandwidth_mib_s: 0 };
-    let disk_move =
-        Some(DiskMoveOrder { disk: disk(from), to: to.map(name), handed_over, memory: Default::default() });
+    let disk_move = Some(DiskMoveOrder {
+        disk: disk(from),
+        to: to.map(name),
+        handed_over,
+        memory: Default::default(),
+        made: false,
+    });
     ActOrder { disk_move, ..order(task, vm(1), act) }
 }
 

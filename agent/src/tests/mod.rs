@@ -170,6 +170,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        repeated_changes: 0,
     }
 }
 

@@ -23,6 +23,7 @@ fn order(task: u128, incarnation: u64, act: fn(dunlin_model::Name) -> Act) -> Ac
         disks: vec![disk()],
         backup: None,
         memory_pool: None,
+        boot_files: Vec::new(),
     };
     ActOrder {
         task: TaskId(Uuid::from_u128(task)),

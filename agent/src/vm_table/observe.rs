@@ -125,7 +125,8 @@ fn built_of(record: &Record, desired: Option<&Assignment>, guest: &Guest) -> Opt
     let spec = desired.map_or(&assignment.spec, |desired| &desired.spec);
     let built = record.built_beside(spec, guest)?;
     let untried = BTreeMap::new();
-    let stuck = if *spec == assignment.spec { &record.stuck } else { &untried };
+    let is_tried = desired.is_none_or(|desired| device_change::asks_the_same(assignment, desired));
+    let stuck = if is_tried { &record.stuck } else { &untried };
     let pending = built.pending(spec);
     if pending.is_empty() && guest.layout.is_none() {
         return None;
@@ -290,6 +291,7 @@ pub(crate) fn act_report(task: TaskId, act: &ActRecord, progress_percent: u32) -
             progress_percent: if *phase == TaskPhase::Succeeded { 100 } else { 0 },
             message: message.clone(),
             size: act.size,
+            boot_entries: act.boot_entries.clone(),
             backup: None,
         },
         None => ActReport {
@@ -302,6 +304,7 @@ pub(crate) fn act_report(task: TaskId, act: &ActRecord, progress_percent: u32) -
             },
             size: None,
             backup: None,
+            boot_entries: Default::default(),
         },
     }
 }
@@ -353,6 +356,7 @@ mod tests {
                 size: None,
                 copy: Some(copy),
                 ended: None,
+                boot_entries: Default::default(),
             };
             let disk_move =
                 state.map(|state| DiskMove { disk: disk.clone(), path: path.clone(), state, stands: false });

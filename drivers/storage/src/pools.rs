@@ -269,6 +269,30 @@ impl Pools {
         drop(self.seen.subscribe().wait_for(|seen| !is_shared || seen.contains_key(pool)).await);
     }
 
+    /// Is it known whether this host can use the pool? It is not before the first check, and while a new pool is being prepared.
+    pub fn is_decided(&self, pool: &Name) -> bool {
+        let orders = self.orders.borrow();
+        let Some(order) = orders.by_name.get(pool).filter(|order| !is_local(pool) && !order.maintenance)
+        else {
+            return true;
+        };
+        let is_ready = |seen: &HostPool| seen.is_ready() && seen.prepared_by == order.prepared_by;
+        self.seen.borrow().get(pool).is_some_and(|seen| !seen.problem.is_empty() || is_ready(seen))
+    }
+
+    /// Waits until it is.
+    pub async fn until_decided(&self, pool: &Name) {
+        let (mut orders, mut seen) = (self.orders.subscribe(), self.seen.subscribe());
+        while !self.is_decided(pool) {
+            tokio::select! {
+                // Without `biased` the order is random, and a simulation must be repeatable.
+                biased;
+                _ = orders.changed() => {}
+                _ = seen.changed() => {}
+            }
+        }
+    }
+
     /// Like [`Self::directory`], but also right after its preparation, before the leader has confirmed the marker to this host.
     pub fn marked_directory(&self, pool: &Name) -> Result<PathBuf, String> {
         let is_marked = self.seen.borrow().get(pool).is_some_and(HostPool::is_ready);

@@ -24,8 +24,11 @@ pub(super) struct Manifest {
     pub(super) files: Vec<VmFile>,
     /// The space that they take.
     pub(super) size_bytes: u64,
-    /// Saved memory that is one of the files. In a storage pool the destination finds it by itself.
+    /// Saved memory that is one of the files.
     saved: Option<Saved>,
+    /// Saved memory in a storage pool. The destination has to know it, or nobody would remove it when it is discarded.
+    #[serde(default)]
+    saved_in_pool: Option<Saved>,
     machines: BTreeMap<SnapshotId, Built>,
     /// UEFI variables and TPM data, and the incarnation that has left them.
     firmware: Option<(String, Option<Incarnation>)>,
@@ -107,6 +110,7 @@ impl Manifest {
             files,
             size_bytes,
             saved: record.saved.clone().filter(|saved| saved.file.starts_with(&host.saves)),
+            saved_in_pool: record.saved.clone().filter(|saved| !saved.file.starts_with(&host.saves)),
             machines: record.machines.clone(),
             firmware: firmware.map(|state| (state, record.firmware_of())),
         })
@@ -149,9 +153,13 @@ impl Manifest {
         }
         let here =
             |saved: Saved| Saved { file: VmFile::new(Folder::Saves, &saved.file).path(host, vm), ..saved };
+        let is_its = |saved: &Saved| {
+            let folder = host.pools.of_file(&saved.file).and_then(|pool| host.copy_folder(vm, &pool).ok());
+            folder.is_some_and(|folder| saved.file.parent() == Some(&folder))
+        };
         host.amend(vm, |record| {
             self.note_files(host, record);
-            record.saved = self.saved.map(here);
+            record.saved = self.saved.map(here).or(self.saved_in_pool.filter(is_its));
             record.machines = self.machines;
             record.firmware = firmware.flatten();
         })

@@ -134,3 +134,11 @@ pub(crate) async fn until_checked(host: &Host, pool: &Name) {
         .map(|order| verbs(order.kind(pool)).pool.failover_time());
     host.environment.within(ANSWER_MAX + failover.unwrap_or_default(), host.pools.until_checked(pool)).await;
 }
+
+/// The same until the pool is ready or has a problem: a new one has to be prepared first. Returns whether that is so.
+pub(crate) async fn until_decided(host: &Host, pool: &Name) -> bool {
+    if !host.pools.is_decided(pool) {
+        host.environment.within(ANSWER_MAX, host.pools.until_decided(pool)).await;
+    }
+    host.pools.is_decided(pool)
+}

@@ -149,7 +149,15 @@ fn checked(order: &ActOrder) -> Option<Uuid> {
 fn waiting(task: TaskId) -> ActReport {
     let message = "waits for its turn on its host".to_owned();
     let phase = TaskPhase::Running;
-    ActReport { task, phase, progress_percent: 0, message, size: None, backup: None }
+    ActReport {
+        task,
+        phase,
+        progress_percent: 0,
+        message,
+        size: None,
+        backup: None,
+        boot_entries: Default::default(),
+    }
 }
 
 #[cfg(test)]
@@ -201,6 +209,7 @@ mod tests {
             disks: Vec::new(),
             backup: None,
             memory_pool: None,
+            boot_files: Vec::new(),
         };
         let order = ActOrder { snapshot: Some(snapshot), ..order(None) };
         let (jobs, task) = (Jobs::default(), order.task);
