@@ -1,6 +1,7 @@
 //! Tests the devices that guests from other hypervisors need: SCSI, many disks, vmxnet3, CPU levels, a generation id and secure boot.
 
 mod addresses;
+mod next_start;
 mod resize;
 mod settings;
 
@@ -178,15 +179,10 @@ mod long {
         shows(&fleet, "uefi", ("scsi", "--uefi"), "starting Boot0001 \"UEFI QEMU QEMU HARDDISK")
     }
 
-    /// Microsoft has not signed the kernel. Variables from a time without secure boot have no keys, and are refused.
+    /// Microsoft has not signed the kernel.
     #[test]
     fn real_qemu_secure_boot_refuses_an_unsigned_kernel() -> anyhow::Result<()> {
         let fleet = with_boot_disk()?;
-        shows(&fleet, "secure", ("sata", "--secure-boot"), "Access Denied")?;
-        shows(&fleet, "plain", ("sata", "--uefi"), "starting Boot0001")?;
-        fleet.line("vm set plain --secure-boot")?;
-        let refused = fleet.run(&["vm", "start", "plain", "--wait"])?;
-        ensure!(refused.stderr.contains("has no secure boot keys"), "{}", refused.stderr);
-        Ok(())
+        shows(&fleet, "secure", ("sata", "--secure-boot"), "Access Denied")
     }
 }

@@ -196,6 +196,21 @@ impl Fleet {
 
     /// Starts a task, such as a reboot or a drain, and returns it.
     pub async fn start_task(&self, kind: Kind, name: &str, act: Act, key: &str) -> Result<Object, Fault> {
+        self.request_task((kind, name), act, key, false).await
+    }
+
+    /// Only checks whether the task would be accepted. Its warnings are those of a real one.
+    pub async fn try_task(&self, kind: Kind, name: &str, act: Act) -> Result<Object, Fault> {
+        self.request_task((kind, name), act, &idempotency_key(), true).await
+    }
+
+    async fn request_task(
+        &self,
+        (kind, name): (Kind, &str),
+        act: Act,
+        key: &str,
+        dry_run: bool,
+    ) -> Result<Object, Fault> {
         // A controller of an older release would report a missing act.
         self.refuse_newer(act.level()).await?;
         let request = v1::StartTaskRequest {
@@ -203,7 +218,7 @@ impl Fleet {
             kind: v1::Kind::from(kind).into(),
             name: name.to_owned(),
             act: Some(act.into()),
-            dry_run: false,
+            dry_run,
         };
         self.object(async |mut client| client.start_task(request.clone()).await).await
     }

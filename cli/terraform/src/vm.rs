@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use dunlin_model::Invalid;
-use dunlin_model::vm::{Built, DiskSource, MachineType, Nic, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::fields::{FieldClass, Fields as _};
+use dunlin_model::vm::{DiskSource, MachineType, Nic, Vm, VmPhase, VmSpec};
 
 pub(crate) fn validate(spec: &VmSpec) -> Result<(), Invalid> {
     let mut spec = spec.clone();
@@ -76,13 +77,10 @@ pub(crate) fn keep_restored(had: &VmSpec, wanted: &mut VmSpec) {
 /// The spec that changes now what a running VM can follow, and the rest at its next start.
 pub(crate) fn deferred(running: &VmSpec, wanted: &VmSpec) -> VmSpec {
     let live = with_live_changes(running, wanted);
-    let VmSpec { title, description, restart, .. } = live.clone();
-    let least = VmSpec { title, description, restart, ..running.clone().with_policy_of(wanted) };
-    let most = VmSpec {
-        cpu_model: least.cpu_model.clone(),
-        nics: live.nics.clone(),
-        ..Built::of(&live).onto(&least)
-    };
+    let mut least = running.clone().with_policy_of(wanted);
+    least.copy_fields(&live, |field| field.class == FieldClass::Live);
+    let mut most = least.clone();
+    most.copy_fields(&live, |field| field.class == FieldClass::HotPlug);
     // Not `set_next`, to which two different secrets look the same once they are redacted.
     VmSpec { next: Some(Box::new(wanted.clone())), ..if most.validate().is_ok() { most } else { least } }
 }
@@ -93,13 +91,12 @@ fn with_live_changes(running: &VmSpec, wanted: &VmSpec) -> VmSpec {
         return wanted.clone();
     }
     let shown = running.at_next_start();
-    let mut merged =
-        VmSpec { next: Some(Box::new(VmSpec { next: None, ..running.clone() })), ..wanted.clone() };
-    merged.carry_changes(&shown);
+    let mut merged = wanted.clone();
+    merged.copy_fields(running, |field| !field.class.is_single() && !(field.differs)(&shown, wanted));
     VmSpec {
         disks: merge_devices([&running.disks, &shown.disks, &wanted.disks], |a, b| a.name == b.name),
         nics: merge_devices([&running.nics, &shown.nics, &wanted.nics], |a, b| a.mac == b.mac),
-        ..merged.at_next_start()
+        ..merged
     }
 }
 

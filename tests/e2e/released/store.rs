@@ -82,7 +82,9 @@ fn what_release_0_5_stored_opens_whole() -> anyhow::Result<()> {
             let (then, now) = (stored(&site.path("objects/vm.json"))?, site.json(&["get", "vm"])?);
             for part in ["/status/ports", "/status/saved", "/status/disk_copies", "/spec/next"] {
                 let found = |vms: &[Value]| {
-                    let parts = vms.iter().filter_map(|vm| Some((vm["metadata"]["uid"].to_string(), vm.pointer(part)?.clone())));
+                    let parts = vms.iter().filter_map(|vm| {
+                        Some((vm["metadata"]["uid"].to_string(), vm.pointer(part)?.clone()))
+                    });
                     parts.collect::<std::collections::BTreeMap<_, _>>()
                 };
                 ensure!(!found(&then).is_empty(), "the store has no {part}");

@@ -285,7 +285,8 @@ fn conclude(
     promised: &RefCell<BTreeSet<String>>,
 ) -> Result<Applied, Failure> {
     let lacks = |fault: &Fault| {
-        let named = fault.details.object.as_ref().is_some_and(|object| promised.borrow().contains(&object.name));
+        let named =
+            fault.details.object.as_ref().is_some_and(|object| promised.borrow().contains(&object.name));
         dry_run && named && fault.code == ErrorCode::NotFound
     };
     let after = match answer {

@@ -56,6 +56,12 @@ pub(super) fn cdrom(text: &str, index: usize) -> Result<Cdrom, Invalid> {
     Ok(Cdrom { name, medium, boot_order: None })
 }
 
+pub(super) fn set_model(nic: &mut Nic, flag: &str, text: &str) -> Result<(), Invalid> {
+    let models = "virtio, e1000, e1000e, rtl8139 or vmxnet3";
+    set(&mut nic.model, word(&format!("{flag} model"), Some(text), models)?);
+    Ok(())
+}
+
 pub(super) fn nic(text: &str) -> Result<Nic, Invalid> {
     nic_of(NicModel::default(), text)
 }
@@ -68,13 +74,12 @@ pub(super) fn nic_of(model: NicModel, text: &str) -> Result<Nic, Invalid> {
         let problem = format!("{text:?} has more than one network");
         return Err(Invalid::new("--nic", problem, "one of user, network=NAME and tap=INTERFACE"));
     }
-    let models = "virtio, e1000, e1000e, rtl8139 or vmxnet3";
     for (key, value) in parts {
         match key {
             "user" => nic.network = NicNetwork::User,
             "network" => nic.network = NicNetwork::Network(named("--nic network", value)?),
             "tap" => nic.network = NicNetwork::Tap(value.to_owned()),
-            "model" => set(&mut nic.model, word("--nic model", Some(value), models)?),
+            "model" => set_model(&mut nic, "--nic", value)?,
             "mac" => {
                 nic.mac =
                     Some(value.parse().map_err(|e: Invalid| Invalid { field: "--nic mac".into(), ..e })?);

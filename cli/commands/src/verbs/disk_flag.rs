@@ -34,6 +34,13 @@ pub(super) fn disk_on(bus: DiskBus, text: &str, index: usize) -> Result<Disk, In
     given.into_disk(text, index)
 }
 
+/// Parses `NAME=BUS`.
+pub(super) fn disk_bus(text: &str) -> Result<(Name, DiskBus), String> {
+    let (name, bus) = text.split_once('=').ok_or("expected NAME=BUS, as in vda=scsi")?;
+    let bus = word("bus", Some(bus), BUSES).map_err(|e| e.to_string())?.unwrap_or_default();
+    Ok((name.trim().parse().map_err(|e: Invalid| e.to_string())?, bus))
+}
+
 /// Splits `volume=POOL/NAME` into `volume=NAME` and `pool=POOL`, unless there is a key `pool` already.
 fn with_pool<'a>(mut parts: Vec<(&'a str, &'a str)>) -> Vec<(&'a str, &'a str)> {
     let is_said = parts.iter().any(|(key, _)| *key == "pool");

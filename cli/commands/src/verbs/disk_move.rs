@@ -74,11 +74,19 @@ async fn move_disks(session: &Session, args: &VmMigrateArgs) -> Result<(), Failu
         let allowed = "other storage; files given by path, network disks and LUNs cannot be moved";
         return Err(Invalid::new("--pool", problem, allowed).into());
     }
+    let bandwidth_mib_s = args.speed.bandwidth_mib_s;
+    let act =
+        |disk: &Name| Act::MoveDisk { disk: disk.clone(), pool: pool.clone(), host: None, bandwidth_mib_s };
+    if disks.len() > 1 {
+        // A VM must not end up spread over two pools. The real tasks bring the warnings.
+        let quiet = session.fleet.clone().on_warning(|_| {});
+        for disk in &disks {
+            quiet.try_task(Kind::Vm, &args.name, act(disk)).await?;
+        }
+    }
     let (mut tasks, mut refused) = (Vec::new(), Ok(()));
     for disk in disks {
-        let what = format!("move of {disk}");
-        let bandwidth_mib_s = args.speed.bandwidth_mib_s;
-        let act = Act::MoveDisk { disk, pool: pool.clone(), host: None, bandwidth_mib_s };
+        let (what, act) = (format!("move of {disk}"), act(&disk));
         match session.fleet.start_task(Kind::Vm, &args.name, act, &idempotency_key()).await {
             Ok(task) => tasks.push((what, task)),
             Err(e) => {

@@ -1,9 +1,9 @@
 //! The flags for a VM's boot order, serial numbers and host devices. They name devices, so they apply after the flags that add some.
 
 use clap::Args;
-use dunlin_model::Invalid;
 use dunlin_model::vm::VmSpec;
 use dunlin_model::vm::addresses::{disk_key, nic_key};
+use dunlin_model::{Invalid, Name};
 
 use super::passthrough_flags::PassthroughFlags;
 use crate::args::key_value;
@@ -13,6 +13,9 @@ pub(super) struct HardwareFlags {
     /// Boot order: disk and drive names, and net0, net1... for network boot; or none
     #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
     boot_order: Option<Vec<String>>,
+    /// Boot from this CD-ROM drive at the next start only, e.g. to install or repair the guest; or none
+    #[arg(long, value_name = "DRIVE")]
+    boot_once: Option<String>,
     /// Serial number of a disk; empty for none
     #[arg(long, value_name = "DISK=TEXT", value_parser = key_value)]
     disk_serial: Vec<(String, String)>,
@@ -25,6 +28,32 @@ pub(super) struct HardwareFlags {
 
 impl HardwareFlags {
     pub(super) fn apply(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+        self.apply_boot_once(spec)?;
+        self.apply_lasting(spec)
+    }
+
+    pub(super) fn has_boot_once(&self) -> bool {
+        self.boot_once.is_some()
+    }
+
+    pub(super) fn apply_boot_once(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
+        let Some(name) = self.boot_once.as_deref().map(str::trim) else { return Ok(()) };
+        let names = || spec.cdroms.iter().map(|drive| &drive.name);
+        let drive = names().find(|drive| drive.as_str().eq_ignore_ascii_case(name)).cloned();
+        if drive.is_none() && !name.eq_ignore_ascii_case("none") {
+            let allowed: Vec<&str> = names().map(Name::as_str).chain(["none"]).collect();
+            return Err(Invalid::new(
+                "--boot-once",
+                format!("there is no drive {name:?}"),
+                allowed.join(", "),
+            ));
+        }
+        spec.boot_once = drive;
+        Ok(())
+    }
+
+    /// Applies all flags but `--boot-once`.
+    pub(super) fn apply_lasting(&self, spec: &mut VmSpec) -> Result<(), Invalid> {
         if let Some(names) = &self.boot_order {
             let names = names
                 .iter()

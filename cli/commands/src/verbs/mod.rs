@@ -50,6 +50,7 @@ pub mod login_link;
 mod migration_flags;
 pub mod network;
 pub mod new_vm_flags;
+mod next_start;
 pub mod notifier;
 mod passthrough_flags;
 pub mod pool;

@@ -7,7 +7,7 @@ use dunlin_model::network::{PublishedPort, Subnet};
 use dunlin_model::vm::{Nic, NicNetwork, Vm};
 use dunlin_model::{Invalid, Name};
 
-use super::device_flags::parts;
+use super::device_flags::{parts, set_model};
 
 /// The keys of those settings.
 pub(super) const KEYS: [&str; 13] = [
@@ -75,7 +75,10 @@ pub(super) fn set_nic(nics: &mut [Nic], text: &str) -> Result<(), Invalid> {
     let mut settings = parts("--set-nic", settings, &[])?;
     // A new network removes the addresses of the old one.
     settings.sort_by_key(|(key, _)| *key != "network");
-    settings.into_iter().try_for_each(|(key, value)| set(nic, "--set-nic", key, value))
+    settings.into_iter().try_for_each(|(key, value)| match key {
+        "model" => set_model(nic, "--set-nic", value),
+        _ => set(nic, "--set-nic", key, value),
+    })
 }
 
 /// Sets one of [`KEYS`]. The value `none` removes the setting, and `+` separates the items of a list.
@@ -103,7 +106,13 @@ pub(super) fn set(nic: &mut Nic, flag: &str, key: &str, value: &str) -> Result<(
             return Err(Invalid::new(format!("{flag} link"), format!("{value:?} is invalid"), "up or down"));
         }
         "allow-spoofing" => switch(value).map(|is_on| nic.allow_spoofing = is_on),
-        _ => return Err(Invalid::new(flag, format!("{key:?} is not known"), KEYS.join(", "))),
+        _ => {
+            return Err(Invalid::new(
+                flag,
+                format!("{key:?} is not known"),
+                format!("model, {}", KEYS.join(", ")),
+            ));
+        }
     };
     let allowed = "as in ip=10.90.0.7, ip=10.0.0.50/24, ip6=fd00::7, floating=auto, groups=web+ssh, publish=8080:80+5353:53/udp, vlan=20, trunk=10+20-29; or none";
     result.map_err(|wrong| Invalid::new(format!("{flag} {key}"), format!("{wrong:?} is invalid"), allowed))

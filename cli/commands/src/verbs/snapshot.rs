@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::snapshot::{Snapshot, SnapshotSpec, SnapshotStatus};
 use dunlin_model::task::Act;
+use dunlin_model::vm::fields::Fields as _;
 use dunlin_model::vm::{Power, VmPhase};
 use dunlin_model::{Kind, Labels, Metadata, Name, Object, Resource, SnapshotId, VmId};
 
@@ -39,6 +40,9 @@ pub enum SnapshotVerb {
     Revert {
         /// Name of the snapshot, or VM/NAME if the name is ambiguous
         name: String,
+        /// Change nothing: only check that the VM can be reverted, and list the settings that would change
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -82,7 +86,8 @@ pub async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Failure> {
         }
         SnapshotVerb::Show { name } => host::show(session, Kind::Snapshot, &name).await,
         SnapshotVerb::Download(args) => snapshot_disk::download(session, &args).await,
-        SnapshotVerb::Revert { name, wait } => revert(session, &name, wait).await,
+        SnapshotVerb::Revert { name, dry_run: true, .. } => try_revert(session, &name).await,
+        SnapshotVerb::Revert { name, wait, .. } => revert(session, &name, wait).await,
         SnapshotVerb::Delete { names, wait } => {
             each(session, &names, async |name| {
                 let snapshot = host::delete(session, Kind::Snapshot, name, false).await?;
@@ -124,10 +129,35 @@ pub(super) fn new_snapshot(name: Name, labels: Labels, spec: SnapshotSpec) -> Sn
     Resource { metadata, spec, status: SnapshotStatus::default() }
 }
 
-async fn revert(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
-    let Object::Snapshot(snapshot) = session.fleet.get(Kind::Snapshot, name).await? else {
-        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
+async fn fetch_snapshot(session: &Session, name: &str) -> Result<Snapshot, Failure> {
+    match session.fleet.get(Kind::Snapshot, name).await? {
+        Object::Snapshot(snapshot) => Ok(snapshot),
+        _ => Err(Failure::Local("the cluster returned an object of the wrong kind".into())),
+    }
+}
+
+/// The cluster refuses or warns as it would for a real revert.
+async fn try_revert(session: &Session, name: &str) -> Result<(), Failure> {
+    let snapshot = fetch_snapshot(session, name).await?;
+    let vm = fetch(session, snapshot.spec.vm_name.as_str()).await?;
+    let act = Act::Revert { snapshot: snapshot.metadata.name.clone() };
+    session.fleet.try_task(Kind::Vm, snapshot.spec.vm_name.as_str(), act).await?;
+    let then = snapshot.status.vm_spec.as_deref().unwrap_or(&vm.spec);
+    let changed = vm.spec.changed_fields(then).filter(|field| !field.class.is_single());
+    let changed: Vec<&str> = changed.map(|field| field.name).filter(|name| *name != "addresses").collect();
+    let settings = match changed.is_empty() {
+        true => "no settings".to_owned(),
+        false => changed.join(", "),
     };
+    let what = format!(
+        "can be reverted to {}, which changes its disks' data and {settings} (dry run)",
+        snapshot.called()
+    );
+    output::done(session.format, &what, &vm.into())
+}
+
+async fn revert(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
+    let snapshot = fetch_snapshot(session, name).await?;
     let vm = snapshot.spec.vm_name.to_string();
     let act = Act::Revert { snapshot: snapshot.metadata.name };
     host::start_task(session, Kind::Vm, vm.clone(), act, wait).await?;

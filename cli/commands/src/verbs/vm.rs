@@ -13,6 +13,7 @@ use super::backup_files::{self, BackupFilesArgs, RestoreFileArgs};
 use super::guest::GuestVerb;
 use super::guest_hardware::{self, HardwareVerb};
 use super::load::{self, StatsArgs};
+use super::next_start::{self, ResetFirmwareArgs};
 use super::vm_backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use super::vm_choice::{VmChoice, VmEndChoice};
 use super::vm_clone::VmCloneArgs;
@@ -79,6 +80,8 @@ pub enum VmVerb {
     },
     /// Reset a VM immediately, without a clean shutdown
     Reset(VmEndChoice),
+    /// Discard a VM's UEFI variables or the data of its TPM at its next start
+    ResetFirmware(ResetFirmwareArgs),
     /// Pause a VM: stop its vCPUs and keep its memory
     Pause(VmChoice),
     /// Resume a paused VM
@@ -247,6 +250,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             act(session, &vms.find(session, "reset", runs).await?, &Act::Reset, RUNNING).await
         }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
+        VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
         VmVerb::Set(args) => vm_set::run(session, &args).await,
         VmVerb::Rename(args) => vm_rename::run(session, args).await,
         VmVerb::Eject { name, wait } => vm_set::eject(session, &name, wait).await,

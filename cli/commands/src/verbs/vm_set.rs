@@ -1,18 +1,20 @@
 //! `vm set`: changes the settings and devices of VMs, running or not.
 
 use clap::Args;
-use dunlin_model::vm::{Cdrom, Disk, DiskLimits, Nic, NicLimits, Vm, VmPhase, VmSpec, VmStatus, Vnc};
+use dunlin_model::vm::{
+    Cdrom, Disk, DiskBus, DiskLimits, Nic, NicLimits, Vm, VmPhase, VmSpec, VmStatus, Vnc,
+};
 use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::device_flags::{cdrom, nic, nic_limit};
-use super::disk_flag::{disk, disk_limit};
+use super::disk_flag::{disk, disk_bus, disk_limit};
 use super::hardware_flags::HardwareFlags;
 use super::port_flags::{PortFlags, set_nic, unnoticed};
 use super::vm_choice::VmChoice;
 use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
 use super::without_flags::WithoutFlags;
-use super::{Session, size};
+use super::{Session, next_start, size};
 use crate::args::{Format, WaitArgs, once};
 use crate::failure::Failure;
 use crate::{output, wait};
@@ -31,6 +33,10 @@ pub struct VmSetArgs {
     /// grow its own file system
     #[arg(long = "disk-size", value_name = "NAME=SIZE", value_parser = disk_size)]
     disk_sizes: Vec<(Name, Growth)>,
+    /// Move a disk to another bus at the next start, keeping its data: virtio, scsi, sata, ide, pvscsi or mptsas. The guest needs a driver
+    /// for that bus
+    #[arg(long = "disk-bus", value_name = "NAME=BUS", value_parser = disk_bus)]
+    disk_buses: Vec<(Name, DiskBus)>,
     /// Replace a disk's I/O limits: iops= and mib-s=, optionally prefixed with read- or write-; give only the name to remove them
     #[arg(long = "disk-limit", value_name = "NAME,KEY=RATE", value_parser = disk_limits)]
     disk_limits: Vec<(Name, DiskLimits)>,
@@ -44,14 +50,17 @@ pub struct VmSetArgs {
     /// Eject the media from a CD-ROM drive
     #[arg(long = "eject", value_name = "NAME")]
     ejects: Vec<Name>,
+    /// Remove a CD-ROM drive at the next start
+    #[arg(long = "remove-cd", value_name = "NAME")]
+    remove_cds: Vec<Name>,
     /// Add a network card, as with --nic of `vm create`
     #[arg(long = "add-nic", value_name = "KIND[,KEY=VALUE]")]
     add_nics: Vec<String>,
     /// Remove a network card, by zero-based index
     #[arg(long = "remove-nic", value_name = "INDEX")]
     remove_nics: Vec<usize>,
-    /// Change a network card on a managed network, by zero-based index: network=, ip=, ip6=, groups=, publish=, allow-spoofing=, vlan=,
-    /// floating=, gateway=, dns=, default-route= and trunk= as with --nic; the value none removes a setting
+    /// Change a network card, by zero-based index: model=, and on a managed network also network=, ip=, ip6=, groups=, publish=,
+    /// allow-spoofing=, vlan=, floating=, gateway=, dns=, default-route= and trunk= as with --nic; the value none removes a setting
     #[arg(long = "set-nic", value_name = "INDEX,KEY=VALUE")]
     set_nics: Vec<String>,
     /// Apply the changes at the next start, leaving the running VM unchanged
@@ -136,10 +145,14 @@ async fn change(
             None => added.disk_sizes_mib.push((name.clone(), size_mib)),
         }
     }
+    let boots_later = args.hardware.has_boot_once() && !args.next && next_start::has_begun(&before);
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
             let running = args.next.then(|| swap_in_next(vm));
             apply(vm, args, &added);
+            if !boots_later {
+                let _ = args.hardware.apply_boot_once(&mut vm.spec);
+            }
             if let Some(running) = running {
                 let next = VmSpec::clone(&vm.spec);
                 *vm.spec = running.with_policy_of(&next);
@@ -150,6 +163,10 @@ async fn change(
     let changed = session.fleet.update(Kind::Vm, name, edit).await?;
     if let (Object::Vm(after), false) = (&changed, args.next) {
         unnoticed(&before, after).iter().for_each(|remark| output::remark(remark));
+    }
+    if boots_later {
+        // A write of its own, because the cluster first has to merge the other changes into the pending ones.
+        return next_start::request(session, name, |next| drop(args.hardware.apply_boot_once(next))).await;
     }
     Ok(changed)
 }
@@ -243,15 +260,18 @@ fn refuse_absent(vm: &Vm, args: &VmSetArgs) -> Result<(), Invalid> {
     let disks = &vm.spec.disks;
     let removed = args.remove_disks.iter().map(|name| ("--remove-disk", name));
     let named = removed.chain(args.disk_sizes.iter().map(|(name, _)| ("--disk-size", name)));
+    let named = named.chain(args.disk_buses.iter().map(|(name, _)| ("--disk-bus", name)));
     let mut named = named.chain(args.disk_limits.iter().map(|(name, _)| ("--disk-limit", name)));
     if let Some((flag, name)) = named.find(|(_, name)| !disks.iter().any(|disk| disk.name == **name)) {
         let has: Vec<_> = disks.iter().map(|disk| disk.name.to_string()).collect();
         return Err(Invalid::new(flag, format!("there is no disk {name}"), has.join(", ")));
     }
     let drives = &vm.spec.cdroms;
-    if let Some(name) = args.ejects.iter().find(|name| !drives.iter().any(|drive| drive.name == **name)) {
+    let ejected = args.ejects.iter().map(|name| ("--eject", name));
+    let mut named = ejected.chain(args.remove_cds.iter().map(|name| ("--remove-cd", name)));
+    if let Some((flag, name)) = named.find(|(_, name)| !drives.iter().any(|drive| drive.name == **name)) {
         let has: Vec<_> = drives.iter().map(|drive| drive.name.to_string()).collect();
-        return Err(Invalid::new("--eject", format!("there is no drive {name}"), has.join(", ")));
+        return Err(Invalid::new(flag, format!("there is no drive {name}"), has.join(", ")));
     }
     let mut places = args.remove_nics.iter().chain(args.nic_limits.iter().map(|(index, _)| index));
     if let Some(index) = places.find(|index| **index >= vm.spec.nics.len()) {
@@ -281,26 +301,33 @@ fn apply(vm: &mut Vm, args: &VmSetArgs, added: &Added) {
             .filter(|disk| disk.name == *name)
             .for_each(|disk| *disk = disk.sized(Some(*mib)));
     }
-    spec.cdroms
-        .iter_mut()
-        .filter(|drive| args.ejects.contains(&drive.name))
-        .for_each(|drive| drive.medium = None);
+    change_drives(spec, args, added);
+    for (name, bus) in &args.disk_buses {
+        spec.disks.iter_mut().filter(|disk| disk.name == *name).for_each(|disk| disk.bus = *bus);
+    }
+    for (name, limits) in &args.disk_limits {
+        spec.disks.iter_mut().filter(|disk| disk.name == *name).for_each(|disk| disk.limits = *limits);
+    }
+    for text in &added.disks {
+        if let Some(disk) = next_disk(text, spec, &vm.status) {
+            spec.disks.push(Disk { detect_format: disk.detect_format && added.detects, ..disk });
+        }
+    }
+    let _ = change_nics(&mut spec.nics, args, added);
+    let _ = args.hardware.apply_lasting(spec);
+}
+
+fn change_drives(spec: &mut VmSpec, args: &VmSetArgs, added: &Added) {
+    spec.cdroms.retain(|drive| !args.remove_cds.contains(&drive.name));
+    spec.boot_once.take_if(|drive| args.remove_cds.contains(drive));
+    let ejected = spec.cdroms.iter_mut().filter(|drive| args.ejects.contains(&drive.name));
+    ejected.for_each(|drive| drive.medium = None);
     for drive in &added.drives {
         match spec.cdroms.iter_mut().find(|has| has.name == drive.name) {
             Some(has) => has.medium.clone_from(&drive.medium),
             None => spec.cdroms.push(drive.clone()),
         }
     }
-    for (name, limits) in &args.disk_limits {
-        spec.disks.iter_mut().filter(|disk| disk.name == *name).for_each(|disk| disk.limits = *limits);
-    }
-    for text in &added.disks {
-        if let Some(disk) = next_disk(text, &spec.disks, &vm.status) {
-            spec.disks.push(Disk { detect_format: disk.detect_format && added.detects, ..disk });
-        }
-    }
-    let _ = change_nics(&mut spec.nics, args, added);
-    let _ = args.hardware.apply(spec);
 }
 
 /// Indexes are those before the change.
@@ -365,11 +392,12 @@ fn nic_limits(text: &str) -> Result<(usize, NicLimits), String> {
 
 /// The disk. Without a given name it gets the first usual one that is free. The names of kept disks are not free, because such a disk would
 /// come back.
-pub(super) fn next_disk(text: &str, others: &[Disk], status: &VmStatus) -> Option<Disk> {
-    let kept: Vec<&Name> = status.kept_disks.keys().chain(status.kept_in_pools.keys()).collect();
-    let free =
-        |disk: &Disk| !kept.contains(&&disk.name) && !others.iter().any(|other| other.name == disk.name);
-    let mut tries = (0..=others.len() + kept.len()).filter_map(|index| disk(text, index).ok());
+pub(super) fn next_disk(text: &str, spec: &VmSpec, status: &VmStatus) -> Option<Disk> {
+    let disks = spec.disks.iter().chain(spec.next.iter().flat_map(|next| &next.disks));
+    let kept = status.kept_disks.keys().chain(status.kept_in_pools.keys());
+    let taken: Vec<&Name> = disks.map(|disk| &disk.name).chain(kept).collect();
+    let free = |disk: &Disk| !taken.contains(&&disk.name);
+    let mut tries = (0..=taken.len()).filter_map(|index| disk(text, index).ok());
     // A given name that is taken goes to the cluster, which refuses it.
     tries.clone().find(free).or_else(|| tries.next())
 }
@@ -443,7 +471,7 @@ mod tests {
     /// A disk without a name does not get that of a kept disk. If the name is given, it is that disk.
     #[test]
     fn the_name_of_a_kept_disk_is_not_free() {
-        let others = [disk("empty=8", 0).unwrap()];
+        let others = VmSpec { disks: vec![disk("empty=8", 0).unwrap()], ..VmSpec::new(64) };
         let vdb = KeptDisk { size_mib: 8, host: HostId(Default::default()) };
         let kept = VmStatus { kept_disks: [("vdb".parse().unwrap(), vdb)].into(), ..VmStatus::default() };
         let next = |text: &str| next_disk(text, &others, &kept).unwrap().name.to_string();

@@ -297,7 +297,7 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
     disk_flag::disk(&text, 0)?;
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
-            let disk = vm_set::next_disk(&text, &vm.spec.disks, &vm.status);
+            let disk = vm_set::next_disk(&text, &vm.spec, &vm.status);
             vm.spec.disks.extend(disk);
         }
     };

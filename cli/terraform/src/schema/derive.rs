@@ -6,17 +6,17 @@ use serde_json::Value;
 use super::{Block, Field, Place, Role, Type};
 use crate::value::{entries, items, or};
 
-/// The `spec` or `status` of a kind, without the hidden properties.
+/// The `spec` or `status` of a kind, without the hidden properties at any depth.
 pub(crate) fn block(kind: Kind, part: &str, hidden: &[&str]) -> Block {
-    let root = Root(dunlin_model::schema::of(kind));
-    root.block(root.resolve(&root.0["properties"][part]).0, hidden)
+    let root = Root(dunlin_model::schema::of(kind), hidden);
+    root.block(root.resolve(&root.0["properties"][part]).0)
 }
 
-/// The schema that references point into.
+/// The schema that references point into, and the names of the hidden properties.
 #[derive(Clone, Copy)]
-struct Root(&'static Value);
+struct Root<'a>(&'static Value, &'a [&'a str]);
 
-impl Root {
+impl Root<'_> {
     /// Follows references and unwraps options. Also returns the name of the type.
     fn resolve(self, schema: &'static Value) -> (&'static Value, &'static str) {
         match (
@@ -29,8 +29,8 @@ impl Root {
         }
     }
 
-    fn block(self, schema: &'static Value, hidden: &[&str]) -> Block {
-        let shown = entries(&schema["properties"]).filter(|(key, _)| !hidden.contains(&key.as_str()));
+    fn block(self, schema: &'static Value) -> Block {
+        let shown = entries(&schema["properties"]).filter(|(key, _)| !self.1.contains(&key.as_str()));
         Block(shown.flat_map(|(key, property)| self.fields(key, property)).collect())
     }
 
@@ -71,7 +71,7 @@ impl Root {
                 let patterned = entries(&schema["patternProperties"]).map(|(_, entry)| entry);
                 match patterned.chain([&schema["additionalProperties"]]).find(|entry| entry.is_object()) {
                     Some(entry) => Type::Map(self.type_of(entry).into()),
-                    None => Type::Block(self.block(schema, &[])),
+                    None => Type::Block(self.block(schema)),
                 }
             }
             _ if name == "Secret" => Type::Secret,
