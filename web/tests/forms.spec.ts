@@ -75,6 +75,10 @@ test("hardware", async ({ page }) => {
       cdroms: [{ medium: { image: "setup.iso" } }],
     },
   });
+  await choose(page, "Actions for cd0", "Boot from it once");
+  await expect(row(page, "cd0")).toContainText("at the next start");
+  await choose(page, "Actions for cd0", "Boot as usual");
+  await expect(row(page, "cd0")).not.toContainText("at the next start");
   await choose(page, "Actions for cd0", "Eject");
   await expect(row(page, "cd0")).toContainText("empty");
   await act(page, `Actions for ${specOf("web").nics[0].mac}`, "Remove");

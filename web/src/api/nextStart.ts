@@ -1,26 +1,13 @@
 // Divides an edit of a VM between its spec and `spec.next`, which holds what cannot change while the VM has a process.
 
+import { FIELD_CLASSES } from "./fields";
 import { isSame, merge } from "./merge";
 import type { Vm, VmSpec } from "./types";
 
 export type SpecField = keyof VmSpec;
 
 /** A VM has only one version of these: the API ignores them in `next`. */
-// prettier-ignore
-const POLICY: SpecField[] = [
-  "project", "power", "placement", "ha", "uuid", "transient", "autostart", "protected", "start_order", "next",
-];
-const NOT_HARDWARE: SpecField[] = [
-  ...POLICY,
-  "restart",
-  "title",
-  "description",
-  "xml_metadata",
-  "ignored",
-  "addresses",
-];
-/** A running VM accepts these. What its guest cannot follow is then listed in `status.needs_restart`. */
-const FOLLOWED: SpecField[] = ["cpus", "mem_mib", "cpu_tune", "hotplug", "disks", "cdroms", "nics"];
+const isSingle = (field: SpecField): boolean => ["policy", "identity"].includes(FIELD_CLASSES[field]);
 
 export function changedFields(one: VmSpec, other: VmSpec): SpecField[] {
   const fields = Object.keys({ ...one, ...other }) as SpecField[];
@@ -35,12 +22,12 @@ export const hasProcess = ({ status }: Vm): boolean =>
   ["Starting", "Running", "Paused"].includes(status.phase) || !!status.saved;
 
 function waits(vm: Vm, wanted: VmSpec, field: SpecField): boolean {
-  if (!hasProcess(vm) || NOT_HARDWARE.includes(field)) return false;
+  if (!hasProcess(vm) || isSingle(field) || FIELD_CLASSES[field] === "live") return false;
   // Only the channel is hardware, not what it may be used for.
   if (field === "guest_agent") return !vm.spec.guest_agent !== !wanted.guest_agent;
   // A number of vCPUs has to fit its topology, so the two change together.
   if (["cpus", "hotplug"].includes(field) && !isSame(vm.spec.topology, wanted.topology)) return true;
-  return !FOLLOWED.includes(field) || !!vm.status.saved;
+  return FIELD_CLASSES[field] !== "hot_plug" || !!vm.status.saved;
 }
 
 /** The fields of `wanted` that the VM can get only at its next start. */
@@ -49,7 +36,7 @@ export const deferredFields = (vm: Vm, wanted: VmSpec): SpecField[] =>
 
 /** The fields that `spec.next` will change. */
 export const nextFields = ({ spec }: Vm): SpecField[] =>
-  changedFields(spec, spec.next ?? spec).filter((field) => !POLICY.includes(field));
+  changedFields(spec, spec.next ?? spec).filter((field) => !isSingle(field));
 
 /** The spec that forms show and edit: the current one, with the changes that had to wait. */
 export function plannedSpec(vm: Vm): VmSpec {

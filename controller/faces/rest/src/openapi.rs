@@ -182,6 +182,25 @@ mod tests {
         assert!(committed == text, "docs/openapi.json is out of date: run this test with DUNLIN_BLESS=1");
     }
 
+    #[test]
+    fn the_committed_document_of_the_portal_has_the_class_of_every_field() {
+        let fields = document()["components"]["schemas"]["VmSpec"]["properties"].as_object().unwrap();
+        let rows = fields.iter().map(|(name, field)| format!("  {name}: {},\n", field["x-dunlin-change"]));
+        let text = format!(
+            "// Generated from the table in proto/model/src/vm/fields.rs, together with docs/openapi.json.\n\n\
+             import type {{ VmSpec }} from \"./types\";\n\n\
+             /** When a change of each field takes effect. */\n\
+             export const FIELD_CLASSES: Record<keyof VmSpec, \"policy\" | \"identity\" | \"live\" | \"hot_plug\" | \"next_start\"> = {{\n{}}};\n",
+            rows.collect::<Vec<_>>().concat()
+        );
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../web/src/api/fields.ts");
+        if std::env::var_os("DUNLIN_BLESS").is_some() {
+            std::fs::write(file, &text).unwrap();
+        }
+        let committed = std::fs::read_to_string(file).unwrap_or_default();
+        assert!(committed == text, "web/src/api/fields.ts is out of date: run this test with DUNLIN_BLESS=1");
+    }
+
     /// Every operation has a unique name, every type that is referred to is described, and every route is there.
     #[test]
     fn the_document_is_whole() {

@@ -1,4 +1,4 @@
-import { Disc3, Eject, Plus, Trash2 } from "lucide-react";
+import { Disc3, Eject, Plus, Power, Trash2 } from "lucide-react";
 import type { ReactNode } from "react";
 import { addDevice, saveVmEdit } from "../../api/edit";
 import { plannedSpec } from "../../api/nextStart";
@@ -22,6 +22,9 @@ type Drive = Schema["Cdrom"];
 const replace = (vm: Vm, drive: Drive, cdroms: Drive[]): Promise<void> =>
   saveVmEdit(vm, { spec: { cdroms: [drive] } }, { spec: { cdroms } });
 
+const bootOnce = (vm: Vm, boot_once: string | undefined): Promise<void> =>
+  saveVmEdit(vm, { spec: { boot_once: plannedSpec(vm).boot_once } }, { spec: { boot_once } });
+
 /** Without `drive`, into a new one. */
 function InsertMedium({ vm, drive }: { vm: Vm; drive?: Drive }): ReactNode {
   const save = async (values: Values): Promise<string> => {
@@ -43,12 +46,19 @@ function InsertMedium({ vm, drive }: { vm: Vm; drive?: Drive }): ReactNode {
 }
 
 export function Drives({ vm, mayEdit }: DevicesProps): ReactNode {
-  const { cdroms = [] } = plannedSpec(vm);
+  const { cdroms = [], boot_once } = plannedSpec(vm);
   const eject = (drive: Drive): void => perform(replace(vm, drive, [{ ...drive, medium: undefined }]), "Ejected");
   const actionsOf = (drive: Drive): Actions => [
     { label: "Insert image", icon: Disc3, run: () => openDialog(<InsertMedium vm={vm} drive={drive} />) },
     { label: "Eject", icon: Eject, obstacle: drive.medium ? undefined : "is empty", run: () => eject(drive) },
-    { label: "Remove", icon: Trash2, run: () => perform(replace(vm, drive, []), `Removed drive ${drive.name}`) },
+    drive.name === boot_once
+      ? { label: "Boot as usual", icon: Power, run: () => perform(bootOnce(vm, undefined), "It boots as usual") }
+      : {
+          label: "Boot from it once",
+          icon: Power,
+          run: () => perform(bootOnce(vm, drive.name), `The next start boots from ${drive.name}`),
+        },
+    { label: "Remove", icon: Trash2, obstacle: drive.name === boot_once ? "boots next" : undefined, run: () => perform(replace(vm, drive, []), `Removed drive ${drive.name}`) },
   ];
   const add = mayEdit && (
     <DialogButton icon={Plus} dialog={<InsertMedium vm={vm} />}>
@@ -67,6 +77,7 @@ export function Drives({ vm, mayEdit }: DevicesProps): ReactNode {
           columns={[
             { title: "Name", cell: ({ name }) => <b>{name}</b> },
             { title: "Medium", cell: ({ medium }) => (medium ? Object.values(medium).join() : "empty") },
+            !!boot_once && { title: "Boots", cell: ({ name }) => (name === boot_once ? "at the next start" : "") },
             mayEdit && deviceMenu(({ name }) => name, actionsOf),
           ]}
         />

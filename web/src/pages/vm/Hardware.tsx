@@ -19,6 +19,7 @@ import { EditMachine } from "./EditMachine";
 import { EditHostHardware } from "./HostHardware";
 import { Nics } from "./Nics";
 import { firmwareText, labelOf, runningSpec } from "./pending";
+import { ResetFirmware } from "./ResetFirmware";
 
 const BUILT_IN = ["vnc", "guest_agent", "tpm", "watchdog", "rng", "generation_id"] as const;
 
@@ -88,6 +89,11 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
       {typeof vm.spec.boot !== "object" && (
         <EditButton vm={vm} form={EditBootOrder}>
           Boot order
+        </EditButton>
+      )}
+      {(vm.spec.uefi || vm.spec.tpm) && (
+        <EditButton vm={vm} form={ResetFirmware}>
+          Reset firmware
         </EditButton>
       )}
       <EditButton vm={vm} form={EditFirmware} what="firmware and devices" />

@@ -1,4 +1,4 @@
-import { Camera, Disc3, Download, HardDriveDownload, History } from "lucide-react";
+import { Camera, Disc3, Download, HardDriveDownload, History, ListChecks } from "lucide-react";
 import type { ReactNode } from "react";
 import { useCan } from "../../api/account";
 import { startTask } from "../../api/objects";
@@ -11,11 +11,14 @@ import { None, Status, Time } from "../../ui/display";
 import type { Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
+import { perform } from "../../ui/Toasts";
 import { SnapshotDialog } from "../vms/dialogs";
 import { projectOf } from "../vms/facts";
 import { CreateImage, DownloadDisk, ExportDialog, nameOf } from "./snapshotForms";
 
 type Snapshot = Schema["Snapshot"];
+
+const actOf = (snapshot: Snapshot): Schema["Act"] => ({ revert: { snapshot: nameOf(snapshot) } });
 
 export function Snapshots({ vm }: { vm: Vm }): ReactNode {
   const [can, project, { name, uid }] = [useCan(), projectOf(vm), vm.metadata];
@@ -34,7 +37,7 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
           for good.
         </p>
       ),
-      run: () => startTask("Vm", name, { revert: { snapshot: nameOf(snapshot) } }),
+      run: () => startTask("Vm", name, actOf(snapshot)),
       done: `Reverting ${name}`,
     });
   const actionsOf = (
@@ -42,6 +45,12 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
     obstacle = snapshot.status.phase === "Ready" ? undefined : "is not ready",
   ): Actions => [
     can("operate", "Vm", project) && { label: "Revert", icon: History, obstacle, run: () => revert(snapshot) },
+    can("operate", "Vm", project) && {
+      label: "Dry run",
+      icon: ListChecks,
+      obstacle,
+      run: () => perform(startTask("Vm", name, actOf(snapshot), true), `${name} can be reverted to ${nameOf(snapshot)}`),
+    },
     can("update", "Vm", project) && {
       label: "Download as OVA",
       icon: Download,

@@ -27,6 +27,9 @@ const LABELS: Partial<Record<SpecField, string>> = {
   devices: "Host devices",
   topology: "CPU topology",
   boot: "Boot order",
+  boot_once: "Boot once",
+  uefi_reset: "Reset of the UEFI variables",
+  tpm_reset: "Reset of the TPM",
   vnc: "Display",
   uefi: "Firmware",
   tpm: "TPM",
@@ -45,6 +48,7 @@ export const firmwareText = ({ uefi }: Partial<VmSpec>): string =>
   uefi ? `UEFI${uefi.secure_boot ? " with secure boot" : ""}` : "BIOS";
 
 function fieldChange(field: SpecField, from: VmSpec, to: VmSpec): string {
+  if (field.endsWith("_reset")) return labelOf(field);
   const isSwitch = [from[field], to[field]].includes(true) || ["vnc", "guest_agent"].includes(field);
   const [before, after] = [from, to].map((spec) => {
     const value = spec[field];
