@@ -13,6 +13,8 @@ mod needs;
 mod omitted;
 mod resolve;
 mod templates;
+#[cfg(test)]
+mod tests;
 mod whole;
 
 pub(super) use membership::Author;

@@ -1,0 +1,170 @@
+//! The random test of writes: admins and the members of two projects send every kind of write, and [`oracles`] judge each step.
+//!
+//! ```text
+//!  seed --> steps --> actions --> names, rights, apply (site) --> hosts that obey at once --> oracles
+//! ```
+//! A failure is shrunk to the steps that it needs, and printed with their requests. `DUNLIN_RANDOM_SEED` chooses the first run, and
+//! `DUNLIN_RANDOM_RUNS` their number.
+
+mod actions;
+mod cases;
+mod dice;
+mod edits;
+mod hosts;
+mod oracles;
+mod probe;
+mod site;
+mod turn;
+mod workflows;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use dunlin_model::Level;
+
+use self::actions::{ACTIONS, KINDS};
+use self::dice::Dice;
+use self::oracles::{Oracle, Violation};
+use self::probe::History;
+use self::site::Site;
+use self::turn::Turn;
+
+/// Steps of one run. Longer runs find no more, since a site holds only a few objects.
+const STEPS_PER_RUN: u64 = 200;
+/// Every VM and snapshot is started after this many steps, which costs more than the steps themselves.
+const PROBE_INTERVAL: usize = 20;
+
+/// A fault of release 0.5 that is put back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Regression {
+    /// The cluster stays at feature level 5, and so keeps the rules of then.
+    OldRules,
+    /// The disks of a VM are moved one by one, without checking all of them first.
+    UncheckedMoves,
+}
+
+/// How runs are made.
+#[derive(Clone, Copy)]
+struct Setup<'a> {
+    oracles: &'a [Oracle],
+    regression: Option<Regression>,
+}
+
+/// What has come of some steps.
+#[derive(Default)]
+struct Run {
+    /// How often each kind of write was accepted.
+    accepted: BTreeMap<&'static str, u64>,
+    /// The position of the step that is to blame.
+    violation: Option<(usize, Violation)>,
+    transcript: Vec<String>,
+}
+
+impl Setup<'_> {
+    const ALL: Setup<'static> = Setup { oracles: &Oracle::ALL, regression: None };
+
+    /// Each step is the seed of its dice, so it means about the same when others are left out.
+    fn run(self, steps: &[u64], is_written_down: bool) -> Run {
+        let level = if self.regression == Some(Regression::OldRules) { Level(5) } else { Level::NEWEST };
+        let (mut site, mut run) = (Site::found(level), Run::default());
+        let mut history = History::default();
+        for (at, seed) in steps.iter().enumerate() {
+            let before = site.state.clone();
+            let mut turn = Turn::new(&mut site, Dice::new(*seed), self.regression, is_written_down);
+            let is_refused = turn.act(ACTIONS).is_err();
+            let mut step = turn.end(is_refused);
+            step.accepted.iter().for_each(|kind| *run.accepted.entry(kind).or_default() += 1);
+            run.transcript.append(&mut step.transcript);
+            history.note(&site, &step);
+            let is_probed = (at + 1) % PROBE_INTERVAL == 0 || at + 1 == steps.len();
+            let found = self.oracles.iter().find_map(|oracle| match oracle {
+                Oracle::Startable if is_probed => history.check(),
+                _ => Some((at, oracle.check(&before, &site, &step)?)),
+            });
+            if found.is_some() {
+                return Run { violation: found, ..run };
+            }
+        }
+        run
+    }
+
+    /// Leaves out ever smaller stretches of steps, as long as the same oracle objects.
+    fn shrink(self, mut steps: Vec<u64>, oracle: Oracle) -> Vec<u64> {
+        let setup = Setup { oracles: &[oracle], ..self };
+        let mut width = steps.len().div_ceil(2);
+        while width > 0 {
+            let mut start = 0;
+            while start < steps.len() {
+                let mut fewer = steps.clone();
+                fewer.drain(start..steps.len().min(start + width));
+                match setup.run(&fewer, false).violation {
+                    Some((at, _)) => steps = fewer[..=at].to_vec(),
+                    None => start += width,
+                }
+            }
+            width /= 2;
+        }
+        steps
+    }
+
+    /// Makes a run for each seed. Returns how often each kind of write was accepted, or the first failure, shrunk.
+    fn search(self, seeds: Range<u64>) -> Result<BTreeMap<&'static str, u64>, String> {
+        let mut accepted = BTreeMap::new();
+        for seed in seeds {
+            let mut dice = Dice::new(seed);
+            let steps: Vec<u64> = (0..STEPS_PER_RUN).map(|_| dice.number()).collect();
+            let run = self.run(&steps, false);
+            if let Some((at, first)) = run.violation {
+                let shrunk = self.run(&self.shrink(steps[..=at].to_vec(), first.oracle), true);
+                let Violation { oracle, text } = shrunk.violation.map_or(first, |(_, violation)| violation);
+                return Err(format!("seed {seed}: {oracle:?}: {text}\n{}", shrunk.transcript.join("\n")));
+            }
+            run.accepted.into_iter().for_each(|(kind, count)| *accepted.entry(kind).or_default() += count);
+        }
+        Ok(accepted)
+    }
+}
+
+/// Also fails if some kind of write was never accepted: then the test does not reach it.
+fn assert_holds(first_seed: u64, runs: u64) {
+    let chosen = |variable, default| std::env::var(variable).map_or(default, |text| text.parse().unwrap());
+    let (first, runs) = (chosen("DUNLIN_RANDOM_SEED", first_seed), chosen("DUNLIN_RANDOM_RUNS", runs));
+    let accepted = Setup::ALL.search(first..first + runs).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{} steps; accepted writes: {accepted:?}", runs * STEPS_PER_RUN);
+    let missed: BTreeSet<_> = KINDS.iter().filter(|kind| !accepted.contains_key(*kind)).collect();
+    assert!(missed.is_empty(), "never accepted: {missed:?}");
+}
+
+#[test]
+fn whatever_is_accepted_can_start_and_changes_nothing_else() {
+    assert_holds(1, 20);
+}
+
+mod long {
+    use super::*;
+
+    /// Two halves, so that two processors share the work.
+    const RUNS_PER_HALF: u64 = 500_000 / STEPS_PER_RUN;
+
+    #[test]
+    fn the_first_half_of_a_million_steps() {
+        assert_holds(1_000, RUNS_PER_HALF);
+    }
+
+    #[test]
+    fn the_second_half_of_a_million_steps() {
+        assert_holds(1_000 + RUNS_PER_HALF, RUNS_PER_HALF);
+    }
+
+    #[test]
+    fn each_oracle_finds_a_fault_that_is_put_back() {
+        for oracle in Oracle::ALL {
+            let regression = match oracle {
+                Oracle::Refusals => Regression::UncheckedMoves,
+                _ => Regression::OldRules,
+            };
+            let found = Setup { oracles: &[oracle], regression: Some(regression) }.search(1..2_000);
+            println!("{}\n", found.expect_err(&format!("{oracle:?} does not notice {regression:?}")));
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Single cases on the site of the random test, for outcomes that its oracles would allow to be a mere warning.
+
+use dunlin_model::fault::ErrorReason;
+use dunlin_model::task::Act;
+use dunlin_model::vm::{Power, Vm, VmPhase, VmSpec};
+use dunlin_model::{ErrorCode, Fault, Kind, Level, Revision, Timestamp};
+use dunlin_state::Outcome;
+use serde_json::{Value, json};
+
+use super::super::{Ask, Deletion};
+use super::actions::snapshot_request;
+use super::site::{Site, admin, name, object, parse};
+
+/// A site on which an admin works in the project `red`.
+struct Red(Site);
+
+impl Red {
+    /// With the running VM `web`, which has a disk in `p1`, and these settings.
+    fn with_vm(settings: &Value) -> Self {
+        let mut red = Self(Site::found(Level::NEWEST));
+        red.create_vm("web", settings);
+        red
+    }
+
+    fn create_vm(&mut self, called: &str, settings: &Value) {
+        let disk = json!({"name": "vda", "pool": "p1", "source": {"empty_mib": 8}});
+        let mut spec = json!({"mem_mib": 64, "power": "running", "disks": [disk]});
+        spec.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+        self.request(Ask::Create(object(Kind::Vm, called, &spec).unwrap())).unwrap();
+    }
+
+    fn request(&mut self, ask: Ask) -> Result<Outcome, Fault> {
+        let outcome = self.0.request(&admin(Some("red")), ask);
+        self.0.settle();
+        outcome
+    }
+
+    fn vm(&self, called: &str) -> &Vm {
+        self.0.state.in_project(&name("red"), &name(called)).unwrap()
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut VmSpec)) -> Result<Outcome, Fault> {
+        let mut vm = self.vm("web").clone();
+        change(&mut vm.spec);
+        self.request(Ask::Update(vm.into()))
+    }
+
+    fn change_next(&mut self, change: impl FnOnce(&mut VmSpec)) -> Result<Outcome, Fault> {
+        self.change(|spec| {
+            let mut next = spec.at_next_start();
+            change(&mut next);
+            spec.set_next(next);
+        })
+    }
+
+    fn power(&mut self, power: Power) -> Result<Outcome, Fault> {
+        self.request(Ask::SetPower { vm: "web".to_owned(), power, revision: Revision(0) })
+    }
+
+    fn task(&mut self, act: Act) -> Result<Outcome, Fault> {
+        self.request(Ask::StartTask { kind: Kind::Vm, name: "web".to_owned(), act })
+    }
+
+    fn delete(&mut self, kind: Kind, called: &str) -> Result<Outcome, Fault> {
+        self.request(Ask::Delete(Deletion::of(kind, called.to_owned())))
+    }
+
+    fn snapshot(&mut self) {
+        self.request(snapshot_request(self.vm("web"), "before", false).unwrap()).unwrap();
+    }
+
+    fn revert(&mut self) -> Outcome {
+        self.task(Act::Revert { snapshot: name("before") }).unwrap()
+    }
+}
+
+fn disk(source: &Value) -> dunlin_model::vm::Disk {
+    parse(json!({"name": "vdb", "source": source}))
+}
+
+fn on_lan(settings: &Value) -> Value {
+    let mut nic = settings.clone();
+    nic["network"] = json!({"network": "lan"});
+    json!({"nics": [nic]})
+}
+
+#[test]
+fn a_pending_disk_and_a_volume_with_its_name_are_both_kept() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change_next(|next| next.disks.push(disk(&json!({"empty_mib": 4})))).unwrap();
+    red.change(|spec| spec.disks.push(disk(&json!({"volume": "data"})))).unwrap();
+    red.power(Power::Stopped).unwrap();
+    let disks = &red.vm("web").spec.disks;
+    let sources: Vec<_> = disks.iter().map(|disk| (disk.name.as_str(), disk.volume().is_some())).collect();
+    assert_eq!(sources, [("vda", false), ("vdc", false), ("vdb", true)]);
+}
+
+#[test]
+fn pending_changes_survive_a_move_and_a_revert() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change_next(|next| (next.disks[0], next.rng) = (next.disks[0].sized(Some(16)), true)).unwrap();
+    red.task(Act::MoveDisk { disk: name("vda"), pool: Some(name("p2")), host: None, bandwidth_mib_s: 0 })
+        .unwrap();
+    red.snapshot();
+    red.revert();
+    let Vm { spec, status, .. } = red.vm("web");
+    assert_eq!((status.phase, spec.rng), (VmPhase::Running, true));
+    assert_eq!((spec.disks[0].asked_mib(), &spec.disks[0].pool), (Some(16), &Some(name("p2"))));
+}
+
+#[test]
+fn a_pending_change_is_refused_if_it_can_never_work_and_warned_of_if_it_may() {
+    let mut red = Red::with_vm(&json!({}));
+    let refused =
+        red.change_next(|next| next.cdroms = parse(json!([{"name": "cd0", "medium": {"image": "base"}}])));
+    assert_eq!(refused.unwrap_err().code, ErrorCode::InvalidArgument);
+    let accepted = red.change_next(|next| next.disks.push(disk(&json!({"volume": "logs"})))).unwrap();
+    assert_eq!(accepted.warnings.len(), 1);
+    red.power(Power::Stopped).unwrap();
+    assert_eq!(red.power(Power::Running).unwrap_err().details.reason, Some(ErrorReason::PendingChange));
+}
+
+#[test]
+fn pending_changes_and_lease_pools_hold_and_snapshots_warn() {
+    let mut red = Red::with_vm(&json!({"ha": {"lease_pool": "nas"}}));
+    let lan = parse::<VmSpec>(json!({"mem_mib": 64, "nics": on_lan(&json!({"groups": ["web"]}))["nics"]}));
+    red.change_next(|next| next.nics = lan.nics).unwrap();
+    for (kind, called) in [(Kind::Pool, "nas"), (Kind::SecurityGroup, "web")] {
+        assert_eq!(red.delete(kind, called).unwrap_err().code, ErrorCode::InUse, "{kind}");
+    }
+    red.task(Act::Reboot { timeout_s: 60 }).unwrap();
+    red.snapshot();
+    red.change(|spec| spec.nics.clear()).unwrap();
+    assert_eq!(red.delete(Kind::SecurityGroup, "web").unwrap().warnings.len(), 1);
+    assert_ne!(red.revert().warnings.len(), 0);
+    assert_eq!(red.vm("web").status.phase, VmPhase::Running);
+}
+
+#[test]
+fn recovered_vms_get_their_own_addresses() {
+    let mut red = Red::with_vm(&json!({}));
+    red.create_vm("db", &on_lan(&json!({"floating": "auto"})));
+    let nics =
+        parse::<VmSpec>(json!({"mem_mib": 64, "nics": on_lan(&json!({"floating": "auto"}))["nics"]})).nics;
+    red.change(|spec| spec.nics = nics).unwrap();
+    let addresses = |red: &Red| {
+        ["web", "db"].map(|vm| red.vm(vm).status.ports.iter().map(|port| (port.ip, port.floating)).next())
+    };
+    let before = addresses(&red);
+    red.0.lose_cluster();
+    let act =
+        Act::Recover { vms: Default::default(), rename: None, without_missing_disks: false, dry_run: false };
+    red.0.request(&admin(None), Ask::StartTask { kind: Kind::Pool, name: "p1".to_owned(), act }).unwrap();
+    red.0.settle();
+    assert_eq!(addresses(&red), before);
+}
+
+/// Neither a snapshot from before the start nor a file that still has the request discards the TPM a second time.
+#[test]
+fn a_firmware_reset_happens_once() {
+    let mut red = Red::with_vm(&json!({"tpm": true}));
+    let request = |spec: &mut VmSpec| spec.tpm_reset = Some(Timestamp(7));
+    red.power(Power::Stopped).unwrap();
+    red.change(request).unwrap();
+    red.snapshot();
+    red.power(Power::Running).unwrap();
+    assert_eq!(
+        (red.vm("web").spec.tpm_reset, red.vm("web").status.firmware_reset),
+        (None, Some(Timestamp(7)))
+    );
+    red.power(Power::Stopped).unwrap();
+    red.revert();
+    red.change(request).unwrap();
+    assert_eq!(red.vm("web").spec.tpm_reset, None);
+
+    red.power(Power::Running).unwrap();
+    red.change_next(|next| next.tpm_reset = Some(Timestamp(8))).unwrap();
+    assert_eq!(red.revert().warnings.len(), 1);
+    assert_eq!(
+        (red.vm("web").spec.tpm_reset, red.vm("web").status.firmware_reset),
+        (None, Some(Timestamp(7)))
+    );
+}
+
+#[test]
+fn a_saved_vm_can_get_another_medium_but_no_other_hardware() {
+    let mut red = Red::with_vm(&json!({"cdroms": [{"name": "cd0", "medium": {"image": "iso"}}]}));
+    red.task(Act::Save).unwrap();
+    let refused = red.change(|spec| spec.rng = true).unwrap_err().details;
+    assert_eq!(
+        (refused.reason, refused.field.as_deref()),
+        (Some(ErrorReason::NeedsRestart), Some("spec.rng"))
+    );
+    red.change(|spec| spec.cdroms[0].medium = None).unwrap();
+    assert_eq!(red.vm("web").status.phase, VmPhase::Saved);
+}
