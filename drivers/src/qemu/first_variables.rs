@@ -30,7 +30,9 @@ const ARM_HEADERS: &str = concat!(
 
 /// The content of the file of variables. `folder` is for a socket.
 pub(super) fn of(launch: &Launch, uefi: &Uefi, template: &Path, folder: &Path) -> io::Result<Vec<u8>> {
-    let mut variables = Variables::from_spec(&uefi.initial_variables);
+    let is_reset = launch.spec.uefi_reset.is_some();
+    let mut variables =
+        if is_reset { Variables::default() } else { Variables::from_spec(&uefi.initial_variables) };
     let boots_from_disk = launch.mode == LaunchMode::Boot && !matches!(launch.spec.boot, Boot::Kernel { .. });
     if boots_from_disk
         && !variables.has_boot_order()

@@ -253,7 +253,7 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub carried_volumes: BTreeSet<VolumeId>,
     /// When this number changes, the host tries the changes again that the guest has refused.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "crate::vm::spec::is_zero")]
     pub repeated_changes: u32,
 }
 

@@ -102,13 +102,8 @@ impl Object {
         let is_copied =
             changes.get("next").is_some_and(serde_json::Value::is_object) && stored["spec"]["next"].is_null();
         let copied = stored["spec"].as_object()?.keys();
-        let copied = copied.filter(|name| {
-            is_copied
-                && !matches!(
-                    name.as_str(),
-                    "placement" | "addresses" | "ignored" | "uefi_reset" | "tpm_reset"
-                )
-        });
+        let copied = copied
+            .filter(|name| is_copied && !matches!(name.as_str(), "placement" | "addresses" | "ignored"));
         changes.keys().chain(copied).find(differs).cloned()
     }
 }

@@ -233,7 +233,7 @@ impl VmSpec {
             protected: self.protected,
             start_order: self.start_order,
             next: None,
-            ..then.clone()
+            ..then.clone().without_boot_requests()
         }
     }
 }

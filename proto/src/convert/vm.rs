@@ -207,6 +207,7 @@ records!([default] VmStatus {
     name_in_project,
     repeated_changes,
     copy_of,
+    firmware_reset as firmware_reset_ms,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });

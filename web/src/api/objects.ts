@@ -39,7 +39,12 @@ export async function remove(
   await result(api.DELETE(member(kind), { params: { path: { name }, query } }));
 }
 
-export function startTask(kind: Kind, name: string, act: Schema["Act"], dry_run?: true): Promise<Schema["Task"] | undefined> {
+export function startTask(
+  kind: Kind,
+  name: string,
+  act: Schema["Act"],
+  dry_run?: true,
+): Promise<Schema["Task"] | undefined> {
   return result(api.POST("/v1/tasks", { body: { spec: { kind, name, act } }, params: { query: { dry_run } } }));
 }
 

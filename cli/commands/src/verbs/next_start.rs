@@ -22,21 +22,26 @@ pub struct ResetFirmwareArgs {
 }
 
 pub(super) async fn reset_firmware(session: &Session, args: &ResetFirmwareArgs) -> Result<(), Failure> {
-    let spec = super::vm::fetch(session, &args.name).await?.spec.at_next_start();
+    let vm = super::vm::fetch(session, &args.name).await?;
+    let spec = vm.spec.at_next_start();
     let lacks = [("--uefi", args.uefi && spec.uefi.is_none()), ("--tpm", args.tpm && !spec.tpm)];
     if let Some((flag, _)) = lacks.into_iter().find(|(_, lacks)| *lacks) {
         let problem = format!("vm {} has nothing to reset", args.name);
         return Err(Invalid::new(flag, problem, format!("a VM that was given {flag}")).into());
     }
     // A time that is not later changes nothing, and the last reset may have come from a clock that is ahead.
-    let last = spec.uefi_reset.max(spec.tpm_reset).unwrap_or_default();
+    let last = vm.status.firmware_reset.max(spec.uefi_reset).max(spec.tpm_reset).unwrap_or_default();
     let time = Some(Surroundings::at_this_moment().now.max(Timestamp(last.0 + 1)));
     let reset = |spec: &mut VmSpec| {
         spec.uefi_reset = if args.uefi { time } else { spec.uefi_reset };
         spec.tpm_reset = if args.tpm { time } else { spec.tpm_reset };
     };
     let vm = request(session, &args.name, reset).await?;
-    output::done(session.format, "gets new firmware state at its next start", &vm)
+    output::done(
+        session.format,
+        "gets new firmware state at its next start; `vm set --no-next` cancels that",
+        &vm,
+    )
 }
 
 /// Changes the spec with which the VM starts next, and leaves a running guest alone.

@@ -149,8 +149,9 @@ async fn try_revert(session: &Session, name: &str) -> Result<(), Failure> {
         true => "no settings".to_owned(),
         false => changed.join(", "),
     };
+    let pending = if vm.spec.next.is_some() { ", and applies its pending changes" } else { "" };
     let what = format!(
-        "can be reverted to {}, which changes its disks' data and {settings} (dry run)",
+        "can be reverted to {}, which changes its disks' data and {settings}{pending} (dry run)",
         snapshot.called()
     );
     output::done(session.format, &what, &vm.into())

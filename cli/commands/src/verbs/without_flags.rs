@@ -1,7 +1,7 @@
 //! Flags of `vm set` that remove settings which no other flag can remove.
 
 use clap::Args;
-use dunlin_model::vm::{Placement, Vm};
+use dunlin_model::vm::{Placement, Vm, VmSpec};
 
 #[derive(Debug, Args)]
 pub(super) struct WithoutFlags {
@@ -102,6 +102,9 @@ impl WithoutFlags {
         spec.autostart &= !self.no_autostart;
         if self.no_next {
             spec.next = None;
+            if vm.status.host.is_none() {
+                *spec = VmSpec::clone(spec).without_boot_requests().into();
+            }
         }
         if self.no_ha {
             spec.ha = None;

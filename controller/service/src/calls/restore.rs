@@ -201,7 +201,8 @@ impl Plan<'_> {
         let same = self.same_machine();
         let disks = self.new_disks(same);
         let uuid = self.then.uuid.filter(|uuid| same.is_some() && self.state.vm_with_uuid(*uuid).is_none());
-        let mut spec = VmSpec { disks, uuid, power: Power::Stopped, ..self.then.clone() };
+        let mut spec =
+            VmSpec { disks, uuid, power: Power::Stopped, ..self.then.clone().without_boot_requests() };
         if name != *self.backup.short_vm_name() {
             spec.clear_places();
         }
@@ -213,6 +214,7 @@ impl Plan<'_> {
 
     fn put_back(&mut self, vm: &Vm) -> Write {
         let (uid, revision) = (vm.metadata.uid, vm.metadata.revision);
+        self.notes.extend(State::without_boot_requests(vm).1);
         if self.backup.status.vm != Some(uid) {
             self.note(format!(
                 "the backup is of an earlier VM called {}: the VM that has the name now gets its disks and configuration",

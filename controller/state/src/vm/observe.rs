@@ -4,7 +4,7 @@ use dunlin_model::decision::Decision;
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::MigrationPhase;
-use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartPolicy, Vm, VmPhase};
+use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartPolicy, Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Level, VmId};
 
 use super::{
@@ -296,8 +296,9 @@ fn runs(
     // All its disks exist by now.
     vm.status.disk_copies.clear();
     vm.status.copy_of = None;
-    if before == VmPhase::Starting && vm.spec.boot_once.is_some() {
-        vm.spec.boot_once = None;
+    if before == VmPhase::Starting && vm.spec.has_boot_requests() {
+        vm.status.firmware_reset = vm.status.firmware_reset.max(vm.spec.uefi_reset).max(vm.spec.tpm_reset);
+        vm.spec = VmSpec::clone(&vm.spec).without_boot_requests().into();
         vm.metadata.generation = vm.metadata.generation.next();
     }
     firmware::forget_copies(vm);

@@ -47,7 +47,7 @@ pub(crate) fn restore(
         }
         _ => return Err(Invalid::new("write", "restores no VM", "the creation or a change of one").into()),
     };
-    let mut vm = draft.take::<Vm>(uid)?;
+    let (mut vm, _) = crate::State::without_boot_requests(&draft.take::<Vm>(uid)?);
     vm.status.restore_notes = notes.to_vec();
     vm.note_rollback(draft.now());
     let said: String = notes.iter().flat_map(|note| [". ", note]).collect();

@@ -25,13 +25,20 @@ struct Plan {
 }
 
 fn plan(state: &State, vm: &Vm, snapshot: &Snapshot, then: &VmSpec) -> Plan {
-    let mut spec = state.reverted_spec(&vm.spec, then);
+    let (vm, cancelled) = State::without_boot_requests(vm);
+    let (vm, mut spec) = (&vm, state.reverted_spec(&vm.spec, then));
     let foreign = refuse_foreign_volumes(state, &spec).err();
     volume::refresh(state, &mut spec);
     let subject = Subject { taken: Some(snapshot.metadata.created), ..Subject::of(vm) };
     let (repairs, refusal) = admission::repair(state, Path::Revert, subject, &mut spec);
     let fits_memory = !repairs.iter().any(|note| note.changes_hardware);
-    let mut notes: Vec<String> = repairs.into_iter().map(|note| note.text).collect();
+    let mut notes: Vec<String> = repairs.into_iter().map(|note| note.text).chain(cancelled).collect();
+    if !vm.status.needs_restart.is_empty() && state.level() >= Level::ADMISSION {
+        notes.push(format!(
+            "its changes of {} go back too; only those made with --next stay",
+            vm.status.needs_restart.join(", ")
+        ));
+    }
     if snapshot.spec.memory && !fits_memory {
         notes.push(
             "it boots from its disks, because the memory of the snapshot needs the devices of then"

@@ -1,7 +1,7 @@
 //! The spec that a VM gets from a snapshot or a backup of its own.
 
 use dunlin_model::Level;
-use dunlin_model::vm::{Nic, VmSpec};
+use dunlin_model::vm::{Nic, Vm, VmSpec};
 
 use crate::State;
 
@@ -26,6 +26,20 @@ impl State {
             agent.exec = now.guest_agent.as_ref().is_some_and(|current| current.exec);
         }
         spec
+    }
+
+    /// The VM before a revert or restore, without the requests for its next start, and a sentence if it had any.
+    #[must_use]
+    pub fn without_boot_requests(vm: &Vm) -> (Vm, Option<String>) {
+        let had_any = vm.spec.at_next_start().has_boot_requests();
+        let mut spec = VmSpec::clone(&vm.spec).without_boot_requests();
+        spec.set_next(vm.spec.at_next_start().without_boot_requests());
+        let note = "the request to reset its firmware, or to boot once from a CD, is cancelled";
+        if had_any {
+            (Vm { spec: spec.into(), ..vm.clone() }, Some(note.to_owned()))
+        } else {
+            (vm.clone(), None)
+        }
     }
 
     /// A NIC that goes back to another network keeps its groups and its ways in, as far as that network has them.

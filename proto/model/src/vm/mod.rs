@@ -298,6 +298,9 @@ pub struct VmStatus {
     /// The VM that `disk_copies` were made from, until the first start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<VmId>,
+    /// The latest time in `spec.uefi_reset` or `spec.tpm_reset` that was carried out. A request that is not later is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware_reset: Option<Timestamp>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

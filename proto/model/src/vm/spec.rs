@@ -200,7 +200,7 @@ pub struct VmSpec {
     /// CD-ROM drive that the firmware tries first at the next start, but not when the guest reboots. Cleared when the VM has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_once: Option<Name>,
-    /// Setting a later time discards the UEFI variables at the next start, once. An earlier time, or none, changes nothing.
+    /// The time of a request to discard the UEFI variables at the next start. Cleared when the VM has started, and by a revert or restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uefi_reset: Option<Timestamp>,
     /// The same for the data of the TPM, with all keys in it.
@@ -214,7 +214,7 @@ const fn is_false(value: &bool) -> bool {
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
-pub(super) const fn is_zero(value: &u32) -> bool {
+pub(crate) const fn is_zero(value: &u32) -> bool {
     *value == 0
 }
 

@@ -58,7 +58,12 @@ export function Drives({ vm, mayEdit }: DevicesProps): ReactNode {
           icon: Power,
           run: () => perform(bootOnce(vm, drive.name), `The next start boots from ${drive.name}`),
         },
-    { label: "Remove", icon: Trash2, obstacle: drive.name === boot_once ? "boots next" : undefined, run: () => perform(replace(vm, drive, []), `Removed drive ${drive.name}`) },
+    {
+      label: "Remove",
+      icon: Trash2,
+      obstacle: drive.name === boot_once ? "boots next" : undefined,
+      run: () => perform(replace(vm, drive, []), `Removed drive ${drive.name}`),
+    },
   ];
   const add = mayEdit && (
     <DialogButton icon={Plus} dialog={<InsertMedium vm={vm} />}>

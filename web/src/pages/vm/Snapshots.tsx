@@ -49,7 +49,8 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
       label: "Dry run",
       icon: ListChecks,
       obstacle,
-      run: () => perform(startTask("Vm", name, actOf(snapshot), true), `${name} can be reverted to ${nameOf(snapshot)}`),
+      run: () =>
+        perform(startTask("Vm", name, actOf(snapshot), true), `${name} can be reverted to ${nameOf(snapshot)}`),
     },
     can("update", "Vm", project) && {
       label: "Download as OVA",
