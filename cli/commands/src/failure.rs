@@ -2,6 +2,7 @@
 
 use dunlin_client::{ContextError, Error as ClientError};
 use dunlin_drivers::import::ImportError;
+use dunlin_model::fault::Details;
 use dunlin_model::{ErrorCode, Fault, Invalid};
 use dunlin_pki::{FileError, PkiError};
 use thiserror::Error;
@@ -53,6 +54,15 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// The data of a refusal, without the hint, which the message has.
+    #[must_use]
+    pub fn details(&self) -> Details {
+        match self {
+            Self::Fleet(fault) => Details { hint: None, ..Details::clone(&fault.details) },
+            Self::Invalid(invalid) => invalid.clone().into(),
+            _ => Details::default(),
+        }
+    }
     /// For `map_err`: adds what was being done.
     pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let what = what.into();

@@ -205,9 +205,13 @@ pub fn failed(format: Format, failure: &Failure) {
     match (format, failure.code()) {
         (Format::Json, code) => {
             let code = code.map(dunlin_model::ErrorCode::as_str);
-            let told =
-                serde_json::json!({"error": {"code": code, "message": said, "correlation": correlation()}});
-            remark(&told.to_string());
+            let mut error = serde_json::json!({"code": code, "message": said, "correlation": correlation()});
+            if let (Some(error), Ok(serde_json::Value::Object(details))) =
+                (error.as_object_mut(), serde_json::to_value(failure.details()))
+            {
+                error.extend(details);
+            }
+            remark(&serde_json::json!({"error": error}).to_string());
         }
         // The user will need help with these errors, and an admin can find the request by this id in the audit log.
         (_, Some(code @ (ErrorCode::Forbidden | ErrorCode::Unauthenticated | ErrorCode::Internal))) => {
