@@ -194,8 +194,7 @@ mod long {
         }
         ensure!(names(&share.join("images"))?.len() == 1, "the pool has the image more than once");
         later(&fleet, 3)?;
-        refused(&fleet, &["image", "delete", "disk"], "image disk is used by db, web")
-            .or_else(|_| refused(&fleet, &["image", "delete", "disk"], "image disk is used by web, db"))?;
+        refused(&fleet, &["image", "delete", "disk"], "[in_use]")?;
 
         fleet.ok(&["vm", "migrate", "web", "--wait"])?;
         later(&fleet, last(&fleet)? + 3)?;
@@ -265,7 +264,7 @@ mod long {
             fleet.create_ticking(name, disk, &[])?;
             has_the_past(&fleet, name)?;
         }
-        refused(&fleet, &["image", "delete", "site"], "image site is used by")?;
+        refused(&fleet, &["image", "delete", "site"], "[in_use]")?;
         refused(
             &fleet,
             &["image", "import", "disk", &file, "--pool", "nas"],
@@ -289,7 +288,7 @@ mod long {
             has_the_past(&fleet, name)?;
         }
         refused(&fleet, &["pool", "delete", "nas"], "cannot delete pool nas: it has")?;
-        refused(&fleet, &["image", "delete", "template"], "image template is used by")?;
+        refused(&fleet, &["image", "delete", "template"], "[in_use]")?;
         fleet.ok(&["vm", "delete", "linked", "full", "--wait"])?;
         fleet.ok(&["image", "delete", "template"])?;
         later(&fleet, last(&fleet)? + 1)

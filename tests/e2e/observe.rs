@@ -78,8 +78,8 @@ fn one_id_from_the_command_to_the_driver() -> anyhow::Result<()> {
     let checks = told["findings"].as_array().context("findings")?.clone();
     ensure!(checks.iter().all(|one| one["grade"] != "error"), "{told}");
     ensure!(checks.iter().any(|one| one["check"] == "quorum" && one["grade"] == "fine"), "{told}");
-    ensure!(site.ok(&["cluster", "upgrade"])?.contains("the feature level is 5"), "all read it");
-    ensure!(site.json(&["cluster", "show"])?["status"]["level"] == 5, "and it is shown");
+    ensure!(site.ok(&["cluster", "upgrade"])?.contains("the feature level is 6"), "all read it");
+    ensure!(site.json(&["cluster", "show"])?["status"]["level"] == 6, "and it is shown");
     drop(controller);
     eventually("it is not ready", LIMIT, || match ask(&metrics, "/readyz") {
         Ok((503, _)) => Ok(()),

@@ -115,7 +115,7 @@ mod long {
 
         a_snapshot_is_on_no_host(&fleet, on.as_str())?;
         let refused = fleet.run(&["pool", "delete", "share"])?.ok().expect_err("a VM has its disk there");
-        assert!(refused.to_string().contains("it has disks of VM"), "{refused}");
+        assert!(refused.to_string().contains("in use by VM"), "{refused}");
         fleet.ok(&["vm", "delete", "web"])?;
         eventually("its disk is gone", MOVE_LIMIT, || {
             if disk.parent().is_some_and(Path::exists) { Err("it is there".to_owned()) } else { Ok(()) }

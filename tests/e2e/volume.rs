@@ -122,7 +122,7 @@ mod long {
         let held = fleet.run(&["volume", "delete", "data"])?;
         assert!(held.status != 0 && held.stderr.contains("VM db has it"), "{}", held.stderr);
         let held = fleet.run(&["pool", "delete", "share"])?;
-        assert!(held.status != 0 && held.stderr.contains("it has volume data"), "{}", held.stderr);
+        assert!(held.status != 0 && held.stderr.contains("volume data"), "{}", held.stderr);
         fleet.ok(&["vm", "delete", "db", "--wait"])?;
         fleet.ok(&["volume", "delete", "data"])?;
         eventually("its file is gone", VERB_LIMIT, || {

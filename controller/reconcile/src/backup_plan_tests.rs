@@ -110,6 +110,7 @@ fn make_of(fleet: &mut Fleet, vms: &str) {
 #[test]
 fn every_vm_is_backed_up_every_day() {
     let mut fleet = fleet();
+    report(&mut fleet, "it is not mounted");
     assert_eq!(look(&mut fleet), 0, "no host has the pool");
     report_free(&mut fleet, 50, "");
     assert_eq!(look(&mut fleet), 0, "the pool is full");

@@ -154,7 +154,7 @@ fn a_pool_that_cannot_be_emptied_says_why() {
     };
     fleet.write(Write::CreateTask { uid: DRAIN, name: name("drain"), spec });
     let mut capabilities = HostCapabilities::clone(&fleet.state.host(host(0)).unwrap().status.capabilities);
-    capabilities.pools.remove(&name("new"));
+    capabilities.pools.get_mut(&name("new")).unwrap().problem = "it is not mounted".to_owned();
     fleet.ok(&Command::SetCapabilities { host: host(0), session: 1, capabilities });
     look(&mut fleet);
     let drain = |fleet: &Fleet| fleet.state.task(DRAIN).unwrap().status.clone();

@@ -236,7 +236,7 @@ async fn refusals_are_problems() {
         (&json!("spec.mem_mib"), &json!("16 to 4194304"))
     );
     let param = http.get("/v1/vms?lable_selector=a").await;
-    assert!(param.body["allowed"].as_str().unwrap().contains("did you mean `label_selector`?"), "{param:?}");
+    assert_eq!(param.body["near"], json!(["label_selector"]));
     http.get("/v1/vms?field_selector=status.fase=x").await.is(400, ErrorCode::InvalidArgument);
     http.get("/v1/nothing").await.is(404, ErrorCode::NotFound);
     http.send(Method::PUT, "/v1/vms", &[], None).await.is(405, ErrorCode::InvalidArgument);

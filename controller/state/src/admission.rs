@@ -152,6 +152,18 @@ pub(crate) fn repair(
     }
 }
 
+/// Says so if a VM asks for one host, and its disks or its saved memory tie it to another.
+pub(crate) fn misplaced(state: &State, vm: &Vm) -> Option<String> {
+    let (asked, status) = (state.host_named(vm.spec.placement.host.as_ref()?)?, &vm.status);
+    let has_files = vm.spec.has_local_disks() || vm.spec.has_local_firmware() && vm.spec.pools().is_empty();
+    let saved = status.saved.as_ref().filter(|_| !state.is_saved_in_pool(vm)).map(|saved| saved.host);
+    let tied = saved.or_else(|| status.host.or(status.volumes_on).filter(|_| has_files))?;
+    let (tied, asked) = (&state.host(tied)?.metadata.name, &asked.metadata.name);
+    (tied != asked && status.phase != VmPhase::Deleting && status.migration.is_none()).then(|| {
+        format!("it must run on host {asked}, but has files on host {tied}; `dunlin vm migrate` moves them")
+    })
+}
+
 fn problems(candidate: &Candidate<'_>) -> Vec<(Treatment, Problem)> {
     let Candidate { state, path, .. } = *candidate;
     let mut all = Vec::new();
@@ -187,16 +199,30 @@ impl State {
     /// Why the pending changes of a VM could not take effect now. None: they could, or there are none.
     #[must_use]
     pub fn pending_problem(&self, vm: &Vm) -> Option<String> {
-        vm.spec.next.as_ref().filter(|_| vm.status.phase != VmPhase::Deleting)?;
-        let mut next = crate::disks::completed_next(self, vm);
-        let (notes, refusal) = repair(self, Path::Pending, Subject::of(vm), &mut next);
-        refusal.map(|refusal| refusal.without_hint().message).or_else(|| Some(notes.into_iter().next()?.text))
+        let (notes, refusal) = self.check_next_start(vm)?;
+        let remark = || {
+            notes
+                .into_iter()
+                .next()
+                .map(|note| note.text)
+                .or_else(|| volume::ungrown(self, vm))
+                .or_else(|| crate::claims::contested(self, vm))
+        };
+        refusal.map(|refusal| refusal.without_hint().message).or_else(remark)
+    }
+
+    /// The admission of what a VM only gets at its next start. None: it has nothing of that kind.
+    pub(crate) fn check_next_start(&self, vm: &Vm) -> Option<(Vec<Note>, Option<Rejected>)> {
+        (crate::claims::awaited_nics(vm).is_some() && vm.status.phase != VmPhase::Deleting).then(|| {
+            repair(self, Path::Pending, Subject::of(vm), &mut crate::disks::completed_next(self, vm))
+        })
     }
 
     /// Why a VM could not start now, whatever room the hosts have. None: it could.
     #[must_use]
     pub fn start_problem(&self, vm: &Vm) -> Option<String> {
         let (notes, refusal) = repair(self, Path::Present, Subject::of(vm), &mut VmSpec::clone(&vm.spec));
-        refusal.map(|refusal| refusal.without_hint().message).or_else(|| Some(notes.into_iter().next()?.text))
+        let remark = || notes.into_iter().next().map(|note| note.text).or_else(|| misplaced(self, vm));
+        refusal.map(|refusal| refusal.without_hint().message).or_else(remark)
     }
 }

@@ -134,8 +134,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::NoteEffect { migration, effect } => migration::note_effect(draft, *migration, *effect),
         Command::SeedRights => rights::seed(draft),
         Command::NoteUse { token } => rights::note_use(draft, *token),
-        Command::SnapshotTaken { task, size, boot_entries } => {
-            act::snapshot_taken(draft, *task, *size, boot_entries)
+        Command::SnapshotTaken { task, size, boot_entries: of } => {
+            act::snapshot_taken(draft, *task, *size, of)
         }
         Command::Reverted { task, saved } => act::reverted(draft, *task, saved.as_ref()),
         Command::ForgetSnapshot { snapshot } => vm::snapshot::forget(draft, *snapshot),
@@ -222,31 +222,25 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
 fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
     ha::refuse(state, write)?;
     crate::quota::copies::refuse(state, write)?;
-    vm::protected::refuse(state, write)
+    vm::protected::refuse(state, write)?;
+    match write {
+        Write::CreateVm { uid, .. } | Write::AdoptVm { uid, .. } => pool::refuse_discarded(state, *uid),
+        Write::CreateVms { vms } => vms.iter().try_for_each(|vm| pool::refuse_discarded(state, vm.uid)),
+        Write::CloneVm { new, .. } => pool::refuse_discarded(state, new.uid),
+        _ => Ok(()),
+    }
 }
 
 fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
     refuse_write(draft.state, write)?;
     match write {
         Write::CreateVm { uid, own_uid, name, labels, spec } => {
-            pool::refuse_discarded(draft.state, *uid)?;
-            let new = NewVm {
-                uid: *uid,
-                own_uid: *own_uid,
-                name: name.clone(),
-                labels: labels.clone(),
-                spec: spec.clone(),
-            };
+            let (name, labels, spec) = (name.clone(), labels.clone(), spec.clone());
+            let new = NewVm { uid: *uid, own_uid: *own_uid, name, labels, spec };
             vm::create(draft, Path::Create, &new, None).map(drop)
         }
-        Write::CreateVms { vms } => {
-            vms.iter().try_for_each(|vm| pool::refuse_discarded(draft.state, vm.uid))?;
-            vm::create_all(draft, vms)
-        }
-        Write::CloneVm { from, new, disk_copies } => {
-            pool::refuse_discarded(draft.state, new.uid)?;
-            vm::create_clone(draft, *from, new, disk_copies)
-        }
+        Write::CreateVms { vms } => vm::create_all(draft, vms),
+        Write::CloneVm { from, new, disk_copies } => vm::create_clone(draft, *from, new, disk_copies),
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
         Write::RenameVm { uid, revision, name } => crate::vm_rename::rename(draft, *uid, *revision, name),
         Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
@@ -257,7 +251,6 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::DeleteVmWithVolumes { uid } => volume::delete_vm(draft, *uid),
         Write::AdoptVm { uid, name, spec, host, continues } => {
-            pool::refuse_discarded(draft.state, *uid)?;
             vm::adopt(draft, (*uid, name), spec, *host, *continues)
         }
         Write::ReleaseVm { uid } => vm::release(draft, *uid),

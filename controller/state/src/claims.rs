@@ -3,7 +3,7 @@
 use core::net::{IpAddr, Ipv4Addr};
 
 use dunlin_model::network::{Floating, Networking, Port, Transport};
-use dunlin_model::vm::{Mac, Nic};
+use dunlin_model::vm::{Mac, Nic, Vm};
 use dunlin_model::{Name, Object, VmId};
 use uuid::Uuid;
 
@@ -39,6 +39,26 @@ pub(crate) fn of(port: &Port) -> impl Iterator<Item = Claim> {
         .chain(port.publish.iter().map(|published| Claim::HostPort(published.transport, published.host)))
         .chain(port.floating.map(Claim::Floating))
         .chain(port.groups.iter().cloned().map(Claim::Group))
+}
+
+/// The NICs of the next start, if they may get other ports than the VM has: its pending ones, or those of an adopted guest without ports.
+pub(crate) fn awaited_nics(vm: &Vm) -> Option<&[Nic]> {
+    let lacks_port =
+        |nic: &Nic| nic.network_name().is_some() && !vm.status.ports.iter().any(|port| nic.has_port(port));
+    let is_adopted = vm.status.adoption.is_some()
+        && (vm.status.host.is_some() || vm.status.saved.is_some())
+        && vm.spec.nics.iter().any(lacks_port);
+    vm.spec.next.as_deref().or(is_adopted.then_some(&vm.spec)).map(|spec| &spec.nics[..])
+}
+
+/// Says so if another VM waits for an address or port that this one waits for.
+pub(crate) fn contested(state: &State, vm: &Vm) -> Option<String> {
+    let held: Vec<Claim> = vm.status.ports.iter().flat_map(of).collect();
+    let awaited = awaited_nics(vm)?.iter().flat_map(asked_by).filter(|claim| !held.contains(claim));
+    let mut waiting = awaited.flat_map(|claim| state.lookup::<Vm>(crate::Lookup::Awaits(claim)));
+    waiting
+        .any(|other| other.metadata.uid != vm.metadata.uid)
+        .then(|| "another VM asks for the same address or port at its next start".to_owned())
 }
 
 /// What a NIC asks for by its own settings, and no other port may have.

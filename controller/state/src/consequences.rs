@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::holders::SpecPlace;
+use dunlin_model::task::Act;
 use dunlin_model::vm::Vm;
 use dunlin_model::{Kind, Level, Object, VmId};
 
 use crate::draft::Draft;
-use crate::{Lookup, State, claims};
+use crate::{Lookup, State, Typed as _, admission, claims};
 
 /// Most VMs that are checked after one write. `dunlin doctor` finds the problems of the others.
 const CHECKED_MAX: usize = 256;
@@ -28,6 +29,7 @@ pub(crate) fn warn(draft: &mut Draft) {
     let mut warnings: Vec<String> = Vec::new();
     for vm in pending.into_iter().filter_map(|uid| state.vm(uid)) {
         warnings.extend(state.pending_problem(vm).map(|problem| match name(vm) {
+            Some(name) if vm.spec.next.is_none() => format!("VM {name} cannot start again: {problem}"),
             Some(name) => {
                 format!("the pending changes of VM {name} cannot take effect as they are: {problem}")
             }
@@ -44,6 +46,10 @@ pub(crate) fn warn(draft: &mut Draft) {
                 .map(|(name, problem)| format!("VM {name} cannot start: {problem}")),
         );
     }
+    let vms = draft.changed().filter_map(|object| Vm::of(object)).take(CHECKED_MAX);
+    warnings.extend(vms.filter_map(|vm| {
+        Some(format!("VM {} cannot start: {}", name(vm)?, admission::misplaced(state, vm)?))
+    }));
     warnings.into_iter().for_each(|warning| draft.warn(warning));
 }
 
@@ -54,11 +60,16 @@ fn with_pending_changes(state: &State, object: &Object) -> Vec<VmId> {
         Object::Vm(vm) => {
             let held = vm.status.ports.iter().flat_map(claims::of);
             let waiting = held.flat_map(|claim| state.lookup::<Vm>(Lookup::Awaits(claim)));
-            waiting.chain(vm.spec.next.as_ref().map(|_| vm)).map(uid).collect()
+            waiting.chain(claims::awaited_nics(vm).map(|_| vm)).map(uid).collect()
         }
-        Object::Volume(_) | Object::Network(_) | Object::DeviceClass(_) | Object::Image(_) => {
-            holding_vms(state, object, SpecPlace::Next).map(uid).collect()
+        Object::Task(task) if matches!(task.spec.act, Act::Shutdown { .. } | Act::Reboot { .. }) => {
+            vec![VmId(task.spec.uid)]
         }
+        Object::Volume(_)
+        | Object::Network(_)
+        | Object::DeviceClass(_)
+        | Object::Image(_)
+        | Object::Project(_) => holding_vms(state, object, SpecPlace::Next).map(uid).collect(),
         _ => Vec::new(),
     }
 }
@@ -66,6 +77,9 @@ fn with_pending_changes(state: &State, object: &Object) -> Vec<VmId> {
 /// By the name alone, because the write may have closed the object to their project.
 fn holding_vms<'a>(state: &'a State, object: &'a Object, place: SpecPlace) -> impl Iterator<Item = &'a Vm> {
     let is_scoped = |vm: &Vm| object.namespace().is_none_or(|project| *project == vm.spec.project);
-    let vms = state.lookup::<Vm>(Lookup::of_reference(object.kind(), object.name()));
-    vms.filter(move |vm| (place == SpecPlace::Spec || vm.spec.next.is_some()) && is_scoped(vm))
+    let in_pool = if let Object::Volume(volume) = object { Some(volume.called()) } else { None };
+    let names: BTreeSet<_> = [object.name(), object.short_name()].into_iter().chain(in_pool).collect();
+    let vms =
+        names.into_iter().flat_map(|name| state.lookup::<Vm>(Lookup::of_reference(object.kind(), name)));
+    vms.filter(move |vm| (place == SpecPlace::Spec || claims::awaited_nics(vm).is_some()) && is_scoped(vm))
 }

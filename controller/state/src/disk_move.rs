@@ -11,7 +11,6 @@ mod place;
 mod plan;
 
 use dunlin_model::event::EventLevel;
-use dunlin_model::local_pool::is_local;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::task::{Act, DiskMove, Task, TaskPhase, TaskSpec};
@@ -23,6 +22,8 @@ use self::plan::{Moved, Way};
 use crate::draft::Draft;
 use crate::state::OrderFor;
 use crate::{Rejected, State, act, admission, pool, quota, task, volume};
+use dunlin_model::holders::SpecPlace;
+use dunlin_model::local_pool::is_local;
 
 impl State {
     /// Refuses a move of a disk that is not possible now. The error says why.
@@ -50,24 +51,48 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
     let spec = plan::about(draft.state, spec);
     let (subject, way) = plan::plan(draft.state, &spec, Some(uid))?;
     quota::admit_move(draft.state, &spec)?;
-    if let Some(warning) = lost_protection(draft.state, &spec) {
-        draft.warn(warning);
-    }
+    let of_vm = warnings(draft.state, &spec).into_iter().flatten().flatten();
+    of_vm.chain(awaiting_warning(draft.state, &spec)).for_each(|warning| draft.warn(warning));
     task::begin(draft, uid, name, TaskSpec { name: subject, ..spec }, None)?;
     start(draft, uid, way)
 }
 
-/// The warning for a move after which its VM is not highly available any more.
-fn lost_protection(state: &State, spec: &TaskSpec) -> Option<String> {
-    let Moved { disk, vm, .. } = Moved::of(state, spec).ok()?;
-    let vm = vm.filter(|vm| admission::gap(state, &vm.spec).is_none())?;
-    let mut after = vm.spec.clone();
-    after.disks.iter_mut().filter(|one| one.name == disk.name).for_each(|one| one.pool = plan::target(spec));
+/// For a volume that moves to a host's own storage while a VM is to get it at its next start.
+fn awaiting_warning(state: &State, spec: &TaskSpec) -> Option<String> {
+    let moved = Moved::of(state, spec)
+        .ok()
+        .filter(|moved| moved.vm.is_none() && plan::target(spec).is_none_or(|pool| is_local(&pool)))?;
+    let volume = state.object(Kind::Volume, moved.volume?.metadata.uid.0)?;
+    let vm = state.holders_of(volume).find(|holder| holder.place == SpecPlace::Next)?.object;
     Some(format!(
-        "VM {} will not be highly available, because {}",
-        vm.short_name(),
-        admission::gap(state, &after)?
+        "VM {} gets this volume at its next start, which then has to be on the host of the volume",
+        vm.short_name()
     ))
+}
+
+/// For a move after which its VM is not highly available any more, or is tied to a host that it must not run on.
+fn warnings(state: &State, spec: &TaskSpec) -> Option<[Option<String>; 2]> {
+    let Moved { disk, vm, .. } = Moved::of(state, spec).ok()?;
+    let (vm, mut after) = (vm?, vm?.clone());
+    after
+        .spec
+        .disks
+        .iter_mut()
+        .filter(|one| one.name == disk.name)
+        .for_each(|one| one.pool = plan::target(spec));
+    let asked =
+        if let Act::MoveDisk { host: Some(host), .. } = &spec.act { state.host_named(host) } else { None };
+    after.status.volumes_on = asked.map(|host| host.metadata.uid).or_else(|| vm.status.place());
+    let (name, gap) = (
+        vm.short_name(),
+        admission::gap(state, &after.spec)
+            .map(|gap| gap.to_string())
+            .filter(|gap| admission::gap(state, &vm.spec).is_none_or(|had| had.to_string() != *gap)),
+    );
+    Some([
+        gap.map(|gap| format!("VM {name} will not be highly available, because {gap}")),
+        admission::misplaced(state, &after).map(|problem| format!("VM {name} cannot start: {problem}")),
+    ])
 }
 
 fn drain(draft: &mut Draft, uid: TaskId, spec: &TaskSpec, to: &Name) -> Result<TaskSpec, Rejected> {

@@ -9,7 +9,7 @@ pub(crate) use deletion::{blockers, in_use, refuse_deletion, warn_of_deletion};
 use dunlin_model::holders::SpecPlace;
 use dunlin_model::project::default_project;
 use dunlin_model::vm::references::{Reference, Site};
-use dunlin_model::vm::{Disk, VmSpec};
+use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_model::{Kind, Level, Name, Object};
 
 use crate::disks::volume;
@@ -134,6 +134,25 @@ pub(crate) fn renamed(state: &State, object: &Object, to: &Name) -> Vec<Object> 
         changed[at].edit_vm_specs(place, &rename);
     }
     changed
+}
+
+/// Names what the snapshots of a VM refer to, and cannot have in the project that it moves to.
+pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
+    let (state, from) = (&*draft.state, &vm.spec.project);
+    let is_left = |reference: &Reference<'_>| {
+        let uid_in = |project| state.referent(project, reference).map(|object| object.uid());
+        reference.kind != Kind::Image && uid_in(from) != uid_in(to)
+    };
+    let warning = state.snapshots_of(vm.metadata.uid).take_while(|_| from != to).find_map(|snapshot| {
+        let left = snapshot.status.vm_spec.as_ref()?.machine_references().into_iter().find(is_left)?;
+        Some(format!(
+            "snapshot {} names the {} {} of project {from}",
+            snapshot.called(),
+            left.kind.noun(),
+            left.name
+        ))
+    });
+    warning.into_iter().for_each(|warning| draft.warn(warning));
 }
 
 /// Stores holders whose references were rewritten.

@@ -201,9 +201,7 @@ fn of_vm(vm: &Vm) -> Vec<Lookup> {
     all.extend(vm.spec.disks.iter().chain(in_process).filter_map(network_disk::lookup));
     all.extend(vm.spec.disks.iter().filter_map(|disk| disk.pool.clone()).map(Lookup::InPool));
     all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
-    all.extend(
-        vm.spec.next.iter().flat_map(|next| &next.nics).flat_map(claims::asked_by).map(Lookup::Awaits),
-    );
+    all.extend(claims::awaited_nics(vm).into_iter().flatten().flat_map(claims::asked_by).map(Lookup::Awaits));
     all
 }
 

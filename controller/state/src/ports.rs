@@ -242,6 +242,12 @@ impl<'a> Allocation<'a> {
         settings::refuse_reserved(spec, ip, Some(mac)).map(|()| Some(ip))
     }
 
+    /// Does a VM ask for it from its next start on? Then it is not handed out.
+    fn is_awaited(&self, claim: Claim) -> bool {
+        self.state.level() >= Level::ADMISSION
+            && self.state.lookup::<Vm>(crate::Lookup::Awaits(claim)).next().is_some()
+    }
+
     fn is_free(&self, network: &Network, ip: Ipv4Addr) -> bool {
         let mut asked =
             self.vm.spec.nics.iter().map(|nic| nic.ip).chain(self.ports.iter().map(|port| port.ip));
@@ -270,6 +276,7 @@ impl<'a> Allocation<'a> {
             .find_map(|port| port.floating);
         let is_free = |address: &Ipv4Addr| {
             self.state.holders(&Claim::Floating(*address)).next().is_none()
+                && !self.is_awaited(Claim::Floating(*address))
                 && self.ports.iter().all(|port| port.floating != Some(*address))
                 && self.vm.spec.nics.iter().all(|nic| nic.floating != Some(Floating::Address(*address)))
         };
@@ -319,7 +326,9 @@ impl<'a> Allocation<'a> {
             let mut held = self.state.addresses_from(name, from).peekable();
             (from..=last).take(count).find(|ip| {
                 while held.next_if(|held| held < ip).is_some() {}
-                held.peek() != Some(ip) && !reserved.contains(ip)
+                held.peek() != Some(ip)
+                    && !reserved.contains(ip)
+                    && !self.is_awaited(Claim::Address(name.clone(), (*ip).into()))
             })
         };
         let found = search(first, ORDERED_MAX)

@@ -29,7 +29,7 @@ def test_a_pool_starts_at_its_first_use_and_not_after_a_stop(virsh):
     for line in ["vol-create-as lazy two 1M", "vol-list lazy", "pool-refresh lazy"]:
         assert "not active" in virsh.refusal(line)
     for line in ["pool-delete lazy", "pool-undefine lazy", f"pool-define {document('lazy', folder='away')}"]:
-        assert "it has volume one" in virsh.refusal(line)
+        assert "volume one" in virsh.refusal(line)
 
 
 def test_name_and_uuid_identify_a_pool(virsh):

@@ -253,7 +253,8 @@ fn namesakes(c: &Candidate<'_>) -> Vec<Problem> {
                 .zip(c.subject.taken)
                 .is_some_and(|(found, taken)| found.created() > taken)
     };
-    let newer = c.spec.machine_references().into_iter().filter(is_newer);
+    // A pool only has the data, wherever that is.
+    let newer = c.spec.machine_references().into_iter().filter(|one| one.kind != Kind::Pool).filter(is_newer);
     let texts = newer.map(|one| {
         format!("it gets the {} that is called {} now, which was created later", one.kind.noun(), one.name)
     });

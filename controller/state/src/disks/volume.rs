@@ -108,6 +108,16 @@ pub(crate) fn refresh_own(state: &State, project: &Name, next: &mut VmSpec) {
     }
 }
 
+/// Says so if a pending change makes a disk larger than its volume is.
+pub(crate) fn ungrown(state: &State, vm: &Vm) -> Option<String> {
+    vm.spec.next.iter().flat_map(|next| &next.disks).find_map(|disk| {
+        let volume =
+            state.volume_named(disk.volume()?).filter(|volume| volume.spec.project == vm.spec.project)?;
+        (disk.size_mib > Some(volume.spec.size_mib))
+            .then(|| format!("disk {} has the size of its volume; use `dunlin volume grow`", disk.name))
+    })
+}
+
 /// The disk that a VM would have if it had this volume.
 pub(crate) fn disk_of(volume: &Volume) -> Disk {
     let name = &volume.metadata.name;

@@ -15,12 +15,12 @@ pub(super) fn follow(draft: &mut Draft<'_>, vm: &mut Vm) {
         return vm.spec.carry_whole_devices(&stored.spec, draft.state.level());
     }
     for warning in merge(draft.state, &stored, vm, Winner::Present) {
-        draft.event(EventLevel::Warning, "PendingChangeDropped", &*vm, warning.clone());
+        draft.event(EventLevel::Warning, "PendingChangeAltered", &*vm, warning.clone());
         draft.warn(format!("VM {}: {warning}", vm.short_name()));
     }
 }
 
-/// Gives `vm` the pending changes of `stored`. Returns a sentence for each that is given up.
+/// Gives `vm` the pending changes of `stored`. Returns a sentence for each that is given up or altered.
 pub(crate) fn merge(state: &crate::State, stored: &Vm, vm: &mut Vm, winner: Winner) -> Vec<String> {
     if stored.spec.next.is_none() {
         return Vec::new();
@@ -31,7 +31,18 @@ pub(crate) fn merge(state: &crate::State, stored: &Vm, vm: &mut Vm, winner: Winn
     let is_kept =
         |name: &_| vm.status.kept_disks.contains_key(name) || vm.status.kept_in_pools.contains_key(name);
     let lost = vm.spec.keep_pending(&before, winner, &is_kept);
-    lost.iter()
-        .map(|field| format!("its pending change of {field} is dropped, because it does not fit any more"))
-        .collect()
+    let lost = lost
+        .iter()
+        .map(|field| format!("its pending change of {field} is dropped, because it does not fit any more"));
+    let known = || [&before, &vm.spec].into_iter().chain(before.next.as_deref()).flat_map(|spec| &spec.disks);
+    let renamed = vm
+        .spec
+        .next
+        .iter()
+        .flat_map(|next| &next.disks)
+        .filter(|disk| known().all(|one| one.name != disk.name));
+    lost.chain(
+        renamed.map(|disk| format!("a pending disk is now called {}, because its name is taken", disk.name)),
+    )
+    .collect()
 }

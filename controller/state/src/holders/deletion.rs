@@ -27,7 +27,8 @@ fn hold(state: &State, object: &Object, holder: &Holder<'_>) -> Hold {
     use SpecPlace::{Backup, Next, Process, Snapshot, Spec, Template};
     let since = |level| if state.level() >= level { Hold::Blocks } else { Hold::Nothing };
     match (object, holder.place, holder.reference.site) {
-        (_, Backup, _) | (_, _, Site::After) => Hold::Nothing,
+        // A backup has a rule of its own, since only disks that are yet to be made need it.
+        (_, Backup, _) | (_, _, Site::After) | (Object::Backup(_), ..) => Hold::Nothing,
         (Object::Image(image), ..) if is_spent(state, image, holder) => Hold::Nothing,
         (Object::Image(_), ..) => Hold::Blocks,
         (_, Snapshot, _) if has_failed(holder) => Hold::Nothing,

@@ -130,7 +130,7 @@ fn a_share_with_a_medium_stays() {
     fleet.create(0, VmSpec { disks, ..VmSpec::new(64) });
     let delete = |uid| Write::Object(ObjectWrite::Delete { kind: Kind::Pool, uid: Uuid::from_u128(uid) });
     let refused = fleet.write_refused(delete(1));
-    assert!(refused.message.contains("it has files of VM vm0"), "{refused}");
+    assert!(refused.message.contains("files of VM vm0"), "{refused}");
     fleet.write_ok(delete(2));
 }
 

@@ -52,7 +52,7 @@ fn change(fleet: &mut Fleet, spec: VmSpec) {
 #[test]
 fn copies_are_known_until_the_first_start() {
     let mut fleet = Fleet::new(1);
-    fleet.create(1, with(&[("vda", 4)]));
+    fleet.create(1, with(&[("vda", 4), ("vdb", 4)]));
     assert_eq!(fleet.write_refused(clone("7")).code, ErrorCode::InvalidArgument);
     fleet.write_ok(clone(&"7".repeat(64)));
     assert_eq!(copied(&fleet), ["vda", "vdb"]);

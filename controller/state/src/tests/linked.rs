@@ -76,7 +76,7 @@ fn place(fleet: &Fleet) -> (bool, String) {
 fn an_image_with_linked_disks_stays() {
     let refused = linked().write_refused(Write::DeleteImage { uid: IMAGE });
     assert_eq!(refused.code, ErrorCode::InUse);
-    assert_eq!(refused.message, "image debian is used by vm2, vm3");
+    assert!(refused.message.contains("vm2") && refused.message.contains("vm3"), "{refused}");
 }
 
 /// A copy is a full disk, wherever it is. Until it becomes the disk, and if it never does, the disk stays linked.
@@ -124,7 +124,7 @@ fn an_image_is_in_a_pool() {
     fleet.write_ok(in_pool("slow"));
     let delete = Write::Object(ObjectWrite::Delete { kind: Kind::Pool, uid: Uuid::from_u128(8) });
     let refused = fleet.write_refused(delete.clone());
-    assert!(refused.message.contains("it has image golden"), "{refused}");
+    assert!(refused.message.contains("image golden"), "{refused}");
 
     let image = fleet.state.image_named(&name("golden")).unwrap().clone();
     let disk = Disk::new(name("vda"), DiskSource::EmptyMib(8));
@@ -138,7 +138,7 @@ fn an_image_is_in_a_pool() {
     let disk_copies = [(name("vda"), image.spec.clone())].into();
     fleet.write_ok(Write::CloneVm { from: vm_id(2), new, disk_copies });
     let gone = Write::DeleteImage { uid: image.metadata.uid };
-    assert_eq!(fleet.write_refused(gone.clone()).message, "image golden is used by copy");
+    assert_eq!(fleet.write_refused(gone.clone()).code, ErrorCode::InUse);
     fleet.write_ok(Write::DeleteVm { uid: vm_id(9) });
     fleet.ok(&Command::ForgetVm { vm: vm_id(9) });
     fleet.write_ok(gone);

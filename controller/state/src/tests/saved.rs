@@ -36,22 +36,23 @@ fn a_power_cut_drops_saved_memory() {
     assert_eq!((vm(&fleet).status.phase, vm(&fleet).status.reason), (VmPhase::Pending, String::new()));
 }
 
-/// A spec that is written again, or a start that is cancelled, also says Stopped, but does not discard the memory.
+/// A spec that is written again also says Stopped, but does not discard the memory, even if it cancels a start.
 #[test]
 fn nothing_else_drops_it() {
     let mut fleet = saved(Level::NEWEST);
-    let Vm { metadata, spec, .. } = vm(&fleet);
+    let spec = vm(&fleet).spec.into_inner();
     let labels: Labels = [("tier".to_owned(), "web".to_owned())].into();
-    fleet.write_ok(Write::UpdateVm {
-        uid: vm_id(1),
-        revision: metadata.revision,
-        labels,
-        spec: spec.into_inner(),
-    });
-    assert_eq!(vm(&fleet).status.phase, VmPhase::Saved);
+    let write_again = |fleet: &mut Fleet| {
+        let (uid, revision) = (vm_id(1), vm(fleet).metadata.revision);
+        fleet.write_ok(Write::UpdateVm { uid, revision, labels: labels.clone(), spec: spec.clone() });
+        assert_eq!(vm(fleet).status.phase, VmPhase::Saved);
+    };
+    write_again(&mut fleet);
+    fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Running });
+    write_again(&mut fleet);
     fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Running });
     fleet.write_ok(CUT);
-    assert_eq!(vm(&fleet).status.phase, VmPhase::Saved);
+    assert_eq!(vm(&fleet).status.phase, VmPhase::Stopped, "a cut drops it while the VM waits, too");
 
     let mut before = saved(Level(2));
     before.write_ok(CUT);

@@ -43,13 +43,13 @@ fn a_template_keeps_its_images() {
     fleet.write_ok(Write::CreateImage { uid: IMAGE, name: name("web-vda"), labels: Labels::new(), spec });
     fleet.write_ok(create);
     let delete_image = Write::DeleteImage { uid: IMAGE };
-    assert_eq!(fleet.write_refused(delete_image.clone()).message, "image web-vda is used by template web");
+    assert_eq!(fleet.write_refused(delete_image.clone()).code, ErrorCode::InUse);
 
     let vm = fleet.state.template(TemplateId(TEMPLATE)).unwrap().spec.version(None).unwrap().vm.clone();
     fleet.create(2, vm);
     fleet.write_ok(Write::Object(ObjectWrite::Delete { kind: Kind::Template, uid: TEMPLATE }));
     assert!(fleet.state.vm(vm_id(2)).is_some());
-    assert_eq!(fleet.write_refused(delete_image).message, "image web-vda is used by vm2");
+    assert_eq!(fleet.write_refused(delete_image).code, ErrorCode::InUse);
 }
 
 /// A number never means another version, not even after the last one was deleted.

@@ -226,8 +226,8 @@ fn a_volume_outlives_its_vm() {
     run(&mut fleet, 1, with(false));
     let held = fleet.write_refused(delete());
     assert_eq!(
-        (held.code, held.message.as_str()),
-        (ErrorCode::InUse, "volume data cannot be deleted: VM vm1 has it")
+        (held.code, held.details.object.map(|object| object.kind)),
+        (ErrorCode::InUse, Some(Kind::Volume))
     );
     fleet.write_ok(Write::DeleteVm { uid: vm_id(1) });
     assert_eq!(fleet.write_refused(delete()).code, ErrorCode::InUse, "its guest may still run");

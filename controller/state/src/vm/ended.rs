@@ -48,7 +48,12 @@ pub(crate) fn follow(draft: &mut Draft, command: &Command) -> Result<(), Rejecte
 
 /// For a VM that nobody has asked to start now, such as one that has crashed: it goes on with its present spec if it must.
 pub(super) fn take_over_or_warn(draft: &mut Draft, vm: &Vm) {
-    if let Err(refused) = take_over(draft, vm) {
+    // A stopped VM may wait for a network that is yet to be made. One that restarts must not.
+    let restarts = vm.status.phase == VmPhase::Pending
+        && vm.spec.next.is_some()
+        && draft.state.level() >= Level::ADMISSION;
+    let refusal = restarts.then(|| draft.state.check_next_start(vm)?.1).flatten();
+    if let Some(refused) = refusal.or_else(|| take_over(draft, vm).err()) {
         // Members read the event, and the hint may be about other projects.
         let is_private = draft.state.level() >= Level::MEMBER_LIMITS;
         let message = if is_private { refused.without_hint().message } else { refused.message };

@@ -12,7 +12,7 @@ use super::{lost, protected, storage};
 use crate::admission::{self, Note, Path, Subject};
 use crate::disks::{backup_disk, kept, replaced, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, State, disks, namespace, task, vm_ids};
+use crate::{Rejected, State, disks, holders, namespace, task, vm_ids};
 
 /// How a change of a spec came about. That says how much of it the user has meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(super) fn admit_next(state: &State, subject: Subject<'_>, spec: &mut VmSpec)
     }
     let (mut next, stored) = (spec.at_next_start(), subject.now.map(|vm| vm.spec.at_next_start()));
     keep_secrets(&mut next, stored.as_ref())?;
-    keep_resets(&mut next, spec);
+    subject.now.into_iter().for_each(|vm| drop_past_resets(vm, &mut next));
     let is_kept = subject.now.is_some_and(|vm| {
         let mut sent = spec.clone();
         sent.set_next(next.clone());
@@ -97,10 +97,11 @@ pub(super) fn admit_next(state: &State, subject: Subject<'_>, spec: &mut VmSpec)
     Ok(())
 }
 
-/// A document or an older client leaves out when the firmware state was last reset.
-fn keep_resets(spec: &mut VmSpec, before: &VmSpec) {
-    (spec.uefi_reset, spec.tpm_reset) =
-        (spec.uefi_reset.max(before.uefi_reset), spec.tpm_reset.max(before.tpm_reset));
+/// A document may still have a request that was carried out long ago.
+fn drop_past_resets(vm: &Vm, spec: &mut VmSpec) {
+    for request in [&mut spec.uefi_reset, &mut spec.tpm_reset] {
+        request.take_if(|time| Some(*time) <= vm.status.firmware_reset);
+    }
 }
 
 /// A spec without a UUID keeps that of the VM, and so does one from a backup. Only an undefined domain gets another.
@@ -145,6 +146,7 @@ pub(super) fn change(
     meta::validate_labels(labels)?;
     protected::refuse_transient(&vm.metadata.name, spec)?;
     namespace::refuse_move(draft.state, &vm, spec)?;
+    holders::warn_of_move(draft, &vm, &spec.project);
     let mut spec = completed(draft.state, &vm, spec, intent)?;
     if spec != *vm.spec {
         if intent != Intent::Restore {
@@ -191,8 +193,8 @@ fn completed(state: &State, vm: &Vm, spec: &VmSpec, intent: Intent) -> Result<Vm
     keep_uuid(state, vm, &mut spec, intent)?;
     if intent != Intent::Restore {
         keep_addresses(state, vm, &mut spec);
-        keep_resets(&mut spec, &vm.spec);
     }
+    drop_past_resets(vm, &mut spec);
     admit_next(state, Subject::of(vm), &mut spec)?;
     Ok(spec)
 }

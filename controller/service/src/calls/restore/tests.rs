@@ -260,9 +260,9 @@ fn a_vm_comes_back_whatever_is_gone() {
         "image disc",
         "image answers",
         "image linux",
-        "network lan",
-        "host h",
         "rack=top",
+        "host h",
+        "network lan",
     ];
     assert_notes(&vm, &gone);
     let spec = &vm.spec;

@@ -220,9 +220,11 @@ async fn no_procedure_reaches_another_project() {
 async fn a_definition_gets_no_volume_at_its_start(site: &Site, aims: [Aim; 2]) {
     let (mut member, mut refusals) = (Connection::open(site, "operator").await, Vec::new());
     for aim in aims {
-        let xml = domain_with(&format!("new-{}", aim.id), &aim.disk("disk"));
+        let name = format!("new-{}", aim.id);
+        let xml = domain_with(&name, &aim.disk("disk"));
         let domain = member.call(&DomainDefine { xml }).await.unwrap();
-        refusals.push(aim.masked(&member.call(&DomainCreate { domain }).await.unwrap_err()));
+        refusals
+            .push(aim.masked(&member.call(&DomainCreate { domain }).await.unwrap_err()).replace(&name, ""));
     }
     assert_eq!(refusals[0], refusals[1]);
 }
