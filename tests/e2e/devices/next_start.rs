@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use dunlin_tests::fleet::{BOOT_LIMIT, guest_dir};
-use dunlin_tests::{Fleet, eventually};
+use dunlin_tests::{Fleet, FleetOptions, eventually};
 
 use super::{boot, cluster, sees_disks};
 use crate::backup_firmware::is_up;
@@ -70,20 +70,28 @@ fn real_qemu_a_vm_boots_from_its_cd_once() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A drive is locked while it is open.
+#[test]
+fn real_qemu_what_a_guest_has_refused_can_be_requested_again() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+    fleet.import_guest()?;
+    import(&fleet, "disc", &boot_cd(""))?;
+    fleet.create_ticking("web", "image=disk", &["--machine", "pc", "--cd", "image:disc"])?;
+    fleet.wait_output("web", "ready button=")?;
+    fleet.in_guest("web", "insmod /modules.d/cdrom.ko; insmod /modules.d/sr_mod.ko")?;
+    fleet.until_in_guest("web", "[ -e /dev/sr0 ]")?;
+    fleet.in_guest("web", "exec 3</dev/sr0; sleep 999 >/dev/null 2>&1 & echo $! >/holder")?;
+    ensure!(fleet.run(&["vm", "eject", "web", "--wait"])?.status != 0, "a locked drive has opened");
+    fleet.in_guest("web", "kill $(cat /holder)")?;
+    fleet.line("vm eject web --wait").map(drop)
+}
+
 #[test]
 fn real_qemu_a_guest_keeps_its_data_and_address_on_other_devices() -> anyhow::Result<()> {
     let fleet = cluster(1)?;
     import(&fleet, "disc", &boot_cd(""))?;
     boot(&fleet, &[("virtio", 1)], "--machine pc --nic user,model=e1000 --cd image:disc")?;
     let mac = fleet.vm("web")?.spec.nics[0].mac;
-
-    // A drive is locked while it is open. What the guest has refused is tried again with the next request.
-    fleet.in_guest("web", "for m in cdrom sr_mod; do insmod /modules.d/$m.ko; done; true")?;
-    fleet.until_in_guest("web", "head -c 1 /dev/sr0")?;
-    fleet.in_guest("web", "exec 3</dev/sr0; tail -f /dev/null <&3 >/dev/null 2>&1 & echo $! >/holder")?;
-    ensure!(fleet.run(&["vm", "eject", "web", "--wait"])?.status != 0, "a locked drive has opened");
-    fleet.in_guest("web", "kill $(cat /holder)")?;
-    fleet.line("vm eject web --wait")?;
 
     fleet.in_guest("web", "echo kept | dd of=/dev/vda conv=fsync")?;
     fleet.line("vm set web --disk-bus vda=scsi --set-nic 0,model=virtio --remove-cd cd0")?;
@@ -106,7 +114,7 @@ fn real_qemu_a_guest_keeps_its_data_and_address_on_other_devices() -> anyhow::Re
     Ok(())
 }
 
-/// Microsoft has not signed the kernel on the disk. The firmware numbers the entry that it adds for a disk, and keeps it.
+/// Microsoft has not signed the kernel on the disk.
 #[test]
 fn real_qemu_uefi_variables_follow_the_spec() -> anyhow::Result<()> {
     let fleet = cluster(1)?;
@@ -120,10 +128,6 @@ fn real_qemu_uefi_variables_follow_the_spec() -> anyhow::Result<()> {
     leads_to(&fleet, create, "web", "starting Boot0001")?;
     restart("vm set web --next --secure-boot", "Access Denied")?;
     restart("vm set web --next --no-secure-boot", "starting Boot0001")?;
-
-    fleet.line("vm clone web copy")?;
-    let entries = fleet.vm("copy")?.spec.uefi.clone().unwrap_or_default().initial_variables;
-    ensure!(entries.keys().any(|key| key.starts_with("Boot0001")), "{entries:?}");
 
     let set_aside =
         || fleet.on_host("host-1", &format!("find {} -name '*.old' | wc -l", fleet.dir().display()));

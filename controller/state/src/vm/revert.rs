@@ -90,6 +90,7 @@ pub(crate) fn begin(
         let waiting = draft
             .state
             .pending_problem(&after)
+            .filter(|problem| draft.state.pending_problem(&vm).as_ref() != Some(problem))
             .map(|problem| format!("its pending changes cannot take effect: {problem}"));
         notes.iter().chain(&waiting).for_each(|note| draft.warn(format!("VM {}: {note}", vm.short_name())));
     }

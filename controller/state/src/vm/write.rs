@@ -97,7 +97,16 @@ pub(super) fn admit_next(state: &State, subject: Subject<'_>, spec: &mut VmSpec)
     Ok(())
 }
 
-/// A document may still have a request that was carried out long ago.
+/// A document may be applied at any later time, so it neither requests nor cancels a reset of the firmware.
+fn keep_resets(stored: &VmSpec, spec: &mut VmSpec) {
+    let pending = stored.next.as_deref().unwrap_or(stored);
+    (spec.uefi_reset, spec.tpm_reset) = (stored.uefi_reset, stored.tpm_reset);
+    if let Some(next) = &mut spec.next {
+        (next.uefi_reset, next.tpm_reset) = (pending.uefi_reset, pending.tpm_reset);
+    }
+}
+
+/// A client may write back a request that it has read before the start.
 fn drop_past_resets(vm: &Vm, spec: &mut VmSpec) {
     for request in [&mut spec.uefi_reset, &mut spec.tpm_reset] {
         request.take_if(|time| Some(*time) <= vm.status.firmware_reset);
@@ -187,6 +196,7 @@ fn completed(state: &State, vm: &Vm, spec: &VmSpec, intent: Intent) -> Result<Vm
     backup_disk::pin(state, &mut spec, Some(&vm.spec));
     if intent == Intent::Document {
         replaced::keep_restored(state, vm, &mut spec);
+        keep_resets(&vm.spec, &mut spec);
     }
     kept::keep_sizes(state, vm, &mut spec);
     volume::complete(state, &vm.metadata.name, &mut spec);

@@ -36,6 +36,7 @@ fn entries_for_files_are_kept_without_their_slots() {
     ]));
     assert_eq!(kept.data(GLOBAL, "Boot000A"), Some(&entry(&[file])[..]));
     assert_eq!((kept.data(GLOBAL, "BootOrder"), kept.0.len()), (Some(&[10, 0][..]), 2));
+    assert_eq!(Variables::from_spec(&kept.entries_for_copy()), kept, "a clone gets the same");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use dunlin_model::{ErrorCode, Fault, Kind, Level, Revision, Timestamp};
 use dunlin_state::Outcome;
 use serde_json::{Value, json};
 
-use super::super::{Ask, Deletion};
+use super::super::{Applied, Ask, Deletion};
 use super::actions::snapshot_request;
 use super::site::{Site, admin, name, object, parse};
 
@@ -171,6 +171,19 @@ fn a_firmware_reset_happens_once() {
     red.power(Power::Stopped).unwrap();
     red.revert();
     red.change(request).unwrap();
+    assert_eq!(red.vm("web").spec.tpm_reset, None);
+
+    let document = json!({"kind": "Vm", "metadata": {"name": "web"}, "spec": {"tpm_reset": Timestamp(9)}});
+    let (name, manager) = ("web".to_owned(), "file".to_owned());
+    red.request(Ask::Apply(Applied {
+        kind: Kind::Vm,
+        name,
+        document,
+        manager,
+        force: true,
+        revision: Revision(0),
+    }))
+    .unwrap();
     assert_eq!(red.vm("web").spec.tpm_reset, None);
 
     red.power(Power::Running).unwrap();
