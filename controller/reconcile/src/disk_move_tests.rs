@@ -153,9 +153,10 @@ fn a_pool_that_cannot_be_emptied_says_why() {
         name: name("old"),
     };
     fleet.write(Write::CreateTask { uid: DRAIN, name: name("drain"), spec });
-    let mut capabilities = HostCapabilities::clone(&fleet.state.host(host(0)).unwrap().status.capabilities);
-    capabilities.pools.get_mut(&name("new")).unwrap().problem = "it is not mounted".to_owned();
-    fleet.ok(&Command::SetCapabilities { host: host(0), session: 1, capabilities });
+    let unmounted = HostPool { problem: "it is not mounted".to_owned(), ..HostPool::new(PoolId(NEW)) };
+    for number in 0..3 {
+        fleet.change_capabilities(number, |has| drop(has.pools.insert(name("new"), unmounted.clone())));
+    }
     look(&mut fleet);
     let drain = |fleet: &Fleet| fleet.state.task(DRAIN).unwrap().status.clone();
     assert_eq!(drain(&fleet).phase, TaskPhase::Running);

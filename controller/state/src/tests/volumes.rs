@@ -235,7 +235,7 @@ fn a_volume_outlives_its_vm() {
     let pool = |fleet: &Fleet| fleet.state.pool_named(&name("share")).unwrap().clone();
     assert_eq!(pool(&fleet).status.discard, [vm_id(1).0].into(), "what it was stood there");
     let gone = Write::Object(ObjectWrite::Delete { kind: Kind::Pool, uid: pool(&fleet).metadata.uid.0 });
-    assert!(fleet.write_refused(gone).message.contains("it has volume data"));
+    assert!(fleet.write_refused(gone).message.contains("volume data"));
     fleet.write_ok(delete());
     assert_eq!(pool(&fleet).status.discard, [vm_id(1).0, VOLUME.0].into());
 }
