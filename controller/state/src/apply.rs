@@ -6,7 +6,7 @@ use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::fault::ErrorReason;
 use dunlin_model::host::HostSpec;
 use dunlin_model::recommendation::RecommendationPhase;
-use dunlin_model::task::{Act, TaskSpec};
+use dunlin_model::task::{Act, DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::Power;
 use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, VmId};
 
@@ -123,9 +123,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
         Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),
         Command::Progress { task, phase, progress_percent, message, drain } => {
-            let order = draft.state.order_of(*task);
-            act::progress(draft, *task, *phase, *progress_percent, message, *drain)?;
-            disk_move::ended(draft, *task, order)
+            note_progress(draft, *task, (*phase, *progress_percent), message, *drain)
         }
         Command::Recommend { uid, name, spec } => recommendation::recommend(draft, *uid, name, spec),
         Command::Expire { recommendation, message } => {
@@ -134,8 +132,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::NoteEffect { migration, effect } => migration::note_effect(draft, *migration, *effect),
         Command::SeedRights => rights::seed(draft),
         Command::NoteUse { token } => rights::note_use(draft, *token),
-        Command::SnapshotTaken { task, size, boot_entries: of } => {
-            act::snapshot_taken(draft, *task, *size, of)
+        Command::SnapshotTaken { task, size, boot_entries } => {
+            act::snapshot_taken(draft, *task, *size, boot_entries)
         }
         Command::Reverted { task, saved } => act::reverted(draft, *task, saved.as_ref()),
         Command::ForgetSnapshot { snapshot } => vm::snapshot::forget(draft, *snapshot),
@@ -159,6 +157,18 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
             Ok(())
         }
     }
+}
+
+fn note_progress(
+    draft: &mut Draft,
+    task: TaskId,
+    (phase, percent): (TaskPhase, u32),
+    message: &str,
+    drain: Option<DrainProgress>,
+) -> Result<(), Rejected> {
+    let order = draft.state.order_of(task);
+    act::progress(draft, task, phase, percent, message, drain)?;
+    disk_move::ended(draft, task, order)
 }
 
 fn change_trust(draft: &mut Draft, change: &TrustChange) -> Result<(), Rejected> {
