@@ -286,7 +286,7 @@ fn a_change_that_waits_does_not_undo_later_ones() -> anyhow::Result<()> {
     }
     let next = fleet.vm("web")?.spec.at_next_start().nics.remove(0);
     assert_eq!((next.groups.len(), next.publish.len()), (1, 0));
-    shows(&fleet, "network delete red", "from its next start")
+    shows(&fleet, "network delete red", "[in_use]")
 }
 
 #[test]
