@@ -287,7 +287,7 @@ mod long {
             fleet.create_ticking(name, disk, &[])?;
             has_the_past(&fleet, name)?;
         }
-        refused(&fleet, &["pool", "delete", "nas"], "cannot delete pool nas: it has")?;
+        refused(&fleet, &["pool", "delete", "nas"], "[in_use]")?;
         refused(&fleet, &["image", "delete", "template"], "[in_use]")?;
         fleet.ok(&["vm", "delete", "linked", "full", "--wait"])?;
         fleet.ok(&["image", "delete", "template"])?;

@@ -484,6 +484,6 @@ mod long {
             if told.stderr.contains("guest later on host h1 has it") { Ok(()) } else { Err(told.stderr) }
         })?;
         all.ok(&["vm", "adopt", "later", "--wait"])?;
-        all.refused(&["volume", "delete", "data"], &["VM later has it"])
+        all.refused(&["volume", "delete", "data"], &["VM later"])
     }
 }

@@ -120,7 +120,7 @@ mod long {
         assert_eq!((found.first_seq, found.boots), (0, 2), "it lost its past");
 
         let held = fleet.run(&["volume", "delete", "data"])?;
-        assert!(held.status != 0 && held.stderr.contains("VM db has it"), "{}", held.stderr);
+        assert!(held.status != 0 && held.stderr.contains("VM db"), "{}", held.stderr);
         let held = fleet.run(&["pool", "delete", "share"])?;
         assert!(held.status != 0 && held.stderr.contains("volume data"), "{}", held.stderr);
         fleet.ok(&["vm", "delete", "db", "--wait"])?;

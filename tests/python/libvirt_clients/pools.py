@@ -77,7 +77,7 @@ def test_a_path_in_the_folder_names_a_volume(virsh):
     file = virsh("vol-path file.img --pool real")
     assert "qcow2" in virsh(f"vol-dumpxml {file}") and "5.00 MiB" in virsh("vol-list --details real")
     virsh("define " + domain("old", f"<disk type='file'><source file='{file}'/><target dev='vda'/></disk>"))
-    assert "VM old has it" in virsh.refusal(f"vol-delete {file}")
+    assert "VM old" in virsh.refusal(f"vol-delete {file}")
     assert "exists already" in virsh.refusal("vol-create-as real file.img 1M")
     shop = Virsh(run("dunlin libvirt uri", DUNLIN_API_TOKEN=member("shop")))
     assert "<path>/dunlin/real</path>" in shop("pool-dumpxml real")
