@@ -25,7 +25,8 @@ impl Rejected {
     /// The refusal of a name that is in use.
     pub(crate) fn taken(kind: Kind, name: &dunlin_model::Name) -> Self {
         let noun = kind.to_string().to_ascii_lowercase();
-        Self::new(ErrorCode::AlreadyExists, format!("a {noun} called {name} exists"))
+        let article = if noun.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
+        Self::new(ErrorCode::AlreadyExists, format!("{article} {noun} called {name} exists"))
             .about(kind, name.as_str())
     }
 
