@@ -372,7 +372,7 @@ fn refuse_running(state: &State, moved: &Moved<'_>, vm: &Vm) -> Result<(), Rejec
     }
     let field = format!("disks[{}]", disk.name);
     if vm.status.pending.contains(&field) {
-        return Err(wrong(format!("VM {name} does not run with the new {field} yet; wait, or restart it")));
+        return Err(wrong(format!("VM {name} {}", crate::disks::in_process::not_in_process(vm, &field))));
     }
     let kept = snapshots_with(state, disk, vm);
     if kept.is_empty() {

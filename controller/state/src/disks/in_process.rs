@@ -21,6 +21,16 @@ impl State {
     }
 }
 
+/// Why a request about a disk with a pending change is refused, to follow the name of the VM.
+pub(crate) fn not_in_process(vm: &Vm, field: &str) -> String {
+    let remedy = if vm.status.needs_restart.iter().any(|other| other == field) {
+        "restart it first"
+    } else {
+        "wait, or restart it"
+    };
+    format!("does not run with the new {field} yet; {remedy}")
+}
+
 /// The VM with the disks that its guest has, which differ from those in its spec while a change is pending. Also returns the disks of
 /// the spec that the guest does not have yet.
 pub(crate) fn as_it_runs(state: &State, mut vm: Vm) -> (Vm, Vec<Name>) {

@@ -201,9 +201,7 @@ fn refuse_impossible(vm: &Vm, spec: &SnapshotSpec, runs: bool) -> Result<(), Rej
         return Err(wrong(vm, why));
     }
     match vm.status.pending.iter().find(|field| field.starts_with("disks[")) {
-        Some(field) => {
-            Err(wrong(vm, format_args!("does not run with the new {field} yet; wait, or restart it")))
-        }
+        Some(field) => Err(wrong(vm, crate::disks::in_process::not_in_process(vm, field))),
         None => Ok(()),
     }
 }
