@@ -70,6 +70,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         made_disks: Default::default(),
         carried_volumes: Default::default(),
         repeated_changes: 0,
+        earlier_boot_disk: None,
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

@@ -332,12 +332,16 @@ impl Host {
             .await
             .map_err(Trouble::Saved)?;
         self.unplug(vm, look).await?;
+        let detached = self.detached_disks(vm, look).await;
         if let Ok(driver) = self.driver_of(look) {
+            for disk in detached.keys() {
+                self.kept_state_of_own(vm, disk, None)?.keep(&**driver, false).await?;
+            }
             driver.erase(vm).await?;
         }
         self.drop_targets(vm, look).await?;
         self.drop_carried_volumes(look).await?;
-        self.keep_detached(vm, look).await?;
+        self.keep_detached(look, detached).await?;
         self.volumes.remove(vm, self.named_by_others(vm, look)).await?;
         // In the pool `local` no keeper does that.
         let beside = self.pools.here().join(VOLUMES).join(vm.to_string());

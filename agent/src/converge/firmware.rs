@@ -100,7 +100,11 @@ impl Host {
     }
 
     /// The folders with possible copies, and the cluster that owns these pools. None: no pool of the VM has files.
-    fn copy_folders(&self, vm: VmId, spec: &VmSpec) -> Result<(Folders, Option<ClusterId>), VolumeError> {
+    pub(super) fn copy_folders(
+        &self,
+        vm: VmId,
+        spec: &VmSpec,
+    ) -> Result<(Folders, Option<ClusterId>), VolumeError> {
         let orders = Arc::clone(&self.pools.orders.borrow().by_name);
         let (mut folders, mut cluster) = (Vec::new(), None);
         for pool in spec.pools().into_iter().filter(|pool| !is_local(pool)) {

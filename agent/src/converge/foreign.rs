@@ -47,7 +47,7 @@ impl Host {
             return Err(Trouble::NotYet(format!("it has disks made by the cluster: {}", made.join(", "))));
         }
         // Disks that were made for the VM and then taken out of it.
-        self.keep_detached(vm, look).await?;
+        self.keep_detached(look, self.detached_disks(vm, look).await).await?;
         self.volumes.remove(vm, self.named_by_others(vm, look)).await?;
         self.amend(vm, |record| record.volumes.clear()).await?;
         tracing::info!(%vm, name = %look.record.name, "releasing an adopted VM");

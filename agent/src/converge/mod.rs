@@ -5,6 +5,7 @@
 //! worker looks at the newest state, so messages may be lost and the process may die anywhere.
 
 pub(crate) mod act;
+mod boot_disk_firmware;
 mod carried_volumes;
 mod disk_copy;
 mod disk_move;

@@ -39,6 +39,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         made_disks: Default::default(),
         carried_volumes: Default::default(),
         repeated_changes: 0,
+        earlier_boot_disk: None,
     }
 }
 

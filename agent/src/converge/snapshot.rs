@@ -14,7 +14,7 @@ use dunlin_model::desired::{ActOrder, Assignment, Role, SnapshotOrder};
 use dunlin_model::local_pool::is_local;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
-use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use dunlin_model::vm::{BootDisk, Disk, DiskFormat, DiskSource};
 use dunlin_model::{Level, Name, SnapshotId, VmId};
 use dunlin_storage::backups::log_of;
 use dunlin_storage::pools::pool_record::kept_firmware;
@@ -247,10 +247,10 @@ impl SnapshotAct<'_> {
         let is_behind = |desired: &&Assignment| {
             is_off && (desired.firmware.is_some() || look.record.firmware_of().is_none())
         };
-        match look.desired.as_deref().filter(is_behind) {
-            Some(desired) => Box::pin(host.take_firmware(vm, &desired.spec, look, &Start::Boot)).await,
-            None => Ok(()),
+        if let Some(desired) = look.desired.as_deref().filter(is_behind) {
+            Box::pin(host.take_firmware(vm, &desired.spec, look, &Start::Boot)).await?;
         }
+        if is_off { Box::pin(host.follow_boot_disk(look)).await } else { Ok(()) }
     }
 
     /// Takes the snapshot, unless that is called off. The outer error means that another try may work.
@@ -372,6 +372,7 @@ impl SnapshotAct<'_> {
             return self.end(TaskPhase::Failed, why).await;
         }
         let has_firmware = host.fetch_kept_firmware(vm, snapshot.uid).await?;
+        let obsolete = Box::pin(host.before_return(look, BootDisk::of(&snapshot.disks))).await?;
         let memory = parts.memory.clone();
         self.drop_storage_logs(&parts).await.map_err(|e| Trouble::NotYet(e.to_string()))?;
         let done = self.driver.revert(vm, parts).await;
@@ -382,6 +383,9 @@ impl SnapshotAct<'_> {
             Err(error) if is_transient(&error) => return Err(error.into()),
             Err(error) => return self.end(TaskPhase::Failed, error.to_string()).await,
             Ok(()) => {}
+        }
+        if let Some(obsolete) = obsolete.filter(|_| has_firmware) {
+            obsolete.remove().await?;
         }
         // Memory that was saved before belongs to disks that are gone.
         host.drop_saved(vm, look).await?;

@@ -173,6 +173,9 @@ impl Starting<'_> {
         }
         // Before the disks: one that comes from a backup brings the firmware state of then, which takes precedence.
         Box::pin(host.take_firmware(vm, spec, look, mode)).await?;
+        if *mode == Start::Boot {
+            Box::pin(host.follow_boot_disk(look)).await?;
+        }
         let catalog = host.vms.images();
         let need = Need {
             vm,

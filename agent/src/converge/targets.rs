@@ -108,13 +108,26 @@ impl Host {
         }
     }
 
-    /// Sets aside disks that were taken out of the VM's spec, if the VM continues on another host or is released: they do not go along, and
-    /// may be wanted again. Their files get the VM's name.
-    pub(super) async fn keep_detached(&self, vm: VmId, look: &Look) -> Result<(), Trouble> {
-        let goes_on =
-            |desired: &&Assignment| matches!(desired.role, Role::Discard { elsewhere: true } | Role::Release);
-        if look.desired.as_deref().filter(goes_on).is_none() || look.record.has_only_copies() {
-            return Ok(());
+    /// Sets aside the files of detached disks, and the firmware states that disks have kept. They get the VM's name.
+    pub(super) async fn keep_detached(
+        &self,
+        look: &Look,
+        disks: BTreeMap<Name, PathBuf>,
+    ) -> Result<(), Trouble> {
+        let states =
+            if goes_on(look) { self.volumes.kept_state_files(look.record.vm).await? } else { Vec::new() };
+        for file in disks.into_values().chain(states) {
+            self.set_file_aside(&look.record, &file).await?;
+        }
+        Ok(())
+    }
+
+    /// The files of disks that were taken out of the VM's spec, if the VM continues on another host or is released: they do not go along,
+    /// and may be wanted again.
+    pub(super) async fn detached_disks(&self, vm: VmId, look: &Look) -> BTreeMap<Name, PathBuf> {
+        let mut detached = BTreeMap::new();
+        if !goes_on(look) {
+            return detached;
         }
         // The last assignment says whether the disks have moved, because an order to let go of the VM does not.
         let record = &look.record;
@@ -129,13 +142,13 @@ impl Host {
                 || moved && record.built.as_ref().is_none_or(|built| built.disks.iter().any(has))
         };
         let others = links::follow(self.named_by_others(vm, look)).await;
-        for (_, path) in look.record.volumes.iter().filter(|(name, _)| !went(name)) {
+        for (name, path) in look.record.volumes.iter().filter(|(name, _)| !went(name)) {
             if links::target(path).await.is_ok_and(|file| others.values().any(|other| *other == file)) {
                 continue;
             }
-            self.set_file_aside(record, path).await?;
+            detached.insert(name.clone(), path.clone());
         }
-        Ok(())
+        detached
     }
 
     /// Moves a file, if it exists, to the folder of disks that were set aside.
@@ -218,4 +231,10 @@ async fn set_aside(left: &LeftDisk, vm: &Name) {
             tracing::warn!(disk = %left.disk, path = %left.path.display(), %error, "an old disk file could not be set aside");
         }
     }
+}
+
+/// Does the VM continue on another host or under another manager, after it had its own files here?
+fn goes_on(look: &Look) -> bool {
+    let is_leaving = |role: &Role| matches!(role, Role::Discard { elsewhere: true } | Role::Release);
+    look.desired.as_deref().is_some_and(|desired| is_leaving(&desired.role)) && !look.record.has_only_copies()
 }

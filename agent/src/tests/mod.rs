@@ -171,6 +171,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         made_disks: Default::default(),
         carried_volumes: Default::default(),
         repeated_changes: 0,
+        earlier_boot_disk: None,
     }
 }
 

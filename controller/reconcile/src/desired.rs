@@ -166,6 +166,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         made_disks: Default::default(),
         carried_volumes: Default::default(),
         repeated_changes: 0,
+        earlier_boot_disk: None,
     }
 }
 
@@ -216,6 +217,7 @@ fn known(
             .clone()
             .filter(|_| matches!(role, Role::Receive { .. } | Role::Run { restore_from: Some(_), .. })),
         repeated_changes: vm.status.repeated_changes,
+        earlier_boot_disk: vm.status.earlier_boot_disk.clone().filter(|disk| still_has(vm, disk)),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
         disk_copies: copies.unwrap_or_default(),
         restored_disks: vm
@@ -237,6 +239,14 @@ fn known(
         named: Vec::new(),
         made_disks: state.made_in_pools(vm),
     })
+}
+
+/// False for a disk that was discarded or set aside: a later one may get its name.
+fn still_has(vm: &Vm, disk: &dunlin_model::vm::BootDisk) -> bool {
+    !disk.is_own
+        || vm.status.kept_disks.contains_key(&disk.name)
+        || vm.status.kept_in_pools.contains_key(&disk.name)
+        || vm.spec.disks.iter().any(|other| other.name == disk.name)
 }
 
 /// With the addresses of its ports, because a VM is recovered and adopted from what its host has recorded.

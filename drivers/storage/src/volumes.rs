@@ -9,6 +9,7 @@
 //! image. An overlay would start faster, but then the disk of a guest depends on a cache file for ever: the cache could
 //! never be cleaned, and a migrated guest would change its layout on the way, since mirroring flattens it.
 
+mod boot_disk_firmware;
 mod copied;
 mod disk_size;
 mod error;
@@ -51,6 +52,7 @@ use crate::disks::links;
 use crate::durable;
 use crate::images::{Images, Tell};
 use crate::pools::{Pools, VOLUME};
+pub use boot_disk_firmware::KeptState;
 pub use copied::copy;
 pub(crate) use copied::next_data;
 pub use disk_size::bytes_of;

@@ -255,6 +255,9 @@ pub struct Assignment {
     /// When this number changes, the host tries the changes again that the guest has refused.
     #[serde(default, skip_serializing_if = "crate::vm::spec::is_zero")]
     pub repeated_changes: u32,
+    /// The disk that the VM's firmware state belongs to, if that is no longer the first one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_boot_disk: Option<crate::vm::BootDisk>,
 }
 
 /// What a host does for the high availability of a VM.

@@ -307,6 +307,8 @@ impl Level {
     pub const MERGED_FIELDS: Self = Self(6);
     /// Backups and records of VMs have the addresses of their NICs, and snapshots the boot entries of their firmware.
     pub const PINNED_COPIES: Self = Self(6);
+    /// A first disk that is replaced keeps the firmware state that it ran with.
+    pub const BOOT_DISK_FIRMWARE: Self = Self(6);
     /// A VM can reset its UEFI variables and its TPM, and boot from another drive for one start.
     pub const BOOT_REQUESTS: Self = Self(6);
     /// A repeated write makes the host try again what the guest has refused.

@@ -175,6 +175,7 @@ fn secrets_do_not_show() {
         made_disks: Default::default(),
         carried_volumes: Default::default(),
         repeated_changes: 0,
+        earlier_boot_disk: None,
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

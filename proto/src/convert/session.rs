@@ -66,6 +66,7 @@ records!(Assignment {
     made_disks,
     carried_volumes,
     repeated_changes,
+    earlier_boot_disk,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {

@@ -208,6 +208,7 @@ records!([default] VmStatus {
     repeated_changes,
     copy_of,
     firmware_reset as firmware_reset_ms,
+    earlier_boot_disk,
 });
 
 records!(VmClone { name, project, labels, power, snapshot, disks, without_disks, pool, linked });
@@ -225,6 +226,7 @@ records!(Halted { cause, message, since as since_ms, wake });
 records!(KeptDisk { size_mib, host });
 
 records!(KeptPoolDisk { size_mib, pool, format, linked });
+records!(BootDisk { name, is_own, pool });
 
 records!(Built { cpus, mem_mib, cpu_model, disks, cdroms, lacks_floppy, nics, layout, note, cpu_features, hotplug, cpu_tune }; |built| built.validate());
 

@@ -163,6 +163,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
     let assignment =
         (uuid(), name(), parts).prop_map(|(vm, name, (incarnation, continues, spec, role, built, files))| {
             let (named, drop_saved, disk_copies, [restored_disks, unsure_disks], labels, firmware) = files;
+            let earlier_boot_disk = dunlin_model::vm::BootDisk::of(&spec.disks);
             Assignment {
                 vm: VmId(vm),
                 ha: Default::default(),
@@ -185,6 +186,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 made_disks: Default::default(),
                 carried_volumes: Default::default(),
                 repeated_changes: u32::from(drop_saved),
+                earlier_boot_disk,
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

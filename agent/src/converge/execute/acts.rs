@@ -91,6 +91,7 @@ impl Host {
             let failed = |source| VolumeError::Io { disk: disk.to_string(), source };
             let pool = self.volumes.pool(&self.pools, None);
             durable::off_thread(move || pool.delete(&path)).await.map_err(failed)?;
+            self.kept_state_of_own(vm, disk, None)?.remove().await?;
         }
         self.amend(vm, |record| drop(record.volumes.remove(disk))).await?;
         self.end_act(vm, look, order, TaskPhase::Succeeded, format!("disk {disk} was deleted")).await

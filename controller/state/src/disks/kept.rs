@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::task::{Act, Task};
-use dunlin_model::vm::{Disk, KeptDisk, KeptPoolDisk, Vm, VmSpec, VmStatus};
+use dunlin_model::vm::{BootDisk, Disk, KeptDisk, KeptPoolDisk, Vm, VmSpec, VmStatus};
 use dunlin_model::{ErrorCode, Invalid, Level, Name};
 
 use super::{may_exist, sizes};
@@ -58,6 +58,7 @@ pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
         kept_in_pools: made_in_pools(state, vm),
         disk_sizes_mib: sizes::after(state, vm, spec),
         unmade_disks: super::made::unmade_after(state, vm, spec),
+        earlier_boot_disk: earlier_boot_disk(state, vm, spec),
         ..vm.status.clone()
     };
     status.kept_disks.retain(|name, _| !names(&spec.disks, name));
@@ -67,6 +68,14 @@ pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
     let left = vm.spec.own_pools().into_iter().filter(|pool| !stays.contains(pool) && !is_listed(pool));
     status.left_in.extend(left.cloned());
     status
+}
+
+/// The disk with which the VM last ran as its first, if `spec` has another.
+fn earlier_boot_disk(state: &State, vm: &Vm, spec: &VmSpec) -> Option<BootDisk> {
+    let has_state = vm.spec.has_local_firmware() && state.level() >= Level::BOOT_DISK_FIRMWARE;
+    let present = BootDisk::of(&vm.spec.disks).filter(|_| has_state);
+    let earlier = vm.status.earlier_boot_disk.clone().or(present)?;
+    (BootDisk::of(&spec.disks).as_ref() != Some(&earlier)).then_some(earlier)
 }
 
 /// A kept disk that returns to the spec ties the VM to its host again.

@@ -296,6 +296,7 @@ fn runs(
     // All its disks exist by now.
     vm.status.disk_copies.clear();
     vm.status.copy_of = None;
+    vm.status.earlier_boot_disk = None;
     if before == VmPhase::Starting && vm.spec.has_boot_requests() {
         vm.status.firmware_reset = vm.status.firmware_reset.max(vm.spec.uefi_reset).max(vm.spec.tpm_reset);
         vm.spec = VmSpec::clone(&vm.spec).without_boot_requests().into();

@@ -6,9 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::device::validate_path;
-use super::{Boot, DiskBus, MachineType, Vm, VmSpec};
+use super::{Boot, Disk, DiskBus, MachineType, Vm, VmSpec};
 use crate::invalid::{in_range, shortened};
-use crate::{Invalid, hex};
+use crate::{Invalid, Name, hex};
 
 /// Most that the initial variables take in a spec, bytes. Microsoft's keys with their revocations take half of it.
 pub const INITIAL_VARIABLES_BYTES_MAX: usize = 128 << 10;
@@ -20,6 +20,28 @@ const KEY_BYTES_MAX: usize = 160;
 /// Label of a VM whose domain was undefined, and that stays for its UEFI variables and its TPM. Its value is the uid of the VM, so it
 /// means nothing on a copy.
 pub const UNDEFINED_LABEL: &str = "dunlin.dev/undefined";
+
+/// The first disk of a VM. UEFI variables and TPM data belong to it: they have its boot entries, and the keys that it is encrypted with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BootDisk {
+    /// Name of the volume, or else of the disk.
+    pub name: Name,
+    /// It was made for the VM, unlike a volume, a file at a path or a disk on the network.
+    pub is_own: bool,
+    /// Its storage pool, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+}
+
+impl BootDisk {
+    /// The first of these disks.
+    #[must_use]
+    pub fn of(disks: &[Disk]) -> Option<Self> {
+        let disk = disks.first()?;
+        let name = disk.volume().unwrap_or(&disk.name).clone();
+        Some(Self { name, is_own: disk.is_own(), pool: disk.pool.clone() })
+    }
+}
 
 /// UEFI firmware instead of a BIOS. It stores variables, such as the boot order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -79,7 +79,7 @@ pub use cloud_init::CloudInit;
 pub use cpu_level::CpuLevel;
 pub use cpu_tune::CpuTune;
 pub use device::{Disk, DiskBus, DiskFormat, DiskSource};
-pub use firmware::Uefi;
+pub use firmware::{BootDisk, Uefi};
 pub use guest_os::GuestOs;
 pub use halt::{Halt, HaltCause, Halted};
 pub use hotplug::Hotplug;
@@ -301,6 +301,9 @@ pub struct VmStatus {
     /// The latest time in `spec.uefi_reset` or `spec.tpm_reset` that was carried out. A request that is not later is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firmware_reset: Option<Timestamp>,
+    /// The disk that its UEFI variables and TPM data belong to, if another has become the first since it last ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_boot_disk: Option<BootDisk>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.

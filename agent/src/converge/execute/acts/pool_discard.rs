@@ -41,6 +41,7 @@ impl Host {
         if durable::in_time(is_open).await.map_err(failed)? {
             return Ok(Err(format!("a guest has disk {disk} open")));
         }
+        self.kept_state_of_own(vm, disk, Some(pool))?.remove().await?;
         let (key, doomed) = (PathBuf::from(format!("{pool}/{vm}/{disk}")), files.clone());
         self.remove_once(&key, move || remove(&*verbs, folder.as_deref(), &doomed)).await.map_err(failed)?;
         self.amend(vm, |record| record.pooled.retain(|file| !files.contains(file))).await.map(Ok)

@@ -22,7 +22,7 @@ pub const FIRMWARE_FILE: &str = "vm.firmware";
 /// Version of the format. An agent does not read what a newer one may have written.
 const VERSION: u32 = 1;
 /// Longest file that is read, bytes: UEFI variables have half a MiB, and a TPM some KiB. Anybody may have written it.
-pub(super) const COPY_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const COPY_BYTES_MAX: u64 = 16 << 20;
 
 /// A copy of the firmware state of a VM.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::super::{Applied, Ask, Deletion};
 use super::actions::snapshot_request;
-use super::site::{Site, admin, name, object, parse};
+use super::site::{Site, admin, name, object, parse, patch};
 
 /// A site on which an admin works in the project `red`.
 struct Red(Site);
@@ -193,6 +193,32 @@ fn a_firmware_reset_happens_once() {
         (red.vm("web").spec.tpm_reset, red.vm("web").status.firmware_reset),
         (None, Some(Timestamp(7)))
     );
+}
+
+/// A quota reserves no room for a pending disk that takes its size from an image.
+#[test]
+fn a_quota_that_blocks_a_pending_change_warns() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change_next(|next| next.disks.push(disk(&json!({"image": "iso"})))).unwrap();
+    let mut warnings_at = |storage_mib: u64| {
+        let change = json!({"spec": {"quota": {"storage_mib": storage_mib}}});
+        red.0.request(&admin(None), patch(Kind::Project, "red".to_owned(), change)).unwrap().warnings.len()
+    };
+    assert_eq!([warnings_at(4096), warnings_at(1)], [0, 1]);
+}
+
+#[test]
+fn firmware_state_belongs_to_the_earlier_first_disk_until_a_start() {
+    let mut red = Red::with_vm(&json!({"tpm": true}));
+    let earlier = |red: &Red| red.vm("web").status.earlier_boot_disk.as_ref().map(|disk| disk.name.clone());
+    red.power(Power::Stopped).unwrap();
+    red.change(|spec| spec.disks.insert(0, disk(&json!({"empty_mib": 4})))).unwrap();
+    assert_eq!(earlier(&red), Some(name("vda")));
+    red.change(|spec| spec.disks.reverse()).unwrap();
+    assert_eq!(earlier(&red), None);
+    red.change(|spec| spec.disks.reverse()).unwrap();
+    red.power(Power::Running).unwrap();
+    assert_eq!(earlier(&red), None);
 }
 
 #[test]

@@ -1,0 +1,101 @@
+//! The firmware state that a VM's first disk keeps when a restore replaces it, since the disk may be encrypted with that TPM.
+//!
+//! ```text
+//!  volumes/<uid>/<disk>.disk-firmware        beside one of the VM's own disks: in its storage pool, or on its host
+//!  volumes/<uid>/<name>.external-firmware    for a volume, a file at a path or a disk on the network
+//! ```
+//! The document exists while the disk is away. When the disk is the first one again, the VM gets the state back, and the disk that it
+//! displaces keeps its own in the same way.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use dunlin_drivers::Hypervisor;
+use dunlin_model::local_pool::is_local;
+use dunlin_model::vm::BootDisk;
+use dunlin_model::{Name, VmId};
+
+use super::{VolumeError, Volumes};
+use crate::durable;
+use crate::pools::Pools;
+use crate::pools::metadata::Folder;
+use crate::pools::pool_record::firmware::{self, COPY_BYTES_MAX};
+
+const OWN_ENDING: &str = "disk-firmware";
+const EXTERNAL_ENDING: &str = "external-firmware";
+
+/// The place in which one disk keeps its firmware state.
+#[derive(Debug)]
+pub struct KeptState {
+    vm: VmId,
+    disk: Name,
+    folder: Box<dyn Folder>,
+    document: String,
+}
+
+impl Volumes {
+    /// The place for this disk. A pool of LUNs has no documents, so that is on the host. Does no I/O.
+    pub fn kept_state(&self, pools: &Pools, vm: VmId, disk: &BootDisk) -> Result<KeptState, VolumeError> {
+        let has_luns =
+            |pool: &Name| pools.orders.borrow().by_name.get(pool).is_some_and(|order| order.iscsi.is_some());
+        let folder = match disk.pool.as_ref().filter(|pool| !is_local(pool) && !has_luns(pool)) {
+            Some(pool) => {
+                pools.folder(pool, vm.0).map_err(|why| VolumeError::Pool { pool: pool.clone(), why })?
+            }
+            None => Box::new(self.folder_of(vm)),
+        };
+        let document = format!("{}.{}", disk.name, if disk.is_own { OWN_ENDING } else { EXTERNAL_ENDING });
+        Ok(KeptState { vm, disk: disk.name.clone(), folder, document })
+    }
+
+    /// The files with such states on this host.
+    pub async fn kept_state_files(&self, vm: VmId) -> Result<Vec<PathBuf>, VolumeError> {
+        let folder = self.folder_of(vm);
+        let is_state = |file: &PathBuf| {
+            file.extension().is_some_and(|ending| ending == OWN_ENDING || ending == EXTERNAL_ENDING)
+        };
+        let list = move || {
+            Ok(folder.names()?.iter().map(|name| Path::join(&folder, name)).filter(is_state).collect())
+        };
+        durable::off_thread(list)
+            .await
+            .map_err(|source| VolumeError::Io { disk: format!("of VM {vm}"), source })
+    }
+}
+
+impl KeptState {
+    /// Stores the present state of the VM, unless the disk keeps one already. `has_left_pool`: the VM has no other disk in that pool. This
+    /// host may then never have had the state, so the last copy in the pool counts.
+    pub async fn keep(self, driver: &dyn Hypervisor, has_left_pool: bool) -> Result<(), VolumeError> {
+        let unreadable =
+            |error| VolumeError::Io { disk: self.disk.to_string(), source: io::Error::other(error) };
+        let here = driver.read_firmware(self.vm).await.map_err(unreadable)?;
+        self.run(move |folder, document| {
+            let copy = if has_left_pool { firmware::load(folder)? } else { None };
+            let Some(state) = copy.map(|copy| copy.state).or(here) else { return Ok(()) };
+            folder.make()?;
+            if folder.read(document, 1)?.is_some() { Ok(()) } else { folder.write(document, &state) }
+        })
+        .await
+    }
+
+    /// The state that the disk keeps, if any.
+    pub async fn load(self) -> Result<Option<Vec<u8>>, VolumeError> {
+        self.run(|folder, document| folder.read(document, COPY_BYTES_MAX)).await
+    }
+
+    /// Removes the state, if there is one.
+    pub async fn remove(self) -> Result<(), VolumeError> {
+        self.run(|folder, document| folder.read(document, 1)?.map_or(Ok(()), |_| folder.remove(document)))
+            .await
+    }
+
+    async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&dyn Folder, &str) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, VolumeError> {
+        let Self { disk, folder, document, .. } = self;
+        let done = durable::in_time(move || work(&*folder, &document)).await;
+        done.map_err(|source| VolumeError::Io { disk: disk.to_string(), source })
+    }
+}
