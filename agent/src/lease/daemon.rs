@@ -10,6 +10,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -74,6 +75,8 @@ pub struct Daemon {
     renewed: Mutex<BTreeMap<Name, bool>>,
     /// The report of the table that is stored. Held while the table is written.
     stored: Mutex<Option<LeaseReport>>,
+    /// The stored table may have guests or heartbeats, so it has to be written once more after they have ended.
+    has_stored_work: AtomicBool,
     /// The folder, locked.
     anchor: File,
 }
@@ -97,7 +100,16 @@ impl Daemon {
         let listener = UnixListener::bind(&socket).map_err(failed)?;
         let guard = Mutex::new(Guard::resume(load(&folder).map_err(failed)?, config.watchdog));
         let (changed, renewed, stored) = Default::default();
-        let daemon = Arc::new(Self { folder: folder.clone(), guard, changed, renewed, stored, anchor });
+        let has_stored_work = AtomicBool::new(true);
+        let daemon = Arc::new(Self {
+            folder: folder.clone(),
+            guard,
+            changed,
+            renewed,
+            stored,
+            has_stored_work,
+            anchor,
+        });
         daemon.spawn("enforce", Self::enforce).map_err(failed)?;
         daemon.spawn("store", Self::keep_stored).map_err(failed)?;
         daemon.spawn("serve", move |daemon| daemon.serve(&listener)).map_err(failed)?;
@@ -177,16 +189,14 @@ impl Daemon {
     }
 
     fn keep_stored(self: &Arc<Self>) {
-        let mut had_work = true;
         loop {
             std::thread::sleep(STORE_EVERY);
             let has_work = {
                 let mut guard = self.guard();
                 guard.forget_ended();
-                !guard.table.guests().is_empty() || !guard.heartbeats.is_empty()
+                guard.has_work()
             };
-            // Once more afterwards, so that no heartbeat is left in the file.
-            if (std::mem::replace(&mut had_work, has_work) || has_work)
+            if (has_work || self.has_stored_work.load(Ordering::Relaxed))
                 && let Err(error) = self.store()
             {
                 tracing::warn!(%error, "cannot store the table of guests");
@@ -197,14 +207,15 @@ impl Daemon {
     /// Not durably: a crash of the machine ends the guests too.
     fn store(&self) -> io::Result<()> {
         let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
-        let (table, report) = {
+        let (table, report, has_work) = {
             let guard = self.guard();
-            (guard.stored(), guard.report())
+            (guard.stored(), guard.report(), guard.has_work())
         };
         let (file, beside) = (self.folder.join(TABLE), self.folder.join("table.new"));
         std::fs::write(&beside, serde_json::to_vec(&table)?)?;
         std::fs::rename(beside, file)?;
         *stored = Some(report);
+        self.has_stored_work.store(has_work, Ordering::Relaxed);
         Ok(())
     }
 }

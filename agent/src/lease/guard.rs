@@ -85,6 +85,10 @@ impl Guard {
         Stored { table: self.table.clone(), processes, heartbeats: self.heartbeats.clone() }
     }
 
+    pub(super) fn has_work(&self) -> bool {
+        !self.table.guests().is_empty() || !self.heartbeats.is_empty()
+    }
+
     pub(super) fn report(&self) -> LeaseReport {
         let report = self.table.report(LeaseDaemon { watchdog: self.device.is_some() });
         LeaseReport { failing_pools: self.failing_pools.clone(), ..report }
