@@ -4,10 +4,11 @@ use core::net::{IpAddr, Ipv4Addr};
 
 use dunlin_model::network::{Floating, Networking, Port, Transport};
 use dunlin_model::vm::{Mac, Nic, Vm};
-use dunlin_model::{Name, Object, VmId};
+use dunlin_model::{Level, Name, Object, VmId};
 use uuid::Uuid;
 
 use crate::State;
+use crate::disks::volume;
 use crate::tracked::TrackedSet;
 
 /// Something that a VM or its port holds. Only groups are shared.
@@ -51,14 +52,27 @@ pub(crate) fn awaited_nics(vm: &Vm) -> Option<&[Nic]> {
     vm.spec.next.as_deref().or(is_adopted.then_some(&vm.spec)).map(|spec| &spec.nics[..])
 }
 
-/// Says so if another VM waits for an address or port that this one waits for.
+/// Says so if another VM waits for an address, port or volume that this one waits for.
 pub(crate) fn contested(state: &State, vm: &Vm) -> Option<String> {
+    let address = is_awaited_by_another(state, vm, awaited_nics(vm)?.iter().flat_map(asked_by))
+        .then_some("address or port");
+    let what = address.or_else(|| volume::is_contested(state, vm).then_some("volume"))?;
+    Some(format!("another VM asks for the same {what} at its next start"))
+}
+
+/// Says so if a VM that comes back with these claims takes one that another VM waits for. `vm` is as it was before, if it existed.
+pub(crate) fn preempted(state: &State, vm: &Vm, claims: impl Iterator<Item = Claim>) -> Option<String> {
+    let sentence = "it takes an address or port that another VM asks for at its next start";
+    (state.level() >= Level::ADMISSION && is_awaited_by_another(state, vm, claims))
+        .then(|| sentence.to_owned())
+}
+
+/// Leaves out the claims that the VM holds already.
+fn is_awaited_by_another(state: &State, vm: &Vm, claims: impl Iterator<Item = Claim>) -> bool {
     let held: Vec<Claim> = vm.status.ports.iter().flat_map(of).collect();
-    let awaited = awaited_nics(vm)?.iter().flat_map(asked_by).filter(|claim| !held.contains(claim));
-    let mut waiting = awaited.flat_map(|claim| state.lookup::<Vm>(crate::Lookup::Awaits(claim)));
-    waiting
+    let new = claims.filter(|claim| !held.contains(claim));
+    new.flat_map(|claim| state.lookup::<Vm>(crate::Lookup::Awaits(claim)))
         .any(|other| other.metadata.uid != vm.metadata.uid)
-        .then(|| "another VM asks for the same address or port at its next start".to_owned())
 }
 
 /// What a NIC asks for by its own settings, and no other port may have.

@@ -37,9 +37,13 @@ pub(crate) fn warn(draft: &mut Draft) {
         }));
     }
     let changed = written.filter(|object| matches!(object.kind(), Kind::Network | Kind::DeviceClass));
-    for vm in
-        changed.into_iter().flat_map(|object| holding_vms(state, object, SpecPlace::Spec)).take(CHECKED_MAX)
-    {
+    let holding = changed.into_iter().flat_map(|object| holding_vms(state, object, SpecPlace::Spec));
+    // It would resume without its pending changes, which may have been the correction.
+    let saving = draft.changed().filter_map(|object| match object {
+        Object::Task(task) if task.spec.act == Act::Save => state.vm(VmId(task.spec.uid)),
+        _ => None,
+    });
+    for vm in holding.chain(saving).take(CHECKED_MAX) {
         warnings.extend(
             name(vm)
                 .zip(state.start_problem(vm))

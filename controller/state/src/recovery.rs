@@ -14,10 +14,10 @@ use dunlin_model::recovery::{
     FoundDisk, FoundObject, FoundVm, PoolFind, PoolFinds, Recovery, VmRecord, VolumeRecord,
 };
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::vm::{Disk, DiskSource, FileRef, Power, Vm, VmSpec};
+use dunlin_model::vm::{Disk, DiskSource, FileRef, Nic, Power, Vm, VmSpec, VmStatus};
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
 use dunlin_model::{
-    ErrorCode, Generation, Kind, Labels, Metadata, Name, Object, Revision, Shared, TaskId, Timestamp,
+    ErrorCode, Generation, Kind, Labels, Level, Metadata, Name, Object, Revision, Shared, TaskId, Timestamp,
 };
 use uuid::Uuid;
 
@@ -26,7 +26,7 @@ use crate::command::{NewVm, ObjectWrite};
 use crate::draft::Draft;
 use crate::plain;
 use crate::volume::names;
-use crate::{Rejected, State, act, pool, vm};
+use crate::{Rejected, State, act, claims, pool, vm};
 
 /// What a task is to recover, and how.
 #[derive(Clone, Copy)]
@@ -58,7 +58,11 @@ pub(crate) fn searched(draft: &mut Draft<'_>, uid: TaskId, finds: &PoolFinds) ->
     let (without_missing_disks, dry_run) = (*without_missing_disks, *dry_run);
     let asked = Asked { pool: &pool, vms, rename: rename.as_ref(), without_missing_disks, dry_run };
     let mut stage = draft.state.for_dry_run();
-    for find in &finds.finds {
+    let mut ordered: Vec<&PoolFind> = finds.finds.iter().collect();
+    if draft.state.level() >= Level::PINNED_COPIES {
+        ordered.sort_by_key(|find| weakest_floating_claim(find));
+    }
+    for find in ordered {
         look_at(draft, &mut stage, asked, find).into_iter().for_each(|found| recovery.add(found));
     }
     if finds.is_last {
@@ -74,6 +78,17 @@ pub(crate) fn searched(draft: &mut Draft<'_>, uid: TaskId, finds: &PoolFinds) ->
     }
     draft.answer(Kind::Task, uid.0);
     Ok(())
+}
+
+/// VMs that had their floating addresses come back first, then those that may only have asked for one, and last those that take any.
+fn weakest_floating_claim(find: &PoolFind) -> u8 {
+    let PoolFind::Vm(found) = find else { return 0 };
+    let rank = |nic: &Nic| match nic.floating {
+        Some(floating) if floating.address().is_none() => 2,
+        Some(_) => u8::from(nic.last_ip.is_none()),
+        None => 0,
+    };
+    found.vm.spec.nics.iter().map(rank).max().unwrap_or(0)
 }
 
 fn summary(recovery: &Recovery, dry_run: bool) -> String {
@@ -158,8 +173,10 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
     // A VM that may run on any host lacks nothing.
     let repairs =
         notes.into_iter().map(|note| note.lack.unwrap_or(note.text)).filter(|lack| !lack.is_empty());
-    let lacks = missing.into_iter().chain(repairs).chain(lost_firmware(found)).collect();
     let mut vm = draft.take::<Vm>(*uid)?;
+    let without_ports = Vm { status: VmStatus::default(), ..vm.clone() };
+    let taken = claims::preempted(draft.state, &without_ports, vm.status.ports.iter().flat_map(claims::of));
+    let lacks = missing.into_iter().chain(repairs).chain(lost_firmware(found)).chain(taken).collect();
     let pooled = vm.spec.disks.iter().filter(|disk| disk.pool.is_some());
     // If one of these is gone when the VM starts, no empty disk takes its place.
     vm.status.restored_disks = pooled.map(|disk| disk.name.clone()).collect();

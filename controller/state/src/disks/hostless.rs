@@ -20,7 +20,8 @@ impl State {
             && status.volumes_on.is_none()
             && status.saved.is_none()
             && had_host(vm)
-            && !vm.spec.disks.is_empty()
+            // Without disks it stays with its last host. If that was removed, another has to revert it to a snapshot that has some.
+            && (!vm.spec.disks.is_empty() || status.last_host.is_none() && self.level() >= Level::ADMISSION)
             && vm.spec.disks.iter().all(Disk::is_shared)
             && self.level() >= Level::HOSTLESS_DISKS
             // After a restore of the cluster it may run where nobody knows.

@@ -4,6 +4,7 @@
 //! volume while its spec names it, while its process still has it, and while a snapshot of the VM contains it.
 
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::holders::SpecPlace;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::task::{Act, Task};
@@ -116,6 +117,29 @@ pub(crate) fn ungrown(state: &State, vm: &Vm) -> Option<String> {
         (disk.size_mib > Some(volume.spec.size_mib))
             .then(|| format!("disk {} has the size of its volume; use `dunlin volume grow`", disk.name))
     })
+}
+
+/// The volumes that a VM gets only at its next start.
+fn awaited<'a>(state: &'a State, vm: &'a Vm) -> impl Iterator<Item = &'a Volume> {
+    let next = vm.spec.next.is_some().then(|| super::completed_next(state, vm).disks).into_iter().flatten();
+    let new = next.filter(|disk| vm.spec.disks.iter().all(|has| has.source != disk.source));
+    new.filter_map(|disk| state.volume_named(disk.volume()?))
+        .filter(|volume| volume.spec.project == vm.spec.project)
+}
+
+/// Does another VM wait for one of them too, although only one can have it?
+pub(crate) fn is_contested(state: &State, vm: &Vm) -> bool {
+    let exclusive = awaited(state, vm).filter(|volume| !volume.spec.shareable);
+    exclusive.filter_map(|volume| state.object(Kind::Volume, volume.metadata.uid.0)).any(|volume| {
+        state
+            .holders_of(volume)
+            .any(|holder| holder.place == SpecPlace::Next && holder.object.uid() != vm.metadata.uid.0)
+    })
+}
+
+/// One of them that is on a host. It does not migrate with the VM.
+pub(crate) fn awaited_on_host<'a>(state: &'a State, vm: &'a Vm) -> Option<&'a Volume> {
+    awaited(state, vm).find(|volume| is_local(&volume.spec.pool))
 }
 
 /// The disk that a VM would have if it had this volume.

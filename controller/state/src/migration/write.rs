@@ -11,6 +11,7 @@ use dunlin_model::{ErrorCode, HostId, Kind, Labels, Level, MigrationId, Name};
 
 use super::{may_have_gone_on, offline, steps};
 use crate::command::MigrationEvent;
+use crate::disks::volume;
 use crate::draft::Draft;
 use crate::{Rejected, State, task};
 
@@ -88,6 +89,14 @@ pub(crate) fn create(
             let message = format!("VM {} is on host {} already", vm.metadata.name, to.metadata.name);
             return Err(Rejected::new(ErrorCode::WrongState, message));
         }
+    }
+    let staying =
+        volume::awaited_on_host(draft.state, &vm).filter(|_| draft.state.level() >= Level::ADMISSION);
+    if let Some(volume) = staying.map(|volume| volume.called().clone()) {
+        let name = &vm.metadata.name;
+        draft.warn(format!(
+            "the pending changes of VM {name} can take effect only on the host of volume {volume}"
+        ));
     }
     let metadata = draft.new_metadata::<Migration, _>(uid, uid.0, name, &Labels::new())?;
     let status = MigrationStatus {

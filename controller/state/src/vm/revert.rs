@@ -12,7 +12,7 @@ use super::{VmEvent, ended, enter, unbind};
 use crate::admission::{self, Path, Subject};
 use crate::disks::{kept, volume};
 use crate::draft::{Draft, pending};
-use crate::{Rejected, State, disks, ports};
+use crate::{Rejected, State, claims, disks, ports};
 
 /// What a VM becomes by a revert.
 struct Plan {
@@ -92,7 +92,12 @@ pub(crate) fn begin(
             .pending_problem(&after)
             .filter(|problem| draft.state.pending_problem(&vm).as_ref() != Some(problem))
             .map(|problem| format!("its pending changes cannot take effect: {problem}"));
-        notes.iter().chain(&waiting).for_each(|note| draft.warn(format!("VM {}: {note}", vm.short_name())));
+        let taken = claims::preempted(draft.state, &vm, after.spec.nics.iter().flat_map(claims::asked_by));
+        notes
+            .iter()
+            .chain(&waiting)
+            .chain(&taken)
+            .for_each(|note| draft.warn(format!("VM {}: {note}", vm.short_name())));
     }
     let host = worker(draft.state, &vm, "revert", None)?;
     if stands_in(draft.state, &vm, &host) {

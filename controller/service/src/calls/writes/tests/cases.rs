@@ -96,6 +96,29 @@ fn a_pending_disk_and_a_volume_with_its_name_are_both_kept() {
 }
 
 #[test]
+fn a_renamed_pending_disk_does_not_get_the_data_of_a_removed_one() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change_next(|next| next.disks = vec![disk(&json!({"empty_mib": 4}))]).unwrap();
+    red.change(|spec| spec.disks.push(disk(&json!({"volume": "data"})))).unwrap();
+    let next = red.vm("web").spec.at_next_start();
+    assert_eq!(next.disks.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>(), ["vdc", "vdb"]);
+}
+
+#[test]
+fn two_vms_that_wait_for_one_volume_are_warned() {
+    let mut red = Red::with_vm(&json!({}));
+    red.create_vm("db", &json!({}));
+    let warnings = ["web", "db"].map(|called| {
+        let mut vm = red.vm(called).clone();
+        let mut next = vm.spec.at_next_start();
+        next.disks.push(disk(&json!({"volume": "data"})));
+        vm.spec.set_next(next);
+        red.request(Ask::Update(vm.into())).unwrap().warnings.len()
+    });
+    assert_eq!(warnings, [0, 1]);
+}
+
+#[test]
 fn pending_changes_survive_a_move_and_a_revert() {
     let mut red = Red::with_vm(&json!({}));
     red.change_next(|next| (next.disks[0], next.rng) = (next.disks[0].sized(Some(16)), true)).unwrap();

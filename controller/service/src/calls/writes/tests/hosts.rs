@@ -153,7 +153,10 @@ impl Site {
         };
         let observe =
             |seen| Command::Observe { vm: order.vm, host: order.host, incarnation: order.incarnation, seen };
-        let pool = state.vm(order.vm).and_then(|vm| state.memory_disk(&vm.spec)?.pool.as_ref());
+        let then =
+            task.spec.act.snapshot().and_then(|name| state.snapshot_named(name)?.status.vm_spec.as_deref());
+        let spec = then.or_else(|| Some(&*state.vm(order.vm)?.spec));
+        let pool = spec.and_then(|spec| state.memory_disk(spec)?.pool.as_ref());
         let path = format!("/srv/{}/volumes/memory", pool.map_or("local", Name::as_str));
         let saved = SavedState { host: order.host, path, size_bytes: 1 };
         match &task.spec.act {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::task::Act;
-use dunlin_model::vm::{Power, VmPhase};
-use dunlin_model::{Kind, SnapshotId, VmId};
+use dunlin_model::vm::{Power, Vm, VmPhase};
+use dunlin_model::{Kind, Name, SnapshotId, VmId};
 use dunlin_state::{Command, Write};
 
 use super::super::Ask;
@@ -95,15 +95,27 @@ fn start(mut site: Site, target: Target) -> Result<(), String> {
             if vm.spec.next.take().is_some() {
                 site.request(&admin(None), Ask::Update(vm.into())).map_err(|fault| fault.message)?;
             }
-            set_power(&mut site, snapshot.spec.vm, Power::Stopped)?;
-            let (name, act) =
-                (snapshot.spec.vm.to_string(), Act::Revert { snapshot: snapshot.metadata.name });
-            let reverted = site.request(&admin(None), Ask::StartTask { kind: Kind::Vm, name, act });
-            reverted.map_err(|fault| fault.message)?;
-            site.run_vms();
+            let (vm, act) = (snapshot.spec.vm, Act::Revert { snapshot: snapshot.metadata.name });
+            // A VM that has got UEFI or a TPM since it last ran is asked to start once first.
+            let has_firmware = site.state.vm(vm).is_some_and(|vm| vm.spec.has_local_firmware());
+            revert(&mut site, vm, &act).or_else(|refusal| {
+                if has_firmware && power_on(&mut site, vm).is_ok() {
+                    revert(&mut site, vm, &act)
+                } else {
+                    Err(refusal)
+                }
+            })?;
             power_on(&mut site, snapshot.spec.vm)
         }
     }
+}
+
+fn revert(site: &mut Site, uid: VmId, act: &Act) -> Result<(), String> {
+    set_power(site, uid, Power::Stopped)?;
+    let request = Ask::StartTask { kind: Kind::Vm, name: uid.to_string(), act: act.clone() };
+    site.request(&admin(None), request).map_err(|fault| fault.message)?;
+    site.run_vms();
+    Ok(())
 }
 
 fn set_power(site: &mut Site, uid: VmId, power: Power) -> Result<(), String> {
@@ -115,10 +127,12 @@ fn set_power(site: &mut Site, uid: VmId, power: Power) -> Result<(), String> {
 
 fn power_on(site: &mut Site, uid: VmId) -> Result<(), String> {
     set_power(site, uid, Power::Running)?;
-    match site.state.vm(uid).map(|vm| &vm.status) {
-        Some(status) if status.phase != VmPhase::Running => {
-            Err(format!("it is {}: {} {}", status.phase, status.reason, status.message))
-        }
-        _ => Ok(()),
+    let Some(vm @ Vm { status, .. }) = site.state.vm(uid) else { return Ok(()) };
+    if status.phase != VmPhase::Running {
+        return Err(format!("it is {}: {} {}", status.phase, status.reason, status.message));
     }
+    // A real host fails to connect a NIC without a port to another project's network.
+    let is_connected = |network: &Name| status.ports.iter().any(|port| port.network == *network);
+    let closed = site.state.missing_networks(vm).into_iter().find(|network| !is_connected(network));
+    closed.map_or(Ok(()), |network| Err(format!("it has no port on network {network}")))
 }
