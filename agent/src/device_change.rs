@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_drivers::qemu::takes_nic;
 use dunlin_model::Name;
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::desired::Assignment;
 use dunlin_model::vm::{Built, Cdrom, Disk, Nic, VmSpec};
 
@@ -71,6 +73,12 @@ pub(crate) fn asks_the_same(one: &Assignment, other: &Assignment) -> bool {
     one.spec == other.spec && one.repeated_changes == other.repeated_changes
 }
 
+/// Can the NICs from this index on be removed, and those of the spec be added? If not, the guest keeps them all until its next start.
+fn can_replace_nics(built: &Built, spec: &VmSpec, first: usize) -> bool {
+    let mut nics = built.nics[first..].iter().chain(&spec.nics[first..]);
+    spec.driver != DriverName::Qemu || nics.all(|nic| takes_nic(spec.machine, nic.model))
+}
+
 /// The next changes towards `spec`, except for fields in `stuck`, which are known not to work. A disk that differs in more than its size and
 /// limits waits for the next start: its data may be the same, and nobody pulls a disk from under a guest to put it back.
 pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>) -> Vec<Change> {
@@ -94,7 +102,7 @@ pub(crate) fn all(built: &Built, spec: &VmSpec, stuck: &BTreeMap<String, String>
     // NICs are known by their index: to change one, those behind it are removed first and added again.
     let last = built.nics.len().checked_sub(1);
     let mut nic = match last.filter(|_| built.nics.len() > same) {
-        Some(last) => Some(Change::UnplugNic(last)),
+        Some(last) => can_replace_nics(built, spec, same).then_some(Change::UnplugNic(last)),
         None => (same < spec.nics.len()).then_some(Change::PlugNic(same)),
     };
     let grown = built.disks.iter().filter(|has| spec.disks.iter().any(|wants| has.grows_to(wants)));

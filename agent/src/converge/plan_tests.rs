@@ -353,6 +353,22 @@ fn devices_are_changed_in_place() {
     assert_eq!(next(&spec, &[]), None, "another disk, and a drive less, wait for the next start");
 }
 
+/// The ports of q35 take only virtio NICs.
+#[test]
+fn a_nic_that_cannot_be_replaced_stays_with_those_behind_it() {
+    use dunlin_model::vm::NicModel::{E1000, Virtio};
+    use dunlin_model::vm::{Built, Nic, NicModel};
+    let spec = |models: &[NicModel]| VmSpec {
+        nics: models.iter().map(|model| Nic { model: *model, ..Nic::default() }).collect(),
+        ..VmSpec::new(64)
+    };
+    let changes = |has, wants| device_change::all(&Built::of(&spec(has)), &spec(wants), &Default::default());
+    assert_eq!(changes(&[E1000], &[]), []);
+    assert_eq!(changes(&[E1000, Virtio], &[Virtio, Virtio]), []);
+    assert_eq!(changes(&[Virtio], &[E1000]), []);
+    assert_eq!(changes(&[E1000, Virtio], &[E1000]), [Change::UnplugNic(1)]);
+}
+
 /// A disk that leaves the spec while it is being plugged in is unplugged again, and reported as the guest's until then.
 #[test]
 fn a_disk_taken_back_while_it_is_plugged_in() {

@@ -115,6 +115,7 @@ pub use self::firmware::has_uefi;
 pub use self::firmware_state::boot_entries;
 pub use self::new_disk::make_qcow2;
 use self::owner::{Answer, Ask, State, Verb};
+pub use self::pci::takes_nic;
 use self::process::Process;
 use crate::error::DriverErrorKind;
 use crate::hypervisor::{DriverResult, Guest, Launch, Notice};

@@ -105,7 +105,8 @@ pub(super) fn key(device: &DeviceName) -> String {
 }
 
 /// Whether a NIC of this model can be in a port of this machine.
-pub(super) fn takes_nic(machine: MachineType, model: NicModel) -> bool {
+#[must_use]
+pub fn takes_nic(machine: MachineType, model: NicModel) -> bool {
     match machine {
         // Ports of q35 are PCI Express, and the other models are not.
         MachineType::Q35 | MachineType::Virt => model == NicModel::Virtio,
