@@ -19,6 +19,16 @@ const COPY_LIMIT: Duration = Duration::from_secs(60);
 /// Limit for a host with a killed agent to count as down, or for a host that is back to delete outdated files.
 const HOST_LIMIT: Duration = Duration::from_secs(60);
 
+/// Two hosts with the pool `share`.
+fn fleet_with_pool() -> anyhow::Result<Fleet> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+    let share = fleet.scratch().join("share");
+    std::fs::create_dir(&share)?;
+    pool::create(&fleet, "share", &share)?;
+    pool::ready_on(&fleet, "share", 2)?;
+    Ok(fleet)
+}
+
 /// Stops `web`, and waits until it can start on any host. Returns the host that it was on.
 fn set_free(fleet: &Fleet) -> anyhow::Result<String> {
     let host = fleet.vm("web")?.status.host_name.context("no host")?.to_string();
@@ -78,11 +88,8 @@ fn real_qemu_firmware_outlives_its_host() -> anyhow::Result<()> {
 /// A backup has the state of a new VM. Its first disk keeps a later one through two restores, a reset and a change of host.
 #[test]
 fn real_qemu_a_replaced_disk_keeps_its_firmware_state() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+    let fleet = fleet_with_pool()?;
     let share = fleet.scratch().join("share");
-    std::fs::create_dir(&share)?;
-    pool::create(&fleet, "share", &share)?;
-    pool::ready_on(&fleet, "share", 2)?;
     fleet.line("vm create web --mem-mib 128 --uefi --tpm --disk pool=share,size=8 --start --wait")?;
     let backup = super::backup::back_up_to(&fleet, "share")?;
     let folder = share.join(format!("volumes/{}", fleet.vm("web")?.metadata.uid));
@@ -140,6 +147,53 @@ fn stop(fleet: &Fleet, share: &Path) -> anyhow::Result<String> {
 
 mod long {
     use super::*;
+
+    /// Creates `web` with this first disk, and restores a backup over it. Returns the state that the disk has kept, and the name of the
+    /// restored disk. A reset is noted in the state, which tells it from that of the backup.
+    fn replace_first_disk(fleet: &Fleet, disk: &str) -> anyhow::Result<(Option<u64>, String)> {
+        fleet.line(&format!("vm create web --mem-mib 128 --uefi --tpm --disk {disk} --start --wait"))?;
+        let backup = crate::backup::back_up_to(fleet, "share")?;
+        fleet.line("vm destroy web --wait")?;
+        fleet.line("vm reset-firmware web --tpm")?;
+        let kept = tpm_reset_after_run(fleet)?;
+        fleet.line(&format!("vm restore web --backup {backup}"))?;
+        ensure!(kept.is_some() && tpm_reset_after_run(fleet)?.is_none());
+        Ok((kept, fleet.vm("web")?.spec.disks[0].name.to_string()))
+    }
+
+    /// Starts and stops `web`, and reads the time of the last reset from the copy in the pool `share`.
+    fn tpm_reset_after_run(fleet: &Fleet) -> anyhow::Result<Option<u64>> {
+        fleet.line("vm start web --wait")?;
+        let uid = fleet.vm("web")?.metadata.uid;
+        stop(fleet, &fleet.scratch().join("share"))?;
+        let copy = std::fs::read_to_string(fleet.scratch().join(format!("share/volumes/{uid}/vm.firmware")))?;
+        let state: serde_json::Value = serde_json::from_str(copy.lines().nth(1).context("no state")?)?;
+        Ok(state["tpm_reset_ms"].as_u64())
+    }
+
+    #[test]
+    fn real_qemu_a_replaced_volume_keeps_its_firmware_state() -> anyhow::Result<()> {
+        let fleet = fleet_with_pool()?;
+        fleet.line("volume create root --pool share --size 8M")?;
+        let (kept, restored) = replace_first_disk(&fleet, "volume=root")?;
+        fleet.line(&format!("vm set web --remove-disk {restored}"))?;
+        fleet.line("vm set web --add-disk volume=root")?;
+        assert_eq!(tpm_reset_after_run(&fleet)?, kept);
+        Ok(())
+    }
+
+    /// The disk moves from the pool to a host, and then with the VM to another host.
+    #[test]
+    fn real_qemu_kept_firmware_state_moves_with_its_disk() -> anyhow::Result<()> {
+        let fleet = fleet_with_pool()?;
+        let (kept, restored) = replace_first_disk(&fleet, "pool=share,size=8")?;
+        fleet.line("vm set web --add-disk name=vda,pool=share,size=8")?;
+        fleet.line("vm migrate web --disk vda --pool local --wait")?;
+        fleet.line("vm migrate web --wait")?;
+        fleet.line(&format!("vm set web --remove-disk {restored} --add-disk pool=share,size=8"))?;
+        assert_eq!(tpm_reset_after_run(&fleet)?, kept);
+        Ok(())
+    }
 
     /// A VM can start on another host while its own is down, but only if its latest state was copied. There it is reverted to a snapshot
     /// from the first host. Back on the first host it has the newest state, and not the old one that was there.

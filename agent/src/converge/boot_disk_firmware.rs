@@ -1,6 +1,6 @@
 //! Makes the firmware state of a VM follow its first disk: one that a restore replaces keeps the state, and brings it back when it returns.
 
-use dunlin_model::desired::Assignment;
+use dunlin_model::desired::{Assignment, DiskMoveOrder};
 use dunlin_model::vm::BootDisk;
 use dunlin_model::{Name, VmId};
 use dunlin_storage::durable;
@@ -51,6 +51,16 @@ impl Host {
             self.keep_state_with(look, desired, &displaced).await?;
         }
         Ok(Some(self.kept_state(desired.vm, &first)?))
+    }
+
+    /// After a disk has moved: moves the state that it keeps, if it has one.
+    pub(super) async fn carry_kept_state(&self, look: &Look, moving: &DiskMoveOrder) -> Result<(), Trouble> {
+        let desired = look.desired.as_deref().filter(|desired| desired.spec.has_local_firmware());
+        let Some((desired, from)) = desired.zip(BootDisk::of(std::slice::from_ref(&moving.disk))) else {
+            return Ok(());
+        };
+        let to = self.kept_state(desired.vm, &BootDisk { pool: moving.to.clone(), ..from.clone() })?;
+        Ok(self.kept_state(desired.vm, &from)?.move_to(to).await?)
     }
 
     /// The place for the state of one of the VM's own disks.

@@ -178,7 +178,8 @@ impl Host {
         self.end_copy(vm, look).await?;
         let mut message = "the disk was moved".to_owned();
         if let Some(old) = &copy.from {
-            match self.remove_outdated(vm, moving.disk.pool.as_ref(), (old, &copy.to)).await {
+            let carried = self.carry_kept_state(look, moving).await;
+            match carried.and(self.remove_outdated(vm, moving.disk.pool.as_ref(), (old, &copy.to)).await) {
                 Err(trouble) if tries < TRIES_MAX => return Err(trouble),
                 Err(trouble) => message = format!("{message}, but {trouble}"),
                 Ok(()) => {}

@@ -7,7 +7,7 @@ use dunlin_model::observed::ObservedVm;
 use dunlin_model::vm::{Built, Disk};
 use dunlin_model::{Name, Shared};
 use dunlin_state::State;
-use dunlin_state::volume_names::{for_host, for_people};
+use dunlin_state::volume_names::{for_host, for_people, host_name};
 
 fn has_volumes(disks: &[Disk]) -> bool {
     disks.iter().any(|disk| disk.volume().is_some())
@@ -27,6 +27,11 @@ pub(super) fn use_host_names(
         }
         if let Some(built) = one.built.as_mut().filter(|built| has_volumes(&built.disks)) {
             for_host(state, &mut built.disks);
+        }
+        if let Some(earlier) = one.earlier_boot_disk.as_mut().filter(|earlier| !earlier.is_own)
+            && let Some(uid) = host_name(state, &earlier.name)
+        {
+            earlier.name = uid;
         }
     }
     for act in acts {

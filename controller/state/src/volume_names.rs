@@ -8,7 +8,13 @@ use crate::State;
 
 /// Replaces the names of volumes by their uids, in disks that are sent to a host.
 pub fn for_host(state: &State, disks: &mut [Disk]) {
-    rename(disks, |name| state.volume_named(name)?.metadata.uid.to_string().parse().ok());
+    rename(disks, |name| host_name(state, name));
+}
+
+/// The name under which hosts know a volume.
+#[must_use]
+pub fn host_name(state: &State, volume: &Name) -> Option<Name> {
+    state.volume_named(volume)?.metadata.uid.to_string().parse().ok()
 }
 
 /// Replaces the uids of volumes by their names, in disks that a host has reported.

@@ -46,6 +46,8 @@ pub(super) struct VmFile {
 pub(super) enum Folder {
     /// That of the VM's own disks; the file is this disk.
     Disk(Name),
+    /// The same folder; the file is the firmware state that a disk keeps.
+    KeptState,
     Volume(VolumeId),
     /// That of the memory and firmware state of all VMs.
     Saves,
@@ -58,7 +60,7 @@ impl VmFile {
 
     pub(super) fn path(&self, host: &Host, vm: VmId) -> PathBuf {
         let folder = match self.folder {
-            Folder::Disk(_) => host.volumes.folder_of(vm),
+            Folder::Disk(_) | Folder::KeptState => host.volumes.folder_of(vm),
             Folder::Volume(volume) => host.volume_folder(volume),
             Folder::Saves => host.saves.clone(),
         };
@@ -70,7 +72,7 @@ impl VmFile {
         let is_in_folder = self.name.file_name() == Some(self.name.as_os_str());
         is_in_folder
             && match &self.folder {
-                Folder::Disk(_) => true,
+                Folder::Disk(_) | Folder::KeptState => true,
                 Folder::Volume(volume) => desired.carried_volumes.contains(volume),
                 Folder::Saves => self.name.to_string_lossy().starts_with(&format!("{}-", desired.vm)),
             }
@@ -97,7 +99,9 @@ fn files_of(host: &Host, record: &Record, desired: &Assignment) -> io::Result<Ve
 impl Manifest {
     pub(super) async fn of(host: &Host, look: &Look, desired: &Assignment) -> io::Result<Self> {
         let (record, mut size_bytes) = (&look.record, 0);
-        let files = files_of(host, record, desired)?;
+        let mut files = files_of(host, record, desired)?;
+        let states = host.volumes.kept_state_files(record.vm).await.map_err(io::Error::other)?;
+        files.extend(states.iter().map(|path| VmFile::new(Folder::KeptState, path)));
         for path in files.iter().map(|file| file.path(host, record.vm)) {
             size_bytes += taken_bytes(
                 &path.metadata().map_err(|e| io::Error::other(format!("{}: {e}", path.display())))?,
@@ -139,7 +143,7 @@ impl Manifest {
             match &file.folder {
                 Folder::Disk(disk) => record.volumes.extend([(disk.clone(), path)]),
                 Folder::Volume(_) => record.pooled.extend([path]),
-                Folder::Saves => {}
+                Folder::KeptState | Folder::Saves => {}
             }
         }
     }

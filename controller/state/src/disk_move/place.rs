@@ -93,6 +93,12 @@ fn shift_in_vm(draft: &mut Draft, uid: VmId, disk: &Disk, shift: &Shift) {
     if let Some(built) = &mut vm.status.built {
         shift.apply(disk, &mut built.disks);
     }
+    if let Some(earlier) = &mut vm.status.earlier_boot_disk
+        && earlier.name == *disk.volume().unwrap_or(&disk.name)
+        && earlier.pool == shift.from.pool
+    {
+        earlier.pool.clone_from(&shift.to.pool);
+    }
     vm.metadata.generation = vm.metadata.generation.next();
     if vm.status.phase != VmPhase::Deleting {
         let (from, to) = (shift.from.pool.as_ref(), shift.to.pool.as_ref());

@@ -79,6 +79,20 @@ impl KeptState {
         .await
     }
 
+    /// Moves the state, if there is one, to the new place of the disk.
+    pub async fn move_to(self, new: Self) -> Result<(), VolumeError> {
+        self.run(move |folder, document| {
+            let is_other = folder.locate(document) != new.folder.locate(document);
+            let Some(state) = folder.read(document, COPY_BYTES_MAX)?.filter(|_| is_other) else {
+                return Ok(());
+            };
+            new.folder.make()?;
+            new.folder.write(document, &state)?;
+            folder.remove(document)
+        })
+        .await
+    }
+
     /// The state that the disk keeps, if any.
     pub async fn load(self) -> Result<Option<Vec<u8>>, VolumeError> {
         self.run(|folder, document| folder.read(document, COPY_BYTES_MAX)).await
