@@ -72,6 +72,7 @@ fn disks_keep_their_volumes(admin: &User<'_>, shop: &User<'_>, bank: &User<'_>) 
     shop.ok("volume detach logs --vm mover")?;
     admin.ok("vm set mover --project bank")?;
     bank.refused("snapshot revert mover/before", "belongs to another project")?;
+    bank.refused("snapshot download mover/before stolen.qcow2", "belongs to another project")?;
 
     bank.ok("vm create later --driver test --start --wait")?;
     bank.ok("vm set later --next --add-disk volume=logs,pool=share")?;

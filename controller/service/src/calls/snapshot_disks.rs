@@ -83,7 +83,7 @@ pub(super) async fn read_here(
     volume_names::for_host(&view, &mut snapshot_order.disks);
     let order = DiskOrder {
         vm: snapshot.spec.vm,
-        disk: choose(&snapshot_order.disks, &asked.disk)?,
+        disk: readable_disk(&view, snapshot, &asked.disk)?,
         snapshot: snapshot_order,
         sha256: asked.sha256.clone(),
         offset: asked.offset,
@@ -134,7 +134,7 @@ pub(super) fn check(node: &Node, caller: &Caller, query: &DiskQuery) -> Result<(
     let view = node.replica.read();
     let snapshot = find(node, caller, &view, query)?;
     host_of(node, &view, snapshot)?;
-    choose(&SnapshotOrder::of(snapshot).disks, &query.disk)?;
+    readable_disk(&view, snapshot, &query.disk)?;
     pool_of(&view, query).map(drop)
 }
 
@@ -207,6 +207,22 @@ fn refuse_down(snapshot: &Name, host: &Host) -> Result<(), Fault> {
     let message =
         format!("snapshot {snapshot} has its disks on host {}, which is not up", host.metadata.name);
     Err(Fault::new(ErrorCode::Unavailable, message))
+}
+
+/// The disk to copy. Refuses a volume that has stayed behind in the former project of the VM.
+fn readable_disk(state: &State, snapshot: &Snapshot, wanted: &str) -> Result<Name, Fault> {
+    let disks = SnapshotOrder::of(snapshot).disks;
+    let name = choose(&disks, wanted)?;
+    let volume = disks.iter().find(|disk| disk.name == name).and_then(Disk::volume);
+    let is_left = volume.zip(state.vm(snapshot.spec.vm)).is_some_and(|(volume, vm)| {
+        vm.spec.disks.iter().all(|disk| disk.volume() != Some(volume))
+            && state.volume_named(volume).is_some_and(|volume| volume.spec.project != vm.spec.project)
+    });
+    if is_left {
+        let message = format!("disk {name} of the snapshot is a volume that belongs to another project");
+        return Err(Fault::new(ErrorCode::NotFound, message));
+    }
+    Ok(name)
 }
 
 /// The disk of that name, or the only one.
