@@ -51,10 +51,26 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
     let spec = plan::about(draft.state, spec);
     let (subject, way) = plan::plan(draft.state, &spec, Some(uid))?;
     quota::admit_move(draft.state, &spec)?;
+    refuse_replaced(draft.state, &spec)?;
     let of_vm = warnings(draft.state, &spec).into_iter().flatten().flatten();
     of_vm.chain(awaiting_warning(draft.state, &spec)).for_each(|warning| draft.warn(warning));
     task::begin(draft, uid, name, TaskSpec { name: subject, ..spec }, None)?;
     start(draft, uid, way)
+}
+
+/// Refuses to move a disk whose name a pending change gives to another one. That one has to be in the same pool, and would not follow.
+fn refuse_replaced(state: &State, spec: &TaskSpec) -> Result<(), Rejected> {
+    let Moved { disk, vm, .. } = Moved::of(state, spec)?;
+    let Some(vm) = vm.filter(|_| state.level() >= Level::MERGED_FIELDS) else { return Ok(()) };
+    let replaces = |other: &Disk| {
+        other.name == disk.name && !(other.has_source_of(&disk) || other.is_own() && disk.is_own())
+    };
+    if !crate::disks::completed_next(state, vm).disks.iter().any(replaces) {
+        return Ok(());
+    }
+    let (vm, disk) = (vm.short_name(), &disk.name);
+    let message = format!("a pending change of VM {vm} replaces its disk {disk}; restart the VM first");
+    Err(Rejected::new(ErrorCode::WrongState, message))
 }
 
 /// For a volume that moves to a host's own storage while a VM is to get it at its next start.

@@ -16,12 +16,13 @@ impl State {
     #[must_use]
     pub fn is_hostless(&self, vm: &Vm) -> bool {
         let status = &vm.status;
+        let has_last_host = || status.last_host.and_then(|host| self.host(host)).is_some();
         status.host.is_none()
             && status.volumes_on.is_none()
             && status.saved.is_none()
             && had_host(vm)
             // Without disks it stays with its last host. If that was removed, another has to revert it to a snapshot that has some.
-            && (!vm.spec.disks.is_empty() || status.last_host.is_none() && self.level() >= Level::ADMISSION)
+            && (!vm.spec.disks.is_empty() || self.level() >= Level::ADMISSION && !has_last_host())
             && vm.spec.disks.iter().all(Disk::is_shared)
             && self.level() >= Level::HOSTLESS_DISKS
             // After a restore of the cluster it may run where nobody knows.
