@@ -1,5 +1,7 @@
 //! Moves the disks of a VM to other storage. The VM stays on its host, or is migrated too.
 
+use std::collections::BTreeSet;
+
 use dunlin_client::idempotency_key;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::local_pool::{LOCAL_POOL, is_local};
@@ -108,8 +110,20 @@ async fn chosen(session: &Session, args: &VmMigrateArgs, pool: Option<&Name>) ->
         // The command is repeated after it was interrupted, and the disk has already been moved.
         Some(name) if args.to.is_some() && has_disk_there(&vm, name, pool) => Vec::new(),
         Some(name) => vec![name.clone()],
-        None => movable(session, &vm, pool).await,
+        None => {
+            let names = movable(session, &vm, pool).await;
+            refuse_same_names(vm.spec.disks.iter().filter(|disk| names.contains(&disk.name)))?;
+            names
+        }
     })
+}
+
+/// Refuses volumes from different pools that have the same name. Each could be moved alone, so no dry run finds that.
+fn refuse_same_names<'a>(disks: impl Iterator<Item = &'a Disk>) -> Result<(), Invalid> {
+    let mut seen = BTreeSet::new();
+    let Some(name) = disks.filter_map(Disk::volume).find(|name| !seen.insert(*name)) else { return Ok(()) };
+    let problem = format!("two volumes called {name} cannot be in one pool");
+    Err(Invalid::new("--pool", problem, "volumes with different names; see `dunlin volume rename`"))
 }
 
 /// The disks that are not in the new storage yet, or that build on an image there. Beside disks of the VM's own, a volume is moved to a
@@ -142,4 +156,18 @@ async fn is_lun(session: &Session, disk: &Disk) -> bool {
     // Names of volumes are unique only within their pool.
     let found = session.fleet.get(Kind::Volume, &format!("{pool}/{volume}")).await;
     matches!(found, Ok(Object::Volume(volume)) if volume.spec.lun.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_model::vm::DiskSource;
+
+    use super::*;
+
+    #[test]
+    fn volumes_with_one_name_do_not_move_together() {
+        let disk = |name: &str| Disk::new("vda".parse().unwrap(), DiskSource::Volume(name.parse().unwrap()));
+        assert!(refuse_same_names([disk("data"), disk("logs")].iter()).is_ok());
+        assert!(refuse_same_names([disk("data"), disk("logs"), disk("data")].iter()).is_err());
+    }
 }
