@@ -168,7 +168,7 @@ mod external {
         all.ok(&["backup", &backup])?;
         let mut is_old = [false, true, false, true];
         for id in 1..=3 {
-            all.site.program = is_old[id as usize].then(|| old.clone());
+            all.site.program = is_old[usize::try_from(id)?].then(|| old.clone());
             if id == 1 {
                 all.bring_back(&backup)?;
                 continue;
@@ -181,8 +181,8 @@ mod external {
         for id in [1, 3, 2, 2, 1, 3] {
             transfer(&all, id)?;
             load.more(3)?;
-            is_old[id as usize] ^= true;
-            all.site.program = is_old[id as usize].then(|| old.clone());
+            is_old[usize::try_from(id)?] ^= true;
+            all.site.program = is_old[usize::try_from(id)?].then(|| old.clone());
             replace(&mut all, id)?;
             load.more(3)?;
         }

@@ -83,7 +83,7 @@ impl<M: Machine> Monitor<M> {
             match leader {
                 Some(leader) if may_stand => self.note_reason(ElectionReason::Silent(ControllerId(leader))),
                 Some(_) if followed.replace(seen.vote) != Some(seen.vote) => {
-                    self.note_reason(ElectionReason::NoLeader)
+                    self.note_reason(ElectionReason::NoLeader);
                 }
                 _ => {}
             }

@@ -317,7 +317,7 @@ impl<M: Machine> RaftTransport for Service<M> {
             Received::Part => Answer::Vote(vote_to_wire(&metrics_of(&self.raft).vote)),
             Received::Whole(snapshot) => {
                 let snapshot =
-                    Snapshot { meta: meta_from_wire(meta).map_err(|error| garbled(&error))?, snapshot };
+                    Snapshot { meta: meta_from_wire(&meta).map_err(|error| garbled(&error))?, snapshot };
                 let installed = self.raft.install_full_snapshot(vote, snapshot).await;
                 Answer::Vote(vote_to_wire(&installed.map_err(|error| stopped(&error))?.vote))
             }

@@ -272,7 +272,7 @@ struct Loaded<M> {
 
 fn load<M: Machine>(file: &mut std::fs::File) -> Result<Loaded<M>, String> {
     let (head, machine) = snapshot::read(file, |input| M::decode(input)).map_err(|e| e.to_string())?;
-    let meta = meta_from_wire(head.meta.clone().ok_or("it has no metadata")?).map_err(|e| e.to_string())?;
+    let meta = meta_from_wire(head.meta.as_ref().ok_or("it has no metadata")?).map_err(|e| e.to_string())?;
     let position = Position {
         machine,
         commands: head.applied_commands,

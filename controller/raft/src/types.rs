@@ -167,7 +167,7 @@ pub(super) fn meta_to_wire(meta: &SnapshotMeta, snapshot_id: String) -> wire::Sn
     }
 }
 
-pub(super) fn meta_from_wire(meta: wire::SnapshotMeta) -> Result<SnapshotMeta, DecodeError> {
+pub(super) fn meta_from_wire(meta: &wire::SnapshotMeta) -> Result<SnapshotMeta, DecodeError> {
     let membership = membership_from_json(&meta.membership)?;
     Ok(SnapshotMeta {
         last_log_id: meta.last_log.map(log_id_from_wire),
