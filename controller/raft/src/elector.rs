@@ -26,8 +26,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::Machine;
+use super::handle::{Raft, metrics_of};
 use super::monitor::leads_ready;
-use super::types::{Raft, RaftMetrics, Vote, metrics_of};
+use super::types::{RaftMetrics, Vote};
 
 /// Pause between two controllers that stand in the first round: longer than a vote with its fsync takes on a decent disk.
 /// Every round takes twice as long as the one before, in case the machine is too busy for it.

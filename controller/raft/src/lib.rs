@@ -20,6 +20,7 @@ mod elector;
 mod engine;
 mod error;
 pub mod fleet;
+mod handle;
 mod identity;
 mod log_check;
 mod log_memory;

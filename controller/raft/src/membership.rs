@@ -14,9 +14,10 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::handle::metrics_of;
 use super::proposer::{lacks_lease, leader_of};
 use super::replica::CAUGHT_UP_ENTRIES;
-use super::types::{RaftMetrics, Types, metrics_of};
+use super::types::{RaftMetrics, Types};
 use super::{Machine, Member, MembershipError, Replica};
 
 /// How many deadlines a membership change may take, since it may come right after an election.

@@ -15,10 +15,11 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::backlog::Backlog;
+use super::handle::{Raft, metrics_of};
 use super::patience::Patience;
 use super::snapshot::SnapshotDir;
 use super::state_machine::Pending;
-use super::types::{Raft, RaftMetrics, metrics_of};
+use super::types::RaftMetrics;
 use super::{Leader, Machine, SnapshotPolicy, StopReason, Timers};
 use crate::metrics;
 

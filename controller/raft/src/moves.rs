@@ -14,8 +14,8 @@ use openraft::{ChangeMembers, ServerState};
 use tokio::time::{sleep, timeout};
 
 use super::client::Network;
+use super::handle::{Raft, metrics_of};
 use super::stores::{Changes, effective_membership};
-use super::types::{Raft, metrics_of};
 use super::{Machine, Member};
 
 /// How often announced addresses are compared with the membership: about once for each election that the mover starts.

@@ -18,8 +18,9 @@ use prost::bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
 
+use super::handle::{Raft, metrics_of};
 use super::state_machine::{Pending, Waiter};
-use super::types::{Pack, Raft, Types, metrics_of};
+use super::types::{Pack, Types};
 use super::{Leader, Machine, ProposeError};
 use crate::metrics;
 

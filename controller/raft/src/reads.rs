@@ -6,8 +6,8 @@ use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::handle::Raft;
 use super::proposer::leader_of;
-use super::types::Raft;
 use super::{Machine, ReadError};
 
 /// Pause after a round that found no quorum. A controller that starts is found within one pause.

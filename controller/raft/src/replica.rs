@@ -17,6 +17,7 @@ use super::backlog::Backlog;
 use super::client::Network;
 use super::disk::Disk;
 use super::engine::LogEngine;
+use super::handle::{Raft, metrics_of};
 use super::identity::{self, Identity};
 use super::log_store::LogStore;
 use super::monitor::Monitor;
@@ -29,7 +30,7 @@ use super::snapshot_transfer::Receiver;
 use super::state_machine::{Applier, Pending};
 use super::stores::{self, Changes};
 use super::threads::Threads;
-use super::types::{Raft, members, metrics_of};
+use super::types::members;
 use super::{
     Config, Leadership, Machine, Member, MembershipError, OpenError, ProposeError, ReadError, StopReason,
     StoreError, View, elector,
@@ -176,14 +177,10 @@ impl<M: Machine> Replica<M> {
         engine: OpenEngine,
         threads: Threads,
     ) -> Result<Self, OpenError> {
-        let listen_error = |source| OpenError::Listen { address: config.listen.to_string(), source };
-        let listener = server::bind(config.listen).await.map_err(listen_error)?;
-        let opening = config.clone();
-        let store = tokio::task::spawn_blocking(move || Store::open(&opening, machine, engine)).await;
-        let store = store.map_err(|error| OpenError::Core(error.to_string()))??;
+        let listener = listen(&config).await?;
+        let store = open_store(config.clone(), machine, engine).await?;
         let Store { identity, log, closed, applier, snapshots, pending } = store;
-        let view = applier.views();
-        let bytes_since_snapshot = applier.bytes_since_snapshot();
+        let (view, bytes_since_snapshot) = (applier.views(), applier.bytes_since_snapshot());
         let backlog = log.backlog();
         let network = Network::new(Arc::clone(&identity), backlog.clone(), config.wire.clone());
         let raft = start_core(&config, &network, log, applier).await?;
@@ -226,7 +223,6 @@ impl<M: Machine> Replica<M> {
             reason,
         };
         let (leadership, stopped) = monitor.start();
-        let running = Mutex::new(Some(Closing { server: running, snapshots, log: closed }));
         let inner = Inner {
             raft,
             deadline,
@@ -240,7 +236,7 @@ impl<M: Machine> Replica<M> {
             view,
             leadership,
             stopped,
-            running,
+            running: Mutex::new(Some(Closing { server: running, snapshots, log: closed })),
             threads,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -446,6 +442,20 @@ impl<M: Machine> Replica<M> {
     pub(super) fn deadline_ms(&self) -> u64 {
         u64::try_from(self.inner.deadline.as_millis()).unwrap_or(u64::MAX)
     }
+}
+
+async fn listen(config: &Config) -> Result<tokio::net::TcpListener, OpenError> {
+    let listener = server::bind(config.listen).await;
+    listener.map_err(|source| OpenError::Listen { address: config.listen.to_string(), source })
+}
+
+async fn open_store<M: Machine>(
+    config: Config,
+    machine: M,
+    engine: OpenEngine,
+) -> Result<Store<M>, OpenError> {
+    let store = tokio::task::spawn_blocking(move || Store::open(&config, machine, engine)).await;
+    Ok(store.map_err(|error| OpenError::Core(error.to_string()))??)
 }
 
 /// Starts the replicated core over an opened log and state.

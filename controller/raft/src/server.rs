@@ -26,13 +26,14 @@ use tonic::{Request, Response, Status};
 
 use super::backlog::Backlog;
 use super::client::{MESSAGE_BYTES_MAX, Network};
+use super::handle::{Raft, metrics_of};
 use super::identity::{Identity, lost_store, may_vote};
 use super::moves::Announcements;
 use super::reads::ReadIndex;
 use super::snapshot_transfer::{Received, Receiver};
 use super::types::{
-    DecodeError, Raft, Snapshot, Types, entry_from_wire, log_id_from_wire, log_id_to_wire, meta_from_wire,
-    metrics_of, vote_from_wire, vote_to_wire,
+    DecodeError, Snapshot, Types, entry_from_wire, log_id_from_wire, log_id_to_wire, meta_from_wire,
+    vote_from_wire, vote_to_wire,
 };
 use super::wire::{PeerStream, Wire, accept};
 use super::{Machine, Member, ReadError};

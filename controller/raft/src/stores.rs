@@ -19,8 +19,9 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::client::Network;
+use super::handle::{Raft, metrics_of};
 use super::identity::Identity;
-use super::types::{Membership, Raft, RaftMetrics, Types, metrics_of};
+use super::types::{Membership, RaftMetrics, Types};
 use super::{Machine, Member, View};
 
 /// How often a leader looks for members without a named store. A new member has its store named before people look.

@@ -11,13 +11,11 @@ use std::path::PathBuf;
 
 use dunlin_model::ControllerId;
 use dunlin_proto::v1 as wire;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::type_config::alias;
 use prost::bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::state_machine::Applier;
-use super::{Machine, Member};
+use super::Member;
 
 openraft::declare_raft_types!(
 /// What the consensus crate is generic over.
@@ -28,7 +26,6 @@ pub(super) Types:
     Node = Member,
     );
 
-pub(super) type Raft<M> = openraft::Raft<Types, Applier<M>>;
 pub(super) type Entry = alias::EntryOf<Types>;
 pub(super) type LeaderId = alias::CommittedLeaderIdOf<Types>;
 pub(super) type LogId = alias::LogIdOf<Types>;
@@ -39,11 +36,6 @@ pub(super) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(super) type Snapshot = alias::SnapshotOf<Types, SnapshotData>;
 pub(super) type RaftMetrics = openraft::RaftMetrics<Types>;
 pub(super) type MetricsWatch = alias::WatchReceiverOf<Types, RaftMetrics>;
-
-/// A copy of the core's present metrics.
-pub(super) fn metrics_of<M: Machine>(raft: &Raft<M>) -> RaftMetrics {
-    raft.metrics().borrow_watched().clone()
-}
 
 /// The commands of one entry: an encoded [`wire::Pack`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
