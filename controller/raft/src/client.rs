@@ -89,6 +89,8 @@ pub(super) struct Peer {
     other: Client,
     /// Set once the controller's refusal to talk was logged, so that it is not logged ten times a second.
     refused: Arc<AtomicBool>,
+    /// Only for the connections of the core, which follow a controller to its new address.
+    network: Option<Network>,
 }
 
 impl Network {
@@ -121,6 +123,7 @@ impl Network {
             log: connect(address, self.wire.as_ref()),
             other: connect(address, self.wire.as_ref()),
             refused: Arc::default(),
+            network: None,
         });
         peer.clone()
     }
@@ -185,12 +188,22 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        let redirect = lock(&self.redirects).get(&target).cloned();
-        Peer { named: node.store, ..self.peer(target, redirect.as_ref().unwrap_or(&node.raft)) }
+        let mut peer =
+            Peer { named: node.store, network: Some(self.clone()), ..self.peer(target, &node.raft) };
+        peer.follow_move();
+        peer
     }
 }
 
 impl Peer {
+    /// Changes to the new address of the controller, if it has moved. A leader keeps its clients for the whole of its term.
+    fn follow_move(&mut self) {
+        let Some(network) = &self.network else { return };
+        let Some(address) = lock(&network.redirects).get(&self.id).cloned() else { return };
+        let Self { log, other, .. } = network.peer(self.id, &address);
+        (self.log, self.other) = (log, other);
+    }
+
     /// Asks the leader how much of the log must be applied before a linearizable read.
     pub(super) async fn read_index(&mut self) -> Result<u64, Status> {
         let header = self.header();
@@ -326,6 +339,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> RpcResult<AppendResult<Types>> {
         use wire::append_response::Result as Answer;
         self.may_lead()?;
+        self.follow_move();
         let message = wire::AppendRequest {
             header: self.header(),
             vote: Some(vote_to_wire(&request.vote)),
