@@ -55,7 +55,11 @@ pub(crate) fn controller(
 ) -> Result<(), Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = cores.clamp(CONTROLLER_THREADS_MIN, CONTROLLER_THREADS_MAX);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .on_thread_start(dunlin_controller::yield_to_core)
+        .enable_all()
+        .build();
     let runtime = runtime.map_err(Failure::io("starting the runtime"))?;
     let sender = Sender { service: "dunlin-controller", instance: args.id.to_string(), root: None };
     let collector = collector.map(|endpoint| (endpoint, sender));

@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::{ErrorCode, Object, Timestamp};
-use dunlin_state::{Command, Outcome, Rejected, State};
+use dunlin_model::{ErrorCode, Level, Object, Timestamp};
+use dunlin_state::{Command, HaChange, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::{balancer, fencing, host_upkeep, notifiers, power, protection};
-use dunlin_raft::fleet::View;
+use dunlin_raft::fleet::{View, controllers};
 use dunlin_raft::{Leadership, ProposeError};
 use dunlin_reconcile::ha::BOOT_MS;
 use dunlin_reconcile::{Memory, Observed, PLACED_PER_STEP_MAX};
@@ -83,6 +83,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
 async fn lead_term(node: &Node, term: u64) {
     node.reports.begin(term);
     found(node, term).await;
+    note_election(node, term).await;
     let mut views = node.replica.watch();
     let mut reports = node.reports.watch();
     let mut proposals = Proposals::default();
@@ -132,6 +133,20 @@ async fn lead_term(node: &Node, term: u64) {
         while let Some(Ok((key, command, result))) = settling.try_join_next() {
             proposals.settle(key, command, &result, Instant::now());
         }
+    }
+}
+
+/// Adds the event that says why this controller leads. One that is alone has no election to speak of.
+async fn note_election(node: &Node, term: u64) {
+    let (reason, view) = (node.replica.leadership().borrow().reason, node.replica.read());
+    let is_told = view.level() >= Level::ELECTION_EVENTS && controllers(&view).len() > 1;
+    if let Some(reason) = reason.filter(|_| is_told) {
+        host_upkeep::propose(
+            node,
+            term,
+            vec![Command::Ha(HaChange::Elected { id: node.config.id, term, reason })],
+        )
+        .await;
     }
 }
 

@@ -23,7 +23,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use dunlin_raft::{SnapshotPolicy, Timers};
+pub use dunlin_raft::{SnapshotPolicy, Timers, yield_to_core};
 pub use dunlin_service::backup;
 pub use dunlin_service::calls::upgrade::TooOld;
 pub use dunlin_service::config::{CONTROLLERS_MAX, Config, LibvirtConfig, Peer};

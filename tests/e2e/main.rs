@@ -83,6 +83,7 @@ mod shareable;
 mod site;
 mod snapshot;
 mod snapshot_names;
+mod stalls;
 mod storage_kills;
 mod storage_matrix;
 mod teams;

@@ -154,7 +154,7 @@ impl Controllers {
     }
 
     /// Deletes the data of the only controller, and restores it from this backup.
-    fn bring_back(&mut self, file: &str) -> anyhow::Result<()> {
+    pub(crate) fn bring_back(&mut self, file: &str) -> anyhow::Result<()> {
         let (member, data) = (self.member(1), self.site.path("c1").display().to_string());
         self.kill(1)?;
         std::fs::remove_dir_all(&data)?;

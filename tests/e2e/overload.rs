@@ -1,5 +1,11 @@
 //! Tests what the leader does when all its agents are slow.
 
+/// The value of a metric without labels on one controller.
+pub(crate) fn metric(fleet: &dunlin_tests::Fleet, controller: u64, name: &str) -> anyhow::Result<u64> {
+    let text = String::from_utf8(fleet.curl(controller, "/metrics")?.output()?.stdout)?;
+    Ok(text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().parse()?)
+}
+
 mod long {
     use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
     use std::time::Duration;
@@ -25,12 +31,12 @@ mod long {
         let starving = std::thread::spawn(move || starve(&agents, &stopped));
         await_warning(&fleet, true)?;
         fleet.line("vm create during --driver test --start --wait")?;
-        ensure!(metric(&fleet, "dunlin_writes_delayed_total")? > 0, "no write has waited");
+        ensure!(super::metric(&fleet, 1, "dunlin_writes_delayed_total")? > 0, "no write has waited");
 
         drop(stop);
         starving.join().expect("it does not panic")?;
         await_warning(&fleet, false)?;
-        assert_eq!(metric(&fleet, "dunlin_session_opened_total")?, u64::from(HOSTS));
+        assert_eq!(super::metric(&fleet, 1, "dunlin_session_opened_total")?, u64::from(HOSTS));
         Ok(())
     }
 
@@ -48,10 +54,5 @@ mod long {
             let findings = fleet.line("doctor -o json").map_err(|e| e.to_string())?;
             if findings.contains("slowing writes") == is_expected { Ok(()) } else { Err(findings) }
         })
-    }
-
-    fn metric(fleet: &Fleet, name: &str) -> anyhow::Result<u64> {
-        let text = String::from_utf8(fleet.curl(1, "/metrics")?.output()?.stdout)?;
-        Ok(text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().parse()?)
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Site {
     raft: String,
     /// Data folder of the last controller. The user gets a certificate through the socket in it.
     data: RefCell<Option<PathBuf>>,
+    /// The program for daemons that are started from now on, if that is not the one under test.
+    pub(crate) program: Option<PathBuf>,
 }
 
 /// A daemon with its log file. Killed when dropped.
@@ -31,7 +33,7 @@ impl Site {
     pub(crate) fn new() -> anyhow::Result<Self> {
         let root = tempfile::Builder::new().prefix("dl").tempdir()?;
         let [api, raft] = free_addresses()?;
-        Ok(Self { root, api, raft, data: RefCell::default() })
+        Ok(Self { root, api, raft, data: RefCell::default(), program: None })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -81,7 +83,7 @@ impl Site {
     pub(crate) fn start(&self, name: &str, words: &[&str], vars: &[(&str, &str)]) -> anyhow::Result<Daemon> {
         let log = self.path(&format!("{name}.log"));
         let file = std::fs::File::create(&log)?;
-        let mut command = Command::new(fleet::binary()?);
+        let mut command = Command::new(self.program.clone().map_or_else(fleet::binary, Ok)?);
         command.args(words).env_remove("RUST_LOG").envs(vars.iter().copied());
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         Ok(Daemon { child: command.spawn()?, log })

@@ -129,3 +129,66 @@ fn the_old_are_kept_out(all: &mut Controllers, member: u64) -> anyhow::Result<()
         "supports levels up to 1: install the same release",
     ])
 }
+
+mod external {
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+
+    /// The program of release 0.5, the last with openraft 0.9.
+    fn unpack_old(all: &Controllers) -> anyhow::Result<PathBuf> {
+        let (packed, program) = (
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/releases/80b6d92/dunlin.zst"),
+            all.site.path("dunlin-0.5"),
+        );
+        let status =
+            std::process::Command::new("zstd").arg("-dq").arg(&packed).arg("-o").arg(&program).status()?;
+        ensure!(status.success(), "cannot unpack {}", packed.display());
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))?;
+        Ok(program)
+    }
+
+    fn transfer(all: &Controllers, to: u64) -> anyhow::Result<()> {
+        eventually(&format!("controller {to} leads"), LIMIT, || {
+            let leader = all.ok(&["controller", "transfer", &to.to_string()]).and_then(|_| all.voters());
+            leader
+                .map_err(|e| e.to_string())
+                .and_then(|(_, leader)| if leader == to { Ok(()) } else { Err(format!("{leader} leads")) })
+        })
+    }
+
+    /// A restored cluster has a snapshot and no log, so each release sends one to the other. Then every controller leads, dies and comes
+    /// back as the other release, twice, while VMs are created.
+    #[test]
+    fn controllers_of_0_5_and_of_this_release_work_together() -> anyhow::Result<()> {
+        let mut all = Controllers::found_with(1, &["--level", "5"])?;
+        let (old, backup) = (unpack_old(&all)?, all.site.path("backup").display().to_string());
+        all.ok(&["vm", "create", "first", "--driver", "test"])?;
+        all.ok(&["backup", &backup])?;
+        let mut is_old = [false, true, false, true];
+        for id in 1..=3 {
+            all.site.program = is_old[usize::try_from(id)?].then(|| old.clone());
+            if id == 1 {
+                all.bring_back(&backup)?;
+                continue;
+            }
+            all.join(id)?;
+            all.add(&["add"], id)?;
+            transfer(&all, id)?;
+        }
+        let load = Load::start(&all, "meanwhile");
+        for id in [1, 3, 2, 2, 1, 3] {
+            transfer(&all, id)?;
+            load.more(3)?;
+            is_old[usize::try_from(id)?] ^= true;
+            all.site.program = is_old[usize::try_from(id)?].then(|| old.clone());
+            replace(&mut all, id)?;
+            load.more(3)?;
+        }
+        let (mut names, present) = (load.end()?, all.names()?);
+        names.push("first".to_owned());
+        ensure!(names.iter().all(|name| present.contains(name)), "an acknowledged VM is lost");
+        Ok(())
+    }
+}

@@ -30,8 +30,11 @@ use crate::vm_table::{Changes, Sent};
 /// VMs in one report: 256 of less than 1 KiB each.
 pub(crate) const REPORT_VMS_MAX: usize = 256;
 
-/// A leader that is silent for so long hangs: it sends a ping every 2 s.
-const SILENCE_MAX: Duration = Duration::from_secs(7);
+/// A leader that is silent during so many checks hangs: it sends a ping every 2 s. Checks are counted and not seconds, so that an agent
+/// that has stalled reads its socket before it blames the leader.
+const SILENT_CHECKS_MAX: u32 = 2;
+/// Time between two of them. It is longer than that between pings, so there is none while the leader works.
+const SILENCE_CHECK: Duration = Duration::from_millis(3_500);
 
 /// Interval at which it is checked whether the certificate has to be renewed: it is valid for another week by then.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,7 +51,8 @@ impl Agent {
         if let Err(error) = self.identity.remember(&welcome.controllers) {
             tracing::warn!(%error, "could not store the list of controllers");
         }
-        let (mut heard, mut assigned) = (Instant::now(), Assigned::default());
+        let (mut check_at, mut silent_checks, mut assigned) =
+            (Instant::now() + SILENCE_CHECK, 0, Assigned::default());
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
         let lease_uplink = leases::uplink(&self.host, &outgoing);
@@ -58,7 +62,7 @@ impl Agent {
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
-                message = timeout_at(heard + SILENCE_MAX, incoming.message()) => message,
+                message = timeout_at(check_at, incoming.message()) => message,
                 end = &mut uplink => return end,
                 () = &mut lease_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
                 () = &mut flow_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
@@ -67,13 +71,15 @@ impl Agent {
                     continue;
                 }
             };
+            check_at = Instant::now() + SILENCE_CHECK;
+            silent_checks = if message.is_ok() { 0 } else { silent_checks + 1 };
             let message = match message {
+                Err(_) if silent_checks < SILENT_CHECKS_MAX => continue,
                 Err(_) => return broken(ErrorCode::Deadline, "the leader stopped answering"),
                 Ok(Err(status)) => return End::Broken(Fault::from_status(&status)),
                 Ok(Ok(None)) => return broken(ErrorCode::Unavailable, "the leader closed the stream"),
                 Ok(Ok(Some(message))) => message.message,
             };
-            heard = Instant::now();
             self.host.vms.hear_leader(true);
             // None: a newer controller has sent something that this agent does not know.
             let Some(message) = message else { continue };

@@ -12,6 +12,9 @@ const SHUTDOWN_TIMEOUT_S: u64 = 120;
 /// The longest time that can be set for it, seconds: a day.
 const SHUTDOWN_TIMEOUT_MAX_S: u64 = 86_400;
 
+/// A busy machine stalls for less than the first. With more than the second, an election would take longer than the forecast of HA allows.
+const LEADER_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=5_000;
+
 /// What a controller is told.
 #[derive(Debug, Args)]
 pub(crate) struct DaemonArgs {
@@ -75,6 +78,10 @@ pub(crate) struct DaemonArgs {
     /// Name of the cluster: set when it is created and checked at every later start [default for a new cluster: dunlin]
     #[arg(long)]
     pub(crate) cluster: Option<dunlin_model::Name>,
+    /// How long a silent leader is waited for before another is elected, 1000 to 5000; give all controllers the same
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(LEADER_TIMEOUT_MS))]
+    #[arg(default_value_t = dunlin_controller::Timers::default().leader_timeout_ms)]
+    pub(crate) leader_timeout_ms: u64,
     /// Log format on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,

@@ -55,7 +55,7 @@ pub(super) fn controller(args: DaemonArgs) -> Result<dunlin_controller::Config, 
             system_socket: args.libvirt_system,
             display_ports: args.libvirt_display_ports.unwrap_or_default(),
         },
-        timers: dunlin_controller::Timers::default(),
+        timers: dunlin_controller::Timers { leader_timeout_ms: args.leader_timeout_ms, ..Default::default() },
         snapshots: dunlin_controller::SnapshotPolicy::default(),
         level: Level(args.level),
     })

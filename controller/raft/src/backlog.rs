@@ -1,14 +1,14 @@
 //! Detects that the disk under the log hangs: entries wait for it, and it has finished nothing for long.
 //!
-//! A leader counts its own entries before they are on disk (`LogStore::append`), so the core itself never notices. This module does: a
-//! leader whose disk hangs falls silent (`client`, `server`), and the others replace it like one whose process is stopped (`hung_leader`).
+//! The core goes on sending heartbeats meanwhile, but applies nothing. So a leader whose disk hangs falls silent (`client`, `server`), and
+//! the others replace it like one whose process is stopped (`patience`).
 //! It cannot win an election meanwhile, because a candidate first writes its own vote to disk.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A disk that finishes nothing for this long hangs. While this controller leads, a group of writes has a command or two of at most 1 MiB,
-/// which a slow disk writes within 300 ms. With the silence that the others must notice, a new leader is there within 2 s.
+/// which a slow disk writes within 300 ms. With the silence that the others must notice, a new leader is there within 3 s.
 const HANGS_AFTER: Duration = Duration::from_secs(1);
 
 /// The appends that are not on disk yet. All clones share them.

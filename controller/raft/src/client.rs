@@ -4,36 +4,32 @@
 //! snapshot of a hundred megabytes never delays an append. They are made when first needed, and kept.
 
 use std::collections::HashMap;
-use std::error::Error;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dunlin_proto::v1 as wire;
 use dunlin_proto::v1::raft_transport_client::RaftTransportClient;
-use openraft::AnyError;
-use openraft::error::{
-    Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, SnapshotMismatch,
-    Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use futures_util::{Stream, StreamExt as _};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::backlog::Backlog;
 use super::identity::{Identity, lost_store, may_vote};
-use super::log_memory::Durable;
-use super::log_store::LogStore;
+use super::snapshot_transfer::Chunks;
 use super::types::{
-    LogId, RaftMetrics, Types, entry_to_wire, log_id_from_wire, log_id_to_wire, meta_to_wire, vote_from_wire,
-    vote_to_wire,
+    MetricsWatch, Snapshot, SnapshotData, Types, Vote, entry_to_wire, log_id_from_wire, log_id_to_wire,
+    vote_from_wire, vote_to_wire,
 };
 use super::{Member, Wire};
 
@@ -51,77 +47,68 @@ const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from
 /// Pause before an unreachable controller is tried again. One that restarts is found within two pauses.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long an append waits for the local disk, so that it can also say what is committed: a few syncs.
-const COMMIT_PATIENCE: Duration = Duration::from_millis(10);
-
-/// How long a message may take that only says what is committed. Each heartbeat says it too.
-const NEWS_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// How long one snapshot chunk may take.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The last chunk also waits until the whole snapshot is installed, at this speed or more.
-const INSTALLED_BYTES_PER_S: u64 = 4 << 20;
-
-/// How long that message waits for an entry that says it too: whoever keeps writing has the next entry by then, and whoever
-/// reads from a follower does not notice the delay.
+/// How long a message that only says what is committed waits for an entry that says it too: whoever keeps writing has the next entry by
+/// then, and whoever reads from a follower does not notice the delay.
 const COMMIT_PAUSE: Duration = Duration::from_millis(2);
 
 type Client = RaftTransportClient<Channel>;
-type RpcError<E = openraft::error::Infallible> = RPCError<u64, Member, RaftError<u64, E>>;
+type RpcResult<T> = Result<T, RPCError<Types>>;
 
 /// Makes the connections to the other controllers, and keeps them.
 #[derive(Clone)]
 pub(super) struct Network {
-    identity: Arc<Identity>,
     wire: Option<Wire>,
     peers: Arc<Mutex<HashMap<(u64, String), Peer>>>,
     /// New addresses of controllers that the membership does not have yet.
     redirects: Arc<Mutex<HashMap<u64, String>>>,
-    /// The store each controller had when it first answered.
-    stores: Arc<Mutex<HashMap<u64, u64>>>,
-    durable: watch::Receiver<Durable>,
-    backlog: Backlog,
-    /// The metrics of the core, once it runs.
-    seen: Arc<OnceLock<watch::Receiver<RaftMetrics>>>,
+    shared: Arc<Shared>,
     /// The threads of the core. Connections always live there, whoever needs them first.
     threads: Handle,
+}
+
+/// What the connections to all controllers have in common.
+struct Shared {
+    identity: Arc<Identity>,
+    backlog: Backlog,
+    /// The store each controller had when it first answered.
+    stores: Mutex<HashMap<u64, u64>>,
+    /// The metrics of the core, once it runs.
+    seen: OnceLock<MetricsWatch>,
+    /// The last controller of a release up to 0.5 that this one has asked to take over, and this one's vote then.
+    older_successor: Mutex<Option<(u64, Vote)>>,
 }
 
 /// The connections to one controller.
 #[derive(Clone)]
 pub(super) struct Peer {
     id: u64,
-    identity: Arc<Identity>,
     /// The store that the membership names for this controller.
     named: Option<u64>,
-    stores: Arc<Mutex<HashMap<u64, u64>>>,
-    seen: Arc<OnceLock<watch::Receiver<RaftMetrics>>>,
-    durable: watch::Receiver<Durable>,
-    backlog: Backlog,
+    shared: Arc<Shared>,
     log: Client,
     other: Client,
     /// Set once the controller's refusal to talk was logged, so that it is not logged ten times a second.
     refused: Arc<AtomicBool>,
-    /// One past the last entry that this handle has announced as committed, or is about to. None before it has sent anything.
-    announced: Option<u64>,
-    /// One past the last entry that any handle has announced as committed.
-    carried: Arc<AtomicU64>,
+    /// Only for the connections of the core, which follow a controller to its new address.
+    network: Option<Network>,
 }
 
 impl Network {
     /// Must be called on the threads of the core.
-    pub(super) fn new(identity: Arc<Identity>, log: &LogStore, wire: Option<Wire>) -> Self {
-        let (durable, backlog, threads) = (log.durable(), log.backlog(), Handle::current());
-        Self {
+    pub(super) fn new(identity: Arc<Identity>, backlog: Backlog, wire: Option<Wire>) -> Self {
+        let shared = Shared {
             identity,
+            backlog,
+            stores: Mutex::default(),
+            seen: OnceLock::new(),
+            older_successor: Mutex::default(),
+        };
+        Self {
             wire,
             peers: Arc::default(),
             redirects: Arc::default(),
-            stores: Arc::default(),
-            durable,
-            backlog,
-            seen: Arc::default(),
-            threads,
+            shared: Arc::new(shared),
+            threads: Handle::current(),
         }
     }
 
@@ -131,17 +118,12 @@ impl Network {
         let mut peers = lock(&self.peers);
         let peer = peers.entry((id, address.to_owned())).or_insert_with(|| Peer {
             id,
-            identity: Arc::clone(&self.identity),
             named: None,
-            stores: Arc::clone(&self.stores),
-            seen: Arc::clone(&self.seen),
-            durable: self.durable.clone(),
-            backlog: self.backlog.clone(),
+            shared: Arc::clone(&self.shared),
             log: connect(address, self.wire.as_ref()),
             other: connect(address, self.wire.as_ref()),
             refused: Arc::default(),
-            announced: None,
-            carried: Arc::default(),
+            network: None,
         });
         peer.clone()
     }
@@ -152,19 +134,24 @@ impl Network {
     }
 
     /// Sets the metrics of the core.
-    pub(super) fn watch(&self, seen: watch::Receiver<RaftMetrics>) {
+    pub(super) fn watch(&self, seen: MetricsWatch) {
         // Called once, after the core was started.
-        let _ = self.seen.set(seen);
+        let _ = self.shared.seen.set(seen);
+    }
+
+    /// The vote with which this controller has asked that one to take over, if its release cannot say so when it stands.
+    pub(super) fn transfer_to_older(&self, candidate: u64) -> Option<Vote> {
+        lock(&self.shared.older_successor).filter(|(id, _)| *id == candidate).map(|(_, vote)| vote)
     }
 
     /// The store that controller `id` had when it first answered.
     pub(super) fn store_of(&self, id: u64) -> Option<u64> {
-        lock(&self.stores).get(&id).copied()
+        lock(&self.shared.stores).get(&id).copied()
     }
 
     /// Forgets the store of controller `id`, which is about to be added anew and may have any store.
     pub(super) fn forget(&self, id: u64) {
-        lock(&self.stores).remove(&id);
+        lock(&self.shared.stores).remove(&id);
     }
 
     /// Closes the connections that are not in use.
@@ -201,12 +188,22 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        let redirect = lock(&self.redirects).get(&target).cloned();
-        Peer { named: node.store, ..self.peer(target, redirect.as_ref().unwrap_or(&node.raft)) }
+        let mut peer =
+            Peer { named: node.store, network: Some(self.clone()), ..self.peer(target, &node.raft) };
+        peer.follow_move();
+        peer
     }
 }
 
 impl Peer {
+    /// Changes to the new address of the controller, if it has moved. A leader keeps its clients for the whole of its term.
+    fn follow_move(&mut self) {
+        let Some(network) = &self.network else { return };
+        let Some(address) = lock(&network.redirects).get(&self.id).cloned() else { return };
+        let Self { log, other, .. } = network.peer(self.id, &address);
+        (self.log, self.other) = (log, other);
+    }
+
     /// Asks the leader how much of the log must be applied before a linearizable read.
     pub(super) async fn read_index(&mut self) -> Result<u64, Status> {
         let header = self.header();
@@ -214,30 +211,23 @@ impl Peer {
         Ok(response.into_inner().log_end)
     }
 
-    /// Asks the controller to stand for election.
-    pub(super) async fn stand(&mut self) -> Result<(), Status> {
+    /// Does the controller respond at this address?
+    pub(super) async fn responds(&mut self) -> bool {
         let header = self.header();
-        self.other.stand(wire::StandRequest { header }).await.map(drop)
-    }
-
-    /// Asks for how long it has heard nothing from controller `about`. Any answer shows that it is alive itself.
-    pub(super) async fn heard(&mut self, about: u64) -> Result<Duration, Status> {
-        let header = self.header();
-        let response = self.other.heard(wire::HeardRequest { header, about }).await?;
-        Ok(Duration::from_millis(response.into_inner().silent_ms))
+        self.other.heard(wire::HeardRequest { header, about: self.id }).await.is_ok()
     }
 
     /// Refuses a controller that has another store than before. It has lost its log, and with it promises that the quorum
     /// counts on, so it must not be filled up again under its old id.
-    fn check_store(&self, store: u64) -> Result<(), AnyError> {
-        let known = *lock(&self.stores).entry(self.id).or_insert(store);
+    fn check_store(&self, store: u64) -> Result<(), Unreachable<Types>> {
+        let known = *lock(&self.shared.stores).entry(self.id).or_insert(store);
         let known = self.named.unwrap_or(known);
         if known == store {
             return Ok(());
         }
         let text = lost_store(self.id);
         self.complain(&text);
-        Err(AnyError::error(text))
+        Err(Unreachable::from_string(text))
     }
 
     fn complain(&self, reason: &str) {
@@ -246,11 +236,11 @@ impl Peer {
         }
     }
 
-    /// Translates a failed call for the core: it waits before the next try, or tries at once, or learns that the other side has stopped.
-    fn failed<E: Error>(&self, status: &Status) -> RPCError<u64, Member, RaftError<u64, E>> {
+    /// Translates a failed call for the core: it waits before the next try, or tries at once.
+    fn failed(&self, status: &Status) -> RPCError<Types> {
         match status.code() {
-            // Refused, reset, timed out while connecting.
-            Code::Unavailable => RPCError::Unreachable(Unreachable::new(status)),
+            // Refused, reset, timed out while connecting; or the other side has stopped.
+            Code::Unavailable | Code::Aborted => RPCError::Unreachable(Unreachable::new(status)),
             // The other side refuses to talk until somebody acts.
             Code::FailedPrecondition
             | Code::InvalidArgument
@@ -259,182 +249,192 @@ impl Peer {
                 self.complain(status.message());
                 RPCError::Unreachable(Unreachable::new(status))
             }
-            Code::Aborted => {
-                RPCError::RemoteError(RemoteError::new(self.id, RaftError::Fatal(Fatal::Stopped)))
-            }
             _ => RPCError::Network(NetworkError::new(status)),
         }
     }
 
-    /// What followers may be told is committed: only what is also on the local disk, see `LogStore::append`. A slow disk
-    /// must not delay the entries themselves, so a later message then says it.
-    async fn durable_commit(&mut self, committed: Option<LogId>) -> Option<wire::LogId> {
-        let committed = committed?;
-        let written = self.durable.wait_for(|end| end.as_ref().map_or(true, |end| *end > committed.index));
-        match timeout(COMMIT_PATIENCE, written).await {
-            Ok(Ok(end)) if end.is_ok() => Some(log_id_to_wire(&committed)),
-            _ => None,
-        }
-    }
-
     fn header(&self) -> Option<wire::RaftHeader> {
-        self.identity.header(self.id, self.named)
+        self.shared.identity.header(self.id, self.named)
     }
 
     /// A leader whose disk hangs says nothing, so that the others replace it; see [`Backlog`].
-    fn may_lead(&self) -> Result<(), Unreachable> {
-        match self.backlog.hangs() {
-            None => Ok(()),
-            Some(_) => Err(Unreachable::new(&AnyError::error("its disk is unresponsive"))),
+    fn may_lead(&self) -> Result<(), Unreachable<Types>> {
+        self.shared
+            .backlog
+            .hangs()
+            .map_or(Ok(()), |_| Err(Unreachable::from_string("its disk is unresponsive")))
+    }
+
+    /// The message for a vote or a pre-vote. Fails if this controller must not stand.
+    fn candidacy(&self, request: &VoteRequest<Types>) -> Result<wire::VoteRequest, Unreachable<Types>> {
+        let Shared { identity, seen, .. } = &*self.shared;
+        let may_stand = |seen: &MetricsWatch| {
+            may_vote(seen.borrow_watched().membership_config.membership(), identity.me.0, identity.store)
+        };
+        if !seen.get().is_some_and(may_stand) {
+            return Err(Unreachable::from_string("this controller has lost its store and must not vote"));
+        }
+        Ok(wire::VoteRequest {
+            header: self.header(),
+            vote: Some(vote_to_wire(&request.vote)),
+            last_log: request.last_log_id.as_ref().map(log_id_to_wire),
+            raft_endpoint: identity.advertised.raft.clone(),
+            api_endpoint: identity.advertised.api.clone(),
+            transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
+        })
+    }
+
+    fn read_vote(
+        &self,
+        response: Result<tonic::Response<wire::VoteResponse>, Status>,
+    ) -> RpcResult<VoteResponse<Types>> {
+        let response = response.map_err(|status| self.failed(&status))?.into_inner();
+        let vote = response.vote.map(vote_from_wire).ok_or_else(|| meaningless(self.id))?;
+        Ok(VoteResponse::new(vote, response.last_log.map(log_id_from_wire), response.granted))
+    }
+
+    /// Returns the vote of the other controller, after the last chunk or as soon as it knows a newer leader.
+    async fn send_chunks(&mut self, vote: Vote, mut chunks: Chunks) -> Result<Vote, Unreachable<Types>> {
+        use wire::snapshot_chunk_response::Result as Answer;
+        loop {
+            self.may_lead()?;
+            let (chunk, limit) = chunks.read().await.map_err(|error| Unreachable::new(&error))?;
+            let (is_last, chunk) = (chunk.done, wire::SnapshotChunk { header: self.header(), ..chunk });
+            let response = timeout(limit, self.other.install_snapshot(chunk))
+                .await
+                .map_err(|late| Unreachable::new(&late))?;
+            let response = response.map_err(|status| Unreachable::new(&self.failed(&status)))?;
+            let Some(Answer::Vote(theirs)) = response.into_inner().result else {
+                return Err(Unreachable::from_string("the transfer of the snapshot has to begin again"));
+            };
+            let theirs = vote_from_wire(theirs);
+            if is_last || theirs > vote {
+                return Ok(theirs);
+            }
         }
     }
 }
 
-impl Peer {
-    /// Does the message only say what is committed? The core sends one for every entry, and its next entry waits for the answer.
-    ///
-    /// DECISION: such a message is sent a moment later, unless an entry has said the same by then, and the core is told at once that it
-    /// arrived. That promises nothing false: it only says that what matched still matches. If the message is lost, the next heartbeat says
-    /// the same. A handle that has sent nothing yet is asking whether this controller still leads, and gets a real answer.
-    fn is_commit_alone(&self, request: &AppendEntriesRequest<Types>) -> bool {
-        let committed = end_of(request.leader_commit);
-        request.entries.is_empty() && self.announced.is_some_and(|announced| committed > announced)
-    }
+/// Leaves out a request without entries if another follows at once, which says the same. The core makes one after every commit, and the
+/// next entry would wait for its response. A heartbeat is the only request of its stream, and is not delayed.
+fn without_needless(
+    requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+) -> impl Stream<Item = AppendEntriesRequest<Types>> {
+    futures_util::stream::unfold(requests.fuse(), |mut requests| async move {
+        let mut request = requests.next().await?;
+        if request.entries.is_empty() {
+            request = timeout(COMMIT_PAUSE, requests.next()).await.ok().flatten().unwrap_or(request);
+        }
+        Some((request, requests))
+    })
+}
 
-    fn append_later(&mut self, request: AppendEntriesRequest<Types>) {
-        let committed = end_of(request.leader_commit);
-        self.announced = Some(committed);
-        let mut peer = self.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(COMMIT_PAUSE).await;
-            if peer.carried.load(Ordering::Relaxed) < committed {
-                // Its answer is not needed: the next heartbeat gets the same one. The timeout keeps such messages from
-                // piling up when the other controller is silently gone.
-                drop(timeout(NEWS_TIMEOUT, peer.append(request)).await);
-            }
-        });
-    }
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = SnapshotData;
 
-    async fn append(
+    async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
+        _: RPCOption,
+    ) -> RpcResult<AppendResult<Types>> {
         use wire::append_response::Result as Answer;
-        self.may_lead().map_err(RPCError::Unreachable)?;
-        let is_heartbeat = request.entries.is_empty();
-        let leader_commit = self.durable_commit(request.leader_commit).await;
-        let committed = leader_commit.as_ref().map_or(0, |committed| committed.index + 1);
-        self.announced = self.announced.max(Some(committed));
-        self.carried.fetch_max(committed, Ordering::Relaxed);
+        self.may_lead()?;
+        self.follow_move();
         let message = wire::AppendRequest {
             header: self.header(),
             vote: Some(vote_to_wire(&request.vote)),
             previous: request.prev_log_id.as_ref().map(log_id_to_wire),
-            leader_commit,
+            leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
             entries: request.entries.iter().map(entry_to_wire).collect(),
         };
-        let client = if is_heartbeat { &mut self.other } else { &mut self.log };
+        let client = if request.entries.is_empty() { &mut self.other } else { &mut self.log };
         let response = client.append(message).await.map_err(|status| self.failed(&status))?.into_inner();
-        self.check_store(response.store).map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+        self.check_store(response.store)?;
         self.refused.store(false, Ordering::Relaxed);
-        match response.result {
-            Some(Answer::Success(_)) => Ok(AppendEntriesResponse::Success),
-            Some(Answer::Partial(id)) => {
-                Ok(AppendEntriesResponse::PartialSuccess(Some(log_id_from_wire(id))))
+        match (response.result, request.prev_log_id) {
+            (Some(Answer::Success(_)), _) => Ok(Ok(request.last_log_id())),
+            (Some(Answer::Conflict(_)), Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            Some(Answer::Conflict(_)) => Ok(AppendEntriesResponse::Conflict),
-            Some(Answer::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote_from_wire(vote))),
-            None => Err(meaningless(self.id)),
+            (Some(Answer::HigherVote(vote)), _) => Ok(Err(AppendError::HigherVote(vote_from_wire(vote)))),
+            _ => Err(meaningless(self.id)),
         }
     }
-}
 
-/// One past this entry; 0 if there is none.
-fn end_of(id: Option<LogId>) -> u64 {
-    id.map_or(0, |id| id.index + 1)
-}
-
-impl RaftNetwork<Types> for Peer {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        if self.is_commit_alone(&request) {
-            self.append_later(request);
-            return Ok(AppendEntriesResponse::Success);
-        }
-        self.append(request).await
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, without_needless(requests).boxed(), option)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        request: InstallSnapshotRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RpcError<InstallSnapshotError>> {
-        use wire::snapshot_chunk_response::Result as Answer;
-        self.may_lead().map_err(RPCError::Unreachable)?;
-        let segment =
-            openraft::SnapshotSegmentId { id: request.meta.snapshot_id.clone(), offset: request.offset };
-        let message = wire::SnapshotChunk {
-            header: self.header(),
-            vote: Some(vote_to_wire(&request.vote)),
-            meta: Some(meta_to_wire(&request.meta)),
-            offset: request.offset,
-            data: request.data,
-            done: request.done,
-        };
-        let installing =
-            Duration::from_secs(if request.done { request.offset / INSTALLED_BYTES_PER_S } else { 0 });
-        let response = tokio::time::timeout(CHUNK_TIMEOUT + installing, self.other.install_snapshot(message))
-            .await
-            .unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("a snapshot chunk got no response")))
-            .map_err(|status| self.failed(&status))?;
-        match response.into_inner().result {
-            Some(Answer::Vote(vote)) => Ok(InstallSnapshotResponse { vote: vote_from_wire(vote) }),
-            Some(Answer::Mismatch(_)) => {
-                let start = openraft::SnapshotSegmentId { id: segment.id.clone(), offset: 0 };
-                let mismatch = SnapshotMismatch { expect: start, got: segment };
-                Err(RPCError::RemoteError(RemoteError::new(self.id, RaftError::APIError(mismatch.into()))))
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = self.send_chunks(vote, Chunks::of(&vote, snapshot)) => Ok(SnapshotResponse::new(sent?)),
+        }
+    }
+
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> RpcResult<VoteResponse<Types>> {
+        let message = self.candidacy(&request)?;
+        let response = self.other.vote(message).await;
+        self.read_vote(response)
+    }
+
+    /// A controller of a release up to 0.5 cannot be asked. It counts as willing, or no election could succeed during an upgrade.
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<VoteResponse<Types>> {
+        let message = self.candidacy(&request)?;
+        match self.other.pre_vote(message).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(VoteResponse::new(request.vote, None, true))
             }
-            None => Err(meaningless(self.id)),
+            response => self.read_vote(response),
         }
     }
 
-    async fn vote(
+    async fn transfer_leader(
         &mut self,
-        request: VoteRequest<u64>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RpcError> {
-        let may_stand = |seen: &watch::Receiver<RaftMetrics>| {
-            let (me, store) = (self.identity.me.0, self.identity.store);
-            may_vote(seen.borrow().membership_config.membership(), me, store)
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> RpcResult<TransferLeaderResponse<Types>> {
+        let (header, vote, to) = (self.header(), *request.from_leader(), *request.to_node_id());
+        let last_log = request.last_log_id().map(log_id_to_wire);
+        let message = wire::TransferLeaderRequest {
+            header: header.clone(),
+            vote: Some(vote_to_wire(&vote)),
+            to,
+            last_log,
         };
-        if !self.seen.get().is_some_and(may_stand) {
-            let text = "this controller has lost its store and must not vote";
-            return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error(text))));
-        }
-        let message = wire::VoteRequest {
-            header: self.header(),
-            vote: Some(vote_to_wire(&request.vote)),
-            last_log: request.last_log_id.as_ref().map(log_id_to_wire),
-            raft_endpoint: self.identity.advertised.raft.clone(),
-            api_endpoint: self.identity.advertised.api.clone(),
+        let sent = match self.other.transfer_leader(message).await {
+            Err(status) if status.code() == Code::Unimplemented && to == self.id => {
+                *lock(&self.shared.older_successor) = Some((to, vote));
+                self.other.stand(wire::StandRequest { header }).await.map(drop)
+            }
+            Err(status) if status.code() == Code::Unimplemented => Ok(()),
+            sent => sent.map(drop),
         };
-        let response = self.other.vote(message).await.map_err(|status| self.failed(&status))?.into_inner();
-        let vote = response.vote.map(vote_from_wire).ok_or_else(|| meaningless(self.id))?;
-        Ok(VoteResponse {
-            vote,
-            vote_granted: response.granted,
-            last_log_id: response.last_log.map(log_id_from_wire),
-        })
+        sent.map(Ok).map_err(|status| self.failed(&status))
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 
-fn meaningless<E: Error>(target: u64) -> RPCError<u64, Member, RaftError<u64, E>> {
-    RPCError::Network(NetworkError::new(&AnyError::error(format!("controller {target} did not respond"))))
+fn meaningless(target: u64) -> RPCError<Types> {
+    RPCError::Network(NetworkError::from_string(format!("controller {target} did not respond")))
 }

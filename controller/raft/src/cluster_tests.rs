@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use dunlin_model::cluster::ElectionReason;
 use dunlin_model::{ClusterId, ControllerId};
 use tokio::sync::Mutex;
 use uuid::Uuid;
@@ -116,37 +117,78 @@ async fn another_leads_when_the_leader_goes() {
     cluster.stop_all().await;
 }
 
-/// A leader that hangs with all its sockets open is replaced, although the election timers would take minutes. When it
-/// continues, it follows, and gets what the others have. An idle leader is not replaced.
-#[tokio::test(flavor = "multi_thread")]
-async fn another_leads_when_the_leader_hangs() {
-    let mut cluster = Cluster::new(3);
-    cluster.timers = Timers { heartbeat_ms: 10_000, election_min_ms: 60_000, election_max_ms: 90_000 };
-    cluster.start_all().await;
-    // Without the timers somebody has to call the first election.
-    cluster.up[&1].inner.raft.trigger().elect().await.unwrap();
-    let (leader, term) = cluster.leader().await;
-    cluster.put("before", "v").await;
-    cluster.converged().await;
-    // Several times the silence that would be enough; the leader has nothing to send all the while.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(cluster.leader().await, (leader, term), "an idle leader was replaced");
-
-    let hung = cluster.up.remove(&leader).expect("it is up");
+/// Blocks all threads of a replica's core, until the result is dropped. Its sockets stay open.
+fn stall(replica: &Replica<Demo>) -> std::sync::mpsc::Sender<()> {
     let (go_on, held) = std::sync::mpsc::channel::<()>();
     let held = Arc::new(std::sync::Mutex::new(held));
     for _ in 0..WORKERS {
         let held = Arc::clone(&held);
         // Each takes one thread of the core: one waits for the channel, the others for its lock.
-        hung.inner.threads.handle().spawn(async move { held.lock().unwrap().recv().is_ok() });
+        replica.inner.threads.handle().spawn(async move { held.lock().unwrap().recv().is_ok() });
     }
-    let (_, next_term) = cluster.leader().await;
+    go_on
+}
+
+/// A leader that hangs is replaced. When it continues, it follows, and gets what the others have.
+#[tokio::test(flavor = "multi_thread")]
+async fn another_leads_when_the_leader_hangs() {
+    let mut cluster = Cluster::new(3);
+    cluster.start_all().await;
+    let (leader, term) = cluster.leader().await;
+    cluster.put("before", "v").await;
+    cluster.converged().await;
+
+    let hung = cluster.up.remove(&leader).expect("it is up");
+    let stalled = stall(&hung);
+    let (next, next_term) = cluster.leader().await;
     assert!(next_term > term);
+    assert_eq!(
+        cluster.up[&next].leadership().borrow().reason,
+        Some(ElectionReason::Silent(ControllerId(leader)))
+    );
     cluster.put("meanwhile", "v").await;
-    drop(go_on);
+    drop(stalled);
     cluster.up.insert(leader, hung);
     let state = cluster.converged().await;
     assert!(state.map.contains_key("before") && state.map.contains_key("meanwhile"));
+    cluster.stop_all().await;
+}
+
+/// Neither a follower nor all controllers together cause an election by a stall, though it is longer than the leader timeout.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stall_causes_no_election() {
+    let mut cluster = Cluster::new(3);
+    cluster.start_all().await;
+    cluster.converged().await;
+    let (leader, term) = cluster.leader().await;
+    for ids in [vec![leader % 3 + 1], vec![1, 2, 3]] {
+        let stalled: Vec<_> = ids.iter().map(|id| stall(&cluster.up[id])).collect();
+        tokio::time::sleep(Duration::from_millis(2 * Timers::default().leader_timeout_ms)).await;
+        drop(stalled);
+        cluster.put("after", "v").await;
+        cluster.converged().await;
+        assert!(
+            cluster.up.values().all(|replica| replica.metrics().term == term),
+            "after a stall of {ids:?}"
+        );
+    }
+    cluster.stop_all().await;
+}
+
+/// The death of a leader is noticed by its sockets, although its silence would be waited out for minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_leader_is_not_waited_for() {
+    let mut cluster = Cluster::new(3);
+    cluster.timers.leader_timeout_ms = 600_000;
+    cluster.start_all().await;
+    cluster.converged().await;
+    let (leader, _) = cluster.leader().await;
+    cluster.stop(leader).await;
+    let (next, _) = cluster.leader().await;
+    assert_eq!(
+        cluster.up[&next].leadership().borrow().reason,
+        Some(ElectionReason::Ended(ControllerId(leader)))
+    );
     cluster.stop_all().await;
 }
 

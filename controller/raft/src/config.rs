@@ -69,7 +69,7 @@ impl Config {
     }
 
     pub(super) fn validate(&self) -> Result<(), Invalid> {
-        let Timers { heartbeat_ms, election_min_ms, election_max_ms } = self.timers;
+        let Timers { heartbeat_ms, election_min_ms, election_max_ms, leader_timeout_ms } = self.timers;
         if self.id.0 == 0 {
             return Err(Invalid::new("id", "0", "1 and up"));
         }
@@ -79,6 +79,13 @@ impl Config {
         if election_min_ms < heartbeat_ms * 2 || election_max_ms <= election_min_ms {
             let got = format!("{election_min_ms} to {election_max_ms} ms");
             return Err(Invalid::new("timers.election", got, "a range starting at two heartbeats or more"));
+        }
+        if leader_timeout_ms < election_max_ms {
+            return Err(Invalid::new(
+                "timers.leader_timeout_ms",
+                leader_timeout_ms.to_string(),
+                "the longest election timeout or more",
+            ));
         }
         if self.snapshots.every_entries == 0 || self.snapshots.every_bytes == 0 {
             return Err(Invalid::new("snapshots.every", "0", "1 and up"));
@@ -90,21 +97,22 @@ impl Config {
 /// Heartbeat and election timers, milliseconds.
 ///
 /// The socket of a leader whose process dies closes, which is noticed at once. A leader that falls silent (power, cable, SIGSTOP, a disk
-/// that hangs) is noticed by a quorum (`hung_leader`). If both fail, these timers replace it: after `election_max_ms`, the lease in which
-/// followers refuse every candidate, plus a random `election_min_ms..election_max_ms`.
+/// that hangs) is replaced after `leader_timeout_ms`, if a quorum no longer hears it either (pre-vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
-    /// Interval of a leader's heartbeats. Also the limit of one append round trip with its fsync.
+    /// Interval of a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout.
+    /// The shortest time between two attempts to be elected.
     pub election_min_ms: u64,
-    /// The longest election timeout.
+    /// The longest. For so long after its last message, a leader also has a lease: its followers refuse every candidate.
     pub election_max_ms: u64,
+    /// How long a follower waits for a silent leader, and a leader for a quorum. Longer on a machine whose timers run late.
+    pub leader_timeout_ms: u64,
 }
 
 impl Default for Timers {
     fn default() -> Self {
-        Self { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 450 }
+        Self { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 450, leader_timeout_ms: 1_500 }
     }
 }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 
 use dunlin_model::ClusterId;
+use tokio::time::timeout;
 
-use super::demo_tests::{Cluster, Put, until};
+use super::demo_tests::{Cluster, Demo, Put, until};
 use super::engine::{LogEngine, MetaKey, Numbered};
 use super::identity::Identity;
 use super::replica::{OpenEngine, open_engine};
-use super::{Config, StoreError};
+use super::{Config, Replica, StoreError, Timers};
 
 /// Says whether a simulated disk hangs.
 #[derive(Default)]
@@ -101,10 +103,9 @@ async fn another_leads_when_the_disk_of_the_leader_hangs() {
     // Without the second leader, the third controller can only win with the vote of the hung one, and the hung one only
     // with that of the third.
     cluster.stop(next).await;
-    hung.inner.raft.trigger().elect().await.unwrap();
+    hung.inner.raft.trigger().elect(false).await.unwrap();
     let third = cluster.up.values().next().expect("one is left");
-    let stood = third.metrics().term + 3;
-    until("the third to stand in vain", async || (third.metrics().term >= stood).then_some(())).await;
+    assert!(!stands_and_wins(&[third]).await);
     assert!(!hung.leadership().borrow().is_me && !third.leadership().borrow().is_me);
 
     disks[&leader].set(false);
@@ -113,6 +114,40 @@ async fn another_leads_when_the_disk_of_the_leader_hangs() {
     let state = cluster.converged().await;
     assert!(state.map.contains_key("before") && state.map.contains_key("meanwhile"));
     cluster.stop_all().await;
+}
+
+/// Writes wait for one slow sync of every controller, and that is all.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_sync_causes_no_election() {
+    let (mut cluster, disk) = (Cluster::new(3), Arc::new(Switch::default()));
+    for id in 1..=3 {
+        cluster.start_on(id, disk.engine()).await;
+    }
+    cluster.converged().await;
+    let (leader, term) = cluster.leader().await;
+    let leading = &cluster.up[&leader];
+    disk.set(true);
+    let (put, slow) = (Put::new("slow", "v"), async {
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        disk.set(false);
+    });
+    tokio::join!(leading.propose(&put), slow).0.unwrap();
+    cluster.converged().await;
+    assert_eq!(cluster.leader().await, (leader, term));
+    cluster.stop_all().await;
+}
+
+/// Has each of these stand for election three times, without a pre-vote. Returns whether one has won.
+async fn stands_and_wins(replicas: &[&Replica<Demo>]) -> bool {
+    for replica in replicas.iter().cycle().take(3 * replicas.len()) {
+        replica.inner.raft.trigger().elect(false).await.unwrap();
+        let (mut leadership, attempt) =
+            (replica.leadership(), Duration::from_millis(Timers::default().election_max_ms));
+        if timeout(attempt, leadership.wait_for(|now| now.is_me)).await.is_ok() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Makes the store of a controller that has a new disk and was sent the log of another one up to `log_end`.
@@ -156,13 +191,8 @@ async fn a_voter_that_lost_its_disk_elects_nobody() {
         refill(&cluster.config(2), &cluster.config(1), id, refilled);
         cluster.start(2).await;
         cluster.start(3).await;
-        let begun: Vec<_> = cluster.up.values().map(|replica| replica.metrics().term).collect();
-        let won = until("both to stand in vain, or one to win", async || {
-            let won = cluster.up.values().any(|replica| replica.leadership().borrow().is_me);
-            let terms = cluster.up.values().map(|replica| replica.metrics().term);
-            (won || terms.zip(&begun).all(|(term, begun)| term >= begun + 3)).then_some(won)
-        });
-        assert!(!won.await, "one leads that has {refilled} of {log_end} entries at most");
+        let won = stands_and_wins(&[&cluster.up[&2], &cluster.up[&3]]).await;
+        assert!(!won, "one leads that has {refilled} of {log_end} entries at most");
         cluster.stop(2).await;
         cluster.stop(3).await;
     }

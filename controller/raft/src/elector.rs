@@ -2,30 +2,33 @@
 //!
 //! A killed process closes its sockets at once. When a connection from the leader closes, and a fresh connection to it
 //! is refused, it is dead, and this controller stands for election. Anything less certain (a timeout, a leader that
-//! accepts again) is left to `hung_leader` and to the election timers.
+//! accepts again) is left to `patience`.
 //!
 //! ```text
-//!  leader's connection closes ──> connect to it ──accepted, timeout──> leave it to the timers
-//!                                      │refused
+//!  leader's connection closes ──> connect to it ──accepted, timeout──> leave it to patience
+//!                                      │refused: its lease ends here
 //!                                      v
 //!                     wait rank x STAGGER, stand ──> somebody leads ──> done
 //!                                      ^                  │nobody yet
 //!                                      └──── ROUND ───────┘
 //! ```
-//! Followers refuse every candidate while the dead leader's lease runs, unless they stand themselves. So all stand, one
-//! after the other in the order of their ids, and the second round at the latest is decided by ordinary votes. A controller
-//! that has given its vote to another one skips a round.
+//! Every round begins with a pre-vote, so it changes nothing unless a quorum has given the leader up too.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use dunlin_model::ControllerId;
+use dunlin_model::cluster::ElectionReason;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::TransferLeaderRequest;
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::last_heard::LastHeard;
+use super::Machine;
+use super::handle::{Raft, metrics_of};
 use super::monitor::leads_ready;
-use super::types::{Raft, RaftMetrics};
+use super::types::{RaftMetrics, Vote};
 
 /// Pause between two controllers that stand in the first round: longer than a vote with its fsync takes on a decent disk.
 /// Every round takes twice as long as the one before, in case the machine is too busy for it.
@@ -45,29 +48,25 @@ const PROBE: Duration = Duration::from_millis(100);
 const PROBE_PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(60)];
 
-/// Runs until the transport has stopped.
-pub(super) async fn run(raft: Raft, me: u64, mut gone: mpsc::UnboundedReceiver<u64>) {
+/// Runs until the transport has stopped. `reason` is set before this controller stands.
+pub(super) async fn run<M: Machine>(
+    raft: Raft<M>,
+    mut gone: mpsc::UnboundedReceiver<u64>,
+    reason: watch::Sender<ElectionReason>,
+) {
     while let Some(controller) = gone.recv().await {
-        let Some(lost) = Lost::of(&raft, me, controller) else { continue };
-        if !lost.replace(&raft, &Evidence::Gone).await {
+        let Some(lost) = Lost::of(&metrics_of(&raft), controller) else { continue };
+        if !lost.replace(&raft, &reason).await {
             tracing::info!(controller, "the leader's connection closed, but it was not replaced");
         }
     }
 }
 
-/// Why a leader counts as lost. Checked again before every round.
-#[derive(Debug)]
-pub(super) enum Evidence {
-    /// Its address refuses connections.
-    Gone,
-    /// A quorum hears nothing from it, and this controller has heard nothing for `at_least`.
-    Silent { last_heard: LastHeard, at_least: Duration },
-}
-
 /// A leader that may be lost.
-pub(super) struct Lost {
+struct Lost {
     me: u64,
     leader: u64,
+    vote: Vote,
     address: String,
     /// Number of other voters with lower ids, which stand before this controller.
     rank: u32,
@@ -75,9 +74,8 @@ pub(super) struct Lost {
 
 impl Lost {
     /// None if `controller` does not lead, or if this one has no vote.
-    pub(super) fn of(raft: &Raft, me: u64, controller: u64) -> Option<Self> {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow();
+    fn of(metrics: &RaftMetrics, controller: u64) -> Option<Self> {
+        let me = metrics.id;
         if metrics.current_leader != Some(controller) || controller == me {
             return None;
         }
@@ -87,33 +85,44 @@ impl Lost {
         membership.voter_ids().any(|id| id == me).then_some(Self {
             me,
             leader: controller,
+            vote: metrics.vote,
             address,
             rank: u32::try_from(rank).unwrap_or(0),
         })
     }
 
-    /// Stands for election until somebody else leads. Returns false if the evidence no longer holds, or if no round brought a leader.
-    pub(super) async fn replace(&self, raft: &Raft, evidence: &Evidence) -> bool {
+    /// Stands for election until somebody else leads. Returns false if the leader accepts connections, or if no round brought another.
+    async fn replace<M: Machine>(&self, raft: &Raft<M>, reason: &watch::Sender<ElectionReason>) -> bool {
         let mut gave_way_to = None;
         for round in 0..ROUNDS {
-            if !self.proven(evidence).await {
+            if !refuses(&self.address).await {
                 return false;
             }
-            sleep(STAGGER * self.rank * (1 << round)).await;
-            if self.is_replaced(&raft.metrics().borrow()) {
+            // A transfer from the leader to itself ends its lease on this controller, and does nothing else.
+            if raft
+                .handle_transfer_leader(TransferLeaderRequest::new(self.vote, self.leader, None))
+                .await
+                .is_err()
+            {
                 return true;
             }
-            let favoured = self.favoured(&raft.metrics().borrow());
+            sleep(STAGGER * self.rank * (1 << round)).await;
+            let metrics = metrics_of(raft);
+            if self.is_replaced(&metrics) {
+                return true;
+            }
+            let favoured = self.favoured(&metrics);
             if favoured.is_some() && favoured != gave_way_to {
                 gave_way_to = favoured;
             } else {
-                tracing::info!(leader = self.leader, ?evidence, "standing for election");
-                if raft.trigger().elect().await.is_err() {
+                tracing::info!(leader = self.leader, "standing for election");
+                reason.send_replace(ElectionReason::Ended(ControllerId(self.leader)));
+                if raft.trigger().elect(true).await.is_err() {
                     return true;
                 }
             }
             let mut metrics = raft.metrics();
-            let replaced = metrics.wait_for(|metrics| self.is_replaced(metrics));
+            let replaced = metrics.wait_until(|metrics| self.is_replaced(metrics));
             if timeout(ROUND * (1 << round), replaced).await.is_ok() {
                 return true;
             }
@@ -127,18 +136,6 @@ impl Lost {
         let candidate = metrics.vote.leader_id;
         let another = !metrics.vote.committed && ![self.leader, self.me].contains(&candidate.node_id);
         another.then_some((candidate.term, candidate.node_id))
-    }
-
-    async fn proven(&self, evidence: &Evidence) -> bool {
-        match evidence {
-            Evidence::Gone => refuses(&self.address).await,
-            Evidence::Silent { last_heard, at_least } => last_heard.silence(self.leader) >= *at_least,
-        }
-    }
-
-    /// Where the leader's transport listens.
-    pub(super) fn address(&self) -> &str {
-        &self.address
     }
 
     /// Does somebody else lead? This controller itself counts only once it has committed something, because until then a

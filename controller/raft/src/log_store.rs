@@ -4,20 +4,21 @@
 //! Older ones are read from disk on a blocking thread.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::{oneshot, watch};
 
 use super::StoreError;
 use super::backlog::Backlog;
 use super::engine::{LogEngine, MetaKey};
-use super::log_check::{self, Checked};
+use super::log_check;
 use super::log_memory::{Covered, Durable, Shared, size_of_entry};
-use super::types::{Entry, LogId, StorageError, Types, Vote};
+use super::types::{Entry, LogId, Types, Vote};
 use super::witness::{Seen, Witness};
 use super::writer::{self, Write};
 
@@ -40,7 +41,6 @@ impl LogStore {
     pub(super) fn open(
         engine: Arc<dyn LogEngine>,
         path: &Path,
-        me: u64,
         applied: Option<LogId>,
     ) -> Result<(Self, oneshot::Receiver<()>), StoreError> {
         let opened = Witness::open(path);
@@ -54,8 +54,7 @@ impl LogStore {
         engine.sync()?;
         let (vote, purged) = (checked.vote, checked.purged);
         let durable = Seen { log_end: checked.log_end, term: vote.map_or(0, |vote| vote.leader_id.term) };
-        let vote = vote.map(|vote| step_down(vote, me));
-        let shared = Arc::new(Shared::new(Checked { vote, ..checked }));
+        let shared = Arc::new(Shared::new(checked));
         let started = writer::start(Arc::clone(&engine), Arc::clone(&shared), witness, durable);
         let (writes, closed) = started.map_err(|source| StoreError::Io {
             act: "start the log writer for",
@@ -86,30 +85,23 @@ impl LogStore {
     }
 
     /// Writes a named value and waits until it is durable.
-    pub(super) async fn put(&self, key: MetaKey, value: Vec<u8>) -> Result<(), StorageError> {
+    pub(super) async fn put(&self, key: MetaKey, value: Vec<u8>) -> io::Result<()> {
         self.write(|done| Write::Put { key, value, done }).await
     }
 
     /// Changes the log to the newest layout, which older releases cannot open.
-    pub(super) async fn use_newest_layout(&self) -> Result<(), StorageError> {
+    pub(super) async fn use_newest_layout(&self) -> io::Result<()> {
         self.write(|done| Write::NewestLayout { done }).await
     }
 
-    async fn write(
-        &self,
-        make: impl FnOnce(oneshot::Sender<Result<(), String>>) -> Write,
-    ) -> Result<(), StorageError> {
+    async fn write(&self, make: impl FnOnce(oneshot::Sender<Result<(), String>>) -> Write) -> io::Result<()> {
         let (done, result) = oneshot::channel();
         self.writes.send(make(done)).map_err(|_| closed())?;
-        match result.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(cause)) => Err(StorageIOError::write(AnyError::error(cause)).into()),
-            Err(_) => Err(closed()),
-        }
+        result.await.map_err(|_| closed())?.map_err(io::Error::other)
     }
 
     /// Entries in `start..end` until `max_bytes` are exceeded, but at least one if there is any.
-    async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let (start, mut entries, tail_start) = {
             let state = self.shared.state();
             let start = start.max(state.purged.map_or(0, |purged| purged.index + 1));
@@ -134,13 +126,7 @@ impl LogStore {
         let engine = Arc::clone(&self.engine);
         let older =
             tokio::task::spawn_blocking(move || log_check::read(&*engine, start..tail_start, max_bytes));
-        let mut older =
-            older.await.map_err(|e| StorageError::from(StorageIOError::read_logs(&e)))?.map_err(|error| {
-                StorageError::from(StorageIOError::read_log_at_index(
-                    start,
-                    AnyError::error(error.to_string()),
-                ))
-            })?;
+        let mut older = older.await?.map_err(|error| io::Error::other(error.to_string()))?;
         // If nothing older was found, the log begins in memory.
         if older.last().is_none_or(|last| last.log_id.index + 1 == tail_start) {
             older.append(&mut entries);
@@ -149,23 +135,15 @@ impl LogStore {
     }
 }
 
-/// A leader that restarts does not lead until it is elected again.
-///
-/// The core would take its own committed vote as proof of leadership, and answer linearizable reads at the commit index
-/// that it last saved, which may be before writes that it had acknowledged. The vote itself still counts as given.
-fn step_down(vote: Vote, me: u64) -> Vote {
-    if vote.leader_id.node_id == me { Vote { committed: false, ..vote } } else { vote }
-}
-
-fn closed() -> StorageError {
-    StorageIOError::write(AnyError::error("the log is closed")).into()
+fn closed() -> io::Error {
+    io::Error::other("the log is closed")
 }
 
 impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(before) => before + 1,
@@ -179,7 +157,11 @@ impl RaftLogReader<Types> for LogStore {
         self.entries(start, end, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.shared.state().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.entries(start, end, SEND_BYTES).await
     }
 }
@@ -187,7 +169,7 @@ impl RaftLogReader<Types> for LogStore {
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let state = self.shared.state();
         Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
@@ -196,78 +178,56 @@ impl RaftLogStorage<Types> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.write(|done| Write::Vote { vote: *vote, done }).await?;
         self.shared.state().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.shared.state().vote)
-    }
-
     /// Written with the next group. It only saves a restarted follower from waiting for the leader.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.state().committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.shared.committed())
     }
 
-    /// DECISION: entries that this controller proposes are reported as written at once, so that the followers write them at the same time:
-    /// an acknowledgement then takes one sync and not two. Nothing follows from these entries before they are on this disk as well: `apply`
-    /// waits for that, and followers are told only then that they are committed. A leader that dies in between has told nobody, and a
-    /// restarted one leads only in a new term (`step_down`), so it never gives out a number twice.
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Result<(), StorageError>
+    /// A leader sends its entries while it writes them. One that dies in between leads again only in a new term, so it never gives out a
+    /// number twice.
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let mut all_own = true;
         let ticket = {
             let mut state = self.shared.state();
             let ticket = state.next_ticket;
             state.next_ticket += 1;
             for entry in &entries {
-                match &entry.payload {
-                    openraft::EntryPayload::Normal(pack) if pack.is_own() => pack.mark_appended(),
-                    _ => all_own = false,
-                }
                 state.push(entry.clone(), ticket);
             }
             ticket
         };
         self.shared.backlog.begin(ticket);
-        let (now, later) = if all_own { (Some(flushed), None) } else { (None, Some(flushed)) };
-        self.writes.send(Write::Append { entries, ticket, flushed: later }).map_err(|_| closed())?;
-        if let Some(flushed) = now {
-            flushed.log_io_completed(Ok(()));
-        }
-        Ok(())
+        self.writes.send(Write::Append { entries, ticket, flushed }).map_err(|_| closed())
     }
 
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        let previous = since.index.checked_sub(1);
-        let before = match previous {
-            Some(previous) => {
-                self.entries(previous, since.index, usize::MAX).await?.pop().map(|entry| entry.log_id)
-            }
-            None => None,
-        };
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let first = last.map_or(0, |last| last.index + 1);
         {
             let mut state = self.shared.state();
             let mut tail = std::mem::take(&mut state.tail);
-            tail.split_off(&since.index);
+            tail.split_off(&first);
             state.keep(tail);
-            state.last = before.or(state.purged);
+            state.last = state.last.filter(|own| own.index < first).or(last).max(state.purged);
         }
-        self.write(|done| Write::Truncate { first: since.index, done }).await
+        self.write(|done| Write::Truncate { first, done }).await
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         {
             let mut state = self.shared.state();
             let mut tail = std::mem::take(&mut state.tail);

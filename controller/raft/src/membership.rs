@@ -2,29 +2,29 @@
 //!
 //! ```text
 //!  add_learner ──> it gets a snapshot or the log ──> behind() is small ──> change_membership ──> it votes
-//!  hand_over(to) ──> writes wait ──> `to` has the whole log ──Stand──> this leader grants its vote ──> `to` leads
+//!  hand_over(to) ──> writes wait ──> `to` has the whole log ──TransferLeader──> it stands, and no lease is in its way ──> `to` leads
 //! ```
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::time::Duration;
 
 use dunlin_model::ControllerId;
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use tokio::time::{Instant, timeout, timeout_at};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::proposer::leader_of;
+use super::handle::metrics_of;
+use super::proposer::{lacks_lease, leader_of};
 use super::replica::CAUGHT_UP_ENTRIES;
-use super::types::RaftMetrics;
+use super::types::{RaftMetrics, Types};
 use super::{Machine, Member, MembershipError, Replica};
 
 /// How many deadlines a membership change may take, since it may come right after an election.
 const MEMBERSHIP_DEADLINES: u32 = 4;
 
-/// Pause between the first and the second request to stand for election: an election with its syncs. Every further pause is
-/// twice as long as the one before, so that another controller can win if `to` cannot.
-const STAND_AGAIN: Duration = Duration::from_millis(150);
+/// Pause before a change of the members is tried again that came too early.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long writes wait at most until the next leader has the whole log. It lacks [`CAUGHT_UP_ENTRIES`] at most.
 const LEVEL_WITHIN: Duration = Duration::from_secs(1);
@@ -35,14 +35,13 @@ impl<M: Machine> Replica<M> {
         if !self.metrics().members.contains_key(&id) {
             self.inner.network.forget(id.0);
         }
-        let change = async { self.inner.raft.add_learner(id.0, member, false).await.map(drop) };
-        self.change(change).await
+        self.change(ChangeMembers::AddNodes([(id.0, member)].into())).await
     }
 
     /// How many entries a controller is behind; `None` while it has not been reached. Leader only.
     #[must_use]
     pub fn behind(&self, id: ControllerId) -> Option<u64> {
-        behind(&self.inner.raft.metrics().borrow(), id)
+        behind(&metrics_of(&self.inner.raft), id)
     }
 
     /// Is a controller so few entries behind that they arrive within a moment?
@@ -55,15 +54,12 @@ impl<M: Machine> Replica<M> {
     /// cluster. Leader only.
     pub async fn change_membership(&self, voters: &[ControllerId]) -> Result<(), MembershipError> {
         let voters: BTreeSet<u64> = voters.iter().map(|id| id.0).collect();
-        let change = async { self.inner.raft.change_membership(voters, false).await.map(drop) };
-        self.change(change).await
+        self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
     /// Removes controllers that do not vote. Leader only.
     pub async fn remove_learners(&self, learners: &[ControllerId]) -> Result<(), MembershipError> {
-        let learners = ChangeMembers::RemoveNodes(learners.iter().map(|id| id.0).collect());
-        let change = async { self.inner.raft.change_membership(learners, false).await.map(drop) };
-        self.change(change).await
+        self.change(ChangeMembers::RemoveNodes(learners.iter().map(|id| id.0).collect())).await
     }
 
     /// Hands the leadership to `to`, a voter that is close behind. Leader only. Returns once another controller leads, and
@@ -74,75 +70,49 @@ impl<M: Machine> Replica<M> {
     pub async fn hand_over(&self, to: ControllerId) -> Result<ControllerId, MembershipError> {
         let until = Instant::now() + self.inner.deadline;
         let expired = || MembershipError::Deadline { millis: self.deadline_ms() };
-        let _still = timeout_at(until, self.inner.slots.all()).await.map_err(|_| expired())?;
-        let mut leadership = self.leadership();
-        let me = self.inner.identity.me;
-        let mut pause = STAND_AGAIN;
-        while Instant::now() < until {
-            // The first time, and whenever this controller was elected again.
-            if leads(&self.inner.raft.metrics().borrow()) {
-                self.make_way(to).await?;
-                pause = STAND_AGAIN;
-            }
-            // Another controller may have become the leader while this one waited for the slots. Nobody is to stand against it.
-            let other = leadership.borrow().leader.as_ref().map(|leader| leader.id).filter(|id| *id != me);
-            if let Some(leader) = other {
-                return Ok(leader);
-            }
-            self.ask_to_stand(to).await.map_err(MembershipError::Refused)?;
-            let other = leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != me));
-            if let Ok(Ok(now)) = timeout_at(until.min(Instant::now() + pause), other).await
-                && let Some(leader) = &now.leader
-            {
+        let _still = timeout_at(until, self.inner.slot.take()).await.map_err(|_| expired())?;
+        timeout_at(until, self.transfer(to)).await.map_err(|_| expired())?
+    }
+
+    async fn transfer(&self, to: ControllerId) -> Result<ControllerId, MembershipError> {
+        let (mut metrics, mut leadership) = (self.inner.raft.metrics(), self.leadership());
+        let mut tried_in_term = None;
+        loop {
+            // Another controller may have become the leader while this one waited for the entry in flight.
+            let now = leadership.borrow_and_update().clone();
+            if let Some(leader) = now.leader.filter(|leader| leader.id != self.inner.identity.me) {
                 return Ok(leader.id);
             }
-            pause *= 2;
-        }
-        Err(expired())
-    }
-
-    /// Waits until `to` has the whole log. Then has as many other voters stand for election as `to` needs beside this
-    /// leader: while the lease of a leader runs, followers refuse every candidate, unless they have stood themselves.
-    async fn make_way(&self, to: ControllerId) -> Result<(), MembershipError> {
-        let mut seen = self.inner.raft.metrics();
-        // A leader that was just elected does not know yet how far `to` is.
-        let level = seen.wait_for(|seen| !leads(seen) || behind(seen, to) == Some(0));
-        if timeout(LEVEL_WITHIN, level).await.is_err() {
-            let message = format!("controller {to} did not catch up within {} ms", LEVEL_WITHIN.as_millis());
-            return Err(MembershipError::Refused(message));
-        }
-        if !leads(&self.inner.raft.metrics().borrow()) {
-            return Ok(());
-        }
-        let voters = self.metrics().voters;
-        let mut wanted = (voters.len() / 2 + 1).saturating_sub(2);
-        for other in voters.into_iter().filter(|id| ![to, self.inner.identity.me].contains(id)) {
-            if wanted == 0 {
-                break;
+            // The first time, and whenever this controller was elected again.
+            if now.is_me && tried_in_term.replace(now.term) != Some(now.term) {
+                let level =
+                    metrics.wait_until(|seen| seen.replication.is_none() || behind(seen, to) == Some(0));
+                if timeout(LEVEL_WITHIN, level).await.is_err() {
+                    let message =
+                        format!("controller {to} did not catch up within {} ms", LEVEL_WITHIN.as_millis());
+                    return Err(MembershipError::Refused(message));
+                }
+                self.inner
+                    .raft
+                    .trigger()
+                    .transfer_leader(to.0)
+                    .await
+                    .map_err(|_| MembershipError::Stopped)?;
             }
-            match self.ask_to_stand(other).await {
-                Ok(()) => wanted -= 1,
-                Err(reason) => tracing::info!(reason, "transferring the leadership without its vote"),
-            }
+            leadership.changed().await.map_err(|_| MembershipError::Stopped)?;
         }
-        Ok(())
     }
 
-    async fn ask_to_stand(&self, id: ControllerId) -> Result<(), String> {
-        let members = self.metrics().members;
-        let member = members.get(&id).ok_or_else(|| format!("controller {id} is not a member"))?;
-        let stood = self.inner.network.peer(id.0, &member.raft).stand().await;
-        stood.map_err(|status| format!("controller {id} did not stand for election: {}", status.message()))
-    }
-
-    async fn change(
-        &self,
-        change: impl Future<Output = Result<(), RaftError<u64, ClientWriteError<u64, Member>>>>,
-    ) -> Result<(), MembershipError> {
+    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), MembershipError> {
         let deadline = self.inner.deadline * MEMBERSHIP_DEADLINES;
         let change = async {
             let _change = self.inner.changes.one().await;
-            change.await
+            loop {
+                match self.inner.raft.change_membership(change.clone(), false).await {
+                    Err(RaftError::APIError(error)) if is_too_early(&error) => sleep(RETRY_PAUSE).await,
+                    changed => return changed.map(drop),
+                }
+            }
         };
         let Ok(changed) = tokio::time::timeout(deadline, change).await else {
             let millis = self.deadline_ms() * u64::from(MEMBERSHIP_DEADLINES);
@@ -150,9 +120,9 @@ impl<M: Machine> Replica<M> {
         };
         changed.map_err(|error| match error {
             RaftError::Fatal(_) => MembershipError::Stopped,
-            RaftError::APIError(ClientWriteError::ForwardToLeader(hint)) => {
-                MembershipError::NotLeader { leader: leader_of(&self.inner.raft, &hint) }
-            }
+            RaftError::APIError(
+                ClientWriteError::ForwardToLeader(hint) | ClientWriteError::LogEntryDiscarded(hint),
+            ) => MembershipError::NotLeader { leader: leader_of(&self.inner.raft, &hint) },
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             )) => MembershipError::InProgress,
@@ -161,8 +131,13 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-fn leads(seen: &RaftMetrics) -> bool {
-    seen.replication.is_some()
+/// Has this leader just been elected, or is it waiting for a quorum to respond?
+fn is_too_early(error: &ClientWriteError<Types>) -> bool {
+    lacks_lease(error)
+        || matches!(
+            error,
+            ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_))
+        )
 }
 
 fn behind(seen: &RaftMetrics, id: ControllerId) -> Option<u64> {

@@ -1,4 +1,5 @@
-//! Watches the core: reports who leads, and when and why the core has stopped; logs when the log's disk hangs; asks for snapshots by size.
+//! Watches the core: reports who leads, and when and why the core has stopped; allows an election when the leader has been silent; logs
+//! when the log's disk hangs; asks for snapshots by size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,17 +7,20 @@ use std::time::Duration;
 
 use dunlin_model::ControllerId;
 use dunlin_model::causes::chain;
+use dunlin_model::cluster::ElectionReason;
 use openraft::ServerState;
-use openraft::error::Fatal;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::Fatal;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::SnapshotPolicy;
 use super::backlog::Backlog;
+use super::handle::{Raft, metrics_of};
+use super::patience::Patience;
 use super::snapshot::SnapshotDir;
 use super::state_machine::Pending;
-use super::types::{Raft, RaftMetrics};
-use super::{Config, Leader, Machine, StopReason};
+use super::types::RaftMetrics;
+use super::{Leader, Machine, SnapshotPolicy, StopReason, Timers};
 use crate::metrics;
 
 /// Who leads, as far as this controller knows.
@@ -28,87 +32,82 @@ pub struct Leadership {
     pub is_me: bool,
     /// The current term. Pass it to [`Replica::propose_in_term`](super::Replica::propose_in_term).
     pub term: u64,
+    /// On the leader: why it has stood for election.
+    pub reason: Option<ElectionReason>,
 }
 
-/// Starts to watch the core. Returns who leads, and why the core has stopped, as they change.
-pub(super) fn watch<M: Machine>(
-    raft: &Raft,
-    pending: Arc<Pending<M>>,
-    bytes_since_snapshot: Arc<AtomicU64>,
-    snapshots: SnapshotDir,
-    backlog: &Backlog,
-    config: &Config,
-) -> (watch::Receiver<Leadership>, watch::Receiver<Option<StopReason>>) {
-    let (leadership, leading) = watch::channel(Leadership::default());
-    let (stopped, stopping) = watch::channel(None);
-    let monitor = Monitor {
-        raft: raft.clone(),
-        pending,
-        leadership,
-        stopped,
-        bytes_since_snapshot,
-        snapshots,
-        policy: config.snapshots,
-        silence_ms: config.timers.election_max_ms + config.timers.election_min_ms,
-        backlog: backlog.clone(),
-        period: Duration::from_millis(config.timers.heartbeat_ms),
-    };
-    tokio::spawn(monitor.run());
-    (leading, stopping)
-}
-
-struct Monitor<M: Machine> {
-    raft: Raft,
-    pending: Arc<Pending<M>>,
-    leadership: watch::Sender<Leadership>,
-    stopped: watch::Sender<Option<StopReason>>,
-    bytes_since_snapshot: Arc<AtomicU64>,
-    snapshots: SnapshotDir,
-    policy: SnapshotPolicy,
-    /// A leader that no quorum has answered for this long, ms, no longer counts as one.
-    silence_ms: u64,
-    backlog: Backlog,
-    period: Duration,
+pub(super) struct Monitor<M: Machine> {
+    pub(super) raft: Raft<M>,
+    pub(super) pending: Arc<Pending<M>>,
+    pub(super) bytes_since_snapshot: Arc<AtomicU64>,
+    pub(super) snapshots: SnapshotDir,
+    pub(super) policy: SnapshotPolicy,
+    pub(super) backlog: Backlog,
+    pub(super) timers: Timers,
+    /// Why this controller would stand for election now.
+    pub(super) reason: watch::Sender<ElectionReason>,
 }
 
 impl<M: Machine> Monitor<M> {
+    /// Starts to watch the core. Returns who leads, and why the core has stopped, as they change.
+    pub(super) fn start(self) -> (watch::Receiver<Leadership>, watch::Receiver<Option<StopReason>>) {
+        let (leadership, leading) = watch::channel(Leadership::default());
+        let (stopped, stopping) = watch::channel(None);
+        tokio::spawn(async move {
+            self.run(&leadership).await;
+            let reason = match &metrics_of(&self.raft).running_state {
+                Ok(()) | Err(Fatal::Stopped) => StopReason::Asked,
+                Err(fatal) => StopReason::Failed(chain(fatal)),
+            };
+            if let StopReason::Failed(cause) = &reason {
+                tracing::error!(cause, "the replicated core failed");
+            }
+            leadership.send_replace(Leadership::default());
+            stopped.send_replace(Some(reason));
+            self.pending.stop();
+        });
+        (leading, stopping)
+    }
+
     /// Runs until the core stops.
-    async fn run(self) {
-        let mut changes = self.raft.server_metrics();
-        let mut ticks = interval(self.period);
+    async fn run(&self, leadership: &watch::Sender<Leadership>) {
+        let mut metrics = self.raft.metrics();
+        let mut ticks = interval(Duration::from_millis(self.timers.heartbeat_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut ready_term = None;
-        let mut hung = None;
+        let (mut patience, mut hung, mut followed) = (Patience::new(&self.timers), None, None);
         loop {
             self.log_disk(&mut hung);
-            let seen = self.raft.metrics().borrow().clone();
-            if seen.state == ServerState::Leader && leads_ready(&seen) {
-                ready_term = Some(seen.current_term);
+            let seen = metrics_of(&self.raft);
+            patience.observe((seen.vote, seen.last_quorum_acked, seen.last_leader_contact));
+            let leader = seen.current_leader.filter(|leader| *leader != seen.id);
+            let may_stand = leader.is_none() || patience.has_run_out();
+            match leader {
+                Some(leader) if may_stand => self.note_reason(ElectionReason::Silent(ControllerId(leader))),
+                Some(_) if followed.replace(seen.vote) != Some(seen.vote) => {
+                    self.note_reason(ElectionReason::NoLeader);
+                }
+                _ => {}
             }
-            self.publish(&seen, ready_term);
-            let gaining = seen.state == ServerState::Leader && ready_term != Some(seen.current_term);
-            let mut metrics = self.raft.metrics();
-            let term = seen.current_term;
-            let settled = move |m: &RaftMetrics| {
-                m.current_term != term || m.state != ServerState::Leader || leads_ready(m)
-            };
-            let ready = async { metrics.wait_for(settled).await.is_err() };
+            if self.raft.runtime_config().is_elect_enabled() != may_stand {
+                self.raft.runtime_config().elect(may_stand);
+            }
+            publish(leadership, self.leadership(&seen, patience.has_run_out()));
             tokio::select! {
-                changed = changes.changed() => if changed.is_err() { break },
-                stopped = ready, if gaining => if stopped { break },
-                _ = ticks.tick() => self.ask_for_snapshot().await,
+                changed = metrics.wait_until(|now| has_other_role(&seen, now)) => if changed.is_err() { return },
+                _ = ticks.tick() => {
+                    patience.tick();
+                    self.ask_for_snapshot(&seen).await;
+                }
             }
         }
-        let reason = match &self.raft.metrics().borrow().running_state {
-            Ok(()) | Err(Fatal::Stopped) => StopReason::Asked,
-            Err(fatal) => StopReason::Failed(chain(fatal)),
-        };
-        if let StopReason::Failed(cause) = &reason {
-            tracing::error!(cause, "the replicated core failed");
-        }
-        self.leadership.send_replace(Leadership::default());
-        self.stopped.send_replace(Some(reason));
-        self.pending.stop();
+    }
+
+    fn note_reason(&self, reason: ElectionReason) {
+        self.reason.send_if_modified(|known| {
+            // A leader that has ended is silent too.
+            let is_explained = matches!((*known, reason), (ElectionReason::Ended(ended), ElectionReason::Silent(silent)) if ended == silent);
+            !is_explained && std::mem::replace(known, reason) != reason
+        });
     }
 
     /// Logs when the disk begins to hang, and when it works again.
@@ -124,48 +123,49 @@ impl<M: Machine> Monitor<M> {
         *hung = hangs;
     }
 
-    fn publish(&self, seen: &RaftMetrics, ready_term: Option<u64>) {
-        let alone = seen.membership_config.membership().voter_ids().count() == 1;
+    /// `is_unanswered`: no quorum has answered for as long as the others wait for a leader.
+    fn leadership(&self, seen: &RaftMetrics, is_unanswered: bool) -> Leadership {
+        let (membership, leads) = (seen.membership_config.membership(), seen.state == ServerState::Leader);
+        let is_cut_off = leads && is_unanswered && membership.voter_ids().count() > 1;
         // The others may have replaced this controller, which would have to write that to its disk before it noticed.
-        let silenced = !alone && seen.state == ServerState::Leader && self.backlog.hangs().is_some();
-        let leader = seen.current_leader.filter(|_| !silenced).and_then(|id| {
-            let member = seen.membership_config.membership().get_node(&id)?.clone();
-            Some(Leader { id: ControllerId(id), member })
-        });
-        let answered = alone || seen.millis_since_quorum_ack.is_some_and(|millis| millis < self.silence_ms);
-        let is_me = seen.state == ServerState::Leader
-            && ready_term == Some(seen.current_term)
-            && answered
-            && !silenced;
-        let now = Leadership { leader, is_me, term: seen.current_term };
-        self.leadership.send_if_modified(|before| {
-            let changed = *before != now;
-            if changed {
-                let id = |leader: &Option<Leader>| leader.as_ref().map(|leader| leader.id);
-                if now.leader.is_some() && id(&now.leader) != id(&before.leader) {
-                    metrics::LEADERS.inc();
-                }
-                tracing::info!(
-                    leader = now.leader.as_ref().map(|leader| leader.id.0),
-                    now.is_me,
-                    now.term,
-                    "leadership"
-                );
-                *before = now;
-            }
-            changed
-        });
+        let is_silenced = is_cut_off && self.backlog.hangs().is_some();
+        let leader = seen.current_leader.filter(|_| !is_silenced);
+        let leader = leader
+            .and_then(|id| Some(Leader { id: ControllerId(id), member: membership.get_node(&id)?.clone() }));
+        let is_me = leads && leads_ready(seen) && !is_cut_off;
+        Leadership { leader, is_me, term: seen.current_term, reason: is_me.then(|| *self.reason.borrow()) }
     }
 
-    async fn ask_for_snapshot(&self) {
-        let RaftMetrics { last_applied, snapshot, .. } = *self.raft.metrics().borrow();
-        let [applied, covered] = [last_applied, snapshot].map(|id| id.map_or(0, |id| id.index));
+    async fn ask_for_snapshot(&self, seen: &RaftMetrics) {
+        let [applied, covered] = [seen.last_applied, seen.snapshot].map(|id| id.map_or(0, |id| id.index));
         let bytes = self.bytes_since_snapshot.load(Ordering::Relaxed);
         if self.policy.is_due(applied.saturating_sub(covered), bytes, self.snapshots.bytes()) {
             // A stopped core is noticed by the loop.
             drop(self.raft.trigger().snapshot().await);
         }
     }
+}
+
+fn publish(leadership: &watch::Sender<Leadership>, now: Leadership) {
+    leadership.send_if_modified(|before| {
+        let changed = *before != now;
+        if changed {
+            let id = |leader: &Option<Leader>| leader.as_ref().map(|leader| leader.id.0);
+            if now.leader.is_some() && id(&now.leader) != id(&before.leader) {
+                metrics::LEADERS.inc();
+            }
+            tracing::info!(leader = id(&now.leader), now.is_me, now.term, "leadership");
+            *before = now;
+        }
+        changed
+    });
+}
+
+/// Has something changed that must not wait for the next tick?
+fn has_other_role(before: &RaftMetrics, now: &RaftMetrics) -> bool {
+    let role =
+        |seen: &RaftMetrics| (seen.vote, seen.state, leads_ready(seen), *seen.membership_config.log_id());
+    role(before) != role(now)
 }
 
 /// A leader may act once it has applied an entry of its own term: everything committed before is applied then.

@@ -13,10 +13,10 @@ use std::time::Duration;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::{sleep, timeout};
 
-use super::Member;
 use super::client::Network;
+use super::handle::{Raft, metrics_of};
 use super::stores::{Changes, effective_membership};
-use super::types::Raft;
+use super::{Machine, Member};
 
 /// How often announced addresses are compared with the membership: about once for each election that the mover starts.
 const COMPARE_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,8 +39,8 @@ impl Announcements {
     }
 }
 
-pub(super) struct MoveWatch {
-    pub(super) raft: Raft,
+pub(super) struct MoveWatch<M: Machine> {
+    pub(super) raft: Raft<M>,
     pub(super) network: Network,
     pub(super) announcements: Announcements,
     pub(super) changes: Arc<Changes>,
@@ -48,13 +48,13 @@ pub(super) struct MoveWatch {
     pub(super) deadline: Duration,
 }
 
-impl MoveWatch {
+impl<M: Machine> MoveWatch<M> {
     /// Runs until the core stops.
     pub(super) async fn run(self) {
-        while self.raft.metrics().borrow().running_state.is_ok() {
+        while metrics_of(&self.raft).running_state.is_ok() {
             let moved = self.moved().await;
             self.network.redirect(moved.iter().map(|(id, new)| (*id, new.raft.clone())).collect());
-            if !moved.is_empty() && self.raft.metrics().borrow().state == ServerState::Leader {
+            if !moved.is_empty() && metrics_of(&self.raft).state == ServerState::Leader {
                 self.record(moved).await;
             }
             sleep(COMPARE_INTERVAL).await;
@@ -63,7 +63,7 @@ impl MoveWatch {
 
     /// The members that have moved, with their new addresses.
     async fn moved(&self) -> BTreeMap<u64, Member> {
-        let stored = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let stored = metrics_of(&self.raft).membership_config;
         let membership = stored.membership();
         let is_alone = membership.nodes().count() == 1;
         let announced = self.announcements.all().clone();
@@ -79,7 +79,7 @@ impl MoveWatch {
 
     async fn answers(&self, id: u64, address: &str) -> bool {
         let mut peer = self.network.peer(id, address);
-        matches!(timeout(PROBE_TIMEOUT, peer.heard(id)).await, Ok(Ok(_)))
+        timeout(PROBE_TIMEOUT, peer.responds()).await == Ok(true)
     }
 
     /// Writes the addresses to the membership. A failure is left to the next round.

@@ -1,26 +1,27 @@
 //! Packs waiting commands into log entries.
 //!
-//! DECISION: one entry carries every command that is waiting, because the core appends and syncs entry by entry. With 5 ms per fsync and
-//! one command in each, that is 171 commands a second (measured with 64 callers), however many wait. There is no batching timer: a command
-//! goes out alone at once if no entry is in flight, and commands that arrive meanwhile share the next one.
+//! DECISION: one entry carries every command that is waiting, because each entry costs three controllers a sync and a message. There is no
+//! batching timer: a command goes out alone at once if no entry is in flight, and commands that arrive meanwhile share the next one.
+//!
+//! The leader's own work (sessions, leases, restarts, hand-overs) waits in another lane than that of callers, and a pack is filled from
+//! both in turn. So however many callers wait, the leader's next command is in the next entry.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dunlin_model::ControllerId;
 use dunlin_pki::Clock;
 use dunlin_proto::v1 as wire;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use openraft::error::{ClientWriteError, Fatal, ForwardToLeader, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use prost::Message;
 use prost::bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::time::{sleep, timeout};
 
+use super::handle::{Raft, metrics_of};
 use super::state_machine::{Pending, Waiter};
-use super::types::{Pack, Raft};
-use super::{Leader, Machine, Member, ProposeError};
+use super::types::{Pack, Types};
+use super::{Leader, Machine, ProposeError};
 use crate::metrics;
 
 /// Longest command, bytes of JSON. A command is a change of one object; a megabyte is no change, but a payload.
@@ -32,30 +33,58 @@ const PACK_BYTES: usize = 192 << 10;
 /// ... or this many commands, so that no caller waits for the decoding of more.
 const PACK_COMMANDS: usize = 512;
 
-/// Number of entries in flight at once. An entry costs three controllers a millisecond of CPU whatever it carries (wake-ups, messages,
-/// three syncs), so the fewer the better: while one is in flight, everybody else waits for the next, and shares it.
-const IN_FLIGHT: u32 = 1;
+/// Pause before a pack is offered again to a leader that no quorum has answered lately. Heartbeats are five times as far apart.
+const LEASE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Permits for entries in flight. While somebody holds all of them, nothing new gets into the log.
-pub(super) struct Slots(Arc<Semaphore>);
+/// The permit for the one entry in flight. An entry costs three controllers a millisecond of CPU whatever it carries, so while one is in
+/// flight, everybody else waits for the next, and shares it.
+pub(super) struct Slot(Semaphore);
 
-impl Slots {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(IN_FLIGHT as usize)))
+impl Slot {
+    pub(super) const fn new() -> Self {
+        Self(Semaphore::const_new(1))
     }
 
-    /// One permit. Whoever cancels this and asks again only loses the place in the queue.
-    async fn one(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.0).acquire_owned().await.expect("nobody closes it")
-    }
-
-    /// All permits, once nothing is in flight any more. Proposals wait until they are dropped.
-    pub(super) async fn all(&self) -> SemaphorePermit<'_> {
-        self.0.acquire_many(IN_FLIGHT).await.expect("nobody closes it")
+    /// Waits until nothing is in flight. Proposals wait until the permit is dropped.
+    pub(super) async fn take(&self) -> SemaphorePermit<'_> {
+        self.0.acquire().await.expect("nobody closes it")
     }
 }
 
-/// Number of proposals that may wait for an entry. Further callers wait until there is room in the queue.
+/// One queue for the leader's own commands, and one for those of callers.
+pub(super) struct Lanes<T> {
+    pub(super) leader: T,
+    pub(super) callers: T,
+}
+
+/// Both ends of both lanes.
+pub(super) fn lanes<T>() -> (Lanes<mpsc::Sender<T>>, Lanes<mpsc::Receiver<T>>) {
+    let (leader, callers) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+    (Lanes { leader: leader.0, callers: callers.0 }, Lanes { leader: leader.1, callers: callers.1 })
+}
+
+impl<T> Lanes<mpsc::Receiver<T>> {
+    /// None when nobody will send anything any more.
+    async fn recv(&mut self) -> Option<T> {
+        tokio::select! {
+            Some(next) = self.leader.recv() => Some(next),
+            Some(next) = self.callers.recv() => Some(next),
+            else => None,
+        }
+    }
+
+    /// What waits now, from both lanes in turn.
+    fn waiting(&mut self) -> impl Iterator<Item = T> {
+        let (mut first, mut second) = (&mut self.leader, &mut self.callers);
+        std::iter::from_fn(move || {
+            let next = first.try_recv().or_else(|_| second.try_recv()).ok();
+            std::mem::swap(&mut first, &mut second);
+            next
+        })
+    }
+}
+
+/// Number of proposals that may wait for an entry in each lane. Further callers wait until there is room in the queue.
 pub(super) const QUEUE: usize = 4_096;
 
 /// Bytes that a command takes in a pack beside its JSON.
@@ -70,88 +99,57 @@ pub(super) struct Proposal<M: Machine> {
 
 /// Runs until every sender of `proposals` is gone or the core has stopped.
 pub(super) async fn run<M: Machine>(
-    raft: Raft,
+    raft: Raft<M>,
     pending: Arc<Pending<M>>,
-    slots: Arc<Slots>,
-    mut proposals: mpsc::Receiver<Proposal<M>>,
+    slot: Arc<Slot>,
+    mut proposals: Lanes<mpsc::Receiver<Proposal<M>>>,
     (deadline, clock): (Duration, Clock),
 ) {
-    let mut sequence = 0;
-    let mut in_flight = FuturesUnordered::new();
-    let mut held: Option<Proposal<M>> = None;
-    loop {
-        let first = match held.take() {
-            Some(proposal) => proposal,
-            None => match next(&mut proposals, &mut in_flight).await {
-                Some(proposal) => proposal,
-                None => break,
-            },
-        };
-        let slot = free_slot(&slots, &mut in_flight).await;
-        sequence += 1;
-        let (pack, waiters, left_over) = gather(first, &mut proposals, &pending, sequence, &clock);
+    let mut held = None;
+    for sequence in 1.. {
+        let first = if held.is_some() { held } else { proposals.recv().await };
+        let Some(first) = first else { return };
+        let _in_flight = slot.take().await;
+        let (bytes, waiters, left_over) = gather(first, &mut proposals.waiting(), &pending, sequence, &clock);
         metrics::PACKS.inc();
         metrics::COMMANDS.add(waiters.len() as u64);
         held = left_over;
         pending.insert(sequence, waiters);
-        let (pack, appended) = Pack::proposed(pack);
-        match raft.client_write_ff(pack).await {
-            Ok(answer) => {
-                let (pending, raft) = (Arc::clone(&pending), raft.clone());
-                in_flight.push(async move {
-                    let _slot = slot;
-                    let Ok(answer) = tokio::time::timeout(deadline, answer).await else {
-                        // The callers have seen the same deadline pass. Without a quorum, or when the entry came back
-                        // inside a snapshot, no answer may ever arrive.
-                        drop(pending.take(sequence));
-                        return;
-                    };
-                    let error = match answer {
-                        Ok(Ok(_)) => return,
-                        Ok(Err(error)) => RaftError::APIError(error),
-                        Err(_) => RaftError::Fatal(Fatal::Stopped),
-                    };
-                    refuse(&raft, &pending, sequence, &error, &appended);
-                });
+        // Without a quorum, or when the entry came back inside a snapshot, no response may ever arrive.
+        let written = timeout(deadline, write(&raft, Pack { bytes })).await;
+        if let Err(error) = written.unwrap_or(Err(ProposeError::Unavailable)) {
+            for waiter in pending.take(sequence).into_iter().flatten() {
+                drop(waiter.send(Err(error.clone())));
             }
-            Err(fatal) => refuse(&raft, &pending, sequence, &RaftError::Fatal(fatal), &appended),
-        }
-    }
-    while in_flight.next().await.is_some() {}
-}
-
-/// The next proposal. Also finishes entries in flight meanwhile. None when nobody will send one any more.
-async fn next<M: Machine, F: Future<Output = ()>>(
-    proposals: &mut mpsc::Receiver<Proposal<M>>,
-    in_flight: &mut FuturesUnordered<F>,
-) -> Option<Proposal<M>> {
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
-            proposal = proposals.recv() => return proposal,
         }
     }
 }
 
-/// A permit for the next entry. Also finishes entries in flight meanwhile, which frees permits.
-async fn free_slot<F: Future<Output = ()>>(
-    slots: &Slots,
-    in_flight: &mut FuturesUnordered<F>,
-) -> OwnedSemaphorePermit {
+/// Writes a pack to the log, and waits until it is applied.
+async fn write<M: Machine>(raft: &Raft<M>, pack: Pack) -> Result<(), ProposeError> {
     loop {
-        tokio::select! {
-            biased;
-            Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
-            slot = slots.one() => return slot,
+        match raft.client_write(pack.clone()).await {
+            Ok(_) => return Ok(()),
+            Err(RaftError::APIError(error)) if lacks_lease(&error) => sleep(LEASE_PAUSE).await,
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(hint))) => {
+                return Err(ProposeError::NotLeader { leader: leader_of(raft, &hint) });
+            }
+            // It was removed from this log, but another controller may still have it and commit it.
+            Err(RaftError::APIError(_)) => return Err(ProposeError::Unavailable),
+            Err(RaftError::Fatal(_)) => return Err(ProposeError::Stopped),
         }
     }
+}
+
+/// Has the leader refused a write only because no quorum has answered it lately?
+pub(super) fn lacks_lease(error: &ClientWriteError<Types>) -> bool {
+    matches!(error, ClientWriteError::ForwardToLeader(hint) if hint.reason == ForwardReason::LeaseExpired)
 }
 
 /// Packs waiting proposals, up to the limits. Also returns the proposal that would have exceeded them.
 fn gather<M: Machine>(
     first: Proposal<M>,
-    proposals: &mut mpsc::Receiver<Proposal<M>>,
+    proposals: &mut impl Iterator<Item = Proposal<M>>,
     pending: &Pending<M>,
     sequence: u64,
     clock: &Clock,
@@ -164,7 +162,7 @@ fn gather<M: Machine>(
     while let Some(Proposal { only_in_term, json, waiter }) = next.take() {
         if waiter.is_closed() && !commands.is_empty() {
             // Its caller has given up, and was told that the outcome is unknown. Not proposing it is a possible outcome.
-            next = proposals.try_recv().ok();
+            next = proposals.next();
             continue;
         }
         let cost = json.len() + COMMAND_OVERHEAD;
@@ -176,7 +174,7 @@ fn gather<M: Machine>(
         commands.push(wire::PackedCommand { json: json.into(), only_in_term });
         waiters.push(waiter);
         if commands.len() < PACK_COMMANDS && bytes < PACK_BYTES {
-            next = proposals.try_recv().ok();
+            next = proposals.next();
         }
     }
     let pack = wire::Pack {
@@ -189,34 +187,23 @@ fn gather<M: Machine>(
     (pack.encode_to_vec().into(), waiters, left_over)
 }
 
-/// Tells the callers of a pack that it failed, and whether it may still be applied.
-///
-/// The core says "forward to the leader" both when it never took the pack and when it removed the pack from its log
-/// again; in the second case another controller may still hold it and commit it.
-fn refuse<M: Machine>(
-    raft: &Raft,
-    pending: &Pending<M>,
-    sequence: u64,
-    error: &RaftError<u64, ClientWriteError<u64, Member>>,
-    appended: &AtomicBool,
-) {
-    let error = match error {
-        RaftError::Fatal(_) => ProposeError::Stopped,
-        RaftError::APIError(_) if appended.load(Ordering::SeqCst) => ProposeError::Unavailable,
-        RaftError::APIError(ClientWriteError::ForwardToLeader(hint)) => {
-            ProposeError::NotLeader { leader: leader_of(raft, hint) }
-        }
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(_)) => ProposeError::Unavailable,
-    };
-    for waiter in pending.take(sequence).into_iter().flatten() {
-        drop(waiter.send(Err(error.clone())));
-    }
-}
-
 /// The leader that the core names, as a type of this crate.
-pub(super) fn leader_of(raft: &Raft, hint: &ForwardToLeader<u64, Member>) -> Option<Leader> {
+pub(super) fn leader_of<M: Machine>(raft: &Raft<M>, hint: &ForwardToLeader<Types>) -> Option<Leader> {
     let id = hint.leader_id?;
-    let known = || raft.metrics().borrow().membership_config.membership().get_node(&id).cloned();
+    let known = || metrics_of(raft).membership_config.membership().get_node(&id).cloned();
     let member = hint.leader_node.clone().or_else(known)?;
     Some(Leader { id: ControllerId(id), member })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_lane_waits_for_the_other() {
+        let (to, mut from) = lanes();
+        (0..4).for_each(|number| to.callers.try_send(number).unwrap());
+        (10..12).for_each(|number| to.leader.try_send(number).unwrap());
+        assert_eq!(from.waiting().collect::<Vec<_>>(), [10, 0, 11, 1, 2, 3]);
+    }
 }

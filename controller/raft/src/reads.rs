@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::ReadPolicy;
+use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
-use super::ReadError;
+use super::handle::Raft;
 use super::proposer::leader_of;
-use super::types::Raft;
+use super::{Machine, ReadError};
 
 /// Pause after a round that found no quorum. A controller that starts is found within one pause.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
@@ -24,7 +25,7 @@ pub(super) struct ReadIndex {
 
 impl ReadIndex {
     /// Starts the task that asks the quorum. It ends when the last clone of the handle is dropped.
-    pub(super) fn start(raft: Raft, deadline: Duration) -> Self {
+    pub(super) fn start<M: Machine>(raft: Raft<M>, deadline: Duration) -> Self {
         let (asking, mut asked) = mpsc::channel::<oneshot::Sender<Answer>>(QUEUE);
         tokio::spawn(async move {
             let mut waiting = Vec::new();
@@ -47,22 +48,24 @@ impl ReadIndex {
     }
 }
 
-async fn confirm(raft: &Raft, deadline: Duration) -> Answer {
+async fn confirm<M: Machine>(raft: &Raft<M>, deadline: Duration) -> Answer {
     let expired = ReadError::Deadline { millis: u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX) };
     let started = tokio::time::Instant::now();
     loop {
-        let Ok(result) = tokio::time::timeout_at(started + deadline, raft.get_read_log_id()).await else {
+        let Ok(result) =
+            tokio::time::timeout_at(started + deadline, raft.get_read_log_id(ReadPolicy::ReadIndex)).await
+        else {
             return Err(expired);
         };
         match result {
-            Ok((id, _)) => return Ok(id.map_or(0, |id| id.index + 1)),
+            Ok((id, _)) => return Ok(id.log_id().index + 1),
             Err(RaftError::Fatal(_)) => return Err(ReadError::Stopped),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(hint))) => {
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(hint))) => {
                 return Err(ReadError::NotLeader { leader: leader_of(raft, &hint) });
             }
             // After a slow disk or a lost packet, another round may succeed. The pause is for rounds that end at once,
             // because nobody is there.
-            Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use dunlin_model::causes::chain;
+use dunlin_model::cluster::ElectionReason;
 use dunlin_model::{ClusterId, ControllerId, Invalid};
-use openraft::error::{InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use uuid::Uuid;
 
@@ -16,30 +17,25 @@ use super::backlog::Backlog;
 use super::client::Network;
 use super::disk::Disk;
 use super::engine::LogEngine;
-use super::hung_leader::LeaderWatch;
+use super::handle::{Raft, metrics_of};
 use super::identity::{self, Identity};
-use super::last_heard::LastHeard;
 use super::log_store::LogStore;
+use super::monitor::Monitor;
 use super::moves::{Announcements, MoveWatch};
-use super::proposer::{self, COMMAND_BYTES_MAX, Proposal, Slots};
+use super::proposer::{self, COMMAND_BYTES_MAX, Lanes, Proposal, Slot};
 use super::reads::ReadIndex;
 use super::server::{self, Running, Service};
 use super::snapshot::SnapshotDir;
+use super::snapshot_transfer::Receiver;
 use super::state_machine::{Applier, Pending};
 use super::stores::{self, Changes};
 use super::threads::Threads;
-use super::types::{Raft, members};
+use super::types::members;
 use super::{
     Config, Leadership, Machine, Member, MembershipError, OpenError, ProposeError, ReadError, StopReason,
-    StoreError, View, elector, monitor,
+    StoreError, View, elector,
 };
 use crate::metrics;
-
-/// Snapshot bytes in one message.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
-
-/// The core's limit for one snapshot chunk. The client sets a shorter one, by the size of the snapshot.
-const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Entries sent to a follower in one message at most; their bytes are bounded by the log store.
 const SEND_ENTRIES: u64 = 256;
@@ -89,14 +85,14 @@ impl<M: Machine> Clone for Replica<M> {
 }
 
 pub(super) struct Inner<M: Machine> {
-    pub(super) raft: Raft,
+    pub(super) raft: Raft<M>,
     pub(super) deadline: Duration,
     pub(super) identity: Arc<Identity>,
     pub(super) network: Network,
     backlog: Backlog,
     reads: ReadIndex,
-    proposals: mpsc::Sender<Proposal<M>>,
-    pub(super) slots: Arc<Slots>,
+    proposals: Lanes<mpsc::Sender<Proposal<M>>>,
+    pub(super) slot: Arc<Slot>,
     pub(super) changes: Arc<Changes>,
     view: watch::Receiver<View<M>>,
     leadership: watch::Receiver<Leadership>,
@@ -151,7 +147,7 @@ impl<M: Machine> Store<M> {
         let pending = Arc::new(Pending::new(config.id.0, identity::nonce()));
         let snapshots = SnapshotDir::open(dir.join("snapshot"))?;
         let mut applier = Applier::open(machine, snapshots.clone(), Arc::clone(&pending), identity.text())?;
-        let (log, closed) = LogStore::open(engine, dir, config.id.0, applier.last_applied())?;
+        let (log, closed) = LogStore::open(engine, dir, applier.last_applied())?;
         identity.attach(log.clone());
         applier.wait_for(log.durable());
         log.purge_only(applier.covered());
@@ -181,35 +177,32 @@ impl<M: Machine> Replica<M> {
         engine: OpenEngine,
         threads: Threads,
     ) -> Result<Self, OpenError> {
-        let listen_error = |source| OpenError::Listen { address: config.listen.to_string(), source };
-        let listener = server::bind(config.listen).await.map_err(listen_error)?;
-        let opening = config.clone();
-        let store = tokio::task::spawn_blocking(move || Store::open(&opening, machine, engine)).await;
-        let store = store.map_err(|error| OpenError::Core(error.to_string()))??;
+        let listener = listen(&config).await?;
+        let store = open_store(config.clone(), machine, engine).await?;
         let Store { identity, log, closed, applier, snapshots, pending } = store;
-        let view = applier.views();
-        let bytes_since_snapshot = applier.bytes_since_snapshot();
+        let (view, bytes_since_snapshot) = (applier.views(), applier.bytes_since_snapshot());
         let backlog = log.backlog();
-        let network = Network::new(Arc::clone(&identity), &log, config.wire.clone());
+        let network = Network::new(Arc::clone(&identity), backlog.clone(), config.wire.clone());
         let raft = start_core(&config, &network, log, applier).await?;
 
         let reads = ReadIndex::start(raft.clone(), config.deadline);
         let (gone, leaders_gone) = mpsc::unbounded_channel();
-        let last_heard = LastHeard::new();
+        let reason = watch::Sender::new(ElectionReason::NoLeader);
         let (me, deadline, announcements) = (config.id.0, config.deadline, Announcements::default());
         announcements.note(me, config.advertised.clone());
         let service = Service {
             raft: raft.clone(),
             identity: Arc::clone(&identity),
             reads: reads.clone(),
-            last_heard: last_heard.clone(),
+            network: network.clone(),
+            snapshots: Receiver::new(snapshots.clone()),
+            reason: reason.clone(),
             backlog: backlog.clone(),
             announcements: announcements.clone(),
         };
         let running = server::start(listener, config.wire.clone(), service, gone);
-        tokio::spawn(elector::run(raft.clone(), me, leaders_gone));
-        tokio::spawn(LeaderWatch { raft: raft.clone(), me, network: network.clone(), last_heard }.run());
-        let (proposals, slots) = start_proposer(&raft, &pending, &config);
+        tokio::spawn(elector::run(raft.clone(), leaders_gone, reason.clone()));
+        let (proposals, slot) = start_proposer(&raft, &pending, &config);
         let changes = stores::name(&raft, &identity, &network, &view, deadline);
         let moves = MoveWatch {
             raft: raft.clone(),
@@ -219,9 +212,17 @@ impl<M: Machine> Replica<M> {
             deadline,
         };
         tokio::spawn(moves.run());
-        let (leadership, stopped) =
-            monitor::watch(&raft, pending, bytes_since_snapshot, snapshots.clone(), &backlog, &config);
-        let running = Mutex::new(Some(Closing { server: running, snapshots, log: closed }));
+        let monitor = Monitor {
+            raft: raft.clone(),
+            pending,
+            bytes_since_snapshot,
+            snapshots: snapshots.clone(),
+            policy: config.snapshots,
+            backlog: backlog.clone(),
+            timers: config.timers,
+            reason,
+        };
+        let (leadership, stopped) = monitor.start();
         let inner = Inner {
             raft,
             deadline,
@@ -230,12 +231,12 @@ impl<M: Machine> Replica<M> {
             backlog,
             reads,
             proposals,
-            slots,
+            slot,
             changes,
             view,
             leadership,
             stopped,
-            running,
+            running: Mutex::new(Some(Closing { server: running, snapshots, log: closed })),
             threads,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -291,10 +292,12 @@ impl<M: Machine> Replica<M> {
     /// Number of proposals that wait for a log entry.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        proposer::QUEUE - self.inner.proposals.capacity()
+        let Lanes { leader, callers } = &self.inner.proposals;
+        2 * proposer::QUEUE - leader.capacity() - callers.capacity()
     }
 
-    /// Like `propose`, but only within the leadership of `term` (from [`Leadership::term`]).
+    /// Like `propose`, but only within the leadership of `term` (from [`Leadership::term`]). This is for the leader's own work, which does
+    /// not queue behind that of callers.
     ///
     /// Guarantee: the command is applied only if the log entry that carries it was appended by this controller as
     /// leader of exactly `term`. So it comes, in log order, before everything that any later leadership (this
@@ -330,7 +333,9 @@ impl<M: Machine> Replica<M> {
         let (waiter, outcome) = oneshot::channel();
         let proposal = Proposal { only_in_term, json, waiter };
         let answer = async {
-            self.inner.proposals.send(proposal).await.map_err(|_| ProposeError::Stopped)?;
+            let Lanes { leader, callers } = &self.inner.proposals;
+            let lane = if only_in_term.is_some() { leader } else { callers };
+            lane.send(proposal).await.map_err(|_| ProposeError::Stopped)?;
             outcome.await.map_err(|_| ProposeError::Unavailable)?
         };
         let expired = || ProposeError::Deadline { millis: self.deadline_ms() };
@@ -385,7 +390,7 @@ impl<M: Machine> Replica<M> {
     /// Figures for dashboards.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        let seen = self.inner.raft.metrics().borrow().clone();
+        let seen = metrics_of(&self.inner.raft);
         let membership = seen.membership_config.membership();
         let last = seen.last_log_index.map_or(0, |last| last + 1);
         let lag = |matched: Option<u64>| last.saturating_sub(matched.map_or(0, |matched| matched + 1));
@@ -439,31 +444,45 @@ impl<M: Machine> Replica<M> {
     }
 }
 
+async fn listen(config: &Config) -> Result<tokio::net::TcpListener, OpenError> {
+    let listener = server::bind(config.listen).await;
+    listener.map_err(|source| OpenError::Listen { address: config.listen.to_string(), source })
+}
+
+async fn open_store<M: Machine>(
+    config: Config,
+    machine: M,
+    engine: OpenEngine,
+) -> Result<Store<M>, OpenError> {
+    let store = tokio::task::spawn_blocking(move || Store::open(&config, machine, engine)).await;
+    Ok(store.map_err(|error| OpenError::Core(error.to_string()))??)
+}
+
 /// Starts the replicated core over an opened log and state.
 async fn start_core<M: Machine>(
     config: &Config,
     network: &Network,
     log: LogStore,
     applier: Applier<M>,
-) -> Result<Raft, OpenError> {
+) -> Result<Raft<M>, OpenError> {
     let core = Arc::new(core_config(config)?);
-    let raft = Raft::new(config.id.0, core, network.clone(), log, applier).await;
+    let raft = Raft::<M>::new(config.id.0, core, network.clone(), log, applier).await;
     let raft = raft.map_err(|fatal| OpenError::Core(chain(&fatal)))?;
     network.watch(raft.metrics());
     Ok(raft)
 }
 
-/// Starts to pack proposals into log entries. Returns where to send them, and the permits for entries in flight.
+/// Starts to pack proposals into log entries. Returns where to send them, and the permit for the entry in flight.
 fn start_proposer<M: Machine>(
-    raft: &Raft,
+    raft: &Raft<M>,
     pending: &Arc<Pending<M>>,
     config: &Config,
-) -> (mpsc::Sender<Proposal<M>>, Arc<Slots>) {
-    let (proposals, proposed) = mpsc::channel(proposer::QUEUE);
-    let slots = Arc::new(Slots::new());
+) -> (Lanes<mpsc::Sender<Proposal<M>>>, Arc<Slot>) {
+    let (proposals, proposed) = proposer::lanes();
+    let slot = Arc::new(Slot::new());
     let times = (config.deadline, config.clock.clone());
-    tokio::spawn(proposer::run(raft.clone(), Arc::clone(pending), Arc::clone(&slots), proposed, times));
-    (proposals, slots)
+    tokio::spawn(proposer::run(raft.clone(), Arc::clone(pending), Arc::clone(&slot), proposed, times));
+    (proposals, slot)
 }
 
 fn check_members(members: &BTreeMap<ControllerId, Member>, me: ControllerId) -> Result<(), Invalid> {
@@ -491,12 +510,17 @@ fn core_config(config: &Config) -> Result<openraft::Config, OpenError> {
         heartbeat_interval: config.timers.heartbeat_ms,
         election_timeout_min: config.timers.election_min_ms,
         election_timeout_max: config.timers.election_max_ms,
-        install_snapshot_timeout: u64::try_from(SNAPSHOT_CHUNK_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
+        enable_pre_vote: Some(true),
+        // The monitor allows elections.
+        enable_elect: false,
+        // A leader that has restarted would stand without a pre-vote, and could depose its successor.
+        enable_leader_restore: Some(false),
+        // Heartbeats go on while entries wait for the state machine.
+        enable_unbounded_state_machine_buffer: Some(true),
         max_payload_entries: SEND_ENTRIES,
         replication_lag_threshold: CAUGHT_UP_ENTRIES,
         // The monitor triggers them.
         snapshot_policy: openraft::SnapshotPolicy::Never,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         max_in_snapshot_log_to_keep: config.snapshots.keep_entries,
         purge_batch_size: (config.snapshots.keep_entries / 4).max(1),
         ..openraft::Config::default()

@@ -14,7 +14,7 @@ use super::disk::Disk;
 use super::engine::LogEngine;
 use super::identity::Identity;
 use super::snapshot::SnapshotDir;
-use super::types::{LogId, Membership, SnapshotMeta, StoredMembership, meta_to_wire};
+use super::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, meta_to_wire};
 use super::{Config, Machine, Member, StoreError};
 
 /// The term of the restored entry: a new cluster's first election takes the next one.
@@ -38,17 +38,19 @@ pub fn restore<M: Machine>(
         let full = io::Error::new(io::ErrorKind::AlreadyExists, "it is not empty");
         return Err(io_error("restore into", full));
     }
-    let last = LogId::new(openraft::CommittedLeaderId::new(TERM, config.id.0), index);
+    let last = LogId::new(LeaderId { term: TERM, node_id: config.id.0 }, index);
     let voters = vec![BTreeSet::from([config.id.0])];
     let nodes = BTreeMap::from([(config.id.0, member)]);
     let meta = SnapshotMeta {
         last_log_id: Some(last),
-        last_membership: StoredMembership::new(Some(last), Membership::new(voters, nodes)),
-        snapshot_id: format!("restored-{index}"),
+        last_membership: StoredMembership::new(
+            Some(last),
+            Membership::new(voters, nodes).expect("the voter is among the nodes"),
+        ),
     };
     let head = wire::SnapshotHead {
         cluster_id: cluster.to_string(),
-        meta: Some(meta_to_wire(&meta)),
+        meta: Some(meta_to_wire(&meta, format!("restored-{index}"))),
         applied_commands: index,
         time_ms: time.0,
     };

@@ -8,13 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dunlin_model::ControllerId;
+use dunlin_model::cluster::ElectionReason;
 use dunlin_proto::v1 as wire;
 use dunlin_proto::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
+use openraft::Instant as _;
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,17 +25,18 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status};
 
 use super::backlog::Backlog;
-use super::client::MESSAGE_BYTES_MAX;
+use super::client::{MESSAGE_BYTES_MAX, Network};
+use super::handle::{Raft, metrics_of};
 use super::identity::{Identity, lost_store, may_vote};
-use super::last_heard::LastHeard;
 use super::moves::Announcements;
 use super::reads::ReadIndex;
+use super::snapshot_transfer::{Received, Receiver};
 use super::types::{
-    DecodeError, Raft, Types, entry_from_wire, log_id_from_wire, log_id_to_wire, meta_from_wire,
+    DecodeError, Snapshot, Types, entry_from_wire, log_id_from_wire, log_id_to_wire, meta_from_wire,
     vote_from_wire, vote_to_wire,
 };
 use super::wire::{PeerStream, Wire, accept};
-use super::{Member, ReadError};
+use super::{Machine, Member, ReadError};
 
 /// Index of the last entry that founding a cluster may take: its members, and one entry for each election that the first
 /// controller won just before it died. A working cluster is past it within moments.
@@ -43,11 +46,14 @@ const FOUNDING: u64 = 16;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service of one controller.
-pub(super) struct Service {
-    pub(super) raft: Raft,
+pub(super) struct Service<M: Machine> {
+    pub(super) raft: Raft<M>,
+    pub(super) network: Network,
+    pub(super) snapshots: Receiver,
+    /// Why this controller would stand for election now.
+    pub(super) reason: watch::Sender<ElectionReason>,
     pub(super) identity: Arc<Identity>,
     pub(super) reads: ReadIndex,
-    pub(super) last_heard: LastHeard,
     pub(super) backlog: Backlog,
     pub(super) announcements: Announcements,
 }
@@ -76,10 +82,10 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Serves until stopped. The id of a controller whose connection closed is sent to `gone`.
-pub(super) fn start(
+pub(super) fn start<M: Machine>(
     listener: TcpListener,
     wire: Option<Wire>,
-    service: Service,
+    service: Service<M>,
     gone: mpsc::UnboundedSender<u64>,
 ) -> Running {
     let (stop, stopped) = oneshot::channel::<()>();
@@ -168,7 +174,7 @@ impl AsyncWrite for Connection {
     }
 }
 
-impl Service {
+impl<M: Machine> Service<M> {
     async fn admit(&self, caller: Option<Caller>, header: Option<wire::RaftHeader>) -> Result<u64, Status> {
         let from = self.identity.admit(header).await?;
         if let Some(caller) = caller {
@@ -178,13 +184,59 @@ impl Service {
             }
             caller.spoken.store(from, Ordering::Relaxed);
         }
-        self.last_heard.note(from);
         Ok(from)
     }
 
     fn may_vote(&self) -> bool {
-        let seen = self.raft.metrics();
-        may_vote(seen.borrow().membership_config.membership(), self.identity.me.0, self.identity.store)
+        may_vote(
+            metrics_of(&self.raft).membership_config.membership(),
+            self.identity.me.0,
+            self.identity.store,
+        )
+    }
+
+    /// Answers a request for a vote, or the question whether one would be granted.
+    async fn decide_vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+        is_pre_vote: bool,
+    ) -> Result<Response<wire::VoteResponse>, Status> {
+        let caller = caller(&request);
+        let wire::VoteRequest { header, vote, last_log, raft_endpoint, api_endpoint, transfer_from } =
+            request.into_inner();
+        let from = self.admit(caller, header).await?;
+        self.announcements.note(from, Member { raft: raft_endpoint, api: api_endpoint, store: None });
+        let vote = vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
+        let (seen, last_log_id) = (metrics_of(&self.raft), last_log.map(log_id_from_wire));
+        let may_have_lost =
+            seen.last_log_index.is_none() && last_log_id.is_some_and(|last| last.index > FOUNDING);
+        if may_have_lost || !self.may_vote() {
+            // This controller cannot tell whether the candidate has everything that was acknowledged with a lost store. If
+            // the membership names no store for it, it may have lost one whenever its log is blank: only while a cluster is
+            // founded are there elections among blank logs.
+            let vote = Some(vote_to_wire(&seen.vote));
+            return Ok(Response::new(wire::VoteResponse { vote, granted: false, last_log: None }));
+        }
+        let leadership_transfer_from =
+            transfer_from.map(vote_from_wire).or_else(|| self.network.transfer_to_older(from));
+        let request = VoteRequest { vote, last_log_id, leadership_transfer_from };
+        let answer =
+            if is_pre_vote { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
+        let answer = answer.map_err(|error| stopped(&error))?;
+        Ok(Response::new(wire::VoteResponse {
+            vote: Some(vote_to_wire(&answer.vote)),
+            granted: answer.vote_granted,
+            last_log: answer.last_log_id.as_ref().map(log_id_to_wire),
+        }))
+    }
+
+    /// Before this controller stands for election because the leader asks it to.
+    fn accept_transfer(&self, leader: u64) -> Result<(), Status> {
+        if !self.may_vote() {
+            return Err(Status::failed_precondition(lost_store(self.identity.me.0)));
+        }
+        self.reason.send_replace(ElectionReason::Transferred(ControllerId(leader)));
+        Ok(())
     }
 }
 
@@ -193,7 +245,7 @@ fn caller<T>(request: &Request<T>) -> Option<Caller> {
 }
 
 #[tonic::async_trait]
-impl RaftTransport for Service {
+impl<M: Machine> RaftTransport for Service<M> {
     async fn append(
         &self,
         request: Request<wire::AppendRequest>,
@@ -210,11 +262,9 @@ impl RaftTransport for Service {
             entries: entries.map_err(|error| garbled(&error))?,
         };
         let answer = match self.raft.append_entries(request).await.map_err(|error| stopped(&error))? {
-            AppendEntriesResponse::Success => Answer::Success(true),
-            AppendEntriesResponse::PartialSuccess(Some(id)) => Answer::Partial(log_id_to_wire(&id)),
-            AppendEntriesResponse::PartialSuccess(None) => return Err(Status::internal("stored nothing")),
-            AppendEntriesResponse::Conflict => Answer::Conflict(true),
-            AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(vote_to_wire(&vote)),
+            Ok(_) => Answer::Success(true),
+            Err(AppendError::Conflict { .. }) => Answer::Conflict(true),
+            Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
         };
         Ok(Response::new(wire::AppendResponse { result: Some(answer), store: self.identity.store }))
     }
@@ -223,29 +273,31 @@ impl RaftTransport for Service {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
+        self.decide_vote(request, false).await
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<Response<wire::VoteResponse>, Status> {
+        self.decide_vote(request, true).await
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<wire::TransferLeaderRequest>,
+    ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let caller = caller(&request);
-        let wire::VoteRequest { header, vote, last_log, raft_endpoint, api_endpoint } = request.into_inner();
+        let wire::TransferLeaderRequest { header, vote, to, last_log } = request.into_inner();
         let from = self.admit(caller, header).await?;
-        self.announcements.note(from, Member { raft: raft_endpoint, api: api_endpoint, store: None });
         let vote = vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
-        let last_log_id = last_log.map(log_id_from_wire);
-        let is_blank = self.raft.metrics().borrow().last_log_index.is_none();
-        let may_have_lost = is_blank && last_log_id.is_some_and(|last| last.index > FOUNDING);
-        if may_have_lost || !self.may_vote() {
-            // This controller cannot tell whether the candidate has everything that was acknowledged with a lost store. If
-            // the membership names no store for it, it may have lost one whenever its log is blank: only while a cluster is
-            // founded are there elections among blank logs.
-            let vote = self.raft.metrics().borrow().vote;
-            let vote = Some(vote_to_wire(&vote));
-            return Ok(Response::new(wire::VoteResponse { vote, granted: false, last_log: None }));
+        if to == self.identity.me.0 {
+            self.accept_transfer(from)?;
         }
-        let request = VoteRequest { vote, last_log_id };
-        let answer = self.raft.vote(request).await.map_err(|error| stopped(&error))?;
-        Ok(Response::new(wire::VoteResponse {
-            vote: Some(vote_to_wire(&answer.vote)),
-            granted: answer.vote_granted,
-            last_log: answer.last_log_id.as_ref().map(log_id_to_wire),
-        }))
+        let request = TransferLeaderRequest::new(vote, to, last_log.map(log_id_from_wire));
+        let accepted = self.raft.handle_transfer_leader(request).await.map_err(|error| stopped(&error))?;
+        accepted.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(wire::TransferLeaderResponse {}))
     }
 
     async fn install_snapshot(
@@ -256,17 +308,20 @@ impl RaftTransport for Service {
         let caller = caller(&request);
         let wire::SnapshotChunk { header, vote, meta, offset, data, done } = request.into_inner();
         self.admit(caller, header).await?;
-        let request = InstallSnapshotRequest::<Types> {
-            vote: vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?,
-            meta: meta_from_wire(meta.ok_or_else(|| missing("meta"))?).map_err(|error| garbled(&error))?,
-            offset,
-            data,
-            done,
-        };
-        let answer = match self.raft.install_snapshot(request).await {
-            Ok(response) => Answer::Vote(vote_to_wire(&response.vote)),
-            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(_))) => Answer::Mismatch(true),
-            Err(error) => return Err(stopped(&error)),
+        let vote = vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
+        let meta = meta.ok_or_else(|| missing("meta"))?;
+        let received = self.snapshots.take(meta.snapshot_id.clone(), offset, &data, done).await;
+        let answer = match received
+            .map_err(|error| Status::failed_precondition(format!("cannot store a snapshot: {error}")))?
+        {
+            Received::Mismatch => Answer::Mismatch(true),
+            Received::Part => Answer::Vote(vote_to_wire(&metrics_of(&self.raft).vote)),
+            Received::Whole(snapshot) => {
+                let snapshot =
+                    Snapshot { meta: meta_from_wire(&meta).map_err(|error| garbled(&error))?, snapshot };
+                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                Answer::Vote(vote_to_wire(&installed.map_err(|error| stopped(&error))?.vote))
+            }
         };
         Ok(Response::new(wire::SnapshotChunkResponse { result: Some(answer) }))
     }
@@ -276,11 +331,8 @@ impl RaftTransport for Service {
         request: Request<wire::StandRequest>,
     ) -> Result<Response<wire::StandResponse>, Status> {
         let caller = caller(&request);
-        self.admit(caller, request.into_inner().header).await?;
-        if !self.may_vote() {
-            return Err(Status::failed_precondition(lost_store(self.identity.me.0)));
-        }
-        self.raft.trigger().elect().await.map_err(|error| stopped(&error))?;
+        self.accept_transfer(self.admit(caller, request.into_inner().header).await?)?;
+        self.raft.trigger().elect(false).await.map_err(|error| stopped(&error))?;
         Ok(Response::new(wire::StandResponse {}))
     }
 
@@ -295,7 +347,10 @@ impl RaftTransport for Service {
             // The caller asks because this controller leads and is silent. This answer counts as none.
             return Err(Status::unavailable("the log disk is unresponsive"));
         }
-        let silent_ms = u64::try_from(self.last_heard.silence(about).as_millis()).unwrap_or(u64::MAX);
+        let seen = metrics_of(&self.raft);
+        let contact = seen.last_leader_contact.filter(|_| seen.current_leader == Some(about));
+        let silent_ms =
+            contact.and_then(|at| u64::try_from(at.elapsed().as_millis()).ok()).unwrap_or(u64::MAX);
         Ok(Response::new(wire::HeardResponse { silent_ms }))
     }
 

@@ -18,6 +18,9 @@ use crate::sealed::{self, BUFFER_BYTES, Unreadable};
 /// The format of snapshot files.
 const SNAPSHOT: sealed::Format = sealed::Format { magic: b"DUNLSNAP", version: 1, noun: "snapshot" };
 
+/// A snapshot is synced whenever it has grown by this much. A sync of the log would otherwise wait for all of it at once.
+pub(super) const SYNC_BYTES: u64 = 4 << 20;
+
 /// The folder with the snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct SnapshotDir {
@@ -148,9 +151,30 @@ fn write_file(
     head: &wire::SnapshotHead,
     body: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let out = BufWriter::with_capacity(BUFFER_BYTES, File::create(path)?);
+    let out =
+        BufWriter::with_capacity(BUFFER_BYTES, SyncedFile { file: File::create(path)?, unsynced_bytes: 0 });
     let out = sealed::write(SNAPSHOT, out, &head.encode_to_vec(), body)?;
-    out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()
+    out.into_inner().map_err(io::IntoInnerError::into_error)?.file.sync_all()
+}
+
+/// A file that is synced after every [`SYNC_BYTES`].
+struct SyncedFile {
+    file: File,
+    unsynced_bytes: u64,
+}
+
+impl Write for SyncedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        self.file.write(bytes).inspect(|written| self.unsynced_bytes += *written as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Checks a whole file, then reads its head and hands its body to `decode`.

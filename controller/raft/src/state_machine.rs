@@ -4,6 +4,7 @@
 //! the committed entries that follow.
 
 use std::collections::HashMap;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,23 +13,22 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use dunlin_model::Timestamp;
 use dunlin_model::causes::chain;
 use dunlin_proto::v1 as wire;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use futures_util::{Stream, StreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::log_memory::{Covered, Durable};
 use super::snapshot::{self, SnapshotDir};
-use super::types::{
-    Entry, Incoming, LogId, Snapshot, SnapshotData, SnapshotMeta, StorageError, StoredMembership, Types,
-};
+use super::types::{Entry, Incoming, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types};
 use super::types::{meta_from_wire, meta_to_wire};
-use super::{Machine, ProposeError, Stamp, StoreError, View};
+use super::{Machine, ProposeError, Stamp, StoreError, View, threads};
 use crate::metrics;
 
-/// Packs with more bytes than this together are decoded and applied on a blocking thread.
-const INLINE_BYTES: usize = 128 << 10;
+/// Most entries that are applied together. Readers get a new view after them, also while a long backlog is applied.
+const APPLIED_AT_ONCE: usize = 64;
 
 /// The caller that waits for the outcome of one command.
 pub(super) type Waiter<M> = oneshot::Sender<Result<<M as Machine>::Outcome, ProposeError>>;
@@ -175,8 +175,8 @@ impl<M: Machine> Applier<M> {
             let loaded =
                 load(&mut file).map_err(|error| snapshots.damaged(format!("snapshot {name}: {error}")))?;
             let mine = cluster.borrow().clone();
-            if loaded.cluster != mine {
-                let of = loaded.cluster;
+            if loaded.head.cluster_id != mine {
+                let of = loaded.head.cluster_id;
                 return Err(snapshots
                     .damaged(format!("snapshot {name} belongs to cluster {of:?}, but the log to {mine:?}")));
             }
@@ -209,15 +209,40 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Returns when everything up to `last` is on disk.
-    async fn written(&mut self, last: Option<LogId>) -> Result<(), StorageError> {
+    async fn written(&mut self, last: Option<LogId>) -> io::Result<()> {
         let (Some(durable), Some(last)) = (&mut self.durable, last) else { return Ok(()) };
         let reached = durable.wait_for(|end| end.as_ref().map_or(true, |end| *end > last.index)).await;
-        let cause = match reached.map(|end| end.clone()) {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(cause)) => cause,
-            Err(_) => "the log is closed".into(),
+        match reached.map(|end| end.clone()) {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(cause)) => Err(io::Error::other(cause.to_string())),
+            Err(_) => Err(io::Error::other("the log is closed")),
+        }
+    }
+
+    /// Applies entries on a blocking thread: the threads of the core are for consensus alone.
+    async fn apply_batch(&mut self, entries: Vec<Entry>) -> io::Result<()> {
+        let bytes = entries.iter().map(pack_bytes).sum::<usize>();
+        self.written(entries.last().map(|last| last.log_id)).await?;
+        let mut position = self.position.take().expect("one apply at a time, and each puts it back");
+        let (pending, views) = (Arc::clone(&self.pending), self.views.clone());
+        let work = move || {
+            let mut answers = Vec::new();
+            let _timed = metrics::APPLY.time();
+            let before = position.commands;
+            let result = apply_all(&mut position, &entries, &pending, &mut answers);
+            metrics::APPLIED.add(position.commands - before);
+            // Readers come first: whoever is told an outcome may at once read what the command wrote.
+            views.send_replace(position.view());
+            for (waiter, answer) in answers {
+                // The caller may no longer wait. The command stands.
+                drop(waiter.send(answer));
+            }
+            (position, result)
         };
-        Err(StorageIOError::apply(last, AnyError::error(cause)).into())
+        let (position, result) = tokio::task::spawn_blocking(work).await?;
+        self.position = Some(position);
+        self.bytes_since_snapshot.fetch_add(bytes as u64, Ordering::Relaxed);
+        result.map_err(io::Error::other)
     }
 
     pub(super) fn views(&self) -> watch::Receiver<View<M>> {
@@ -240,14 +265,14 @@ impl<M: Machine> Applier<M> {
 
 /// The content of a snapshot file.
 struct Loaded<M> {
-    cluster: String,
+    head: wire::SnapshotHead,
     meta: SnapshotMeta,
     position: Position<M>,
 }
 
 fn load<M: Machine>(file: &mut std::fs::File) -> Result<Loaded<M>, String> {
     let (head, machine) = snapshot::read(file, |input| M::decode(input)).map_err(|e| e.to_string())?;
-    let meta = meta_from_wire(head.meta.ok_or("it has no metadata")?).map_err(|e| e.to_string())?;
+    let meta = meta_from_wire(head.meta.as_ref().ok_or("it has no metadata")?).map_err(|e| e.to_string())?;
     let position = Position {
         machine,
         commands: head.applied_commands,
@@ -255,7 +280,7 @@ fn load<M: Machine>(file: &mut std::fs::File) -> Result<Loaded<M>, String> {
         last: meta.last_log_id,
         membership: meta.last_membership.clone(),
     };
-    Ok(Loaded { cluster: head.cluster_id, meta, position })
+    Ok(Loaded { head, meta, position })
 }
 
 fn kept(kept: &Mutex<Option<Kept>>) -> MutexGuard<'_, Option<Kept>> {
@@ -264,49 +289,24 @@ fn kept(kept: &Mutex<Option<Kept>>) -> MutexGuard<'_, Option<Kept>> {
 
 impl<M: Machine> RaftStateMachine<Types> for Applier<M> {
     type SnapshotBuilder = Builder<M>;
+    type SnapshotData = SnapshotData;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.position();
         Ok((position.last, position.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let count = entries.len();
-        let bytes = entries.iter().map(pack_bytes).sum::<usize>();
-        self.written(entries.last().map(|last| last.log_id)).await?;
-        let mut position = self.position.take().expect("one apply at a time, and each puts it back");
-        let pending = Arc::clone(&self.pending);
-        let work = move || {
-            let mut answers = Vec::new();
-            let _timed = metrics::APPLY.time();
-            let before = position.commands;
-            let result = apply_all(&mut position, &entries, &pending, &mut answers);
-            metrics::APPLIED.add(position.commands - before);
-            (position, answers, result)
-        };
-        let (position, answers, result) = if bytes > INLINE_BYTES {
-            tokio::task::spawn_blocking(work)
-                .await
-                .map_err(|e| StorageError::from(StorageIOError::write_state_machine(&e)))?
-        } else {
-            work()
-        };
-        // Readers come first: whoever is told an outcome may at once read what the command wrote.
-        self.views.send_replace(position.view());
-        self.position = Some(position);
-        for (waiter, answer) in answers {
-            // The caller may no longer wait. The command stands.
-            drop(waiter.send(answer));
+        let mut batches = entries.ready_chunks(APPLIED_AT_ONCE);
+        while let Some(batch) = batches.next().await {
+            let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().collect::<io::Result<_>>()?;
+            self.apply_batch(entries).await?;
+            responders.into_iter().flatten().for_each(|responder| responder.send(()));
         }
-        result
-            .map_err(|(at, cause)| StorageError::from(StorageIOError::apply(at, AnyError::error(cause))))?;
-        self.bytes_since_snapshot.fetch_add(bytes as u64, Ordering::Relaxed);
-        Ok(vec![(); count])
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder<M> {
@@ -321,20 +321,8 @@ impl<M: Machine> RaftStateMachine<Types> for Applier<M> {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError> {
-        let path = self.snapshots.temporary();
-        let mut options = tokio::fs::OpenOptions::new();
-        let file = options.read(true).write(true).create(true).truncate(true).open(&path).await;
-        let file = file.map_err(|e| StorageError::from(StorageIOError::write_snapshot(None, &e)))?;
-        Ok(Box::new(SnapshotData { file, incoming: Some(Incoming(path)) }))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        data: Box<SnapshotData>,
-    ) -> Result<(), StorageError> {
-        let SnapshotData { file, incoming } = *data;
+    async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let SnapshotData { file, incoming } = data;
         let file = file.into_std().await;
         let snapshots = self.snapshots.clone();
         let cluster = self.cluster.borrow().clone();
@@ -343,28 +331,20 @@ impl<M: Machine> RaftStateMachine<Types> for Applier<M> {
         let began = Instant::now();
         let installed = tokio::task::spawn_blocking(work).await;
         metrics::SNAPSHOT.observe(&["installed"], began.elapsed());
-        let failed = |cause: AnyError| {
-            StorageError::from(StorageIOError::write_snapshot(Some(meta.signature()), cause))
-        };
-        let position =
-            installed.map_err(|e| failed(AnyError::new(&e)))?.map_err(|e| failed(AnyError::error(e)))?;
+        let position = installed?.map_err(io::Error::other)?;
         self.views.send_replace(position.view());
         self.position = Some(position);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let (snapshots, current) = (self.snapshots.clone(), Arc::clone(&self.kept));
         let work = move || {
             // A build that ends now would remove the file whose name was just read.
             let _unchanged = snapshots.hold();
             kept(&current).clone().map(|kept| kept.open(&snapshots)).transpose()
         };
-        let failed = |cause: AnyError| StorageError::from(StorageIOError::read_snapshot(None, cause));
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|e| failed(AnyError::new(&e)))?
-            .map_err(|e| failed(AnyError::error(chain(&e))))
+        tokio::task::spawn_blocking(work).await?.map_err(|e| io::Error::other(chain(&e)))
     }
 }
 
@@ -373,7 +353,7 @@ impl Kept {
     fn open(self, snapshots: &SnapshotDir) -> Result<Snapshot, StoreError> {
         let file = std::fs::File::open(&self.path);
         let file = file.map_err(|source| snapshots.error("open a snapshot in", source))?;
-        let snapshot = Box::new(SnapshotData { file: tokio::fs::File::from_std(file), incoming: None });
+        let snapshot = SnapshotData { file: tokio::fs::File::from_std(file), incoming: None };
         Ok(Snapshot { meta: self.meta, snapshot })
     }
 }
@@ -387,15 +367,11 @@ fn apply_all<M: Machine>(
     entries: &[Entry],
     pending: &Pending<M>,
     answers: &mut Vec<Answer<M>>,
-) -> Result<(), (LogId, String)> {
+) -> Result<(), String> {
     for entry in entries {
         match &entry.payload {
             EntryPayload::Blank => {}
-            EntryPayload::Normal(pack) => {
-                position
-                    .apply(entry.log_id, &pack.bytes, pending, answers)
-                    .map_err(|cause| (entry.log_id, cause))?;
-            }
+            EntryPayload::Normal(pack) => position.apply(entry.log_id, &pack.bytes, pending, answers)?,
             EntryPayload::Membership(membership) => {
                 position.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
@@ -413,11 +389,13 @@ fn install<M: Machine>(
     cluster: &str,
     current: &Mutex<Option<Kept>>,
 ) -> Result<Position<M>, String> {
-    let Loaded { cluster: of, meta, position } = load::<M>(&mut file)?;
-    if of != cluster {
-        return Err(format!("the leader sent a snapshot of cluster {of:?}; this is {cluster:?}"));
+    let Loaded { head, meta, position } = load::<M>(&mut file)?;
+    if head.cluster_id != cluster {
+        return Err(format!(
+            "the leader sent a snapshot of cluster {:?}; this is {cluster:?}",
+            head.cluster_id
+        ));
     }
-    let head = head(of, &meta, &position);
     let temporary = match incoming {
         Some(received) => received.keep(),
         // This one was not received but handed over as an open file, so the same content is written anew.
@@ -425,15 +403,6 @@ fn install<M: Machine>(
     };
     keep(snapshots, &temporary, &head, &meta, current).map_err(|e| chain(&e))?;
     Ok(position)
-}
-
-fn head<M>(cluster_id: String, meta: &SnapshotMeta, position: &Position<M>) -> wire::SnapshotHead {
-    wire::SnapshotHead {
-        cluster_id,
-        meta: Some(meta_to_wire(meta)),
-        applied_commands: position.commands,
-        time_ms: position.time.0,
-    }
 }
 
 /// Makes a complete file the current snapshot, unless there is a newer one: a build may end after a later snapshot was
@@ -467,15 +436,18 @@ pub(super) struct Builder<M> {
 }
 
 impl<M: Machine> RaftSnapshotBuilder<Types> for Builder<M> {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Self { position, snapshots, kept: current, cluster, maker } = self;
-        let at = position.last.unwrap_or_default();
-        let meta = SnapshotMeta {
-            last_log_id: position.last,
-            last_membership: position.membership.clone(),
-            snapshot_id: format!("{}-{}-{maker}", at.leader_id.term, at.index),
+        let (term, index) = position.last.map_or((0, 0), |last| (last.leader_id.term, last.index));
+        let meta = SnapshotMeta { last_log_id: position.last, last_membership: position.membership.clone() };
+        let head = wire::SnapshotHead {
+            cluster_id: cluster.clone(),
+            meta: Some(meta_to_wire(&meta, format!("{term}-{index}-{maker}"))),
+            applied_commands: position.commands,
+            time_ms: position.time.0,
         };
-        let head = head(cluster.clone(), &meta, position);
         let (machine, snapshots, current, of) =
             (position.machine.clone(), snapshots.clone(), Arc::clone(current), meta.clone());
         let work = move || {
@@ -483,11 +455,8 @@ impl<M: Machine> RaftSnapshotBuilder<Types> for Builder<M> {
             keep(&snapshots, &temporary, &head, &of, &current)
         };
         let began = Instant::now();
-        let written = tokio::task::spawn_blocking(work).await;
+        let written = threads::in_background("raft-snapshot", work).await;
         metrics::SNAPSHOT.observe(&["made"], began.elapsed());
-        let failed = |cause: AnyError| {
-            StorageError::from(StorageIOError::write_snapshot(Some(meta.signature()), cause))
-        };
-        written.map_err(|e| failed(AnyError::new(&e)))?.map_err(|e| failed(AnyError::error(chain(&e))))
+        written?.map_err(|e| io::Error::other(chain(&e)))
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use dunlin_model::ControllerId;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{CommittedLeaderId, EntryPayload, RaftSnapshotBuilder, StorageIOError};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftSnapshotBuilder, StorageError};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ use super::log_store::LogStore;
 use super::sled_engine::SledEngine;
 use super::snapshot::SnapshotDir;
 use super::state_machine::{Applier, Pending};
-use super::types::{Entry, LogId, Pack, StorageError, Types, Vote};
+use super::types::{Entry, LeaderId, LogId, Pack, Types, Vote};
 use super::witness::Seen;
 use super::{Config, Member, OpenError, Replica, SnapshotPolicy, StoreError, log_check, record};
 
@@ -162,7 +162,7 @@ fn stores(dir: &Path, engine: Arc<dyn LogEngine>) -> Stores {
     let cluster = watch::Sender::new(String::new()).subscribe();
     let snapshots = SnapshotDir::open(dir.join("snapshot")).unwrap();
     let applier = Applier::open(Demo::default(), snapshots, pending, cluster).unwrap();
-    let (log, _closed) = LogStore::open(engine, dir, 1, applier.last_applied()).unwrap();
+    let (log, _closed) = LogStore::open(engine, dir, applier.last_applied()).unwrap();
     (log, applier)
 }
 
@@ -170,8 +170,8 @@ struct OnDisk;
 struct InMemory;
 
 impl StoreBuilder<Types, LogStore, Applier<Demo>, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, LogStore, Applier<Demo>), StorageError> {
-        let dir = TempDir::new().map_err(|e| StorageError::from(StorageIOError::write(&e)))?;
+    async fn build(&self) -> Result<(TempDir, LogStore, Applier<Demo>), StorageError<Types>> {
+        let dir = TempDir::new().unwrap();
         let disk = Disk::open(dir.path()).unwrap();
         disk.use_newest_layout().unwrap();
         let (log, applier) = stores(dir.path(), Arc::new(disk));
@@ -180,23 +180,23 @@ impl StoreBuilder<Types, LogStore, Applier<Demo>, TempDir> for OnDisk {
 }
 
 impl StoreBuilder<Types, LogStore, Applier<Demo>, TempDir> for InMemory {
-    async fn build(&self) -> Result<(TempDir, LogStore, Applier<Demo>), StorageError> {
-        let dir = TempDir::new().map_err(|e| StorageError::from(StorageIOError::write(&e)))?;
+    async fn build(&self) -> Result<(TempDir, LogStore, Applier<Demo>), StorageError<Types>> {
+        let dir = TempDir::new().unwrap();
         let (log, applier) = stores(dir.path(), Arc::new(MemoryEngine::default()));
         Ok((dir, log, applier))
     }
 }
 
 /// The log store and the state machine pass openraft's own suite.
-#[test]
-fn the_upstream_suite_passes_in_memory() {
-    Suite::test_all(InMemory).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn the_upstream_suite_passes_in_memory() {
+    Suite::test_all(InMemory).await.unwrap();
 }
 
 /// The same on disk.
-#[test]
-fn the_upstream_suite_passes_on_sled() {
-    Suite::test_all(OnDisk).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn the_upstream_suite_passes_on_sled() {
+    Suite::test_all(OnDisk).await.unwrap();
 }
 
 /// The current snapshot can always be read, also while it is being replaced. A controller that cannot read it stops.
@@ -216,21 +216,25 @@ async fn the_snapshot_is_there_while_it_is_replaced() {
     });
     let mut seen = BTreeSet::new();
     while !builds.is_finished() {
-        seen.insert(applier.get_current_snapshot().await.unwrap().unwrap().meta.snapshot_id);
+        let mut file = applier.get_current_snapshot().await.unwrap().unwrap().snapshot.file.into_std().await;
+        let (head, ()) =
+            super::snapshot::read(&mut file, |body| std::io::copy(body, &mut std::io::sink()).map(drop))
+                .unwrap();
+        seen.insert(head.meta.unwrap().snapshot_id);
     }
     builds.await.unwrap();
     assert!(seen.len() > 20, "the reads fell between the builds: {}", seen.len());
 }
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 
 /// A log of ten entries as the writer leaves it: all marked, up to 8 committed.
 fn ten_entries() -> MemoryEngine {
     let engine = MemoryEngine::default();
     for index in 0..10 {
-        let payload = EntryPayload::Normal(Pack::stored(format!("entry {index}").into_bytes().into()));
+        let payload = EntryPayload::Normal(Pack { bytes: format!("entry {index}").into_bytes().into() });
         let entry = Entry { log_id: id(1, index), payload };
         engine.append(&[(index, record::encode_entry(&entry))]).unwrap();
     }
@@ -315,7 +319,7 @@ fn a_damaged_log_is_refused() {
 #[test]
 fn a_log_is_synced_when_it_is_opened() {
     let (dir, engine) = (TempDir::new().unwrap(), Arc::new(ten_entries()));
-    let (log, _closed) = LogStore::open(engine.clone(), dir.path(), 1, None).unwrap();
+    let (log, _closed) = LogStore::open(engine.clone(), dir.path(), None).unwrap();
     assert_eq!(*log.durable().borrow(), Ok(10));
     assert_eq!(*engine.synced.lock().unwrap(), Some(9));
 }
@@ -325,7 +329,7 @@ fn a_log_is_synced_when_it_is_opened() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_purged_before_a_snapshot_has_it() {
     let (dir, engine) = (TempDir::new().unwrap(), Arc::new(ten_entries()));
-    let (mut log, _closed) = LogStore::open(engine.clone(), dir.path(), 1, None).unwrap();
+    let (mut log, _closed) = LogStore::open(engine.clone(), dir.path(), None).unwrap();
     let covered = Arc::new(AtomicBool::new(false));
     let asked = Arc::clone(&covered);
     log.purge_only(Box::new(move |_| asked.load(Ordering::Relaxed)));

@@ -19,8 +19,9 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::client::Network;
+use super::handle::{Raft, metrics_of};
 use super::identity::Identity;
-use super::types::{Membership, Raft, RaftMetrics};
+use super::types::{Membership, RaftMetrics, Types};
 use super::{Machine, Member, View};
 
 /// How often a leader looks for members without a named store. A new member has its store named before people look.
@@ -46,15 +47,14 @@ impl Changes {
 }
 
 /// The newest membership, committed or not. None during a change of the voters, or once the core has stopped.
-pub(super) async fn effective_membership(raft: &Raft) -> Option<Membership> {
-    let read =
-        |state: &openraft::RaftState<u64, Member, _>| state.membership_state.effective().membership().clone();
+pub(super) async fn effective_membership<M: Machine>(raft: &Raft<M>) -> Option<Membership> {
+    let read = |state: &openraft::RaftState<Types>| state.membership_state.effective().membership().clone();
     raft.with_raft_state(read).await.ok().filter(|now| now.get_joint_config().len() <= 1)
 }
 
 /// Starts the task that names the stores of members whenever this controller leads. `deadline` is how long it waits for a quorum.
 pub(super) fn name<M: Machine>(
-    raft: &Raft,
+    raft: &Raft<M>,
     identity: &Arc<Identity>,
     network: &Network,
     views: &watch::Receiver<View<M>>,
@@ -69,7 +69,7 @@ pub(super) fn name<M: Machine>(
 }
 
 struct Namer<M: Machine> {
-    raft: Raft,
+    raft: Raft<M>,
     identity: Arc<Identity>,
     network: Network,
     views: watch::Receiver<View<M>>,
@@ -85,8 +85,7 @@ impl<M: Machine> Namer<M> {
         loop {
             ticks.tick().await;
             let stores = {
-                let metrics = self.raft.metrics();
-                let seen = metrics.borrow();
+                let seen = metrics_of(&self.raft);
                 if seen.running_state.is_err() {
                     return;
                 }

@@ -5,10 +5,44 @@
 
 use std::io;
 
+use rustix::process::{getpid, getpriority_process, setpriority_process};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Two, so that one thread can answer while the other applies a pack.
+/// Two, so that one thread can send a heartbeat while the other encrypts a large message.
 pub(super) const WORKERS: usize = 2;
+
+/// How much nicer than the core the threads are that serve calls: on a full CPU they get a third of its share.
+const CALLS_NICENESS: i32 = 5;
+/// The same for writing a snapshot: a tenth.
+const BACKGROUND_NICENESS: i32 = 10;
+
+/// Lets the core come before the calling thread. For the threads on which a controller serves calls.
+pub fn yield_to_core() {
+    lower_priority(CALLS_NICENESS);
+}
+
+/// Linux has a nice value for each thread (setpriority(2)), and anybody may raise it. That of the main thread is the base.
+fn lower_priority(niceness: i32) {
+    let lowered =
+        getpriority_process(Some(getpid())).and_then(|base| setpriority_process(None, base + niceness));
+    if let Err(error) = lowered {
+        tracing::debug!(%error, "the priority of a thread stays as it is");
+    }
+}
+
+/// Runs long work on a thread of its own, because its low priority cannot be taken back.
+pub(super) async fn in_background<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        lower_priority(BACKGROUND_NICENESS);
+        // The replica may have stopped meanwhile.
+        drop(done.send(work()));
+    })?;
+    result.await.map_err(|_| io::Error::other(format!("the thread {name} has panicked")))
+}
 
 /// A runtime that can be dropped anywhere, also in async code.
 pub(super) struct Threads {

@@ -6,78 +6,47 @@
 //! a command that does not survive its own encoding cannot make the leader differ from its followers.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
-use std::{fmt, io};
 
 use dunlin_model::ControllerId;
 use dunlin_proto::v1 as wire;
+use openraft::type_config::alias;
 use prost::bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use super::Member;
 
 openraft::declare_raft_types!(
-    /// What the consensus crate is generic over.
-    pub(super) Types:
-        D = Pack,
-        R = (),
-        NodeId = u64,
-        Node = Member,
-        SnapshotData = SnapshotData,
-);
+/// What the consensus crate is generic over.
+pub(super) Types:
+    D = Pack,
+    R = (),
+    NodeId = u64,
+    Node = Member,
+    );
 
-pub(super) type Raft = openraft::Raft<Types>;
-pub(super) type Entry = openraft::Entry<Types>;
-pub(super) type LogId = openraft::LogId<u64>;
-pub(super) type Vote = openraft::Vote<u64>;
+pub(super) type Entry = alias::EntryOf<Types>;
+pub(super) type LeaderId = alias::CommittedLeaderIdOf<Types>;
+pub(super) type LogId = alias::LogIdOf<Types>;
+pub(super) type Vote = alias::VoteOf<Types>;
 pub(super) type Membership = openraft::Membership<u64, Member>;
-pub(super) type StoredMembership = openraft::StoredMembership<u64, Member>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
-pub(super) type Snapshot = openraft::Snapshot<Types>;
-pub(super) type StorageError = openraft::StorageError<u64>;
-pub(super) type RaftMetrics = openraft::RaftMetrics<u64, Member>;
+pub(super) type StoredMembership = alias::StoredMembershipOf<Types>;
+pub(super) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
+pub(super) type Snapshot = alias::SnapshotOf<Types, SnapshotData>;
+pub(super) type RaftMetrics = openraft::RaftMetrics<Types>;
+pub(super) type MetricsWatch = alias::WatchReceiverOf<Types, RaftMetrics>;
 
 /// The commands of one entry: an encoded [`wire::Pack`].
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pack {
     #[serde(skip)]
     pub(super) bytes: Bytes,
-    /// Set when the entry reaches the local log: from then on it may be applied, whatever happens. Only in the process that proposed it.
-    #[serde(skip)]
-    appended: Option<Arc<AtomicBool>>,
 }
 
-impl Pack {
-    pub(super) fn stored(bytes: Bytes) -> Self {
-        Self { bytes, appended: None }
-    }
-
-    /// A pack of this process, and a flag that says whether it has reached the log.
-    pub(super) fn proposed(bytes: Bytes) -> (Self, Arc<AtomicBool>) {
-        let appended = Arc::new(AtomicBool::new(false));
-        (Self { bytes, appended: Some(Arc::clone(&appended)) }, appended)
-    }
-
-    /// Was it proposed by this process?
-    pub(super) fn is_own(&self) -> bool {
-        self.appended.is_some()
-    }
-
-    pub(super) fn mark_appended(&self) {
-        if let Some(appended) = &self.appended {
-            appended.store(true, Ordering::SeqCst);
-        }
-    }
-}
-
-impl PartialEq for Pack {
-    fn eq(&self, other: &Self) -> bool {
-        self.bytes == other.bytes
+impl fmt::Display for Pack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
     }
 }
 
@@ -115,37 +84,6 @@ impl Drop for Incoming {
     }
 }
 
-impl AsyncRead for SnapshotData {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.file).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for SnapshotData {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.file).poll_write(cx, buf)
-    }
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.file).poll_flush(cx)
-    }
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.file).poll_shutdown(cx)
-    }
-}
-
-impl AsyncSeek for SnapshotData {
-    fn start_seek(mut self: Pin<&mut Self>, position: io::SeekFrom) -> io::Result<()> {
-        Pin::new(&mut self.file).start_seek(position)
-    }
-    fn poll_complete(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
-        Pin::new(&mut self.file).poll_complete(cx)
-    }
-}
-
 /// The members, with ids of the model.
 pub(super) fn members(membership: &Membership) -> BTreeMap<ControllerId, Member> {
     membership.nodes().map(|(id, member)| (ControllerId(*id), member.clone())).collect()
@@ -173,7 +111,7 @@ pub(super) fn log_id_to_wire(id: &LogId) -> wire::LogId {
 }
 
 pub(super) fn log_id_from_wire(id: wire::LogId) -> LogId {
-    LogId::new(openraft::CommittedLeaderId::new(id.term, id.leader), id.index)
+    LogId::new(LeaderId { term: id.term, node_id: id.leader }, id.index)
 }
 
 pub(super) fn vote_to_wire(vote: &Vote) -> wire::RaftVote {
@@ -205,27 +143,27 @@ pub(super) fn entry_from_wire(entry: wire::LogEntry) -> Result<Entry, DecodeErro
     let log_id = log_id_from_wire(entry.id.ok_or(DecodeError::Missing("its log id"))?);
     let payload = match entry.payload.ok_or(DecodeError::Missing("a payload that this release knows"))? {
         Payload::Blank(_) => openraft::EntryPayload::Blank,
-        Payload::Pack(bytes) => openraft::EntryPayload::Normal(Pack::stored(bytes)),
+        Payload::Pack(bytes) => openraft::EntryPayload::Normal(Pack { bytes }),
         Payload::Membership(json) => openraft::EntryPayload::Membership(membership_from_json(&json)?),
     };
     Ok(Entry { log_id, payload })
 }
 
-pub(super) fn meta_to_wire(meta: &SnapshotMeta) -> wire::SnapshotMeta {
+/// `snapshot_id` tells a file or a transfer from others of the same log position.
+pub(super) fn meta_to_wire(meta: &SnapshotMeta, snapshot_id: String) -> wire::SnapshotMeta {
     wire::SnapshotMeta {
         last_log: meta.last_log_id.as_ref().map(log_id_to_wire),
         membership_log: meta.last_membership.log_id().as_ref().map(log_id_to_wire),
         membership: membership_to_json(meta.last_membership.membership()),
-        snapshot_id: meta.snapshot_id.clone(),
+        snapshot_id,
     }
 }
 
-pub(super) fn meta_from_wire(meta: wire::SnapshotMeta) -> Result<SnapshotMeta, DecodeError> {
+pub(super) fn meta_from_wire(meta: &wire::SnapshotMeta) -> Result<SnapshotMeta, DecodeError> {
     let membership = membership_from_json(&meta.membership)?;
     Ok(SnapshotMeta {
         last_log_id: meta.last_log.map(log_id_from_wire),
         last_membership: StoredMembership::new(meta.membership_log.map(log_id_from_wire), membership),
-        snapshot_id: meta.snapshot_id,
     })
 }
 

@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use dunlin_model::causes::chain;
 use dunlin_proto::v1 as wire;
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
 use super::StoreError;
@@ -36,8 +36,7 @@ pub(super) enum Write {
     Append {
         entries: Vec<Entry>,
         ticket: u64,
-        /// Set if somebody waits for it.
-        flushed: Option<LogFlushed<Types>>,
+        flushed: IOFlushed<Types>,
     },
     Truncate {
         first: u64,
@@ -64,14 +63,14 @@ pub(super) enum Write {
 
 /// Whom to tell about a write.
 enum Report {
-    Flushed(LogFlushed<Types>),
+    Flushed(IOFlushed<Types>),
     Done(oneshot::Sender<Result<(), String>>),
 }
 
 impl Report {
     fn send(self, result: &Result<(), String>) {
         match self {
-            Self::Flushed(flushed) => flushed.log_io_completed(result.clone().map_err(io::Error::other)),
+            Self::Flushed(flushed) => flushed.io_completed(result.clone().map_err(io::Error::other)),
             // The caller may have been dropped; the write stands all the same.
             Self::Done(done) => drop(done.send(result.clone())),
         }
@@ -160,7 +159,7 @@ impl Writer {
             match write {
                 Write::Append { ticket, flushed, .. } => {
                     written = Some(ticket);
-                    reports.extend(flushed.map(Report::Flushed));
+                    reports.push(Report::Flushed(flushed));
                 }
                 Write::Truncate { done, .. }
                 | Write::Vote { done, .. }
@@ -172,7 +171,7 @@ impl Writer {
             }
             result = result.and(made);
         }
-        if result.is_ok() && (written.is_some() || !reports.is_empty()) {
+        if result.is_ok() && !reports.is_empty() {
             result = self.put_marks().and_then(|()| self.sync()).and_then(|()| self.write_witness());
         }
         let told = result.as_ref().map_err(|error| chain(error)).copied();

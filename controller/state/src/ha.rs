@@ -40,6 +40,7 @@ pub(crate) fn change(draft: &mut Draft, change: &HaChange) -> Result<(), Rejecte
             lease::set_heartbeat(draft, *host, *session, *goes_on)
         }
         HaChange::ControllerDown { id, is_down } => quorum::set_down(draft, *id, *is_down),
+        HaChange::Elected { id, term, reason } => quorum::note_election(draft, *id, *term, *reason),
         HaChange::Assessed { vms } => {
             assessment::store(draft, vms);
             Ok(())

@@ -1,7 +1,7 @@
 //! Which controllers are down, and which of them run on the machine of a host.
 
 use dunlin_model::ControllerId;
-use dunlin_model::cluster::Controller;
+use dunlin_model::cluster::{Controller, ElectionReason};
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
 use dunlin_model::task::Act;
@@ -76,6 +76,32 @@ fn is_on(controller: &Controller, host: &Host) -> bool {
                 .any(|name| first_label(name) == first_label(machine))
         }
     }
+}
+
+/// Adds the event of an election. Only a silent leader is a warning: one whose process stays away is reported as down.
+pub(crate) fn note_election(
+    draft: &mut Draft,
+    id: ControllerId,
+    term: u64,
+    reason: ElectionReason,
+) -> Result<(), Rejected> {
+    let cluster = cluster::take_cluster(draft)?;
+    let (level, event, why) = match reason {
+        ElectionReason::NoLeader => (EventLevel::Normal, "LeaderElected", "there was no leader".to_owned()),
+        ElectionReason::Ended(before) => {
+            (EventLevel::Normal, "LeaderEnded", format!("the process of controller {before} has ended"))
+        }
+        ElectionReason::Silent(before) => {
+            (EventLevel::Warning, "LeaderSilent", format!("controller {before} fell silent"))
+        }
+        ElectionReason::Transferred(before) => {
+            (EventLevel::Normal, "LeaderTransferred", format!("controller {before} has handed over"))
+        }
+    };
+    draft.event(level, event, &cluster, format!("controller {id} leads in term {term}: {why}"));
+    // An event is stored only with a change.
+    draft.put_anew(cluster);
+    Ok(())
 }
 
 /// Stores that a controller is lost or back.

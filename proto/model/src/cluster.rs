@@ -301,6 +301,20 @@ pub struct ClusterStatus {
     pub down_controllers: BTreeSet<ControllerId>,
 }
 
+/// Why a controller has stood for election. The id is that of the leader before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ElectionReason {
+    /// It knew of no leader, as after the start of all controllers.
+    NoLeader,
+    /// The process of the leader has ended.
+    Ended(ControllerId),
+    /// The leader has not been heard for the leader timeout.
+    Silent(ControllerId),
+    /// The leader has asked it to take over.
+    Transferred(ControllerId),
+}
+
 /// One controller of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Controller {

@@ -27,8 +27,9 @@ use dunlin_service::hosts::Measurements;
 use dunlin_service::hosts::PING_EVERY;
 use dunlin_service::{metrics, mint};
 
-/// An agent that has sent nothing for so long is gone, even if the TCP connection seems to be open: five pings.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// An agent that has sent nothing during so many pings is gone, even if the TCP connection seems to be open. Pings are counted and not
+/// seconds, because a leader that has stalled has sent none, and has not read what waits.
+const SILENT_PINGS_MAX: u32 = 5;
 /// How long a desired set waits while the agent has not yet received earlier messages.
 const CROWDED_PAUSE: Duration = Duration::from_millis(50);
 /// How long it may take to send the last message.
@@ -80,6 +81,7 @@ async fn hold(
             agent,
             renewals,
             pinged: None,
+            silent_pings: 0,
             due: true,
         };
         session.run().await
@@ -114,6 +116,8 @@ struct Session<'a> {
     renewals: FuturesUnordered<BoxFuture<'a, Option<LeaseRenewal>>>,
     /// The nonce of the last ping, and when it was sent.
     pinged: Option<(u64, Instant)>,
+    /// Pings since the agent was last heard.
+    silent_pings: u32,
     /// Whether there may be something new to send to the host.
     due: bool,
 }
@@ -137,6 +141,7 @@ impl Session<'_> {
                 message = self.from_agent.message() => match message {
                     Ok(Some(message)) => {
                         self.opened.handle.heard.send_replace(Instant::now());
+                        self.silent_pings = 0;
                         if let Err(end) = self.take(message).await {
                             return end;
                         }
@@ -192,7 +197,8 @@ impl Session<'_> {
 
     /// Asks the agent for a sign of life. If the last one was too long ago, the session ends.
     async fn ping(&mut self) -> Result<(), End> {
-        if self.opened.handle.heard.borrow().elapsed() > SILENCE_MAX {
+        self.silent_pings += 1;
+        if self.silent_pings > SILENT_PINGS_MAX {
             return Err(End::Gone("the agent stopped answering"));
         }
         // If the queue is full, the ping is not sent, and the agent's silence ends the session later.

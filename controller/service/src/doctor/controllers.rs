@@ -10,7 +10,7 @@ use crate::disk_reserve::IMAGE_RESERVE_BYTES;
 
 /// If syncs take longer than this, people notice how each write is delayed, us: ten times as long as on a good disk.
 const SYNC_SLOW_US: u64 = 50_000;
-/// If syncs take longer than this, other controllers may think that the leader has failed, us: the shortest election timeout.
+/// If syncs take longer than this, every write and hand-over waits too long, us: a third of the time after which a disk counts as hung.
 const SYNC_BROKEN_US: u64 = 300_000;
 /// Fewest syncs from which a disk is judged to be broken. Of fewer, one or two slow ones would decide, as while its machine boots.
 const SYNCS_MIN: u64 = 500;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::bmc::BmcProblem;
+use dunlin_model::cluster::ElectionReason;
 use dunlin_model::ha::lease::{GuardedGuest, LeaseDaemon};
 use dunlin_model::{ControllerId, Generation, HostId, Incarnation, Level, Name, TaskId, VmId};
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,8 @@ pub enum HaChange {
     Heartbeat { host: HostId, session: u64, goes_on: bool },
     /// The leader has not reached a controller for a while, or reaches it again.
     ControllerDown { id: ControllerId, is_down: bool },
+    /// A controller has become the leader.
+    Elected { id: ControllerId, term: u64, reason: ElectionReason },
     /// For each of these VMs, why it would not be restarted if its host failed. None: it would.
     Assessed { vms: Vec<(VmId, Option<String>)> },
     /// The host of a VM has been without one of its storage pools for `lost_ms`, while others have it. It is to end the guest.
@@ -51,6 +54,7 @@ impl HaChange {
         match self {
             Self::PowerCycle { .. } | Self::Heartbeat { .. } => Level::CAREFUL_FENCING,
             Self::ControllerDown { .. } => Level::CONTROLLER_HEALTH,
+            Self::Elected { .. } => Level::ELECTION_EVENTS,
             Self::Assessed { .. } => Level::ASSESSMENTS,
             _ => Level::HIGH_AVAILABILITY,
         }

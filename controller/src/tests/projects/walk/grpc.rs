@@ -350,6 +350,8 @@ fn without_fields(call: &str) -> Requests {
         | "AgentGate/CertifyMigration"
         | "RaftTransport/Append"
         | "RaftTransport/Vote"
+        | "RaftTransport/PreVote"
+        | "RaftTransport/TransferLeader"
         | "RaftTransport/InstallSnapshot"
         | "RaftTransport/ReadIndex"
         | "RaftTransport/Stand"
