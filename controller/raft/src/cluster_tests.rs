@@ -69,6 +69,17 @@ async fn an_acknowledged_write_is_in_the_files() {
     cluster.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_store_leads_in_a_new_term() {
+    let mut cluster = Cluster::new(1);
+    let (member, id) = (cluster.address_of(1), ClusterId(Uuid::new_v4()));
+    super::restore(&cluster.config(1), id, member, &Demo::default(), 7, dunlin_model::Timestamp(1)).unwrap();
+    cluster.start_all().await;
+    assert_eq!(cluster.leader().await, (1, 2));
+    assert_eq!(cluster.put("k", "v").await, 8);
+    cluster.stop_all().await;
+}
+
 /// When the leader goes away another one leads soon, nothing acknowledged is lost, and the old one comes back.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_leads_when_the_leader_goes() {

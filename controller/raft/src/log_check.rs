@@ -90,6 +90,8 @@ pub(super) fn check(
             committed.index
         )));
     }
+    // A restored store has a snapshot and no vote. Its first election has to take a term after that of the snapshot.
+    let vote = vote.or_else(|| applied.map(|last| Vote::new(last.leader_id.term, last.leader_id.node_id)));
     Ok(Checked { vote, committed, purged, entries, log_end })
 }
 
