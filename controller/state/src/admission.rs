@@ -10,6 +10,7 @@ mod rules;
 
 use std::collections::BTreeSet;
 
+use dunlin_model::task::Act;
 use dunlin_model::vm::{Built, Vm, VmPhase, VmSpec, VmStatus};
 use dunlin_model::{Labels, Metadata, Name, Timestamp, VmId};
 pub(crate) use ha::{gap, refuse_circle};
@@ -156,6 +157,9 @@ pub(crate) fn repair(
 pub(crate) fn misplaced(state: &State, vm: &Vm) -> Option<String> {
     let (asked, status) = (state.host_named(vm.spec.placement.host.as_ref()?)?, &vm.status);
     let has_files = vm.spec.has_local_disks() || vm.spec.has_local_firmware() && vm.spec.pools().is_empty();
+    let is_saving =
+        status.task.and_then(|task| state.task(task)).is_some_and(|task| task.spec.act == Act::Save);
+    let has_files = has_files || is_saving && state.memory_disk(&vm.spec).is_none();
     let saved = status.saved.as_ref().filter(|_| !state.is_saved_in_pool(vm)).map(|saved| saved.host);
     let tied = saved.or_else(|| status.host.or(status.volumes_on).filter(|_| has_files))?;
     let (tied, asked) = (&state.host(tied)?.metadata.name, &asked.metadata.name);

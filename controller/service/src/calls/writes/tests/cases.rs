@@ -105,6 +105,19 @@ fn a_renamed_pending_disk_does_not_get_the_data_of_a_removed_one() {
 }
 
 #[test]
+fn saving_memory_on_another_host_than_the_vm_asks_for_warns() {
+    let mut red = Red::with_vm(&json!({"disks": []}));
+    let other = red.0.state.hosts().find(|host| Some(host.metadata.uid) != red.vm("web").status.host);
+    let other = other.map(|host| host.metadata.name.clone());
+    assert_eq!(red.change(|spec| spec.placement.host = other).unwrap().warnings, [""; 0]);
+    let warnings = red.task(Act::Save).unwrap().warnings;
+    assert!(
+        warnings.iter().any(|warning| warning.contains("`dunlin vm migrate` moves them")),
+        "{warnings:?}"
+    );
+}
+
+#[test]
 fn two_vms_that_wait_for_one_volume_are_warned() {
     let mut red = Red::with_vm(&json!({}));
     red.create_vm("db", &json!({}));
