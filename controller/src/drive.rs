@@ -116,7 +116,10 @@ async fn lead_term(node: &Node, term: u64) {
             busy += took + proposing.elapsed();
         }
         metrics::RECONCILE.observe(began.elapsed());
-        tokio::time::sleep((busy * PAUSE_PER_LOOK).clamp(LOOK_PAUSE, WAKE_AT_LEAST_EVERY)).await;
+        tokio::select! {
+            () = tokio::time::sleep((busy * PAUSE_PER_LOOK).clamp(LOOK_PAUSE, WAKE_AT_LEAST_EVERY)) => {}
+            () = node.reports.switch_over() => {}
+        }
         let now = Instant::now();
         let latest = now + WAKE_AT_LEAST_EVERY;
         let wake_at = proposals.next_retry(now).map_or(latest, |retry| retry.min(latest));

@@ -4,6 +4,7 @@
 //! code uses `dunlin_model`.
 
 mod convert;
+mod digest;
 mod fault;
 mod rpcs;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod strategy;
 mod tests;
 
 pub use convert::{Wire, read};
+pub use digest::assignments_digest;
 pub use fault::{CODE_KEY, GrpcFault, OrFault, is_unknown_call};
 pub use rpcs::{Answered, Refused, Sent, send};
 

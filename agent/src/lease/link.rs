@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dunlin_model::desired::Assignment;
+use dunlin_model::ha::Timing;
 use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::{Name, VmId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -42,12 +43,12 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// The request for a renewal that begins now, and the pause until the next one. None while no VM needs a lease.
-    pub(crate) fn renewal(&self) -> Option<(LeaseRenewal, Duration)> {
+    /// The request for a renewal that begins now, and the times of the lease. None while no VM needs a lease.
+    pub(crate) fn renewal(&self) -> Option<(LeaseRenewal, Timing)> {
         let order = self.order.borrow();
         let order = order.as_ref().filter(|order| order.leased().next().is_some())?;
         let renewal = LeaseRenewal { epoch: order.epoch, requested_ms: super::now_ms() };
-        Some((renewal, Duration::from_millis(order.timing.renew_every_ms())))
+        Some((renewal, order.timing))
     }
 
     /// Waits for a moment until the daemon guards the guest on the terms of its assignment. Returns whether it does.

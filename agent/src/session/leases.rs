@@ -1,4 +1,4 @@
-//! Leases in an open session: requests for renewals, and this host's work as a witness for others.
+//! This host's work as a witness for the leases of others.
 
 use std::io;
 use std::sync::Arc;
@@ -12,32 +12,6 @@ use dunlin_storage::pool_kinds::directory::leases::LeaseFolder;
 use tokio::sync::mpsc;
 
 use crate::host::Host;
-
-/// Requests renewals and sends the reports of the lease daemon, until the session has ended.
-pub(super) async fn uplink(host: &Host, outgoing: &mpsc::Sender<v1::FromAgent>) {
-    let (mut orders, mut reports) = (host.leases.order.subscribe(), host.leases.report.subscribe());
-    reports.mark_changed();
-    let (mut requested, mut next_at) = (None, tokio::time::Instant::now());
-    loop {
-        let renewal = host.leases.renewal();
-        let is_due = renewal.filter(|(renewal, _)| {
-            requested != Some(renewal.epoch) || tokio::time::Instant::now() >= next_at
-        });
-        let message = if let Some((renewal, pause)) = is_due {
-            (requested, next_at) = (Some(renewal.epoch), tokio::time::Instant::now() + pause);
-            Some(Up::RenewLease(renewal.into()))
-        } else {
-            tokio::select! {
-                Ok(()) = reports.changed() => reports.borrow_and_update().clone().map(|report| Up::Lease(report.into())),
-                _ = orders.changed() => None,
-                () = tokio::time::sleep_until(next_at), if renewal.is_some() => None,
-            }
-        };
-        if message.is_some() && outgoing.send(v1::FromAgent { message }).await.is_err() {
-            return;
-        }
-    }
-}
 
 /// Carries out a request of the leader about a silent host, beside the session.
 pub(super) fn witness(host: &Arc<Host>, asked: v1::Witness, outgoing: &mpsc::Sender<v1::FromAgent>) {

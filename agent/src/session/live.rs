@@ -13,14 +13,14 @@ use dunlin_model::{ErrorCode, Fault, HostId, Invalid};
 use dunlin_pki::KeyPair;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::v1::to_agent::Message as Down;
-use dunlin_proto::{GrpcFault as _, OrFault as _, v1};
+use dunlin_proto::{GrpcFault as _, OrFault as _, assignments_digest, v1};
 use dunlin_storage::pools::pool_record::Records;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tonic::transport::Channel;
 
-use super::{Agent, End, Opened, fault_of, files, leases, networks, stop_check};
-use crate::host::{Host, Measured};
+use super::{Agent, End, Opened, fault_of, files, leases, networks, routine, stop_check};
+use crate::host::Host;
 use crate::keys::{self, Keys, KeysError};
 use crate::lease::order::Order;
 use crate::metrics;
@@ -44,27 +44,27 @@ const CAPABILITIES_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Agent {
     /// Serves the session until it ends.
-    pub(super) async fn live(&mut self, opened: Opened) -> End {
+    pub(super) async fn live(&mut self, opened: Opened, assigned: &mut Assigned) -> End {
         let Opened { outgoing, mut incoming, welcome, endpoint, channel, capabilities } = opened;
         self.host.controllers.replace(&welcome.controllers);
         self.host.controllers.set_session(Some(channel.clone()));
         if let Err(error) = self.identity.remember(&welcome.controllers) {
             tracing::warn!(%error, "could not store the list of controllers");
         }
-        let (mut check_at, mut silent_checks, mut assigned) =
-            (Instant::now() + SILENCE_CHECK, 0, Assigned::default());
+        let (mut check_at, mut silent_checks) = (Instant::now() + SILENCE_CHECK, 0);
+        let (pings, pinged) = watch::channel(0);
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
-        let lease_uplink = leases::uplink(&self.host, &outgoing);
+        let routine_uplink = routine::uplink(&self.host, pinged, &outgoing);
         let flow_uplink = networks::uplink(&self.host, &outgoing);
-        tokio::pin!(uplink, lease_uplink, flow_uplink);
+        tokio::pin!(uplink, routine_uplink, flow_uplink);
         let mut renewals = interval(RENEWAL_INTERVAL);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
                 message = timeout_at(check_at, incoming.message()) => message,
                 end = &mut uplink => return end,
-                () = &mut lease_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
+                () = &mut routine_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
                 () = &mut flow_uplink => return broken(ErrorCode::Unavailable, "the stream to the leader is closed"),
                 _ = renewals.tick() => {
                     self.renew_when_due(&channel);
@@ -83,7 +83,7 @@ impl Agent {
             self.host.vms.hear_leader(true);
             // None: a newer controller has sent something that this agent does not know.
             let Some(message) = message else { continue };
-            if let Some(end) = self.receive(message, &mut assigned, &outgoing, &endpoint, &channel) {
+            if let Some(end) = self.receive(message, assigned, (&outgoing, &pings), &endpoint, &channel) {
                 return end;
             }
             // Otherwise a backlog of messages keeps this thread from sending pongs and renewals.
@@ -96,7 +96,7 @@ impl Agent {
         &self,
         message: Down,
         assigned: &mut Assigned,
-        outgoing: &mpsc::Sender<v1::FromAgent>,
+        (outgoing, pings): (&mpsc::Sender<v1::FromAgent>, &watch::Sender<u64>),
         endpoint: &str,
         channel: &Channel,
     ) -> Option<End> {
@@ -107,9 +107,7 @@ impl Agent {
             }
             Down::Ping(ping) => {
                 self.agents.fetch_max(ping.agents, Ordering::Relaxed);
-                // If the queue is full, the messages in it show that this agent is alive.
-                let pong = Up::Pong(v1::Pong { nonce: ping.nonce, now_ms: self.host.now_ms() });
-                let _ = outgoing.try_send(v1::FromAgent { message: Some(pong) });
+                pings.send_replace(ping.nonce);
             }
             Down::OpenTunnel(asked) => self.tunnels.open(&self.host, endpoint.to_owned(), asked),
             Down::Redirect(redirect) => return Some(End::Redirect(redirect.leader)),
@@ -162,11 +160,17 @@ impl Agent {
     }
 }
 
-/// The assignments of a session's last desired set, by the uids of their VMs as the leader writes them.
+/// The assignments of the last desired set, by the uids of their VMs as the leader writes them.
 #[derive(Default)]
 pub(crate) struct Assigned(BTreeMap<String, Box<Assignment>>);
 
 impl Assigned {
+    /// By this the next leader knows whether it has to send them again.
+    pub(super) fn digest(&self) -> u64 {
+        let all: Vec<v1::Assignment> = self.0.values().map(|one| Assignment::clone(one).into()).collect();
+        assignments_digest(&all)
+    }
+
     /// Reads the next set. If only the assignment of one VM cannot be read, that VM is left alone as if it were not named, and the others
     /// are not held up.
     pub(crate) fn read(
@@ -242,17 +246,18 @@ async fn renew(keys: &Keys, channel: Channel) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Sends a complete report, then changes, samples and capabilities. `known`: the capabilities that the leader has already.
+/// Sends a complete report, then changes and capabilities. `known`: the capabilities that the leader has already.
 async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known: HostCapabilities) -> End {
     let host = &agent.host;
     let mut sent = Sent::default();
-    let (mut measured, mut probes) = (host.measured.subscribe(), host.probes.subscribe());
+    let (mut lease, mut probes) = (host.leases.report.subscribe(), host.probes.subscribe());
     let (mut unmanaged, mut trouble) = (host.unmanaged.subscribe(), host.problems.subscribe());
     let (mut pools, mut backups) = (host.pools.seen.subscribe(), host.backups.watch());
     let mut networks = host.networks.managed.report();
     let mut devices = host.devices.inventory.subscribe();
     let mut maintenance = host.maintenance_report.subscribe();
     // Sent once in every session.
+    lease.mark_changed();
     maintenance.mark_changed();
     unmanaged.mark_changed();
     // These may have changed since this host said Hello.
@@ -280,7 +285,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
                 }
                 None
             }
-            Ok(()) = measured.changed() => samples(&mut measured),
+            Ok(()) = lease.changed() => lease.borrow_and_update().clone().map(|report| Up::Lease(report.into())),
             Ok(()) = unmanaged.changed() => {
                 let vms = unmanaged.borrow_and_update().iter().cloned().map(Into::into).collect();
                 Some(Up::Unmanaged(v1::UnmanagedVms { vms }))
@@ -301,16 +306,6 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
 fn acts<'a>(reports: impl Iterator<Item = &'a ActReport>) -> Option<Up> {
     let acts: Vec<_> = reports.cloned().collect();
     (!acts.is_empty()).then(|| Up::Report(report(Changes { acts, ..Changes::default() }, false)))
-}
-
-fn samples(measured: &mut watch::Receiver<Measured>) -> Option<Up> {
-    let Measured { at_ms, samples, traffic, machine } = measured.borrow_and_update().clone();
-    if samples.is_empty() && machine.is_none() {
-        return None;
-    }
-    let samples = samples.into_iter().map(Into::into).collect();
-    let traffic = traffic.into_iter().map(Into::into).collect();
-    Some(Up::Samples(v1::Samples { samples, at_ms, traffic, host: machine.map(Into::into) }))
 }
 
 /// The present capabilities of this host, if they differ from those that are `known`.

@@ -5,13 +5,14 @@
 //!     ^                  | (Redirect, a few times)                                                  |
 //!     +------------------+--------------------------------------------------------------------------+
 //! ```
-//! A session has no state of its own: each one begins with a complete report. Guests do not notice when it ends.
+//! Each session begins with a complete report. Guests do not notice when it ends.
 
 mod files;
 mod inspections;
 mod leases;
 mod live;
 mod networks;
+mod routine;
 pub mod simulation;
 mod stop_check;
 
@@ -31,6 +32,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+use self::live::Assigned;
 use crate::console::Tunnels;
 use crate::host::Host;
 use crate::identity::{Identity, IdentityError};
@@ -91,8 +93,10 @@ pub(super) struct Agent {
     pub(super) tunnels: Tunnels,
     /// Random for each process: by it controllers tell a reconnect from a second agent with the same identity.
     instance: String,
-    /// Has a controller ever accepted this process?
-    was_welcome: bool,
+    /// The number of the last session. None: no controller has accepted this process yet.
+    last_session: Option<u64>,
+    /// What the last desired set has assigned to this host.
+    assigned: Assigned,
     /// The controller seems to be of the oldest release, which refuses hosts with capabilities that it does not know: they are left out.
     is_oldest_release: bool,
     /// The most agents that the leader had during this session.
@@ -119,7 +123,8 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
         identity,
         tunnels: Tunnels::default(),
         instance: uuid::Uuid::new_v4().to_string(),
-        was_welcome: false,
+        last_session: None,
+        assigned: Assigned::default(),
         is_oldest_release: false,
         agents: AtomicU64::new(0),
         queueing: Duration::ZERO,
@@ -179,10 +184,12 @@ impl Agent {
             return Ok(true);
         }
         match refusal.code {
-            ErrorCode::Unauthenticated | ErrorCode::Forbidden if !self.was_welcome => {
+            ErrorCode::Unauthenticated | ErrorCode::Forbidden if self.last_session.is_none() => {
                 Err(self.identity.refused(refusal.message))
             }
-            ErrorCode::AlreadyExists if !self.was_welcome => Err(self.identity.rivalled(refusal.message)),
+            ErrorCode::AlreadyExists if self.last_session.is_none() => {
+                Err(self.identity.rivalled(refusal.message))
+            }
             ErrorCode::Unauthenticated | ErrorCode::Forbidden | ErrorCode::AlreadyExists => Ok(true),
             _ => Ok(false),
         }
@@ -204,16 +211,18 @@ impl Agent {
     /// Holds a session until it ends. Returns its end only if the controller has dismissed this host.
     async fn hold(&mut self, opened: Opened) -> Option<End> {
         let warning = keeps_its_name(&opened.welcome.name, &self.host.config.name);
-        if let Some(warning) = warning.filter(|_| !self.was_welcome) {
+        if let Some(warning) = warning.filter(|_| self.last_session.is_none()) {
             tracing::warn!("{warning}");
         }
-        self.was_welcome = true;
+        self.last_session = Some(opened.welcome.session);
         let leader = opened.endpoint.clone();
         self.host.controllers.set_leader(Some(&leader));
         tracing::info!(%leader, session = opened.welcome.session, "session open");
         metrics::SESSIONS.inc();
         let open = metrics::SESSION.held();
-        let end = self.live(opened).await;
+        let mut assigned = std::mem::take(&mut self.assigned);
+        let end = self.live(opened, &mut assigned).await;
+        self.assigned = assigned;
         self.host.vms.hear_leader(false);
         self.host.controllers.set_session(None);
         drop(open);
@@ -281,6 +290,8 @@ impl Agent {
             level: self.host.config.level.0,
             network_digest: self.host.networks.managed.digest(),
             takes_deltas: true,
+            last_session: self.last_session.unwrap_or(0),
+            assignments_digest: self.assigned.digest(),
         }
     }
 }

@@ -262,6 +262,12 @@ impl Observed {
         })
     }
 
+    /// Has the host had a session with this leader?
+    #[must_use]
+    pub fn has_had_session(&self, host: HostId) -> bool {
+        self.hosts.contains_key(&host) || self.lost.contains_key(&host)
+    }
+
     /// When the session of a host was lost. If it had none with this leader: when the leader started.
     #[must_use]
     pub fn lost_at(&self, host: HostId) -> Timestamp {

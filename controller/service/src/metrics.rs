@@ -16,10 +16,13 @@ dunlin_metrics::table! {
     WATCH_CUT = Counter("dunlin_watch_compacted_total", "Watches refused or ended because older changes are no longer available.");
     SESSIONS = Gauge("dunlin_sessions", "Agents that hold a session here.");
     SESSION_OPENED = Counter("dunlin_session_opened_total", "Sessions opened.");
+    SESSION_RESUMED = Counter("dunlin_session_resumed_total", "Those of them that were resumed from an earlier leader, without a commit.");
     SESSION_ENDED = Family("dunlin_session_ended_total", "Sessions ended, by reason.", ["why"], Counter);
     SESSION_MESSAGES = Family("dunlin_session_messages_total", "Agent messages.", ["message"], Counter);
+    SESSION_BYTES = Family("dunlin_session_message_bytes_total", "Size of agent messages.", ["message"], Counter);
     SESSION_REPORT = Histogram("dunlin_session_report_seconds", "Time to process an agent report.");
     SESSION_DESIRED_SETS = Counter("dunlin_session_desired_sets_total", "Desired sets sent to agents.");
+    SESSION_ASSIGNMENTS = Counter("dunlin_session_assignments_total", "Assignments of VMs in those sets, without unchanged ones that were left out.");
     SESSION_NETWORK_UPDATES = Counter("dunlin_session_network_updates_total", "Network updates sent to agents.");
     SESSION_NETWORK_BYTES = Counter("dunlin_session_network_bytes_total", "Size of those updates.");
     WRITES_DELAYED = Counter("dunlin_writes_delayed_total", "Calls that were slowed because agent pings were late.");

@@ -142,8 +142,7 @@ impl FakeAgent {
             agent_version: "fake".into(),
             capabilities: Some(self.capabilities.clone().to_wire()),
             level: self.level.0,
-            network_digest: 0,
-            takes_deltas: false,
+            ..v1::Hello::default()
         };
         to.send(v1::FromAgent { message: Some(from_agent::Message::Hello(hello)) }).await.unwrap();
         let from = gate(&self.keyring, endpoint).session(ReceiverStream::new(stream)).await?.into_inner();

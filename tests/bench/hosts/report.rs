@@ -121,8 +121,7 @@ impl Host {
             agent_version: "played".to_owned(),
             capabilities: Some(capabilities.into()),
             level: Level::NEWEST.0,
-            network_digest: 0,
-            takes_deltas: false,
+            ..v1::Hello::default()
         }))
         .await?;
         let mut from =

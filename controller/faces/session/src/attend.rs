@@ -8,7 +8,7 @@ use dunlin_model::ha::lease::LeaseRenewal;
 use dunlin_model::observed::Report;
 use dunlin_model::{ErrorCode, Fault, Revision};
 use dunlin_proto::v1::{from_agent, to_agent};
-use dunlin_proto::{Wire as _, read, v1};
+use dunlin_proto::{read, v1};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -18,11 +18,12 @@ use tracing::Instrument as _;
 
 use super::TO_AGENT_MAX;
 use super::connection::{AgentConnection, ToAgentSender, say};
-use super::hello::{Closed, admit};
+use super::hello::{Arrival, Closed, admit};
+use super::messages::{count, to_message};
 use super::tunnels::Tunnels;
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
-use dunlin_service::calls::agents::{End, HostSession, Opened, Order, successor};
+use dunlin_service::calls::agents::{End, HostSession, Opened, successor};
 use dunlin_service::hosts::Measurements;
 use dunlin_service::hosts::PING_EVERY;
 use dunlin_service::{metrics, mint};
@@ -34,7 +35,7 @@ const SILENT_PINGS_MAX: u32 = 5;
 const CROWDED_PAUSE: Duration = Duration::from_millis(50);
 /// How long it may take to send the last message.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most renewals of a lease that wait for the quorum. Further requests are dropped: the agent repeats them every second.
+/// Most renewals of a lease that wait for the quorum. Further requests are dropped: the agent repeats them with every ping.
 const RENEWALS_MAX: usize = 8;
 
 /// Serves one session.
@@ -47,9 +48,9 @@ pub(super) async fn attend(
 ) {
     let agent = Arc::new(AgentConnection::new(&to_agent, tunnels));
     match admit(&node, &mut from_agent, Arc::<AgentConnection>::clone(&agent), address, peer).await {
-        Ok(opened) => {
+        Ok((opened, arrival)) => {
             let span = tracing::info_span!("session", host = %opened.host, session = opened.session);
-            hold(&node, opened, from_agent, (&to_agent, &agent)).instrument(span).await;
+            hold(&node, (opened, arrival), from_agent, (&to_agent, &agent)).instrument(span).await;
         }
         Err(Closed::Elsewhere) => redirect(&node, &to_agent).await,
         Err(Closed::Refused(fault)) => {
@@ -62,7 +63,7 @@ pub(super) async fn attend(
 
 async fn hold(
     node: &Node,
-    opened: Opened,
+    (opened, arrival): (Opened, Arrival),
     from_agent: Streaming<v1::FromAgent>,
     (to_agent, agent): (&ToAgentSender, &AgentConnection),
 ) {
@@ -80,6 +81,7 @@ async fn hold(
             to_agent,
             agent,
             renewals,
+            arrival: Some(arrival),
             pinged: None,
             silent_pings: 0,
             due: true,
@@ -114,6 +116,8 @@ struct Session<'a> {
     agent: &'a AgentConnection,
     /// Requests for the renewal of the host's lease that are being decided.
     renewals: FuturesUnordered<BoxFuture<'a, Option<LeaseRenewal>>>,
+    /// None after the first desired set, or the first ping: an agent that does not report must not keep others waiting.
+    arrival: Option<Arrival>,
     /// The nonce of the last ping, and when it was sent.
     pinged: Option<(u64, Instant)>,
     /// Pings since the agent was last heard.
@@ -132,6 +136,8 @@ impl Session<'_> {
         let replaced = replaced.wait_for(|replaced| *replaced).map(drop);
         tokio::pin!(lost, replaced);
         let mut networks = self.node.networks.subscribe();
+        // A resumed session has not stored those of its Hello yet.
+        self.host.store_capabilities().await;
         let mut send_at = Some(Instant::now());
         loop {
             tokio::select! {
@@ -150,7 +156,7 @@ impl Session<'_> {
                     Err(_) => return End::Gone("the connection broke"),
                 },
                 Some(decided) = self.renewals.next() => {
-                    // If there is no room for it, the next one follows within a second.
+                    // If there is no room for it, the next one follows with the next ping.
                     let _ = decided.map(|grant| say(self.to_agent, to_agent::Message::LeaseGranted(grant.into())));
                 }
                 () = wake.notified() => {
@@ -181,14 +187,16 @@ impl Session<'_> {
         if self.is_crowded() {
             return Ok(Some(Instant::now() + CROWDED_PAUSE));
         }
-        self.host.send_orders(|order| say(self.to_agent, to_message(order)))?;
+        let known = self.arrival.as_ref().map(|arrival| arrival.assignments_digest);
+        self.host.send_orders(|order| say(self.to_agent, to_message(order, known)))?;
+        self.arrival.take_if(|_| self.host.has_orders());
         Ok(None)
     }
 
     /// Sends what has changed about networks, or leaves it to the next orders.
     fn send_networks(&mut self) {
-        self.due |=
-            self.is_crowded() || !self.host.send_networks(|order| say(self.to_agent, to_message(order)));
+        self.due |= self.is_crowded()
+            || !self.host.send_networks(|order| say(self.to_agent, to_message(order, None)));
     }
 
     fn is_crowded(&self) -> bool {
@@ -197,6 +205,7 @@ impl Session<'_> {
 
     /// Asks the agent for a sign of life. If the last one was too long ago, the session ends.
     async fn ping(&mut self) -> Result<(), End> {
+        self.arrival = None;
         self.silent_pings += 1;
         if self.silent_pings > SILENT_PINGS_MAX {
             return Err(End::Gone("the agent stopped answering"));
@@ -212,7 +221,7 @@ impl Session<'_> {
     }
 
     async fn take(&mut self, message: v1::FromAgent) -> Result<(), End> {
-        metrics::SESSION_MESSAGES.inc(&[word(message.message.as_ref())]);
+        count(message.message.as_ref());
         let nonsense = |e: dunlin_model::Invalid| End::Dismissed(e.into());
         match message.message {
             Some(from_agent::Message::Report(report)) => {
@@ -291,50 +300,6 @@ impl Session<'_> {
         if pong.now_ms > 0 {
             self.host.compare_clocks(pong.now_ms, asked);
         }
-    }
-}
-
-/// The message for an order.
-fn to_message(order: Order) -> to_agent::Message {
-    match order {
-        Order::Trust(authorities) => to_agent::Message::Trust(v1::Trust { authorities }),
-        Order::CorrelationIds(ids) => {
-            let ids = ids.into_iter().map(|(uid, id)| (uid.to_string(), id)).collect();
-            to_agent::Message::Threads(v1::Threads { ids })
-        }
-        Order::Networks(update) => {
-            let message = to_agent::Message::Networks(update.into());
-            metrics::SESSION_NETWORK_UPDATES.inc();
-            metrics::SESSION_NETWORK_BYTES.add(message.encoded_len() as u64);
-            message
-        }
-        Order::Desired(desired) => to_agent::Message::Desired((*desired).to_wire()),
-        Order::DesiredDelta(set, unchanged) => to_agent::Message::DesiredDelta(v1::DesiredDelta {
-            set: Some((*set).to_wire()),
-            unchanged: unchanged.to_wire(),
-        }),
-    }
-}
-
-/// A message's name, for the metrics.
-const fn word(message: Option<&from_agent::Message>) -> &'static str {
-    match message {
-        Some(from_agent::Message::Hello(_)) => "hello",
-        Some(from_agent::Message::Report(_)) => "report",
-        Some(from_agent::Message::Samples(_)) => "samples",
-        Some(from_agent::Message::Pong(_)) => "pong",
-        Some(from_agent::Message::Capabilities(_)) => "capabilities",
-        Some(from_agent::Message::Unmanaged(_)) => "unmanaged",
-        Some(from_agent::Message::Lease(_)) => "lease",
-        Some(from_agent::Message::RenewLease(_)) => "renew_lease",
-        Some(from_agent::Message::Witnessed(_)) => "witnessed",
-        Some(from_agent::Message::StopChecked(_)) => "stop_checked",
-        Some(from_agent::Message::Flows(_)) => "flows",
-        Some(from_agent::Message::Probed(_)) => "probed",
-        Some(from_agent::Message::Inspected(_)) => "inspected",
-        Some(from_agent::Message::FileMeasured(_)) => "file_measured",
-        Some(from_agent::Message::PoolListed(_)) => "pool_listed",
-        None => "unknown",
     }
 }
 

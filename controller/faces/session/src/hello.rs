@@ -12,7 +12,7 @@ use tonic::Streaming;
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
 use dunlin_service::calls::agents::{self, Hello, Opened};
-use dunlin_service::hosts::Agent;
+use dunlin_service::hosts::{Agent, Turn};
 
 /// How long an agent may take to say who it is.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +37,14 @@ impl From<Fault> for Closed {
     }
 }
 
+/// What a session keeps until its first desired set is sent.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    _turn: Turn,
+    /// Identifies the assignments that the agent has from its last session.
+    pub(super) assignments_digest: u64,
+}
+
 /// Waits for the Hello, and has the session opened.
 pub(super) async fn admit(
     node: &Node,
@@ -44,12 +52,14 @@ pub(super) async fn admit(
     agent: Arc<dyn Agent>,
     address: Option<SocketAddr>,
     peer: Peer,
-) -> Result<Opened, Closed> {
+) -> Result<(Opened, Arrival), Closed> {
     let first = tokio::time::timeout(HELLO_TIMEOUT, from_agent.message()).await;
     let Ok(Ok(Some(v1::FromAgent { message: Some(Message::Hello(hello)) }))) = first else {
         return Err(Closed::Gone);
     };
-    agents::open(node, said(hello), agent, address, peer).await.map_err(Closed::from)
+    let assignments_digest = hello.assignments_digest;
+    let (opened, turn) = agents::open(node, said(hello), agent, address, peer).await?;
+    Ok((opened, Arrival { _turn: turn, assignments_digest }))
 }
 
 fn said(hello: v1::Hello) -> Hello {
@@ -60,6 +70,7 @@ fn said(hello: v1::Hello) -> Hello {
         version: hello.agent_version,
         network_digest: hello.network_digest,
         takes_deltas: hello.takes_deltas,
+        last_session: hello.last_session,
         // A release from before there were feature levels sends 0.
         level: Level(hello.level.max(Level::OLDEST.0)),
         capabilities: read(hello.capabilities.map(v1::HostCapabilities::known), "capabilities"),

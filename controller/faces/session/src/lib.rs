@@ -4,7 +4,7 @@
 //!  Hello -> not the leader ------------------> Redirect
 //!        -> unknown, or another's certificate > Goodbye unauthenticated
 //!        -> another process of it is alive --> Goodbye already_exists
-//!        -> OpenSession committed -----------> Welcome, desired set; then
+//!        -> its turn: committed or resumed --> Welcome, desired set; then
 //!             reports, capabilities <--> desired sets, pings
 //!             leadership lost, stopping -----> Redirect
 //!             silent, broken, removed -------> ends
@@ -20,6 +20,7 @@ mod connection;
 mod consoles;
 mod guests;
 mod hello;
+mod messages;
 mod pool_images;
 mod requests;
 mod snapshot_disks;

@@ -2,6 +2,7 @@
 //!
 //! Does not know who may ask for what. What agents ask of the leader is in [`crate::calls::agents`].
 
+mod admission;
 mod agent;
 mod backpressure;
 mod meters;
@@ -9,6 +10,7 @@ mod networks;
 mod reports;
 mod sessions;
 
+pub use admission::{Admission, Turn};
 pub use agent::{
     Agent, BackupFilesParts, ConsoleOrder, ConsolePart, ConsoleParts, DiskCopy, DiskOrder, DiskPart,
     DiskParts, Typed, UploadData, UploadPart, UploadParts, UploadState, not_connected,

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_model::ha::lease::LeaseReport;
-use dunlin_model::observed::{Report, UnmanagedVm};
+use dunlin_model::observed::{Report, SendState, UnmanagedVm};
 use dunlin_model::{ControllerId, HostId, Timestamp};
 use dunlin_state::State;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::clock::ClusterTime;
 use dunlin_reconcile::{Measured, News, Observed};
@@ -21,6 +21,7 @@ pub struct HostReports {
     news: watch::Sender<u64>,
     /// Changes when measurements come in, which the balancer waits for.
     measured: watch::Sender<u64>,
+    switch_over: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +34,7 @@ struct Reports {
 impl HostReports {
     pub fn new(own: ControllerId, time: Arc<ClusterTime>) -> Self {
         let (news, measured) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { own, time, reports: Mutex::default(), news, measured }
+        Self { own, time, reports: Mutex::default(), news, measured, switch_over: Notify::new() }
     }
 
     /// Begins a new term, and forgets what was reported in an older one. Does nothing when the term has begun already.
@@ -54,9 +55,23 @@ impl HostReports {
         });
     }
 
-    /// Notes that a session has ended.
-    pub fn close(&self, host: HostId, session: u64) {
-        self.change(|observed| {
+    /// Like [`Self::open`], for a session that an earlier leader has committed. Returns false, and does nothing, if the host has had a
+    /// session in this term: reports of the two could not be told apart.
+    pub fn resume(&self, term: u64, host: HostId, session: u64) -> bool {
+        self.begin(term);
+        let resume = |observed: &mut Observed| {
+            let is_first = !observed.has_had_session(host);
+            if is_first {
+                observed.open(host, session, self.time.now());
+            }
+            News { any: is_first, desired: is_first }
+        };
+        self.change_in(term, resume).any
+    }
+
+    /// Notes that a session of that term has ended.
+    pub fn close(&self, term: u64, host: HostId, session: u64) {
+        self.change_in(term, |observed| {
             observed.close(host, session, self.time.now());
             News { any: true, desired: true }
         });
@@ -64,7 +79,17 @@ impl HostReports {
 
     /// Takes in a report. Returns what may have changed with it.
     pub fn take_in(&self, host: HostId, session: u64, report: Report, now: Timestamp) -> News {
-        self.change(|observed| observed.take_in_at(host, session, report, now))
+        let is_stopped = report.vms.iter().any(|vm| matches!(vm.send, Some((_, SendState::AtSwitchover(_)))));
+        let news = self.change(|observed| observed.take_in_at(host, session, report, now));
+        if is_stopped && news.any {
+            self.switch_over.notify_one();
+        }
+        news
+    }
+
+    /// Returns when a migrating guest was reported as stopped: it waits for its hand-over.
+    pub async fn switch_over(&self) {
+        self.switch_over.notified().await;
     }
 
     /// Takes in the unmanaged guests of a host. That wakes nobody, since nothing is done about them until somebody asks.
@@ -124,7 +149,20 @@ impl HostReports {
     }
 
     fn change(&self, change: impl FnOnce(&mut Observed) -> News) -> News {
-        let news = change(Arc::make_mut(&mut self.lock().observed));
+        self.announce(change(Arc::make_mut(&mut self.lock().observed)))
+    }
+
+    /// The same, unless the term is over.
+    fn change_in(&self, term: u64, change: impl FnOnce(&mut Observed) -> News) -> News {
+        let mut reports = self.lock();
+        self.announce(if reports.term == term {
+            change(Arc::make_mut(&mut reports.observed))
+        } else {
+            News::default()
+        })
+    }
+
+    fn announce(&self, news: News) -> News {
         if news.any {
             self.news.send_modify(|count| *count += 1);
         }

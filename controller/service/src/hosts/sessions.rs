@@ -10,8 +10,8 @@ use dunlin_model::{Fault, HostId, Level};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::Backpressure;
 use super::agent::{Agent, not_connected};
+use super::{Admission, Backpressure};
 use crate::mint;
 use dunlin_reconcile::Concerned;
 
@@ -65,6 +65,7 @@ pub struct AgentSeen {
 /// All sessions of agents with this controller.
 #[derive(Debug)]
 pub struct Sessions {
+    pub admission: Admission,
     pub backpressure: Backpressure,
     handles: Mutex<BTreeMap<HostId, SessionHandle>>,
     numbers: AtomicU64,
@@ -74,6 +75,7 @@ pub struct Sessions {
 impl Default for Sessions {
     fn default() -> Self {
         Self {
+            admission: Admission::default(),
             backpressure: Backpressure::default(),
             handles: Mutex::default(),
             numbers: AtomicU64::default(),

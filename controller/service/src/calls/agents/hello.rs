@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::host::HostStatus;
 use dunlin_model::{ErrorCode, Fault, HostId, Identity, Invalid, Level};
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, Stamp, State};
 
 use crate::caller::Peer;
 use crate::calls::Node;
-use crate::fault;
-use crate::hosts::{Agent, SessionHandle};
+use crate::hosts::{Agent, SessionHandle, Turn};
+use crate::{fault, metrics};
 
 /// How many session numbers are tried, one after the other: another controller may have opened a session meanwhile.
 const OPEN_TRIES: u32 = 3;
@@ -31,6 +32,8 @@ pub struct Hello {
     pub network_digest: u64,
     /// Whether a desired set may leave out unchanged assignments.
     pub takes_deltas: bool,
+    /// The last session of this process of the agent. 0: it has had none, or its release does not say.
+    pub last_session: u64,
 }
 
 /// A session that is open.
@@ -54,18 +57,19 @@ impl Opened {
     /// Forgets the session after it has ended.
     pub fn close(&self, node: &Node) {
         node.sessions.leave(self.host, &self.handle);
-        node.reports.close(self.host, self.session);
+        node.reports.close(self.term, self.host, self.session);
     }
 }
 
-/// Checks an agent and commits its session. A controller that does not lead answers `NotLeader` or `Unavailable`.
+/// Checks an agent, waits for its turn, and opens its session. The caller keeps the turn until the host has its desired set. A controller
+/// that does not lead answers `NotLeader` or `Unavailable`.
 pub async fn open(
     node: &Node,
     hello: Hello,
     agent: Arc<dyn Agent>,
     address: Option<SocketAddr>,
     peer: Peer,
-) -> Result<Opened, Fault> {
+) -> Result<(Opened, Turn), Fault> {
     let elsewhere = || Fault::new(ErrorCode::NotLeader, "another controller is the leader");
     let term = node.leading().ok_or_else(elsewhere)?;
     // A host that has just joined may be missing in this controller's copy.
@@ -76,6 +80,10 @@ pub async fn open(
     if level < view.level() {
         return Err(too_old(&hello.version, level, view.level()));
     }
+    let turn = tokio::select! {
+        turn = node.sessions.admission.turn() => turn,
+        () = agent.closed() => return Err(Fault::new(ErrorCode::Unavailable, "the agent has stopped waiting")),
+    };
     let handle = node.sessions.handle(hello.instance, address, level, agent);
     if let Err(rival) = node.sessions.claim(host, &handle).await {
         let address =
@@ -83,22 +91,40 @@ pub async fn open(
         let message = format!("another agent with the identity of host {host} is running at {address}");
         return Err(Fault::new(ErrorCode::AlreadyExists, message));
     }
-    match commit(node, term, host, hello.version, &capabilities).await {
-        Ok(session) => Ok(Opened {
-            host,
-            session,
-            term,
-            handle,
-            peer,
-            capabilities,
-            network_digest: hello.network_digest,
-            takes_deltas: hello.takes_deltas,
-        }),
-        Err(fault) => {
-            node.sessions.leave(host, &handle);
-            Err(fault)
-        }
-    }
+    let view = node.replica.read();
+    let is_unchanged = is_resumable(&view, host, hello.last_session, &hello.version);
+    let session = if is_unchanged && node.reports.resume(term, host, hello.last_session) {
+        metrics::SESSION_RESUMED.inc();
+        hello.last_session
+    } else {
+        let committed = commit(node, term, host, &hello.version, &capabilities).await;
+        committed.inspect_err(|_| node.sessions.leave(host, &handle))?
+    };
+    let (network_digest, takes_deltas) = (hello.network_digest, hello.takes_deltas);
+    Ok((Opened { host, session, term, handle, peer, capabilities, network_digest, takes_deltas }, turn))
+}
+
+/// Is `session` the host's current one, and would a new one change nothing but that number? A dry run decides, so that no other list of
+/// what a returning host changes has to be kept. The session itself stores capabilities that have changed.
+fn is_resumable(state: &State, host: HostId, session: u64, version: &str) -> bool {
+    let Some(before) = state.host(host).filter(|before| session > 0 && before.status.session == session)
+    else {
+        return false;
+    };
+    let (mut after, stamp) = (state.for_dry_run(), Stamp { index: state.index() + 1, time: state.time() });
+    let (_, command) = next_session(state, host, version, &before.status.capabilities);
+    dunlin_state::apply(&mut after, &stamp, &command).is_ok()
+        && after.changes_after(state.revision()).is_ok_and(|changes| changes.count() == 1)
+        && after.host(host).is_some_and(|after| {
+            after.spec == before.spec && before.status == HostStatus { session, ..after.status.clone() }
+        })
+}
+
+/// The number of the host's next session, and the command that opens it.
+fn next_session(state: &State, host: HostId, version: &str, has: &HostCapabilities) -> (u64, Command) {
+    let session = state.host(host).map_or(0, |host| host.status.session) + 1;
+    let (agent_version, capabilities) = (version.to_owned(), has.clone().at(state.level()));
+    (session, Command::OpenSession { host, session, agent_version, capabilities })
 }
 
 /// The refusal of an agent that cannot read what the cluster writes at its feature level.
@@ -138,20 +164,17 @@ async fn commit(
     node: &Node,
     term: u64,
     host: HostId,
-    agent_version: String,
+    agent_version: &str,
     capabilities: &HostCapabilities,
 ) -> Result<u64, Fault> {
     let mut tries = 1;
     loop {
-        let view = node.replica.read();
-        let session = view.host(host).map_or(0, |host| host.status.session) + 1;
-        let (agent_version, capabilities) = (agent_version.clone(), capabilities.clone().at(view.level()));
-        let command = Command::OpenSession { host, session, agent_version, capabilities };
+        let (session, command) = next_session(&node.replica.read(), host, agent_version, capabilities);
         // Before it is committed: a host that is Up in the state, but has no session here, would be marked as Down.
         node.reports.open(term, host, session);
         let proposed = node.replica.propose_in_term(term, &command).await;
         if !matches!(proposed, Ok(Ok(_))) {
-            node.reports.close(host, session);
+            node.reports.close(term, host, session);
         }
         match proposed.map_err(|e| fault::not_proposed(&e))? {
             Ok(_) => return Ok(session),

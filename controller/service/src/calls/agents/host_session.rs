@@ -242,6 +242,11 @@ impl<'a> HostSession<'a> {
         self.storing = tokio::time::timeout(STORE_WAIT_MAX, &mut storing).await.is_err().then_some(storing);
     }
 
+    /// Has the host been sent a desired set in this session?
+    pub const fn has_orders(&self) -> bool {
+        self.sent.is_some()
+    }
+
     /// Whether to check for something to send although nothing has woken this session. During a migration that is always so, because what
     /// its hosts are told depends on how long it lasts.
     pub fn is_due(&self) -> bool {
