@@ -13,14 +13,10 @@ use dunlin_service::{clock, metrics};
 use dunlin_state::{Command, HaChange};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::power;
 
-/// Interval of the monitor's steps. A restart takes three of them longer than its waits.
-const STEP_EVERY: Duration = Duration::from_millis(100);
-/// The same while no host has a lease daemon.
-const IDLE_EVERY: Duration = Duration::from_secs(1);
 /// After this time the response of a witness is no longer waited for. The monitor has asked another one long before.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most requests, proposals and power cuts under way: enough for half of 2,500 hosts. The monitor repeats what is dropped.
@@ -38,8 +34,7 @@ pub(crate) async fn run(node: &Node, term: u64, is_cold_start: bool) {
     let mut monitor = Monitor::new(clock::steady_ms(), is_cold_start);
     let mut under_way: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
     let mut powering = BTreeSet::new();
-    let mut steps = interval(STEP_EVERY);
-    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut step_at = Instant::now();
     loop {
         tokio::select! {
             Some(done) = under_way.next() => match done {
@@ -47,16 +42,14 @@ pub(crate) async fn run(node: &Node, term: u64, is_cold_start: bool) {
                 Done::PoweredOff(host) => drop(powering.remove(&host)),
                 Done::Proposed => {}
             },
-            _ = steps.tick() => {
-                let room = UNDER_WAY_MAX.saturating_sub(under_way.len());
+            () = sleep_until(step_at) => {
+                let (began, room) = (Instant::now(), UNDER_WAY_MAX.saturating_sub(under_way.len()));
                 for action in step(node, &mut monitor).into_iter().take(room) {
                     if !matches!(action, Action::PowerOff(host) if !powering.insert(host)) {
                         under_way.push(Box::pin(carry_out(node, term, action)));
                     }
                 }
-                if node.replica.read().hosts().all(|host| host.status.lease.daemon.is_none()) {
-                    steps.reset_after(IDLE_EVERY);
-                }
+                step_at = began + Duration::from_millis(monitor.pause_ms());
             }
         }
     }
@@ -66,6 +59,9 @@ fn step(node: &Node, monitor: &mut Monitor) -> Vec<Action> {
     let now_ms = clock::steady_ms();
     for (host, agent) in node.sessions.seen() {
         monitor.hear(host, now_ms.saturating_sub(agent.silent_ms));
+    }
+    if node.sessions.admission.is_full() {
+        monitor.note_queue(now_ms);
     }
     let actions = monitor.step(&node.replica.read(), node.time.now(), now_ms);
     node.reports.set_fencing_held(monitor.is_held(now_ms));

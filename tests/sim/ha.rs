@@ -181,6 +181,39 @@ fn a_wait_that_is_too_short_is_found() {
     assert!(finds(Mutant::ShortWait, "2 guests execute"));
 }
 
+/// The time from the death of a host until its lease is revoked, ms, if agents wait for their sessions for so long.
+fn revoked_after_ms(queue_ms: u64) -> Option<u64> {
+    const DEATH_MS: u64 = 20_000;
+    let mut rng = Rng::new(1);
+    let mut machines: Vec<_> = (0..HOSTS).map(|number| Machine::new(number, None, None, &mut rng)).collect();
+    let (mut leader, mut storage) = (Leader::found(HOSTS, 15, 100), Storage::new(0));
+    for now_ms in (0..END_MS).step_by(usize::try_from(TICK_MS).unwrap()) {
+        if now_ms == 1_000 {
+            leader.create_vm(0, false);
+        } else if now_ms == DEATH_MS {
+            let host = leader.state.vm(vm_id(0))?.status.host?;
+            machines.iter_mut().find(|machine| machine.id == host)?.begin(Fault::Power, END_MS);
+        } else if now_ms < DEATH_MS + queue_ms {
+            leader.note_queue();
+        }
+        leader.tick(now_ms, &mut storage, &mut machines).unwrap();
+        machines.iter_mut().try_for_each(|machine| machine.tick(now_ms, &mut leader, &mut storage)).unwrap();
+        if leader.state.hosts().any(|host| host.status.lease.is_revoked()) {
+            return now_ms.checked_sub(DEATH_MS);
+        }
+    }
+    None
+}
+
+#[test]
+fn a_queue_of_agents_holds_a_revocation_back_for_a_minute_at_most() {
+    let times_ms = [0, 25_000, END_MS].map(revoked_after_ms);
+    assert!(
+        matches!(times_ms, [Some(8_000..12_000), Some(27_000..33_000), Some(58_000..66_000)]),
+        "{times_ms:?}"
+    );
+}
+
 mod long {
     use super::*;
 

@@ -239,6 +239,11 @@ impl Leader {
         self.monitor.hear(host, self.clock_ms());
     }
 
+    /// Agents wait for their sessions.
+    pub(super) const fn note_queue(&mut self) {
+        self.monitor.note_queue(self.clock_ms());
+    }
+
     pub(super) const fn fail(&mut self, until_ms: u64) {
         self.away_until_ms = Some(until_ms);
     }

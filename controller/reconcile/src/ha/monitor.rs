@@ -33,6 +33,10 @@ const ALIVE_MS: u64 = 5_000;
 const NEW_LEADER_MS: u64 = 15_000;
 /// After most hosts were silent, none is fenced for so long, ms: they do not all come back at the same moment.
 const HOLD_MS: u64 = 60_000;
+/// Pause between two steps while a host is silent, ms. A restart takes three of them longer than its waits.
+const STEP_MS: u64 = 100;
+/// After agents had to wait for their sessions, no lease is revoked for so long, ms: further agents may be about to try again.
+const QUEUE_MS: u64 = 2_500;
 /// Pause between two attempts to cut the power of a host, ms.
 const POWER_RETRY_MS: u64 = 10_000;
 
@@ -57,6 +61,10 @@ pub struct Monitor {
     is_cold_start: bool,
     heard_ms: BTreeMap<HostId, u64>,
     held_until_ms: u64,
+    /// Until then the leader's own queue of agents may explain why a host is silent.
+    queue_until_ms: u64,
+    /// How long after the last step the first host would count as silent, if none is heard meanwhile.
+    silent_in_ms: u64,
     attempts: Attempts,
     witnesses: Witnesses,
     powered_ms: BTreeMap<HostId, u64>,
@@ -77,6 +85,17 @@ impl Monitor {
     pub fn hear(&mut self, host: HostId, at_ms: u64) {
         let heard_ms = self.heard_ms.entry(host).or_default();
         *heard_ms = at_ms.max(*heard_ms);
+    }
+
+    /// Notes that agents wait for their sessions. That holds the revocation of a lease back, for [`HOLD_MS`] at most.
+    pub const fn note_queue(&mut self, now_ms: u64) {
+        self.queue_until_ms = now_ms + QUEUE_MS;
+    }
+
+    /// How long after the last step the next one is due.
+    #[must_use]
+    pub fn pause_ms(&self) -> u64 {
+        if self.attempts.is_empty() { self.silent_in_ms.clamp(STEP_MS, RETRY_MS) } else { STEP_MS }
     }
 
     /// Takes in the response of a witness: the heartbeat, or None if the request has failed.
@@ -103,8 +122,12 @@ impl Monitor {
         self.witnesses = Witnesses::default();
         let tends = now_ms >= self.tended_ms + RETRY_MS;
         let (mut before, mut actions) = (std::mem::take(&mut self.attempts), Vec::new());
+        self.silent_in_ms = u64::MAX;
         for host in state.hosts().filter(|host| host.status.lease.daemon.is_some()) {
-            if self.silent_ms(host, now_ms) >= state.timing(host).silence_ms() {
+            let left_ms = state.timing(host).silence_ms().saturating_sub(self.silent_ms(host, now_ms));
+            if left_ms > 0 {
+                self.silent_in_ms = self.silent_in_ms.min(left_ms);
+            } else {
                 self.watch(state, host, &mut before, (may_fence, now_ms), &mut actions);
                 actions.extend(self.cut_power(state, host, may_fence, now_ms));
                 actions.extend(tends.then(|| self.heartbeat_news(state, host)).flatten());
@@ -198,7 +221,8 @@ impl Monitor {
     ) -> Option<HaChange> {
         // With the short lease this comes before hosts that fell silent together with this one stop counting as alive.
         let since_ms = self.last_heard_ms(host) + state.timing(host).silence_ms();
-        if !attempt.shows_no_renewal(now_ms) || !self.are_most_heard(state, since_ms) {
+        let may_be_queued = now_ms < self.queue_until_ms && self.silent_ms(host, now_ms) < HOLD_MS;
+        if may_be_queued || !attempt.shows_no_renewal(now_ms) || !self.are_most_heard(state, since_ms) {
             return None;
         }
         // If the proposal is lost, the host may have recovered by the time that is known.
