@@ -205,6 +205,6 @@ fn has_come((_, old, new): (HostId, Option<&HostView>, Option<&HostView>)) -> bo
 }
 
 /// Do two reports of a host differ only in single VMs?
-fn counts_as(a: &HostView, b: &HostView) -> bool {
+pub(crate) fn counts_as(a: &HostView, b: &HostView) -> bool {
     (a.session, a.complete, a.taken) == (b.session, b.complete, b.taken) && a.lease == b.lease
 }
