@@ -19,7 +19,7 @@ use crate::{Config, renewal};
 use dunlin_faces::front::{self, Local, LocalError};
 use dunlin_faces::grpc::Peers;
 use dunlin_faces::libvirt;
-use dunlin_raft::{MembershipError, OpenError, StopReason, Wire};
+use dunlin_raft::{MembershipError, OpenError, StopReason, Threads, Wire};
 use dunlin_service::audit::{Audit, AuditError, Files};
 use dunlin_service::blob::{BlobError, BlobStore};
 use dunlin_service::calls::upgrade::{TooOld, outgrown, readable, renew_store};
@@ -71,6 +71,9 @@ pub enum RunError {
         #[source]
         source: io::Error,
     },
+    /// The system has refused further threads.
+    #[error("cannot start the threads for hosts")]
+    Threads(#[source] io::Error),
     /// Its data directory is intact, but belongs to another cluster.
     #[error("the data directory does not belong to this controller")]
     ForeignDataDir(#[source] ForeignDataDir),
@@ -138,6 +141,7 @@ pub struct Controller {
     loops: JoinSet<()>,
     server: tokio::task::JoinHandle<()>,
     served: CancellationToken,
+    _hosts: Threads,
 }
 
 impl Controller {
@@ -148,6 +152,7 @@ impl Controller {
         // First of all, so that a port in use leaves no trace on disk.
         let listener =
             TcpListener::bind(address).await.map_err(|source| RunError::Listen { address, source })?;
+        let hosts = Threads::for_hosts().map_err(RunError::Threads)?;
         let (blobs, audit) = open_files(&config).await?;
         let provider = config.provider.clone().map(login::Provider::new).transpose();
         let provider = provider.map_err(RunError::Provider)?;
@@ -171,15 +176,16 @@ impl Controller {
         let node =
             Node::new(config, replica, blobs, (Arc::clone(&keys), others), (Audit::start(audit), provider));
         let node = Arc::new(node);
-        let mut loops = start_loops(&node);
+        let mut loops = start_loops(&node, &hosts);
         let served = CancellationToken::new();
         let libvirt = libvirt::Face::new(&node, &listeners);
         let router = dunlin_faces::router(&node, &libvirt);
         loops.spawn(libvirt.serve(listeners));
         loops.spawn(local.serve(router.clone(), served.clone()));
-        let server = tokio::spawn(front::serve(router, listener, keys, served.clone()));
+        let server =
+            tokio::spawn(front::serve(router, listener, keys, hosts.handle().clone(), served.clone()));
         tracing::info!(controller = %id, endpoint, "controller started");
-        Ok(Self { node, loops, server, served })
+        Ok(Self { node, loops, server, served, _hosts: hosts })
     }
 
     /// Returns when the controller cannot go on, with the reason.
@@ -222,9 +228,9 @@ async fn open_files(config: &Config) -> Result<(BlobStore, Files), RunError> {
 }
 
 /// Starts all tasks that a controller runs by itself.
-fn start_loops(node: &Arc<Node>) -> JoinSet<()> {
+fn start_loops(node: &Arc<Node>, hosts: &Threads) -> JoinSet<()> {
     let mut loops = JoinSet::new();
-    loops.spawn(drive(Arc::clone(node)));
+    loops.spawn_on(drive(Arc::clone(node)), hosts.handle());
     loops.spawn(keep_blobs(Arc::clone(node)));
     loops.spawn(keep_uploads(Arc::clone(node)));
     loops.spawn(keep_image_sizes(Arc::clone(node)));

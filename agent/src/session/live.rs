@@ -55,9 +55,9 @@ impl Agent {
         let (pings, pinged) = watch::channel(0);
         self.host.vms.hear_leader(true);
         let uplink = uplink(self, &outgoing, capabilities);
-        let routine_uplink = routine::uplink(&self.host, pinged, &outgoing);
+        let mut routine_uplink = Box::pin(routine::uplink(&self.host, pinged, &outgoing));
         let flow_uplink = networks::uplink(&self.host, &outgoing);
-        tokio::pin!(uplink, routine_uplink, flow_uplink);
+        tokio::pin!(uplink, flow_uplink);
         let mut renewals = interval(RENEWAL_INTERVAL);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

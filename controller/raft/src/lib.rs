@@ -67,5 +67,5 @@ pub use machine::{Machine, Stamp, View};
 pub use monitor::Leadership;
 pub use replica::{Metrics, Replica};
 pub use restore::restore;
-pub use threads::yield_to_core;
+pub use threads::{Threads, yield_to_core};
 pub use wire::Wire;

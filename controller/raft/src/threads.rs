@@ -45,7 +45,8 @@ pub(super) async fn in_background<T: Send + 'static>(
 }
 
 /// A runtime that can be dropped anywhere, also in async code.
-pub(super) struct Threads {
+#[derive(Debug)]
+pub struct Threads {
     /// None only while this is dropped.
     runtime: Option<Runtime>,
 }
@@ -57,7 +58,17 @@ impl Threads {
         Ok(Self { runtime: Some(runtime) })
     }
 
-    pub(super) fn handle(&self) -> &Handle {
+    /// Threads for the sessions of agents and the leader's own work, so that these never queue behind callers. As many as the current
+    /// runtime has.
+    pub fn for_hosts() -> io::Result<Self> {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(Handle::current().metrics().num_workers()).thread_name("hosts");
+        Ok(Self { runtime: Some(builder.on_thread_start(yield_to_core).enable_all().build()?) })
+    }
+
+    /// Spawns tasks on these threads.
+    #[must_use]
+    pub fn handle(&self) -> &Handle {
         self.runtime.as_ref().map(Runtime::handle).expect("there is a runtime until it is dropped")
     }
 }

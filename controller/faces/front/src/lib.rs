@@ -20,11 +20,13 @@ mod stamped;
 mod unread;
 
 use std::net::IpAddr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
+use dunlin_model::Identity;
 use dunlin_pki::Refusal;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -32,12 +34,13 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::transport::server::TcpConnectInfo;
 
 use anonymous::Anonymous;
@@ -72,23 +75,36 @@ const CONNECTIONS_MAX: usize = 8_192;
 const STREAMS_MAX: u32 = 8_192;
 
 /// Serves until `closing`. After that, calls that are under way may end, for as long as the caller polls this future. Boxed, so that the
-/// code for connections is compiled here, and not again where this is spawned.
+/// code for connections is compiled here, and not again where this is spawned. The connections of hosts are served on `hosts`.
 pub fn serve(
     router: Router,
     listener: TcpListener,
     keys: Arc<Keys>,
+    hosts: Handle,
     closing: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(take_all(router, listener, keys, closing))
+    Box::pin(take_all(router, listener, keys, hosts, closing))
 }
 
-async fn take_all(router: Router, listener: TcpListener, keys: Arc<Keys>, closing: CancellationToken) {
+async fn take_all(
+    router: Router,
+    listener: TcpListener,
+    keys: Arc<Keys>,
+    hosts: Handle,
+    closing: CancellationToken,
+) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let anonymous = Anonymous::default();
     let connections = TaskTracker::new();
     while let Some((stream, permit)) = listen::next(&listener, &room, &closing).await {
-        let connection =
-            arrive(router.clone(), stream, Arc::clone(&keys), anonymous.clone(), closing.clone());
+        let connection = arrive(
+            router.clone(),
+            stream,
+            Arc::clone(&keys),
+            anonymous.clone(),
+            hosts.clone(),
+            closing.clone(),
+        );
         let held = metrics::API_CONNECTIONS.held();
         connections.spawn(async move {
             connection.await;
@@ -115,10 +131,11 @@ async fn arrive(
     stream: TcpStream,
     keys: Arc<Keys>,
     anonymous: Anonymous,
+    hosts: Handle,
     closing: CancellationToken,
 ) {
     let info = TcpConnectInfo { local_addr: stream.local_addr().ok(), remote_addr: stream.peer_addr().ok() };
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, &keys)).await {
+    let mut stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, &keys)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(from = ?info.remote_addr, %error, "a handshake failed");
@@ -134,12 +151,6 @@ async fn arrive(
             proved.map_or_else(Arrival::Nobody, Arrival::Proved)
         }
     };
-    let revoked = async {
-        match &arrival {
-            Arrival::Proved(peer) => keys.revoked(peer).await,
-            Arrival::Nobody(_) | Arrival::Local => std::future::pending().await,
-        }
-    };
     let from = info.remote_addr.map_or(IpAddr::from([0, 0, 0, 0]), |from| from.ip());
     let place = matches!(arrival, Arrival::Nobody(_)).then(|| anonymous.admit(from));
     if matches!(place, Some(None)) {
@@ -147,7 +158,25 @@ async fn arrive(
         return;
     }
     let services = Stamped { router, arrival: arrival.clone(), info: Some(info), spoke: Arc::default() };
-    serve_connection(services, stream, revoked, closing).await;
+    let is_host = matches!(&arrival, Arrival::Proved(peer) if matches!(peer.identity, Identity::Host(_)));
+    let revoked = async move {
+        match &arrival {
+            Arrival::Proved(peer) => keys.revoked(peer).await,
+            Arrival::Nobody(_) | Arrival::Local => std::future::pending().await,
+        }
+    };
+    if is_host && move_socket(stream.get_mut().0, &hosts).is_ok() {
+        drop(AbortOnDropHandle::new(hosts.spawn(serve_connection(services, stream, revoked, closing))).await);
+    } else {
+        serve_connection(services, stream, revoked, closing).await;
+    }
+}
+
+/// Has another runtime wait for this socket. A TLS stream cannot be taken apart and put together again, so its descriptor is replaced.
+fn move_socket(socket: &mut TcpStream, to: &Handle) -> std::io::Result<()> {
+    let _inside = to.enter();
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
 }
 
 /// Serves the requests on one connection, until either side closes it, the controller stops, or its caller is revoked.
