@@ -63,6 +63,7 @@ mod observe;
 mod operations;
 mod outside;
 mod overload;
+mod played;
 mod pool;
 mod pool_faults;
 mod pool_room;

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout)] // What a test or bench says is meant for its reader.
 
 mod background;
+mod bulk;
 pub mod ceph;
 pub mod client;
 pub mod condition;
@@ -16,6 +17,8 @@ pub mod follower;
 pub mod libvirtd;
 pub mod linear;
 pub mod network;
+pub mod overload;
+pub mod played;
 pub mod pool;
 pub mod process;
 mod program;
