@@ -1,10 +1,4 @@
-//! Tests what the leader does when all its agents are slow.
-
-/// The value of a metric without labels on one controller.
-pub(crate) fn metric(fleet: &dunlin_tests::Fleet, controller: u64, name: &str) -> anyhow::Result<u64> {
-    let text = String::from_utf8(fleet.curl(controller, "/metrics")?.output()?.stdout)?;
-    Ok(text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim().parse()?)
-}
+//! Tests what the leader does when all its agents are slow, or its callers too many.
 
 mod long {
     use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -31,12 +25,20 @@ mod long {
         let starving = std::thread::spawn(move || starve(&agents, &stopped));
         await_warning(&fleet, true)?;
         fleet.line("vm create during --driver test --start --wait")?;
-        ensure!(super::metric(&fleet, 1, "dunlin_writes_delayed_total")? > 0, "no write has waited");
+        ensure!(fleet.metric(1, "dunlin_writes_delayed_total")? > 0, "no write has waited");
 
         drop(stop);
         starving.join().expect("it does not panic")?;
         await_warning(&fleet, false)?;
-        assert_eq!(super::metric(&fleet, 1, "dunlin_session_opened_total")?, u64::from(HOSTS));
+        assert_eq!(fleet.metric(1, "dunlin_session_opened_total")?, u64::from(HOSTS));
+        Ok(())
+    }
+
+    #[test]
+    fn three_times_the_writes_slow_only_callers() -> anyhow::Result<()> {
+        let figures = dunlin_tests::overload::run(20, Duration::from_secs(300))?;
+        println!("{figures:?}");
+        ensure!(figures.acknowledged > 0.0, "no write was acknowledged");
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, eventually};
 use rustix::process::Signal;
 
-use crate::overload::metric;
 use crate::site::LIMIT;
 
 const HOSTS: u8 = 2;
@@ -41,22 +40,66 @@ fn each_election_is_an_event_with_its_reason() -> anyhow::Result<()> {
     await_event(&fleet, "LeaderEnded")
 }
 
+#[test]
+fn a_new_leader_resumes_sessions_without_a_commit_or_a_complete_set() -> anyhow::Result<()> {
+    let fleet = cluster()?;
+    let start = |name: &str, host: u8| {
+        fleet.line(&format!("vm create {name}-{host} --driver test --host host-{host} --start --wait"))
+    };
+    (1..=HOSTS).try_for_each(|host| start("before", host).map(drop))?;
+    let session = || anyhow::Ok(fleet.json(&["host", "show", "host-1"])?["status"]["session"].as_u64());
+    let (before, next) = (session()?, fleet.leader()? % 3 + 1);
+    fleet.line(&format!("controller transfer {next}"))?;
+    eventually("every host has its desired set", LIMIT, || {
+        let sent = fleet.metric(next, "dunlin_session_desired_sets_total");
+        sent.ok().filter(|sent| *sent >= HOSTS.into()).ok_or_else(String::new)
+    })?;
+    let counts = ["resumed", "assignments"]
+        .map(|what| fleet.metric(next, &format!("dunlin_session_{what}_total")).ok());
+    assert_eq!((session()?, counts), (before, [Some(HOSTS.into()), Some(0)]));
+    (1..=HOSTS).try_for_each(|host| start("after", host).map(drop))?;
+    fleet.line("vm destroy before-1 --wait")?;
+
+    fleet.agent("host-1")?.kill()?;
+    fleet.up()?;
+    start("restarted", 1)?;
+    ensure!(session()? > before, "another process has resumed the session");
+    Ok(())
+}
+
 mod long {
+    use std::process::{Command, Stdio};
+
+    use anyhow::Context as _;
+    use dunlin_tests::played::Players;
+    use serde_json::json;
+
     use super::*;
 
-    /// Stops these processes for a while, and checks that the term and all sessions are those of before.
+    /// Stops these processes for a while.
     fn survives(fleet: &Fleet, name: &str, processes: &[Process], stall: Duration) -> anyhow::Result<()> {
+        keeps_leader_and_sessions(fleet, name, || {
+            processes.iter().try_for_each(|process| process.signal(Signal::STOP))?;
+            std::thread::sleep(stall);
+            processes.iter().try_for_each(|process| process.signal(Signal::CONT))
+        })
+    }
+
+    /// Checks that the term and all sessions after a disturbance are those of before.
+    fn keeps_leader_and_sessions(
+        fleet: &Fleet,
+        name: &str,
+        disturb: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let leader = fleet.leader()?;
         let counts = || {
             anyhow::Ok([
-                metric(fleet, leader, "dunlin_raft_term")?,
-                metric(fleet, leader, "dunlin_session_opened_total")?,
+                fleet.metric(leader, "dunlin_raft_term")?,
+                fleet.metric(leader, "dunlin_session_opened_total")?,
             ])
         };
         let before = counts()?;
-        processes.iter().try_for_each(|process| process.signal(Signal::STOP))?;
-        std::thread::sleep(stall);
-        processes.iter().try_for_each(|process| process.signal(Signal::CONT))?;
+        disturb()?;
         // Each host has to answer for that.
         for host in 1..=HOSTS {
             fleet
@@ -91,5 +134,54 @@ mod long {
             survives(&fleet, &format!("all-{round}"), &all, Duration::from_millis(1_800))?;
         }
         survives(&fleet, "agent", &[fleet.agent("host-1")?], Duration::from_millis(7_500))
+    }
+
+    /// Delays the next sync of a controller's log by 0.7 s, and writes until that has happened.
+    fn delay_sync(fleet: &Fleet, controller: u64) -> anyhow::Result<()> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", fleet.controller(controller)?.pid))?;
+        let is_writer = |thread: &std::fs::DirEntry| {
+            std::fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"raft-log\n")
+        };
+        let writer = threads.flatten().find(is_writer).context("the thread that writes the log")?.file_name();
+        let trace = fleet.scratch().join(format!("syncs-{controller}"));
+        let mut strace = Command::new("strace");
+        strace.args([
+            "-q",
+            "-e",
+            "trace=fdatasync,fsync",
+            "-e",
+            "inject=fdatasync,fsync:delay_exit=700000:when=1",
+        ]);
+        let mut strace = strace.arg("-o").arg(&trace).arg("-p").arg(writer).stdin(Stdio::null()).spawn()?;
+        let delayed = eventually("a sync is delayed", LIMIT, || {
+            fleet.line("token create").map_err(|e| e.to_string())?;
+            let syncs = std::fs::read_to_string(&trace).unwrap_or_default();
+            if syncs.contains("DELAYED") && syncs.lines().count() > 1 { Ok(()) } else { Err(syncs) }
+        });
+        strace.kill()?;
+        strace.wait()?;
+        delayed
+    }
+
+    #[test]
+    fn a_slow_sync_causes_no_election() -> anyhow::Result<()> {
+        let fleet = cluster()?;
+        (1..=3).try_for_each(|id| {
+            keeps_leader_and_sessions(&fleet, &format!("sync-{id}"), || delay_sync(&fleet, id))
+        })
+    }
+
+    #[test]
+    fn twenty_thousand_vms_at_once_cause_no_election() -> anyhow::Result<()> {
+        const PLAYED: usize = 100;
+        let fleet = cluster()?;
+        let (leader, _players) = (fleet.leader()?, Players::join(&fleet, "host-1", 0..PLAYED)?);
+        eventually("every host has a session", LIMIT, || {
+            let sessions = fleet.metric(leader, "dunlin_session_opened_total");
+            sessions.ok().filter(|now| *now >= PLAYED as u64 + u64::from(HOSTS)).ok_or_else(String::new)
+        })?;
+        keeps_leader_and_sessions(&fleet, "apply", || {
+            fleet.apply_vms(20_000, &json!({"driver": "test", "mem_mib": 64}))
+        })
     }
 }
