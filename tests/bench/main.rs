@@ -26,6 +26,7 @@ mod lists;
 mod load;
 mod migration;
 mod network;
+mod overload;
 mod packing;
 mod rules;
 mod sides;
@@ -37,11 +38,18 @@ mod virsh;
 mod workload;
 mod writes;
 
+use std::sync::LazyLock;
+
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use storage::{backup_pause, disk_move, incremental_backup, linked_clone, shared_migration, volumes};
+
+/// The cores that this program was given.
+static CORES: LazyLock<CpuSet> =
+    LazyLock::new(|| sched_getaffinity(None).expect("a thread may ask for its own"));
 
 type Bench = fn() -> anyhow::Result<()>;
 
-const ALL: [(&str, Bench); 41] = [
+const ALL: [(&str, Bench); 43] = [
     ("start", start::run),
     ("migration", migration::run),
     ("drain", drain::run),
@@ -73,6 +81,8 @@ const ALL: [(&str, Bench); 41] = [
     ("scale", hosts::scale::run),
     ("scale-nics", hosts::scale::with_nics),
     ("working-day", hosts::working_day::run),
+    ("working-day-agents", hosts::working_day::with_agents),
+    ("overload", overload::run),
     ("network-throughput", network::throughput::run),
     ("network-changes", network::changes::run),
     ("network-scale", hosts::networks::run),
@@ -106,6 +116,8 @@ fn main() -> anyhow::Result<()> {
     for (name, run) in ALL {
         if wanted.is_empty() || wanted.iter().any(|word| is_wanted(name, word)) {
             println!("\n## {name}\n");
+            // The last one may have kept to some of them.
+            sched_setaffinity(None, &CORES)?;
             run()?;
         }
     }

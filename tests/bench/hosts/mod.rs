@@ -22,11 +22,13 @@ use dunlin_model::Object;
 use dunlin_proto::v1;
 use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, client, eventually};
+use rustix::thread::{CpuSet, sched_setaffinity};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 use v1::fleet_client::FleetClient;
 
+use crate::CORES;
 use crate::writes::{cpu_us, new_vm};
 
 pub(crate) use play::play;
@@ -34,6 +36,10 @@ pub(crate) use report::report;
 
 /// Number of hosts. `DUNLIN_HOSTS` changes it.
 const HOSTS: usize = 1_000;
+/// Real agents beside played hosts.
+const REAL_HOSTS: usize = 5;
+/// A run is void if the played hosts take more than this share of their core.
+const PLAYERS_SHARE_MAX: f64 = 0.7;
 /// Guests on each host.
 const VMS_PER_HOST: usize = 20;
 /// VMs that fit on no host.
@@ -99,6 +105,8 @@ struct Bed {
     fleet: Fleet,
     endpoints: Vec<String>,
     hosts: usize,
+    /// The hosts with lower numbers run the real agent. The others are played at the level of the protocol.
+    real_hosts: usize,
     runtime: Runtime,
     api: FleetClient<Channel>,
     /// The data of the hosts. In memory, because real hosts do not share a disk with each other and with the controllers.
@@ -111,12 +119,49 @@ impl Bed {
     }
 
     fn with_controllers(controllers: u8, hosts: usize) -> anyhow::Result<Self> {
-        let fleet = Fleet::start(FleetOptions { controllers, hosts: 0, drivers: "test" })?;
+        Self::of(Fleet::start(FleetOptions { controllers, hosts: 0, drivers: "test" })?, hosts)
+    }
+
+    fn of(fleet: Fleet, hosts: usize) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let (endpoints, dialer) = (fleet.endpoints()?, fleet.dialer()?);
         let api = runtime.block_on(async { client::lazy(Some(&dialer), &endpoints[0]) })?;
         let api = FleetClient::new(api).max_decoding_message_size(64 << 20);
-        Ok(Self { fleet, endpoints, hosts, runtime, api, folder: tempfile::tempdir_in("/dev/shm")? })
+        Ok(Self {
+            fleet,
+            endpoints,
+            hosts,
+            real_hosts: hosts,
+            runtime,
+            api,
+            folder: tempfile::tempdir_in("/dev/shm")?,
+        })
+    }
+
+    /// Three controllers for hosts that are mostly played. The hosts and this thread get the last core, and the controllers the others.
+    fn for_players(hosts: usize) -> anyhow::Result<Self> {
+        let mut cores = *CORES;
+        let last = (0..CpuSet::MAX_CPU).rfind(|core| cores.is_set(*core)).filter(|_| cores.count() > 1);
+        let (last, mut own) = (last.context("it takes two cores")?, CpuSet::new());
+        cores.unset(last);
+        own.set(last);
+        sched_setaffinity(None, &cores)?;
+        let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 0, drivers: "test" });
+        sched_setaffinity(None, &own)?;
+        Ok(Self { real_hosts: REAL_HOSTS.min(hosts), ..Self::of(fleet?, hosts)? })
+    }
+
+    /// Runs a part of the benchmark. Fails if the played hosts were short of CPU, because it has then measured them.
+    fn unless_void<T>(&self, part: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let own = [i32::try_from(std::process::id())?];
+        let (before_us, began, result) = (cpu_us(&own)?, Instant::now(), part()?);
+        let share = (cpu_us(&own)? - before_us) / 1e6 / began.elapsed().as_secs_f64();
+        ensure!(
+            share < PLAYERS_SHARE_MAX,
+            "the run is void: the played hosts took {:.0} % of their core",
+            share * 100.0
+        );
+        Ok(result)
     }
 
     /// A line for each host, with its number and its token.

@@ -26,12 +26,7 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let mut agents = bed.start("play-hosts", &bed.tokens()?)?;
     bed.wait_sessions()?;
     let spec = json!({"driver": "test", "mem_mib": 64, "power": "running", "nics": [{"network": {"network": "blue"}, "groups": ["all"]}]});
-    let vms: Vec<_> = (0..nics)
-        .map(|n| json!({"kind": "Vm", "metadata": {"name": format!("g{n}")}, "spec": spec}))
-        .collect();
-    let file = bed.fleet.scratch().join("vms.json");
-    std::fs::write(&file, json!({"kind": "List", "items": vms}).to_string())?;
-    bed.fleet.ok(&["apply", "-f", &file.to_string_lossy()])?;
+    bed.fleet.apply_vms(nics as u64, &spec)?;
     bed.wait_vms("Running", nics)?;
     std::thread::sleep(CALM);
     let (rule, _) = cost(&bed, |n| format!("security-group {} all tcp/22", ["allow", "revoke"][n % 2]))?;

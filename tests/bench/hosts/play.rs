@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use dunlin_agent::{Config, SimulatedHost};
 use dunlin_model::{Labels, Level, Secret};
+use dunlin_tests::played;
 
 /// Hosts that share a thread. A real agent has one to itself; among hundreds on one runtime, some wait for seconds and lose their sessions.
 pub(super) const HOSTS_PER_THREAD: usize = 4;
@@ -56,10 +57,9 @@ fn config(folder: &Path, endpoints: &str, number: usize, token: Secret) -> anyho
         data_dir: folder.join(number.to_string()),
         controllers: endpoints.split(',').map(str::to_owned).collect(),
         token: Some(token),
-        name: format!("played-{number}").parse().context("a name")?,
+        name: played::name(number).parse().context("a name")?,
         labels: Labels::new(),
-        // A host with the address of the controllers would count as their machine.
-        address: format!("127.1.{}.{}", number / 250, 1 + number % 250),
+        address: played::address(number),
         qemu: false,
         libvirt: None,
         libvirt_peer: None,

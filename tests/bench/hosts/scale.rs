@@ -12,6 +12,7 @@ use anyhow::ensure;
 use dunlin_client::{ConnectOptions, idempotency_key};
 use dunlin_model::{Kind, Object};
 use dunlin_proto::v1;
+use dunlin_tests::played::{self, Players};
 use serde_json::{Value, json};
 
 use super::play::HOSTS_PER_THREAD;
@@ -47,7 +48,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 fn measure(hosts: usize) -> anyhow::Result<()> {
-    let (bed, vms) = (Bed::with_controllers(3, hosts)?, hosts * VMS_PER_HOST);
+    let (bed, vms) = (Bed::for_players(hosts)?, hosts * VMS_PER_HOST);
     let first = bed.fleet.leader()?;
     let leader = bed.fleet.controller(first)?;
     let alone_kib = leader.rss_kib()?;
@@ -56,7 +57,7 @@ fn measure(hosts: usize) -> anyhow::Result<()> {
     let (idle_kib, idle_us, began) = (leader.rss_kib()?, cpu_us(&[leader.pid])?, apply(&bed, vms, &[])?);
     let applied_s = began.elapsed().as_secs_f64();
     let follower = first % 3 + 1;
-    await_metric(&bed, follower, RUNNING, vms)?;
+    bed.unless_void(|| await_metric(&bed, follower, RUNNING, vms))?;
     let (running_s, vm_us) = (began.elapsed().as_secs_f64(), (cpu_us(&[leader.pid])? - idle_us) / vms as f64);
     std::thread::sleep(CALM);
     let per =
@@ -86,14 +87,14 @@ pub(crate) fn with_nics() -> anyhow::Result<()> {
         "| --- ".repeat(5)
     );
     for nics in [vec![], vec![json!({"network": {"network": "all"}, "groups": ["all"]})]] {
-        let bed = Bed::with_controllers(3, hosts)?;
+        let bed = Bed::for_players(hosts)?;
         bed.fleet.line("network create all --subnet 10.0.0.0/16")?;
         bed.fleet.ok(&["security-group", "create", "all", "--allow", "any from all"])?;
         let leader = bed.fleet.leader()?;
         let (_agents, pid) = (join(&bed, leader, 0..hosts)?, bed.fleet.controller(leader)?.pid);
         std::thread::sleep(CALM);
         let (idle_us, began) = (cpu_us(&[pid])?, apply(&bed, hosts * VMS_PER_HOST, &nics)?);
-        await_metric(&bed, leader % 3 + 1, RUNNING, hosts * VMS_PER_HOST)?;
+        bed.unless_void(|| await_metric(&bed, leader % 3 + 1, RUNNING, hosts * VMS_PER_HOST))?;
         let (took_s, cpu_s) = (began.elapsed().as_secs_f64(), (cpu_us(&[pid])? - idle_us) / 1e6);
         let lost = counted(&socket(&bed, leader), "dunlin_session_ended_total")? as u64;
         println!(
@@ -126,8 +127,8 @@ fn pages_ms(bed: &Bed) -> anyhow::Result<Vec<f64>> {
     filters.into_iter().map(median).collect()
 }
 
-/// The processes that play some hosts. They are killed when this is dropped.
-pub(super) struct Agents(Vec<Child>);
+/// Some hosts: the processes of real agents, and played ones. They die when this is dropped.
+pub(super) struct Agents(Vec<Child>, Option<Players>);
 
 impl Drop for Agents {
     fn drop(&mut self) {
@@ -138,17 +139,21 @@ impl Drop for Agents {
 
 /// Starts these hosts, and waits for their sessions. Those with lower numbers have theirs already.
 ///
-/// Few share a process. Otherwise a low-priority thread of one agent holds up all others while it has a lock on their memory.
+/// Few real agents share a process. Otherwise a low-priority thread of one agent holds up all others while it has a lock on their memory.
 pub(super) fn join(bed: &Bed, leader: u64, hosts: Range<usize>) -> anyhow::Result<Agents> {
-    let mut agents = Agents(Vec::new());
-    for joined in hosts.clone().step_by(JOINS_MAX) {
-        let all = hosts.end.min(joined + JOINS_MAX);
+    let (mut agents, first_played) = (Agents(Vec::new(), None), bed.real_hosts.clamp(hosts.start, hosts.end));
+    for joined in (hosts.start..first_played).step_by(JOINS_MAX) {
+        let all = first_played.min(joined + JOINS_MAX);
         for first in (joined..all).step_by(HOSTS_PER_THREAD) {
             agents
                 .0
                 .push(bed.start("play-hosts", &bed.tokens_of(first..all.min(first + HOSTS_PER_THREAD))?)?);
         }
         await_metric(bed, leader, "dunlin_sessions", all)?;
+    }
+    if first_played < hosts.end {
+        agents.1 = Some(Players::join(&bed.fleet, &played::name(0), first_played..hosts.end)?);
+        await_metric(bed, leader, "dunlin_sessions", hosts.end)?;
     }
     Ok(agents)
 }
@@ -162,13 +167,8 @@ pub(super) fn connect(bed: &Bed) -> anyhow::Result<dunlin_client::Fleet> {
 /// Applies a file of VMs that are to run. Returns when the command began.
 fn apply(bed: &Bed, vms: usize, nics: &[Value]) -> anyhow::Result<Instant> {
     let spec = json!({"driver": "test", "mem_mib": 64, "power": "running", "nics": nics});
-    let items: Vec<_> = (0..vms)
-        .map(|n| json!({"kind": "Vm", "metadata": {"name": format!("g{n}")}, "spec": spec}))
-        .collect();
-    let file = bed.fleet.scratch().join("vms.json");
-    std::fs::write(&file, json!({"kind": "List", "items": items}).to_string())?;
     let began = Instant::now();
-    bed.fleet.ok(&["apply", "-f", &file.to_string_lossy()])?;
+    bed.fleet.apply_vms(vms as u64, &spec)?;
     Ok(began)
 }
 

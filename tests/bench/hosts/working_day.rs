@@ -12,35 +12,44 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use dunlin_model::vm::{VmPhase, VmStatus};
 use dunlin_model::{Kind, Name, Object};
+use dunlin_tests::played::name as host_name;
 
 use super::scale::{await_metric, connect, join, kill_leader, socket};
-use super::{Bed, STRETCH, VMS_PER_HOST, chosen_hosts, counted};
+use super::{Bed, REAL_HOSTS, STRETCH, VMS_PER_HOST, chosen_hosts, counted};
 use crate::writes::cpu_us;
 
-/// Numbers of hosts. `DUNLIN_HOSTS` names another one.
-const SIZES: [usize; 2] = [100, 300];
-/// Hosts in the rack that is drained.
-const RACK_HOSTS: usize = 10;
+/// Number of hosts if they are played, and if all have real agents. `DUNLIN_HOSTS` names another one.
+const PLAYED_HOSTS: usize = 1_000;
+const AGENT_HOSTS: usize = 300;
+/// The hosts in the rack that is drained.
+const RACK: Range<usize> = REAL_HOSTS..REAL_HOSTS + 10;
 /// One in so many hosts is lost.
 const LOST_ONE_IN: usize = 20;
 /// Time after an event that still counts for it: hosts clean up, and the forecast of HA follows.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    chosen_hosts().map_or(SIZES.to_vec(), |hosts| vec![hosts]).into_iter().try_for_each(play)
+    play(Bed::for_players(chosen_hosts().unwrap_or(PLAYED_HOSTS))?)
 }
 
-fn play(hosts: usize) -> anyhow::Result<()> {
+pub(crate) fn with_agents() -> anyhow::Result<()> {
+    play(Bed::with_controllers(3, chosen_hosts().unwrap_or(AGENT_HOSTS))?)
+}
+
+fn play(bed: Bed) -> anyhow::Result<()> {
+    let hosts = bed.hosts;
     ensure!(hosts >= LOST_ONE_IN, "it takes at least {LOST_ONE_IN} hosts");
-    let bed = Bed::with_controllers(3, hosts)?;
     events::create_networks(&bed.fleet)?;
     let (leader, survivors) = (bed.fleet.leader()?, hosts - hosts / LOST_ONE_IN);
-    let _agents = join(&bed, leader, 0..survivors)?;
+    // Only a real agent can prepare a pool.
+    let _first = join(&bed, leader, 0..REAL_HOSTS)?;
+    events::create_pools(&bed)?;
+    let _agents = join(&bed, leader, REAL_HOSTS..survivors)?;
     let doomed = join(&bed, leader, survivors..hosts)?;
     let client = connect(&bed)?;
     let mut day =
         Day { bed, client, leader, idle_cores: 0.0, vms: BTreeMap::new(), lost_hosts: 0, lost_sessions: 0 };
-    day.create_pools()?;
+    day.await_pools()?;
     println!("\n| {hosts} hosts, {} VMs | count | s | leader's CPU, s | ms each |", hosts * VMS_PER_HOST);
     println!("| --- | --- | --- | --- | --- |");
     day.idle("idle without VMs: seconds")?;
@@ -48,7 +57,7 @@ fn play(hosts: usize) -> anyhow::Result<()> {
     day.idle("idle: seconds")?;
     day.event("single starts", 0..0, Day::start_singly)?;
     day.event("open portals: pages", 0..0, Day::browse)?;
-    day.event("drain of a rack: VMs", 0..RACK_HOSTS, |day| day.drain(0..RACK_HOSTS))?;
+    day.event("drain of a rack: VMs", RACK, |day| day.drain(RACK))?;
     day.lost_hosts = hosts - survivors;
     day.event("loss of hosts: restarts", survivors..hosts, |day| day.lose(survivors..hosts, doomed))?;
     day.event("round of backups", 0..0, Day::back_up)?;
@@ -95,7 +104,7 @@ impl Day {
         event: impl FnOnce(&Self) -> anyhow::Result<usize>,
     ) -> anyhow::Result<()> {
         let (before_s, began) = (self.cpu_s()?, Instant::now());
-        let count = event(self)?;
+        let count = self.bed.unless_void(|| event(self))?;
         let took = began.elapsed();
         std::thread::sleep(AFTERMATH);
         print_row(
@@ -166,10 +175,6 @@ impl Day {
     fn cpu_s(&self) -> anyhow::Result<f64> {
         Ok(cpu_us(&[self.bed.fleet.controller(self.leader)?.pid])? / 1e6)
     }
-}
-
-fn host_name(number: usize) -> String {
-    format!("played-{number}")
 }
 
 fn print_row(name: &str, count: usize, took: Duration, cpu_s: f64) {

@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 use v1::fleet_client::FleetClient;
 
 use super::super::scale::Agents;
-use super::super::{LIMIT, STRETCH, VMS_PER_HOST};
+use super::super::{Bed, LIMIT, REAL_HOSTS, STRETCH, VMS_PER_HOST};
 use super::{Day, host_name};
 
+const POOLS: [&str; 2] = ["disks", "backups"];
 /// Networks for the half of the VMs that is not on the large one.
 const SMALL_NETWORKS: usize = 100;
 /// VMs that are started one after the other.
@@ -43,16 +44,19 @@ pub(super) fn create_networks(fleet: &Fleet) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn create_pools(bed: &Bed) -> anyhow::Result<()> {
+    for name in POOLS {
+        let folder = bed.folder.path().join(name);
+        std::fs::create_dir(&folder)?;
+        pool::create(&bed.fleet, name, &folder)?;
+        pool::ready_on(&bed.fleet, name, REAL_HOSTS)?;
+    }
+    bed.fleet.line("pool set disks --trust-locks on").map(drop)
+}
+
 impl Day {
-    pub(super) fn create_pools(&self) -> anyhow::Result<()> {
-        let fleet = &self.bed.fleet;
-        for name in ["disks", "backups"] {
-            let folder = self.bed.folder.path().join(name);
-            std::fs::create_dir(&folder)?;
-            pool::create(fleet, name, &folder)?;
-            self.await_pool(name, true)?;
-        }
-        fleet.line("pool set disks --trust-locks on").map(drop)
+    pub(super) fn await_pools(&self) -> anyhow::Result<()> {
+        POOLS.into_iter().try_for_each(|name| self.await_pool(name, true))
     }
 
     pub(super) fn start_all(&self) -> anyhow::Result<usize> {
@@ -93,6 +97,12 @@ impl Day {
     }
 
     pub(super) fn drain(&self, rack: Range<usize>) -> anyhow::Result<usize> {
+        if self.bed.real_hosts < self.bed.hosts {
+            // A played host cannot send a guest to a real agent.
+            (0..self.bed.real_hosts).try_for_each(|real| {
+                self.bed.fleet.line(&format!("host cordon {}", host_name(real))).map(drop)
+            })?;
+        }
         let names: Vec<String> = rack.clone().map(host_name).collect();
         self.bed.fleet.line(&format!("host drain {}", names.join(" ")))?;
         self.await_objects("Task", "Succeeded", rack.len())?;
