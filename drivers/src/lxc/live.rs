@@ -81,6 +81,23 @@ async fn conforms() {
     conformance::page::check("lxc", &report);
 }
 
+/// They compete for the first free loop device.
+#[tokio::test(flavor = "multi_thread")]
+async fn containers_start_at_the_same_moment() {
+    let hosts = hosts();
+    let driver: Arc<dyn Hypervisor> = hosts.open(0).await.expect("open");
+    let vms = [1, 2, 3, 4, 5, 6].map(|number| VmId(uuid::Uuid::from_u128(0xc00 + number)));
+    for incarnation in (1..=10).map(Incarnation) {
+        let launches = vms.map(|vm| hosts.launch(0, vm, incarnation));
+        let started = futures_util::future::join_all(launches.map(|launch| driver.start(launch))).await;
+        for vm in vms {
+            driver.destroy(vm).await.expect("destroy");
+            driver.forget(vm).await.expect("forget");
+        }
+        assert!(started.iter().all(Result::is_ok), "{started:?}");
+    }
+}
+
 /// A container has no more memory and CPUs than its spec says, can reboot itself within its process, and leaves no
 /// group, loop device or mount on the host.
 #[tokio::test(flavor = "multi_thread")]

@@ -199,6 +199,12 @@ impl Backend for Lxc {
         }
     }
 
+    /// liblxc finds a free loop device and then takes it, and gives up if another process has taken it in between.
+    fn may_start_again(&self, place: &Place) -> bool {
+        std::fs::read_to_string(place.dir.file(STDERR_LOG))
+            .is_ok_and(|errors| errors.contains("Failed to setup rootfs"))
+    }
+
     fn usage(&self, place: &Place, _pid: u32) -> Option<(u64, u64)> {
         groups::usage(&place.token)
     }

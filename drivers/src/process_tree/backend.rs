@@ -165,6 +165,11 @@ pub(crate) trait Backend: Send + Sync + std::fmt::Debug + 'static {
     /// How the process has ended. `end` is what the kernel reports. Called before [`Self::clear`].
     fn process_end(&self, place: &Place, end: &str) -> ProcessEnd;
 
+    /// Has the last process failed to start for a reason that may be gone at once?
+    fn may_start_again(&self, _place: &Place) -> bool {
+        false
+    }
+
     /// CPU time used, ms, and memory in use, MiB.
     fn usage(&self, place: &Place, pid: u32) -> Option<(u64, u64)>;
 

@@ -28,6 +28,8 @@ const DEATH_DEADLINE: Duration = Duration::from_secs(30);
 const PRESS_COUNTS_MS: u64 = 10_000;
 /// How many events may wait for the owner. A guest has few, and a sender of more waits.
 const EVENTS_MAX: usize = 16;
+/// Most tries of one start. Of the guests that compete for something, one wins each time, and a try takes 50 ms.
+const FORKS_MAX: u32 = 8;
 
 /// A verb for the owner of a guest, and the channel for the answer.
 #[derive(Debug)]
@@ -270,6 +272,21 @@ impl<B: Backend> Owner<B> {
 
     /// Starts the process, and waits until its machine runs. On failure no process is left.
     pub(super) async fn fork(&mut self) -> Result<(), Fault> {
+        for _ in 1..FORKS_MAX {
+            match self.fork_once().await {
+                Err(fault)
+                    if fault.kind == DriverErrorKind::Refused
+                        && self.site.backend.may_start_again(&self.place) =>
+                {
+                    tracing::debug!(vm = %self.record.vm, error = fault.message, "the start is tried again");
+                }
+                done => return done,
+            }
+        }
+        self.fork_once().await
+    }
+
+    async fn fork_once(&mut self) -> Result<(), Fault> {
         let busy = || Fault::new(DriverErrorKind::Busy, "an earlier process of this VM still exists");
         let lock = self.place.dir.lock()?.ok_or_else(busy)?;
         self.record.ever_ran = true;
