@@ -276,7 +276,9 @@ impl Pools {
         else {
             return true;
         };
-        let is_ready = |seen: &HostPool| seen.is_ready() && seen.prepared_by == order.prepared_by;
+        // Nobody prepares an iSCSI target, so the leader never names a host for it.
+        let is_confirmed = |seen: &HostPool| order.iscsi.is_some() || seen.prepared_by == order.prepared_by;
+        let is_ready = |seen: &HostPool| seen.is_ready() && is_confirmed(seen);
         self.seen.borrow().get(pool).is_some_and(|seen| !seen.problem.is_empty() || is_ready(seen))
     }
 
@@ -325,6 +327,7 @@ impl Pools {
 #[cfg(test)]
 mod tests {
     use dunlin_model::PoolId;
+    use dunlin_model::iscsi::IscsiTarget;
     use dunlin_model::vm::DiskSource;
 
     use super::*;
@@ -353,6 +356,20 @@ mod tests {
             ..HostPool::new(PoolId(Uuid::from_u128(3)))
         };
         pools.note(&fast(), seen);
+    }
+
+    #[test]
+    fn only_a_pool_that_is_prepared_waits_for_the_leader() {
+        let pools = Pools::default();
+        tell(&pools, 3, None);
+        see(&pools, Some(HOST), "");
+        assert!(!pools.is_decided(&fast()));
+        let target =
+            IscsiTarget { portal: "san".to_owned(), target: "iqn.2027-01.test:a".to_owned(), auth: None };
+        pools
+            .tell(HOST, [(fast(), PoolOrder { iscsi: Some(target), ..pool_order(3, Path::new("")) })].into());
+        see(&pools, Some(HOST), "");
+        assert!(pools.is_decided(&fast()));
     }
 
     #[test]
