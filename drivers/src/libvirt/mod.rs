@@ -13,6 +13,7 @@
 
 pub mod client;
 mod console;
+mod container_start;
 mod destination;
 mod display;
 mod foreign;

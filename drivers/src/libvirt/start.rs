@@ -7,9 +7,8 @@ use dunlin_model::capabilities::{DriverName, DriverPower};
 use dunlin_model::migration::Endpoint;
 use dunlin_model::vm::DiskBus;
 use dunlin_model::{Name, VmId};
-use tokio::time::sleep;
 
-use super::client::{Client, ClientResult};
+use super::client::Client;
 use super::destination::Destination;
 use super::foreign::Mark;
 use super::link::{Site, domain};
@@ -21,18 +20,13 @@ use super::wire::calls::{
     DomainIsActive, DomainRestore, DomainRestoreFlags, DomainResume, DomainUndefineFlags,
 };
 use super::wire::fault::NO_DOMAIN;
-use super::{console, fail, fail_io, failed, foreign, launch, migration, roots};
+use super::{console, container_start, fail, fail_io, failed, foreign, launch, migration, roots};
 use crate::DriverError;
 use crate::error::DriverErrorKind;
 use crate::hypervisor::{DriverResult, Guest, Launch, LaunchMode};
 
 /// Deadline of a whole start. A restore reads all memory from disk.
-const START_DEADLINE: Duration = Duration::from_secs(900);
-/// How often a container is started if another one has taken its loop device. Each attempt finds the next free one,
-/// so this is one more than the number of containers that start at once.
-const LOOP_TRIES_MAX: usize = 10;
-/// Pause between these attempts. By then the other container has its device.
-const LOOP_AGAIN_AFTER: Duration = Duration::from_millis(50);
+pub(super) const START_DEADLINE: Duration = Duration::from_secs(900);
 /// Flag to start a domain with stopped vCPUs.
 const CREATE_PAUSED: u32 = 1;
 /// Flags for the state after a restore, whatever it was when the guest was saved.
@@ -67,7 +61,7 @@ pub(super) async fn start(site: &Arc<Site>, mut launch: Launch) -> DriverResult<
         ..Record::new(vm, launch.name.clone(), launch.incarnation)
     };
     site.guests.place(record).await?;
-    if let Err(error) = bring_up(site, &client, &launch, xml).await {
+    if let Err(error) = bring_up(site, (&client, &offers), &launch, xml).await {
         if is_theirs {
             // The domain was off before, so a process that runs now is of this start.
             let _ = client.call(&DomainDestroy { domain: domain(vm) }).await;
@@ -183,7 +177,12 @@ fn stands_for(site: &Site, record: &Record, launch: &Launch) -> DriverResult<Opt
     }
 }
 
-async fn bring_up(site: &Site, client: &Client, launch: &Launch, xml: String) -> DriverResult<()> {
+async fn bring_up(
+    site: &Site,
+    (client, offers): (&Client, &Offers),
+    launch: &Launch,
+    xml: String,
+) -> DriverResult<()> {
     let verb = "start";
     let vm = launch.vm;
     let say = |error: &super::ClientError| failed(verb, error);
@@ -197,7 +196,6 @@ async fn bring_up(site: &Site, client: &Client, launch: &Launch, xml: String) ->
     }
     match &launch.mode {
         LaunchMode::Restore(file) => {
-            let (_, offers) = site.connected(verb).await?;
             if !offers.powers.contains(&DriverPower::Save) {
                 return Err(DriverError::unsupported(DriverName::Libvirt, verb));
             }
@@ -220,23 +218,11 @@ async fn bring_up(site: &Site, client: &Client, launch: &Launch, xml: String) ->
                 done => done.map(drop).map_err(|e| say(&e)),
             }
         }
-        LaunchMode::Boot => create(client, vm).await.map_err(|e| say(&e)),
-    }
-}
-
-/// Starts a domain. libvirt first searches a free loop device and then takes it, so if two containers start at once, one may fail.
-async fn create(client: &Client, vm: VmId) -> ClientResult<()> {
-    let create = DomainCreate { domain: domain(vm) };
-    for _ in 1..LOOP_TRIES_MAX {
-        match client.call_long(&create, START_DEADLINE).await {
-            Err(error) if error.fault().is_some_and(Fault::is_about_loop_device) => {
-                tracing::debug!(%vm, %error, "another process took the loop device of its root");
-            }
-            done => return done,
+        LaunchMode::Boot if offers.is_lxc() => container_start::create(client, vm).await.map_err(|e| say(&e)),
+        LaunchMode::Boot => {
+            client.call_long(&DomainCreate { domain: domain(vm) }, START_DEADLINE).await.map_err(|e| say(&e))
         }
-        sleep(LOOP_AGAIN_AFTER).await;
     }
-    client.call_long(&create, START_DEADLINE).await
 }
 
 async fn restore(client: &Client, launch: &Launch, from: String) -> DriverResult<()> {

@@ -95,20 +95,11 @@ impl Drop for Frozen {
 /// libvirt gives up on a container that it cannot kill after some six seconds, and reports its end.
 const GIVES_UP_WITHIN: Duration = Duration::from_secs(15);
 
-/// On a busy machine libvirt misses one of forty reboots, so five in a row are no coincidence.
-const REBOOTS_MISSED_MAX: Incarnation = Incarnation(9);
-
-/// Reboots the container from inside. `false` if libvirt has missed that: then the driver reports that it has died.
-async fn reboots(driver: &dyn Hypervisor, started: &Guest) -> bool {
+/// Reboots the container from inside.
+async fn reboot(driver: &dyn Hypervisor, started: &Guest) {
     say(driver, started.vm, "reboot", super::conforms::PATIENCE).await.expect("it hears its console");
-    let settled = |guest: &Guest| match &guest.run {
-        Run::Ended(cause, _) => *cause == EndCause::Died,
-        run => guest.reboots == 1 && *run == Run::Running,
-    };
-    let now = until(driver, "up again", settled).await;
-    let is_up = now.run == Run::Running;
-    assert!(!is_up || now.pid.is_some() && now.pid != started.pid, "{now:?}, was {started:?}");
-    is_up
+    let now = until(driver, "up again", |guest| guest.reboots == 1 && guest.run == Run::Running).await;
+    assert!(now.pid.is_some() && now.pid != started.pid, "{now:?}, was {started:?}");
 }
 
 mod long {
@@ -145,6 +136,21 @@ mod long {
         driver.forget(vm).await.expect("forget");
     }
 
+    /// On a busy machine libvirt loses its connection to some containers as they start, and would miss their end.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_power_off_is_taken_for_a_crash() {
+        let fixture = LibvirtFixture::new("lxc:///system");
+        let driver = fixture.open(0).await.expect("open");
+        let vm: VmId = "00000000-0000-4000-9300-000000000003".parse().expect("uid");
+        for incarnation in (1..=80).map(Incarnation) {
+            driver.start(fixture.launch(0, vm, incarnation)).await.expect("start");
+            fixture.power_off(0, vm).await;
+            let ended = until(&*driver, "ended", Guest::has_ended).await;
+            assert!(matches!(ended.run, Run::Ended(EndCause::GuestShutdown, _)), "{ended:?}");
+            driver.forget(vm).await.expect("forget");
+        }
+    }
+
     /// A container has the memory, CPUs and interfaces of its spec and no others. It can reboot itself, reacts to its
     /// power button, and its definition in libvirt is read as the same spec.
     #[tokio::test(flavor = "multi_thread")]
@@ -174,16 +180,9 @@ mod long {
         let links: Vec<&str> = shown.lines().collect();
         assert!(links.len() == 2 && links[1].starts_with("eth0@") && links[1].contains(",UP"), "{shown}");
 
-        let mut runs = 4..;
-        let mut last = started;
-        while !reboots(&*driver, &last).await {
-            driver.forget(vm).await.expect("forget");
-            let incarnation = Incarnation(runs.next().expect("a number"));
-            assert!(incarnation < REBOOTS_MISSED_MAX, "libvirt misses every reboot");
-            last = driver.start(Launch { incarnation, ..launch.clone() }).await.expect("start");
-        }
+        reboot(&*driver, &started).await;
 
-        for incarnation in runs.take(3) {
+        for incarnation in 4..7 {
             fixture.kill(0, vm).await;
             until(&*driver, "dead", |guest| matches!(guest.run, Run::Ended(EndCause::Died, _))).await;
             driver.forget(vm).await.expect("forget");
