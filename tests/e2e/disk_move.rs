@@ -56,19 +56,28 @@ fn real_qemu_a_move_checks_its_disks_and_waits_for_its_pools() -> anyhow::Result
     settled(&fleet)?;
     assert_eq!(place(&fleet.vm("web")?), Some("old"));
 
-    let agent = fleet.agent("host-1")?;
-    agent.signal(rustix::process::Signal::STOP)?;
-    fleet.line("vm migrate web --pool new --disk vda")?;
-    agent.kill()?;
-    fleet.up()?;
-    settled(&fleet)?;
+    across_a_restart(&fleet, "vm migrate web --pool new --disk vda")?;
     let vm = fleet.vm("web")?;
     assert_eq!(place(&vm), Some("new"));
 
     std::fs::remove_file(in_pool(&fleet, "new", &vm.metadata.uid.to_string(), "vda.qcow2"))?;
     assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "old", "--disk", "vda", "--wait"])?.status, 0);
     assert_eq!(place(&fleet.vm("web")?), Some("new"));
+
+    fleet.line("vm create db --mem-mib 32 --disk empty=2,pool=old --start --wait")?;
+    across_a_restart(&fleet, "vm save db")?;
+    assert_eq!(fleet.vm("db")?.status.phase, dunlin_model::vm::VmPhase::Saved);
     Ok(())
+}
+
+/// Starts a task that the agent first hears of right after its own start, before it has checked its pools.
+fn across_a_restart(fleet: &Fleet, line: &str) -> anyhow::Result<()> {
+    let agent = fleet.agent("host-1")?;
+    agent.signal(rustix::process::Signal::STOP)?;
+    fleet.line(line)?;
+    agent.kill()?;
+    fleet.up()?;
+    settled(fleet)
 }
 
 /// Waits until all tasks have ended.

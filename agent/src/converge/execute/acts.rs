@@ -29,6 +29,9 @@ impl Host {
         order: &ActOrder,
         step: &ActStep,
     ) -> Result<(), Trouble> {
+        if matches!(step, ActStep::Begin | ActStep::Save | ActStep::Discard(_)) && !order.cancel {
+            self.await_pools(order.pool.iter().collect()).await?;
+        }
         match step {
             ActStep::Wait(_) | ActStep::Later(_) | ActStep::Over | ActStep::Idle => Ok(()),
             ActStep::Snapshot | ActStep::Move(_) => Ok(()),
