@@ -144,7 +144,9 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
         let what = format!("restored{from}; its disks are written when it starts");
         return output::done(session.format, &what, &vm);
     }
-    let vm = session.fleet.set_power(vm.name().as_str(), Power::Running, &idempotency_key()).await?;
+    let started = session.fleet.set_power(vm.name().as_str(), Power::Running, &idempotency_key()).await;
+    let vm = started
+        .inspect_err(|_| output::remark(&format!("vm {} restored{from}, but not started", vm.name())))?;
     if !args.act.wait.wait {
         return output::done(session.format, &format!("will be restored{from} and started"), &vm);
     }
