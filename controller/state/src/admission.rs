@@ -222,6 +222,14 @@ impl State {
         })
     }
 
+    /// Why a VM would stay off if its process ended now. It restarts with its present spec if its pending changes are refused.
+    pub(crate) fn restart_refusal(&self, vm: &Vm) -> Option<Rejected> {
+        let takes_over =
+            vm.spec.next.is_some() && self.check_next_start(vm).is_some_and(|(_, refusal)| refusal.is_none());
+        let present = || repair(self, Path::Present, Subject::of(vm), &mut VmSpec::clone(&vm.spec)).1;
+        if takes_over { None } else { present() }
+    }
+
     /// Why a VM could not start now, whatever room the hosts have. None: it could.
     #[must_use]
     pub fn start_problem(&self, vm: &Vm) -> Option<String> {

@@ -143,7 +143,7 @@ pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
         let uid_in = |project| state.referent(project, reference).map(|object| object.uid());
         reference.kind != Kind::Image && uid_in(from) != uid_in(to)
     };
-    let warning = state.snapshots_of(vm.metadata.uid).take_while(|_| from != to).find_map(|snapshot| {
+    let warnings = state.snapshots_of(vm.metadata.uid).take_while(|_| from != to).filter_map(|snapshot| {
         let left = snapshot.status.vm_spec.as_ref()?.machine_references().into_iter().find(is_left)?;
         Some(format!(
             "snapshot {} names the {} {} of project {from}",
@@ -152,7 +152,8 @@ pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
             left.name
         ))
     });
-    warning.into_iter().for_each(|warning| draft.warn(warning));
+    let warnings: Vec<String> = warnings.collect();
+    warnings.into_iter().for_each(|warning| draft.warn(warning));
 }
 
 /// Stores holders whose references were rewritten.

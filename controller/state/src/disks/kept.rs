@@ -84,6 +84,19 @@ pub(crate) fn tie_returning(vm: &mut Vm, spec: &VmSpec) {
     vm.status.volumes_on = vm.status.volumes_on.or_else(|| back.next().map(|disk| disk.host));
 }
 
+/// Why a live migration would leave behind data that the VM is to have: it copies only the disks of the process.
+pub(super) fn why_one_stays(state: &State, vm: &Vm) -> Option<String> {
+    if vm.status.host.is_none() || state.level() < Level::ADMISSION {
+        return None;
+    }
+    let attached = vm.status.built.as_ref().map_or(&vm.spec.disks, |built| &built.disks);
+    let present = vm.spec.disks.iter().filter(|disk| disk.pool.is_none() && state.is_made(vm, disk));
+    let next = vm.spec.next.iter().flat_map(|next| &next.disks);
+    let returning = next.filter(|disk| vm.status.kept_disks.contains_key(&disk.name));
+    let name = &present.chain(returning).find(|disk| !names(attached, &disk.name))?.name;
+    Some(format!("disk {name} has data on its host, but is not attached yet; wait, or restart the VM"))
+}
+
 /// Keeps the sizes of disks that a new spec leaves out, because their files have them.
 pub(crate) fn keep_sizes(state: &State, vm: &Vm, spec: &mut VmSpec) {
     let (made, in_pools) = (made(state, vm), made_in_pools(state, vm));

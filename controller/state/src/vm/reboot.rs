@@ -32,6 +32,10 @@ pub(crate) fn choose_kind(draft: &mut Draft, uid: TaskId) -> Result<(), Rejected
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
     draft.state.check_device_classes(&vm.spec.at_next_start())?;
+    if let Some(refused) = draft.state.restart_refusal(vm).filter(|_| draft.state.level() >= Level::ADMISSION)
+    {
+        return Err(refused.after(&format!("VM {} could not start again after a reboot", vm.short_name())));
+    }
     task.status.cold = true;
     draft.put(task);
     Ok(())

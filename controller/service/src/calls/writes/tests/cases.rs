@@ -173,6 +173,55 @@ fn pending_changes_and_lease_pools_hold_and_snapshots_warn() {
 }
 
 #[test]
+fn a_reboot_does_not_end_a_guest_that_could_not_start_again() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change(|spec| spec.nics = parse(json!([{"network": {"network": "missing"}}]))).unwrap();
+    red.change_next(|next| next.mem_mib = 128).unwrap();
+    assert_eq!(red.task(Act::Reboot { timeout_s: 60 }).unwrap_err().code, ErrorCode::NotFound);
+    assert_eq!(red.vm("web").status.phase, VmPhase::Running);
+
+    red.change_next(|next| next.nics.clear()).unwrap();
+    red.task(Act::Reboot { timeout_s: 60 }).unwrap();
+    assert_eq!((red.vm("web").status.phase, red.vm("web").spec.mem_mib), (VmPhase::Running, 128));
+}
+
+#[test]
+fn a_kept_disk_that_waits_for_a_restart_keeps_its_vm_from_migrating() {
+    let own = || disk(&json!({"empty_mib": 4}));
+    let is_held = |red: &Red| red.0.state.held(red.vm("web").metadata.uid).is_some();
+    let restart = |red: &mut Red| [Power::Stopped, Power::Running].map(|power| red.power(power).unwrap());
+    for is_next in [false, true] {
+        let mut red = Red::with_vm(&json!({"disks": [own()]}));
+        red.change(|spec| spec.disks.clear()).unwrap();
+        restart(&mut red);
+        assert!(!is_held(&red));
+        let add = |spec: &mut VmSpec| spec.disks.push(own());
+        if is_next {
+            red.change_next(add).unwrap();
+        } else {
+            // The hosts do not get to plug it in.
+            let mut vm = red.vm("web").clone();
+            add(&mut vm.spec);
+            red.0.request(&admin(Some("red")), Ask::Update(vm.into())).unwrap();
+        }
+        assert!(is_held(&red), "in the next spec: {is_next}");
+        restart(&mut red);
+        assert!(!is_held(&red));
+    }
+}
+
+#[test]
+fn a_move_to_another_project_warns_of_each_snapshot_that_loses_something() {
+    let mut red = Red::with_vm(&on_lan(&json!({"groups": ["web"]})));
+    for called in ["monday", "tuesday"] {
+        red.request(snapshot_request(red.vm("web"), called, false).unwrap()).unwrap();
+    }
+    red.power(Power::Stopped).unwrap();
+    red.change(|spec| spec.nics.clear()).unwrap();
+    assert_eq!(red.change(|spec| spec.project = name("blue")).unwrap().warnings.len(), 2);
+}
+
+#[test]
 fn recovered_vms_get_their_own_addresses() {
     let mut red = Red::with_vm(&json!({}));
     red.create_vm("db", &on_lan(&json!({"floating": "auto"})));
