@@ -24,7 +24,7 @@ use crate::closed::Closed;
 use crate::desired::{Desired, Report};
 use crate::links::Links;
 use crate::plan::{Plan, Topology};
-use crate::stored::{Journal, Write};
+use crate::stored::{Stored, Write};
 use crate::{Error, floating};
 
 /// How soon a flushed firewall or a removed link is noticed. It takes four system calls.
@@ -98,7 +98,7 @@ pub(crate) async fn run(shared: &Shared) {
         shared,
         stack: None,
         stored: None,
-        journal: None,
+        files: Stored::default(),
         store_at: None,
         review_at: Instant::now(),
     };
@@ -145,7 +145,7 @@ struct Converger<'a> {
     stack: Option<Stack>,
     /// The plan that follows from the file.
     stored: Option<Plan>,
-    journal: Option<Journal>,
+    files: Stored,
     store_at: Option<Instant>,
     review_at: Instant,
 }
@@ -219,13 +219,13 @@ impl Converger<'_> {
         (self.store_at, self.stored) = (None, None);
         let mut planned = None;
         desired.send_if_modified(|desired| {
-            planned = Some(Write::of(desired, &report.borrow(), self.journal.take()));
+            planned = Some(Write::of(desired, &report.borrow(), &std::mem::take(&mut self.files)));
             false
         });
-        let ((write, journal), path) = (planned.expect("the closure has run"), config.file.clone());
+        let ((write, files), path) = (planned.expect("the closure has run"), config.file.clone());
         crate::error::blocking(&format!("write {}", config.file.display()), move || write.carry_out(&path))
             .await?;
-        (self.stored, self.journal) = (Some(plan.clone()), Some(journal));
+        (self.stored, self.files) = (Some(plan.clone()), files);
         Ok(())
     }
 }

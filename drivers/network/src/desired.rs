@@ -55,7 +55,9 @@ pub(crate) struct Desired {
     /// Counts the requests that somebody waits for.
     #[serde(skip)]
     pub(crate) generation: u64,
+    #[serde(serialize_with = "crate::stored::as_empty")]
     pub(crate) digest: u64,
+    #[serde(serialize_with = "crate::stored::as_empty")]
     pub(crate) table: NetworkTable,
     /// The changes of the table since it was stored. None: it has to be stored whole.
     #[serde(skip)]

@@ -1,7 +1,8 @@
-//! Keeps the desired state for the next agent: a file with all of it, and a journal with later changes of the leader's table.
+//! Keeps the desired state for the next agent: a small file with what belongs to this host, and a journal of the leader's table.
 //!
-//! Most changes are those of VMs on other hosts, and only add a line. The file is consistent without the journal, which release 0.4 does
-//! not read: the leader sends what its digest lacks.
+//! The journal begins with the whole table, and each later change adds a line. So a guest that starts rewrites only the small file. Older
+//! releases have the table in the file, and only later changes in the journal. Release 0.5 reads both forms. Release 0.4 ignores the
+//! journal, and gets the table from the leader.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -9,14 +10,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::network::NetworkChange;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::desired::{Desired, Report};
 
 /// Version of the file.
 const VERSION: u32 = 1;
-/// How many times as large as the file the journal may grow. It is read only when an agent starts.
-const JOURNAL_PER_FILE: usize = 8;
+/// The ID of a journal that begins with the whole table.
+const SELF_CONTAINED: u128 = 1;
+/// How many times as large as its first line the journal may grow. It is read only when an agent starts.
+const GROWTH_MAX: usize = 8;
 
 #[derive(Serialize, Deserialize)]
 struct Whole<D, R> {
@@ -35,85 +38,71 @@ struct Line {
     changes: Vec<NetworkChange>,
 }
 
-/// A journal that can be continued.
-#[derive(Debug)]
-pub(crate) struct Journal {
-    id: u128,
-    /// What the file has besides the table.
-    local: Vec<u8>,
-    /// The file is rewritten once this is used up.
+/// What is on the disk. The default stands for files that have to be replaced.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    file: Vec<u8>,
+    digest: u64,
+    /// The journal is rewritten once this is used up.
     room_bytes: usize,
 }
 
 /// What brings the disk up to date.
 #[derive(Debug)]
-pub(crate) enum Write {
+pub(crate) struct Write {
+    journal: Option<JournalWrite>,
+    file: Option<Vec<u8>>,
+}
+
+#[derive(Debug)]
+enum JournalWrite {
     Replace(Vec<u8>),
     Append(Vec<u8>),
 }
 
 impl Write {
-    /// Takes the unstored changes. Also returns the journal to go on with if the write succeeds.
-    pub(crate) fn of(desired: &mut Desired, report: &Report, journal: Option<Journal>) -> (Self, Journal) {
-        let local = local_part(desired, report);
-        if let Some((changes, journal)) = desired.unstored.replace(Vec::new()).zip(journal)
-            && journal.local == local
-            && journal.room_bytes > 0
-        {
-            let mut line = encode(&Line { id: journal.id, digest: desired.digest, changes });
-            line.push(b'\n');
-            let room_bytes = journal.room_bytes.saturating_sub(line.len());
-            return (Self::Append(line), Journal { room_bytes, ..journal });
-        }
-        let id = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-        let content = encode(&Whole { version: VERSION, id, desired, report });
-        let journal = Journal { id, local, room_bytes: content.len() * JOURNAL_PER_FILE };
-        (Self::Replace(content), journal)
+    /// Takes the unstored changes. Also returns what is on the disk if the write succeeds.
+    pub(crate) fn of(desired: &mut Desired, report: &Report, stored: &Stored) -> (Self, Stored) {
+        let digest = desired.digest;
+        let line = |changes| [encode(&Line { id: SELF_CONTAINED, digest, changes }), vec![b'\n']].concat();
+        let journal = match desired.unstored.replace(Vec::new()).filter(|_| stored.room_bytes > 0) {
+            Some(changes) if changes.is_empty() && digest == stored.digest => None,
+            Some(changes) => Some(JournalWrite::Append(line(changes))),
+            None => Some(JournalWrite::Replace(line(desired.table.clone().into_changes()))),
+        };
+        let room_bytes = match &journal {
+            Some(JournalWrite::Replace(line)) => line.len() * GROWTH_MAX,
+            Some(JournalWrite::Append(line)) => stored.room_bytes.saturating_sub(line.len()),
+            None => stored.room_bytes,
+        };
+        let file = encode(&Whole { version: VERSION, id: SELF_CONTAINED, desired, report });
+        (
+            Self { journal, file: (file != stored.file).then(|| file.clone()) },
+            Stored { file, digest, room_bytes },
+        )
     }
 
+    /// The journal comes first, because it has the rules of the NICs that the file names.
     pub(crate) fn carry_out(&self, path: &Path) -> io::Result<()> {
-        match self {
-            Self::Replace(content) => {
-                replace(path, content)?;
-                create(&journal_of(path)).map(drop)
-            }
-            Self::Append(line) => {
+        match &self.journal {
+            Some(JournalWrite::Replace(line)) => replace(&journal_of(path), line)?,
+            Some(JournalWrite::Append(line)) => {
                 let mut file = File::options().append(true).open(journal_of(path))?;
                 file.write_all(line)?;
-                file.sync_data()
+                file.sync_data()?;
             }
+            None => {}
         }
+        self.file.as_ref().map_or(Ok(()), |content| replace(path, content))
     }
 }
 
-/// All fields are named, so that a new one cannot be forgotten here.
-fn local_part(desired: &Desired, report: &Report) -> Vec<u8> {
-    let Desired {
-        resolved,
-        storage_addresses,
-        bmc_addresses,
-        mounted,
-        attachments,
-        floating_lan,
-        floating_conflicts,
-        digest: _,
-        table: _,
-        unstored: _,
-        generation: _,
-        probes: _,
-        blocked: _,
-        throttled: _,
-    } = desired;
-    encode(&(
-        resolved,
-        storage_addresses,
-        bmc_addresses,
-        mounted,
-        attachments,
-        floating_lan,
-        floating_conflicts,
-        report,
-    ))
+/// Writes a field that is kept in the journal. Older releases refuse a file without it.
+pub(crate) fn as_empty<T: Default + Serialize, S: Serializer>(
+    _: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    T::default().serialize(serializer)
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -159,59 +148,83 @@ pub(crate) fn load(path: &Path) -> io::Result<(Desired, Report)> {
 #[cfg(test)]
 mod tests {
     use dunlin_model::network::NetworkUpdate;
+    use serde_json::json;
 
     use super::*;
 
     struct Agent {
         folder: tempfile::TempDir,
         desired: Desired,
-        journal: Option<Journal>,
+        stored: Stored,
+    }
+
+    fn group(number: u64) -> NetworkChange {
+        let value = Some(serde_json::from_str("{}").unwrap());
+        NetworkChange::Group { name: format!("g{number}").parse().unwrap(), value }
     }
 
     impl Agent {
         fn new() -> Self {
-            Self { folder: tempfile::tempdir().unwrap(), desired: Desired::default(), journal: None }
+            Self {
+                folder: tempfile::tempdir().unwrap(),
+                desired: Desired::default(),
+                stored: Stored::default(),
+            }
         }
 
         fn file(&self) -> PathBuf {
             self.folder.path().join("networks.json")
         }
 
-        /// Stores a new group, and checks what the next agent would find. Returns whether that has only added a line.
-        fn appends(&mut self, digest: u64, complete: bool) -> bool {
-            let group = NetworkChange::Group {
-                name: format!("g{digest}").parse().unwrap(),
-                value: Some(serde_json::from_str("{}").unwrap()),
-            };
-            self.desired.update(NetworkUpdate { complete, changes: vec![group], digest });
-            let (write, journal) = Write::of(&mut self.desired, &Report::default(), self.journal.take());
+        /// Stores the desired state, and checks what the next agent would find.
+        fn store(&mut self) -> Write {
+            let write;
+            (write, self.stored) = Write::of(&mut self.desired, &Report::default(), &self.stored);
             write.carry_out(&self.file()).unwrap();
-            self.journal = Some(journal);
-            assert_eq!(encode(&load(&self.file()).unwrap().0), encode(&self.desired));
-            matches!(write, Write::Append(_))
+            let all = |desired: &Desired| encode(&(desired, desired.digest, &desired.table));
+            assert_eq!(all(&load(&self.file()).unwrap().0), all(&self.desired));
+            write
+        }
+
+        /// Stores a new group. Returns whether that has only added a line.
+        fn appends(&mut self, digest: u64, complete: bool) -> bool {
+            self.desired.update(NetworkUpdate { complete, changes: vec![group(digest)], digest });
+            matches!(self.store(), Write { journal: Some(JournalWrite::Append(_)), file: None })
         }
     }
 
     #[test]
-    fn most_changes_only_add_a_line() {
+    fn most_changes_only_add_a_line_and_those_of_the_host_leave_the_table_alone() {
         let mut agent = Agent::new();
         let rewrites = (0..100).filter(|digest| !agent.appends(*digest, false)).count();
         assert!((2..25).contains(&rewrites), "{rewrites}");
         assert!(!agent.appends(100, true));
         agent.desired.resolved.insert("controller".to_owned(), Default::default());
-        assert!(!agent.appends(101, false));
+        assert!(matches!(agent.store(), Write { journal: None, file: Some(_) }));
+        assert!(!std::fs::read_to_string(agent.file()).unwrap().contains("g100"));
     }
 
     #[test]
-    fn a_torn_line_and_the_journal_of_an_earlier_file_are_ignored() {
+    fn a_torn_line_is_ignored() {
         let mut agent = Agent::new();
         assert_eq!([1, 2, 3].map(|digest| agent.appends(digest, false)), [false, true, true]);
         let (file, journal) = (agent.file(), journal_of(&agent.file()));
         let lines = std::fs::read(&journal).unwrap();
         std::fs::write(&journal, &lines[..lines.len() - 5]).unwrap();
         assert_eq!(load(&file).unwrap().0.digest, 2);
-        agent.appends(4, true);
-        std::fs::write(&journal, lines).unwrap();
-        assert_eq!(load(&file).unwrap().0.digest, 4);
+    }
+
+    #[test]
+    fn the_files_of_an_older_release_are_read_and_only_with_their_own_journal() {
+        let agent = Agent::new();
+        let table = json!({"networks": {}, "groups": {"g1": {}}, "vms": {}, "hosts": {}, "controllers": []});
+        let desired = json!({"digest": 1, "table": table, "resolved": {}, "attachments": {}});
+        let whole = Whole { version: VERSION, id: 77, desired, report: Report::default() };
+        std::fs::write(agent.file(), encode(&whole)).unwrap();
+        for (id, groups) in [(77, 2), (SELF_CONTAINED, 1)] {
+            let line = Line { id, digest: 2, changes: vec![group(2)] };
+            std::fs::write(journal_of(&agent.file()), encode(&line)).unwrap();
+            assert_eq!(load(&agent.file()).unwrap().0.table.groups.len(), groups);
+        }
     }
 }
