@@ -152,7 +152,8 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
     /// a guest that has suspended itself. A guest that was halted by its disks may stop again at once, so it stays
     /// [`Halted`] until it has run for a moment, and is returned in that state. `Refused` if only a reset can help.
     ///
-    /// Before a received guest runs for the first time, that fact is made durable (`ever_ran`).
+    /// Before a received guest runs for the first time, that fact is stored (`ever_ran`). It may become durable only afterwards: the caller
+    /// has journaled it, and a second sync would keep the guest stopped for longer.
     async fn resume(&self, vm: VmId) -> DriverResult<Guest>;
 
     /// Opens a disk without showing it to the guest yet. `plug` completes that, and `unplug` undoes it.

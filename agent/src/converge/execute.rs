@@ -141,7 +141,14 @@ impl Host {
             }
             record.assignment = Some((**desired).clone());
         };
-        let begins = self.vms.look(vm).is_none_or(|look| begins(&look.record, desired));
+        let look = self.vms.look(vm);
+        if let Some(look) = look.as_ref().filter(|look| only_switches(&look.record, desired)) {
+            let mut record = (*look.record).clone();
+            take_in(&mut record);
+            self.vms.remember_unsaved(record);
+            return Ok(());
+        }
+        let begins = look.is_none_or(|look| begins(&look.record, desired));
         if begins { self.amend(vm, take_in).await } else { self.amend_or_postpone(vm, take_in).await }
     }
 
@@ -391,6 +398,14 @@ fn note_sending(record: &mut Record, desired: &Assignment) {
     if record.sending.as_ref().is_none_or(|sending| sending.migration != migration) {
         record.sending = Some(Sending { migration, begun: false, failed: None });
     }
+}
+
+/// Is it the order to finish the sending that the journal has? The guest is stopped, so it is journaled afterwards. An agent that is killed
+/// in between finds a driver that refuses to cancel once it has switched.
+fn only_switches(record: &Record, desired: &Assignment) -> bool {
+    let Role::Send { migration, step: SendStep::Switch, .. } = desired.role else { return false };
+    record.incarnation == desired.incarnation
+        && record.sending.as_ref().is_some_and(|sending| sending.migration == migration && sending.begun)
 }
 
 /// Must the assignment be in the journal before it is acted on? Not if it only ends, pauses or resumes the VM's process.

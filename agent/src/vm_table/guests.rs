@@ -24,6 +24,13 @@ fn with_end(guest: Guest, record: &Record) -> Guest {
     Guest { run: Run::Ended(EndCause::Told, HOST_SHUT_DOWN.to_owned()), ..guest }
 }
 
+/// A guest as it is first listed after a start of the agent. If the host has lost power, only the journal knows that a received one ran.
+fn with_journaled_run(guest: Guest, record: &Record) -> Guest {
+    let is_received = record.started.is_some_and(|started| started.receiving.is_some());
+    let has_run = guest.has_ended() && is_received && record.ran == Some(guest.incarnation);
+    Guest { ever_ran: guest.ever_ran || has_run, ..guest }
+}
+
 impl Inner {
     fn hear(&mut self, driver: DriverName, vm: VmId, guest: Option<Guest>) {
         let slot = match &guest {
@@ -35,6 +42,10 @@ impl Inner {
         };
         slot.news += 1;
         slot.driver = Some(driver);
+        // Later lists must not take back what the first has found.
+        let is_found_ended = slot.guest.as_ref().is_none_or(|known| known.has_ended() && known.ever_ran);
+        let guest =
+            guest.map(|guest| if is_found_ended { with_journaled_run(guest, &slot.record) } else { guest });
         let guest = guest.map(|guest| with_end(guest, &slot.record));
         if slot.guest != guest {
             let process = |guest: &Option<Guest>| {
@@ -198,5 +209,29 @@ mod tests {
         table.learn_taken(BTreeMap::from([(VM, 5 << 20)]), |bytes, _| bytes >> 20);
         assert_eq!(taken_mib(BTreeMap::from([("vda".parse().unwrap(), 8 << 20)])), Some(5));
         assert_eq!(taken_mib(BTreeMap::new()), None);
+    }
+
+    /// Only after a restart: while the agent runs, a guest that died instead of resuming is handed back.
+    #[test]
+    fn the_journal_knows_of_a_run_that_the_driver_has_lost() {
+        let arrived = Guest { ever_ran: false, ..guest(Run::Arrived) };
+        let dead = Guest { run: Run::Ended(EndCause::Died, String::new()), ..arrived.clone() };
+        let (vm, incarnation) = (dead.vm, dead.incarnation);
+        let started = Some(crate::journal::Started {
+            incarnation,
+            receiving: Some(dunlin_model::MigrationId(uuid::Uuid::nil())),
+            up: true,
+        });
+        let ever_ran = |ran, guests: [&Guest; 2]| {
+            let table =
+                VmTable::new(vec![Record { started, ran, ..Record::new(vm, dead.name.clone()) }], &[]);
+            for guest in guests {
+                table.hear(DriverName::Qemu, vm, Some(guest.clone()));
+            }
+            table.look(vm).unwrap().guest.unwrap().ever_ran
+        };
+        assert!(ever_ran(Some(incarnation), [&dead, &dead]));
+        assert!(!ever_ran(Some(incarnation), [&arrived, &dead]));
+        assert!(!ever_ran(None, [&dead, &dead]));
     }
 }

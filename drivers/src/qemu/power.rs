@@ -95,17 +95,23 @@ impl Owner {
         if self.running {
             return Ok(());
         }
-        if self.record.incoming && !self.record.ever_ran {
+        let has_arrived = self.record.incoming && !self.record.ever_ran;
+        if has_arrived {
             self.ready_to_run().await?;
         }
         if !self.record.ever_ran {
             self.record.ever_ran = true;
-            self.store(true).await?;
+            self.store(!has_arrived).await?;
         }
         match self.halted.clone() {
-            Some(halted) => self.recover(&halted).await,
-            None => self.let_run().await,
+            Some(halted) => self.recover(&halted).await?,
+            None => self.let_run().await?,
         }
+        if has_arrived {
+            // Only now, so that the sync does not add to the downtime.
+            self.store(true).await?;
+        }
+        Ok(())
     }
 
     /// Lets the vCPUs run, and handles the event with the time at which they began. QEMU sends it before it answers.
