@@ -29,12 +29,11 @@ pub(crate) async fn level(node: &Node, term: u64) {
             changed = views.changed() => if changed.is_err() { return },
         }
         measured.mark_unchanged();
-        let (view, observed) = (views.borrow_and_update().clone(), node.reports.snapshot());
-        let now = node.time.now();
-        let look = tokio::task::spawn_blocking(move || {
+        views.mark_unchanged();
+        let look = crate::host_upkeep::on_own_thread(node, |fleet| {
             let _timed = metrics::BALANCE.time();
             let began = thread_cpu_time();
-            (balance(&view, &observed, now), thread_cpu_time().saturating_sub(began))
+            (balance(fleet), thread_cpu_time().saturating_sub(began))
         });
         let commands = match look.await {
             Ok((commands, took)) => {

@@ -90,8 +90,9 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     step: impl FnOnce(&FleetView<'_>) -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     let (view, observed, now) = (node.replica.read(), node.reports.snapshot(), node.time.now());
+    let kept = node.snapshot.clone();
     tokio::task::spawn_blocking(move || {
-        step(&FleetView { state: &view, observed: Arc::as_ref(&observed), now })
+        step(&FleetView { state: &view, observed: Arc::as_ref(&observed), now, kept: Some(&kept) })
     })
     .await
 }

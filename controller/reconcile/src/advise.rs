@@ -22,7 +22,7 @@ pub use plans::{BalanceGoal, balance_plan, drain_plan};
 use dunlin_model::Timestamp;
 use dunlin_state::State;
 
-use crate::Observed;
+use crate::{Observed, SharedSnapshot};
 
 /// The cluster at one moment, to which an answer refers.
 #[derive(Clone, Copy, Debug)]
@@ -30,11 +30,14 @@ pub struct FleetView<'a> {
     pub state: &'a State,
     pub observed: &'a Observed,
     pub now: Timestamp,
+    /// None: the snapshot is built anew.
+    pub kept: Option<&'a SharedSnapshot>,
 }
 
 impl FleetView<'_> {
     /// The cluster as the scheduler sees it.
     pub(crate) fn mirror(&self) -> dunlin_scheduler::Snapshot {
-        crate::mirror::of(self.state, self.observed, self.now)
+        let Self { state, observed, now, kept } = *self;
+        kept.map_or_else(|| crate::mirror::of(state, observed, now), |kept| kept.at(state, observed, now))
     }
 }

@@ -18,9 +18,9 @@ use dunlin_scheduler::Snapshot;
 use dunlin_scheduler::balance::{Ask, settle};
 use dunlin_state::{Command, State, Write};
 
+use super::advise::FleetView;
 use super::drain::uid_of;
 use super::levelling::{Asked, Grounded, all_milli, budgets, eagerness, grounded, history, plan};
-use super::{Observed, mirror};
 
 /// A recommendation stands at least this long before another one takes its place, ms: people must be able to read it.
 const STANDS_MS: u64 = 60_000;
@@ -31,14 +31,15 @@ const PLANNED_MAX_MS: u64 = 60_000;
 
 /// All commands to propose now to balance the load.
 #[must_use]
-pub fn balance(state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
+pub fn balance(fleet: &FleetView<'_>) -> Vec<Command> {
+    let FleetView { state, now, .. } = *fleet;
     let mut commands = Vec::new();
     let mode = state.cluster().map(|cluster| cluster.spec.balance.mode_at(now)).unwrap_or_default();
     if mode == BalanceMode::Off && !wants_judgement(state) {
         expire_all(state, "balancing is off", &mut commands);
         return commands;
     }
-    let snapshot = mirror::of(state, observed, now);
+    let snapshot = fleet.mirror();
     judge(state, &snapshot, now, &mut commands);
     match mode {
         BalanceMode::Off => expire_all(state, "balancing is off", &mut commands),

@@ -187,7 +187,7 @@ impl Fleet {
     }
 
     pub(super) const fn view(&self) -> FleetView<'_> {
-        FleetView { state: &self.state, observed: &self.observed, now: Timestamp(self.now) }
+        FleetView { state: &self.state, observed: &self.observed, now: Timestamp(self.now), kept: None }
     }
 
     pub(super) fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterSpec)) {
@@ -262,7 +262,7 @@ impl Fleet {
     }
 
     fn look(&self) -> Vec<Command> {
-        balance(&self.state, &self.observed, Timestamp(self.now))
+        balance(&self.view())
     }
 
     /// Runs the balancer once and commits all its commands. Returns their number.
@@ -416,7 +416,12 @@ fn idle_guests_free_hosts() {
     let mut fleet = Fleet::placed(BalanceMode::Off, |number| number);
     fleet.run_at(60, 10);
     let plan = |fleet: &Fleet| {
-        let view = FleetView { state: &fleet.state, observed: &fleet.observed, now: Timestamp(fleet.now) };
+        let view = FleetView {
+            state: &fleet.state,
+            observed: &fleet.observed,
+            now: Timestamp(fleet.now),
+            kept: None,
+        };
         balance_plan(&view, BalanceGoal { level: None, consolidate: true })
     };
     let (told, moves) = plan(&fleet);

@@ -20,7 +20,7 @@ use crate::balance_tests::{Fleet, host, runs, vm};
 use crate::disk_move_tests::name;
 use crate::ha::storage::LostPools;
 use crate::network_feed::NetworkFeed;
-use crate::{Concerned, Memory, concerned, desired_set, is_awaited};
+use crate::{Concerned, Memory, SharedSnapshot, concerned, desired_set, is_awaited};
 
 const HOSTS: u64 = 6;
 const VMS_PER_HOST: u64 = 4;
@@ -264,7 +264,13 @@ fn the_drain_of_a_large_cluster_follows_its_plan_for_a_while() {
     let (Fleet { state, observed, now, .. }, mut plan) = (&leader.fleet, None);
     let [first, kept, expired] = [0, 100, 1_000].map(|later_ms| {
         visits_of(|| {
-            crate::task::step(state, observed, Timestamp(now + later_ms), &mut plan, &mut Vec::new());
+            crate::task::step(
+                state,
+                observed,
+                Timestamp(now + later_ms),
+                (&mut plan, &mut None),
+                &mut Vec::new(),
+            );
         })
     });
     assert!(
@@ -292,4 +298,18 @@ fn old_backups_cost_no_time_in_the_search_and_no_memory_for_their_specs() {
             state.backups_of(vm(FIRST)).filter_map(|backup| backup.status.vm_spec.as_deref()).collect();
         assert!(specs.len() == 31 && specs.iter().all(|spec| std::ptr::eq(*spec, specs[0])));
     }
+}
+
+#[test]
+fn advice_for_a_large_cluster_does_not_read_every_vm_again() {
+    let (mut fleet, kept) = (Fleet::placed(BalanceMode::Off, |number| number), SharedSnapshot::default());
+    fleet.is_checked = false;
+    (3..200).for_each(|number| fleet.host(number));
+    let [first, second] = [FIRST..1_200, 1_200..1_210].map(|numbers| {
+        numbers.for_each(|number| fleet.begin(number, number % 200, dunlin_model::vm::VmSpec::new(64)));
+        let view = crate::advise::FleetView { kept: Some(&kept), ..fleet.view() };
+        let rebuilt = fleet.view().mirror().vms().count();
+        visits_of(|| assert_eq!(view.mirror().vms().count(), rebuilt))
+    });
+    assert!(3 * second < first, "{first}, {second}");
 }

@@ -83,7 +83,7 @@ pub(super) fn fleet() -> Fleet {
 /// The leader takes one step, and the host then does what it is told.
 fn look(fleet: &mut Fleet) {
     let mut commands = Vec::new();
-    task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut None, &mut commands);
+    task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), (&mut None, &mut None), &mut commands);
     commands.iter().for_each(|command| fleet.ok(command));
     let told = desired_set(&fleet.state, &fleet.observed, host(0), Timestamp(fleet.now)).unwrap();
     let report = |task, is_over: bool| ActReport {

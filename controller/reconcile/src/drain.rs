@@ -8,6 +8,7 @@
 //! hold up the others, and moves as soon as there is room. Until then the task says which one and why.
 //! Only the plan is remembered, briefly. The state has what was done, so a new leader continues where the old one stopped.
 
+use crate::mirror::Mirror;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::migration::{Migration, MigrationCause, MigrationPhase, MigrationSpec};
 use dunlin_model::numbers::plural;
@@ -15,6 +16,7 @@ use dunlin_model::observed::SendState;
 use dunlin_model::task::{DrainProgress, Task, TaskPhase};
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{HostId, MigrationId, Name, TaskId, Timestamp, VmId};
+use dunlin_scheduler::Snapshot;
 use dunlin_scheduler::evacuate::{Evacuation, Evacuee, Misfit, depart};
 use dunlin_scheduler::waves::{Step, location};
 use dunlin_state::{Command, Lookup, State, Write};
@@ -58,20 +60,23 @@ impl Left<'_> {
     }
 }
 
+/// What drains keep from one step to the next: their plan, and the snapshot that they share with placement.
+pub(super) type Kept<'a> = (&'a mut Option<Plan>, &'a mut Option<Mirror>);
+
 /// Continues all drains by one step. They are planned together.
 pub(super) fn step(
     state: &State,
     observed: &Observed,
     now: Timestamp,
     drains: &[&Task],
-    kept: &mut Option<Plan>,
+    (plan, mirror): Kept<'_>,
     commands: &mut Vec<Command>,
 ) {
     let hosts: Vec<HostId> =
         drains.iter().filter(|task| !task.status.cancel).map(|task| HostId(task.spec.uid)).collect();
-    kept.take_if(|plan| plan.hosts != hosts || now >= plan.expires);
+    plan.take_if(|plan| plan.hosts != hosts || now >= plan.expires);
     for task in drains {
-        drain_host(state, observed, now, task, (kept, &hosts), commands);
+        drain_host(state, observed, now, task, ((plan, mirror), &hosts), commands);
     }
 }
 
@@ -85,8 +90,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    fn new(state: &State, observed: &Observed, now: Timestamp, drained: &[HostId]) -> Self {
-        let mut snapshot = mirror::of(state, observed, now);
+    fn new(state: &State, mut snapshot: Snapshot, now: Timestamp, drained: &[HostId]) -> Self {
         let hosts: Vec<_> = drained.iter().filter_map(|host| snapshot.find_host(*host)).collect();
         // Migrations that were started, but have no reserved room yet, count as if they had arrived: what is planned now comes after them.
         for migration in state.active_migrations().filter(|m| m.status.phase == MigrationPhase::Planned) {
@@ -129,7 +133,7 @@ fn drain_host(
     observed: &Observed,
     time: Timestamp,
     task: &Task,
-    (kept, drained): (&mut Option<Plan>, &[HostId]),
+    ((plan, kept), drained): (Kept<'_>, &[HostId]),
     commands: &mut Vec<Command>,
 ) {
     let host = HostId(task.spec.uid);
@@ -155,7 +159,9 @@ fn drain_host(
     // A plan reads the whole cluster. Without a free slot it would only give the first estimate, or the VMs that fit nowhere.
     let needs_plan = slots > 0 || now.eta_s.is_none() || now.stuck > left.fixed.len() as u64;
     if !left.ready.is_empty() && needs_plan {
-        let plan = &*kept.get_or_insert_with(|| Plan::new(state, observed, time, drained));
+        let plan = &*plan.get_or_insert_with(|| {
+            Plan::new(state, mirror::from_kept(kept, state, observed, time), time, drained)
+        });
         let moves = begin(state, plan, task, &left, slots);
         (begun, lasts_s) = (moves.len(), Some(plan.lasts_s(host)));
         commands.extend(moves);

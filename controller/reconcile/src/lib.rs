@@ -71,6 +71,7 @@ pub use concern::{Concerned, concerned};
 pub use desired::{desired_set, is_news};
 pub use load::{Loads, Measured};
 pub use memory::Memory;
+pub use mirror::SharedSnapshot;
 pub use observed::{HostView, News, Observed};
 pub use placement::{PLACED_PER_STEP_MAX, suits_clone};
 pub use unknown_guests::{is_newer_than_backup, unknown_guests, unknown_user, unmanaged};

@@ -61,7 +61,7 @@ impl Memory {
             _ => None,
         }));
         migration::step(state, observed, now, &mut commands);
-        task::step(state, observed, now, &mut self.drains, &mut commands);
+        task::step(state, observed, now, (&mut self.drains, &mut self.placement.mirror), &mut commands);
         snapshot::step(state, observed, &mut commands);
         let tidies = now.millis_since(self.tidied) >= TIDY_EVERY_MS;
         if tidies {

@@ -1,6 +1,7 @@
 //! The cluster as the scheduler sees it, from the replicated state and the hosts' reports.
 
 mod kept;
+mod shared;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use dunlin_scheduler::{Request, Snapshot};
 use dunlin_state::{Lookup, State};
 
 pub(crate) use self::kept::Mirror;
+pub use self::shared::SharedSnapshot;
 use super::Observed;
 
 /// This long after a disk has arrived on a host, ms, the free room that the host reports takes it into account: it looks twice a minute.
@@ -23,6 +25,9 @@ pub(super) const ROOM_REPORTED_MS: u64 = 60_000;
 /// Number of steps in which the disks that a migration has sent are counted. VMs that wait for room show how much there is,
 /// and each change of that is a write.
 const SENT_STEPS: u64 = 8;
+
+/// Up to so many VMs, a new snapshot takes a few milliseconds.
+const REBUILT_VMS_MAX: usize = 1_000;
 
 /// Everything that placement and balancing need.
 pub(crate) fn of(state: &State, observed: &Observed, now: Timestamp) -> Snapshot {
@@ -34,21 +39,43 @@ pub(crate) fn of(state: &State, observed: &Observed, now: Timestamp) -> Snapshot
     let mut snapshot = Snapshot::new((&policy).into(), state.hosts(), guests.into_iter());
     snapshot.revision = state.revision().0;
     snapshot.now_ms = now.0;
-    let known: Vec<_> = snapshot.vms().map(|(at, row)| (at, row.uid)).collect();
-    for (at, vm) in known {
-        snapshot.observe_vm(at, observed.loads().of(vm));
+    let known: Vec<_> = snapshot.vms().map(|(at, _)| at).collect();
+    for at in known {
         describe_vm(state, observed, now, &mut snapshot, at);
     }
     for (host, taken_mib) in arrivals(state, observed, now, &snapshot) {
         snapshot.bring_disks(host, taken_mib);
     }
     lay_out_images(state, state.hosts(), &mut snapshot);
+    set_history(state, observed, &mut snapshot);
+    snapshot
+}
+
+/// The same from a kept snapshot, which is brought up to date. A small cluster gets a new one: its order of VMs decides ties by name.
+pub(crate) fn from_kept(
+    kept: &mut Option<Mirror>,
+    state: &State,
+    observed: &Observed,
+    now: Timestamp,
+) -> Snapshot {
+    if state.vms().nth(REBUILT_VMS_MAX).is_none() {
+        return of(state, observed, now);
+    }
+    Mirror::current(kept, state, observed, now).with_history(state, observed)
+}
+
+/// Sets the loads of all VMs, and the times of their last migrations.
+fn set_history(state: &State, observed: &Observed, snapshot: &mut Snapshot) {
+    let known: Vec<_> = snapshot.vms().map(|(at, row)| (at, row.uid)).collect();
+    for (at, vm) in known {
+        snapshot.observe_vm(at, observed.loads().of(vm));
+        snapshot.set_moved(at, None);
+    }
     for (vm, at) in moved(state) {
         if let Some(found) = snapshot.find_vm(vm) {
             snapshot.set_moved(found, Some(at.0));
         }
     }
-    snapshot
 }
 
 /// Adds what keeps a VM from migrating, and the sizes of its disks.

@@ -70,8 +70,7 @@ impl Placement {
         if pending.is_empty() && planned.is_empty() {
             return commands;
         }
-        self.mirror.iter_mut().for_each(|mirror| mirror.update(state, observed, now));
-        let mirror = self.mirror.get_or_insert_with(|| Mirror::new(state, observed, now));
+        let mirror = Mirror::current(&mut self.mirror, state, observed, now);
         let mut places = Places::new(mirror, pending.len());
         let has_restarts = pending.iter().any(|vm| order::is_restart(vm));
         let (holders, mut pending) = (holders(state, delayed), pending.into_iter());

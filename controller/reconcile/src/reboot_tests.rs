@@ -71,7 +71,7 @@ impl Fleet {
     /// The phase of the reboot after the leader's next step.
     fn reboot_phase(&mut self) -> TaskPhase {
         let mut commands = Vec::new();
-        task::step(&self.state, &self.observed, Timestamp(self.now), &mut None, &mut commands);
+        task::step(&self.state, &self.observed, Timestamp(self.now), (&mut None, &mut None), &mut commands);
         commands.iter().for_each(|command| self.ok(command));
         self.state.task(REBOOT).unwrap().status.phase
     }

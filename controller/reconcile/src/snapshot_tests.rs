@@ -58,7 +58,7 @@ fn going_back_ends_with_the_vm() {
     };
     fleet.observed.take_in(host(0), 1, Report { acts: vec![done], ..Report::default() });
     let mut commands = Vec::new();
-    task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut None, &mut commands);
+    task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), (&mut None, &mut None), &mut commands);
     commands.iter().for_each(|command| fleet.ok(command));
     assert_eq!(fleet.state.active_tasks().count(), 0, "{commands:?}");
 }

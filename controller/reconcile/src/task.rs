@@ -17,7 +17,7 @@ pub(super) fn step(
     state: &State,
     observed: &Observed,
     now: Timestamp,
-    plan: &mut Option<drain::Plan>,
+    kept: drain::Kept<'_>,
     commands: &mut Vec<Command>,
 ) {
     let mut drains = Vec::new();
@@ -52,7 +52,7 @@ pub(super) fn step(
             _ => commands.extend(act(state, observed, task)),
         }
     }
-    drain::step(state, observed, now, &drains, plan, commands);
+    drain::step(state, observed, now, &drains, kept, commands);
 }
 
 /// What a task reports while its host is Down: that it waits, and in the end that it has failed. None if the host is not Down.

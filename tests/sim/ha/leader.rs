@@ -227,7 +227,7 @@ impl Leader {
     }
 
     pub(super) fn view(&self) -> FleetView<'_> {
-        FleetView { state: &self.state, observed: &self.observed, now: self.time() }
+        FleetView { state: &self.state, observed: &self.observed, now: self.time(), kept: None }
     }
 
     pub(super) fn needs_for_quorum(&self, host: HostId) -> bool {

@@ -104,7 +104,12 @@ mod tests {
         let holds = |now_ms, change: &dyn Fn(&mut Observed)| {
             let mut observed = observed.clone();
             change(&mut observed);
-            basis.still_holds(&FleetView { state: &state, observed: &observed, now: Timestamp(now_ms) })
+            basis.still_holds(&FleetView {
+                state: &state,
+                observed: &observed,
+                now: Timestamp(now_ms),
+                kept: None,
+            })
         };
         assert!(holds(REPEAT_AFTER_MS - 1, &|it| it.take_unmanaged(host, 1, Vec::new())));
         assert!(!holds(REPEAT_AFTER_MS, &|_| {}));
@@ -112,6 +117,11 @@ mod tests {
         assert!(!holds(1, &|it| it.take_lease(host, 1, LeaseReport::default())));
         assert!(!holds(1, &|it| it.close(host, 1, Timestamp(1))));
         let later = Basis { revision: state.revision().next(), ..basis };
-        assert!(!later.still_holds(&FleetView { state: &state, observed: &observed, now: Timestamp(1) }));
+        assert!(!later.still_holds(&FleetView {
+            state: &state,
+            observed: &observed,
+            now: Timestamp(1),
+            kept: None
+        }));
     }
 }

@@ -21,7 +21,7 @@ pub fn exposure(
     going_off: Option<HostId>,
     wanted: impl Fn(&Vm) -> bool,
 ) -> Option<String> {
-    let earlier = FleetView { state: before, ..*after };
+    let earlier = FleetView { state: before, kept: None, ..*after };
     let (mut then, mut now) =
         (Outlooks::new(&earlier), Outlooks::with(after, foreseen(before, after, going_off)));
     let lost = |old: &Vm| {

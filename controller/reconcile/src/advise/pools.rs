@@ -82,8 +82,12 @@ mod tests {
                 spec: spec.into(),
                 status: VmStatus::default(),
             };
-            let view =
-                FleetView { state: &fleet.state, observed: &fleet.observed, now: Timestamp(fleet.now) };
+            let view = FleetView {
+                state: &fleet.state,
+                observed: &fleet.observed,
+                now: Timestamp(fleet.now),
+                kept: None,
+            };
             let told = capacity(&view, &flavour, 0);
             assert_eq!(told.fits, expected, "{told:?}");
             let mut limits: Vec<&str> = told.hosts.iter().map(|host| host.limit.as_str()).collect();

@@ -51,7 +51,13 @@ fn settle_with(fleet: &mut Fleet, silent: &[ControllerId], checks: &StopChecks) 
         let mut commands = step(&fleet.view(), silent, checks);
         commands.iter().for_each(|command| fleet.ok(command));
         let of_maintenance = commands.len();
-        crate::task::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut None, &mut commands);
+        crate::task::step(
+            &fleet.state,
+            &fleet.observed,
+            Timestamp(fleet.now),
+            (&mut None, &mut None),
+            &mut commands,
+        );
         commands[of_maintenance..].iter().for_each(|command| fleet.ok(command));
         fleet.carry_through();
         if commands.is_empty() {

@@ -1,6 +1,6 @@
-//! The snapshot that placement keeps from one step to the next. It catches up when it is needed, at the cost of what has changed since.
+//! A snapshot that is kept from one step to the next. It catches up when it is needed, at the cost of what has changed since.
 //!
-//! Loads and the times of past migrations are not kept up, because only the balancer and drains read them.
+//! Loads and the times of past migrations are not kept up, because placement does not read them. Others get them with a copy.
 
 #[cfg(test)]
 mod comparison;
@@ -13,7 +13,7 @@ use dunlin_scheduler::snapshot::{HostEntry, have_same_native_guests};
 use dunlin_scheduler::{HostIdx, Snapshot};
 use dunlin_state::State;
 
-use super::{arrivals, describe_vm, lay_out_images};
+use super::{arrivals, describe_vm, lay_out_images, set_history};
 use crate::Observed;
 
 /// A snapshot, and what it was made from.
@@ -51,6 +51,24 @@ impl Mirror {
             updates_left: snapshot.host_slots() + snapshot.vm_slots(),
             snapshot,
         }
+    }
+
+    /// The kept one after it has caught up, or a new one that is kept from now on.
+    pub(crate) fn current<'a>(
+        kept: &'a mut Option<Self>,
+        state: &State,
+        observed: &Observed,
+        now: Timestamp,
+    ) -> &'a mut Self {
+        kept.iter_mut().for_each(|mirror| mirror.update(state, observed, now));
+        kept.get_or_insert_with(|| Self::new(state, observed, now))
+    }
+
+    /// A copy of the snapshot with the present loads and past migrations.
+    pub(super) fn with_history(&self, state: &State, observed: &Observed) -> Snapshot {
+        let mut snapshot = self.snapshot.clone();
+        set_history(state, observed, &mut snapshot);
+        snapshot
     }
 
     /// Hosts that are up but have not reported, sorted. One may be dead already, and a VM that is bound to it would wait for it.

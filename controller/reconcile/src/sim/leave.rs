@@ -53,7 +53,8 @@ impl World {
 
     /// The host of each VM if the drain goes as `--dry-run` says.
     fn foretold(&self, hosts: &[&Host]) -> BTreeMap<Name, Name> {
-        let view = FleetView { state: &self.state, observed: &self.observed, now: Timestamp(self.now) };
+        let view =
+            FleetView { state: &self.state, observed: &self.observed, now: Timestamp(self.now), kept: None };
         let plan = drain_plan(&view, hosts);
         assert_eq!((plan.moves.len() as u64, plan.misfits.len()), (plan.vms, 0), "seed {}", self.seed);
         let mut homes = self.homes();

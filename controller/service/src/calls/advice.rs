@@ -102,9 +102,10 @@ pub(super) async fn on_own_thread<Q: Send + 'static, A: Send + 'static>(
     // The thread holds the permit, because it goes on when the caller gives up.
     let permit = Arc::clone(&node.advice).acquire_owned().await.map_err(fault::internal)?;
     let (view, observed, now) = (node.replica.read(), node.reports.snapshot(), node.time.now());
+    let kept = node.snapshot.clone();
     let thought = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        answer(&FleetView { state: &view, observed: &observed, now }, asked)
+        answer(&FleetView { state: &view, observed: &observed, now, kept: Some(&kept) }, asked)
     });
     thought.await.map_err(fault::internal)?
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dunlin_history::History;
 use dunlin_model::cluster::Controller;
 use dunlin_model::{ControllerId, ErrorCode, Fault, HostId};
+use dunlin_reconcile::SharedSnapshot;
 use dunlin_state::State;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -62,6 +63,8 @@ pub struct Node {
     pub networks: NetworkUpdates,
     /// What those agents have reported.
     pub reports: HostReports,
+    /// The scheduler's view of the cluster, for the balancer and for advice.
+    pub snapshot: SharedSnapshot,
     /// The loads that they have measured.
     pub meters: Meters,
     /// The history of load, once it is open.
@@ -116,6 +119,7 @@ impl Node {
             keys,
             sessions: Sessions::default(),
             networks: NetworkUpdates::default(),
+            snapshot: SharedSnapshot::default(),
             reports,
             meters: Meters::default(),
             history: OnceCell::new(),

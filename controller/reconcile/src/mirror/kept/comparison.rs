@@ -16,7 +16,7 @@ impl Mirror {
         self.updates_left = usize::MAX;
         self.update(state, observed, now);
         let new = Self::new(state, observed, now);
-        let (kept, rebuilt) = (rows(&self.snapshot), rows(&new.snapshot));
+        let (kept, rebuilt) = (rows(&self.with_history(state, observed)), rows(&new.snapshot));
         assert_eq!(Vec::from_iter(kept.difference(&rebuilt)), Vec::from_iter(rebuilt.difference(&kept)));
         assert_eq!(self.unheard, new.unheard);
     }
@@ -49,7 +49,7 @@ fn vm(snapshot: &Snapshot, row: &VmRow) -> String {
     format!(
         "{:?} {:?} {:?}",
         (&row.name, row.at, row.held, row.movable, &row.tied, &row.pins, row.no_balancing),
-        (row.local_disk_mib, row.taken_mib, row.counted_on, row.sent),
+        (row.local_disk_mib, row.taken_mib, row.counted_on, row.sent, row.load, row.moved_ms),
         (profile(snapshot, row.profile), profile(snapshot, row.moving), labels, ties.rules.len()),
     )
 }
