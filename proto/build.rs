@@ -51,6 +51,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         prost.boxed(format!(".dunlin.v1.{field}"));
     }
     tonic_prost_build::configure()
+        .extern_path(".dunlin.v1.NetworkUpdate", "crate::v1::NetworkUpdate")
         // Ordered maps, so that an object is always encoded as the same bytes.
         .btree_map(".")
         // The payloads of log entries are shared by the disk, the cache and all followers, so cloning them has to be cheap.

@@ -6,6 +6,7 @@
 mod convert;
 mod digest;
 mod fault;
+mod network_update;
 mod rpcs;
 #[cfg(test)]
 mod strategy;
@@ -30,4 +31,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 #[allow(clippy::all, clippy::pedantic, missing_debug_implementations, unreachable_pub)]
 pub mod v1 {
     tonic::include_proto!("dunlin.v1");
+
+    pub use crate::network_update::NetworkUpdate;
 }

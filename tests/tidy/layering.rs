@@ -112,7 +112,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         name: "dunlin-reconcile",
         below: &["dunlin-model", "dunlin-scheduler", "dunlin-state"],
-        outside: Outside::Only(&["imbl", "serde", "serde_json", "uuid"]),
+        outside: Outside::Only(&["bytes", "imbl", "serde", "serde_json", "uuid"]),
     },
     Layer {
         name: "dunlin-raft",

@@ -1,17 +1,21 @@
 //! Derives the table of networks from the state, once for all hosts, and gives each the part that its guests need.
 
 mod closed;
+mod entry;
+mod subscription;
 mod topics;
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::network::{ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, NetworkUpdate, VmPorts};
+use dunlin_model::network::{ClosedServer, NetworkChange, NetworkOrder, NetworkPeer, VmPorts};
 use dunlin_model::{HostId, Kind, Level, Object, Revision, VmId};
 use dunlin_state::State;
 
 use self::closed::ClosedServers;
-use self::topics::{TopicTable, Topics};
+pub use self::entry::Entry;
+pub use self::subscription::{Scope, Subscription, Update};
+use self::topics::TopicTable;
 use crate::{HostView, is_newer_than_backup};
 
 /// The VMs whose networks and security groups a host needs.
@@ -33,28 +37,11 @@ impl Guests {
     }
 }
 
-/// What an agent has been sent.
-#[derive(Clone, Debug)]
-pub struct Subscription {
-    digest: u64,
-    /// None in a new session. If the agent has other topics than it needs, its digest is unknown, and it gets a whole table.
-    topics: Option<Topics>,
-}
-
-impl Subscription {
-    /// For an agent that opens a session with this digest.
-    #[must_use]
-    pub const fn new(digest: u64) -> Self {
-        Self { digest, topics: None }
-    }
-}
-
 /// The table as of some revision.
 #[derive(Debug, Default)]
 pub struct NetworkFeed {
     revision: Revision,
     table: TopicTable,
-    changes: u64,
     parts: Parts,
     closed: ClosedServers,
     /// What this controller has looked up, also while the table does not need it.
@@ -106,31 +93,36 @@ impl NetworkFeed {
         self.bmc_addresses.remove(&name);
         self.bmc_addresses.extend((!value.is_empty()).then(|| (name.clone(), value.clone())));
         if self.parts.closed_servers {
-            self.set(NetworkChange::BmcAddresses { name, value });
+            self.table.set(NetworkChange::BmcAddresses { name, value });
         }
     }
 
     /// How often the table has changed.
     #[must_use]
     pub const fn changes(&self) -> u64 {
-        self.changes
+        self.table.version()
     }
 
     /// The message that a host with these guests lacks, if any, and its subscription once it has that.
     #[must_use]
-    pub fn update(&self, sent: &Subscription, guests: &Guests) -> (Option<NetworkUpdate>, Subscription) {
-        let needs = match guests {
-            Guests::Known(vms) => self.table.topics_for(vms),
-            Guests::Unknown => self.table.all_topics(),
-        };
-        let update = self.table.update((sent.topics.as_ref().unwrap_or(&needs), sent.digest), &needs);
-        let digest = update.as_ref().map_or(sent.digest, |update| update.digest);
-        (update, Subscription { digest, topics: Some(needs) })
+    pub fn update(
+        &self,
+        sent: &Subscription,
+        guests: &Guests,
+        scope: Scope,
+    ) -> (Option<Update>, Subscription) {
+        match guests {
+            Guests::Known(vms) => sent.update(&self.table, (self.table.topics_for(vms), vms), scope),
+            // Such a guest must lose its address as soon as another VM has it.
+            Guests::Unknown => {
+                sent.update(&self.table, (self.table.all_topics(), &BTreeSet::new()), Scope::All)
+            }
+        }
     }
 
     fn rebuild(&mut self, state: &State, parts: Parts) {
-        let Self { bmc_addresses, changes, .. } = std::mem::take(self);
-        (self.parts, self.changes) = (parts, changes + 1);
+        let Self { bmc_addresses, table, .. } = std::mem::take(self);
+        (self.parts, self.table) = (parts, table.successor());
         let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host, Kind::Pool];
         self.follow(state, kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object));
         for (name, value) in bmc_addresses {
@@ -154,7 +146,7 @@ impl NetworkFeed {
                 Object::Host(host) => hosts.extend([host.metadata.uid]),
                 Object::Vm(vm) => hosts.extend(vm.status.host),
                 Object::Cluster(_) => {
-                    self.set(NetworkChange::FloatingRange { value: state.networking().floating_range });
+                    self.table.set(NetworkChange::FloatingRange { value: state.networking().floating_range });
                 }
                 Object::Migration(migration) => {
                     hosts.extend(migration.status.from.into_iter().chain(migration.status.to));
@@ -162,26 +154,23 @@ impl NetworkFeed {
                 _ => {}
             }
             if let Some(change) = entry(state, object) {
-                self.set(change);
+                self.table.set(change);
             }
         }
         for uid in hosts {
-            self.set(NetworkChange::Host { uid, value: peer(state, uid) });
+            self.table.set(NetworkChange::Host { uid, value: peer(state, uid) });
         }
     }
 
     fn follow_closed(&mut self, state: &State, object: &Object) {
         let now = state.object(object.kind(), object.uid()).map(|now| &**now);
         if let Some(Object::Cluster(cluster)) = now {
-            self.set(NetworkChange::OpenToGuests { value: cluster.spec.isolation.open_to_guests.clone() });
+            self.table
+                .set(NetworkChange::OpenToGuests { value: cluster.spec.isolation.open_to_guests.clone() });
         }
         for change in self.closed.set(object.uid(), now.map(ClosedServer::of).unwrap_or_default()) {
-            self.set(change);
+            self.table.set(change);
         }
-    }
-
-    fn set(&mut self, change: NetworkChange) {
-        self.changes += u64::from(self.table.set(change));
     }
 }
 

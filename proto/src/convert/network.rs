@@ -82,8 +82,6 @@ records!(ProbeRequest { network, nonce, position, hosts });
 
 records!(ProbeResponse { largest_bytes, firewall, blocked, remedies });
 
-records!(NetworkUpdate { complete, changes, digest });
-
 oneofs!(NetworkChange in network_change {
     Network "network" { name, value } as NetworkEntry,
     Group "group" { name, value } as GroupEntry,

@@ -23,6 +23,8 @@ use dunlin_proto::{Wire as _, assignments_digest, v1};
 const POOL_MIB: u64 = 1 << 24;
 /// What a host reports between an assignment and its process.
 const START_STAGES: [&str; 3] = ["making disks", "connecting networks", "starting the process"];
+/// The first byte of an encoded change that defines a network: field 1, with a length. Players do not decode the others.
+const NETWORK_ENTRY: u8 = 0x0a;
 /// Passes of a migration over the memory.
 const PASSES: u64 = 2;
 
@@ -149,7 +151,8 @@ impl PlayedHost {
     pub(super) fn take_networks(&mut self, update: v1::NetworkUpdate) -> anyhow::Result<Option<Up>> {
         let mut networks =
             if update.complete { BTreeMap::new() } else { self.capabilities.managed_networks.clone() };
-        for change in update.changes {
+        for change in update.changes.into_iter().filter(|change| change.first() == Some(&NETWORK_ENTRY)) {
+            let change = <v1::NetworkChange as prost::Message>::decode(change)?;
             let Some(v1::network_change::Choice::Network(entry)) = change.choice else { continue };
             let name: Name = entry.name.parse().ok().context("the name of a network")?;
             networks.remove(&name);

@@ -24,8 +24,7 @@ use super::tunnels::Tunnels;
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
 use dunlin_service::calls::agents::{End, HostSession, Opened, successor};
-use dunlin_service::hosts::Measurements;
-use dunlin_service::hosts::PING_EVERY;
+use dunlin_service::hosts::{Measurements, NamesTurn, PING_EVERY};
 use dunlin_service::{metrics, mint};
 
 /// An agent that has sent nothing during so many pings is gone, even if the TCP connection seems to be open. Pings are counted and not
@@ -81,6 +80,7 @@ async fn hold(
             to_agent,
             agent,
             renewals,
+            names_turn: FuturesUnordered::new(),
             arrival: Some(arrival),
             pinged: None,
             silent_pings: 0,
@@ -116,6 +116,8 @@ struct Session<'a> {
     agent: &'a AgentConnection,
     /// Requests for the renewal of the host's lease that are being decided.
     renewals: FuturesUnordered<BoxFuture<'a, Option<LeaseRenewal>>>,
+    /// Its place in the queue of sessions that have names to send.
+    names_turn: FuturesUnordered<BoxFuture<'a, NamesTurn<'a>>>,
     /// None after the first desired set, or the first ping: an agent that does not report must not keep others waiting.
     arrival: Option<Arrival>,
     /// The nonce of the last ping, and when it was sent.
@@ -126,7 +128,7 @@ struct Session<'a> {
     due: bool,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
     async fn run(&mut self) -> End {
         let wake = Arc::clone(&self.opened.handle.wake);
         let mut pings = interval_at(self.node.sessions.next_ping(self.opened.host), PING_EVERY);
@@ -163,7 +165,8 @@ impl Session<'_> {
                     self.host.store_capabilities().await;
                     self.due = true;
                 }
-                Ok(()) = networks.changed() => self.send_networks(),
+                Ok(()) = networks.changed() => self.send_networks(None),
+                Some(turn) = self.names_turn.next() => self.send_networks(Some(turn)),
                 () = until(send_at) => match self.send_orders() {
                     Ok(again_at) => send_at = again_at,
                     Err(end) => return end,
@@ -177,6 +180,9 @@ impl Session<'_> {
             if std::mem::take(&mut self.due) {
                 let due_at = self.host.due_at();
                 send_at = Some(send_at.map_or(due_at, |before| before.min(due_at)));
+            }
+            if self.host.lacks_names() && self.names_turn.is_empty() && !self.is_crowded() {
+                self.names_turn.push(self.node.networks.pace.turn().boxed());
             }
         }
     }
@@ -194,9 +200,9 @@ impl Session<'_> {
     }
 
     /// Sends what has changed about networks, or leaves it to the next orders.
-    fn send_networks(&mut self) {
+    fn send_networks(&mut self, turn: Option<NamesTurn<'a>>) {
         self.due |= self.is_crowded()
-            || !self.host.send_networks(|order| say(self.to_agent, to_message(order, None)));
+            || !self.host.send_networks(turn, |order| say(self.to_agent, to_message(order, None)));
     }
 
     fn is_crowded(&self) -> bool {

@@ -14,7 +14,10 @@ pub(super) fn to_message(order: Order, known: Option<u64>) -> to_agent::Message 
             to_agent::Message::Threads(v1::Threads { ids })
         }
         Order::Networks(update) => {
-            let message = to_agent::Message::Networks(update.into());
+            let (complete, digest) = (update.complete, update.digest);
+            let changes =
+                update.entries.iter().map(|entry| entry.encoded(v1::NetworkUpdate::encode_change)).collect();
+            let message = to_agent::Message::Networks(v1::NetworkUpdate { complete, changes, digest });
             metrics::SESSION_NETWORK_UPDATES.inc();
             metrics::SESSION_NETWORK_BYTES.add(message.encoded_len() as u64);
             message

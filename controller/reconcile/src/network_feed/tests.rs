@@ -8,13 +8,20 @@ use dunlin_state::command::{ObjectWrite, Write};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Guests, NetworkFeed, Subscription};
+use super::{Guests, NetworkFeed, Scope, Subscription, Update};
 use crate::balance_tests::{Fleet, host, vm};
+
+impl Update {
+    pub(super) fn to_model(&self) -> NetworkUpdate {
+        let changes = self.entries.iter().map(|entry| entry.change().clone()).collect();
+        NetworkUpdate { complete: self.complete, changes, digest: self.digest }
+    }
+}
 
 /// The feed as a host sees it that needs all of it, in a new session.
 impl NetworkFeed {
     fn update_from(&self, digest: u64) -> Option<NetworkUpdate> {
-        self.update(&Subscription::new(digest), &Guests::Unknown).0
+        self.update(&Subscription::new(digest), &Guests::Unknown, Scope::All).0.as_ref().map(Update::to_model)
     }
 
     fn digest(&self) -> u64 {
@@ -80,6 +87,8 @@ fn changes_add_up_to_the_table_of_a_new_leader() {
         }
         earlier.push((feed.digest(), of_new_leader.table()));
     }
+    let is_new = |change: &NetworkChange| matches!(change, NetworkChange::OpenToGuests { .. });
+    assert!(!feed.update_from(0).unwrap().changes.iter().any(is_new), "agents of 0.4 cannot read it");
     assert_eq!([0, 1, 2].map(|number| feed.table().hosts[&host(number)].networks.len()), [0, 1, 1]);
 }
 
@@ -90,10 +99,11 @@ fn a_host_hears_only_of_the_networks_of_its_guests() {
     start(&mut fleet, 4, 0);
     feed.advance(&fleet.state);
     let guests = [4, 0].map(|number| Guests::Known([vm(number)].into()));
-    let hosts = guests.map(|guests| (feed.update(&Subscription::new(0), &guests).1, guests));
+    let hosts = guests.map(|guests| (feed.update(&Subscription::new(0), &guests, Scope::All).1, guests));
     start(&mut fleet, 5, 1);
     feed.advance(&fleet.state);
-    let [on_it, elsewhere] = hosts.map(|(sent, guests)| feed.update(&sent, &guests).0);
+    let [on_it, elsewhere] =
+        hosts.map(|(sent, guests)| feed.update(&sent, &guests, Scope::All).0.as_ref().map(Update::to_model));
     assert!(matches!(on_it.unwrap().changes[..], [NetworkChange::Vm { .. }, NetworkChange::Host { .. }]));
     assert_eq!(elsewhere, None);
 }
@@ -132,13 +142,7 @@ fn hosts_hear_of_a_server_once_and_only_while_ports_are_closed() {
 
     for (number, remaining) in [(4, 1), (5, 0)] {
         let changes = feed.closed.set(vm(number).0, [].into());
-        changes.into_iter().for_each(|change| feed.set(change));
+        changes.into_iter().for_each(|change| feed.table.set(change));
         assert_eq!(feed.table().closed.len(), remaining);
     }
-}
-
-#[test]
-fn a_table_without_closed_servers_has_nothing_that_older_agents_cannot_read() {
-    let changes = NetworkTable::default().into_changes();
-    assert_eq!(changes, [NetworkChange::Controllers { value: Vec::new() }]);
 }

@@ -4,36 +4,42 @@
 //! only on the content, so a new leader has the same.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use dunlin_model::fnv::Fnv;
-use dunlin_model::network::{NetworkChange, NetworkPeer, NetworkTable, NetworkUpdate, VmPorts};
-use dunlin_model::{HostId, Name, VmId};
+use dunlin_model::network::{NetworkChange, NetworkPeer, VmPorts};
+use dunlin_model::{Name, VmId};
 
-/// Most changes that are kept. A host that has missed more is sent its whole table, which is hardly larger then.
-const RECENT_MAX: usize = 8_192;
+use super::entry::{Entry, Key};
+
+/// Most changes that are kept: those of the largest `apply`, while hosts wait for their names. A host that has missed more is sent its
+/// whole table.
+const RECENT_MAX: usize = 65_536;
+/// How many of them are searched for the digest with which an agent returns. A longer search costs more than it saves.
+const SEARCHED_MAX: usize = 8_192;
 
 /// A part of the table that a host gets whole or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     /// What every host needs: the definitions of networks, and the addresses that guests must not reach.
     Common,
-    /// The VMs and hosts on a network.
-    Network(Name),
+    /// The hosts on a network.
+    Hosts(Name),
+    /// The VMs on a network, for DNS.
+    Names(Name),
     /// The rules of a security group.
     Rules(Name),
     /// The VMs in a security group.
     Members(Name),
 }
 
-pub(super) type Topics = BTreeSet<Topic>;
-
-/// An entry that hosts see differently.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
-    Group(Name),
-    Vm(VmId),
-    Host(HostId),
+impl Topic {
+    pub(super) const fn is_names(&self) -> bool {
+        matches!(self, Self::Names(_))
+    }
 }
+
+pub(super) type Topics = BTreeSet<Topic>;
 
 #[derive(Debug, Default)]
 struct Content {
@@ -41,57 +47,78 @@ struct Content {
     keys: BTreeSet<Key>,
 }
 
+/// A change of an entry.
 #[derive(Debug)]
-enum Changed {
-    Keyed(Key),
-    Common(Box<NetworkChange>),
+pub(super) struct Changed {
+    pub(super) key: Key,
+    /// What it has added to the digests of topics.
+    added: Vec<(Topic, u64)>,
+}
+
+impl Changed {
+    pub(super) fn topics(&self) -> impl Iterator<Item = &Topic> {
+        self.added.iter().map(|(topic, _)| topic)
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TopicTable {
-    /// The entries that are the same for all hosts.
-    common: NetworkTable,
-    /// Those with a [`Key`].
-    keyed: NetworkTable,
+    entries: BTreeMap<Key, Arc<Entry>>,
     topics: BTreeMap<Topic, Content>,
-    /// The last changes, each with what it has added to the digests of topics.
-    recent: VecDeque<(Changed, Vec<(Topic, u64)>)>,
+    /// Counts the changes.
+    version: u64,
+    /// The last ones.
+    recent: VecDeque<Changed>,
 }
 
 impl TopicTable {
-    /// Returns whether that has changed the table.
-    pub(super) fn set(&mut self, change: NetworkChange) -> bool {
-        let key = key_of(&change);
-        let old = if key.is_some() { &mut self.keyed } else { &mut self.common }.apply(change.clone());
-        if old == change {
-            return false;
+    /// An empty table that replaces this one.
+    pub(super) fn successor(&self) -> Self {
+        Self { version: self.version + 1, ..Self::default() }
+    }
+
+    pub(super) const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(super) fn set(&mut self, change: NetworkChange) {
+        let key = Key::of(&change);
+        let removal = key.removal();
+        let old = self.entries.get(&key).map_or(&removal, |entry| entry.change());
+        if *old == change {
+            return;
         }
-        let (had, has) = (hashes(&old), hashes(&change));
+        let (had, has, stays) = (hashes(old), hashes(&change), change != removal);
         let mut added = Vec::new();
         for topic in had.keys().chain(has.keys().filter(|topic| !had.contains_key(topic))) {
             let [before, now] = [&had, &has].map(|hashes| hashes.get(topic).copied().unwrap_or(0));
             if before != now {
                 let difference = now.wrapping_sub(before);
-                self.index(topic, difference, key.as_ref(), has.contains_key(topic));
+                self.index(topic, difference, &key, stays && has.contains_key(topic));
                 added.push((topic.clone(), difference));
             }
+        }
+        if stays {
+            self.entries.insert(key.clone(), Entry::new(change));
+        } else {
+            self.entries.remove(&key);
         }
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
-        self.recent.push_back((key.map_or_else(|| Changed::Common(change.into()), Changed::Keyed), added));
-        true
+        self.recent.push_back(Changed { key, added });
+        self.version += 1;
     }
 
-    fn index(&mut self, topic: &Topic, difference: u64, key: Option<&Key>, is_in: bool) {
+    fn index(&mut self, topic: &Topic, difference: u64, key: &Key, is_in: bool) {
         let content = self.topics.entry(topic.clone()).or_default();
         content.digest = content.digest.wrapping_add(difference);
-        match key {
-            Some(key) if is_in => drop(content.keys.insert(key.clone())),
-            Some(key) => drop(content.keys.remove(key)),
-            None => {}
+        if is_in {
+            content.keys.insert(key.clone());
+        } else {
+            content.keys.remove(key);
         }
-        if content.digest == 0 && content.keys.is_empty() {
+        if content.keys.is_empty() {
             self.topics.remove(topic);
         }
     }
@@ -106,95 +133,79 @@ impl TopicTable {
 
     /// The networks and groups of these VMs, and the members of the groups that their rules name.
     pub(super) fn topics_for(&self, vms: &BTreeSet<VmId>) -> Topics {
-        let ports = vms.iter().filter_map(|vm| self.keyed.vms.get(vm)).flat_map(|vm| &vm.ports);
-        let groups: BTreeSet<&Name> = ports.clone().flat_map(|port| &port.groups).collect();
-        let rules =
-            groups.iter().filter_map(|name| self.keyed.groups.get(*name)).flat_map(|group| &group.rules);
+        let value = |key| self.entries.get(&key).map(|entry| entry.change());
+        let ports = vms.iter().flat_map(|vm| match value(Key::Vm(*vm)) {
+            Some(NetworkChange::Vm { value: Some(vm), .. }) => &vm.ports[..],
+            _ => &[],
+        });
+        let networks: BTreeSet<&Name> = ports.clone().map(|port| &port.network).collect();
+        let groups: BTreeSet<&Name> = ports.flat_map(|port| &port.groups).collect();
+        let rules = groups.iter().flat_map(|name| match value(Key::Group(Name::clone(name))) {
+            Some(NetworkChange::Group { value: Some(group), .. }) => &group.rules[..],
+            _ => &[],
+        });
         let mut topics = Topics::from([Topic::Common]);
         topics.extend(rules.filter_map(|rule| rule.group.clone()).map(Topic::Members));
-        topics.extend(groups.into_iter().cloned().map(Topic::Rules));
-        topics.extend(ports.map(|port| Topic::Network(port.network.clone())));
+        topics.extend(groups.iter().copied().cloned().map(Topic::Rules));
+        topics.extend(networks.iter().copied().cloned().map(Topic::Hosts));
+        topics.extend(networks.into_iter().cloned().map(Topic::Names));
         topics
     }
 
-    /// The message for a host whose table of the topics `had` has this digest. None: it has what it `needs`.
-    pub(super) fn update(&self, (had, known): (&Topics, u64), needs: &Topics) -> Option<NetworkUpdate> {
-        let digest = self.digest(needs);
-        if digest == known {
-            return None;
-        }
-        let missed = self.missed(had, known);
-        let complete = missed.is_none();
-        let (mut changes, mut keys) =
-            missed.unwrap_or_else(|| (self.common.clone().into_changes(), BTreeSet::new()));
-        let kept = if complete { &Topics::new() } else { had };
-        let others = kept.symmetric_difference(needs).filter_map(|topic| self.topics.get(topic));
-        keys.extend(others.flat_map(|content| &content.keys));
-        changes.extend(keys.into_iter().map(|key| self.entry(key, needs)));
-        Some(NetworkUpdate { complete, changes, digest })
+    pub(super) fn keys_of(&self, topic: &Topic) -> impl Iterator<Item = &Key> + use<'_> {
+        self.topics.get(topic).into_iter().flat_map(|content| &content.keys)
     }
 
-    fn digest(&self, topics: &Topics) -> u64 {
+    pub(super) fn digest(&self, topics: &Topics) -> u64 {
         topics
             .iter()
             .filter_map(|topic| self.topics.get(topic))
             .fold(0, |sum, content| sum.wrapping_add(content.digest))
     }
 
-    /// What has changed in these topics since they had this digest. None: they have not had it lately.
-    fn missed(&self, topics: &Topics, known: u64) -> Option<(Vec<NetworkChange>, BTreeSet<&Key>)> {
-        let (mut common, mut keys) = (Vec::new(), BTreeSet::new());
-        let (mut digest, mut recent) = (self.digest(topics), self.recent.iter());
+    /// The changes after a version. None: some are forgotten.
+    pub(super) fn changes_after(&self, version: u64) -> Option<impl Iterator<Item = &Changed>> {
+        let count = usize::try_from(self.version.checked_sub(version)?).ok()?;
+        Some(self.recent.range(self.recent.len().checked_sub(count)?..))
+    }
+
+    /// The last version at which these topics had this digest. None: they have not had it lately.
+    pub(super) fn version_with(&self, topics: &Topics, known: u64) -> Option<u64> {
+        let (mut digest, mut version) = (self.digest(topics), self.version);
+        let mut recent = self.recent.iter().rev().take(SEARCHED_MAX);
         while digest != known {
-            let (changed, added) = recent.next_back()?;
-            for (_, difference) in added.iter().filter(|(topic, _)| topics.contains(topic)) {
-                digest = digest.wrapping_sub(*difference);
-                match changed {
-                    Changed::Keyed(key) => drop(keys.insert(key)),
-                    Changed::Common(change) => common.push(&**change),
-                }
-            }
+            let added = recent.next()?.added.iter().filter(|(topic, _)| topics.contains(topic));
+            digest = added.fold(digest, |digest, (_, difference)| digest.wrapping_sub(*difference));
+            version -= 1;
         }
-        Some((common.into_iter().rev().cloned().collect(), keys))
+        Some(version)
     }
 
-    /// An entry as a host with these topics sees it.
-    fn entry(&self, key: &Key, topics: &Topics) -> NetworkChange {
-        let NetworkTable { groups, vms, hosts, .. } = &self.keyed;
-        match key.clone() {
-            Key::Group(name) => {
-                let value =
-                    groups.get(&name).filter(|_| topics.contains(&Topic::Rules(name.clone()))).cloned();
-                NetworkChange::Group { name, value }
+    /// An entry as a host with these topics and guests sees it.
+    pub(super) fn entry(&self, key: &Key, topics: &Topics, guests: &BTreeSet<VmId>) -> Arc<Entry> {
+        let removal = || Entry::new(key.removal());
+        let Some(entry) = self.entries.get(key) else { return removal() };
+        let is_used = |network: &Name| topics.contains(&Topic::Hosts(network.clone()));
+        match entry.change() {
+            NetworkChange::Group { name, .. } if !topics.contains(&Topic::Rules(name.clone())) => removal(),
+            NetworkChange::Vm { uid, value: Some(vm) }
+                if !topics_of(vm).any(|topic| topics.contains(&topic)) && !guests.contains(uid) =>
+            {
+                removal()
             }
-            Key::Vm(uid) => {
-                let value =
-                    vms.get(&uid).filter(|vm| topics_of(vm).any(|topic| topics.contains(&topic))).cloned();
-                NetworkChange::Vm { uid, value }
+            NetworkChange::Host { uid, value: Some(peer) } if !peer.networks.iter().all(is_used) => {
+                let mut peer = peer.clone();
+                peer.networks.retain(is_used);
+                Entry::new(NetworkChange::Host { uid: *uid, value: Some(peer) })
             }
-            Key::Host(uid) => {
-                let mut value = hosts.get(&uid).cloned();
-                if let Some(peer) = &mut value {
-                    peer.networks.retain(|name| topics.contains(&Topic::Network(name.clone())));
-                }
-                NetworkChange::Host { uid, value }
-            }
+            _ => Arc::clone(entry),
         }
-    }
-}
-
-fn key_of(change: &NetworkChange) -> Option<Key> {
-    match change {
-        NetworkChange::Group { name, .. } => Some(Key::Group(name.clone())),
-        NetworkChange::Vm { uid, .. } => Some(Key::Vm(*uid)),
-        NetworkChange::Host { uid, .. } => Some(Key::Host(*uid)),
-        _ => None,
     }
 }
 
 fn topics_of(vm: &VmPorts) -> impl Iterator<Item = Topic> {
     let groups = vm.ports.iter().flat_map(|port| &port.groups).cloned().map(Topic::Members);
-    vm.ports.iter().map(|port| Topic::Network(port.network.clone())).chain(groups)
+    vm.ports.iter().map(|port| Topic::Names(port.network.clone())).chain(groups)
 }
 
 /// What an entry adds to the digest of each topic.
@@ -210,7 +221,7 @@ fn hashes(change: &NetworkChange) -> BTreeMap<Topic, u64> {
         NetworkChange::Host { uid, value: Some(peer) } => {
             let value = Some(NetworkPeer { networks: BTreeSet::new(), ..peer.clone() });
             let on = |name: &Name| {
-                (Topic::Network(name.clone()), mixed(Fnv::of(format!("{uid} {name}").as_bytes())))
+                (Topic::Hosts(name.clone()), mixed(Fnv::of(format!("{uid} {name}").as_bytes())))
             };
             peer.networks
                 .iter()
@@ -232,6 +243,3 @@ fn hash(change: &NetworkChange) -> u64 {
 fn mixed(hash: u64) -> u64 {
     Fnv::of(&hash.to_le_bytes())
 }
-
-#[cfg(test)]
-mod tests;

@@ -6,6 +6,7 @@ mod admission;
 mod agent;
 mod backpressure;
 mod meters;
+mod names_pace;
 mod networks;
 mod reports;
 mod sessions;
@@ -17,6 +18,7 @@ pub use agent::{
 };
 pub use backpressure::Backpressure;
 pub use meters::{Measurements, Meters};
+pub use names_pace::{NamesPace, NamesTurn};
 pub use networks::NetworkUpdates;
 pub use reports::HostReports;
 pub use sessions::{PING_EVERY, SessionHandle, Sessions};

@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
-use dunlin_model::network::NetworkUpdate;
-use dunlin_reconcile::network_feed::{Guests, NetworkFeed, Subscription};
+use dunlin_reconcile::network_feed::{Guests, NetworkFeed, Scope, Subscription, Update};
 use dunlin_state::State;
 use tokio::sync::watch;
+
+use super::names_pace::NamesPace;
 
 /// The feed, and a signal of its own: its changes may concern any host, but no desired set.
 #[derive(Debug, Default)]
 pub struct NetworkUpdates {
     feed: RwLock<NetworkFeed>,
     published: watch::Sender<u64>,
+    /// Whose turn it is to send names.
+    pub pace: NamesPace,
 }
 
 impl NetworkUpdates {
@@ -42,8 +45,9 @@ impl NetworkUpdates {
         state: &State,
         sent: &Subscription,
         guests: &Guests,
-    ) -> (Option<NetworkUpdate>, Subscription) {
-        self.at(state).update(sent, guests)
+        scope: Scope,
+    ) -> (Option<Update>, Subscription) {
+        self.at(state).update(sent, guests, scope)
     }
 
     fn signal(&self, feed: &NetworkFeed) -> bool {

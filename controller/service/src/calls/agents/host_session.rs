@@ -8,11 +8,11 @@ use dunlin_model::cluster::Controller;
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::ha::lease::{LeaseRenewal, LeaseReport};
 use dunlin_model::host::HostPhase;
-use dunlin_model::network::{Flow, NetworkUpdate};
+use dunlin_model::network::Flow;
 use dunlin_model::observed::{Report, UnmanagedVm};
 use dunlin_model::{ErrorCode, Fault, Level, MigrationId, VmId};
 use dunlin_raft::fleet::{View, controllers};
-use dunlin_reconcile::network_feed::{Guests, Subscription};
+use dunlin_reconcile::network_feed::{Guests, Scope, Subscription, Update};
 use dunlin_reconcile::{desired_set, is_awaited, is_news};
 use dunlin_state::{Command, State};
 use futures_util::future::BoxFuture;
@@ -21,10 +21,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::capabilities::is_worth_storing;
 use super::hello::{Opened, too_old};
 use crate::calls::Node;
 use crate::calls::certificates::authorities;
-use crate::hosts::Measurements;
+use crate::hosts::{Measurements, NamesTurn};
 use crate::{clock, metrics};
 
 /// How often a session that nothing has woken checks whether its host was sent everything. It costs little even with a thousand hosts, and
@@ -78,7 +79,7 @@ pub enum Order {
     Desired(Box<DesiredSet>),
     /// A desired set without the assignments of these VMs, which are as in the one before.
     DesiredDelta(Box<DesiredSet>, Vec<VmId>),
-    Networks(NetworkUpdate),
+    Networks(Update),
 }
 
 /// An open session.
@@ -216,7 +217,7 @@ impl<'a> HostSession<'a> {
         }
     }
 
-    /// Stores what the host reports about itself, unless the state has all of it that the feature level allows.
+    /// Stores what the host reports about itself, unless the state has what matters of it, as far as the feature level allows.
     pub async fn store_capabilities(&mut self) {
         let level = self.views.borrow().level();
         if self.stored == Some(level) || self.storing.as_ref().is_some_and(|storing| !storing.is_finished()) {
@@ -226,7 +227,7 @@ impl<'a> HostSession<'a> {
         let view = self.node.replica.read();
         let Some(known) = view.host(host).filter(|host| host.status.session == session) else { return };
         let capabilities = self.capabilities.clone().at(level);
-        if *known.status.capabilities == capabilities {
+        if !is_worth_storing(&known.status.capabilities, &capabilities) {
             self.stored = Some(level);
             return;
         }
@@ -284,7 +285,7 @@ impl<'a> HostSession<'a> {
         let assigned = self.sent.iter().chain([&desired]).flat_map(|set| &set.assignments).map(|one| one.vm);
         self.guests = observed.host(host).map(|reports| Guests::of(&view, reports, assigned));
         // First, because a VM that starts needs its ports.
-        if !self.send_networks(&mut say) {
+        if !self.send_networks(None, &mut say) {
             return Err(not_receiving());
         }
         if self.sent.as_ref().is_some_and(|sent| !is_news(&view, sent, &desired)) {
@@ -319,16 +320,26 @@ impl<'a> HostSession<'a> {
         Order::DesiredDelta(set.into(), unchanged)
     }
 
-    /// Sends what has changed about networks. Returns whether the host is up to date now.
-    pub fn send_networks(&mut self, say: impl FnOnce(Order) -> bool) -> bool {
+    /// Sends what has changed about networks, with the names of other hosts' VMs only in a turn. Returns whether there was room.
+    pub fn send_networks(&mut self, turn: Option<NamesTurn<'a>>, say: impl FnOnce(Order) -> bool) -> bool {
         let view = self.views.borrow().clone();
         let Some(guests) = &self.guests else { return true };
-        let (update, subscription) = self.node.networks.update(&view, &self.networks, guests);
+        let turn = turn.or_else(|| self.node.networks.pace.try_turn());
+        let scope = if turn.is_some() { Scope::All } else { Scope::Urgent };
+        let (update, subscription) = self.node.networks.update(&view, &self.networks, guests, scope);
+        if let Some((turn, update)) = turn.zip(update.as_ref()) {
+            turn.finish(update.entries.len());
+        }
         let is_sent = update.is_none_or(|update| say(Order::Networks(update)));
         if is_sent {
             self.networks = subscription;
         }
         is_sent
+    }
+
+    /// Does the host wait for a turn to be sent names?
+    pub fn lacks_names(&self) -> bool {
+        self.guests.is_some() && self.networks.lacks_names()
     }
 
     /// Passes the connections of a guest on to its destination, if this host is the source.

@@ -5,6 +5,7 @@
 //! ```
 //! The face that holds the connection defines the messages.
 
+mod capabilities;
 mod certify;
 mod hello;
 mod host_session;

@@ -1,0 +1,171 @@
+//! What an agent has of the table, and the update that it lacks.
+//!
+//! The names of VMs on other hosts are most of a large table, and no guest waits for them. So an update may leave them for a later one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dunlin_model::VmId;
+
+use super::entry::{Entry, Key};
+use super::topics::{Topic, TopicTable, Topics};
+
+/// What an update brings up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// What guests need to run: networks, hosts, their own ports, and their security groups with the members that those name.
+    Urgent,
+    /// Also the other VMs on their networks.
+    All,
+}
+
+/// A [`NetworkUpdate`](dunlin_model::network::NetworkUpdate) whose changes are shared with other sessions.
+#[derive(Clone, Debug)]
+pub struct Update {
+    /// The entries begin with an empty table.
+    pub complete: bool,
+    /// Each entry at most once.
+    pub entries: Vec<Arc<Entry>>,
+    /// That of the resulting table. While names are missing, it is one that no table has.
+    pub digest: u64,
+}
+
+/// What an agent has been sent.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    digest: u64,
+    /// None in a new session.
+    position: Option<Position>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Position {
+    /// Those of names are as of the last update that had names.
+    topics: Topics,
+    guests: BTreeSet<VmId>,
+    /// The version of the table of which the agent has everything urgent.
+    version: u64,
+    names: Names,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Names {
+    #[default]
+    Current,
+    /// They are those of this version.
+    Behind(u64),
+    /// The agent may have anything, so it needs a complete table.
+    Unknown,
+}
+
+impl Subscription {
+    /// For an agent that opens a session with this digest.
+    #[must_use]
+    pub const fn new(digest: u64) -> Self {
+        Self { digest, position: None }
+    }
+
+    /// Has an update left something for one with [`Scope::All`]?
+    #[must_use]
+    pub fn lacks_names(&self) -> bool {
+        self.position.as_ref().is_some_and(|position| position.names != Names::Current)
+    }
+
+    /// The update for a host that `needs` these topics for these guests, and the subscription after it.
+    pub(super) fn update(
+        &self,
+        table: &TopicTable,
+        (needs, guests): (Topics, &BTreeSet<VmId>),
+        scope: Scope,
+    ) -> (Option<Update>, Self) {
+        let mut had = self.locate(table, &needs);
+        let complete = had.names == Names::Unknown && (scope == Scope::All || self.digest == 0);
+        if complete {
+            had = Position { version: table.version(), ..Position::default() };
+        }
+        let (now, keys) = had.advance(table, (needs, guests), scope);
+        let entries: Vec<_> = keys.iter().map(|key| table.entry(key, &now.topics, guests)).collect();
+        let exact = table.digest(&now.topics);
+        let digest = match now.names {
+            Names::Current => exact,
+            _ if entries.is_empty() => self.digest,
+            _ => !exact,
+        };
+        let is_news = digest != self.digest || !entries.is_empty();
+        (is_news.then_some(Update { complete, entries, digest }), Self { digest, position: Some(now) })
+    }
+
+    /// A position from which the table still has all changes.
+    fn locate(&self, table: &TopicTable, needs: &Topics) -> Position {
+        let is_kept = |version| table.changes_after(version).is_some();
+        if let Some(position) = self.position.as_ref().filter(|position| is_kept(position.version)) {
+            let is_lost = matches!(position.names, Names::Behind(version) if !is_kept(version));
+            return Position {
+                names: if is_lost { Names::Unknown } else { position.names },
+                ..position.clone()
+            };
+        }
+        // The agent of a new session most likely has the topics that it needs.
+        let topics = self.position.as_ref().map_or(needs, |position| &position.topics);
+        match table.version_with(topics, self.digest) {
+            Some(version) => Position { topics: topics.clone(), version, ..Position::default() },
+            None => Position { version: table.version(), names: Names::Unknown, ..Position::default() },
+        }
+    }
+}
+
+impl Position {
+    /// The next position, and the entries that differ in it.
+    fn advance(
+        &self,
+        table: &TopicTable,
+        (needs, guests): (Topics, &BTreeSet<VmId>),
+        scope: Scope,
+    ) -> (Self, BTreeSet<Key>) {
+        let is_deferred = |topic: &Topic| scope == Scope::Urgent && topic.is_names();
+        let (mut keys, mut defers) = (Vec::new(), false);
+        for topic in self.topics.symmetric_difference(&needs) {
+            if is_deferred(topic) {
+                defers = true;
+            } else {
+                keys.extend(table.keys_of(topic).cloned());
+            }
+        }
+        let after = |version| table.changes_after(version).into_iter().flatten();
+        for changed in after(self.version) {
+            let mut topics = changed.topics().filter(|topic| self.topics.contains(topic)).peekable();
+            let is_had = topics.peek().is_some();
+            if topics.any(|topic| !is_deferred(topic))
+                || matches!(changed.key, Key::Vm(vm) if guests.contains(&vm))
+            {
+                keys.push(changed.key.clone());
+            } else {
+                defers |= is_had;
+            }
+        }
+        // A name that is behind may still count its VM as a member of a group, which matters once the host needs that group.
+        let is_due = |topic: &Topic| match topic {
+            Topic::Names(_) => scope == Scope::All && self.topics.contains(topic),
+            _ => needs.contains(topic) && !self.topics.contains(topic),
+        };
+        if needs.iter().chain(&self.topics).any(is_due) {
+            let version = if let Names::Behind(version) = self.names { version } else { self.version };
+            keys.extend(after(version).filter(|one| one.topics().any(is_due)).map(|one| one.key.clone()));
+        }
+        // Current names include the guests.
+        if defers || self.names != Names::Current {
+            keys.extend(self.guests.symmetric_difference(guests).copied().map(Key::Vm));
+        }
+        let names = match (scope, self.names) {
+            (Scope::All, _) => Names::Current,
+            (Scope::Urgent, Names::Current) if defers => Names::Behind(self.version),
+            (Scope::Urgent, names) => names,
+        };
+        let deferred = self.topics.iter().filter(|topic| is_deferred(topic)).cloned();
+        let topics = needs.into_iter().filter(|topic| !is_deferred(topic)).chain(deferred).collect();
+        (Self { topics, guests: guests.clone(), version: table.version(), names }, keys.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;
