@@ -49,7 +49,7 @@ static CORES: LazyLock<CpuSet> =
 
 type Bench = fn() -> anyhow::Result<()>;
 
-const ALL: [(&str, Bench); 43] = [
+const ALL: [(&str, Bench); 44] = [
     ("start", start::run),
     ("migration", migration::run),
     ("drain", drain::run),
@@ -85,6 +85,7 @@ const ALL: [(&str, Bench); 43] = [
     ("overload", overload::run),
     ("network-throughput", network::throughput::run),
     ("network-changes", network::changes::run),
+    ("network-agent", network::agent::run),
     ("network-scale", hosts::networks::run),
     ("network-migration", network::migration::run),
     ("place-decide", decide::run),

@@ -1,5 +1,6 @@
 //! Managed networks. Containers stand for guests wherever an emulated one would be the bottleneck.
 
+pub(crate) mod agent;
 pub(crate) mod changes;
 pub(crate) mod migration;
 pub(crate) mod throughput;
