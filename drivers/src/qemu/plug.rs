@@ -169,7 +169,12 @@ impl Owner {
             )));
         }
         let full = || Fault::Refused(format!("all its {} ports are in use", self.record.pci.ports));
-        self.record.pci.free_among(0..self.record.pci.ports, wanted).ok_or_else(full)
+        let free = self.record.pci.free_among(0..self.record.pci.ports, wanted).ok_or_else(full)?;
+        // In a port that has become free since, it would change its address at the next start.
+        if wanted.is_some_and(|wanted| wanted >= self.record.pci.ports) {
+            return Err(Fault::Refused("the VM gets the port for it at its next start".to_owned()));
+        }
+        Ok(free)
     }
 
     async fn plug_disk(

@@ -61,7 +61,8 @@ async fn devices_come_and_go_and_move_along() {
     let missing = disk(&fleet.path("no-such-file"), DiskBus::Virtio);
     let error = a.plug(fleet.vm, Device::Disk(missing)).await.expect_err("no file");
     assert!(error.kind == Refused && error.message.contains("no-such-file"), "{error}");
-    for device in [Device::Disk(disk(&file, DiskBus::Sata)), nic(1, NicModel::E1000)] {
+    let beyond = Device::Disk(LaunchDisk { port: Some(30), ..disk(&file, DiskBus::Virtio) });
+    for device in [Device::Disk(disk(&file, DiskBus::Sata)), nic(1, NicModel::E1000), beyond] {
         assert_eq!(a.plug(fleet.vm, device).await.expect_err("no port for it").kind, Refused);
     }
 
