@@ -167,8 +167,7 @@ impl Owner {
     pub(super) async fn end_copy_before_write(&mut self, tag: &str) -> Result<(), Fault> {
         let copies = self.record.copy_before_write.clone().filter(|copies| copies.tag == tag);
         let Some(copies) = copies else { return Ok(()) };
-        // An error means that nobody reads them.
-        let _ = self.qmp.run("nbd-server-stop", json!({})).await;
+        self.stop_serving().await;
         let were_halted = self.halt_threads().await?;
         let removed = self.remove_filters(&copies).await;
         self.let_threads_go_on(were_halted).await?;

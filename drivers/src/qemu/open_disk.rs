@@ -161,8 +161,7 @@ impl Owner {
             if !disk.has_copy {
                 continue;
             }
-            // An error means that the agent ended before the export began.
-            let _ = self.qmp.run("nbd-server-stop", json!({})).await;
+            self.stop_serving().await;
             let copy = json!({ "node": disk.node, "name": COPY });
             self.qmp.run("block-dirty-bitmap-remove", copy).await?;
             let were_halted = self.halt_threads().await?;

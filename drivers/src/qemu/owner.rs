@@ -77,6 +77,8 @@ pub(super) struct Owner {
     pub(super) closes_files_on_resume: bool,
     pub(super) sending: Option<Sending>,
     pub(super) save: Option<Save>,
+    /// The client's end of the connection to the disk that is exported, so that it can be closed.
+    pub(super) served: Option<std::os::unix::net::UnixStream>,
     /// The guest was released from management: the task ends without touching it.
     pub(super) released: bool,
     pub(super) snapshot: Option<SnapshotTask>,

@@ -6,6 +6,7 @@
 //! the guest uses the disk without its I/O thread, which is slower, until vCPUs are stopped once more after the end of the export.
 
 use std::io;
+use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
@@ -21,12 +22,12 @@ impl Owner {
     /// Serves a block node and returns the connection. `export` has the options of `block-export-add` that differ
     /// between callers. An earlier export ends.
     pub(super) async fn serve(&mut self, mut export: Value) -> Result<UnixStream, Fault> {
-        // An error means that there was no earlier export.
-        let _ = self.qmp.run("nbd-server-stop", json!({})).await;
+        self.stop_serving().await;
         let anchor = self.dir.anchor()?;
         let connected = connect(&self.dir.socket(SOCKET, &anchor));
         let failed = |source| Fault::File { verb: "cannot listen on", path: self.dir.file(SOCKET), source };
         let (listener, stream) = connected.map_err(failed)?;
+        self.served = Some(stream.try_clone().map_err(failed)?);
         self.qmp.give("disk", listener.into()).await?;
         let server = json!({ "addr": { "type": "fd", "data": { "str": "disk" } }, "max-connections": 1 });
         self.qmp.run("nbd-server-start", server).await?;
@@ -37,6 +38,19 @@ impl Owner {
         self.let_threads_go_on(were_halted).await?;
         added?;
         Ok(stream)
+    }
+
+    /// Ends the export, if there is one. QEMU 7.2 hangs for ever, and the guest with it, if the server is stopped while its client is still in
+    /// the handshake: `nbd-server-stop` waits for the client, but does not run the loop that serves it. So the connection is closed first.
+    pub(super) async fn stop_serving(&mut self) {
+        if let Some(stream) = self.served.take() {
+            // An error means that QEMU has closed it.
+            let _ = stream.shutdown(Shutdown::Both);
+            // QEMU's main loop has seen the end of the connection by the time that it answers.
+            let _ = self.qmp.run("query-block-exports", json!({})).await;
+        }
+        // An error means that there was no export.
+        let _ = self.qmp.run("nbd-server-stop", json!({})).await;
     }
 
     /// Has QEMU's I/O threads release their disks, which they do while vCPUs are stopped. Returns whether this has stopped the vCPUs.

@@ -130,6 +130,7 @@ impl PendingOwner {
             closes_files_on_resume: false,
             sending: None,
             save: None,
+            served: None,
             released: false,
             snapshot: None,
             copied_percent: 0,

@@ -73,6 +73,8 @@ async fn a_raw_disk_is_read_as_it_was() {
         assert_eq!(gone.expect_err("it made way").kind, Refused);
         qemu.drop_snapshot(fleet.vm, fleet.raw_snapshot("one")).await.expect("drop what is gone");
         assert!(fleet.ticks_then(&qemu, "two", SnapshotSource::Process).await.last() > then.last());
+        let two = fleet.raw_disk("two", SnapshotSource::Process);
+        let _in_handshake = qemu.connect_to_snapshot(fleet.vm, &two).await.expect("connect");
         qemu.drop_snapshot(fleet.vm, fleet.raw_snapshot("two")).await.expect("drop");
         fleet.assert_goes_on("a").await;
         fleet.end(&qemu).await;
