@@ -69,6 +69,8 @@ pub(super) async fn start(site: &Arc<Site>, mut launch: Launch) -> DriverResult<
         clear(site, &client, vm, "start").await?;
         return Err(error);
     }
+    // An event may have told of the process of an attempt that was given up.
+    site.guests.note(vm, |seen| seen.pid = None);
     if !launch.paused && !matches!(launch.mode, LaunchMode::Incoming { .. }) {
         site.guests.note(vm, |seen| seen.resumed_at_ms = Some(crate::clock::now_ms()));
     }
