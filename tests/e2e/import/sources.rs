@@ -128,7 +128,7 @@ mod long {
     fn a_pipe_that_breaks_leaves_nothing_in_the_way() -> anyhow::Result<()> {
         let (fleet, share) = start()?;
         write_backup(&fleet)?;
-        script(&fleet, "head -c 3M dump.vma | dunlin vm import - 2>&1 | grep 'cut off'")?;
+        script(&fleet, "head -c 3M dump.vma | dunlin vm import - 2>&1 | grep truncated")?;
         ensure!(fleet.json(&["volume", "list"])?["items"][0].is_null());
 
         // What a command leaves that is killed.
