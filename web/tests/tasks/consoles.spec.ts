@@ -93,6 +93,7 @@ test("the guest agent reports, freezes and runs commands", async ({ page }) => {
   await fill(page, { "Agent command": "guest-get-host-name" });
   await send(page);
   await expect(page.getByRole("dialog").getByRole("status")).toContainText("ticker");
+  await button(page, "Close").click();
   await visit(page, "/vms/helped/hardware");
   await button(page, "Read counters").click();
   await expect(page.getByText(/last on CPU \d/)).toBeVisible();
