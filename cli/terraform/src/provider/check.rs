@@ -73,7 +73,7 @@ impl Provider {
                 Box::pin(self.check_update(cluster, instance, &known)).await
             };
             match checked {
-                Err(fault) if self.may_pass_later(&fault, config) => {}
+                Err(fault) if self.may_pass_later(&fault, resource.kind, config) => {}
                 // As after a disk was grown by hand. An error would also block `destroy`, which begins with an ordinary plan.
                 Err(fault) if instance.private.applied == digest(config) => {
                     instance.warnings.push(("The apply cannot undo this drift", fault.message));
@@ -216,7 +216,8 @@ impl Provider {
     }
 
     /// Is the refusal about an object that the same plan creates or changes first? The dry run is repeated after that.
-    fn may_pass_later(&self, fault: &Fault, config: &Value) -> bool {
+    fn may_pass_later(&self, fault: &Fault, own: Kind, config: &Value) -> bool {
+        let is_other = |kind: Kind, name: &str| kind != own || config["name"] != name;
         let details = &fault.details;
         let refers_to = |name: &str| {
             entries(config).any(|(key, value)| key != "name" && contains(value, &|inner| inner == name))
@@ -228,8 +229,11 @@ impl Provider {
             (Kind::Network, ErrorCode::InvalidArgument) => {
                 details.field.as_ref().is_some_and(|field| field.starts_with("spec.nics")) && refers_to(name)
             }
-            // A refusal that names no object may be about any that the configuration refers to.
-            _ => details.object.as_ref().is_none_or(|object| object.name == *name) && refers_to(name),
+            // A refusal that names no object may be about any other one that the configuration refers to.
+            _ => {
+                details.object.as_ref().map_or_else(|| is_other(*kind, name), |object| object.name == *name)
+                    && refers_to(name)
+            }
         })
     }
 }
