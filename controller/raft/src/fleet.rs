@@ -1,12 +1,17 @@
 //! Connects the replicated core to the state of the cluster. No other file of this crate knows what is replicated.
 
+use std::collections::VecDeque;
 use std::io::{self, BufReader, Read, Write};
+use std::{iter, panic, thread};
 
 use dunlin_model::Level;
 use dunlin_model::cluster::Controller;
 use dunlin_state::{Command, Outcome, Rejected, State, apply, readable, snapshot};
 
 use super::Machine;
+
+/// Batches of a snapshot that are parsed at once. More would wait for the one thread that builds the state from them.
+const PARSERS_MAX: usize = 4;
 
 /// This controller's copy of the cluster's state.
 pub type Replica = super::Replica<State>;
@@ -35,8 +40,23 @@ impl Machine for State {
     }
 
     fn decode(input: &mut dyn Read) -> io::Result<Self> {
-        snapshot::decode(&mut BufReader::new(input)).map_err(io::Error::other)
+        read_snapshot(input)
     }
+}
+
+/// Reads a snapshot of the state, while other threads parse the lines ahead.
+pub fn read_snapshot(input: &mut dyn Read) -> io::Result<State> {
+    let mut input = BufReader::new(input);
+    let mut batches = snapshot::batches(&mut input).fuse();
+    thread::scope(|scope| {
+        let mut parsers = VecDeque::new();
+        let parsed = iter::from_fn(|| {
+            let next = batches.by_ref().take(PARSERS_MAX - parsers.len());
+            parsers.extend(next.map(|batch| scope.spawn(move || Ok(batch?.parse()))));
+            Some(parsers.pop_front()?.join().unwrap_or_else(|cause| panic::resume_unwind(cause)))
+        });
+        snapshot::assemble(parsed).map_err(io::Error::other)
+    })
 }
 
 /// The controllers of the cluster, as the state lists them. None before the cluster is founded.

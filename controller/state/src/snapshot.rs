@@ -30,6 +30,10 @@ pub const VERSION: u32 = 3;
 const VERSION_UNRAISED: u32 = 2;
 /// Longest line that is read, bytes: one object, far larger than any valid one.
 pub const LINE_MAX: u64 = 16 << 20;
+/// A batch ends with the line that reaches this size. It takes milliseconds to parse, so a thread is worth starting for it.
+const BATCH_BYTES: usize = 1 << 20;
+/// Lines in a batch, so that a file of empty lines takes little memory too.
+const BATCH_LINES_MAX: usize = 8_192;
 
 /// Why a snapshot could not be written or read.
 #[derive(Debug, Error)]
@@ -121,32 +125,85 @@ pub fn encode(state: &State, to: &mut impl Write) -> Result<(), SnapshotError> {
 
 /// Reads a state, completely or not at all.
 pub fn decode(from: &mut impl BufRead) -> Result<State, SnapshotError> {
+    assemble(batches(from).map(|batch| Ok(batch?.parse())))
+}
+
+/// Lines of a snapshot that follow each other. Batches can be parsed in any order, on any thread.
+#[derive(Debug)]
+pub struct Batch {
+    lines: Vec<Vec<u8>>,
+}
+
+/// The lines of a [`Batch`], parsed.
+pub struct ParsedBatch {
+    lines: Vec<Result<Line, serde_json::Error>>,
+}
+
+impl std::fmt::Debug for ParsedBatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} lines", self.lines.len())
+    }
+}
+
+/// Splits a snapshot into batches.
+pub fn batches(from: &mut impl BufRead) -> impl Iterator<Item = Result<Batch, SnapshotError>> {
+    std::iter::from_fn(move || Batch::read(from).map_err(SnapshotError::Read).transpose())
+}
+
+impl Batch {
+    /// None: the input has ended.
+    fn read(from: &mut impl BufRead) -> std::io::Result<Option<Self>> {
+        let (mut lines, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES && lines.len() < BATCH_LINES_MAX {
+            let mut line = Vec::new();
+            if std::io::Read::take(&mut *from, LINE_MAX).read_until(b'\n', &mut line)? == 0 {
+                break;
+            }
+            bytes += line.len();
+            lines.push(line);
+        }
+        Ok((bytes > 0).then_some(Self { lines }))
+    }
+
+    /// Parses the lines. A malformed one is reported by [`assemble`].
+    #[must_use]
+    pub fn parse(&self) -> ParsedBatch {
+        let parse = |text: &Vec<u8>| match serde_json::from_slice(text)? {
+            // The parser leaves room for four items in every list. A clone has none to spare.
+            Line::Object(parsed) => Ok(Line::Object(Arc::new(Object::clone(&parsed)))),
+            line => Ok(line),
+        };
+        ParsedBatch { lines: self.lines.iter().map(parse).collect() }
+    }
+}
+
+/// Builds the state from all batches of a snapshot, in their order.
+pub fn assemble(
+    batches: impl Iterator<Item = Result<ParsedBatch, SnapshotError>>,
+) -> Result<State, SnapshotError> {
     let mut state = State::new();
     let mut count = 0;
-    let mut buffer = Vec::new();
-    loop {
-        buffer.clear();
-        let mut limited = std::io::Read::take(&mut *from, LINE_MAX);
-        let read = limited.read_until(b'\n', &mut buffer).map_err(SnapshotError::Read)?;
-        if read == 0 {
-            return Err(SnapshotError::Broken(format!("it ends after {count} lines")));
+    for batch in batches {
+        for line in batch?.lines {
+            let line = line.map_err(|source| SnapshotError::Malformed { line: count + 1, source })?;
+            if let (Line::Head { .. }, true) | (Line::Object(_) | Line::End { .. }, false) =
+                (&line, count > 0)
+            {
+                return Err(SnapshotError::Broken(format!("line {} is out of place", count + 1)));
+            }
+            if let Line::End { lines } = line {
+                let whole = lines == count;
+                // Only possible at the end: what a VM uses also depends on images, which come after it.
+                crate::usage::count_anew(&mut state);
+                state.copies = crate::usage::copies::Copies::of(&state);
+                let broken = format!("it should have {lines} lines and has {count}");
+                return if whole { Ok(state) } else { Err(SnapshotError::Broken(broken)) };
+            }
+            take_in(&mut state, line)?;
+            count += 1;
         }
-        let line = serde_json::from_slice(&buffer)
-            .map_err(|source| SnapshotError::Malformed { line: count + 1, source })?;
-        if let (Line::Head { .. }, true) | (Line::Object(_) | Line::End { .. }, false) = (&line, count > 0) {
-            return Err(SnapshotError::Broken(format!("line {} is out of place", count + 1)));
-        }
-        if let Line::End { lines } = line {
-            let whole = lines == count;
-            // Only possible at the end: what a VM uses also depends on images, which come after it.
-            crate::usage::count_anew(&mut state);
-            state.copies = crate::usage::copies::Copies::of(&state);
-            let broken = format!("it should have {lines} lines and has {count}");
-            return if whole { Ok(state) } else { Err(SnapshotError::Broken(broken)) };
-        }
-        take_in(&mut state, line)?;
-        count += 1;
     }
+    Err(SnapshotError::Broken(format!("it ends after {count} lines")))
 }
 
 fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
@@ -156,13 +213,11 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
             (state.index, state.time, state.revision) = (index, time, revision);
             state.history = History::starting_at(revision);
         }
-        Line::Object(parsed) => {
-            // The parser leaves room for four items in every list. A clone has none to spare.
-            let mut object = Object::clone(&parsed);
-            if let Object::Backup(backup) = &mut object {
+        Line::Object(mut object) => {
+            if let Object::Backup(backup) = Arc::make_mut(&mut object) {
                 state.share_spec(&mut backup.status);
             }
-            insert(state, &Arc::new(object));
+            insert(state, &object);
         }
         Line::Fence(vm, fence) => state.fences.insert(vm, fence),
         Line::Order(task, order) => state.orders.insert(task, order),

@@ -2,7 +2,7 @@
 //!
 //! One VM and its backup are made in a real cluster. Their copies are loaded as a snapshot of the state, in this process.
 
-use std::io::{BufReader, BufWriter, Seek as _, Write};
+use std::io::{BufWriter, Seek as _, Write};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -36,7 +36,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         let file_mib = file.stream_position()? >> 20;
         file.rewind()?;
         let (before_kib, began) = (own.rss_kib()?, Instant::now());
-        let state = snapshot::decode(&mut BufReader::new(file))?;
+        let state = dunlin_raft::fleet::read_snapshot(&mut file)?;
         let (read_s, memory_mib) =
             (began.elapsed().as_secs_f64(), own.rss_kib()?.saturating_sub(before_kib) >> 10);
         let began = Instant::now();
