@@ -171,11 +171,18 @@ mod long {
         Ok(state["tpm_reset_ms"].as_u64())
     }
 
+    /// While no VM has it, the volume moves to another pool, to a host and back.
     #[test]
     fn real_qemu_a_replaced_volume_keeps_its_firmware_state() -> anyhow::Result<()> {
         let fleet = fleet_with_pool()?;
         fleet.line("volume create root --pool share --size 8M")?;
         let (kept, restored) = replace_first_disk(&fleet, "volume=root")?;
+        let other = tempfile::tempdir()?;
+        pool::create(&fleet, "other", other.path())?;
+        pool::ready_on(&fleet, "other", 2)?;
+        for place in ["other", "local --host host-1", "share"] {
+            fleet.line(&format!("volume move root --pool {place} --wait"))?;
+        }
         fleet.line(&format!("vm set web --remove-disk {restored}"))?;
         fleet.line("vm set web --add-disk volume=root")?;
         assert_eq!(tpm_reset_after_run(&fleet)?, kept);

@@ -53,14 +53,16 @@ impl Host {
         Ok(Some(self.kept_state(desired.vm, &first)?))
     }
 
-    /// After a disk has moved: moves the state that it keeps, if it has one.
+    /// After a disk has moved: moves the states that it keeps. A volume may keep some for VMs that do not have it now.
     pub(super) async fn carry_kept_state(&self, look: &Look, moving: &DiskMoveOrder) -> Result<(), Trouble> {
-        let desired = look.desired.as_deref().filter(|desired| desired.spec.has_local_firmware());
-        let Some((desired, from)) = desired.zip(BootDisk::of(std::slice::from_ref(&moving.disk))) else {
-            return Ok(());
-        };
-        let to = self.kept_state(desired.vm, &BootDisk { pool: moving.to.clone(), ..from.clone() })?;
-        Ok(self.kept_state(desired.vm, &from)?.move_to(to).await?)
+        let Some(from) = BootDisk::of(std::slice::from_ref(&moving.disk)) else { return Ok(()) };
+        let to = BootDisk { pool: moving.to.clone(), ..from.clone() };
+        let own = look.desired.iter().filter(|desired| desired.spec.has_local_firmware());
+        let vms = self.volumes.vms_with_kept_state(&self.pools, &from).await?;
+        for vm in vms.unwrap_or_else(|| own.map(|desired| desired.vm).collect()) {
+            self.kept_state(vm, &from)?.move_to(self.kept_state(vm, &to)?).await?;
+        }
+        Ok(())
     }
 
     /// The place for the state of one of the VM's own disks.
