@@ -71,6 +71,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         carried_volumes: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
+        kept_in_pools: Default::default(),
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

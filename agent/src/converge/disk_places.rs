@@ -36,9 +36,8 @@ impl Host {
         let (from, to) = self.files_of_move(vm, look, moving)?;
         self.refuse_away(moving).await.map_err(|e| e.to_string())?;
         let (old, new, is_handed_over) = (self.stored(&from), self.stored(&to), moving.handed_over);
-        let restored = look.desired.as_ref().map(|desired| &desired.restored_disks);
-        let came_back = disk.volume().is_some() || restored.is_some_and(|disks| disks.contains(&disk.name));
-        let may_be_linked = came_back && !disk.linked && disk.pool.is_some() && !live;
+        // A disk that was recovered from its pool is a full one by its spec, whatever its file is.
+        let may_be_linked = !disk.linked && disk.pool.is_some() && !live;
         let look_at = move || {
             let had_name = old.exists()?;
             // If it got its name only now, no guest has it open: that was checked before.

@@ -40,6 +40,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         carried_volumes: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
+        kept_in_pools: Default::default(),
     }
 }
 

@@ -172,6 +172,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         carried_volumes: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
+        kept_in_pools: Default::default(),
     }
 }
 

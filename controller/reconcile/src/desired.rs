@@ -167,6 +167,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         carried_volumes: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
+        kept_in_pools: BTreeMap::new(),
     }
 }
 
@@ -218,6 +219,7 @@ fn known(
             .filter(|_| matches!(role, Role::Receive { .. } | Role::Run { restore_from: Some(_), .. })),
         repeated_changes: vm.status.repeated_changes,
         earlier_boot_disk: vm.status.earlier_boot_disk.clone().filter(|disk| still_has(vm, disk)),
+        kept_in_pools: vm.status.kept_in_pools.clone(),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
         disk_copies: copies.unwrap_or_default(),
         restored_disks: vm

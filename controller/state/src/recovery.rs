@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use crate::admission::Path;
 use crate::command::{NewVm, ObjectWrite};
+use crate::disks::kept;
 use crate::draft::Draft;
 use crate::plain;
 use crate::volume::names;
@@ -180,6 +181,12 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
     let pooled = vm.spec.disks.iter().filter(|disk| disk.pool.is_some());
     // If one of these is gone when the VM starts, no empty disk takes its place.
     vm.status.restored_disks = pooled.map(|disk| disk.name.clone()).collect();
+    if draft.state.level() >= Level::RECOVERED_KEPT_DISKS {
+        vm.status.kept_in_pools.clone_from(&found.vm.kept_in_pools);
+        vm.status.kept_in_pools.retain(|name, kept| {
+            draft.state.pool_named(&kept.pool).is_some() && !kept::names(&vm.spec.disks, name)
+        });
+    }
     draft.put(vm);
     let vm = FoundObject { name: name.to_string(), lacks, ..listed::vm(found) };
     Ok(std::iter::once(vm).chain(volumes).collect())

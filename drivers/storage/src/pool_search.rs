@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::recovery::{FoundDisk, FoundVm, PoolFind, PoolFinds, UnknownFind, VmRecord, VolumeRecord};
-use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use dunlin_model::vm::{Disk, DiskFormat, DiskSource, KeptPoolDisk};
 use dunlin_model::volume::VolumeSpec;
 use dunlin_model::{Name, VolumeId};
 use thiserror::Error;
@@ -245,6 +245,14 @@ impl Search {
             }
         }
         vm.spec.disks.iter_mut().for_each(|disk| disk.linked = false);
+        for (name, kept) in std::mem::take(&mut vm.kept_in_pools) {
+            let KeptPoolDisk { size_mib, pool, format, linked } = kept;
+            let disk = Disk::new(name.clone(), DiskSource::EmptyMib(size_mib));
+            let disk = Disk { pool: Some(pool), format, linked, ..disk };
+            if let Some(FoundDisk { pool, size_mib }) = self.disk(&vm, &disk, (place, &record.pool))? {
+                vm.kept_in_pools.insert(name, KeptPoolDisk { size_mib, pool, format, linked: false });
+            }
+        }
         let firmware = place.folder(uid).names()?.iter().any(|name| name == FIRMWARE_FILE);
         Ok(Some(FoundVm { vm, disks, volumes, firmware }))
     }
@@ -414,6 +422,23 @@ mod tests {
         site.disk("b", VM, FIRMWARE_FILE, 1);
         let finds = site.find("a", "b").await;
         assert!(matches!(&finds[0], PoolFind::Vm(found) if found.firmware), "{finds:?}");
+    }
+
+    /// A kept disk is reported with the pool and the size that it has now. One whose file is gone is left out.
+    #[tokio::test]
+    async fn kept_disks_are_found() {
+        let site = Site::new();
+        let mut record = vm("share", "share");
+        let kept = json!({"size_mib": 8, "pool": "fast", "format": "raw"});
+        record["vm"]["kept_in_pools"] = json!({"old": kept, "gone": kept});
+        site.tell("a", 5, record);
+        site.disk("b", VM, "old.raw", 9);
+        let finds = site.find("a", "b").await;
+        let PoolFind::Vm(found) = &finds[0] else { panic!("{finds:?}") };
+        assert_eq!(
+            json!(found.vm.kept_in_pools),
+            json!({"old": {"size_mib": 9, "pool": "b", "format": "raw"}})
+        );
     }
 
     /// If nobody can say what the disks in a folder are, that folder is reported, and everything else is found all the same.

@@ -258,6 +258,9 @@ pub struct Assignment {
     /// The disk that the VM's firmware state belongs to, if that is no longer the first one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_boot_disk: Option<crate::vm::BootDisk>,
+    /// The VM's removed disks that are still in storage pools. The host lists them in the VM's record.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_in_pools: BTreeMap<Name, crate::vm::KeptPoolDisk>,
 }
 
 /// What a host does for the high availability of a VM.

@@ -309,6 +309,8 @@ impl Level {
     pub const PINNED_COPIES: Self = Self(6);
     /// A first disk that is replaced keeps the firmware state that it ran with.
     pub const BOOT_DISK_FIRMWARE: Self = Self(6);
+    /// A VM that is recovered from a storage pool comes back with its kept disks.
+    pub const RECOVERED_KEPT_DISKS: Self = Self(6);
     /// Each election is an event.
     pub const ELECTION_EVENTS: Self = Self(6);
     /// A VM can reset its UEFI variables and its TPM, and boot from another drive for one start.

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::image::ImageSpec;
 use crate::template::TemplateSpec;
-use crate::vm::VmSpec;
+use crate::vm::{KeptPoolDisk, VmSpec};
 use crate::volume::VolumeSpec;
 use crate::{ImageId, Kind, Labels, Name, Shared, TemplateId, VmId, VolumeId};
 
@@ -31,6 +31,9 @@ pub struct VmRecord {
     /// UIDs of the volumes that the spec names. Each is also the name of the volume's folder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<Name, VolumeId>,
+    /// Its removed disks that are still in storage pools. A host reports those that it has found.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_in_pools: BTreeMap<Name, KeptPoolDisk>,
 }
 
 /// The record of a volume, which is stored beside its file.

@@ -176,6 +176,7 @@ fn secrets_do_not_show() {
         carried_volumes: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
+        kept_in_pools: Default::default(),
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

@@ -12,7 +12,7 @@ records!(FoundObject { kind, name, uid, size_mib, lacks, problem });
 
 records!(RecoverOrder { pool, after });
 
-records!(VmRecord { uid, name, labels, spec, volumes });
+records!(VmRecord { uid, name, labels, spec, volumes, kept_in_pools });
 
 records!(VolumeRecord { uid, name, labels, spec });
 

@@ -67,6 +67,7 @@ records!(Assignment {
     carried_volumes,
     repeated_changes,
     earlier_boot_disk,
+    kept_in_pools,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {

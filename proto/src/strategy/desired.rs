@@ -187,6 +187,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 carried_volumes: Default::default(),
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
+                kept_in_pools: Default::default(),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -176,6 +176,17 @@ fn a_vm_that_came_back_has_its_disks() {
     }
 }
 
+/// Kept disks come back with their VM, so that they count for its project, and can be attached or discarded.
+#[test]
+fn kept_disks_come_back() {
+    let (mut fleet, mut find) = (fleet(), vm("web"));
+    let kept = json!({"old": {"size_mib": 16, "pool": "new", "format": "raw"}});
+    find["vm"]["vm"]["kept_in_pools"] = kept.clone();
+    recover(&mut fleet, |_| {}, &json!([find]));
+    assert_eq!(json!(fleet.state.vm(vm_id(1)).unwrap().status.kept_in_pools), kept);
+    assert_eq!(fleet.state.promised_in(&name("new")), 9 + 8 + 16);
+}
+
 /// A disk does not come back if a VM has its file by path, or two would write to it.
 #[test]
 fn what_a_vm_has_by_its_path_does_not_come_back() {

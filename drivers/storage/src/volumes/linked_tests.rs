@@ -102,7 +102,6 @@ async fn a_linked_disk_comes_back() {
     host.spec.disks = vec![linked("vda", golden())];
     let before = host.prepare().await.unwrap().disks.remove(0).path;
     host.spec.disks = vec![Disk { linked: false, ..linked("vda", DiskSource::EmptyMib(1)) }];
-    host.restored = ["vda".parse().unwrap()].into();
     let disk = host.prepare().await.unwrap().disks.remove(0);
     assert!(disk.path.ends_with("vda.qcow2") && !before.exists(), "{disk:?}");
     assert!(bytes_of(&disk) == content && is_linked(&disk.path).unwrap());

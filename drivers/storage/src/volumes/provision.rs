@@ -174,8 +174,7 @@ impl Volumes {
         volume: &Volume,
     ) -> Result<bool, VolumeError> {
         let disk = &volume.disk;
-        let may_be_recovered = disk.volume().is_some() || need.restored.contains(&disk.name);
-        if !may_be_recovered || disk.linked || need.receiving {
+        if disk.pool.is_none() || disk.linked || need.receiving {
             return Ok(false);
         }
         if !need.pools.is_block_storage(disk.pool.as_ref()) {

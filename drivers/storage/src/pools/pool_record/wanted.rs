@@ -53,7 +53,8 @@ impl Entry {
         };
         let (spec, volumes) = for_people(spec, volumes);
         let (uid, name, labels) = (one.vm, one.name.clone(), one.labels.clone());
-        Self { owner: Owner::Vm(VmRecord { uid, name, labels, spec, volumes }), pools }
+        let kept_in_pools = one.kept_in_pools.clone();
+        Self { owner: Owner::Vm(VmRecord { uid, name, labels, spec, volumes, kept_in_pools }), pools }
     }
 
     /// None: the volume has no file.

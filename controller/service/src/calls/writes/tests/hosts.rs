@@ -230,11 +230,12 @@ fn found_vm(state: &State, vm: &Vm) -> FoundVm {
     let volumes = || spec.disks.iter().filter_map(|disk| state.volume_named(disk.volume()?));
     let uids = volumes().map(|volume| (volume.metadata.name.clone(), volume.metadata.uid)).collect();
     let (uid, name, labels) = (vm.metadata.uid, vm.short_name().clone(), vm.metadata.labels.clone());
+    let kept_in_pools = vm.status.kept_in_pools.clone();
     FoundVm {
         disks: own.filter_map(found).collect(),
         volumes: volumes().filter(|volume| volume.spec.host.is_none()).map(volume_record).collect(),
         firmware: true,
-        vm: VmRecord { uid, name, labels, spec: spec.clone(), volumes: uids },
+        vm: VmRecord { uid, name, labels, spec: spec.clone(), volumes: uids, kept_in_pools },
     }
 }
 
