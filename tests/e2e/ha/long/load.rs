@@ -84,22 +84,18 @@ fn the_death_of_a_leader_with_many_agents_fences_nobody() -> anyhow::Result<()> 
     let (endpoints, guests) = (fleet.endpoints()?, site.guests());
     let _agents: Vec<_> =
         (0..agents).map(|number| Agent::start(fleet, &endpoints, number)).collect::<Result<_, _>>()?;
-    // Each session of a host has a higher number.
-    let await_sessions = |least: u64| {
+    let await_sessions = || {
         eventually("every agent has connected", CONNECT_LIMIT, || {
-            let hosts = fleet.json(&["host", "list"]).map_err(|e| e.to_string())?;
-            let is_back = |host: &&serde_json::Value| {
-                host["status"]["phase"] == "Up" && host["status"]["session"].as_u64() >= Some(least)
-            };
-            let count = hosts["items"].as_array().into_iter().flatten().filter(is_back).count();
-            (count == agents + 2).then_some(()).ok_or(format!("{count} have"))
+            let count = fleet.leader().and_then(|leader| fleet.metric(leader, "dunlin_sessions"));
+            let count = count.map_err(|e| e.to_string())?;
+            (count == agents as u64 + 2).then_some(()).ok_or(format!("{count} have"))
         })
     };
-    await_sessions(1)?;
-    for round in 0..2 {
+    await_sessions()?;
+    for _ in 0..2 {
         fleet.controller(fleet.leader()?)?.kill()?;
         let began = Instant::now();
-        await_sessions(round + 2)?;
+        await_sessions()?;
         println!("{agents} agents were back {:.1} s after the leader's death", began.elapsed().as_secs_f64());
         site.runs_on_for(FENCED_S, || fleet.up())?;
         assert_eq!((site.events("LeaseRevoked")?, &site.guests()), (0, &guests));
