@@ -127,12 +127,12 @@ impl KeptState {
     /// Moves the state, if there is one, to the new place of the disk.
     pub async fn move_to(self, new: Self) -> Result<(), VolumeError> {
         self.run(move |folder, document| {
-            let is_other = folder.locate(document) != new.folder.locate(document);
+            let is_other = folder.locate(document) != new.folder.locate(&new.document);
             let Some(state) = folder.read(document, COPY_BYTES_MAX)?.filter(|_| is_other) else {
                 return Ok(());
             };
             new.folder.make()?;
-            new.folder.write(document, &state)?;
+            new.folder.write(&new.document, &state)?;
             folder.remove(document)
         })
         .await
