@@ -12,7 +12,7 @@ use dunlin_drivers::hypervisor::{Run, Terms};
 use dunlin_drivers::{DriverError, Hypervisor};
 use dunlin_model::desired::{ActOrder, Assignment, Role, SendStep};
 use dunlin_model::migration::Endpoint;
-use dunlin_model::vm::Built;
+use dunlin_model::vm::{Built, VmSpec};
 use dunlin_model::{Incarnation, MigrationId, SnapshotId, VmId};
 use dunlin_storage::durable;
 use dunlin_storage::pools::VOLUMES;
@@ -410,12 +410,13 @@ fn only_switches(record: &Record, desired: &Assignment) -> bool {
 
 /// Must the assignment be in the journal before it is acted on? Not if it only ends, pauses or resumes the VM's process.
 fn begins(record: &Record, desired: &Assignment) -> bool {
-    let runs = |role: &Role| matches!(role, Role::Run { received: false, .. });
-    let before =
-        record.assignment.as_ref().filter(|before| runs(&before.role) && before.spec == desired.spec);
-    match desired.role {
-        Role::Hold | Role::Discard { .. } | Role::Release => false,
-        Role::Run { received: false, .. } => record.incarnation != desired.incarnation || before.is_none(),
+    match (record.assignment.as_ref().map(|before| (&before.role, &before.spec)), &desired.role) {
+        (_, Role::Hold | Role::Discard { .. } | Role::Release) => false,
+        (Some((Role::Run { received: was_received, .. }, spec)), Role::Run { received, .. }) => {
+            record.incarnation != desired.incarnation
+                || was_received != received
+                || (VmSpec { power: desired.spec.power, ..VmSpec::clone(spec) }) != *desired.spec
+        }
         _ => true,
     }
 }
@@ -442,5 +443,31 @@ pub(crate) fn is_transient(error: &DriverError) -> bool {
     match error.kind {
         Busy | Deadline | InUse | Transient => true,
         NotFound | Refused | Unsupported => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_model::vm::Power;
+
+    use super::super::samples::{assignment, guest, look};
+    use super::*;
+
+    /// So a host with a full disk still pauses and resumes its guests, also those that have arrived by migration.
+    #[test]
+    fn a_pause_need_not_be_journaled_first() {
+        let run = |power, received| {
+            let mut one = assignment(Role::Run { power, restore_from: None, received, wake: false });
+            one.spec.power = power;
+            one
+        };
+        for received in [false, true] {
+            let record = look(run(Power::Running, received), guest(Run::Running)).record;
+            let mut paused = run(Power::Paused, received);
+            assert!(!begins(&record, &paused));
+            assert!(begins(&record, &run(Power::Paused, !received)));
+            paused.spec.mem_mib += 1;
+            assert!(begins(&record, &paused));
+        }
     }
 }
