@@ -107,7 +107,17 @@ impl State {
                 own.map(move |(place, reference)| Holder { object, place, reference })
             })
         });
-        named.filter(move |holder| self.target_of(holder).is_some_and(|target| target.uid() == object.uid()))
+        named.filter(move |holder| {
+            let is_public = holder.place == SpecPlace::Template && holder.object.project().is_none();
+            let target = match object.project() {
+                // A public template names the security group of whichever project uses it.
+                Some(project) if is_public && kind == Kind::SecurityGroup => {
+                    self.referent(project, &holder.reference)
+                }
+                _ => self.target_of(holder),
+            };
+            target.is_some_and(|target| target.uid() == object.uid())
+        })
     }
 }
 

@@ -293,6 +293,20 @@ fn a_quota_that_blocks_a_pending_change_warns() {
 }
 
 #[test]
+fn deleting_a_group_that_a_public_template_names_warns() {
+    let mut red = Red::with_vm(&json!({}));
+    let mut vm = on_lan(&json!({"groups": ["ssh"]}));
+    vm["mem_mib"] = json!(64);
+    let template = object(Kind::Template, "gold", &json!({"versions": [{"number": 1, "vm": vm}]})).unwrap();
+    red.0.request(&admin(None), Ask::Create(template)).unwrap();
+    let warnings = ["ssh", "mail"].map(|group| {
+        red.request(Ask::Create(object(Kind::SecurityGroup, group, &json!({})).unwrap())).unwrap();
+        red.delete(Kind::SecurityGroup, group).unwrap().warnings.len()
+    });
+    assert_eq!(warnings, [1, 0]);
+}
+
+#[test]
 fn firmware_state_belongs_to_the_earlier_first_disk_until_a_start() {
     let mut red = Red::with_vm(&json!({"tpm": true}));
     let earlier = |red: &Red| red.vm("web").status.earlier_boot_disk.as_ref().map(|disk| disk.name.clone());
