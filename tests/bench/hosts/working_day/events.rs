@@ -113,10 +113,11 @@ impl Day {
     pub(super) fn lose(&self, hosts: Range<usize>, agents: Agents) -> anyhow::Result<usize> {
         let mut down = self.vms_on(hosts);
         let count = down.len();
+        let revision = self.bed.runtime.block_on(self.client.list(Kind::Cluster, false))?.revision;
+        let mut changes = self.bed.runtime.block_on(self.client.watch(watch_request(Kind::Vm, revision)))?;
+        // Played hosts have a runtime, which cannot be dropped within another one.
+        drop(agents);
         self.bed.runtime.block_on(async {
-            let revision = self.client.list(Kind::Cluster, false).await?.revision;
-            let mut changes = self.client.watch(watch_request(Kind::Vm, revision)).await?;
-            drop(agents);
             while !down.is_empty() {
                 let Object::Vm(vm) = tokio::time::timeout(LIMIT, changes.next()).await??.object else {
                     continue;
