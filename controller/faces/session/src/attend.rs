@@ -12,6 +12,7 @@ use dunlin_proto::{read, v1};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Streaming;
 use tracing::Instrument as _;
@@ -81,6 +82,8 @@ async fn hold(
             agent,
             renewals,
             names_turn: FuturesUnordered::new(),
+            order_turn: FuturesUnordered::new(),
+            unsent: None,
             arrival: Some(arrival),
             pinged: None,
             silent_pings: 0,
@@ -107,6 +110,13 @@ async fn hold(
     }
 }
 
+/// What a session sends in its turn. Orders include the networks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Unsent {
+    Networks,
+    Orders,
+}
+
 struct Session<'a> {
     node: &'a Node,
     opened: &'a Opened,
@@ -118,6 +128,9 @@ struct Session<'a> {
     renewals: FuturesUnordered<BoxFuture<'a, Option<LeaseRenewal>>>,
     /// Its place in the queue of sessions that have names to send.
     names_turn: FuturesUnordered<BoxFuture<'a, NamesTurn<'a>>>,
+    /// Its place in the queue of sessions that have anything else to send.
+    order_turn: FuturesUnordered<JoinHandle<()>>,
+    unsent: Option<Unsent>,
     /// None after the first desired set, or the first ping: an agent that does not report must not keep others waiting.
     arrival: Option<Arrival>,
     /// The nonce of the last ping, and when it was sent.
@@ -165,12 +178,14 @@ impl<'a> Session<'a> {
                     self.host.store_capabilities().await;
                     self.due = true;
                 }
-                Ok(()) = networks.changed() => self.send_networks(None),
+                Ok(()) = networks.changed() => self.unsent = self.unsent.max(Some(Unsent::Networks)),
                 Some(turn) = self.names_turn.next() => self.send_networks(Some(turn)),
-                () = until(send_at) => match self.send_orders() {
-                    Ok(again_at) => send_at = again_at,
-                    Err(end) => return end,
-                },
+                () = until(send_at) => (send_at, self.unsent) = (None, Some(Unsent::Orders)),
+                () = turn(&mut self.order_turn, &self.host), if self.unsent.is_some() => {
+                    if let Err(end) = self.send_unsent(&mut send_at) {
+                        return end;
+                    }
+                }
                 _ = pings.tick() => {
                     if let Err(end) = self.ping().await {
                         return end;
@@ -181,10 +196,27 @@ impl<'a> Session<'a> {
                 let due_at = self.host.due_at();
                 send_at = Some(send_at.map_or(due_at, |before| before.min(due_at)));
             }
-            if self.host.lacks_names() && self.names_turn.is_empty() && !self.is_crowded() {
-                self.names_turn.push(self.node.networks.pace.turn().boxed());
-            }
+            self.join_queues();
         }
+    }
+
+    fn join_queues(&mut self) {
+        if self.unsent.is_some() && self.order_turn.is_empty() {
+            self.order_turn.push(self.node.sessions.order_lane.turn());
+        }
+        if self.host.lacks_names() && self.names_turn.is_empty() && !self.is_crowded() {
+            self.names_turn.push(self.node.networks.pace.turn().boxed());
+        }
+    }
+
+    fn send_unsent(&mut self, send_at: &mut Option<Instant>) -> Result<(), End> {
+        self.order_turn.clear();
+        match self.unsent.take() {
+            Some(Unsent::Orders) => *send_at = self.send_orders()?,
+            Some(Unsent::Networks) => self.send_networks(None),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Sends what the host should be doing. If the agent has not yet received earlier messages, it gets the newest desired set later,
@@ -306,6 +338,13 @@ impl<'a> Session<'a> {
         if pong.now_ms > 0 {
             self.host.compare_clocks(pong.now_ms, asked);
         }
+    }
+}
+
+/// Waits for a turn in the lane of orders. The hosts of a migration need none, because their guest may be stopped.
+async fn turn(place: &mut FuturesUnordered<JoinHandle<()>>, host: &HostSession<'_>) {
+    if !host.has_migration() {
+        place.next().await;
     }
 }
 

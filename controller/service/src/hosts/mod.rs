@@ -8,6 +8,7 @@ mod backpressure;
 mod meters;
 mod names_pace;
 mod networks;
+mod order_lane;
 mod reports;
 mod sessions;
 
@@ -20,5 +21,6 @@ pub use backpressure::Backpressure;
 pub use meters::{Measurements, Meters};
 pub use names_pace::{NamesPace, NamesTurn};
 pub use networks::NetworkUpdates;
+pub use order_lane::OrderLane;
 pub use reports::HostReports;
 pub use sessions::{PING_EVERY, SessionHandle, Sessions};

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::agent::{Agent, not_connected};
-use super::{Admission, Backpressure};
+use super::{Admission, Backpressure, OrderLane};
 use crate::mint;
 use dunlin_reconcile::Concerned;
 
@@ -67,6 +67,7 @@ pub struct AgentSeen {
 pub struct Sessions {
     pub admission: Admission,
     pub backpressure: Backpressure,
+    pub order_lane: OrderLane,
     handles: Mutex<BTreeMap<HostId, SessionHandle>>,
     numbers: AtomicU64,
     began: Instant,
@@ -77,6 +78,7 @@ impl Default for Sessions {
         Self {
             admission: Admission::default(),
             backpressure: Backpressure::default(),
+            order_lane: OrderLane::default(),
             handles: Mutex::default(),
             numbers: AtomicU64::default(),
             began: Instant::now(),

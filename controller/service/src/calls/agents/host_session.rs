@@ -251,8 +251,12 @@ impl<'a> HostSession<'a> {
     /// Whether to check for something to send although nothing has woken this session. During a migration that is always so, because what
     /// its hosts are told depends on how long it lasts.
     pub fn is_due(&self) -> bool {
-        let moves = || self.views.borrow().host_migrations(self.opened.host).next().is_some();
-        self.looked.elapsed() > LOOK_EVERY || moves()
+        self.looked.elapsed() > LOOK_EVERY || self.has_migration()
+    }
+
+    /// Does the host send or receive a VM?
+    pub fn has_migration(&self) -> bool {
+        self.views.borrow().host_migrations(self.opened.host).next().is_some()
     }
 
     /// When to send the host what has changed: at once, if a guest or a user waits for it.
