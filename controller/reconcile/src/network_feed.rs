@@ -112,7 +112,7 @@ impl NetworkFeed {
         scope: Scope,
     ) -> (Option<Update>, Subscription) {
         match guests {
-            Guests::Known(vms) => sent.update(&self.table, (self.table.topics_for(vms), vms), scope),
+            Guests::Known(vms) => sent.update(&self.table, (sent.needs(&self.table, vms), vms), scope),
             // Such a guest must lose its address as soon as another VM has it.
             Guests::Unknown => {
                 sent.update(&self.table, (self.table.all_topics(), &BTreeSet::new()), Scope::All)

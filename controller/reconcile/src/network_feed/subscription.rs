@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_model::VmId;
 
 use super::entry::{Entry, Key};
-use super::topics::{Topic, TopicTable, Topics};
+use super::topics::{Changed, Topic, TopicTable, Topics};
 
 /// What an update brings up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +71,21 @@ impl Subscription {
         self.position.as_ref().is_some_and(|position| position.names != Names::Current)
     }
 
+    /// The topics for these guests. They are looked up again only if the guests, their ports or any rules have changed.
+    pub(super) fn needs(&self, table: &TopicTable, guests: &BTreeSet<VmId>) -> Topics {
+        let is_relevant = |changed: &Changed| match &changed.key {
+            Key::Vm(vm) => guests.contains(vm),
+            key => matches!(key, Key::Group(_)),
+        };
+        // A position without guests may have all topics.
+        let is_valid = |had: &&Position| {
+            (had.names == Names::Current && had.guests == *guests && !guests.is_empty())
+                && table.changes_after(had.version).is_some_and(|mut changes| !changes.any(is_relevant))
+        };
+        let had = self.position.as_ref().filter(is_valid);
+        had.map_or_else(|| table.topics_for(guests), |had| had.topics.clone())
+    }
+
     /// The update for a host that `needs` these topics for these guests, and the subscription after it.
     pub(super) fn update(
         &self,
@@ -121,18 +136,12 @@ impl Position {
         table: &TopicTable,
         (needs, guests): (Topics, &BTreeSet<VmId>),
         scope: Scope,
-    ) -> (Self, BTreeSet<Key>) {
+    ) -> (Self, Vec<Key>) {
         let is_deferred = |topic: &Topic| scope == Scope::Urgent && topic.is_names();
-        let (mut keys, mut defers) = (Vec::new(), false);
-        for topic in self.topics.symmetric_difference(&needs) {
-            if is_deferred(topic) {
-                defers = true;
-            } else {
-                keys.extend(table.keys_of(topic).cloned());
-            }
-        }
-        let after = |version| table.changes_after(version).into_iter().flatten();
-        for changed in after(self.version) {
+        let (deferred, switched): (Vec<_>, Vec<_>) =
+            self.topics.symmetric_difference(&needs).partition(|topic| is_deferred(topic));
+        let (mut keys, mut defers) = (self.missed(table, &needs, &switched, scope), !deferred.is_empty());
+        for changed in table.changes_after(self.version).into_iter().flatten() {
             let mut topics = changed.topics().filter(|topic| self.topics.contains(topic)).peekable();
             let is_had = topics.peek().is_some();
             if topics.any(|topic| !is_deferred(topic))
@@ -143,27 +152,43 @@ impl Position {
                 defers |= is_had;
             }
         }
-        // A name that is behind may still count its VM as a member of a group, which matters once the host needs that group.
-        let is_due = |topic: &Topic| match topic {
-            Topic::Names(_) => scope == Scope::All && self.topics.contains(topic),
-            _ => needs.contains(topic) && !self.topics.contains(topic),
-        };
-        if needs.iter().chain(&self.topics).any(is_due) {
-            let version = if let Names::Behind(version) = self.names { version } else { self.version };
-            keys.extend(after(version).filter(|one| one.topics().any(is_due)).map(|one| one.key.clone()));
-        }
         // Current names include the guests.
         if defers || self.names != Names::Current {
             keys.extend(self.guests.symmetric_difference(guests).copied().map(Key::Vm));
         }
+        // This sort merges the sorted runs that the topics have added.
+        keys.sort();
+        keys.dedup();
         let names = match (scope, self.names) {
             (Scope::All, _) => Names::Current,
             (Scope::Urgent, Names::Current) if defers => Names::Behind(self.version),
             (Scope::Urgent, names) => names,
         };
-        let deferred = self.topics.iter().filter(|topic| is_deferred(topic)).cloned();
-        let topics = needs.into_iter().filter(|topic| !is_deferred(topic)).chain(deferred).collect();
-        (Self { topics, guests: guests.clone(), version: table.version(), names }, keys.into_iter().collect())
+        let mut topics = needs.clone();
+        for topic in deferred {
+            if !topics.remove(topic) {
+                topics.insert(topic.clone());
+            }
+        }
+        (Self { topics, guests: guests.clone(), version: table.version(), names }, keys)
+    }
+
+    /// The entries of the topics that the host gains or loses, and those that have changed while its names were behind.
+    fn missed(&self, table: &TopicTable, needs: &Topics, switched: &[&Topic], scope: Scope) -> Vec<Key> {
+        // A name that is behind may still count its VM as a member of a group, which matters once the host needs that group.
+        let gained = switched.iter().copied().filter(|topic| !topic.is_names() && needs.contains(topic));
+        let mut due: BTreeSet<&Topic> = gained.collect();
+        let mut version = self.version;
+        if let Names::Behind(behind) = self.names {
+            due.extend(self.topics.iter().filter(|topic| scope == Scope::All && topic.is_names()));
+            version = behind;
+        }
+        let changes = table.changes_after(version).filter(|_| !due.is_empty()).into_iter().flatten();
+        let changes = changes.filter(|changed| changed.topics().any(|topic| due.contains(topic)));
+        let keys = switched.iter().flat_map(|topic| table.keys_of(topic)).chain(changes.map(|one| &one.key));
+        // On a flat network most VMs are members of a group that the host keeps, so it has their names already.
+        let is_kept = |topic: &Topic| self.topics.contains(topic) && needs.contains(topic);
+        keys.filter(|key| !table.memberships(key).any(|topic| is_kept(&topic))).cloned().collect()
     }
 }
 

@@ -156,6 +156,15 @@ impl TopicTable {
         self.topics.get(topic).into_iter().flat_map(|content| &content.keys)
     }
 
+    /// The topics in which an entry is a member of a security group.
+    pub(super) fn memberships(&self, key: &Key) -> impl Iterator<Item = Topic> + use<'_> {
+        let ports = match self.entries.get(key).map(|entry| entry.change()) {
+            Some(NetworkChange::Vm { value: Some(vm), .. }) => &vm.ports[..],
+            _ => &[],
+        };
+        ports.iter().flat_map(|port| &port.groups).cloned().map(Topic::Members)
+    }
+
     pub(super) fn digest(&self, topics: &Topics) -> u64 {
         topics
             .iter()

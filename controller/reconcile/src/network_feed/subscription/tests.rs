@@ -70,7 +70,7 @@ impl Agent {
     fn update(&mut self, feed: &TopicTable, scope: Scope) -> bool {
         let guests = [self.guest].into();
         let update;
-        (update, self.sent) = self.sent.update(feed, (feed.topics_for(&guests), &guests), scope);
+        (update, self.sent) = self.sent.update(feed, (self.sent.needs(feed, &guests), &guests), scope);
         update.is_some_and(|update| {
             self.table.update(update.to_model());
             update.complete
@@ -133,4 +133,23 @@ fn names_follow_the_own_ports_and_are_shared_by_all_hosts() {
         update(&sent, Scope::All).0.unwrap().entries
     });
     assert_eq!(one.iter().zip(&other).filter(|(one, other)| Arc::ptr_eq(one, other)).count(), 100);
+}
+
+#[test]
+fn members_of_a_group_are_not_sent_again_for_their_names() {
+    let mut feed = TopicTable::default();
+    let group = json!({"Group": {"name": "all", "value": {"rules": [{"group": "all"}]}}});
+    feed.set(serde_json::from_value(group).unwrap());
+    for number in 0..100 {
+        let groups = if number < 90 { json!(["all"]) } else { json!([]) };
+        let value = json!({"name": "v", "ports": [{"network": "flat", "mac": "52:54:00:00:00:01", "groups": groups}]});
+        feed.set(serde_json::from_value(json!({"Vm": {"uid": vm(number), "value": value}})).unwrap());
+    }
+    let (guests, mut sent) = ([vm(0)].into(), Subscription::new(0));
+    let counts = [Scope::Urgent, Scope::All].map(|scope| {
+        let update;
+        (update, sent) = sent.update(&feed, (sent.needs(&feed, &guests), &guests), scope);
+        update.unwrap().entries.len()
+    });
+    assert_eq!(counts, [91, 10]);
 }
