@@ -4,6 +4,7 @@ mod closed;
 mod entry;
 mod subscription;
 mod topics;
+mod update;
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +15,9 @@ use dunlin_state::State;
 
 use self::closed::ClosedServers;
 pub use self::entry::Entry;
-pub use self::subscription::{Scope, Subscription, Update};
+pub use self::subscription::{Scope, Subscription};
 use self::topics::TopicTable;
+pub use self::update::Update;
 use crate::{HostView, is_newer_than_backup};
 
 /// The VMs whose networks and security groups a host needs.

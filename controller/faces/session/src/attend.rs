@@ -18,9 +18,9 @@ use tonic::Streaming;
 use tracing::Instrument as _;
 
 use super::TO_AGENT_MAX;
-use super::connection::{AgentConnection, ToAgentSender, say};
+use super::connection::{AgentConnection, ToAgentSender, say, say_all};
 use super::hello::{Arrival, Closed, admit};
-use super::messages::{count, to_message};
+use super::messages::{count, to_messages};
 use super::tunnels::Tunnels;
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
             return Ok(Some(Instant::now() + CROWDED_PAUSE));
         }
         let known = self.arrival.as_ref().map(|arrival| arrival.assignments_digest);
-        self.host.send_orders(|order| say(self.to_agent, to_message(order, known)))?;
+        self.host.send_orders(|order| say_all(self.to_agent, to_messages(order, known)))?;
         self.arrival.take_if(|_| self.host.has_orders());
         Ok(None)
     }
@@ -234,7 +234,7 @@ impl<'a> Session<'a> {
     /// Sends what has changed about networks, or leaves it to the next orders.
     fn send_networks(&mut self, turn: Option<NamesTurn<'a>>) {
         self.due |= self.is_crowded()
-            || !self.host.send_networks(turn, |order| say(self.to_agent, to_message(order, None)));
+            || !self.host.send_networks(turn, |order| say_all(self.to_agent, to_messages(order, None)));
     }
 
     fn is_crowded(&self) -> bool {

@@ -27,6 +27,13 @@ pub(super) fn say(to_agent: &ToAgentSender, message: Message) -> bool {
     to_agent.try_send(Ok(v1::ToAgent { message: Some(message) })).is_ok()
 }
 
+/// Sends several messages, or none if there is no room for all.
+pub(super) fn say_all(to_agent: &ToAgentSender, messages: Vec<Message>) -> bool {
+    let Ok(places) = to_agent.try_reserve_many(messages.len()) else { return false };
+    places.zip(messages).for_each(|(place, message)| place.send(Ok(v1::ToAgent { message: Some(message) })));
+    true
+}
+
 /// The connection to one agent.
 #[derive(Debug)]
 pub(super) struct AgentConnection {

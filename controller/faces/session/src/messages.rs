@@ -2,37 +2,42 @@
 
 use dunlin_proto::v1::{from_agent, to_agent};
 use dunlin_proto::{Wire as _, assignments_digest, v1};
-use dunlin_service::calls::agents::Order;
+use dunlin_service::calls::agents::{Order, Update};
 use dunlin_service::metrics;
 
-/// The message for an order. `known` is the digest of the assignments that the agent has from its last session.
-pub(super) fn to_message(order: Order, known: Option<u64>) -> to_agent::Message {
-    match order {
+/// The messages for an order. `known` is the digest of the assignments that the agent has from its last session.
+pub(super) fn to_messages(order: Order, known: Option<u64>) -> Vec<to_agent::Message> {
+    vec![match order {
         Order::Trust(authorities) => to_agent::Message::Trust(v1::Trust { authorities }),
         Order::CorrelationIds(ids) => {
             let ids = ids.into_iter().map(|(uid, id)| (uid.to_string(), id)).collect();
             to_agent::Message::Threads(v1::Threads { ids })
         }
-        Order::Networks(update) => {
-            let (complete, digest) = (update.complete, update.digest);
-            let changes =
-                update.entries.iter().map(|entry| entry.encoded(v1::NetworkUpdate::encode_change)).collect();
-            let message = to_agent::Message::Networks(v1::NetworkUpdate { complete, changes, digest });
+        Order::Networks(parts) => {
             metrics::SESSION_NETWORK_UPDATES.inc();
-            metrics::SESSION_NETWORK_BYTES.add(message.encoded_len() as u64);
-            message
+            return parts.iter().map(networks).collect();
         }
-        Order::Desired(set) => {
-            let mut set: v1::DesiredSet = (*set).to_wire();
-            if known.is_some_and(|known| known == assignments_digest(&set.assignments)) {
-                let unchanged = set.assignments.drain(..).map(|one| one.vm).collect();
-                return delta(set, unchanged);
-            }
-            metrics::SESSION_ASSIGNMENTS.add(set.assignments.len() as u64);
-            to_agent::Message::Desired(set)
-        }
+        Order::Desired(set) => desired((*set).to_wire(), known),
         Order::DesiredDelta(set, unchanged) => delta((*set).to_wire(), unchanged.to_wire()),
+    }]
+}
+
+fn networks(update: &Update) -> to_agent::Message {
+    let (complete, digest) = (update.complete, update.digest);
+    let changes =
+        update.entries.iter().map(|entry| entry.encoded(v1::NetworkUpdate::encode_change)).collect();
+    let message = to_agent::Message::Networks(v1::NetworkUpdate { complete, changes, digest });
+    metrics::SESSION_NETWORK_BYTES.add(message.encoded_len() as u64);
+    message
+}
+
+fn desired(mut set: v1::DesiredSet, known: Option<u64>) -> to_agent::Message {
+    if known.is_some_and(|known| known == assignments_digest(&set.assignments)) {
+        let unchanged = set.assignments.drain(..).map(|one| one.vm).collect();
+        return delta(set, unchanged);
     }
+    metrics::SESSION_ASSIGNMENTS.add(set.assignments.len() as u64);
+    to_agent::Message::Desired(set)
 }
 
 fn delta(set: v1::DesiredSet, unchanged: Vec<String>) -> to_agent::Message {

@@ -3,12 +3,12 @@
 //! The names of VMs on other hosts are most of a large table, and no guest waits for them. So an update may leave them for a later one.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use dunlin_model::VmId;
 
-use super::entry::{Entry, Key};
+use super::entry::Key;
 use super::topics::{Changed, Topic, TopicTable, Topics};
+use super::update::Update;
 
 /// What an update brings up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,17 +17,6 @@ pub enum Scope {
     Urgent,
     /// Also the other VMs on their networks.
     All,
-}
-
-/// A [`NetworkUpdate`](dunlin_model::network::NetworkUpdate) whose changes are shared with other sessions.
-#[derive(Clone, Debug)]
-pub struct Update {
-    /// The entries begin with an empty table.
-    pub complete: bool,
-    /// Each entry at most once.
-    pub entries: Vec<Arc<Entry>>,
-    /// That of the resulting table. While names are missing, it is one that no table has.
-    pub digest: u64,
 }
 
 /// What an agent has been sent.

@@ -1,5 +1,7 @@
 //! Compares the tables of hosts with the whole table, after random changes of both the entries and the guests.
 
+use std::sync::Arc;
+
 use dunlin_model::Name;
 use dunlin_model::dice::Dice;
 use dunlin_model::network::{NetworkChange, NetworkTable};

@@ -79,7 +79,8 @@ pub enum Order {
     Desired(Box<DesiredSet>),
     /// A desired set without the assignments of these VMs, which are as in the one before.
     DesiredDelta(Box<DesiredSet>, Vec<VmId>),
-    Networks(Update),
+    /// The parts of one update. All are sent, or none.
+    Networks(Vec<Update>),
 }
 
 /// An open session.
@@ -334,7 +335,7 @@ impl<'a> HostSession<'a> {
         if let Some((turn, update)) = turn.zip(update.as_ref()) {
             turn.finish(update.entries.len());
         }
-        let is_sent = update.is_none_or(|update| say(Order::Networks(update)));
+        let is_sent = update.is_none_or(|update| say(Order::Networks(update.split(guests))));
         if is_sent {
             self.networks = subscription;
         }

@@ -14,6 +14,7 @@ mod notify;
 use std::time::Duration;
 
 pub use certify::{EndAsked, EndCertificate, certify_migration};
+pub use dunlin_reconcile::network_feed::Update;
 pub use hello::{Hello, Opened, open};
 pub use host_session::{End, HostSession, Order};
 pub use notify::notify;
