@@ -2,12 +2,15 @@
 //!
 //! The names of VMs on other hosts are most of a large table, and no guest waits for them. So an update may leave them for a later one.
 
+mod position;
+
 use std::collections::BTreeSet;
 
 use dunlin_model::VmId;
 
+use self::position::{Names, Position};
 use super::entry::Key;
-use super::topics::{Changed, Topic, TopicTable, Topics};
+use super::topics::{Changed, TopicTable, Topics};
 use super::update::Update;
 
 /// What an update brings up to date.
@@ -25,26 +28,6 @@ pub struct Subscription {
     digest: u64,
     /// None in a new session.
     position: Option<Position>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Position {
-    /// Those of names are as of the last update that had names.
-    topics: Topics,
-    guests: BTreeSet<VmId>,
-    /// The version of the table of which the agent has everything urgent.
-    version: u64,
-    names: Names,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Names {
-    #[default]
-    Current,
-    /// They are those of this version.
-    Behind(u64),
-    /// The agent may have anything, so it needs a complete table.
-    Unknown,
 }
 
 impl Subscription {
@@ -87,8 +70,7 @@ impl Subscription {
         if complete {
             had = Position { version: table.version(), ..Position::default() };
         }
-        let (now, keys) = had.advance(table, (needs, guests), scope);
-        let entries: Vec<_> = keys.iter().map(|key| table.entry(key, &now.topics, guests)).collect();
+        let (now, entries) = had.advance(table, &needs, guests, scope);
         let exact = table.digest(&now.topics);
         let digest = match now.names {
             Names::Current => exact,
@@ -115,69 +97,6 @@ impl Subscription {
             Some(version) => Position { topics: topics.clone(), version, ..Position::default() },
             None => Position { version: table.version(), names: Names::Unknown, ..Position::default() },
         }
-    }
-}
-
-impl Position {
-    /// The next position, and the entries that differ in it.
-    fn advance(
-        &self,
-        table: &TopicTable,
-        (needs, guests): (Topics, &BTreeSet<VmId>),
-        scope: Scope,
-    ) -> (Self, Vec<Key>) {
-        let is_deferred = |topic: &Topic| scope == Scope::Urgent && topic.is_names();
-        let (deferred, switched): (Vec<_>, Vec<_>) =
-            self.topics.symmetric_difference(&needs).partition(|topic| is_deferred(topic));
-        let (mut keys, mut defers) = (self.missed(table, &needs, &switched, scope), !deferred.is_empty());
-        for changed in table.changes_after(self.version).into_iter().flatten() {
-            let mut topics = changed.topics().filter(|topic| self.topics.contains(topic)).peekable();
-            let is_had = topics.peek().is_some();
-            if topics.any(|topic| !is_deferred(topic))
-                || matches!(changed.key, Key::Vm(vm) if guests.contains(&vm))
-            {
-                keys.push(changed.key.clone());
-            } else {
-                defers |= is_had;
-            }
-        }
-        // Current names include the guests.
-        if defers || self.names != Names::Current {
-            keys.extend(self.guests.symmetric_difference(guests).copied().map(Key::Vm));
-        }
-        // This sort merges the sorted runs that the topics have added.
-        keys.sort();
-        keys.dedup();
-        let names = match (scope, self.names) {
-            (Scope::All, _) => Names::Current,
-            (Scope::Urgent, Names::Current) if defers => Names::Behind(self.version),
-            (Scope::Urgent, names) => names,
-        };
-        let mut topics = needs.clone();
-        for topic in deferred {
-            if !topics.remove(topic) {
-                topics.insert(topic.clone());
-            }
-        }
-        (Self { topics, guests: guests.clone(), version: table.version(), names }, keys)
-    }
-
-    /// The entries of the topics that the host gains or loses, and those that have changed while its names were behind.
-    fn missed(&self, table: &TopicTable, needs: &Topics, switched: &[&Topic], scope: Scope) -> Vec<Key> {
-        // A name that is behind may still count its VM as a member of a group, which matters once the host needs that group.
-        let gained = switched.iter().copied().filter(|topic| !topic.is_names() && needs.contains(topic));
-        let mut due: BTreeSet<&Topic> = gained.collect();
-        let mut version = self.version;
-        if let Names::Behind(behind) = self.names {
-            due.extend(self.topics.iter().filter(|topic| scope == Scope::All && topic.is_names()));
-            version = behind;
-        }
-        let changes = table.changes_after(version).filter(|_| !due.is_empty()).into_iter().flatten();
-        let changes = changes.filter(|changed| changed.topics().any(|topic| due.contains(topic)));
-        let keys = switched.iter().flat_map(|topic| table.keys_of(topic)).chain(changes.map(|one| &one.key));
-        // On a flat network most VMs are members of a group that the host keeps, so it has their names already.
-        let is_kept = |topic: &Topic| self.topics.contains(topic) && needs.contains(topic);
-        keys.filter(|key| !table.memberships(key).any(|topic| is_kept(&topic))).cloned().collect()
     }
 }
 

@@ -37,20 +37,29 @@ impl Topic {
     pub(super) const fn is_names(&self) -> bool {
         matches!(self, Self::Names(_))
     }
+
+    pub(super) const fn has_vms(&self) -> bool {
+        matches!(self, Self::Names(_) | Self::Members(_))
+    }
 }
 
 pub(super) type Topics = BTreeSet<Topic>;
 
+/// The entries of a topic, by the version of the table that each was set in. What a host lacks of them is a range.
+pub(super) type Entries = BTreeMap<u64, Arc<Entry>>;
+
 #[derive(Debug, Default)]
 struct Content {
     digest: u64,
-    keys: BTreeSet<Key>,
+    entries: Entries,
 }
 
 /// A change of an entry.
 #[derive(Debug)]
 pub(super) struct Changed {
     pub(super) key: Key,
+    /// It is a VM that has left no topic, so the [`Entries`] of its topics say all that has changed.
+    pub(super) is_in_topics: bool,
     /// What it has added to the digests of topics.
     added: Vec<(Topic, u64)>,
 }
@@ -63,7 +72,8 @@ impl Changed {
 
 #[derive(Debug, Default)]
 pub(super) struct TopicTable {
-    entries: BTreeMap<Key, Arc<Entry>>,
+    /// Each with the version that it was set in.
+    entries: BTreeMap<Key, (u64, Arc<Entry>)>,
     topics: BTreeMap<Topic, Content>,
     /// Counts the changes.
     version: u64,
@@ -84,41 +94,38 @@ impl TopicTable {
     pub(super) fn set(&mut self, change: NetworkChange) {
         let key = Key::of(&change);
         let removal = key.removal();
-        let old = self.entries.get(&key).map_or(&removal, |entry| entry.change());
+        let (old_version, old) =
+            self.entries.get(&key).map_or((0, &removal), |(version, entry)| (*version, entry.change()));
         if *old == change {
             return;
         }
-        let (had, has, stays) = (hashes(old), hashes(&change), change != removal);
+        let (had, has) = (hashes(old), hashes(&change));
+        let entry = (change != removal).then(|| Entry::new(change));
+        self.version += 1;
         let mut added = Vec::new();
         for topic in had.keys().chain(has.keys().filter(|topic| !had.contains_key(topic))) {
             let [before, now] = [&had, &has].map(|hashes| hashes.get(topic).copied().unwrap_or(0));
-            if before != now {
-                let difference = now.wrapping_sub(before);
-                self.index(topic, difference, &key, stays && has.contains_key(topic));
-                added.push((topic.clone(), difference));
-            }
+            let difference = now.wrapping_sub(before);
+            self.index(topic, difference, old_version, entry.clone().filter(|_| has.contains_key(topic)));
+            added.extend((difference != 0).then(|| (topic.clone(), difference)));
         }
-        if stays {
-            self.entries.insert(key.clone(), Entry::new(change));
-        } else {
-            self.entries.remove(&key);
-        }
+        match entry {
+            Some(entry) => self.entries.insert(key.clone(), (self.version, entry)),
+            None => self.entries.remove(&key),
+        };
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
-        self.recent.push_back(Changed { key, added });
-        self.version += 1;
+        let is_in_topics = matches!(key, Key::Vm(_)) && had.keys().all(|topic| has.contains_key(topic));
+        self.recent.push_back(Changed { key, is_in_topics, added });
     }
 
-    fn index(&mut self, topic: &Topic, difference: u64, key: &Key, is_in: bool) {
+    fn index(&mut self, topic: &Topic, difference: u64, old_version: u64, entry: Option<Arc<Entry>>) {
         let content = self.topics.entry(topic.clone()).or_default();
         content.digest = content.digest.wrapping_add(difference);
-        if is_in {
-            content.keys.insert(key.clone());
-        } else {
-            content.keys.remove(key);
-        }
-        if content.keys.is_empty() {
+        content.entries.remove(&old_version);
+        content.entries.extend(entry.map(|entry| (self.version, entry)));
+        if content.entries.is_empty() {
             self.topics.remove(topic);
         }
     }
@@ -133,7 +140,7 @@ impl TopicTable {
 
     /// The networks and groups of these VMs, and the members of the groups that their rules name.
     pub(super) fn topics_for(&self, vms: &BTreeSet<VmId>) -> Topics {
-        let value = |key| self.entries.get(&key).map(|entry| entry.change());
+        let value = |key| self.entries.get(&key).map(|(_, entry)| entry.change());
         let ports = vms.iter().flat_map(|vm| match value(Key::Vm(*vm)) {
             Some(NetworkChange::Vm { value: Some(vm), .. }) => &vm.ports[..],
             _ => &[],
@@ -152,17 +159,14 @@ impl TopicTable {
         topics
     }
 
-    pub(super) fn keys_of(&self, topic: &Topic) -> impl Iterator<Item = &Key> + use<'_> {
-        self.topics.get(topic).into_iter().flat_map(|content| &content.keys)
+    pub(super) fn entries_of(&self, topic: &Topic) -> &Entries {
+        static NONE: Entries = Entries::new();
+        self.topics.get(topic).map_or(&NONE, |content| &content.entries)
     }
 
-    /// The topics in which an entry is a member of a security group.
-    pub(super) fn memberships(&self, key: &Key) -> impl Iterator<Item = Topic> + use<'_> {
-        let ports = match self.entries.get(key).map(|entry| entry.change()) {
-            Some(NetworkChange::Vm { value: Some(vm), .. }) => &vm.ports[..],
-            _ => &[],
-        };
-        ports.iter().flat_map(|port| &port.groups).cloned().map(Topic::Members)
+    /// The version that an entry was set in. None: the table does not have it.
+    pub(super) fn version_of(&self, key: &Key) -> Option<u64> {
+        self.entries.get(key).map(|(version, _)| *version)
     }
 
     pub(super) fn digest(&self, topics: &Topics) -> u64 {
@@ -193,7 +197,7 @@ impl TopicTable {
     /// An entry as a host with these topics and guests sees it.
     pub(super) fn entry(&self, key: &Key, topics: &Topics, guests: &BTreeSet<VmId>) -> Arc<Entry> {
         let removal = || Entry::new(key.removal());
-        let Some(entry) = self.entries.get(key) else { return removal() };
+        let Some((_, entry)) = self.entries.get(key) else { return removal() };
         let is_used = |network: &Name| topics.contains(&Topic::Hosts(network.clone()));
         match entry.change() {
             NetworkChange::Group { name, .. } if !topics.contains(&Topic::Rules(name.clone())) => removal(),

@@ -74,6 +74,8 @@ impl Agent {
         let update;
         (update, self.sent) = self.sent.update(feed, (self.sent.needs(feed, &guests), &guests), scope);
         update.is_some_and(|update| {
+            let keys: BTreeSet<_> = update.entries.iter().map(|entry| Key::of(entry.change())).collect();
+            assert_eq!(keys.len(), update.entries.len(), "an entry is sent twice");
             self.table.update(update.to_model());
             update.complete
         })
