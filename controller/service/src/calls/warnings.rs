@@ -22,8 +22,8 @@ const VMS_MAX: u32 = 2_000;
 /// How long a response waits for its warning.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Writes of VMs get a forecast for one VM in this time, on average. That takes a twentieth of a CPU.
-const INTERVAL_PER_VM: Duration = Duration::from_millis(1);
+/// Writes of VMs get a forecast for one VM or host in this time, on average. That takes a twentieth of a CPU.
+const INTERVAL_PER_OBJECT: Duration = Duration::from_millis(1);
 /// How far a burst of them may run ahead of that rate: several writes in the largest cluster.
 const BURST: Duration = Duration::from_secs(8);
 
@@ -32,9 +32,9 @@ const BURST: Duration = Duration::from_secs(8);
 pub(super) struct ForecastBudget(Mutex<Option<Instant>>);
 
 impl ForecastBudget {
-    fn take(&self, vms: u32, now: Instant) -> bool {
+    fn take(&self, objects: u32, now: Instant) -> bool {
         let mut spent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let until = spent.unwrap_or(now).max(now) + INTERVAL_PER_VM * vms;
+        let until = spent.unwrap_or(now).max(now) + INTERVAL_PER_OBJECT * objects;
         let is_left = until <= now + BURST;
         if is_left {
             *spent = Some(until);
@@ -67,8 +67,9 @@ fn is_checked(node: &Node, state: &State, asks: &[&Ask]) -> bool {
     let off = [VmPhase::Stopped, VmPhase::Saved, VmPhase::Failed].map(|phase| Some(phase as usize));
     let active = state.count_by_phase(Kind::Vm, None).filter(|(phase, _)| !off.contains(phase));
     let vms = u32::try_from(active.map(|(_, count)| count).sum::<usize>()).unwrap_or(u32::MAX);
+    let hosts = u32::try_from(state.count(Kind::Host)).unwrap_or(u32::MAX);
     vms <= VMS_MAX
-        && (kinds.any(|kind| kind != Kind::Vm) || node.forecasts.take(vms, now))
+        && (kinds.any(|kind| kind != Kind::Vm) || node.forecasts.take(vms.saturating_add(hosts), now))
         && state.active_vms().any(|vm| vm.status.lease.is_some())
 }
 
