@@ -60,6 +60,8 @@ impl Path {
         let applies = match (self, rule) {
             (_, R::Namesakes) => matches!(self, Self::Revert | Self::Restore),
             (_, R::Addresses) => matches!(self, Self::Restore | Self::Recover | Self::Adopt),
+            // The other paths refuse such a disk by the rule for files.
+            (_, R::DiskNames) => self == Self::Revert,
             (Self::Start, _) => matches!(rule, R::Ports | R::Devices),
             (Self::Present, _) => matches!(rule, R::Ports | R::Devices | R::Networks),
             (Self::Template, _) => matches!(rule, R::Pools | R::Devices | R::Networks),

@@ -1,9 +1,9 @@
 //! Takes out of a spec what a VM cannot have, and says what that means for the VM.
 
-use dunlin_model::Level;
 use dunlin_model::network::PublishedPort;
 use dunlin_model::vm::references::Site;
 use dunlin_model::vm::{Boot, MachineType, Nic, VmSpec};
+use dunlin_model::{Level, Name};
 
 use super::Note;
 use crate::ports::Misfit;
@@ -14,6 +14,8 @@ pub(super) enum Repair {
     Without(Site),
     /// The NIC at this position loses a setting.
     NicSetting(usize, NicSetting),
+    /// The disk at this position gets another name.
+    DiskName(usize, Name),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +55,11 @@ impl Repair {
             Self::NicSetting(at, setting) => {
                 let what = clear(&mut spec.nics[*at], setting);
                 (format!("network card {at} does not get {what}"), format!("{what} of network card {at}"))
+            }
+            Self::DiskName(at, name) => {
+                spec.addresses.rename_disk(&mut spec.disks[*at], name.clone());
+                let had = &before.disks[*at].name;
+                (format!("disk {had} is called {name}"), format!("the name of disk {had}"))
             }
         };
         if spec.nics.len() != before.nics.len() && level >= Level::DEVICE_ADDRESSES {

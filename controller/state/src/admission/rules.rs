@@ -29,6 +29,8 @@ pub(super) enum Rule {
     NetworkDisks,
     /// Each disk fits the data that the VM has under its name.
     Files,
+    /// No disk from elsewhere has the name under which the VM keeps one of its own.
+    DiskNames,
     /// Local volumes are on the host of the VM.
     Elsewhere,
     Quota,
@@ -50,7 +52,7 @@ pub(super) enum Rule {
 type Check = fn(&Candidate<'_>) -> Vec<Problem>;
 
 /// In the order in which their problems are reported.
-pub(super) const RULES: [(Rule, Check); 17] = [
+pub(super) const RULES: [(Rule, Check); 18] = [
     (Rule::Volumes, volumes),
     (Rule::Valid, |c| problem(c.spec.validate())),
     (Rule::Images, images),
@@ -59,6 +61,7 @@ pub(super) const RULES: [(Rule, Check); 17] = [
     (Rule::Host, host),
     (Rule::NetworkDisks, |c| problem(network_disk::refuse_taken(c.state, c.subject.uid, c.spec))),
     (Rule::Files, files),
+    (Rule::DiskNames, disk_names),
     (Rule::Elsewhere, elsewhere),
     (Rule::Quota, |c| problem(quota::admit(c.state, c.subject.now, c.spec))),
     (Rule::Devices, device_classes),
@@ -177,6 +180,22 @@ fn files(c: &Candidate<'_>) -> Vec<Problem> {
         replaced::refuse_only_copy(c.state, vm, c.spec)
     };
     problem(check())
+}
+
+fn disk_names(c: &Candidate<'_>) -> Vec<Problem> {
+    let Some(vm) = c.subject.now else { return Vec::new() };
+    let own = kept::made_names(c.state, vm);
+    let is_free = |name: &Name| !own.contains(name) && !kept::names(&c.spec.disks, name);
+    let rename = |(at, disk): (usize, &Disk)| {
+        let present =
+            vm.spec.disks.iter().filter(|now| now.source == disk.source).map(|now| now.name.clone());
+        let name = present.chain((0..usize::MAX).map(|index| disk.bus.disk_name(index))).find(is_free)?;
+        let cause = format!("the VM keeps a disk of its own as {}", disk.name);
+        let refusal = Invalid::new(format!("spec.disks[{}]", disk.name), cause.clone(), "another name");
+        Some(Problem::repaired_by(refusal.into(), cause, Repair::DiskName(at, name)))
+    };
+    let foreign = c.spec.disks.iter().enumerate().filter(|(_, disk)| !disk.is_own());
+    foreign.filter(|(_, disk)| own.contains(&disk.name)).filter_map(rename).collect()
 }
 
 fn elsewhere(c: &Candidate<'_>) -> Vec<Problem> {

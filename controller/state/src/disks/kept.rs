@@ -6,7 +6,7 @@
 //!        +-----named again------+  +--its guest runs on another host--> set aside there: that host's, and no VM's
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{BootDisk, Disk, KeptDisk, KeptPoolDisk, Vm, VmSpec, VmStatus};
@@ -49,6 +49,11 @@ fn made_in_pools(state: &State, vm: &Vm) -> BTreeMap<Name, KeptPoolDisk> {
     let mut made = vm.status.kept_in_pools.clone();
     made.extend(vm.spec.disks.iter().filter(is_made).filter_map(kept));
     made
+}
+
+/// The names of both.
+pub(crate) fn made_names(state: &State, vm: &Vm) -> BTreeSet<Name> {
+    made(state, vm).into_keys().chain(made_in_pools(state, vm).into_keys()).collect()
 }
 
 /// The status of a VM once it has this spec: with the disks that it keeps then, and the sizes of the others.

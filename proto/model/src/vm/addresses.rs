@@ -13,6 +13,7 @@ use super::cloud_init::SEED_DISK;
 use super::slots::Q35_PORTS_MAX;
 use super::spec::DISKS_MAX;
 use super::{Cdrom, Disk, DiskBus, MachineType, NicModel, VmSpec};
+use crate::Name;
 use crate::capabilities::DriverName;
 
 /// Free ports after a start. Without KVM each one makes the boot 25 ms longer, and with KVM it costs next to nothing.
@@ -81,6 +82,15 @@ impl DeviceAddresses {
 
     fn without_devices(&self) -> Self {
         Self { ascending: self.ascending, ..Self::default() }
+    }
+
+    /// Gives a disk another name, under which it has the same address.
+    pub fn rename_disk(&mut self, disk: &mut Disk, name: Name) {
+        for numbers in [&mut self.ports, &mut self.slots, &mut self.targets] {
+            let number = numbers.remove(&disk_key(&disk.name));
+            numbers.extend(number.map(|number| (disk_key(&name), number)));
+        }
+        disk.name = name;
     }
 
     /// How many ports the machine gets at a start.
@@ -156,12 +166,7 @@ impl VmSpec {
         {
             let is_copy = |disk: &&Disk| disk.backup().is_some_and(|from| from.disk == had.name);
             let Some(copy) = self.disks.iter().find(is_copy) else { continue };
-            let DeviceAddresses { ports, slots, targets, .. } = &mut renamed.addresses;
-            for numbers in [ports, slots, targets] {
-                let number = numbers.remove(&disk_key(&had.name));
-                numbers.extend(number.map(|number| (disk_key(&copy.name), number)));
-            }
-            had.name = copy.name.clone();
+            renamed.addresses.rename_disk(had, copy.name.clone());
         }
         self.keep_addresses(&renamed);
     }

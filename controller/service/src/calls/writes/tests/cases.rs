@@ -96,6 +96,24 @@ fn a_pending_disk_and_a_volume_with_its_name_are_both_kept() {
 }
 
 #[test]
+fn a_revert_keeps_a_disk_that_has_taken_the_name_of_a_volume() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change(|spec| spec.disks.push(disk(&json!({"volume": "data"})))).unwrap();
+    red.snapshot();
+    let port = red.vm("web").spec.device_addresses().ports["disk:vdb"];
+    red.change(|spec| spec.disks.truncate(1)).unwrap();
+    let own = parse(json!({"name": "vdb", "pool": "p1", "source": {"empty_mib": 4}}));
+    red.change(|spec| spec.disks.push(own)).unwrap();
+    for _ in 0..2 {
+        assert_eq!(red.revert().warnings.len(), 1);
+        let Vm { spec, status, .. } = red.vm("web");
+        assert!(status.kept_in_pools.contains_key(&name("vdb")));
+        assert_eq!((spec.disks[1].name.as_str(), spec.disks[1].volume().is_some()), ("vdc", true));
+        assert_eq!((status.phase, spec.device_addresses().ports["disk:vdc"]), (VmPhase::Running, port));
+    }
+}
+
+#[test]
 fn a_renamed_pending_disk_does_not_get_the_data_of_a_removed_one() {
     let mut red = Red::with_vm(&json!({}));
     red.change_next(|next| next.disks = vec![disk(&json!({"empty_mib": 4}))]).unwrap();

@@ -44,7 +44,7 @@ pub(super) enum Oracle {
     Projects,
     /// A reference leads to the object that it was made for, or is known to be gone.
     References,
-    /// Nothing that the step does not name changes: no object, setting, pending change or protection.
+    /// Nothing that the step does not name changes: no object, setting, disk, pending change or protection.
     Unnamed,
     /// Every VM, pending change and snapshot could start, unless an answer warned. See [`super::probe`].
     Startable,
@@ -82,7 +82,8 @@ impl Oracle {
             Self::Unnamed => judged
                 .changes()
                 .find_map(|change| judged.unnamed(change))
-                .or_else(|| judged.lost_protection()),
+                .or_else(|| judged.lost_protection())
+                .or_else(|| judged.displaced_disk()),
             Self::Startable => None,
         };
         text.map(|text| Violation { oracle: self, text })
@@ -280,6 +281,17 @@ impl<'a> Judged<'a> {
         let mut changed = differences(&old.spec.at_next_start(), &new.spec.at_next_start());
         changed.retain(|path| !is_meant(path));
         changed
+    }
+
+    /// A VM finds its own disks by their names, so one is lost if a volume gets its name. No warning makes up for that.
+    fn displaced_disk(&self) -> Option<String> {
+        self.after.vms().filter(|_| !self.step.is_cluster_lost).find_map(|vm| {
+            let old = self.before.vm(vm.metadata.uid)?;
+            let mut own = self.before.made_in_pools(old);
+            own.extend(old.status.kept_disks.keys().chain(old.status.kept_in_pools.keys()).cloned());
+            let other = vm.spec.disks.iter().find(|disk| !disk.is_own() && own.contains(&disk.name))?;
+            Some(format!("VM {} has lost its own disk {}", vm.metadata.name, other.name))
+        })
     }
 
     fn lost_protection(&self) -> Option<String> {
