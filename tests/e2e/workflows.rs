@@ -176,9 +176,14 @@ fn files_are_uploaded_without_a_hash_and_volumes_copied() -> anyhow::Result<()> 
     has_content(&fleet, "back", &path)?;
     fleet.ok(&["volume", "create", "new", "--pool", "nas", "--size", "4", "--image", "disk"])?;
     fleet.ok(&["volume", "copy", "new", "new-2"])?;
-    ensure!(fleet.json(&["volume", "show", "new-2"])?["spec"]["image"] == "disk");
+    fleet.line("vm create off --driver test --mem-mib 64 --disk volume=new")?;
+    fleet.ok(&["volume", "copy", "new", "new-3"])?;
+    for copy in ["new-2", "new-3"] {
+        ensure!(fleet.json(&["volume", "show", copy])?["spec"]["image"] == "disk");
+    }
     ensure!(
-        names(&fleet, "volume")? == ["back", "data", "near", "new", "new-2"] && blobs(&fleet)?.is_empty()
+        names(&fleet, "volume")? == ["back", "data", "near", "new", "new-2", "new-3"]
+            && blobs(&fleet)?.is_empty()
     );
     Ok(())
 }
@@ -216,6 +221,28 @@ mod long {
         }
         ensure!(has_begun, "the phase {marks:?} has not come");
         Ok(())
+    }
+
+    #[test]
+    fn real_qemu_a_snapshot_keeps_a_volume_that_was_detached() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        let (_share, (path, _)) = (pool::share(&fleet, "nas", 1)?, disk(&fleet)?);
+        for line in [
+            &format!("volume upload data {} --pool nas", path.display()),
+            "vm create web --mem-mib 32 --disk volume=data",
+            "snapshot create web before --wait",
+            "volume detach data",
+            "vm set web --add-disk empty=2,pool=nas,name=vda",
+            "vm start web --wait",
+            "vm clone web copy --snapshot before",
+            "snapshot revert before --wait",
+            "vm start web --wait",
+            "vm destroy web --wait",
+        ] {
+            fleet.line(line)?;
+        }
+        ensure!(fleet.vm("web")?.status.kept_in_pools.len() == 1, "its own disk is not kept");
+        has_content(&fleet, "data", &path)
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
     let (mut acts, pools) = (acts(state, host), pools(state, host));
     let mut assignments = assignments(state, view, host, &acts, now);
     let images = images(state, host, &assignments);
-    let volumes = volumes(state, &assignments, &acts);
+    let volumes = volumes(state, host, &assignments, &acts);
     let volumes = volume_names::use_host_names(state, (&mut assignments, &mut acts), volumes);
     let (generation, backups) = (state.revision(), backup::places(state, &assignments));
     let catalogs = catalog::marks(state, host);
@@ -469,10 +469,20 @@ fn disks<'a>(state: &'a State, one: &'a Assignment) -> impl Iterator<Item = &'a 
 }
 
 /// All volumes that the host needs to know, by name.
-fn volumes(state: &State, assignments: &[Assignment], acts: &[ActOrder]) -> BTreeMap<Name, VolumeOrder> {
+fn volumes(
+    state: &State,
+    host: HostId,
+    assignments: &[Assignment],
+    acts: &[ActOrder],
+) -> BTreeMap<Name, VolumeOrder> {
     let kept = acts.iter().filter_map(|act| act.snapshot.as_ref()).flat_map(|snapshot| &snapshot.disks);
     let moving = acts.iter().filter_map(|act| act.disk_move.as_ref()).map(|moving| &moving.disk);
-    let all = assignments.iter().flat_map(|one| disks(state, one)).chain(kept).chain(moving);
+    // A snapshot can be cloned or downloaded at any time, also after its VM has detached a volume.
+    let snapshots = assignments.iter().flat_map(|one| state.snapshots_of(one.vm));
+    let read_here = snapshots.filter(|snapshot| state.snapshot_host(snapshot) == Some(host));
+    let readable =
+        read_here.filter_map(|snapshot| snapshot.status.vm_spec.as_ref()).flat_map(|spec| &spec.disks);
+    let all = assignments.iter().flat_map(|one| disks(state, one)).chain(kept).chain(moving).chain(readable);
     let order = |volume: &Volume| VolumeOrder {
         uid: volume.metadata.uid,
         size_mib: volume.spec.size_mib,

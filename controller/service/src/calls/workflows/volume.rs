@@ -2,6 +2,7 @@
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::task::{Act, Task};
+use dunlin_model::vm::VmPhase;
 use dunlin_model::volume::{FIRST_UID_LABEL, Volume, VolumeSpec, VolumeUpload};
 use dunlin_model::workflow::VolumeCopy;
 use dunlin_model::{ErrorCode, Fault, Kind, Metadata, Object, VolumeId};
@@ -18,22 +19,22 @@ use crate::hosts::UploadPart;
 use crate::mint;
 
 /// A volume whose file does not exist yet has nothing to copy: its copy is made from the same image, or empty.
-fn has_data(original: &Volume) -> bool {
+fn has_data(state: &State, original: &Volume) -> bool {
+    // Its host may have made the file, and not reported that yet.
+    let may_have_made = |vm| state.vm_named(vm).is_none_or(|vm| vm.status.phase != VmPhase::Stopped);
     original.status.made
         || original.status.uploading
         || original.spec.lun.is_some()
-        || !original.status.vms.is_empty()
+        || original.status.vms.iter().any(may_have_made)
 }
 
-/// `source` says where the data come from.
-fn spec_of(original: &Volume, new: &VolumeCopy, source: String) -> VolumeSpec {
+/// `source` says where the data come from. None: there are none.
+fn spec_of(original: &Volume, new: &VolumeCopy, source: Option<String>) -> VolumeSpec {
     let (from, pool) = (&original.spec, new.pool.clone().unwrap_or_else(|| original.spec.pool.clone()));
     let host = new.host.clone().or_else(|| from.host.clone().filter(|_| is_local(&pool)));
     let project = new.project.clone().unwrap_or_else(|| from.project.clone());
     let spec = VolumeSpec { project, pool, host, lun: None, upload: None, linked: false, ..from.clone() };
-    if !has_data(original) {
-        return spec;
-    }
+    let Some(source) = source else { return spec };
     // The size of the file is not known, so the smallest is given. The host checks the room.
     let upload = VolumeUpload { sha256: String::new(), size_bytes: 1, format: from.format, source };
     VolumeSpec { image: None, upload: Some(upload), ..spec }
@@ -60,9 +61,9 @@ pub(super) async fn rehearse(rehearsal: &Rehearsal<'_>, name: &str, new: &Volume
     let view = rehearsal.node.replica.read();
     let found = reads::visible(rehearsal.node, rehearsal.caller, &view, (Kind::Volume, name), "copy")?;
     let Object::Volume(original) = &**found else { return Ok(()) };
-    let spec = spec_of(original, new, String::new());
+    let spec = spec_of(original, new, has_data(&view, original).then(String::new));
     rehearsal.write(creation(original, new, spec.clone())).await?;
-    if has_data(original) {
+    if spec.upload.is_some() {
         copy::host_for(&view, original, &spec)?;
     }
     Ok(())
@@ -74,11 +75,16 @@ pub(super) async fn run(steps: &Steps, new: &VolumeCopy) -> Result<(), Stop> {
         return Ok(());
     }
     let gone = |name| Fault::new(ErrorCode::NotFound, format!("volume {name} was deleted"));
-    let original = steps.node.replica.read().volume(VolumeId(steps.task.spec.uid)).cloned();
-    let original = original.ok_or_else(|| gone(&steps.task.spec.name))?;
+    let (original, has_data) = {
+        let view = steps.node.replica.read();
+        let original =
+            view.volume(VolumeId(steps.task.spec.uid)).ok_or_else(|| gone(&steps.task.spec.name))?;
+        (original.clone(), has_data(&view, original))
+    };
     if own().is_none() {
-        let creation = creation(&original, new, spec_of(&original, new, source_of(&steps.task)));
-        if !has_data(&original) {
+        let creation =
+            creation(&original, new, spec_of(&original, new, has_data.then(|| source_of(&steps.task))));
+        if !has_data {
             return steps.commit_result(creation).await;
         }
         steps.write(&steps.caller, mint::secret(), creation).await?;
