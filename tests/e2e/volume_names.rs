@@ -42,6 +42,8 @@ fn two_pools_have_a_volume_of_one_name() -> anyhow::Result<()> {
     let names: Vec<_> = web.spec.disks.iter().filter_map(Disk::volume).map(Name::as_str).collect();
     ensure!(names == ["fast.data", "data"], "{names:?}");
     fleet.ok(&["volume", "detach", "share/data"])?;
+    fleet.ok(&["volume", "attach", "default/share/data", "--vm", "web"])?;
+    fleet.ok(&["volume", "detach", "share/data"])?;
     let shown = fleet.json(&["volume", "show", "fast/data"])?;
     ensure!(shown["status"]["name_in_pool"] == "data" && shown["status"]["vms"][0] == "web", "{shown}");
 

@@ -288,9 +288,9 @@ async fn rename(session: &Session, name: &str, to: &Name) -> Result<(), Failure>
 async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failure> {
     let VolumeAttachArgs { name, vm, read_only, bus, wait } = args;
     // A disk names a volume of its VM's project.
-    let volume = match name.matches('/').count() {
-        0 | 1 => name.clone(),
-        _ => session.fleet.get(Kind::Volume, name).await?.name().to_string(),
+    let volume = match name.split('/').collect::<Vec<_>>()[..] {
+        [_project, pool, _] => format!("{pool}/{}", session.fleet.get(Kind::Volume, name).await?.name()),
+        _ => name.clone(),
     };
     let text = format!("volume={volume},bus={bus}{}", if *read_only { ",ro" } else { "" });
     // Finds typing errors without the cluster.
