@@ -3,7 +3,7 @@
 mod unanswered;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Name, Secret};
@@ -55,6 +55,8 @@ pub struct Fleet {
     channels: Vec<Channel>,
     /// For each of them, whether the last attempt to connect has failed.
     unreachable: Arc<[AtomicBool]>,
+    /// The one that has answered last. Only that one has the next page of a list.
+    preferred: Arc<AtomicUsize>,
     try_timeout: Duration,
     request_timeout: Duration,
     credentials: Credentials,
@@ -122,6 +124,7 @@ impl Fleet {
         let credentials = Credentials { token: None, correlation, project: None };
         Ok(Self {
             unreachable: endpoints.iter().map(|_| AtomicBool::new(false)).collect(),
+            preferred: Arc::default(),
             endpoints,
             channels,
             try_timeout: TRY_TIMEOUT,
@@ -294,10 +297,13 @@ impl Fleet {
         flagged.filter_map(|(endpoint, flag)| flag.load(Ordering::Relaxed).then_some(endpoint)).collect()
     }
 
-    /// The order in which to try the controllers, so that a lost one delays only the first request.
+    /// The order in which to try the controllers, so that one which is lost or cut off delays only the first request.
     fn reachable_first(&self) -> Vec<usize> {
         let mut order: Vec<_> = (0..self.channels.len()).collect();
-        order.sort_by_cached_key(|index| self.unreachable[*index].load(Ordering::Relaxed));
+        let preferred = self.preferred.load(Ordering::Relaxed);
+        order.sort_by_cached_key(|index| {
+            (self.unreachable[*index].load(Ordering::Relaxed), *index != preferred)
+        });
         order
     }
 
@@ -315,7 +321,10 @@ impl Fleet {
                 let is_unreachable = result.as_ref().is_err_and(|failed| failed.is_unreachable);
                 self.unreachable[index].store(is_unreachable, Ordering::Relaxed);
                 let failed = match result {
-                    Ok(answer) => return Ok(answer),
+                    Ok(answer) => {
+                        self.preferred.store(index, Ordering::Relaxed);
+                        return Ok(answer);
+                    }
                     Err(failed) => failed,
                 };
                 if failed.fault.message.starts_with(NO_GRPC) {
@@ -380,4 +389,21 @@ fn may_another_answer(code: ErrorCode) -> bool {
         code,
         ErrorCode::NotLeader | ErrorCode::Unavailable | ErrorCode::Deadline | ErrorCode::Overloaded
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_next_request_goes_to_the_controller_that_has_answered() {
+        let fleet = Fleet::new(&["a", "b", "c"].map(|name| format!("{SOCKET}/{name}")), None).unwrap();
+        let attempts = AtomicUsize::new(0);
+        let call = async |_| match attempts.fetch_add(1, Ordering::Relaxed) {
+            0 => Err(tonic::Status::unavailable("no quorum")),
+            _ => Ok(tonic::Response::new(())),
+        };
+        fleet.until_answered(call).await.unwrap();
+        assert_eq!((fleet.reachable_first(), fleet.unreachable().len()), (vec![1, 0, 2], 0));
+    }
 }
