@@ -45,6 +45,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(30);
 pub(crate) async fn drive(node: Arc<Node>) {
     let mut leadership = node.replica.leadership();
     let (started, mut has_had_leader) = (Instant::now(), false);
+    let mut announced_term = None;
     loop {
         let is_me = |now: &Leadership| {
             has_had_leader |= now.leader.as_ref().is_some_and(|leader| leader.id != node.config.id);
@@ -62,7 +63,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
         tokio::select! {
             // Dropping the tasks takes nothing back, and proposes nothing more.
             over = over => if over.is_err() { return },
-            () = lead_term(&node, term) => {}
+            () = lead_term(&node, term, &mut announced_term) => {}
             () = balancer::level(&node, term) => {}
             () = fencing::run(&node, term, is_cold_start) => {}
             () = protection::watch_controllers(&node, term) => {}
@@ -80,10 +81,13 @@ pub(crate) async fn drive(node: Arc<Node>) {
     }
 }
 
-async fn lead_term(node: &Node, term: u64) {
-    node.reports.begin(term);
+async fn lead_term(node: &Node, term: u64, announced_term: &mut Option<u64>) {
+    node.reports.lead(term);
     found(node, term).await;
-    note_election(node, term).await;
+    // A leader that was cut off for a while goes on without an election.
+    if announced_term.replace(term) != Some(term) {
+        note_election(node, term).await;
+    }
     let mut views = node.replica.watch();
     let mut reports = node.reports.watch();
     let mut proposals = Proposals::default();

@@ -85,6 +85,15 @@ mod long {
         })
     }
 
+    /// Each host needs a session for that.
+    fn start_on_each_host(fleet: &Fleet, name: &str) -> anyhow::Result<()> {
+        (1..=HOSTS).try_for_each(|host| {
+            fleet
+                .line(&format!("vm create {name}-{host} --driver test --host host-{host} --start --wait"))
+                .map(drop)
+        })
+    }
+
     /// Checks that the term and all sessions after a disturbance are those of before.
     fn keeps_leader_and_sessions(
         fleet: &Fleet,
@@ -100,16 +109,31 @@ mod long {
         };
         let before = counts()?;
         disturb()?;
-        // Each host has to answer for that.
-        for host in 1..=HOSTS {
-            fleet
-                .line(&format!("vm create {name}-{host} --driver test --host host-{host} --start --wait"))?;
-        }
+        start_on_each_host(fleet, name)?;
         ensure!(
             (fleet.leader()?, counts()?) == (leader, before),
             "{name}: leader {leader} had {before:?}, and now {:?}",
             counts()?
         );
+        Ok(())
+    }
+
+    #[test]
+    fn a_leader_that_gets_its_majority_back_blames_no_host() -> anyhow::Result<()> {
+        /// Longer than an agent may be away.
+        const STALL: Duration = Duration::from_secs(12);
+        let fleet = cluster()?;
+        let leader = fleet.leader()? % 3 + 1;
+        fleet.line(&format!("controller transfer {leader}"))?;
+        await_event(&fleet, "LeaderTransferred")?;
+        let followers = [fleet.controller(leader % 3 + 1)?, fleet.controller((leader + 1) % 3 + 1)?];
+        followers.iter().try_for_each(|process| process.signal(Signal::STOP))?;
+        std::thread::sleep(STALL);
+        followers.iter().try_for_each(|process| process.signal(Signal::CONT))?;
+        start_on_each_host(&fleet, "after")?;
+        let events = fleet.line("event list -o json")?;
+        let counts = ["\"LeaderTransferred\"", "\"HostDown\""].map(|reason| events.matches(reason).count());
+        ensure!((fleet.leader()?, counts) == (leader, [1, 0]), "{events}");
         Ok(())
     }
 

@@ -82,7 +82,13 @@ impl Observed {
         Self { since: now, ..Self::default() }
     }
 
-    /// The same, as known to that controller.
+    /// The leader has its majority back. It has sent all agents away meanwhile, so they get as long to return as after an election.
+    pub fn lead_again(&mut self, now: Timestamp) {
+        self.since = now;
+        self.lost = self.lost.keys().map(|host| (*host, now)).collect();
+    }
+
+    /// These reports, as known to that controller.
     #[must_use]
     pub fn led_by(self, leader: ControllerId) -> Self {
         Self { leader: Some(leader), ..self }

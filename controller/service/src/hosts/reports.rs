@@ -38,12 +38,18 @@ impl HostReports {
     }
 
     /// Begins a new term, and forgets what was reported in an older one. Does nothing when the term has begun already.
-    pub fn begin(&self, term: u64) {
+    fn begin(&self, term: u64) {
         let mut reports = self.lock();
         if reports.term < term {
             let observed = Arc::new(Observed::new(self.time.now()).led_by(self.own));
             *reports = Reports { term, observed };
         }
+    }
+
+    /// Notes that this controller leads in a term: for the first time, or after it was cut off from the majority.
+    pub fn lead(&self, term: u64) {
+        self.begin(term);
+        Arc::make_mut(&mut self.lock().observed).lead_again(self.time.now());
     }
 
     /// Notes that a session has opened.
