@@ -75,12 +75,20 @@ impl<M: Machine> Monitor<M> {
         let mut ticks = interval(Duration::from_millis(self.timers.heartbeat_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut patience, mut hung, mut followed) = (Patience::new(&self.timers), None, None);
+        let mut led_term = None;
         loop {
             self.log_disk(&mut hung);
             let seen = metrics_of(&self.raft);
             patience.observe((seen.vote, seen.last_quorum_acked, seen.last_leader_contact));
             let leader = seen.current_leader.filter(|leader| *leader != seen.id);
             let may_stand = leader.is_none() || patience.has_run_out();
+            // A leader may be elected again without following another in between, as after a failed transfer.
+            if led_term.take_if(|term| *term != seen.current_term).is_some() {
+                self.note_reason(ElectionReason::NoLeader);
+            }
+            if seen.state == ServerState::Leader && leads_ready(&seen) {
+                led_term = Some(seen.current_term);
+            }
             match leader {
                 Some(leader) if may_stand => self.note_reason(ElectionReason::Silent(ControllerId(leader))),
                 Some(_) if followed.replace(seen.vote) != Some(seen.vote) => {
@@ -103,9 +111,10 @@ impl<M: Machine> Monitor<M> {
     }
 
     fn note_reason(&self, reason: ElectionReason) {
+        use ElectionReason::{Ended, Silent, Transferred};
         self.reason.send_if_modified(|known| {
-            // A leader that has ended is silent too.
-            let is_explained = matches!((*known, reason), (ElectionReason::Ended(ended), ElectionReason::Silent(silent)) if ended == silent);
+            // A leader that has ended or handed over is silent too.
+            let is_explained = matches!((*known, reason), (Ended(gone) | Transferred(gone), Silent(silent)) if gone == silent);
             !is_explained && std::mem::replace(known, reason) != reason
         });
     }
