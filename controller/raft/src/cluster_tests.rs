@@ -186,6 +186,27 @@ async fn a_stall_causes_no_election() {
     cluster.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_knows_which_follower_is_cut_off() {
+    let mut cluster = Cluster::new(3);
+    cluster.start_all().await;
+    let (leader, _) = cluster.leader().await;
+    let await_cut_off = async |ids: &[u64]| {
+        let (mut polls, deadline) =
+            (tokio::time::interval(Duration::from_millis(50)), Duration::from_secs(60));
+        let began = polls.tick().await;
+        while cluster.up[&leader].cut_off().iter().map(|id| &id.0).ne(ids) {
+            assert!(polls.tick().await - began < deadline, "it does not name {ids:?}");
+        }
+    };
+    await_cut_off(&[]).await;
+    let stalled = stall(&cluster.up[&(leader % 3 + 1)]);
+    await_cut_off(&[leader % 3 + 1]).await;
+    drop(stalled);
+    await_cut_off(&[]).await;
+    cluster.stop_all().await;
+}
+
 /// The death of a leader is noticed by its sockets, although its silence would be waited out for minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_leader_is_not_waited_for() {

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dunlin_model::ControllerId;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::handle::metrics_of;
@@ -29,6 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long writes wait at most until the next leader has the whole log. It lacks [`CAUGHT_UP_ENTRIES`] at most.
 const LEVEL_WITHIN: Duration = Duration::from_secs(1);
 
+/// A controller that has acknowledged no heartbeat for so long is cut off: the longest leader timeout.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+
 impl<M: Machine> Replica<M> {
     /// Adds a controller that receives the log but does not vote. Its store must be empty. Leader only.
     pub async fn add_learner(&self, id: ControllerId, member: Member) -> Result<(), MembershipError> {
@@ -42,6 +45,15 @@ impl<M: Machine> Replica<M> {
     #[must_use]
     pub fn behind(&self, id: ControllerId) -> Option<u64> {
         behind(&metrics_of(&self.inner.raft), id)
+    }
+
+    /// The other controllers that have not acknowledged a heartbeat lately, or not yet in this term. Empty unless this one leads.
+    #[must_use]
+    pub fn cut_off(&self) -> BTreeSet<ControllerId> {
+        let seen = metrics_of(&self.inner.raft);
+        let others = seen.heartbeat.iter().flatten().filter(|(id, _)| **id != seen.id);
+        let silent = others.filter(|(_, at)| at.is_none_or(|at| at.elapsed() > CUT_OFF_AFTER));
+        silent.map(|(id, _)| ControllerId(*id)).collect()
     }
 
     /// Is a controller so few entries behind that they arrive within a moment?

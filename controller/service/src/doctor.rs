@@ -133,6 +133,7 @@ pub struct HostReport {
 pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: Option<i64>) -> Vec<Finding> {
     let mut found = Vec::new();
     controllers::quorum(members, &mut found);
+    controllers::cut_off(state.down_controllers(), members, &mut found);
     controllers::addresses(members, &mut found);
     clocks::compared(state, members, asker_ahead_ms, &mut found);
     architectures::check(state, &mut found);

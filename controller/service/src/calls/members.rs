@@ -100,9 +100,10 @@ pub async fn list(node: &Node) -> Vec<Seen> {
     join_all(ask).await
 }
 
-/// The controllers that do not answer now.
+/// The controllers that do not answer now, on the port of the API or on that of the log.
 pub async fn silent(node: &Node) -> Vec<ControllerId> {
-    list(node).await.into_iter().filter(|seen| !seen.answers).map(|seen| seen.id).collect()
+    let (all, cut_off) = (list(node).await, node.replica.cut_off());
+    all.into_iter().filter(|seen| !seen.answers || cut_off.contains(&seen.id)).map(|seen| seen.id).collect()
 }
 
 /// Would the controllers lose their quorum if the machine of this host went off now?
@@ -116,6 +117,8 @@ pub async fn need_for_quorum(node: &Node, host: &Host) -> bool {
         (!answers).then_some(known.id)
     });
     let mut down: Vec<ControllerId> = join_all(probes).await.into_iter().flatten().collect();
+    let cut_off = node.replica.cut_off();
+    down.extend(view.down_controllers().filter(|id| cut_off.contains(id)));
     down.extend(node.replica.read().departing_controllers());
     view.needs_for_quorum(host, &down)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::Timestamp;
+use dunlin_model::{ControllerId, Timestamp};
 use dunlin_state::State;
 
 use super::{ControllerReport, Finding, Grade, Member, say};
@@ -68,6 +68,23 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
     if leaders.len() > 1 {
         let what = format!("controllers report different leaders: {leaders:?}");
         say(found, Grade::Warning, "quorum", "cluster", what, "try again in a moment");
+    }
+}
+
+/// Finds controllers that answer calls, but that the leader has marked as down. One that has caught up since has just come back.
+pub(super) fn cut_off(
+    down: impl Iterator<Item = ControllerId>,
+    members: &[Member],
+    found: &mut Vec<Finding>,
+) {
+    let applied = |one: &Member| one.report.as_ref().map(|report| report.applied);
+    let furthest = members.iter().filter_map(applied).max();
+    let down = down.filter_map(|id| members.iter().find(|one| one.id == id));
+    for one in down.filter(|one| one.report.is_some() && applied(one) < furthest) {
+        let what =
+            "answers calls, but does not follow the leader, so it does not count for the quorum".to_owned();
+        let advice = &format!("check that the other controllers can reach it at {}", one.raft_endpoint);
+        say(found, Grade::Warning, "quorum", &format!("controller {}", one.id), what, advice);
     }
 }
 

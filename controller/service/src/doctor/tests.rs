@@ -33,6 +33,16 @@ fn found(members: &[Member], check: &str) -> (Grade, String, String) {
     (worst.grade, worst.about.clone(), worst.found.clone())
 }
 
+#[test]
+fn a_controller_that_only_answers_calls_is_found() {
+    let mut members: Vec<_> = (1..=5).map(well).collect();
+    members[..2].iter_mut().for_each(|one| one.report.as_mut().unwrap().applied = 1);
+    members[3].report = None;
+    let mut all = Vec::new();
+    controllers::cut_off((2..=4).map(ControllerId), &members, &mut all);
+    assert_eq!(all.iter().map(|finding| &finding.about).collect::<Vec<_>>(), ["controller 3"]);
+}
+
 /// A healthy cluster has only fine findings. Each problem is found by its check, with the right grade, at the controller that has it, and
 /// with advice.
 #[test]
