@@ -17,14 +17,17 @@ use crate::{Fleet, FleetOptions, client, eventually, pool};
 
 const OVERLOAD: f64 = 3.0;
 /// So many callers find out what the cluster can take, in this time.
-const CALLERS: u64 = 64;
+const CALLERS: u64 = 256;
 const MEASUREMENT: Duration = Duration::from_secs(10);
 /// A caller gives up after this time.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The writes that are due within this time are sent together.
 const BURST_EVERY: Duration = Duration::from_millis(20);
-/// Each write changes a label of one of so many stopped VMs, so the state does not grow.
-const TARGETS: u64 = 200;
+/// Each write changes a label of one of so many stopped VMs, so the state does not grow. They are more than the calls that a controller
+/// admits, so writes rarely conflict.
+const TARGETS: u64 = 5_000;
+/// A run is void if the cluster acknowledges a larger share of what it is offered: it could take much more than was measured.
+const ACKNOWLEDGED_SHARE_MAX: f64 = 0.5;
 const LIMIT: Duration = Duration::from_secs(180);
 /// The highly available VM of the host that dies.
 const VICTIM: &str = "victim";
@@ -66,7 +69,8 @@ pub fn run(hosts: usize, duration: Duration) -> anyhow::Result<Figures> {
     let before = counts()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let writer = runtime.block_on(async { Writer::new(&fleet, leader) })?;
-    let capacity = runtime.block_on(writer.clone().measure());
+    // The first measurement includes the handshakes, and the forecasts that a burst of writes gets.
+    let capacity = (0..2).map(|_| runtime.block_on(writer.clone().measure())).fold(0.0, f64::max);
     let offering = runtime.spawn(writer.offer(capacity * OVERLOAD, duration));
     // The queues are as long as they get once the first callers have given up.
     std::thread::sleep(CALL_TIMEOUT);
@@ -80,7 +84,9 @@ pub fn run(hosts: usize, duration: Duration) -> anyhow::Result<Figures> {
     let restart_s = died.elapsed().as_secs_f64();
     let (offered, acknowledged) = runtime.block_on(offering)?;
     ensure!(counts()? == before, "term and sessions were {before:?}, and are {:?}", counts()?);
-    Ok(Figures { capacity, offered, acknowledged, restart_s, forecast_s })
+    let figures = Figures { capacity, offered, acknowledged, restart_s, forecast_s };
+    ensure!(acknowledged <= offered * ACKNOWLEDGED_SHARE_MAX, "the cluster was not overloaded: {figures:?}");
+    Ok(figures)
 }
 
 fn forecast_s(fleet: &Fleet) -> anyhow::Result<u64> {
