@@ -14,10 +14,12 @@ use tokio::time::Instant;
 
 use super::applying::{How, each, in_turn, is_needed};
 use super::files::{self, Document};
-use super::{Session, host, vm_set};
+use super::shared::objects;
+use super::{Session, vm_set};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
 
 /// Lines of context around a difference.
 const CONTEXT_LINES: usize = 3;
@@ -219,7 +221,7 @@ async fn gone(session: &Session, document: &Document, wait: Duration) -> Result<
         None => document.path(),
     };
     loop {
-        match host::delete(session, document.kind, &name, false).await {
+        match objects::delete(session, document.kind, &name, false).await {
             Err(Failure::Fleet(fault))
                 if fault.code == ErrorCode::InUse && is_needed(document.kind) && began.elapsed() < wait =>
             {

@@ -15,8 +15,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Response;
 
-use super::document::within;
 use super::files::Document;
+use super::shared::document::within;
 use super::{Session, image};
 use crate::cloud_init;
 use crate::failure::Failure;

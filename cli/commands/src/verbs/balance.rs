@@ -8,7 +8,8 @@ use dunlin_model::recommendation::Recommendation;
 use dunlin_model::{Kind, Name, Object};
 use dunlin_proto::v1;
 
-use super::{Session, listing};
+use super::Session;
+use super::shared::listing;
 use crate::args::{Format, ListArgs, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, columns, pain};

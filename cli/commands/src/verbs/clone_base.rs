@@ -8,7 +8,7 @@ use dunlin_model::workflow::shared_image_name;
 use dunlin_model::{ErrorCode, Kind, Name, Object};
 
 use super::Session;
-use super::vm_clone::{self, NewImage, Temporary};
+use super::snapshot::temporary::{self, NewImage, Temporary};
 use crate::failure::Failure;
 
 /// The image of a disk in a snapshot, in the pool that the disk names. It is created if there is none.
@@ -25,7 +25,7 @@ pub(super) async fn find_or_make(
     }
     let image =
         NewImage { name: name.clone(), pool: disk.pool.clone(), project, cloned_from: Some(from.clone()) };
-    let failure = match vm_clone::make_image(session, (snapshot, &disk.name), image, made).await {
+    let failure = match temporary::make_image(session, (snapshot, &disk.name), image, made).await {
         Ok(_) => return Ok(name),
         Err(failure) => failure,
     };

@@ -11,13 +11,14 @@ use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
-use super::isolation_flags::{IsolationFlags, Switch};
 use super::login_flags::LoginFlags;
-use super::migration_flags::MigrationFlags;
 use super::network::RangeFlags;
 use super::new_vm_flags::NewVmFlags;
-use super::vm_flags::{set, word};
-use super::{Session, controller, listing, vm_create};
+use super::shared::flags::{set, word};
+use super::shared::isolation_flags::{IsolationFlags, Switch};
+use super::shared::listing;
+use super::shared::migration_flags::MigrationFlags;
+use super::{Session, controller, ha, vm_create};
 use crate::args::{Format, key_value, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
@@ -93,7 +94,7 @@ pub struct ClusterSetArgs {
     spare_hosts: Option<u32>,
     /// How long a host may run highly available VMs without reaching a controller or their storage: default (15s), short (6s) for
     /// good networks, or 6s to 120s. A shorter lease makes restarts quicker
-    #[arg(long, value_name = "TIME", value_parser = super::ha::lease_s)]
+    #[arg(long, value_name = "TIME", value_parser = ha::lease_s)]
     ha_lease: Option<u32>,
     /// Balancer mode: off, recommend or auto
     #[arg(long)]
@@ -248,7 +249,7 @@ fn idle_s(text: &str) -> Result<Option<u64>, Invalid> {
     if ["never", "none"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
         return Ok(None);
     }
-    let seconds = super::ha::seconds(text).filter(|seconds| IDLE_S.contains(seconds));
+    let seconds = ha::seconds(text).filter(|seconds| IDLE_S.contains(seconds));
     seconds.map(Some).ok_or_else(|| {
         Invalid::new("--power-off-after", format!("{text:?} is not allowed"), "1s to 7d, or never")
     })

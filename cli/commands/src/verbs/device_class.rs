@@ -4,7 +4,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use dunlin_model::passthrough::{DeviceClass, DeviceClassSpec, DeviceClassStatus, DeviceMatch, HostBus};
 use dunlin_model::{DeviceClassId, Invalid, Kind, Name, Object};
 
-use super::{Session, host, listing, rights};
+use super::Session;
+use super::shared::{listing, objects};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
@@ -92,13 +93,15 @@ pub async fn run(session: &Session, verb: DeviceClassVerb) -> Result<(), Failure
             if spec.projects.is_empty() && !spec.all_projects {
                 spec.projects.insert(dunlin_model::project::default_project());
             }
-            let class = rights::new_object(args.name, DeviceClassId, spec, DeviceClassStatus::default());
-            done(session, "created", &rights::create(session, class).await?)
+            let class = objects::new_object(args.name, DeviceClassId, spec, DeviceClassStatus::default());
+            done(session, "created", &objects::create(session, class).await?)
         }
         DeviceClassVerb::List(args) => listing::run(session, Kind::DeviceClass, &args).await,
-        DeviceClassVerb::Show { name } => host::show(session, Kind::DeviceClass, &name).await,
+        DeviceClassVerb::Show { name } => objects::show(session, Kind::DeviceClass, &name).await,
         DeviceClassVerb::Set(args) => set(session, &args).await,
-        DeviceClassVerb::Delete { name } => rights::delete(session, Kind::DeviceClass, &name).await,
+        DeviceClassVerb::Delete { name } => {
+            objects::delete_and_print(session, Kind::DeviceClass, &name).await
+        }
     }
 }
 

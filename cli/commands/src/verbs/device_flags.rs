@@ -4,7 +4,8 @@ use dunlin_model::Invalid;
 use dunlin_model::vm::{Cdrom, Nic, NicLimits, NicModel, NicNetwork};
 
 use super::port_flags;
-use super::vm_flags::{file_ref, named, set, word};
+use super::shared::flags::{named, set, word};
+use super::vm_flags::file_ref;
 
 /// Parses `KEY=VALUE,KEY,...`, in which each key may occur once. Keys in `marks` have no value, all others need one.
 pub(super) fn parts<'a>(

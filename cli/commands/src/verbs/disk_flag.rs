@@ -6,8 +6,8 @@ use dunlin_model::vm::{
 use dunlin_model::{Invalid, Name, Secret};
 
 use super::device_flags::{parts, set_limit};
-use super::size;
-use super::vm_flags::{named, set, word};
+use super::shared::flags::{named, set, word};
+use super::shared::size;
 
 /// Keys for the source of a disk, of which a flag has exactly one.
 const SOURCES: [&str; 6] = ["image", "path", "empty", "volume", "url", "backup"];

@@ -9,8 +9,9 @@ use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Vm, VmPhase};
 use dunlin_model::{Invalid, Kind, Name, Object};
 
-use super::vm_migrate::VmMigrateArgs;
-use super::{Session, host, vm, vm_migrate};
+use super::Session;
+use super::shared::{tasks, vms};
+use super::vm_migrate::{self, VmMigrateArgs};
 use crate::args::WaitArgs;
 use crate::failure::Failure;
 
@@ -29,7 +30,7 @@ pub(super) async fn run(session: &Session, args: &VmMigrateArgs) -> Result<(), F
 /// Moves the disks and migrates the VM, one after the other. If the VM's present host has the new storage, the disks are moved first, so
 /// that the migration copies none of them. A migration that copies disks gets the longest timeout, because its duration is unknown.
 async fn with_host(session: &Session, args: &VmMigrateArgs, to: &Name) -> Result<(), Failure> {
-    let vm = vm::fetch(session, &args.name).await?;
+    let vm = vms::fetch(session, &args.name).await?;
     if !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
         let allowed = "a running VM; without --to, any VM's disks can be moved";
         return Err(Invalid::new("--to", format!("VM {} is not running", args.name), allowed).into());
@@ -98,14 +99,14 @@ async fn move_disks(session: &Session, args: &VmMigrateArgs) -> Result<(), Failu
         }
     }
     for (what, task) in tasks {
-        host::follow_task(session, task, &what, args.wait).await?;
+        tasks::follow_task(session, task, &what, args.wait).await?;
     }
     refused
 }
 
 /// The disk that was named, or all that can be moved.
 async fn chosen(session: &Session, args: &VmMigrateArgs, pool: Option<&Name>) -> Result<Vec<Name>, Failure> {
-    let vm = vm::fetch(session, &args.name).await?;
+    let vm = vms::fetch(session, &args.name).await?;
     Ok(match &args.disk {
         // The command is repeated after it was interrupted, and the disk has already been moved.
         Some(name) if args.to.is_some() && has_disk_there(&vm, name, pool) => Vec::new(),

@@ -8,8 +8,8 @@ use dunlin_model::rights::Verb;
 use dunlin_model::{Invalid, Kind, Name};
 use serde_json::Value;
 
-use super::document::{all, within};
-use super::vm_create::{bytes, told};
+use super::shared::document::{all, within};
+use super::shared::input::{bytes, told};
 use crate::failure::Failure;
 
 /// Extensions of the files that are read from a folder.

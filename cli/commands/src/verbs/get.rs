@@ -3,7 +3,8 @@
 use clap::Args;
 use dunlin_model::{Kind, Revision, document};
 
-use super::{Session, listing};
+use super::Session;
+use super::shared::listing;
 use crate::args::{Format, ListArgs};
 use crate::failure::Failure;
 use crate::output;

@@ -4,7 +4,7 @@ use clap::Args;
 use dunlin_model::Name;
 use dunlin_model::vm::VmSpec;
 
-use super::vm_flags::{named, set};
+use super::shared::flags::{named, set};
 use crate::args::whole;
 
 #[derive(Debug, Default, Args)]

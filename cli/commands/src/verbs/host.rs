@@ -10,14 +10,16 @@ use dunlin_proto::v1;
 
 use super::host_maintain::{self, MaintainArgs};
 use super::host_power::{self, PowerVerb};
-use super::host_set::HostSetArgs;
+use super::host_set::{self, HostSetArgs};
 use super::load::{self, StatsArgs};
-use super::{Session, authority, driver, host_devices, host_inspect, host_set, host_topology, listing};
+use super::shared::listing;
+use super::shared::objects::delete;
+use super::shared::tasks::follow_task;
+use super::{Session, authority, driver, host_devices, host_inspect, host_topology};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
 use crate::output::{self, Surroundings};
-use crate::wait;
 
 #[derive(Debug, Subcommand)]
 pub enum HostVerb {
@@ -184,11 +186,6 @@ async fn drain_of(session: &Session, host: &Object) -> Result<Option<Object>, Fa
     Ok(session.fleet.list(Kind::Task, false).await?.objects.into_iter().find(is_it))
 }
 
-/// Prints one object of any kind.
-pub async fn show(session: &Session, kind: Kind, name: &str) -> Result<(), Failure> {
-    output::object(session.format, &session.fleet.get(kind, name).await?)
-}
-
 async fn cordon(session: &Session, names: &[String], cordoned: bool, what: &str) -> Result<(), Failure> {
     let edit = |object: &mut Object| {
         if let Object::Host(Host { spec, .. }) = object {
@@ -199,33 +196,6 @@ async fn cordon(session: &Session, names: &[String], cordoned: bool, what: &str)
         output::done(session.format, what, &session.fleet.update(Kind::Host, name, edit).await?)?;
     }
     Ok(())
-}
-
-/// Deletes one object of any kind, and returns its last state.
-pub async fn delete(session: &Session, kind: Kind, name: &str, force: bool) -> Result<Object, Failure> {
-    Ok(session.fleet.delete(kind, name, force, &idempotency_key()).await?)
-}
-
-/// Starts a task, and waits for it if `wait` says so.
-pub async fn start_task(
-    session: &Session,
-    kind: Kind,
-    name: String,
-    act: Act,
-    wait: WaitArgs,
-) -> Result<(), Failure> {
-    let what = act.as_str();
-    let task = session.fleet.start_task(kind, &name, act, &idempotency_key()).await?;
-    follow_task(session, task, what, wait).await
-}
-
-/// Waits for the end of a task if `wait` says so, and prints what was done.
-pub async fn follow_task(session: &Session, task: Object, what: &str, wait: WaitArgs) -> Result<(), Failure> {
-    if !wait.wait {
-        return output::done(session.format, &format!("({what}) started"), &task);
-    }
-    let task = wait::until(&session.fleet, wait, task, wait::task_done).await?;
-    output::done(session.format, &format!("({what}) done"), &task)
 }
 
 impl Columns for Host {

@@ -6,7 +6,8 @@ use dunlin_model::task::Act;
 use dunlin_model::{ErrorCode, Fault, Kind, Level, Name};
 use dunlin_proto::v1;
 
-use super::{Session, host, vm_choice};
+use super::shared::{confirmation, tasks};
+use super::{Session, ha};
 use crate::args::{WaitArgs, whole};
 use crate::failure::Failure;
 use crate::output;
@@ -42,7 +43,7 @@ pub struct MaintainArgs {
 }
 
 fn timeout_s(text: &str) -> Result<u64, &'static str> {
-    super::ha::seconds(text).filter(|seconds| TIMEOUT_S.contains(seconds)).ok_or("allowed: 1s to 24h")
+    ha::seconds(text).filter(|seconds| TIMEOUT_S.contains(seconds)).ok_or("allowed: 1s to 24h")
 }
 
 pub(super) async fn run(session: &Session, args: MaintainArgs) -> Result<(), Failure> {
@@ -63,6 +64,6 @@ pub(super) async fn run(session: &Session, args: MaintainArgs) -> Result<(), Fai
     if !plan.obstacles.is_empty() {
         return Err(Fault::new(ErrorCode::WrongState, plan.obstacles.join("; ")).into());
     }
-    vm_choice::confirm(output::advice::waves(&plan).trim_end(), args.yes, "hosts")?;
-    host::start_task(session, Kind::Cluster, String::new(), Act::Maintain(request.into()), args.wait).await
+    confirmation::confirm(output::advice::waves(&plan).trim_end(), args.yes, "hosts")?;
+    tasks::start_task(session, Kind::Cluster, String::new(), Act::Maintain(request.into()), args.wait).await
 }

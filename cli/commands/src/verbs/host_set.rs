@@ -6,7 +6,7 @@ use dunlin_model::{Invalid, Kind, Name, Object};
 
 use super::Session;
 use super::host_power::BmcFlags;
-use super::rule_flag::resource;
+use super::shared::rule_flag::resource;
 use crate::args::key_value;
 use crate::failure::Failure;
 use crate::output;

@@ -11,8 +11,7 @@ use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_drivers::import::{self, LocalFile, TemporaryFile, Workspace};
 use dunlin_model::causes::chain;
-use dunlin_model::image::Image;
-use dunlin_model::image::{ImageFormat, ImageSpec};
+use dunlin_model::image::{Image, ImageFormat, ImageSpec};
 use dunlin_model::task::Act;
 use dunlin_model::vm::Arch;
 use dunlin_model::workflow::{ImageImport, NewImage};
@@ -24,11 +23,14 @@ use dunlin_proto::v1;
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Session, host, image_upload, listing, pool_image, snapshot_disk, workflow};
+use super::shared::upload::CHUNK_BYTES;
+use super::shared::{listing, objects, snapshot_disk, workflow};
+use super::{Session, image_upload, pool_image};
 use crate::args::{Format, ListArgs, key_value, once};
 use crate::failure::Failure;
+use crate::output::progress::Progress;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
-use crate::output::{self, Surroundings, progress::Progress};
+use crate::output::{self, Surroundings};
 use crate::public_web;
 
 #[derive(Debug, Subcommand)]
@@ -98,10 +100,6 @@ pub struct NewImageArgs {
     labels: Vec<(String, String)>,
 }
 
-/// Bytes in one message of an upload: well below the 4 MiB that gRPC accepts by default.
-pub(super) const CHUNK_BYTES: usize = 256 << 10;
-/// Chunks that are sent ahead: enough for a fast link, and little memory.
-pub(super) const CHUNKS_IN_FLIGHT: usize = 8;
 /// Limit for connecting to the server of an image's URL.
 const FETCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for the time in which a server sends nothing.
@@ -135,9 +133,9 @@ pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
             output::done(session.format, "changed", &session.fleet.update(Kind::Image, &name, set).await?)
         }
         ImageVerb::List(args) => listing::run(session, Kind::Image, &args).await,
-        ImageVerb::Show { name } => host::show(session, Kind::Image, &name).await,
+        ImageVerb::Show { name } => objects::show(session, Kind::Image, &name).await,
         ImageVerb::Delete { name } => {
-            let gone = host::delete(session, Kind::Image, &name, false).await?;
+            let gone = objects::delete(session, Kind::Image, &name, false).await?;
             output::done(session.format, "deleted", &gone)
         }
     }

@@ -10,8 +10,9 @@ use futures_util::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tonic::Status;
 
-use super::image::{CHUNK_BYTES, CHUNKS_IN_FLIGHT};
-use super::{Session, vm_create};
+use super::Session;
+use super::shared::feature_level;
+use super::shared::upload::{CHUNK_BYTES, CHUNKS_IN_FLIGHT};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 
@@ -25,7 +26,7 @@ pub(super) async fn upload(
     spec: &ImageSpec,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
-    let resumes = vm_create::level(session).await.is_some_and(|level| level >= Level::RESUMABLE_UPLOADS);
+    let resumes = feature_level::level(session).await.is_some_and(|level| level >= Level::RESUMABLE_UPLOADS);
     // The hash names the upload, so that another run of the command finds it.
     let part =
         resumes.then(|| v1::BlobPart { upload: spec.sha256.clone(), offset: 0, size_bytes: spec.size_bytes });

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use dunlin_model::vm::{RebootAction, StartOrder, VmSpec};
 
-use super::vm_flags::set;
+use super::shared::flags::set;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct LifecycleFlags {

@@ -20,7 +20,6 @@ mod device_flags;
 mod disk_flag;
 mod disk_move;
 pub mod doctor;
-pub mod document;
 pub mod driver;
 pub mod enrol;
 pub mod explain;
@@ -40,14 +39,11 @@ pub mod host_set;
 mod host_topology;
 pub mod image;
 mod image_upload;
-mod isolation_flags;
 pub mod libvirt;
 mod lifecycle_flags;
-pub mod listing;
 pub mod load;
 mod login_flags;
 pub mod login_link;
-mod migration_flags;
 pub mod network;
 pub mod new_vm_flags;
 mod next_start;
@@ -69,13 +65,11 @@ mod provider;
 pub mod record;
 pub mod rights;
 mod rights_columns;
-pub mod rule_flag;
 pub mod security_group;
+mod shared;
 pub mod simulate;
 mod simulate_load;
-mod size;
 pub mod snapshot;
-pub mod snapshot_disk;
 pub mod template;
 pub mod two_factor;
 pub mod user_create;
@@ -99,7 +93,6 @@ mod vm_xml;
 pub mod volume;
 pub mod volume_content;
 mod without_flags;
-mod workflow;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -109,10 +102,11 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Secret};
 use dunlin_pki::Keyring;
 use dunlin_proto::{GrpcFault as _, is_unknown_call};
 
-pub use self::vm_choice::confirm;
 use crate::args::Format;
 use crate::connect::of_this_command;
 use crate::failure::Failure;
+
+pub use self::shared::confirmation::confirm;
 
 /// What every command gets.
 #[derive(Debug)]

@@ -13,12 +13,14 @@ use dunlin_model::{Kind, Name, NetworkId, Object};
 use tokio::time::Instant;
 
 use self::flags::NetworkFlags;
-pub(super) use self::flags::RangeFlags;
-use super::{Session, host, listing, rights};
+use super::Session;
+use super::shared::{listing, objects};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
 use crate::output::{self, Surroundings};
+
+pub(super) use self::flags::RangeFlags;
 
 /// How long to wait for the hosts' reports on a new network. They take a moment, unless a host is very busy.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -69,7 +71,7 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
             output::done(session.format, "created", &network.into())
         }
         NetworkVerb::List(args) => listing::run(session, Kind::Network, &args).await,
-        NetworkVerb::Show { name } => host::show(session, Kind::Network, &name).await,
+        NetworkVerb::Show { name } => objects::show(session, Kind::Network, &name).await,
         NetworkVerb::Set { name, flags } => {
             flags.check()?;
             let edit = |object: &mut Object| {
@@ -86,7 +88,7 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
             output::done(session.format, "changed", &changed)
         }
         NetworkVerb::Check { name } => check::run(session, name).await,
-        NetworkVerb::Delete { name } => rights::delete(session, Kind::Network, &name).await,
+        NetworkVerb::Delete { name } => objects::delete_and_print(session, Kind::Network, &name).await,
     }
 }
 
@@ -94,7 +96,7 @@ pub async fn run(session: &Session, verb: NetworkVerb) -> Result<(), Failure> {
 pub async fn create(fleet: &Fleet, name: Name, spec: NetworkSpec) -> Result<Network, Failure> {
     spec.validate_request()?;
     let mut object = fleet
-        .create(rights::new_object(name, NetworkId, spec, NetworkStatus::default()), &idempotency_key())
+        .create(objects::new_object(name, NetworkId, spec, NetworkStatus::default()), &idempotency_key())
         .await?;
     let deadline = Instant::now() + REPORT_TIMEOUT;
     while let Object::Network(network) = object {

@@ -5,6 +5,7 @@ use dunlin_model::vm::{Vm, VmSpec};
 use dunlin_model::{Invalid, Kind, Object, Timestamp};
 
 use super::Session;
+use super::shared::vms;
 use crate::failure::Failure;
 use crate::output::{self, Surroundings};
 
@@ -22,7 +23,7 @@ pub struct ResetFirmwareArgs {
 }
 
 pub(super) async fn reset_firmware(session: &Session, args: &ResetFirmwareArgs) -> Result<(), Failure> {
-    let vm = super::vm::fetch(session, &args.name).await?;
+    let vm = vms::fetch(session, &args.name).await?;
     let spec = vm.spec.at_next_start();
     let lacks = [("--uefi", args.uefi && spec.uefi.is_none()), ("--tpm", args.tpm && !spec.tpm)];
     if let Some((flag, _)) = lacks.into_iter().find(|(_, lacks)| *lacks) {

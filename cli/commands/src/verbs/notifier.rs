@@ -10,7 +10,8 @@ use dunlin_model::notifier::{
 };
 use dunlin_model::{Invalid, Kind, Name, NotifierId, Secret};
 
-use super::{Session, host, host_power, listing, rights};
+use super::shared::{listing, objects};
+use super::{Session, host_power};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age};
@@ -99,12 +100,12 @@ pub async fn run(session: &Session, verb: NotifierVerb) -> Result<(), Failure> {
         NotifierVerb::Create(args) => {
             let spec = args.spec()?;
             spec.validate()?;
-            let notifier = rights::new_object(args.name, NotifierId, spec, NotifierStatus::default());
-            output::done(session.format, "created", &rights::create(session, notifier).await?)
+            let notifier = objects::new_object(args.name, NotifierId, spec, NotifierStatus::default());
+            output::done(session.format, "created", &objects::create(session, notifier).await?)
         }
         NotifierVerb::List(args) => listing::run(session, Kind::Notifier, &args).await,
-        NotifierVerb::Show { name } => host::show(session, Kind::Notifier, &name).await,
-        NotifierVerb::Delete { name } => rights::delete(session, Kind::Notifier, &name).await,
+        NotifierVerb::Show { name } => objects::show(session, Kind::Notifier, &name).await,
+        NotifierVerb::Delete { name } => objects::delete_and_print(session, Kind::Notifier, &name).await,
     }
 }
 

@@ -24,8 +24,9 @@ use super::pool_recover::{self, RecoverArgs};
 use super::pool_room::RoomArgs;
 use super::pool_schedule::{self, ScheduleArgs};
 use super::pool_server::{self, ServerArgs};
-use super::rights::{create, delete, new_object};
-use super::{Session, host, listing, pool_wait};
+use super::shared::objects::{self, create, delete_and_print, new_object};
+use super::shared::{listing, tasks};
+use super::{Session, pool_wait};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, on_off};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -248,18 +249,18 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
         }
         PoolVerb::Set(args) => set(session, &args).await,
         PoolVerb::List(args) => listing::run(session, Kind::Pool, &args).await,
-        PoolVerb::Show { name } => host::show(session, Kind::Pool, &name).await,
+        PoolVerb::Show { name } => objects::show(session, Kind::Pool, &name).await,
         PoolVerb::Stats(args) => load::stats(session, Kind::Pool, &args).await,
         PoolVerb::Schedules { name } => pool_schedule::list(session, name.as_deref()).await,
         PoolVerb::Reclaim { name, wait } => reclaim(session, &name, wait).await,
         PoolVerb::Verify { name, quick, wait } => {
-            host::start_task(session, Kind::Pool, name, Act::CheckBackups { verify: !quick }, wait).await
+            tasks::start_task(session, Kind::Pool, name, Act::CheckBackups { verify: !quick }, wait).await
         }
         PoolVerb::Drain { name, to, speed: SpeedArgs { bandwidth_mib_s }, wait } => {
-            host::start_task(session, Kind::Pool, name, Act::DrainPool { to, bandwidth_mib_s }, wait).await
+            tasks::start_task(session, Kind::Pool, name, Act::DrainPool { to, bandwidth_mib_s }, wait).await
         }
         PoolVerb::Recover(args) => pool_recover::run(session, args).await,
-        PoolVerb::Delete { name } => delete(session, Kind::Pool, &name).await,
+        PoolVerb::Delete { name } => delete_and_print(session, Kind::Pool, &name).await,
     }
 }
 

@@ -7,7 +7,8 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::{Kind, Level, Name, Object};
 use dunlin_proto::v1;
 
-use super::{Session, image, volume_content};
+use super::shared::upload;
+use super::{Session, image};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 
@@ -30,6 +31,6 @@ pub(super) async fn store(
     image::refuse_taken(session, name, Some(&file)).await?;
     let asked = v1::UploadVolumeRequest { image: Some(file.clone().into()), ..Default::default() };
     let given = (&found.given, file.size_bytes);
-    let size_bytes = volume_content::send(session, &asked, given, progress, &mut 0).await?;
+    let size_bytes = upload::send(session, &asked, given, progress, &mut 0).await?;
     Ok(ImageSpec { format: file.format.in_pool(), size_bytes, ..file })
 }

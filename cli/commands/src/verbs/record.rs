@@ -8,7 +8,8 @@ use dunlin_model::task::Task;
 use dunlin_model::{HostId, Kind, Name};
 use dunlin_proto::v1;
 
-use super::{Session, host, listing};
+use super::shared::{listing, objects, vms};
+use super::{Session, audit};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
@@ -65,12 +66,12 @@ pub async fn events(
         // By its uid if it exists, since it may have had another name.
         let about = match session.fleet.get(Kind::Vm, vm.as_str()).await {
             Ok(found) => format!("uid={}", found.uid()),
-            Err(_) => format!("name={}", super::vm::reference(session, &vm).await?),
+            Err(_) => format!("name={}", vms::reference(session, &vm).await?),
         };
         list.field_selector = format!("spec.about.kind=Vm,spec.about.{about}{more}{}", list.field_selector);
     }
     let Some(since) = since else { return listing::run(session, Kind::Event, &list).await };
-    list.since = dunlin_model::Timestamp(super::audit::since(&since)?);
+    list.since = dunlin_model::Timestamp(audit::since(&since)?);
     listing::run_in_order(session, Kind::Event, &list, Some(dunlin_model::Object::created)).await
 }
 
@@ -88,7 +89,7 @@ pub async fn tasks(session: &Session, verb: TaskVerb) -> Result<(), Failure> {
 pub async fn run(session: &Session, kind: Kind, verb: RecordVerb) -> Result<(), Failure> {
     match verb {
         RecordVerb::List(args) => listing::run(session, kind, &args).await,
-        RecordVerb::Show { name } => host::show(session, kind, &name).await,
+        RecordVerb::Show { name } => objects::show(session, kind, &name).await,
         RecordVerb::Cancel { name, wait } => {
             let request = v1::CancelRequest {
                 idempotency_key: idempotency_key(),

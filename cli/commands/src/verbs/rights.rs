@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use dunlin_client::idempotency_key;
 use dunlin_model::project::{Project, ProjectSpec, Quota};
 use dunlin_model::rights::{Binding, BindingSpec, Role, RoleRule, RoleSpec, Verb};
-use dunlin_model::{Invalid, Kind, Labels, Metadata, Name, Object, Resource};
+use dunlin_model::{Invalid, Kind, Name, Object};
 use dunlin_proto::v1;
-use uuid::Uuid;
 
 use super::login_link::{self, LinkArgs};
+use super::shared::objects::{self, create, delete_and_print, new_object};
+use super::shared::{flags, isolation_flags, listing, size};
 use super::two_factor::{self, TwoFactorVerb};
 use super::user_create::{self, CreateArgs};
-use super::{Session, access, host, isolation_flags, listing, size};
+use super::{Session, access};
 use crate::args::{Format, ListArgs, key_value, once, whole};
 use crate::failure::Failure;
 use crate::output;
@@ -174,35 +174,17 @@ pub enum ApiTokenVerb {
     Delete { name: String },
 }
 
-/// An object that does not exist yet.
-pub(super) fn new_object<Id, Spec, Status>(
-    name: Name,
-    id: fn(Uuid) -> Id,
-    spec: Spec,
-    status: Status,
-) -> Resource<Id, Spec, Status> {
-    Resource { metadata: Metadata::new(name, id(Uuid::nil()), Labels::new()), spec, status }
-}
-
-pub(super) async fn create(session: &Session, object: impl Into<Object>) -> Result<Object, Failure> {
-    Ok(session.fleet.create(object, &idempotency_key()).await?)
-}
-
-pub(super) async fn delete(session: &Session, kind: Kind, name: &str) -> Result<(), Failure> {
-    output::done(session.format, "deleted", &host::delete(session, kind, name, false).await?)
-}
-
 pub async fn user(session: &Session, verb: UserVerb) -> Result<(), Failure> {
     match verb {
         UserVerb::Create(args) => user_create::run(session, args).await,
         UserVerb::Link(args) => login_link::run(session, args).await,
         UserVerb::TwoFactor(verb) => two_factor::run(session, verb).await,
         UserVerb::List(args) => listing::run(session, Kind::User, &args).await,
-        UserVerb::Show { name } => host::show(session, Kind::User, &name).await,
+        UserVerb::Show { name } => objects::show(session, Kind::User, &name).await,
         UserVerb::Passwd { name, none } => access::passwd(session, name, none).await,
         UserVerb::Disable { name } => set_disabled(session, &name, true, "disabled").await,
         UserVerb::Enable { name } => set_disabled(session, &name, false, "enabled").await,
-        UserVerb::Delete { name } => delete(session, Kind::User, &name).await,
+        UserVerb::Delete { name } => delete_and_print(session, Kind::User, &name).await,
     }
 }
 
@@ -223,8 +205,8 @@ pub async fn role(session: &Session, verb: RoleVerb) -> Result<(), Failure> {
             output::done(session.format, "created", &create(session, role).await?)
         }
         RoleVerb::List(args) => listing::run(session, Kind::Role, &args).await,
-        RoleVerb::Show { name } => host::show(session, Kind::Role, &name).await,
-        RoleVerb::Delete { name } => delete(session, Kind::Role, &name).await,
+        RoleVerb::Show { name } => objects::show(session, Kind::Role, &name).await,
+        RoleVerb::Delete { name } => delete_and_print(session, Kind::Role, &name).await,
     }
 }
 
@@ -256,8 +238,8 @@ pub async fn binding(session: &Session, verb: BindingVerb) -> Result<(), Failure
             output::done(session.format, "created", &create(session, binding).await?)
         }
         BindingVerb::List(args) => listing::run(session, Kind::Binding, &args).await,
-        BindingVerb::Show { name } => host::show(session, Kind::Binding, &name).await,
-        BindingVerb::Delete { name } => delete(session, Kind::Binding, &name).await,
+        BindingVerb::Show { name } => objects::show(session, Kind::Binding, &name).await,
+        BindingVerb::Delete { name } => delete_and_print(session, Kind::Binding, &name).await,
     }
 }
 
@@ -274,7 +256,7 @@ impl QuotaArgs {
         };
         let vms = bound("--vms", self.vms.as_ref())?;
         let vcpus = bound("--vcpus", self.vcpus.as_ref())?;
-        let size = |flag: &str, text: Option<&String>| match text.and_then(|text| super::size::mib(text)) {
+        let size = |flag: &str, text: Option<&String>| match text.and_then(|text| size::mib(text)) {
             Some(mib) => Ok(Some(Some(mib))),
             None => bound(flag, text),
         };
@@ -298,13 +280,13 @@ impl QuotaArgs {
             for (field, given) in
                 [(a, vms), (b, vcpus), (c, mem_mib), (d, storage_mib), (e, networks), (f, floating)]
             {
-                super::vm_flags::set(field, given);
+                flags::set(field, given);
             }
             for (pool, most_mib) in &pools_mib {
                 pools.remove(pool);
                 pools.extend(most_mib.map(|most_mib| (pool.clone(), most_mib)));
             }
-            super::vm_flags::set(&mut spec.description, self.description.clone());
+            flags::set(&mut spec.description, self.description.clone());
         })
     }
 }
@@ -317,7 +299,7 @@ fn bounds_of_pools(given: &[(String, String)]) -> Result<Vec<(Name, Option<u64>)
             let problem = format!("{size:?} is not a size");
             return Err(Invalid::new("--quota-pool", problem, "a size as in 500G, or none"));
         }
-        Ok((super::vm_flags::named("--quota-pool", &pool)?, most_mib))
+        Ok((flags::named("--quota-pool", &pool)?, most_mib))
     };
     once("--quota-pool", given)?.into_iter().map(read).collect()
 }
@@ -340,8 +322,8 @@ pub async fn project(session: &Session, verb: ProjectVerb) -> Result<(), Failure
             output::done(session.format, "changed", &session.fleet.update(Kind::Project, &name, edit).await?)
         }
         ProjectVerb::List(args) => listing::run(session, Kind::Project, &args).await,
-        ProjectVerb::Show { name } => host::show(session, Kind::Project, &name).await,
-        ProjectVerb::Delete { name } => delete(session, Kind::Project, &name).await,
+        ProjectVerb::Show { name } => objects::show(session, Kind::Project, &name).await,
+        ProjectVerb::Delete { name } => delete_and_print(session, Kind::Project, &name).await,
     }
 }
 
@@ -377,6 +359,6 @@ pub async fn api_token(session: &Session, verb: ApiTokenVerb) -> Result<(), Fail
             }
         }
         ApiTokenVerb::List(args) => listing::run(session, Kind::ApiToken, &args).await,
-        ApiTokenVerb::Delete { name } => delete(session, Kind::ApiToken, &name).await,
+        ApiTokenVerb::Delete { name } => delete_and_print(session, Kind::ApiToken, &name).await,
     }
 }

@@ -4,7 +4,8 @@ use clap::{Args, Subcommand};
 use dunlin_model::network::{SecurityGroup, SecurityGroupSpec, SecurityGroupStatus, SecurityRule};
 use dunlin_model::{Invalid, Kind, Name, Object, SecurityGroupId};
 
-use super::{Session, host, listing, rights};
+use super::Session;
+use super::shared::{listing, objects};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
@@ -59,16 +60,16 @@ pub struct RuleArgs {
 pub async fn run(session: &Session, verb: SecurityGroupVerb) -> Result<(), Failure> {
     match verb {
         SecurityGroupVerb::Create { name, project, rules } => {
-            let group = rights::new_object(
+            let group = objects::new_object(
                 name,
                 SecurityGroupId,
                 SecurityGroupSpec { project, rules },
                 SecurityGroupStatus::default(),
             );
-            output::done(session.format, "created", &rights::create(session, group).await?)
+            output::done(session.format, "created", &objects::create(session, group).await?)
         }
         SecurityGroupVerb::List(args) => listing::run(session, Kind::SecurityGroup, &args).await,
-        SecurityGroupVerb::Show { name } => host::show(session, Kind::SecurityGroup, &name).await,
+        SecurityGroupVerb::Show { name } => objects::show(session, Kind::SecurityGroup, &name).await,
         SecurityGroupVerb::Allow(RuleArgs { name, rules }) => {
             change(session, &name, |has| {
                 has.iter().chain(rules.iter().filter(|rule| !has.contains(rule))).cloned().collect()
@@ -90,7 +91,9 @@ pub async fn run(session: &Session, verb: SecurityGroupVerb) -> Result<(), Failu
             change(session, &name, |has| has.iter().filter(|rule| !rules.contains(rule)).cloned().collect())
                 .await
         }
-        SecurityGroupVerb::Delete { name } => rights::delete(session, Kind::SecurityGroup, &name).await,
+        SecurityGroupVerb::Delete { name } => {
+            objects::delete_and_print(session, Kind::SecurityGroup, &name).await
+        }
     }
 }
 

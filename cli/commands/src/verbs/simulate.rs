@@ -15,11 +15,12 @@ use dunlin_scheduler::simulate::{Options, Report, Trace, azure, fleet, huawei, r
 use dunlin_scheduler::snapshot::Snapshot;
 use serde_json::json;
 
+use super::shared::input::told;
 use super::simulate_load;
-use super::vm_create::told;
 use crate::args::{Format, whole};
 use crate::failure::Failure;
-use crate::output::{self, table::columns};
+use crate::output;
+use crate::output::table::columns;
 use crate::text::{clean, table, yaml};
 
 /// Largest file, bytes. A year of arrivals in a large region fits.

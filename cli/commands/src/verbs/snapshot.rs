@@ -1,5 +1,7 @@
 //! Commands for snapshots.
 
+pub(super) mod temporary;
+
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::snapshot::{Snapshot, SnapshotSpec, SnapshotStatus};
@@ -8,9 +10,11 @@ use dunlin_model::vm::fields::Fields as _;
 use dunlin_model::vm::{Power, VmPhase};
 use dunlin_model::{Kind, Labels, Metadata, Name, Object, Resource, SnapshotId, VmId};
 
-use super::snapshot_disk::{self, DownloadArgs};
-use super::vm::{derived_name, each, fetch};
-use super::{Session, host, listing};
+use super::Session;
+use super::shared::objects::{self, each};
+use super::shared::snapshot_disk::{self, DownloadArgs};
+use super::shared::vms::{self, derived_name, fetch};
+use super::shared::{listing, tasks};
 use crate::args::{ListArgs, WaitArgs, key_value};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
@@ -82,15 +86,15 @@ pub async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Failure> {
     match verb {
         SnapshotVerb::Create(args) => create(session, args).await,
         SnapshotVerb::List { vm, list } => {
-            listing::run(session, Kind::Snapshot, &super::vm::list_of(session, list, vm).await?).await
+            listing::run(session, Kind::Snapshot, &vms::list_of(session, list, vm).await?).await
         }
-        SnapshotVerb::Show { name } => host::show(session, Kind::Snapshot, &name).await,
+        SnapshotVerb::Show { name } => objects::show(session, Kind::Snapshot, &name).await,
         SnapshotVerb::Download(args) => snapshot_disk::download(session, &args).await,
         SnapshotVerb::Revert { name, dry_run: true, .. } => try_revert(session, &name).await,
         SnapshotVerb::Revert { name, wait, .. } => revert(session, &name, wait).await,
         SnapshotVerb::Delete { names, wait } => {
             each(session, &names, async |name| {
-                let snapshot = host::delete(session, Kind::Snapshot, name, false).await?;
+                let snapshot = objects::delete(session, Kind::Snapshot, name, false).await?;
                 if !wait.wait {
                     return output::done(session.format, "will be deleted", &snapshot);
                 }
@@ -108,7 +112,7 @@ async fn create(session: &Session, args: CreateArgs) -> Result<(), Failure> {
     let spec = SnapshotSpec {
         // The controller finds the VM by its name.
         vm: VmId(uuid::Uuid::nil()),
-        vm_name: super::vm::reference(session, &args.vm).await?,
+        vm_name: vms::reference(session, &args.vm).await?,
         memory: args.memory,
         quiesce: args.quiesce,
         copy_before_write: false,
@@ -161,7 +165,7 @@ async fn revert(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Fai
     let snapshot = fetch_snapshot(session, name).await?;
     let vm = snapshot.spec.vm_name.to_string();
     let act = Act::Revert { snapshot: snapshot.metadata.name };
-    host::start_task(session, Kind::Vm, vm.clone(), act, wait).await?;
+    tasks::start_task(session, Kind::Vm, vm.clone(), act, wait).await?;
     if wait.wait {
         // The disks are reverted, but the VM may not have started again.
         let vm = fetch(session, &vm).await?;

@@ -14,8 +14,9 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object,
 use dunlin_proto::v1;
 use uuid::Uuid;
 
-use super::vm_clone::{self, NewImage, Temporary};
-use super::{Session, host, image, listing, rights, vm, workflow};
+use super::shared::{listing, objects, vms, workflow};
+use super::snapshot::temporary::{self, NewImage, Temporary};
+use super::{Session, image};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -77,7 +78,7 @@ pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
             image::done(session, "created", &made)
         }
         TemplateVerb::List(args) => listing::run(session, Kind::Template, &args).await,
-        TemplateVerb::Show { name } => host::show(session, Kind::Template, &name).await,
+        TemplateVerb::Show { name } => objects::show(session, Kind::Template, &name).await,
         TemplateVerb::Delete { name, version } => delete(session, &name, version).await,
     }
 }
@@ -150,7 +151,7 @@ async fn create_by_task(session: &Session, args: TemplateCreateArgs) -> Result<O
 
 /// Creates the next version, and deletes everything temporary. The images are kept if the version was created.
 async fn create(session: &Session, args: &TemplateCreateArgs) -> Result<Object, Failure> {
-    let original = vm::fetch(session, &args.vm).await?;
+    let original = vms::fetch(session, &args.vm).await?;
     let copied = VmClone {
         without_disks: args.without_disks.iter().cloned().collect(),
         ..VmClone::new(args.name.clone())
@@ -162,7 +163,7 @@ async fn create(session: &Session, args: &TemplateCreateArgs) -> Result<Object, 
     }
     // Problems are found before anything is copied.
     if has_disks {
-        vm_clone::rehearse_snapshot(session, &original, (&args.name, args.quiesce)).await?;
+        temporary::rehearse_snapshot(session, &original, (&args.name, args.quiesce)).await?;
     }
     let spec = original.spec.cloned(&copied)?.without_secrets();
     rehearse(session, args, &spec).await?;
@@ -231,7 +232,7 @@ fn images_to_try(args: &TemplateCreateArgs, disks: &[Disk]) -> Result<Vec<Image>
     let to_try = |pool| {
         let copy = v1::DiskCopy { sha256: "0".repeat(64), size_bytes: 1, ..v1::DiskCopy::default() };
         let spec = ImageSpec { project: args.project.clone(), ..image::of_copy(copy, (&args.vm, ""), pool) };
-        vm::derived_name(args.name.as_str(), Uuid::new_v4())
+        vms::derived_name(args.name.as_str(), Uuid::new_v4())
             .map(|name| image::new_image(name, Labels::new(), spec))
     };
     pools.into_iter().map(to_try).collect()
@@ -254,10 +255,10 @@ async fn with_images(
         return Ok(spec);
     }
     let copy = (&args.name, args.quiesce);
-    let snapshot = vm_clone::take_snapshot(session, original, copy, SNAPSHOT_WAIT, made).await?;
+    let snapshot = temporary::take_snapshot(session, original, copy, SNAPSHOT_WAIT, made).await?;
     for disk in &mut spec.disks {
         let pool = pool_for(args, disk);
-        let image = vm::derived_name(&format!("{}-{}", args.name, disk.name), Uuid::new_v4())?;
+        let image = vms::derived_name(&format!("{}-{}", args.name, disk.name), Uuid::new_v4())?;
         let of = (snapshot.as_str(), &disk.name);
         let new = NewImage {
             name: image.clone(),
@@ -265,7 +266,7 @@ async fn with_images(
             project: args.project.clone(),
             cloned_from: None,
         };
-        vm_clone::make_image(session, of, new, made).await?;
+        temporary::make_image(session, of, new, made).await?;
         *disk = Disk {
             source: DiskSource::Image(image),
             size_mib: None,
@@ -282,7 +283,7 @@ async fn with_images(
 fn first(args: &TemplateCreateArgs, version: TemplateVersion) -> Template {
     let description = args.description.clone().unwrap_or_default();
     let spec = TemplateSpec { description, versions: vec![version], project: args.project.clone() };
-    rights::new_object(args.name.clone(), TemplateId, spec, TemplateStatus::default())
+    objects::new_object(args.name.clone(), TemplateId, spec, TemplateStatus::default())
 }
 
 async fn store(
@@ -292,7 +293,7 @@ async fn store(
 ) -> Result<Object, Failure> {
     match session.fleet.get(Kind::Template, args.name.as_str()).await {
         Err(fault) if fault.code == ErrorCode::NotFound => {
-            return rights::create(session, first(args, version)).await;
+            return objects::create(session, first(args, version)).await;
         }
         known => drop(known?),
     }
@@ -329,7 +330,7 @@ async fn delete(session: &Session, name: &str, number: Option<u32>) -> Result<()
             };
             session.fleet.object(async |mut client| client.delete(request.clone()).await).await?
         }
-        None => host::delete(session, Kind::Template, name, false).await?,
+        None => objects::delete(session, Kind::Template, name, false).await?,
         Some(number) => {
             let edit = |object: &mut Object| {
                 if let Object::Template(Template { spec, .. }) = object {
@@ -341,7 +342,7 @@ async fn delete(session: &Session, name: &str, number: Option<u32>) -> Result<()
     };
     // Tells why an image stays. Below feature level 4 it is also what deletes them.
     for image in ended.iter().flat_map(|version| &version.images) {
-        vm_clone::remove(session, Kind::Image, image).await;
+        temporary::remove(session, Kind::Image, image).await;
     }
     let what =
         number.map_or_else(|| "deleted".to_owned(), |number| format!("changed: version {number} deleted"));
@@ -403,7 +404,7 @@ mod tests {
                 ..TemplateSpec::default()
             };
             let template =
-                rights::new_object("web".parse().unwrap(), TemplateId, spec, TemplateStatus::default());
+                objects::new_object("web".parse().unwrap(), TemplateId, spec, TemplateStatus::default());
             let refused = refuse_full(&template).map_err(|e| e.message).err();
             assert_eq!(refused.is_some(), expected.is_some(), "{refused:?}");
             assert!(refused.unwrap_or_default().contains(expected.unwrap_or_default()));

@@ -6,7 +6,7 @@ use dunlin_model::login::{LoginLink, NewLoginLink};
 use dunlin_model::rights::{BindingSpec, BindingStatus, UserSpec, UserStatus};
 use dunlin_model::{BindingId, ErrorCode, Kind, Name, Secret, UserId};
 
-use super::rights::{create, new_object};
+use super::shared::objects::{create, new_object};
 use super::{Session, access, login_link};
 use crate::failure::Failure;
 use crate::output;

@@ -6,31 +6,31 @@ use clap::Subcommand;
 use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{MEMORY_DROPPED, Power, Vm, VmPhase};
-use dunlin_model::{Invalid, Kind, Name, Object};
+use dunlin_model::{Invalid, Kind, Object};
 
-use super::adoption::VmAdoptArgs;
+use super::adoption::{self, VmAdoptArgs};
 use super::backup_files::{self, BackupFilesArgs, RestoreFileArgs};
-use super::guest::GuestVerb;
+use super::guest::{self, GuestVerb};
 use super::guest_hardware::{self, HardwareVerb};
 use super::load::{self, StatsArgs};
 use super::next_start::{self, ResetFirmwareArgs};
-use super::vm_backup::{BackupArgs, BackupsArgs, RestoreArgs};
+use super::shared::objects::{self, each, fail};
+use super::shared::tasks;
+use super::shared::vms::fetch;
+use super::vm_backup::{self, BackupArgs, BackupsArgs, RestoreArgs};
 use super::vm_choice::{VmChoice, VmEndChoice};
-use super::vm_clone::VmCloneArgs;
-use super::vm_create::VmCreateArgs;
+use super::vm_clone::{self, VmCloneArgs};
+use super::vm_create::{self, VmCreateArgs};
 use super::vm_display::{self, DisplayArgs};
 use super::vm_export::{self, VmExportArgs};
 use super::vm_import::{self, VmImportArgs};
 use super::vm_list::{self, VmListArgs};
-use super::vm_migrate::VmMigrateArgs;
+use super::vm_migrate::{self, VmMigrateArgs};
 use super::vm_rename::{self, RenameArgs};
-use super::vm_set::VmSetArgs;
+use super::vm_set::{self, VmSetArgs};
 use super::vm_ssh::{self, IpArgs, SshArgs};
-use super::{
-    Session, adoption, console, disk_move, guest, host, rights, vm_backup, vm_clone, vm_create, vm_migrate,
-    vm_set,
-};
-use crate::args::{ListArgs, VmActArgs, WaitArgs, whole};
+use super::{Session, console, disk_move, vm_disks};
+use crate::args::{VmActArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
 
@@ -214,7 +214,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Release(args) => {
             each(session, &args.names, async |name| adoption::release(session, name, args.wait).await).await
         }
-        VmVerb::Show { name, watch: false } => host::show(session, Kind::Vm, &name).await,
+        VmVerb::Show { name, watch: false } => objects::show(session, Kind::Vm, &name).await,
         VmVerb::Show { name, watch: true } => follow(session, &name).await,
         VmVerb::Start(vms) => {
             power(session, &vms.find(session, stays).await?, Power::Running, RUNNING, "started").await
@@ -228,7 +228,8 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::BackupFiles(args) => backup_files::list(session, args).await,
         VmVerb::RestoreFile(args) => backup_files::restore(session, args).await,
         VmVerb::DeleteBackup { names } => {
-            each(session, &names, async |name| rights::delete(session, Kind::Backup, name).await).await
+            each(session, &names, async |name| objects::delete_and_print(session, Kind::Backup, name).await)
+                .await
         }
         VmVerb::Destroy(vms) => {
             let vms = vms.find(session, "force off", can_be_cut_off).await?;
@@ -254,9 +255,9 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Set(args) => vm_set::run(session, &args).await,
         VmVerb::Rename(args) => vm_rename::run(session, args).await,
         VmVerb::Eject { name, wait } => vm_set::eject(session, &name, wait).await,
-        VmVerb::Disks { name } => super::vm_disks::run(session, &name).await,
+        VmVerb::Disks { name } => vm_disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {
-            host::start_task(session, Kind::Vm, name, Act::DiscardDisk { disk }, wait).await
+            tasks::start_task(session, Kind::Vm, name, Act::DiscardDisk { disk }, wait).await
         }
         VmVerb::Migrate(args) if args.pool.is_some() => disk_move::run(session, &args).await,
         VmVerb::Migrate(args) => vm_migrate::run(session, &args).await,
@@ -280,29 +281,6 @@ async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {
     output::line(&text)
 }
 
-/// The name by which other objects refer to a VM that is given as `NAME` or `PROJECT/NAME`.
-pub(super) async fn reference(session: &Session, text: &str) -> Result<Name, Failure> {
-    if text.contains('/') { Ok(fetch(session, text).await?.metadata.name) } else { Ok(text.parse()?) }
-}
-
-/// Restricts a list to the objects of a VM, if one is given.
-pub(super) async fn list_of(
-    session: &Session,
-    list: ListArgs,
-    vm: Option<String>,
-) -> Result<ListArgs, Failure> {
-    let Some(vm) = vm else { return Ok(list) };
-    Ok(list.of_vm(Some(&reference(session, &vm).await?)))
-}
-
-/// Fetches one VM by name.
-pub async fn fetch(session: &Session, name: &str) -> Result<Vm, Failure> {
-    match session.fleet.get(Kind::Vm, name).await? {
-        Object::Vm(vm) => Ok(vm),
-        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
-    }
-}
-
 async fn follow(session: &Session, name: &str) -> Result<(), Failure> {
     let mut watch = session.fleet.watch_object(session.fleet.get(Kind::Vm, name).await?);
     loop {
@@ -311,28 +289,6 @@ async fn follow(session: &Session, name: &str) -> Result<(), Failure> {
         if change.deleted || output::is_unread() {
             return Ok(());
         }
-    }
-}
-
-/// Runs `act` for each VM, even if it fails for some. The last failure becomes that of the command.
-pub async fn each(
-    session: &Session,
-    names: &[String],
-    act: impl AsyncFn(&str) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut result = Ok(());
-    for name in names {
-        if let Err(failure) = act(name).await {
-            fail(session, &mut result, failure);
-        }
-    }
-    result
-}
-
-/// Makes this the failure of the command, and prints the one before.
-fn fail(session: &Session, result: &mut Result<(), Failure>, failure: Failure) {
-    if let Err(earlier) = std::mem::replace(result, Err(failure)) {
-        output::failed(session.format, &earlier);
     }
 }
 
@@ -428,7 +384,7 @@ async fn act(
         Ok((name.to_owned(), task))
     };
     each_followed(session, args, begin, async |(name, task): (String, Object), wait: WaitArgs| {
-        host::follow_task(session, task, act.as_str(), wait).await?;
+        tasks::follow_task(session, task, act.as_str(), wait).await?;
         if wait.wait {
             // The task ends when the host reports it. The phase of the VM changes a little later.
             let vm = match session.fleet.get(Kind::Vm, &name).await {
@@ -450,7 +406,7 @@ async fn delete(session: &Session, vms: VmEndChoice, volumes: bool) -> Result<()
     let args = vms.find(session, what, |_| true).await?;
     let begin = async |name: &str| match volumes {
         true => Ok(session.fleet.delete_vm_with_volumes(name, &idempotency_key()).await?),
-        false => host::delete(session, Kind::Vm, name, false).await,
+        false => objects::delete(session, Kind::Vm, name, false).await,
     };
     each_followed(session, &args, begin, async |vm: Object, wait: WaitArgs| {
         if !wait.wait {
@@ -460,9 +416,4 @@ async fn delete(session: &Session, vms: VmEndChoice, volumes: bool) -> Result<()
         output::done(session.format, "deleted", &vm)
     })
     .await
-}
-
-/// A name for something that is made from a VM.
-pub fn derived_name(vm: &str, uid: uuid::Uuid) -> Result<Name, Invalid> {
-    Name::with_tail(&vm.replace('/', "."), &uid.simple().to_string()[..8])
 }

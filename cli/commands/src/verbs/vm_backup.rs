@@ -10,10 +10,11 @@ use dunlin_model::vm::{BackupDisk, Disk, Power, VmPhase};
 use dunlin_model::{BackupId, Invalid, Kind, Name, Object, Timestamp};
 use dunlin_proto::v1;
 
-use super::rights::{create, new_object};
-use super::vm::{derived_name, each};
+use super::Session;
+use super::shared::listing;
+use super::shared::objects::{create, each, new_object};
+use super::shared::vms::{self, derived_name};
 use super::vm_choice::VmChoice;
-use super::{Session, listing};
 use crate::args::{ListArgs, SpeedArgs, VmActArgs, WaitArgs, key_value, once};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, bytes};
@@ -77,7 +78,7 @@ pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Fa
         let spec = BackupSpec {
             description,
             bandwidth_mib_s,
-            ..BackupSpec::new(super::vm::reference(session, vm).await?, pool.clone())
+            ..BackupSpec::new(vms::reference(session, vm).await?, pool.clone())
         };
         let name = derived_name(vm, uuid::Uuid::new_v4())?;
         let backup: Backup = new_object(name, BackupId, spec, BackupStatus::default());
@@ -109,7 +110,7 @@ async fn snapshot_removed(session: &Session, backup: &Name, wait: WaitArgs) -> R
 
 /// Lists backups by the time that their disks are of. With `--limit` those are the newest.
 pub(super) async fn list(session: &Session, args: BackupsArgs) -> Result<(), Failure> {
-    let args = super::vm::list_of(session, args.list, args.vm).await?;
+    let args = vms::list_of(session, args.list, args.vm).await?;
     listing::run_in_order(session, Kind::Backup, &args, Some(time_of)).await
 }
 

@@ -2,13 +2,13 @@
 //!
 //! A command that stops or deletes VMs found by a selector lists them first and asks for confirmation.
 
-use std::io::{self, BufRead, IsTerminal as _, Write};
-
 use clap::Args;
 use dunlin_model::vm::Vm;
 use dunlin_model::{Invalid, Kind, Object};
 
-use super::{Session, listing};
+use super::Session;
+use super::shared::confirmation::confirm;
+use super::shared::listing;
 use crate::args::{ListArgs, VmActArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output;
@@ -102,33 +102,10 @@ fn plan(to: &str, names: &[String]) -> String {
     format!("{} {vms} to {to}: {}", names.len(), names.join(", "))
 }
 
-/// Shows the plan, and asks unless `yes` is set. `objects`: what it is about, in the plural.
-pub fn confirm(plan: &str, yes: bool, objects: &str) -> Result<(), Failure> {
-    if yes {
-        output::remark(plan);
-        return Ok(());
-    }
-    let (stdin, stderr) = (io::stdin(), io::stderr());
-    if !stdin.is_terminal() || !stderr.is_terminal() {
-        let problem = format!("is missing, and there is no terminal to prompt on; {plan}");
-        return Err(Invalid::new("--yes", problem, format!("--yes, to confirm these {objects}")).into());
-    }
-    let agreed = ask(plan, &mut stdin.lock(), &mut stderr.lock()).map_err(Failure::io("asking"))?;
-    if agreed { Ok(()) } else { Err(Failure::Local("nothing was done".to_owned())) }
-}
-
-/// Prints the plan, and reads the answer.
-fn ask(plan: &str, from: &mut impl BufRead, to: &mut impl Write) -> io::Result<bool> {
-    write!(to, "{plan}\ncontinue? [y/N] ")?;
-    to.flush()?;
-    let mut answer = String::new();
-    from.read_line(&mut answer)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verbs::shared::confirmation::ask;
 
     /// The question shows how many VMs are affected, and which. Only a clear yes counts.
     #[test]

@@ -1,24 +1,24 @@
 //! `vm create`: creates a VM from flags, a template, a file, or a libvirt domain in XML.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_domain_xml::Parsed;
-use dunlin_model::cluster::ImportTarget;
 use dunlin_model::vm::{Power, Vm, VmPhase, VmSpec, VmStatus};
-use dunlin_model::{Invalid, Kind, Labels, Level, Metadata, Name, Object, Resource, VmId};
+use dunlin_model::{Invalid, Labels, Metadata, Name, Object, Resource, VmId};
 use dunlin_proto::v1;
-use tokio::io::AsyncReadExt;
 
-use super::document::{self, Document};
 use super::new_vm_flags::NewVmFlags;
+use super::shared::document::{self, Document};
+use super::shared::feature_level::{detects_formats, import_target};
+use super::shared::input::{bytes, told};
 use super::{Session, explain, template, vm_xml};
 use crate::args::{Format, WaitArgs, once};
 use crate::failure::Failure;
-use crate::output::{self, terminal::sanitized};
-use crate::{cloud_init, text, wait};
+use crate::output::terminal::sanitized;
+use crate::{cloud_init, output, wait};
 
 #[derive(Debug, Args)]
 pub struct VmCreateArgs {
@@ -119,23 +119,6 @@ async fn dry_run_lacking(session: &Session, vm: Vm, lacking: &[(Name, String)]) 
     dry_run(session, &stored).await
 }
 
-/// Can the hosts detect the format of a file from its content? Below that feature level the extension decides.
-pub(super) async fn detects_formats(session: &Session) -> bool {
-    level(session).await.is_some_and(|level| level >= Level::DETECTED_FORMATS)
-}
-
-/// The cluster's feature level. None: it cannot be read.
-pub(super) async fn level(session: &Session) -> Option<Level> {
-    import_target(session).await.map(|target| target.level)
-}
-
-pub(super) async fn import_target(session: &Session) -> Option<ImportTarget> {
-    match session.fleet.get(Kind::Cluster, "").await {
-        Ok(Object::Cluster(cluster)) => Some(ImportTarget::of(&cluster)),
-        _ => None,
-    }
-}
-
 /// A VM that does not exist yet.
 fn new_vm(name: Name, uid: Option<VmId>, labels: Labels, spec: VmSpec) -> Vm {
     let metadata = Metadata::new(name, uid.unwrap_or(VmId(uuid::Uuid::nil())), labels);
@@ -214,25 +197,4 @@ async fn read(session: &Session, args: &VmCreateArgs) -> Result<Draft, Failure> 
     };
     args.flags.apply(&mut draft.spec)?;
     Ok(draft)
-}
-
-/// The name of a file for messages.
-pub(super) fn told(path: &Path) -> String {
-    if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
-}
-
-/// Reads a file, or standard input for `-`. Fails if it has more than `most` bytes, which is a whole number of MiB.
-pub(super) async fn bytes(path: &Path, most: u64) -> Result<Vec<u8>, Failure> {
-    let failed = || Failure::io(format!("reading {}", told(path)));
-    let mut read = Vec::new();
-    if path == Path::new("-") {
-        tokio::io::stdin().take(most + 1).read_to_end(&mut read).await.map_err(failed())?;
-    } else {
-        let file = tokio::fs::File::open(path).await.map_err(failed())?;
-        file.take(most + 1).read_to_end(&mut read).await.map_err(failed())?;
-    }
-    if read.len() as u64 > most {
-        return Err(Invalid::new(told(path), "is too long", format!("at most {} MiB", most >> 20)).into());
-    }
-    Ok(text::clean(read, &told(path))?.into_bytes())
 }

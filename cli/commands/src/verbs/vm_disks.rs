@@ -6,6 +6,7 @@ use dunlin_model::vm::{Disk, DiskSource, Vm};
 use serde::Serialize;
 
 use super::Session;
+use super::shared::vms;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
@@ -26,7 +27,7 @@ struct Row {
 }
 
 pub(super) async fn run(session: &Session, name: &str) -> Result<(), Failure> {
-    let rows = rows(&super::vm::fetch(session, name).await?);
+    let rows = rows(&vms::fetch(session, name).await?);
     match session.format {
         Format::Json | Format::Yaml => output::value(session.format, &rows),
         Format::Table | Format::Wide if rows.is_empty() => output::line("none"),

@@ -18,11 +18,13 @@ use dunlin_proto::v1;
 
 use self::archive::Staging;
 use self::source_snapshot::SourceSnapshot;
-use super::snapshot_disk::{self, Ask};
-use super::vm::fetch;
-use super::{Session, workflow};
+use super::Session;
+use super::shared::snapshot_disk::{self, Ask};
+use super::shared::vms::fetch;
+use super::shared::workflow;
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
 
 #[derive(Debug, Args)]
 pub struct VmExportArgs {

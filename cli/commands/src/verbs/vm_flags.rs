@@ -11,8 +11,11 @@ use dunlin_model::vm::{
 use dunlin_model::{Invalid, Name, Secret};
 
 use super::ha_flags::HaFlags;
+use super::image;
 use super::lifecycle_flags::LifecycleFlags;
-use super::rule_flag::{preference, resource, rule};
+use super::shared::flags::{named, set, word};
+use super::shared::rule_flag::{preference, resource, rule};
+use super::shared::size;
 use crate::args::{key_value, once, whole};
 
 #[derive(Debug, Default, Args)]
@@ -178,7 +181,7 @@ pub struct VmFlags {
 }
 
 fn memory_mib(text: &str) -> Result<u64, String> {
-    super::size::mib(text).map_or_else(|| whole("16 to 4194304")(text), Ok)
+    size::mib(text).map_or_else(|| whole("16 to 4194304")(text), Ok)
 }
 
 fn cpus_milli(text: &str) -> Result<u64, &'static str> {
@@ -364,23 +367,6 @@ impl VmFlags {
     }
 }
 
-pub(super) fn set<T>(field: &mut T, given: Option<T>) {
-    if let Some(value) = given {
-        *field = value;
-    }
-}
-
-/// Reads a value of an enum as it is written in YAML, in any letter case.
-pub(super) fn word<T: serde::de::DeserializeOwned>(
-    flag: &str,
-    text: Option<&str>,
-    allowed: &str,
-) -> Result<Option<T>, Invalid> {
-    let Some(text) = text else { return Ok(None) };
-    let value = serde_json::from_value(serde_json::Value::String(text.trim().to_ascii_lowercase()));
-    value.map(Some).map_err(|_| Invalid::new(flag, format!("{text:?} is not a valid value"), allowed))
-}
-
 /// Reads what the guest agent may be used for.
 fn guest_agent(text: &str) -> Result<GuestAgent, Invalid> {
     match text {
@@ -393,16 +379,11 @@ fn guest_agent(text: &str) -> Result<GuestAgent, Invalid> {
     }
 }
 
-/// Reads a name. An error names the flag.
-pub(super) fn named(flag: &str, text: &str) -> Result<Name, Invalid> {
-    text.parse().map_err(|e: Invalid| Invalid { field: flag.to_owned(), ..e })
-}
-
 pub(super) fn file_ref(flag: &str, text: &str) -> Result<FileRef, Invalid> {
     if text.starts_with('/') {
         return Ok(FileRef::Path(text.to_owned()));
     }
-    if super::image::is_url(text) {
+    if image::is_url(text) {
         let allowed = "the name of an image; `dunlin image import NAME URL` creates one from a URL";
         return Err(Invalid::new(flag, format!("{text} is a URL"), allowed));
     }

@@ -28,10 +28,12 @@ use dunlin_proto::v1;
 use self::report::Report;
 use self::storage::Storage;
 use super::Session;
+use super::shared::feature_level;
 use crate::args::{Format, WaitArgs, key_value, once};
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress, terminal::one_line};
-use crate::wait;
+use crate::output::progress::Progress;
+use crate::output::terminal::one_line;
+use crate::{output, wait};
 
 #[derive(Debug, Args)]
 pub struct VmImportArgs {
@@ -100,7 +102,7 @@ pub async fn run(session: &Session, args: &VmImportArgs) -> Result<(), Failure> 
             networks.push(network);
         }
     }
-    let target = super::vm_create::import_target(session).await.unwrap_or(ImportTarget::NEW);
+    let target = feature_level::import_target(session).await.unwrap_or(ImportTarget::NEW);
     let cluster =
         Cluster { session, target, storage: Storage::of(session, args.host.clone()).await?, networks };
     Box::pin(batch(Some(&cluster), args, session.format)).await

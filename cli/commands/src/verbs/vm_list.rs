@@ -3,7 +3,8 @@
 use clap::{Args, ValueEnum};
 use dunlin_model::{ErrorCode, Kind, Name};
 
-use super::{Session, adoption, listing};
+use super::shared::listing;
+use super::{Session, adoption};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 

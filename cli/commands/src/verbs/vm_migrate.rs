@@ -8,7 +8,8 @@ use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Metadata, MigrationId, Object, Resource};
 
 use super::Session;
-use super::vm::{derived_name, fetch};
+use super::shared::migration_flags;
+use super::shared::vms::{derived_name, fetch};
 use crate::args::{SpeedArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
@@ -101,7 +102,7 @@ fn refuse_off(vm: &Vm) -> Result<(), Fault> {
 }
 
 fn limits(args: &VmMigrateArgs) -> Result<MigrationLimits, Invalid> {
-    let when_stuck = super::migration_flags::when_stuck("--when-stuck", Some(&args.when_stuck))?;
+    let when_stuck = migration_flags::when_stuck("--when-stuck", Some(&args.when_stuck))?;
     let limits = MigrationLimits {
         downtime_ms: args.downtime_ms,
         bandwidth_mib_s: args.speed.bandwidth_mib_s,
@@ -152,8 +153,8 @@ mod tests {
     use dunlin_model::HostId;
     use dunlin_model::vm::VmSpec;
 
-    use super::super::vm_create::example;
     use super::*;
+    use crate::verbs::vm_create::example;
 
     /// Whoever wants a VM elsewhere that is off hears what to do instead.
     #[test]

@@ -10,11 +10,12 @@ use super::device_flags::{cdrom, nic, nic_limit};
 use super::disk_flag::{disk, disk_bus, disk_limit};
 use super::hardware_flags::HardwareFlags;
 use super::port_flags::{PortFlags, set_nic, unnoticed};
+use super::shared::feature_level::detects_formats;
+use super::shared::{objects, size, vms};
 use super::vm_choice::VmChoice;
-use super::vm_create::detects_formats;
 use super::vm_flags::VmFlags;
 use super::without_flags::WithoutFlags;
-use super::{Session, next_start, size};
+use super::{Session, next_start};
 use crate::args::{Format, WaitArgs, once};
 use crate::failure::Failure;
 use crate::{output, wait};
@@ -115,7 +116,7 @@ pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     let mut added = Added::read(args)?;
     added.detects = !args.add_disks.is_empty() && detects_formats(session).await;
     let vms = args.vms.clone().find(session, |vm| vm.status.phase != VmPhase::Deleting).await?;
-    super::vm::each(session, &vms.names, async |name| {
+    objects::each(session, &vms.names, async |name| {
         follow(session, change(session, name, args, added.clone()).await?, vms.wait, "changed").await
     })
     .await
@@ -127,7 +128,7 @@ async fn change(
     args: &VmSetArgs,
     mut added: Added,
 ) -> Result<Object, Failure> {
-    let mut before = super::vm::fetch(session, name).await?;
+    let mut before = vms::fetch(session, name).await?;
     if args.next {
         swap_in_next(&mut before);
     }
@@ -199,7 +200,7 @@ async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> R
 }
 
 pub(super) async fn eject(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
-    if super::vm::fetch(session, name).await?.spec.cdroms.is_empty() {
+    if vms::fetch(session, name).await?.spec.cdroms.is_empty() {
         return Err(Invalid::new(name, "has no CD-ROM drive", "a VM that has one").into());
     }
     let edit = |object: &mut Object| {
@@ -408,9 +409,9 @@ mod tests {
     use dunlin_model::vm::{Boot, FileRef, KeptDisk, Placement, RestartPolicy, VncPort};
     use dunlin_model::{HostId, Secret};
 
-    use super::super::rule_flag::rule;
-    use super::super::vm_create::example;
     use super::*;
+    use crate::verbs::shared::rule_flag::rule;
+    use crate::verbs::vm_create::example;
 
     fn typed(words: &[&str]) -> VmSetArgs {
         let command = VmSetArgs::augment_args(clap::Command::new("set"));

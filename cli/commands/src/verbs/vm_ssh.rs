@@ -15,7 +15,7 @@ use tokio::process::Command;
 
 use self::boot::BootWait;
 use super::Session;
-use super::vm::fetch;
+use super::shared::vms::fetch;
 use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output;

@@ -4,16 +4,17 @@ use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
 use dunlin_model::vm::Disk;
-use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
+use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::workflow::VolumeCopy;
-use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object, VolumeId};
+use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use serde_json::json;
 
-use super::rights::{create, delete, new_object};
-use super::vm_flags::word;
+use super::shared::flags::word;
+use super::shared::objects::{self, create, delete_and_print, new_volume};
+use super::shared::{listing, size, tasks, vms, workflow};
 use super::volume_content::{self, VolumeDownloadArgs, VolumeUploadArgs};
-use super::{Session, disk_flag, host, listing, size, vm, vm_set, workflow};
+use super::{Session, disk_flag, vm_set};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, key_value, on_off, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -166,13 +167,6 @@ impl VolumeCreateArgs {
     }
 }
 
-/// A volume that is yet to be created.
-pub(super) fn new_volume(name: Name, labels: Labels, spec: VolumeSpec) -> Volume {
-    let mut volume: Volume = new_object(name, VolumeId, spec, VolumeStatus::default());
-    volume.metadata.labels = labels;
-    volume
-}
-
 #[derive(Debug, Args)]
 pub struct VolumeSetArgs {
     /// Name of the volume, or POOL/NAME if the name is ambiguous
@@ -232,7 +226,7 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
             copy(session, &name, VolumeCopy { name: new_name, pool, host, project }).await
         }
         VolumeVerb::List(args) => listing::run(session, Kind::Volume, &args).await,
-        VolumeVerb::Show { name } => host::show(session, Kind::Volume, &name).await,
+        VolumeVerb::Show { name } => objects::show(session, Kind::Volume, &name).await,
         VolumeVerb::Set(args) => {
             let labels = once("--label", &args.labels)?;
             change(session, &args.name, |volume| args.change(&labels, volume)).await
@@ -242,11 +236,11 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
         VolumeVerb::Move { name, pool, host, speed: SpeedArgs { bandwidth_mib_s }, wait } => {
             let disk = name.rsplit('/').next().unwrap_or_default().parse::<Name>()?;
             let act = Act::MoveDisk { disk, pool: Some(pool), host, bandwidth_mib_s };
-            host::start_task(session, Kind::Volume, name, act, wait).await
+            tasks::start_task(session, Kind::Volume, name, act, wait).await
         }
         VolumeVerb::Attach(args) => attach(session, &args).await,
         VolumeVerb::Detach { name, vm, wait } => detach(session, &name, vm, wait).await,
-        VolumeVerb::Delete { name } => delete(session, Kind::Volume, &name).await,
+        VolumeVerb::Delete { name } => delete_and_print(session, Kind::Volume, &name).await,
     }
 }
 
@@ -308,7 +302,7 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
 async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArgs) -> Result<(), Failure> {
     let found = match &vm {
         Some(vm) => {
-            session.fleet.get_in(&vm::fetch(session, vm).await?.spec.project, Kind::Volume, name).await?
+            session.fleet.get_in(&vms::fetch(session, vm).await?.spec.project, Kind::Volume, name).await?
         }
         None => session.fleet.get(Kind::Volume, name).await?,
     };
@@ -317,7 +311,7 @@ async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArg
     };
     let vm = holder(&volume, vm)?;
     let is_it = |disk: &Disk| disk.volume() == Some(&volume.metadata.name);
-    if !vm::fetch(session, &vm).await?.spec.disks.iter().any(is_it) {
+    if !vms::fetch(session, &vm).await?.spec.disks.iter().any(is_it) {
         let problem = format!("volume {name} is not attached to VM {vm}");
         let allowed = "a VM with this volume attached; a volume still held by its guest or a snapshot is released when that use ends";
         return Err(Invalid::new("--vm", problem, allowed).into());
@@ -385,9 +379,13 @@ impl Columns for Volume {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_model::VolumeId;
+    use dunlin_model::volume::VolumeStatus;
+
     use clap::FromArgMatches as _;
 
     use super::*;
+    use crate::verbs::shared::objects::new_object;
 
     /// The VM can be left out if only one has the volume.
     #[test]

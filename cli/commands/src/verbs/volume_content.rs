@@ -5,7 +5,7 @@
 //!                                                      ^-- interrupted: the host says how much it has --+
 //! ```
 
-use std::io::{Read as _, SeekFrom};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -16,22 +16,18 @@ use dunlin_model::image::ImageSpec;
 use dunlin_model::vm::device::DISK_MIB;
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeUpload};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object};
-use dunlin_proto::{GrpcFault as _, OrFault as _, v1};
-use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
-use tokio::sync::mpsc;
-use tokio_stream::Stream;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use dunlin_proto::v1;
 
-use super::image::{self, CHUNK_BYTES, CHUNKS_IN_FLIGHT};
-use super::rights::create;
-use super::snapshot_disk::{Ask, Tries, to_file};
-use super::vm_flags::word;
-use super::volume::{new_volume, size_mib};
-use super::{Session, host, unless_older};
+use super::shared::flags::word;
+use super::shared::objects::{self, create, new_volume};
+use super::shared::snapshot_disk::{Ask, to_file};
+use super::shared::upload::send;
+use super::volume::size_mib;
+use super::{Session, image};
 use crate::args::{key_value, once, whole};
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
 
 #[derive(Debug, Args)]
 pub struct VolumeUploadArgs {
@@ -95,7 +91,7 @@ pub async fn upload(session: &Session, args: &VolumeUploadArgs) -> Result<(), Fa
         let sent = send(session, &asked, file, &mut progress, &mut received_bytes).await;
         if sent.is_err() && is_new && received_bytes == 0 {
             // The upload cannot be continued. The uid is used because the volume may be gone, and another one may have its name.
-            let _ = host::delete(session, Kind::Volume, &uid, false).await;
+            let _ = objects::delete(session, Kind::Volume, &uid, false).await;
         }
         sent?;
     }
@@ -203,94 +199,6 @@ fn is_for(known: &VolumeSpec, asked: &VolumeSpec) -> bool {
         && (known.project == asked.project || dunlin_model::project::is_default(&asked.project))
         && known.sectors() == asked.sectors()
         && known.size_mib >= asked.size_mib
-}
-
-/// Sends the data that the host lacks, until the volume or image in `asked` is complete. Returns the size of its file, bytes.
-pub(super) async fn send(
-    session: &Session,
-    asked: &v1::UploadVolumeRequest,
-    file: (&LocalFile, u64),
-    progress: &mut Progress,
-    received_bytes: &mut u64,
-) -> Result<u64, Failure> {
-    let mut tries = Tries::default();
-    loop {
-        let before = *received_bytes;
-        match call(session, asked, file, progress, received_bytes).await {
-            Err(failure) if tries.go_on(&failure, *received_bytes > before) => {}
-            made => return made,
-        }
-    }
-}
-
-/// Asks how much the host has, and sends the rest.
-async fn call(
-    session: &Session,
-    asked: &v1::UploadVolumeRequest,
-    (given, size_bytes): (&LocalFile, u64),
-    progress: &mut Progress,
-    received_bytes: &mut u64,
-) -> Result<u64, Failure> {
-    let ask = async |mut client: v1::fleet_client::FleetClient<_>| {
-        let answers = client.upload_volume(tokio_stream::iter([asked.clone()])).await;
-        answers.map_err(|status| unless_older(status, "accept volume uploads"))
-    };
-    let answers = session.fleet.call(ask).await?;
-    if let Some(made_bytes) = follow(answers, size_bytes, progress, received_bytes).await? {
-        return Ok(made_bytes);
-    }
-    let first = v1::UploadVolumeRequest { offset: *received_bytes, ..asked.clone() };
-    let send = async |mut client: v1::fleet_client::FleetClient<_>| {
-        client.upload_volume(requests(given, first.clone()).await?).await
-    };
-    let answers = session.fleet.call(send).await?;
-    let made_bytes = follow(answers, size_bytes, progress, received_bytes).await?;
-    made_bytes.ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the connection closed prematurely").into())
-}
-
-/// Handles one call to its end. Returns the size of the result. None: it is not complete.
-async fn follow(
-    mut answers: Streaming<v1::UploadVolumeResponse>,
-    size_bytes: u64,
-    progress: &mut Progress,
-    received_bytes: &mut u64,
-) -> Result<Option<u64>, Failure> {
-    while let Some(answer) = answers.message().await.or_fault()? {
-        if let Some(now) = answer.progress {
-            progress.at(now.percent.into(), &now.doing);
-        }
-        if let Some(state) = answer.state {
-            *received_bytes = state.received_bytes;
-            if state.done {
-                return Ok(Some(state.made_bytes));
-            }
-            progress.at(state.received_bytes * 100 / size_bytes.max(1), "uploading");
-        }
-    }
-    Ok(None)
-}
-
-/// The file from the offset in `first`, as a stream of messages that are read while they are sent.
-async fn requests(
-    given: &LocalFile,
-    first: v1::UploadVolumeRequest,
-) -> Result<impl Stream<Item = v1::UploadVolumeRequest> + use<>, Status> {
-    let unreadable = |e: std::io::Error| -> Status {
-        Fault::new(ErrorCode::InvalidArgument, format!("reading the file: {e}")).into_status()
-    };
-    let mut file = tokio::fs::File::open(&given.path).await.map_err(unreadable)?;
-    file.seek(SeekFrom::Start(first.offset)).await.map_err(unreadable)?;
-    let mut file = file.take(given.bytes_max.saturating_sub(first.offset));
-    let (send, receive) = mpsc::channel(CHUNKS_IN_FLIGHT);
-    tokio::spawn(async move {
-        let (mut next, mut buffer) = (first, vec![0; CHUNK_BYTES]);
-        while send.send(next).await.is_ok() {
-            // If reading fails, the stream ends early, and the host reports what is missing.
-            let Ok(count @ 1..) = file.read(&mut buffer).await else { return };
-            next = v1::UploadVolumeRequest { data: buffer[..count].to_vec(), ..Default::default() };
-        }
-    });
-    Ok(ReceiverStream::new(receive))
 }
 
 #[cfg(test)]

@@ -8,8 +8,10 @@ use dunlin_model::{ErrorCode, Fault, Kind, Labels, Level, Name, Object};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output;
-use crate::verbs::vm::{derived_name, fetch};
-use crate::verbs::{Session, listing, snapshot, vm_clone, vm_create};
+use crate::verbs::Session;
+use crate::verbs::shared::vms::{derived_name, fetch};
+use crate::verbs::shared::{feature_level, listing};
+use crate::verbs::snapshot::{self, temporary};
 use crate::wait::{self, Verdict};
 
 /// Limit for the snapshot. It has no memory, and takes a moment.
@@ -32,7 +34,8 @@ pub(super) struct SourceSnapshot<'a> {
 
 impl<'a> SourceSnapshot<'a> {
     pub(super) async fn new(session: &'a Session, quiesce: bool) -> Self {
-        let is_able = vm_create::level(session).await.is_some_and(|level| level >= Level::COPY_BEFORE_WRITE);
+        let is_able =
+            feature_level::level(session).await.is_some_and(|level| level >= Level::COPY_BEFORE_WRITE);
         Self {
             session,
             quiesce,
@@ -108,7 +111,7 @@ impl<'a> SourceSnapshot<'a> {
 
     pub(super) async fn delete(&mut self) {
         if let Some(name) = &self.name {
-            vm_clone::remove(self.session, Kind::Snapshot, name).await;
+            temporary::remove(self.session, Kind::Snapshot, name).await;
         }
         self.name = None;
     }

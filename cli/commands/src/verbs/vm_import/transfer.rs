@@ -15,10 +15,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
 use crate::verbs::Session;
-use crate::verbs::image::CHUNKS_IN_FLIGHT;
-use crate::verbs::snapshot_disk::Tries;
+use crate::verbs::shared::snapshot_disk::Tries;
+use crate::verbs::shared::upload::CHUNKS_IN_FLIGHT;
 
 /// How often the progress is shown anew.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

@@ -11,9 +11,10 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Name, Object};
 use super::storage::Storage;
 use super::transfer::{self, Surveyed};
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
 use crate::verbs::Session;
-use crate::verbs::volume::new_volume;
+use crate::verbs::shared::objects::new_volume;
 
 /// A volume has this label until its VM exists. Without it a guest may have written to it, and no import continues with it.
 const LABEL: &str = "importing";

@@ -12,7 +12,7 @@ use super::route::{self, Route, Tunnel};
 use crate::failure::Failure;
 use crate::output;
 use crate::verbs::Session;
-use crate::verbs::vm::fetch;
+use crate::verbs::shared::vms::fetch;
 
 /// Pause between attempts to connect.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use dunlin_model::{Invalid, Labels};
 use crate::args::key_value;
 
 /// Reads `apart|together,with=KEY=VALUE[,over=host|rack|zone][,weight=N]`.
-pub fn rule(text: &str) -> Result<Rule, Invalid> {
+pub(crate) fn rule(text: &str) -> Result<Rule, Invalid> {
     let refuse = |problem: String| {
         let allowed = "apart or together, then with=KEY=VALUE, over=host|rack|zone, weight=1 to 100";
         Invalid::new("--rule", problem, allowed)
@@ -38,7 +38,7 @@ pub fn rule(text: &str) -> Result<Rule, Invalid> {
 }
 
 /// Reads `KEY=VALUE:WEIGHT`.
-pub fn preference(text: &str) -> Result<(String, u32), String> {
+pub(crate) fn preference(text: &str) -> Result<(String, u32), String> {
     let wrong = || format!("{text:?} is not KEY=VALUE:WEIGHT");
     let (label, weight) = text.rsplit_once(':').ok_or_else(wrong)?;
     key_value(label)?;
@@ -46,7 +46,7 @@ pub fn preference(text: &str) -> Result<(String, u32), String> {
 }
 
 /// Reads `KIND/NAME=COUNT`. Which kinds exist is checked by the model.
-pub fn resource(text: &str) -> Result<(String, u64), String> {
+pub(crate) fn resource(text: &str) -> Result<(String, u64), String> {
     let wrong = || format!("{text:?} is not KIND/NAME=COUNT");
     let (name, count) = key_value(text).map_err(|_| wrong())?;
     Ok((name, count.parse().map_err(|_| wrong())?))

@@ -12,10 +12,10 @@ use serde_json::Value;
 use crate::text::{json_as_yaml, yaml, yaml_problem};
 
 /// The object that `vm create -f` reads.
-pub type Document = Written<VmSpec>;
+pub(crate) type Document = Written<VmSpec>;
 
 /// Reads a VM. `origin` is the name of the text in an error.
-pub fn parse(text: &[u8], origin: &str) -> Result<Document, Invalid> {
+pub(crate) fn parse(text: &[u8], origin: &str) -> Result<Document, Invalid> {
     let value = value(text, origin)?;
     let kind = value.get("kind");
     if let Some(kind) = kind.filter(|kind| kind.as_str() != Some("Vm")) {
@@ -29,7 +29,7 @@ pub fn parse(text: &[u8], origin: &str) -> Result<Document, Invalid> {
 }
 
 /// Adds the name of the text to the error.
-pub fn within(origin: &str, refusal: Invalid) -> Invalid {
+pub(crate) fn within(origin: &str, refusal: Invalid) -> Invalid {
     let field =
         if refusal.field.is_empty() { origin.to_owned() } else { format!("{origin}: {}", refusal.field) };
     Invalid { field, ..refusal }
@@ -64,7 +64,7 @@ fn value(text: &[u8], origin: &str) -> Result<Value, Invalid> {
 }
 
 /// Reads all documents of a text in order, without the empty ones. Each comes with its name for errors.
-pub fn all(text: &[u8], origin: &str) -> Result<Vec<(String, Value)>, Invalid> {
+pub(crate) fn all(text: &[u8], origin: &str) -> Result<Vec<(String, Value)>, Invalid> {
     let text = String::from_utf8_lossy(text);
     let text = &*json_as_yaml(&text);
     refuse_xml(text, origin)?;

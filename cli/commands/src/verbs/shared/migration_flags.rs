@@ -4,11 +4,11 @@ use clap::Args;
 use dunlin_model::Invalid;
 use dunlin_model::migration::{MigrationSettings, WhenStuck};
 
-use super::vm_flags::{set, word};
+use super::flags::{set, word};
 use crate::args::whole;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(super) struct MigrationFlags {
+pub(crate) struct MigrationFlags {
     /// Maximum planned downtime when a drain or the balancer migrates a VM, ms, 1 to 60000
     #[arg(long = "migration-downtime-ms", allow_negative_numbers = true, value_parser = whole::<u64>("1 to 60000"))]
     downtime_ms: Option<u64>,
@@ -24,7 +24,7 @@ pub(super) struct MigrationFlags {
 }
 
 impl MigrationFlags {
-    pub(super) fn change(&self) -> Result<impl Fn(&mut MigrationSettings) + use<>, Invalid> {
+    pub(crate) fn change(&self) -> Result<impl Fn(&mut MigrationSettings) + use<>, Invalid> {
         let Self { downtime_ms, bandwidth_mib_s, streams, .. } = *self;
         let when_stuck = when_stuck("--migration-when-stuck", self.when_stuck.as_deref())?;
         Ok(move |settings: &mut MigrationSettings| {
@@ -36,6 +36,6 @@ impl MigrationFlags {
     }
 }
 
-pub(super) fn when_stuck(flag: &str, text: Option<&str>) -> Result<Option<WhenStuck>, Invalid> {
+pub(crate) fn when_stuck(flag: &str, text: Option<&str>) -> Result<Option<WhenStuck>, Invalid> {
     word(flag, text.map(|text| text.replace('-', "_")).as_deref(), "throttle, give-up or post-copy")
 }

@@ -7,10 +7,11 @@ use dunlin_model::{ErrorCode, Fault, Name};
 use dunlin_proto::{OrFault as _, v1};
 use tonic::Streaming;
 
-use super::{Session, unless_older};
 use crate::download::Download;
 use crate::failure::Failure;
-use crate::output::{self, progress::Progress};
+use crate::output;
+use crate::output::progress::Progress;
+use crate::verbs::{Session, unless_older};
 
 /// Tries in a row that transfer nothing. In each a controller may fail, and the next one waits for another.
 const TRIES_MAX: usize = 3;
@@ -27,7 +28,7 @@ pub struct DownloadArgs {
 }
 
 /// The request for a disk.
-pub(super) enum Ask {
+pub(crate) enum Ask {
     SnapshotDisk(v1::DownloadSnapshotDiskRequest),
     Volume(v1::DownloadVolumeRequest),
 }
@@ -42,7 +43,7 @@ impl Ask {
     }
 }
 
-pub async fn download(session: &Session, args: &DownloadArgs) -> Result<(), Failure> {
+pub(crate) async fn download(session: &Session, args: &DownloadArgs) -> Result<(), Failure> {
     let request = v1::DownloadSnapshotDiskRequest {
         snapshot: args.snapshot.clone(),
         disk: args.disk.clone(),
@@ -53,7 +54,7 @@ pub async fn download(session: &Session, args: &DownloadArgs) -> Result<(), Fail
 }
 
 /// Writes a disk to a file, or to standard output.
-pub(super) async fn to_file(
+pub(crate) async fn to_file(
     session: &Session,
     ask: Ask,
     file: &Path,
@@ -67,7 +68,7 @@ pub(super) async fn to_file(
 }
 
 /// The same without a report. Returns the size of the file, bytes.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     session: &Session,
     mut ask: Ask,
     file: &Path,
@@ -92,7 +93,7 @@ pub(super) async fn receive(
 }
 
 /// Copies a disk to the controllers or to a storage pool, and returns that copy.
-pub(super) async fn store(
+pub(crate) async fn store(
     session: &Session,
     (snapshot, disk): (&str, &str),
     pool: Option<&Name>,
@@ -116,11 +117,11 @@ pub(super) async fn store(
 
 /// Counts the tries in a row that transferred nothing.
 #[derive(Debug, Default)]
-pub(super) struct Tries(usize);
+pub(crate) struct Tries(usize);
 
 impl Tries {
     /// Should it be tried again? Only after an interruption, which it then reports.
-    pub(super) fn go_on(&mut self, failure: &Failure, has_brought: bool) -> bool {
+    pub(crate) fn go_on(&mut self, failure: &Failure, has_brought: bool) -> bool {
         self.0 = if has_brought { 1 } else { self.0 + 1 };
         let interrupted = [ErrorCode::Unavailable, ErrorCode::NotLeader, ErrorCode::Deadline];
         let again = self.0 < TRIES_MAX && failure.code().is_some_and(|code| interrupted.contains(&code));

@@ -8,17 +8,17 @@ use dunlin_model::network::Subnet;
 use dunlin_model::project::HostGrants;
 use dunlin_model::{Invalid, Labels};
 
-use super::vm_flags::set;
+use super::flags::set;
 use crate::args::{key_value, once};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Switch {
+pub(crate) enum Switch {
     On,
     Off,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
-pub(super) struct IsolationFlags {
+pub(crate) struct IsolationFlags {
     /// Turn all of the following restrictions on or off. New clusters have them on
     #[arg(long, ignore_case = true)]
     isolation: Option<Switch>,
@@ -44,7 +44,7 @@ pub(super) struct IsolationFlags {
 
 impl IsolationFlags {
     /// Reads all flags, and returns the change that they make.
-    pub(super) fn change(&self) -> Result<impl Fn(&mut Isolation) + use<>, Invalid> {
+    pub(crate) fn change(&self) -> Result<impl Fn(&mut Isolation) + use<>, Invalid> {
         let [host_grants, token_limits, closed_ports, placement_limits, full_quotas] =
             [self.host_grants, self.token_limits, self.closed_ports, self.placement_limits, self.full_quotas]
                 .map(|own| own.or(self.isolation).map(|switch| switch == Switch::On));
@@ -61,13 +61,13 @@ impl IsolationFlags {
     }
 }
 
-pub(super) fn subnets(flag: &str, texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
+pub(crate) fn subnets(flag: &str, texts: &[String]) -> Result<BTreeSet<Subnet>, Invalid> {
     let subnet = |text: &str| text.parse().map_err(|e| Invalid { field: flag.to_owned(), ..e });
     listed(texts).map(subnet).collect()
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(super) struct GrantFlags {
+pub(crate) struct GrantFlags {
     /// Host features that its members may use, replacing the current grants: drivers (the non-isolating lxc and uml), displays (on a
     /// host's address or a chosen port), dedicated-cpus, huge-pages, or none
     #[arg(long = "grant", value_name = "GRANT", value_delimiter = ',')]
@@ -82,7 +82,7 @@ pub(super) struct GrantFlags {
 
 impl GrantFlags {
     /// Reads all flags, and returns the change that they make.
-    pub(super) fn change(&self) -> Result<impl Fn(&mut HostGrants) + use<>, Invalid> {
+    pub(crate) fn change(&self) -> Result<impl Fn(&mut HostGrants) + use<>, Invalid> {
         let named = self.grants.as_deref().map(grants).transpose()?;
         let (priority, taints) = (self.ha_priority_max, self.taints.as_deref().map(taints).transpose()?);
         Ok(move |grants: &mut HostGrants| {

@@ -5,7 +5,7 @@ const UNITS: &[(&[&str], u64)] =
     &[(&["", "m", "mb", "mib"], 1), (&["g", "gb", "gib"], 1 << 10), (&["t", "tb", "tib"], 1 << 20)];
 
 /// Returns the size in MiB. A number without a unit is in MiB. None: it is not a size, or not a whole number of MiB.
-pub(super) fn mib(text: &str) -> Option<u64> {
+pub(crate) fn mib(text: &str) -> Option<u64> {
     let at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = (&text[..at], text[at..].trim());
     let named = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(unit));

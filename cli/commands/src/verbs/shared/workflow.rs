@@ -10,9 +10,10 @@ use dunlin_model::{Fault, Kind, Level, Object};
 use dunlin_proto::{Wire as _, v1};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Session, vm_create};
+use super::feature_level;
 use crate::args::WaitArgs;
 use crate::failure::Failure;
+use crate::verbs::Session;
 use crate::{output, wait};
 
 /// A copy takes as long as its data need, and its task fails if a host stays away.
@@ -21,15 +22,15 @@ const UNTIL_DONE: WaitArgs = WaitArgs { wait: true, wait_s: 7 * 86_400, since: N
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether the cluster has workflows, and the user may follow them. Roles written for 0.3 need not allow reading tasks.
-pub(super) async fn is_available(session: &Session) -> bool {
+pub(crate) async fn is_available(session: &Session) -> bool {
     let request = v1::ListRequest { kind: Kind::Task.to_wire(), limit: 1, ..v1::ListRequest::default() };
-    vm_create::level(session).await.is_some_and(|level| level >= Level::WORKFLOWS)
+    feature_level::level(session).await.is_some_and(|level| level >= Level::WORKFLOWS)
         && session.fleet.call(async |mut client| client.list(request.clone()).await).await.is_ok()
 }
 
 /// Returns when the workflow has succeeded. An interrupt cancels it; if the command is killed, it goes on. `undone` says what an interrupt
 /// means.
-pub(super) async fn run(
+pub(crate) async fn run(
     session: &Session,
     (kind, name): (Kind, &str),
     act: Act,
@@ -74,7 +75,7 @@ async fn cancel(session: &Session, task: Object) -> bool {
 }
 
 /// Ends when the command is interrupted, or its terminal is closed.
-pub(super) fn interrupted() -> impl Future<Output = ()> {
+pub(crate) fn interrupted() -> impl Future<Output = ()> {
     let signals =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()), signal(SignalKind::hangup()));
     async move {

@@ -5,20 +5,20 @@ use dunlin_model::selector::{FieldSelector, LabelSelector};
 use dunlin_model::{ErrorCode, Kind, Object, Revision, Timestamp};
 use dunlin_proto::v1;
 
-use super::Session;
 use crate::args::{Format, ListArgs};
 use crate::failure::Failure;
 use crate::output::table::{self, Columns};
 use crate::output::terminal::sanitized;
 use crate::output::{self, Surroundings};
+use crate::verbs::Session;
 
 /// Prints the objects. With `--watch` it then prints changes until it is interrupted or its output is closed.
-pub async fn run(session: &Session, kind: Kind, args: &ListArgs) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session, kind: Kind, args: &ListArgs) -> Result<(), Failure> {
     run_in_order(session, kind, args, None).await
 }
 
 /// The same in the order of a time, if one is given, and not of the names. A limit then leaves out the oldest.
-pub(super) async fn run_in_order(
+pub(crate) async fn run_in_order(
     session: &Session,
     kind: Kind,
     args: &ListArgs,
@@ -81,7 +81,7 @@ fn newest(mut all: Listed, limit: u32, time_of: fn(&Object) -> Timestamp) -> Lis
 }
 
 /// Makes a request from the arguments. Fails before anything is sent if a selector is not valid.
-pub(super) fn ask(kind: Kind, args: &ListArgs) -> Result<v1::ListRequest, Failure> {
+pub(crate) fn ask(kind: Kind, args: &ListArgs) -> Result<v1::ListRequest, Failure> {
     LabelSelector::parse(&args.selector)?;
     FieldSelector::parse(kind, &args.field_selector)?;
     let consistency = if args.stale { v1::Consistency::Stale } else { v1::Consistency::Linearizable };
@@ -98,7 +98,7 @@ pub(super) fn ask(kind: Kind, args: &ListArgs) -> Result<v1::ListRequest, Failur
 }
 
 /// What a table of this kind needs besides its objects. Without the right to see hosts, their names are missing.
-pub async fn surroundings(session: &Session, kind: Kind) -> Result<Surroundings, Failure> {
+pub(crate) async fn surroundings(session: &Session, kind: Kind) -> Result<Surroundings, Failure> {
     let mut around = Surroundings::at_this_moment();
     if kind == Kind::Migration && matches!(session.format, Format::Table | Format::Wide) {
         let hosts = match session.fleet.list(Kind::Host, true).await {
@@ -124,7 +124,7 @@ macro_rules! columns {
 dunlin_model::kinds!(columns);
 
 /// Prints objects of one kind.
-pub(super) fn print(
+pub(crate) fn print(
     session: &Session,
     revision: Revision,
     items: &[Object],

@@ -1,0 +1,36 @@
+//! Finds the VM that a command names.
+
+use dunlin_model::vm::Vm;
+use dunlin_model::{Invalid, Kind, Name, Object};
+
+use crate::args::ListArgs;
+use crate::failure::Failure;
+use crate::verbs::Session;
+
+/// Fetches one VM by name.
+pub(crate) async fn fetch(session: &Session, name: &str) -> Result<Vm, Failure> {
+    match session.fleet.get(Kind::Vm, name).await? {
+        Object::Vm(vm) => Ok(vm),
+        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
+    }
+}
+
+/// The name by which other objects refer to a VM that is given as `NAME` or `PROJECT/NAME`.
+pub(crate) async fn reference(session: &Session, text: &str) -> Result<Name, Failure> {
+    if text.contains('/') { Ok(fetch(session, text).await?.metadata.name) } else { Ok(text.parse()?) }
+}
+
+/// Restricts a list to the objects of a VM, if one is given.
+pub(crate) async fn list_of(
+    session: &Session,
+    list: ListArgs,
+    vm: Option<String>,
+) -> Result<ListArgs, Failure> {
+    let Some(vm) = vm else { return Ok(list) };
+    Ok(list.of_vm(Some(&reference(session, &vm).await?)))
+}
+
+/// A name for something that is made from a VM.
+pub(crate) fn derived_name(vm: &str, uid: uuid::Uuid) -> Result<Name, Invalid> {
+    Name::with_tail(&vm.replace('/', "."), &uid.simple().to_string()[..8])
+}
