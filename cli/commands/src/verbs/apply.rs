@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 use tokio::time::Instant;
 
+use super::Session;
 use super::applying::{How, each, in_turn, is_needed};
 use super::files::{self, Document};
 use super::shared::objects;
-use super::{Session, vm_set};
+use super::vm::set;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
@@ -103,7 +104,7 @@ pub async fn run(session: &Session, asked: &ApplyArgs) -> Result<(), Failure> {
     })
     .await;
     drop(progress);
-    vm_set::tell_restarts(session, &applied).await;
+    set::tell_restarts(session, &applied).await;
     if matches!(session.format, Format::Table | Format::Wide) {
         applied.iter().for_each(output::missing_networks);
     }

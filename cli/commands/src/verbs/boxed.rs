@@ -36,8 +36,8 @@ use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, User
 use super::security_group::{self, SecurityGroupVerb};
 use super::snapshot::{self, SnapshotVerb};
 use super::template::{self, TemplateVerb};
+use super::vm::import::{self, VmImportArgs};
 use super::vm::{self, VmVerb};
-use super::vm_import::{self, VmImportArgs};
 use super::volume::{self, VolumeVerb};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -108,5 +108,5 @@ pub fn login_at(args: LoginArgs, contexts: &Path) -> Running<'_> {
 
 /// A dry run of `vm import` on a machine without a context.
 pub fn import_offline(args: &VmImportArgs, format: Format) -> Running<'_> {
-    Box::pin(vm_import::run_offline(args, format))
+    Box::pin(import::run_offline(args, format))
 }

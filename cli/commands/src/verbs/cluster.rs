@@ -13,12 +13,13 @@ use dunlin_scheduler::Baseline;
 
 use super::login_flags::LoginFlags;
 use super::network::RangeFlags;
-use super::new_vm_flags::NewVmFlags;
 use super::shared::flags::{set, word};
 use super::shared::isolation_flags::{IsolationFlags, Switch};
 use super::shared::listing;
 use super::shared::migration_flags::MigrationFlags;
-use super::{Session, controller, ha, vm_create};
+use super::vm::create;
+use super::vm::flags::new_vm::NewVmFlags;
+use super::{Session, controller, ha};
 use crate::args::{Format, key_value, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
@@ -374,7 +375,7 @@ async fn capacity(session: &Session, args: CapacityArgs) -> Result<(), Failure> 
     args.flags.apply(&mut spec)?;
     spec.validate()?;
     let labels = once("--label", &args.flags.settings.labels)?;
-    let flavour = vm_create::example("flavour", labels, spec)?;
+    let flavour = create::example("flavour", labels, spec)?;
     let request = v1::CapacityRequest { vm: Some(flavour.into()), failures: args.failures };
     let told = session.fleet.advise(async |mut client| client.count_capacity(request.clone()).await).await?;
     output::advice::capacity(session.format, &told.try_into()?)

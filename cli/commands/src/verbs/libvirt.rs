@@ -16,7 +16,8 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Session, unless_older, vm_display};
+use super::vm::display;
+use super::{Session, unless_older};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
@@ -193,5 +194,5 @@ async fn tunnel(session: &Session) -> Result<(), Failure> {
     });
     let output = opened.await?;
     let input = input.take().expect("the call that was answered has set it");
-    vm_display::carry((input, output), (tokio::io::stdin(), tokio::io::stdout())).await
+    display::carry((input, output), (tokio::io::stdin(), tokio::io::stdout())).await
 }

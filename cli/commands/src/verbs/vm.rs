@@ -1,5 +1,30 @@
 //! Commands for VMs.
 
+mod adoption;
+pub mod backup;
+mod backup_files;
+mod choice;
+pub mod clone;
+mod clone_base;
+mod columns;
+pub mod console;
+pub mod create;
+mod disk_move;
+pub mod disks;
+pub(super) mod display;
+pub mod export;
+pub(super) mod flags;
+pub mod guest;
+pub mod guest_hardware;
+pub mod import;
+mod list;
+mod migrate;
+mod next_start;
+mod rename;
+pub mod set;
+mod ssh;
+mod xml;
+
 use std::time::Instant;
 
 use clap::Subcommand;
@@ -8,28 +33,28 @@ use dunlin_model::task::Act;
 use dunlin_model::vm::{MEMORY_DROPPED, Power, Vm, VmPhase};
 use dunlin_model::{Invalid, Kind, Object};
 
-use super::adoption::{self, VmAdoptArgs};
-use super::backup_files::{self, BackupFilesArgs, RestoreFileArgs};
-use super::guest::{self, GuestVerb};
-use super::guest_hardware::{self, HardwareVerb};
+use self::adoption::VmAdoptArgs;
+use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
+use self::backup_files::{BackupFilesArgs, RestoreFileArgs};
+use self::choice::{VmChoice, VmEndChoice};
+use self::clone::VmCloneArgs;
+use self::create::VmCreateArgs;
+use self::display::DisplayArgs;
+use self::export::VmExportArgs;
+use self::guest::GuestVerb;
+use self::guest_hardware::HardwareVerb;
+use self::import::VmImportArgs;
+use self::list::VmListArgs;
+use self::migrate::VmMigrateArgs;
+use self::next_start::ResetFirmwareArgs;
+use self::rename::RenameArgs;
+use self::set::VmSetArgs;
+use self::ssh::{IpArgs, SshArgs};
+use super::Session;
 use super::load::{self, StatsArgs};
-use super::next_start::{self, ResetFirmwareArgs};
 use super::shared::objects::{self, each, fail};
 use super::shared::tasks;
 use super::shared::vms::fetch;
-use super::vm_backup::{self, BackupArgs, BackupsArgs, RestoreArgs};
-use super::vm_choice::{VmChoice, VmEndChoice};
-use super::vm_clone::{self, VmCloneArgs};
-use super::vm_create::{self, VmCreateArgs};
-use super::vm_display::{self, DisplayArgs};
-use super::vm_export::{self, VmExportArgs};
-use super::vm_import::{self, VmImportArgs};
-use super::vm_list::{self, VmListArgs};
-use super::vm_migrate::{self, VmMigrateArgs};
-use super::vm_rename::{self, RenameArgs};
-use super::vm_set::{self, VmSetArgs};
-use super::vm_ssh::{self, IpArgs, SshArgs};
-use super::{Session, console, disk_move, vm_disks};
 use crate::args::{VmActArgs, WaitArgs, whole};
 use crate::failure::Failure;
 use crate::{output, wait};
@@ -205,11 +230,11 @@ fn can_be_cut_off(vm: &Vm) -> bool {
 
 pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
     match verb {
-        VmVerb::Create(args) => vm_create::run(session, *args).await,
-        VmVerb::Clone(args) => vm_clone::run(session, &args).await,
-        VmVerb::Import(args) => Box::pin(vm_import::run(session, &args)).await,
-        VmVerb::Export(args) => Box::pin(vm_export::run(session, &args)).await,
-        VmVerb::List(args) => vm_list::run(session, args).await,
+        VmVerb::Create(args) => create::run(session, *args).await,
+        VmVerb::Clone(args) => clone::run(session, &args).await,
+        VmVerb::Import(args) => Box::pin(import::run(session, &args)).await,
+        VmVerb::Export(args) => Box::pin(export::run(session, &args)).await,
+        VmVerb::List(args) => list::run(session, args).await,
         VmVerb::Adopt(args) => adoption::adopt(session, args).await,
         VmVerb::Release(args) => {
             each(session, &args.names, async |name| adoption::release(session, name, args.wait).await).await
@@ -220,11 +245,11 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             power(session, &vms.find(session, stays).await?, Power::Running, RUNNING, "started").await
         }
         VmVerb::Restore(args) => match &args.backup {
-            Some(backup) => vm_backup::restore(session, backup, &args).await,
+            Some(backup) => backup::restore(session, backup, &args).await,
             None => restore(session, &args.act).await,
         },
-        VmVerb::Backup(args) => vm_backup::backup(session, args).await,
-        VmVerb::Backups(args) => vm_backup::list(session, args).await,
+        VmVerb::Backup(args) => backup::backup(session, args).await,
+        VmVerb::Backups(args) => backup::list(session, args).await,
         VmVerb::BackupFiles(args) => backup_files::list(session, args).await,
         VmVerb::RestoreFile(args) => backup_files::restore(session, args).await,
         VmVerb::DeleteBackup { names } => {
@@ -252,20 +277,20 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
         VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
-        VmVerb::Set(args) => vm_set::run(session, &args).await,
-        VmVerb::Rename(args) => vm_rename::run(session, args).await,
-        VmVerb::Eject { name, wait } => vm_set::eject(session, &name, wait).await,
-        VmVerb::Disks { name } => vm_disks::run(session, &name).await,
+        VmVerb::Set(args) => set::run(session, &args).await,
+        VmVerb::Rename(args) => rename::run(session, args).await,
+        VmVerb::Eject { name, wait } => set::eject(session, &name, wait).await,
+        VmVerb::Disks { name } => disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {
             tasks::start_task(session, Kind::Vm, name, Act::DiscardDisk { disk }, wait).await
         }
         VmVerb::Migrate(args) if args.pool.is_some() => disk_move::run(session, &args).await,
-        VmVerb::Migrate(args) => vm_migrate::run(session, &args).await,
+        VmVerb::Migrate(args) => migrate::run(session, &args).await,
         VmVerb::Delete { vms, with_volumes } => delete(session, vms, with_volumes).await,
         VmVerb::Console { name } => console::interactive(session, name).await,
-        VmVerb::Display(args) => vm_display::run(session, &args).await,
-        VmVerb::Ip(args) => vm_ssh::ip(session, &args).await,
-        VmVerb::Ssh(args) => vm_ssh::ssh(session, &args).await,
+        VmVerb::Display(args) => display::run(session, &args).await,
+        VmVerb::Ip(args) => ssh::ip(session, &args).await,
+        VmVerb::Ssh(args) => ssh::ssh(session, &args).await,
         VmVerb::Logs { name, follow } => console::log(session, name, follow).await,
         VmVerb::Stats(args) => load::stats(session, Kind::Vm, &args).await,
         VmVerb::Guest(verb) => guest::run(session, verb).await,

@@ -10,11 +10,13 @@ use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use serde_json::json;
 
+use super::Session;
 use super::shared::flags::word;
 use super::shared::objects::{self, create, delete_and_print, new_volume};
 use super::shared::{listing, size, tasks, vms, workflow};
+use super::vm::flags::disks;
+use super::vm::set;
 use super::volume_content::{self, VolumeDownloadArgs, VolumeUploadArgs};
-use super::{Session, disk_flag, vm_set};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, key_value, on_off, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -288,15 +290,15 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
     };
     let text = format!("volume={volume},bus={bus}{}", if *read_only { ",ro" } else { "" });
     // Finds typing errors without the cluster.
-    disk_flag::disk(&text, 0)?;
+    disks::disk(&text, 0)?;
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
-            let disk = vm_set::next_disk(&text, &vm.spec, &vm.status);
+            let disk = set::next_disk(&text, &vm.spec, &vm.status);
             vm.spec.disks.extend(disk);
         }
     };
     let changed = session.fleet.update(Kind::Vm, vm, edit).await?;
-    vm_set::follow(session, changed, *wait, &format!("changed: volume {name} attached")).await
+    set::follow(session, changed, *wait, &format!("changed: volume {name} attached")).await
 }
 
 async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArgs) -> Result<(), Failure> {
@@ -322,7 +324,7 @@ async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArg
         }
     };
     let changed = session.fleet.update(Kind::Vm, &vm, edit).await?;
-    vm_set::follow(session, changed, wait, &format!("changed: volume {name} detached")).await
+    set::follow(session, changed, wait, &format!("changed: volume {name} detached")).await
 }
 
 /// The given VM, or the only one that has the volume.
