@@ -1,6 +1,6 @@
 //! The readers with their seeds, and the checks of accepted input.
 
-use dunlin_commands::verbs::login_link::Link;
+use dunlin_commands::verbs::access::login_link::Link;
 use dunlin_drivers::guestfs::output;
 use dunlin_model::backup_files::BackupPath;
 use dunlin_model::backup_key::BackupKey;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use dunlin_client::Fleet;
 use dunlin_commands::output;
-use dunlin_commands::verbs::login_link;
+use dunlin_commands::verbs::access::login_link;
 use dunlin_model::ErrorCode;
 use dunlin_model::login::{LoginLink, NewLoginLink};
 

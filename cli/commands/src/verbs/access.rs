@@ -1,5 +1,8 @@
 //! Commands for logins and passwords, and `whoami`.
 
+pub mod login_link;
+mod provider;
+
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::path::Path;
 
@@ -13,8 +16,8 @@ use dunlin_proto::v1;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::json;
 
-use super::login_link::Link;
-use super::{Session, provider};
+use self::login_link::Link;
+use super::Session;
 use crate::args::Format;
 use crate::connect::connect;
 use crate::failure::Failure;

@@ -2,6 +2,9 @@
 //!
 //! Prints the result for each document. The requests are sent by `applying`.
 
+mod applying;
+pub mod files;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,9 +15,9 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 use tokio::time::Instant;
 
+use self::applying::{How, each, in_turn, is_needed};
+use self::files::Document;
 use super::Session;
-use super::applying::{How, each, in_turn, is_needed};
-use super::files::{self, Document};
 use super::shared::objects;
 use super::vm::set;
 use crate::args::Format;

@@ -1,5 +1,7 @@
 //! Commands for the cluster.
 
+mod login_flags;
+
 use clap::{Args, Subcommand};
 use dunlin_client::Listed;
 use dunlin_model::capabilities::DriverName;
@@ -11,7 +13,7 @@ use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
-use super::login_flags::LoginFlags;
+use self::login_flags::LoginFlags;
 use super::network::RangeFlags;
 use super::shared::flags::{set, word};
 use super::shared::isolation_flags::{IsolationFlags, Switch};

@@ -1,5 +1,12 @@
 //! Commands for hosts.
 
+mod devices;
+mod inspect;
+pub mod maintain;
+pub mod power;
+pub mod set;
+mod topology;
+
 use clap::Subcommand;
 use dunlin_client::idempotency_key;
 use dunlin_model::bmc::PowerAction;
@@ -8,14 +15,14 @@ use dunlin_model::task::{Act, Task};
 use dunlin_model::{ErrorCode, Kind, Object, Role};
 use dunlin_proto::v1;
 
-use super::host_maintain::{self, MaintainArgs};
-use super::host_power::{self, PowerVerb};
-use super::host_set::{self, HostSetArgs};
+use self::maintain::MaintainArgs;
+use self::power::PowerVerb;
+use self::set::HostSetArgs;
 use super::load::{self, StatsArgs};
 use super::shared::listing;
 use super::shared::objects::delete;
 use super::shared::tasks::follow_task;
-use super::{Session, authority, driver, host_devices, host_inspect, host_topology};
+use super::{Session, authority, driver};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -45,7 +52,7 @@ pub enum HostVerb {
     Interfaces { name: String },
     /// Show the end of Dunlin's log on a host, or of its system journal
     #[command(alias = "log")]
-    Logs(host_inspect::LogsArgs),
+    Logs(inspect::LogsArgs),
     /// Stop placing new VMs on hosts
     Cordon {
         #[arg(required = true)]
@@ -62,7 +69,7 @@ pub enum HostVerb {
     #[command(subcommand)]
     Power(PowerVerb),
     /// Force a host off through its BMC, regardless of what is running on it; its VMs on shared storage then start on other hosts
-    Fence(host_power::OffArgs),
+    Fence(power::OffArgs),
     /// Confirm that an unreachable host is powered off; its VMs on shared storage then start on other hosts
     ///
     /// Use this only after verifying that the host is off, or its VMs may end up running twice. The host stays in the cluster and rejoins automatically.
@@ -102,25 +109,25 @@ pub async fn run(session: &Session, verb: HostVerb) -> Result<(), Failure> {
     match verb {
         HostVerb::List(args) => listing::run(session, Kind::Host, &args).await,
         HostVerb::Show { name } => driver::host(session, &session.fleet.get(Kind::Host, &name).await?),
-        HostVerb::Topology { name } => host_topology::run(session, &name).await,
+        HostVerb::Topology { name } => topology::run(session, &name).await,
         HostVerb::Stats(args) => load::stats(session, Kind::Host, &args).await,
-        HostVerb::Disks { name } => host_inspect::disks(session, name).await,
-        HostVerb::Devices { name } => host_devices::run(session, name).await,
-        HostVerb::Interfaces { name } => host_inspect::interfaces(session, name).await,
-        HostVerb::Logs(args) => host_inspect::logs(session, args).await,
+        HostVerb::Disks { name } => inspect::disks(session, name).await,
+        HostVerb::Devices { name } => devices::run(session, name).await,
+        HostVerb::Interfaces { name } => inspect::interfaces(session, name).await,
+        HostVerb::Logs(args) => inspect::logs(session, args).await,
         HostVerb::Cordon { names } => cordon(session, &names, true, "cordoned").await,
         HostVerb::Uncordon { names } => cordon(session, &names, false, "uncordoned").await,
-        HostVerb::Set(args) => host_set::run(session, *args).await,
-        HostVerb::Power(verb) => host_power::power(session, verb).await,
-        HostVerb::Fence(host_power::OffArgs { name, force }) => {
-            host_power::run(session, &name, Act::Power { action: PowerAction::Fence, force }).await
+        HostVerb::Set(args) => set::run(session, *args).await,
+        HostVerb::Power(verb) => power::power(session, verb).await,
+        HostVerb::Fence(power::OffArgs { name, force }) => {
+            power::run(session, &name, Act::Power { action: PowerAction::Fence, force }).await
         }
         HostVerb::ConfirmOff { name, force } => {
-            host_power::run(session, &name, if force { Act::ForceConfirmOff } else { Act::ConfirmOff }).await
+            power::run(session, &name, if force { Act::ForceConfirmOff } else { Act::ConfirmOff }).await
         }
         HostVerb::Drain { names, dry_run: true, .. } => drain_plan(session, names).await,
         HostVerb::Drain { names, wait, .. } => drain(session, names, wait).await,
-        HostVerb::Maintain(args) => host_maintain::run(session, args).await,
+        HostVerb::Maintain(args) => maintain::run(session, args).await,
         HostVerb::Revoke { name } => authority::revoke(session, Role::Host, name).await,
         HostVerb::Remove { name, force } => {
             let gone = delete(session, Kind::Host, &name, force).await?;

@@ -4,6 +4,9 @@
 //! that an interrupted import leaves none. An image from a disk of a snapshot is created in the same order, but its data go from the host
 //! to the controllers, or stay in the pool.
 
+mod in_pool;
+mod upload;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,9 +26,9 @@ use dunlin_proto::v1;
 use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::Session;
 use super::shared::upload::CHUNK_BYTES;
 use super::shared::{listing, objects, snapshot_disk, workflow};
-use super::{Session, image_upload, pool_image};
 use crate::args::{Format, ListArgs, key_value, once};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
@@ -168,7 +171,7 @@ pub async fn store_in(
     let mut progress = Progress::new(&format!("image {name}"));
     let spec = match pool {
         Some(pool) => {
-            pool_image::store(session, name, (source, format), pool, project.clone(), &mut progress).await?
+            in_pool::store(session, name, (source, format), pool, project.clone(), &mut progress).await?
         }
         None => store(session, source, Path::new(source), format, &mut progress).await?,
     };
@@ -322,7 +325,7 @@ pub(super) async fn import_from_web(
     let mut progress = Progress::new(&format!("image {name}"));
     let given = fetch(url, trusts, &mut progress).await?;
     let found = judge((url, url), given, None, &mut progress).await?;
-    image_upload::upload(session, &found.given, &found.spec, &mut progress).await?;
+    upload::upload(session, &found.given, &found.spec, &mut progress).await?;
     let spec = found.spec;
     drop(progress);
     let image = new_image(name.clone(), Labels::new(), spec);
@@ -341,7 +344,7 @@ pub(super) async fn store(
     progress: &mut Progress,
 ) -> Result<ImageSpec, Failure> {
     let found = find(source, file, format, progress).await?;
-    image_upload::upload(session, &found.given, &found.spec, progress).await?;
+    upload::upload(session, &found.given, &found.spec, progress).await?;
     Ok(found.spec)
 }
 

@@ -10,8 +10,9 @@ use dunlin_model::notifier::{
 };
 use dunlin_model::{Invalid, Kind, Name, NotifierId, Secret};
 
+use super::Session;
+use super::host::power;
 use super::shared::{listing, objects};
-use super::{Session, host_power};
 use crate::args::ListArgs;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age};
@@ -110,7 +111,7 @@ pub async fn run(session: &Session, verb: NotifierVerb) -> Result<(), Failure> {
 }
 
 fn secret(file: Option<&Path>) -> Result<Option<Secret>, Failure> {
-    Ok(file.map(host_power::read).transpose()?.map(|text| Secret::new(text.trim_end_matches(['\r', '\n']))))
+    Ok(file.map(power::read).transpose()?.map(|text| Secret::new(text.trim_end_matches(['\r', '\n']))))
 }
 
 /// The refusal does not repeat a line, since that may have a token.
@@ -143,7 +144,7 @@ impl NotifierCreateArgs {
     }
 
     fn spec(&self) -> Result<NotifierSpec, Failure> {
-        let ca = self.smtp_ca.as_deref().map(host_power::read).transpose()?.unwrap_or_default();
+        let ca = self.smtp_ca.as_deref().map(power::read).transpose()?.unwrap_or_default();
         let password = secret(self.password_file.as_deref())?;
         let mail = self.smtp.as_ref().map(|server| Mail {
             server: server.trim().to_owned(),

@@ -1,5 +1,14 @@
 //! Commands for storage pools.
 
+mod bucket;
+mod key;
+mod keyrings;
+mod readiness;
+mod recover;
+mod room;
+mod schedule;
+mod server;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,17 +25,17 @@ use dunlin_model::san::SanLun;
 use dunlin_model::task::Act;
 use dunlin_model::{Kind, Name, Object, PoolId};
 
+use self::bucket::BucketArgs;
+use self::key::KeyArgs;
+use self::keyrings::KeyringArgs;
+use self::recover::RecoverArgs;
+use self::room::RoomArgs;
+use self::schedule::ScheduleArgs;
+use self::server::ServerArgs;
+use super::Session;
 use super::load::{self, StatsArgs};
-use super::pool_bucket::BucketArgs;
-use super::pool_key::KeyArgs;
-use super::pool_keyrings::KeyringArgs;
-use super::pool_recover::{self, RecoverArgs};
-use super::pool_room::RoomArgs;
-use super::pool_schedule::{self, ScheduleArgs};
-use super::pool_server::{self, ServerArgs};
 use super::shared::objects::{self, create, delete_and_print, new_object};
 use super::shared::{listing, tasks};
-use super::{Session, pool_wait};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, on_off};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -159,7 +168,7 @@ struct Place {
 
 impl CreateArgs {
     fn pool(self) -> Result<Pool, Failure> {
-        let auth = pool_server::login(self.user.as_deref(), self.password_file.as_deref())?;
+        let auth = server::login(self.user.as_deref(), self.password_file.as_deref())?;
         let Self { name, place, mount_options, description, adopt, trust_locks, lock_timeout_s, .. } = self;
         let Place { path, nfs, iscsi, mut ceph, san, s3 } = place;
         self.keyrings.read(ceph.is_some())?.apply(&mut ceph);
@@ -243,7 +252,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
             // Before the wait, which may fail: the key is shown only here.
             key_args.done(session.format, "created", create(session, pool).await?, key)?;
             if wait.wait {
-                pool_wait::until_ready(&session.fleet, &name, Duration::from_secs(wait.wait_s)).await?;
+                readiness::until_ready(&session.fleet, &name, Duration::from_secs(wait.wait_s)).await?;
             }
             Ok(())
         }
@@ -251,7 +260,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
         PoolVerb::List(args) => listing::run(session, Kind::Pool, &args).await,
         PoolVerb::Show { name } => objects::show(session, Kind::Pool, &name).await,
         PoolVerb::Stats(args) => load::stats(session, Kind::Pool, &args).await,
-        PoolVerb::Schedules { name } => pool_schedule::list(session, name.as_deref()).await,
+        PoolVerb::Schedules { name } => schedule::list(session, name.as_deref()).await,
         PoolVerb::Reclaim { name, wait } => reclaim(session, &name, wait).await,
         PoolVerb::Verify { name, quick, wait } => {
             tasks::start_task(session, Kind::Pool, name, Act::CheckBackups { verify: !quick }, wait).await
@@ -259,7 +268,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
         PoolVerb::Drain { name, to, speed: SpeedArgs { bandwidth_mib_s }, wait } => {
             tasks::start_task(session, Kind::Pool, name, Act::DrainPool { to, bandwidth_mib_s }, wait).await
         }
-        PoolVerb::Recover(args) => pool_recover::run(session, args).await,
+        PoolVerb::Recover(args) => recover::run(session, args).await,
         PoolVerb::Delete { name } => delete_and_print(session, Kind::Pool, &name).await,
     }
 }
@@ -286,7 +295,7 @@ async fn set(session: &Session, args: &SetArgs) -> Result<(), Failure> {
     };
     let changed = session.fleet.update(Kind::Pool, &args.name, edit).await?;
     if let Object::Pool(pool) = &changed {
-        pool_schedule::remark_on_selectors(pool);
+        schedule::remark_on_selectors(pool);
     }
     args.key.done(session.format, "changed", changed, key)
 }

@@ -1,5 +1,9 @@
 //! Commands for users, roles, bindings, projects and API tokens.
 
+mod columns;
+pub mod two_factor;
+pub mod user_create;
+
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
@@ -8,12 +12,13 @@ use dunlin_model::rights::{Binding, BindingSpec, Role, RoleRule, RoleSpec, Verb}
 use dunlin_model::{Invalid, Kind, Name, Object};
 use dunlin_proto::v1;
 
-use super::login_link::{self, LinkArgs};
+use self::two_factor::TwoFactorVerb;
+use self::user_create::CreateArgs;
+use super::Session;
+use super::access::login_link::{self, LinkArgs};
+use super::access::{self};
 use super::shared::objects::{self, create, delete_and_print, new_object};
 use super::shared::{flags, isolation_flags, listing, size};
-use super::two_factor::{self, TwoFactorVerb};
-use super::user_create::{self, CreateArgs};
-use super::{Session, access};
 use crate::args::{Format, ListArgs, key_value, once, whole};
 use crate::failure::Failure;
 use crate::output;

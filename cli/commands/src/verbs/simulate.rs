@@ -1,5 +1,7 @@
 //! `simulate`: what a policy would have done, computed by the real scheduler. Needs no cluster.
 
+mod load;
+
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +18,6 @@ use dunlin_scheduler::snapshot::Snapshot;
 use serde_json::json;
 
 use super::shared::input::told;
-use super::simulate_load;
 use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output;
@@ -86,7 +87,7 @@ pub fn run(args: &SimulateArgs, format: Format) -> Result<(), Failure> {
         return Err(Invalid::new("--trace", "is missing", "arrivals to replay on this cluster").into());
     };
     let arrivals = read_table(path)?;
-    if has_column(&arrivals, simulate_load::COLUMN) {
+    if has_column(&arrivals, load::COLUMN) {
         return load(args, (&fleet, &arrivals), path, format);
     }
     let trace = trace(path, &arrivals, args.seed)?;
@@ -259,7 +260,7 @@ fn load(
     };
     let mut rules = Vec::new();
     for name in named.into_iter().flatten() {
-        rules.push((name, simulate_load::rule(name)?));
+        rules.push((name, load::rule(name)?));
     }
     let Some(sizes) = &args.vms else {
         return Err(Invalid::new("--vms", "is missing", "the VM sizes for this load trace").into());
@@ -275,7 +276,7 @@ fn load(
     let count = args.draw.map_or(trace.vms.len(), |count| count as usize);
     let hosts = hosts(args, fleet, Policy::spread())?;
     warn_of_empty_hosts(args, &hosts);
-    simulate_load::run(&hosts, &trace, (count, args.seed), &rules, format)
+    load::run(&hosts, &trace, (count, args.seed), &rules, format)
 }
 
 /// Reads a policy by its name, or from a file.

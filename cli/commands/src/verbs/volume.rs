@@ -1,5 +1,7 @@
 //! Commands for volumes.
 
+pub mod content;
+
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
@@ -10,13 +12,13 @@ use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use serde_json::json;
 
+use self::content::{VolumeDownloadArgs, VolumeUploadArgs};
 use super::Session;
 use super::shared::flags::word;
 use super::shared::objects::{self, create, delete_and_print, new_volume};
 use super::shared::{listing, size, tasks, vms, workflow};
 use super::vm::flags::disks;
 use super::vm::set;
-use super::volume_content::{self, VolumeDownloadArgs, VolumeUploadArgs};
 use crate::args::{ListArgs, SpeedArgs, WaitArgs, key_value, on_off, once, whole};
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads, age, mib};
@@ -222,8 +224,8 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
             let volume = args.volume()?;
             output::done(session.format, "created", &create(session, volume).await?)
         }
-        VolumeVerb::Upload(args) => volume_content::upload(session, &args).await,
-        VolumeVerb::Download(args) => volume_content::download(session, &args).await,
+        VolumeVerb::Upload(args) => content::upload(session, &args).await,
+        VolumeVerb::Download(args) => content::download(session, &args).await,
         VolumeVerb::Copy { name, new_name, pool, host, project } => {
             copy(session, &name, VolumeCopy { name: new_name, pool, host, project }).await
         }

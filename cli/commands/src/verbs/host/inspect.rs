@@ -5,10 +5,10 @@ use dunlin_model::inspection::{HostDetails, HostPart, InspectHostRequest, LOG_LI
 use dunlin_proto::v1;
 use serde::Serialize;
 
-use super::{Session, unless_older};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{self, table};
+use crate::verbs::{Session, unless_older};
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {

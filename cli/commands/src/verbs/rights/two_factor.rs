@@ -7,11 +7,11 @@ use dunlin_model::{Kind, Object};
 use dunlin_proto::v1;
 use serde_json::json;
 
-use super::access::prompted;
-use super::{Session, unless_older};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::access::prompted;
+use crate::verbs::{Session, unless_older};
 
 #[derive(Debug, Subcommand)]
 pub enum TwoFactorVerb {

@@ -10,11 +10,11 @@ use futures_util::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tonic::Status;
 
-use super::Session;
-use super::shared::feature_level;
-use super::shared::upload::{CHUNK_BYTES, CHUNKS_IN_FLIGHT};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
+use crate::verbs::Session;
+use crate::verbs::shared::feature_level;
+use crate::verbs::shared::upload::{CHUNK_BYTES, CHUNKS_IN_FLIGHT};
 
 /// Tries of one import, as a controller may fail in each.
 const TRIES_MAX: usize = 3;

@@ -8,10 +8,10 @@ use dunlin_model::login::{LoginLink, NewLoginLink};
 use dunlin_model::{Fault, Invalid, Name, Secret, hex};
 use reqwest::Url;
 
-use super::{Session, unless_older};
 use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::{Session, unless_older};
 
 /// Length of the token and of the fingerprint in a link.
 const PART_BYTES: usize = 32;
@@ -25,7 +25,7 @@ pub struct LinkArgs {
     ttl_s: Option<u64>,
 }
 
-pub(super) async fn run(session: &Session, LinkArgs { user, ttl_s }: LinkArgs) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session, LinkArgs { user, ttl_s }: LinkArgs) -> Result<(), Failure> {
     print(session.format, &create(&session.fleet, NewLoginLink { user, ttl_s }).await?)
 }
 
@@ -39,7 +39,7 @@ pub async fn create(fleet: &Fleet, new: NewLoginLink) -> Result<LoginLink, Fault
     Ok(link.try_into()?)
 }
 
-pub(super) fn print(format: Format, link: &LoginLink) -> Result<(), Failure> {
+pub(crate) fn print(format: Format, link: &LoginLink) -> Result<(), Failure> {
     if matches!(format, Format::Json | Format::Yaml) {
         return output::value(format, link);
     }

@@ -8,9 +8,9 @@ use dunlin_model::rights::Verb;
 use dunlin_model::{Invalid, Kind, Name};
 use serde_json::Value;
 
-use super::shared::document::{all, within};
-use super::shared::input::{bytes, told};
 use crate::failure::Failure;
+use crate::verbs::shared::document::{all, within};
+use crate::verbs::shared::input::{bytes, told};
 
 /// Extensions of the files that are read from a folder.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];

@@ -7,10 +7,11 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::{Kind, Level, Name, Object};
 use dunlin_proto::v1;
 
-use super::shared::upload;
-use super::{Session, image};
+use super::{find, refuse_taken};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
+use crate::verbs::Session;
+use crate::verbs::shared::upload;
 
 /// Sends the data that the pool lacks to one of its hosts, and returns the spec of the image.
 pub(super) async fn store(
@@ -26,9 +27,9 @@ pub(super) async fn store(
     if let Object::Pool(known) = session.fleet.get(Kind::Pool, pool.as_str()).await? {
         known.spec.refuse_without(PoolVerb::LinkedDisks, "--pool", &pool)?;
     }
-    let found = image::find(source, Path::new(source), format, progress).await?;
+    let found = find(source, Path::new(source), format, progress).await?;
     let file = ImageSpec { pool: Some(pool), project, ..found.spec };
-    image::refuse_taken(session, name, Some(&file)).await?;
+    refuse_taken(session, name, Some(&file)).await?;
     let asked = v1::UploadVolumeRequest { image: Some(file.clone().into()), ..Default::default() };
     let given = (&found.given, file.size_bytes);
     let size_bytes = upload::send(session, &asked, given, progress, &mut 0).await?;

@@ -4,14 +4,16 @@ use dunlin_model::Invalid;
 use dunlin_scheduler::Policy;
 use dunlin_scheduler::balance::Eagerness;
 use dunlin_scheduler::budget::Budgets;
+use dunlin_scheduler::replay::populate::populate;
 use dunlin_scheduler::replay::trace::LoadTrace;
-use dunlin_scheduler::replay::{Report, Rule, populate::populate, replay};
+use dunlin_scheduler::replay::{Report, Rule, replay};
 use dunlin_scheduler::snapshot::{HostEntry, Snapshot};
 use serde_json::json;
 
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::{self, table::columns};
+use crate::output;
+use crate::output::table::columns;
 
 /// Valid values of `--policy` for a load trace.
 const RULES: &str = "off, level-1 to level-5, or deviation-PERCENT";

@@ -18,16 +18,16 @@ use dunlin_model::volume::{Volume, VolumeSpec, VolumeUpload};
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 
-use super::shared::flags::word;
-use super::shared::objects::{self, create, new_volume};
-use super::shared::snapshot_disk::{Ask, to_file};
-use super::shared::upload::send;
-use super::volume::size_mib;
-use super::{Session, image};
+use super::size_mib;
 use crate::args::{key_value, once, whole};
 use crate::failure::Failure;
 use crate::output;
 use crate::output::progress::Progress;
+use crate::verbs::shared::flags::word;
+use crate::verbs::shared::objects::{self, create, new_volume};
+use crate::verbs::shared::snapshot_disk::{Ask, to_file};
+use crate::verbs::shared::upload::send;
+use crate::verbs::{Session, image};
 
 #[derive(Debug, Args)]
 pub struct VolumeUploadArgs {

@@ -8,9 +8,10 @@ use dunlin_model::passthrough::{DeviceClass, HostDevice};
 use dunlin_model::{Kind, Name, Object, VmId};
 use serde::Serialize;
 
-use super::{Session, host_inspect};
+use super::inspect;
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::Session;
 
 const HEADS: [&str; 11] =
     ["HOST", "ADDRESS", "ID", "GROUP", "NODE", "RESET", "DRIVER", "CLASS", "VMS", "DESCRIPTION", "NOTES"];
@@ -46,7 +47,7 @@ pub(super) async fn run(session: &Session, name: Option<String>) -> Result<(), F
         }
         all.extend(rows(host, &classes, &holders(session, host).await));
     }
-    host_inspect::print(session, all, HEADS, cells)
+    inspect::print(session, all, HEADS, cells)
 }
 
 /// The names of the VMs with devices of this host, as far as the caller can read them.

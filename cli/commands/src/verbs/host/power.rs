@@ -8,9 +8,9 @@ use dunlin_model::bmc::{Bmc, IpmiPrivilege, PowerAction};
 use dunlin_model::task::Act;
 use dunlin_model::{Invalid, Kind, Object, Secret, Shared};
 
-use super::Session;
 use crate::args::WaitArgs;
 use crate::failure::Failure;
+use crate::verbs::Session;
 use crate::{output, text, wait};
 
 /// How long a command waits for its task, s: for a slow BMC to answer and to switch, after a shutdown that has timed out.
@@ -122,7 +122,7 @@ pub(super) async fn run(session: &Session, name: &str, act: Act) -> Result<(), F
     output::done(session.format, &format!("({what}) done: {result}"), &task)
 }
 
-pub(super) fn read(file: &Path) -> Result<String, Failure> {
+pub(crate) fn read(file: &Path) -> Result<String, Failure> {
     let origin = file.display().to_string();
     let unreadable = |error: std::io::Error| Invalid::new(&origin, error.to_string(), "a readable file");
     Ok(text::clean(std::fs::read(file).map_err(unreadable)?, &origin)?)

@@ -6,10 +6,10 @@ use dunlin_model::recovery::FoundObject;
 use dunlin_model::task::Act;
 use dunlin_model::{Kind, Name, Object};
 
-use super::Session;
 use crate::args::{Format, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::columns;
+use crate::verbs::Session;
 use crate::{output, wait};
 
 #[derive(Debug, Args)]

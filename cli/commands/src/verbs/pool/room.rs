@@ -3,7 +3,7 @@
 use clap::Args;
 use dunlin_model::pool::PoolSpec;
 
-use super::shared::flags::set;
+use crate::verbs::shared::flags::set;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomArgs {

@@ -8,9 +8,10 @@ use dunlin_model::{ErrorCode, Fault, HostId, Kind, Name, Object};
 use dunlin_proto::v1;
 use serde::Serialize;
 
-use super::{Session, host_inspect};
+use super::inspect;
 use crate::failure::Failure;
 use crate::output::table::mib;
+use crate::verbs::Session;
 
 #[derive(Serialize)]
 struct NodeUse {
@@ -38,7 +39,7 @@ pub(super) async fn run(session: &Session, name: &str) -> Result<(), Failure> {
         .filter_map(|object| if let Object::Vm(vm) = object { Some(vm) } else { None })
         .collect();
     let nodes = host.status.capabilities.topology.nodes.iter().map(|node| NodeUse::of(node, uid, &vms));
-    host_inspect::print(
+    inspect::print(
         session,
         nodes.collect(),
         ["NODE", "CORES", "CPUS", "MEMORY", "HUGE PAGES", "VMS"],

@@ -10,10 +10,10 @@ use dunlin_model::timetable::{Timetable, Weekday};
 use dunlin_model::{Invalid, Kind, Name, Object, Timestamp};
 use serde::Serialize;
 
-use super::Session;
 use crate::args::{Format, whole};
 use crate::failure::Failure;
 use crate::output::{self, table};
+use crate::verbs::Session;
 
 #[derive(Debug, Args)]
 pub(super) struct ScheduleArgs {

@@ -7,7 +7,7 @@ use dunlin_model::backup_key::BackupKey;
 use dunlin_model::pool::PoolSpec;
 use dunlin_model::{Invalid, Object, Secret};
 
-use super::pool_bucket::read_trimmed;
+use super::bucket::read_trimmed;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;

@@ -4,12 +4,12 @@ use clap::Args;
 use dunlin_model::host::Host;
 use dunlin_model::{Invalid, Kind, Name, Object};
 
-use super::Session;
-use super::host_power::BmcFlags;
-use super::shared::rule_flag::resource;
+use super::power::BmcFlags;
 use crate::args::key_value;
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::Session;
+use crate::verbs::shared::rule_flag::resource;
 
 #[derive(Debug, Args)]
 pub struct HostSetArgs {

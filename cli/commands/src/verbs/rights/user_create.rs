@@ -6,10 +6,11 @@ use dunlin_model::login::{LoginLink, NewLoginLink};
 use dunlin_model::rights::{BindingSpec, BindingStatus, UserSpec, UserStatus};
 use dunlin_model::{BindingId, ErrorCode, Kind, Name, Secret, UserId};
 
-use super::shared::objects::{create, new_object};
-use super::{Session, access, login_link};
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::Session;
+use crate::verbs::access::{self, login_link};
+use crate::verbs::shared::objects::{create, new_object};
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {

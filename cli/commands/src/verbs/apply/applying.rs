@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 use tonic::Response;
 
 use super::files::Document;
-use super::shared::document::within;
-use super::{Session, image};
 use crate::cloud_init;
 use crate::failure::Failure;
 use crate::output::progress::Progress;
+use crate::verbs::shared::document::within;
+use crate::verbs::{Session, image};
 
 /// Most documents in one call. A controller needs some milliseconds to merge them, and blocks a thread meanwhile.
 const TOGETHER: usize = 64;

@@ -4,8 +4,8 @@ use clap::Args;
 use dunlin_model::Invalid;
 use dunlin_model::login::LoginSettings;
 
-use super::shared::flags::set;
-use super::shared::isolation_flags::{Switch, subnets};
+use crate::verbs::shared::flags::set;
+use crate::verbs::shared::isolation_flags::{Switch, subnets};
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct LoginFlags {

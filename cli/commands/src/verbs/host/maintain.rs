@@ -6,11 +6,11 @@ use dunlin_model::task::Act;
 use dunlin_model::{ErrorCode, Fault, Kind, Level, Name};
 use dunlin_proto::v1;
 
-use super::shared::{confirmation, tasks};
-use super::{Session, ha};
 use crate::args::{WaitArgs, whole};
 use crate::failure::Failure;
 use crate::output;
+use crate::verbs::shared::{confirmation, tasks};
+use crate::verbs::{Session, ha};
 
 #[derive(Debug, Args)]
 pub struct MaintainArgs {
