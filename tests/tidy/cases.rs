@@ -248,6 +248,10 @@ fn the_circle_rule_can_fail() {
     assert!(found(&[("a/src/low.rs", tested), high], &[]).is_empty());
     assert!(found(&[("b/src/low.rs", "use crate::high::X;"), high], &[]).is_empty(), "another crate");
 
+    let vm = ("cli/commands/src/verbs/vm/set.rs", "use crate::verbs::host::show;");
+    let host = ("cli/commands/src/verbs/host.rs", "use super::vm::fetch;");
+    assert_eq!(found(&[vm, host], &[]), [host.0, vm.0]);
+
     let back = ("a/src/low/deep.rs", "fn f() { super::super::high::g() }");
     assert_eq!(found(&[back, high], &[]), [high.0, back.0]);
     let known = |modules: &'static [&'static str]| [Known { folder: "a", modules }];

@@ -15,6 +15,9 @@ pub(crate) const CIRCLE: &str = "circle";
 /// The file to correct if the list of known circles is out of date.
 const THIS_FILE: &str = "tests/tidy/circles.rs";
 
+/// Top modules whose own modules must depend on each other in one direction too.
+const NESTED: [(&str, &str); 1] = [("cli/commands", "verbs")];
+
 /// An accepted circle with all of its modules. No other module may join it.
 pub(crate) struct Known {
     /// Folder of the crate.
@@ -81,10 +84,15 @@ fn crates(files: &[File]) -> BTreeMap<String, BTreeMap<String, Names>> {
             only_tested.extend(tests.map(|fact| (folder.to_owned(), fact.name)));
             continue;
         }
-        let names = crates.entry(folder.to_owned()).or_default().entry(module[0].to_owned()).or_default();
-        for fact in subject.shipped(&facts).filter(|fact| fact.kind == Kind::Path) {
-            if let Some(to) = leads_to(&fact.name, module.len()).filter(|to| *to != module[0]) {
-                names.entry(to.to_owned()).or_insert_with(|| (file.path.clone(), fact.line));
+        let is_nested = NESTED.contains(&(folder, module[0]));
+        for (depth, own) in module.iter().enumerate().take(1 + usize::from(is_nested)) {
+            let parent = &module[..depth];
+            let siblings = crates.entry([&[folder], parent].concat().join("/src/")).or_default();
+            let names = siblings.entry((*own).to_owned()).or_default();
+            for fact in subject.shipped(&facts).filter(|fact| fact.kind == Kind::Path) {
+                if let Some(to) = leads_to(&fact.name, &module, parent).filter(|to| to != own) {
+                    names.entry(to.to_owned()).or_insert_with(|| (file.path.clone(), fact.line));
+                }
             }
         }
     }
@@ -102,13 +110,13 @@ fn place(path: &str) -> Option<(&str, Vec<&str>)> {
     Some((folder, file.strip_suffix("/mod").unwrap_or(file).split('/').collect()))
 }
 
-/// The top module of a path that is used in a module `depth` levels below the crate.
-fn leads_to(path: &str, depth: usize) -> Option<&str> {
+/// The module directly below `parent` that a path in `module` leads to.
+fn leads_to<'a>(path: &'a str, module: &[&'a str], parent: &[&str]) -> Option<&'a str> {
     let parts: Vec<&str> = path.split("::").collect();
-    let at = match parts.iter().take_while(|part| **part == "super").count() {
-        0 if parts[0] == "crate" => 1,
-        ups if ups == depth => ups,
-        _ => return None,
+    let absolute = match parts.iter().take_while(|part| **part == "super").count() {
+        0 if parts[0] == "crate" => parts[1..].to_vec(),
+        0 => return None,
+        ups => [&module[..module.len().checked_sub(ups)?], &parts[ups..]].concat(),
     };
-    parts.get(at).copied()
+    absolute.get(parent.len()).copied().filter(|_| absolute.starts_with(parent))
 }
