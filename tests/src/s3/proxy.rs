@@ -76,14 +76,19 @@ impl Proxy {
     }
 }
 
-/// Passes one request on, and closes the connection.
-fn relay(mut client: &TcpStream, server: SocketAddr, rule: &Rule) -> io::Result<()> {
-    let mut reader = BufReader::new(client);
+/// The lines of a message's head, and its body, which has `default_bytes` unless the head gives its length.
+fn read_message(stream: &TcpStream, default_bytes: u64) -> (Vec<String>, io::Take<BufReader<&TcpStream>>) {
+    let mut reader = BufReader::new(stream);
     let head: Vec<String> =
         (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let length =
         head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
-    let mut body = reader.take(length.unwrap_or(0));
+    (head, reader.take(length.unwrap_or(default_bytes)))
+}
+
+/// Passes one request on, and closes the connection.
+fn relay(mut client: &TcpStream, server: SocketAddr, rule: &Rule) -> io::Result<()> {
+    let (head, mut body) = read_message(client, 0);
     let fault = head.first().and_then(|line| rule(line));
     if let Some(Fault::Throttle) = fault {
         io::copy(&mut body, &mut io::sink())?;
@@ -97,8 +102,10 @@ fn relay(mut client: &TcpStream, server: SocketAddr, rule: &Rule) -> io::Result<
     if body.limit() > 0 {
         return Ok(());
     }
-    let mut response = Vec::new();
-    server.read_to_end(&mut response)?;
+    // After a refusal, SeaweedFS sometimes leaves the connection open.
+    let (head, mut body) = read_message(&server, u64::MAX);
+    let mut response = (head.join("\r\n") + "\r\n\r\n").into_bytes();
+    body.read_to_end(&mut response)?;
     match fault {
         Some(Fault::LoseResponse) => response.clear(),
         Some(Fault::CutResponse) => response.truncate(response.len().saturating_sub(1)),
