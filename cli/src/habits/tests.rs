@@ -34,6 +34,10 @@ vm snapshots web = snapshot list web
 image rm old = image delete old
 config use-context lab = context use lab
 vm delete web --typo = vm delete web --typo
+vm list --all-projects = vm list
+project usage shop = project show shop
+user reset-2fa ada ~ user two-factor reset ada
+vm backup web --name x ~ vm backup web --description x
 vm snapshot web before ~ snapshot create web before
 snapshot web before ~ snapshot create web before
 vm resize web vda +1G ~ vm set web --disk-size vda=+1G
