@@ -26,20 +26,15 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
         Noun::Portal(ref mut args) => args.no_browser |= !around.has_desktop,
         _ => {}
     }
-    let mut session = match (open(&cli.endpoint, cli.context.as_deref(), around, format), &cli.noun) {
+    let session = match (open(&cli.endpoint, cli.context.as_deref(), around, format), &cli.noun) {
         (Err(Failure::Context(ContextError::Nowhere)), Noun::Vm(VmVerb::Import(args))) if args.dry_run => {
             return boxed::import_offline(args, format).await;
         }
         (Err(Failure::Context(ContextError::Nowhere)), _) => {
             return Err(Failure::NoContext(setup::why_no_context(&around.contexts)));
         }
-        (session, _) => session?,
+        (session, _) => session?.select(cli.in_project.as_ref()).await?,
     };
-    if let Some(project) = &cli.in_project {
-        // Older controllers would ignore it, and act on all projects.
-        session.fleet.refuse_newer(dunlin_model::Level::NAMESPACES).await?;
-        session.fleet = session.fleet.in_project(project);
-    }
     let done = cli.noun.run(&session).await;
     if done.is_ok() {
         enrol::learn_controllers(&session).await;

@@ -21,7 +21,7 @@ use crate::command::{Cli, ControllerArgs, Noun};
 use dunlin_commands::args::Format;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::{output, trace, verbs};
-use dunlin_model::{Invalid, Name};
+use dunlin_model::{Invalid, Name, Secret};
 
 fn main() -> ExitCode {
     // Chosen explicitly, because with two linked providers the first TLS handshake would panic.
@@ -46,10 +46,7 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<(), Failure> {
     let contexts = contexts_path();
-    let collector = cli
-        .otlp_endpoint
-        .clone()
-        .or_else(|| std::env::var("DUNLIN_OTLP_ENDPOINT").ok().filter(|endpoint| !endpoint.is_empty()));
+    let collector = cli.otlp_endpoint.clone().or_else(|| variable("DUNLIN_OTLP_ENDPOINT"));
     match cli.noun {
         Noun::Controller(ControllerArgs { verb: None, daemon: Some(mut args) }) => {
             // Not read by clap: it would treat the variable like an argument, and then allow no verb.
@@ -77,26 +74,28 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
 }
 
+/// An empty variable counts as missing.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
+}
+
 fn surroundings() -> verbs::Surroundings {
-    let endpoint = std::env::var("DUNLIN_ENDPOINT").ok();
-    let token = std::env::var("DUNLIN_API_TOKEN").ok().filter(|token| !token.is_empty());
-    let token = token.map(dunlin_model::Secret::new);
-    let has_desktop =
-        ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"].iter().any(|name| std::env::var_os(name).is_some());
-    verbs::Surroundings { contexts: contexts_path(), endpoint, token, has_desktop }
+    let is_set = |name: &&str| std::env::var_os(name).is_some();
+    verbs::Surroundings {
+        contexts: contexts_path(),
+        endpoint: variable("DUNLIN_ENDPOINT"),
+        authority: variable("DUNLIN_AUTHORITY"),
+        token: std::env::var_os("DUNLIN_API_TOKEN").map(|token| Secret::new(token.to_string_lossy())),
+        has_desktop: ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"].iter().any(is_set),
+    }
 }
 
 fn serve_terraform() -> Result<(), Failure> {
-    let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
     if variable("TF_PLUGIN_MAGIC_COOKIE").is_none() {
         return Err(Failure::Local("this is a plugin, which OpenTofu or Terraform starts".to_owned()));
     }
     wait_for(dunlin_terraform::serve(dunlin_terraform::Environment {
-        // An empty token is passed on, to be refused.
-        surroundings: verbs::Surroundings {
-            token: std::env::var("DUNLIN_API_TOKEN").ok().map(dunlin_model::Secret::new),
-            ..surroundings()
-        },
+        surroundings: surroundings(),
         project: project().transpose()?,
         data_dir: variable("TF_DATA_DIR").as_deref().unwrap_or(".terraform").into(),
         workspace: variable("TF_WORKSPACE"),
@@ -115,12 +114,12 @@ fn wait_for(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Fa
 }
 
 fn project() -> Option<Result<Name, Invalid>> {
-    let text = std::env::var("DUNLIN_PROJECT").ok().filter(|text| !text.is_empty())?;
+    let text = variable("DUNLIN_PROJECT")?;
     Some(text.parse().map_err(|e| Invalid { field: "DUNLIN_PROJECT".to_owned(), ..e }))
 }
 
 fn join_token() -> Option<String> {
-    std::env::var("DUNLIN_TOKEN").ok().filter(|token| !token.is_empty())
+    variable("DUNLIN_TOKEN")
 }
 
 /// The log filter from the environment.

@@ -7,6 +7,8 @@ use dunlin_model::{Invalid, Secret};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::strictness;
+
 /// The contexts, one of which is the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -107,12 +109,17 @@ impl Contexts {
         serde_norway::from_str(&text).map_err(|source| ContextError::Parse { path: path.to_owned(), source })
     }
 
-    /// Writes all contexts to `path`, replacing the file.
+    /// Writes all contexts to `path`, replacing the file. Those that it did not have become [strict](strictness).
     pub fn write(&self, path: &Path) -> Result<(), ContextError> {
         let text = serde_norway::to_string(self).expect("a map of strings is YAML");
+        let failed = |source| ContextError::Write { path: path.to_owned(), source };
+        let before = Self::read(path)?.contexts;
+        let mut added = self.contexts.keys().filter(|name| !before.contains_key(*name));
+        added.try_for_each(|name| strictness::set(path, name, true)).map_err(failed)?;
         // The file may contain a token.
-        dunlin_pki::replace_private(path, text.as_bytes())
-            .map_err(|source| ContextError::Write { path: path.to_owned(), source })
+        dunlin_pki::replace_private(path, text.as_bytes()).map_err(failed)?;
+        let mut removed = before.keys().filter(|name| !self.contexts.contains_key(*name));
+        removed.try_for_each(|name| strictness::set(path, name, false)).map_err(failed)
     }
 
     /// The endpoints of the context `wanted`, or of the current one.
@@ -234,6 +241,22 @@ mod tests {
         assert!(check_name("lab-ca").is_err() && check_name("lab-cab").is_ok());
         std::fs::write(&path, "contexts: 3").unwrap();
         assert!(matches!(Contexts::read(&path), Err(ContextError::Parse { .. })));
+    }
+
+    #[test]
+    fn only_new_contexts_become_strict() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("contexts.yaml");
+        let strict = || ["old", "new"].map(|name| strictness::is_strict(&path, name));
+        std::fs::write(&path, "contexts: {old: {endpoints: []}}").unwrap();
+        let mut contexts = Contexts::read(&path).unwrap();
+        for name in ["old", "new"] {
+            contexts.set(name, vec!["https://10.0.0.1:7400".into()]);
+        }
+        contexts.write(&path).unwrap();
+        assert_eq!(strict(), [false, true]);
+        Contexts::default().write(&path).unwrap();
+        assert_eq!(strict(), [false, false]);
     }
 
     /// The context file of release 0.2 is read, with the user's session.

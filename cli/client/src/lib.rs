@@ -25,6 +25,7 @@ mod fleet;
 mod identity;
 mod objects;
 mod older;
+pub mod strictness;
 pub mod wait;
 mod watch;
 

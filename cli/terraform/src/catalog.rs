@@ -94,7 +94,7 @@ pub(crate) fn settings() -> Block {
             "authority",
             Type::Text,
             Optional,
-            "Fingerprint of the cluster's authority, to connect without a context.",
+            "Fingerprint of the cluster's authority, to connect without a context. Default: DUNLIN_AUTHORITY.",
         ),
         Field::new("project", Type::Text, Optional, "Project to work in. Default: DUNLIN_PROJECT."),
         Field::new(

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Subcommand;
-use dunlin_client::{Contexts, IdentityFiles, check_name, endpoint, identity_of, renew};
+use dunlin_client::{Contexts, IdentityFiles, check_name, endpoint, identity_of, renew, strictness};
 use dunlin_model::{ErrorCode, Fault, Invalid};
 use serde_json::json;
 
@@ -36,6 +36,12 @@ pub enum ContextVerb {
     Join(JoinArgs),
     /// Renew the certificate now
     Renew,
+    /// Refuse likely mistakes with this context, such as an empty DUNLIN_API_TOKEN; contexts from 0.5 and earlier only warn
+    Strict {
+        /// Only warn
+        #[arg(long)]
+        off: bool,
+    },
     /// Delete a context with its certificate and login from this machine; the cluster is not changed
     #[command(visible_alias = "rm")]
     Delete { name: String },
@@ -65,6 +71,11 @@ pub async fn run(
                 endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, Invalid>>()?;
             contexts.vacant(&name, &endpoints, force)?;
             contexts.set(&name, endpoints);
+        }
+        ContextVerb::Strict { off } => {
+            contexts.endpoints(asked)?;
+            let name = asked.or(contexts.current.as_deref()).unwrap_or_default();
+            return strictness::set(path, name, !off).map_err(Failure::io(format!("marking context {name}")));
         }
         ContextVerb::Delete { name } => {
             delete(path, &name)?;
@@ -99,10 +110,10 @@ fn show(contexts: &Contexts, asked: Option<&str>, path: &Path, format: Format) -
     let endpoints = contexts.endpoints(asked)?;
     let name = asked.or(contexts.current.as_deref()).unwrap_or_default().to_owned();
     let (identity, expires) = identity(path, &name)?.unzip();
+    let is_strict = strictness::is_strict(path, &name);
     match format {
         Format::Json | Format::Yaml => {
-            let told =
-                json!({"name": name, "endpoints": endpoints, "identity": identity, "expires": expires});
+            let told = json!({"name": name, "endpoints": endpoints, "identity": identity, "expires": expires, "strict": is_strict});
             output::value(format, &told)
         }
         Format::Table | Format::Wide => {
@@ -112,7 +123,8 @@ fn show(contexts: &Contexts, asked: Option<&str>, path: &Path, format: Format) -
             if let Some(user) = contexts.contexts.get(&name).and_then(|context| context.user.as_ref()) {
                 output::line(&format!("logged in  {user}"))?;
             }
-            expires.map_or(Ok(()), |expires| output::line(&format!("expires    {expires}")))
+            expires.map_or(Ok(()), |expires| output::line(&format!("expires    {expires}")))?;
+            output::line(&format!("strict     {}", if is_strict { "yes" } else { "no" }))
         }
     }
 }

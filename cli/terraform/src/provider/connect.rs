@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use dunlin_client::{ContextError, Fleet};
+use dunlin_client::ContextError;
 use dunlin_commands::args::Format;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::{Session, Surroundings, enrol, open};
 use dunlin_model::invalid::in_range;
-use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, Secret, document};
-use dunlin_pki::{Clock, Keyring, Ring, Trust};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, Secret, document};
 use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
@@ -50,7 +49,7 @@ impl Provider {
         let settings: Settings = document::read(config)?;
         let timeout_s = settings.timeout_s.unwrap_or(TIMEOUT_S);
         in_range("timeout_s", timeout_s, 1..=TIMEOUT_S_MAX)?;
-        let mut session = session(&settings, self.environment.surroundings.clone())?;
+        let session = session(&settings, self.environment.surroundings.clone())?;
         let uid = match session.fleet.get(Kind::Cluster, "").await {
             Err(fault) if matches!(fault.code, ErrorCode::Forbidden | ErrorCode::NotFound) => None,
             cluster => Some(cluster?.uid()),
@@ -58,10 +57,7 @@ impl Provider {
         if let Some((keyring, files)) = &session.own {
             enrol::renew_when_due(&session.fleet, keyring, files).await;
         }
-        if let Some(project) = settings.project.as_ref().or(self.environment.project.as_ref()) {
-            session.fleet.refuse_newer(Level::NAMESPACES).await?;
-            session.fleet = session.fleet.in_project(project);
-        }
+        let session = session.select(settings.project.as_ref().or(self.environment.project.as_ref())).await?;
         let target =
             serde_json::json!([settings.context, settings.endpoints, session.fleet.project()]).to_string();
         self.cluster.get_or_init(|| Cluster {
@@ -75,10 +71,10 @@ impl Provider {
 }
 
 fn session(settings: &Settings, mut around: Surroundings) -> Result<Session, Failure> {
-    // `file()` keeps the newline at the end.
-    around.token = settings.token.as_ref().map(|token| Secret::new(token.expose().trim())).or(around.token);
-    // A secret that is missing in a pipeline must not fall back to the context's rights.
-    if around.token.as_ref().is_some_and(Secret::is_empty) {
+    around.token = settings.token.clone().or(around.token);
+    around.authority = settings.authority.clone().or(around.authority);
+    // Unlike the command line, the provider has never accepted this, so it is refused with any context.
+    if around.token.as_ref().is_some_and(|token| token.expose().trim().is_empty()) {
         return Err(
             Invalid::new("token", "is empty", "an API token, or neither token nor DUNLIN_API_TOKEN").into()
         );
@@ -91,30 +87,12 @@ fn session(settings: &Settings, mut around: Surroundings) -> Result<Session, Fai
         )
         .into());
     }
-    let Some(authority) = &settings.authority else {
-        return open(&settings.endpoints, settings.context.as_deref(), &around, Format::Json).map_err(
-            |failure| match failure {
-                Failure::Context(ContextError::Nowhere) => Failure::NoContext(
-                    "run `dunlin login`, or set endpoints, authority and token in the provider block",
-                ),
-                other => other,
-            },
-        );
-    };
-    let endpoints = match (&settings.endpoints[..], around.endpoint) {
-        ([], Some(list)) => list.split(',').map(str::to_owned).collect(),
-        ([], None) => return Err(Invalid::new("endpoints", "is missing", "the controllers' URLs").into()),
-        (given, _) => given.to_vec(),
-    };
-    let ring =
-        Ring { shown: None, trust: Trust::Pinned(authority.trim().to_ascii_lowercase()), beside: Vec::new() };
-    let fleet = Fleet::new(&endpoints, Some(&Keyring::new(ring, Clock::system())?))?.with_token(around.token);
-    Ok(Session {
-        fleet,
-        format: Format::Json,
-        own: None,
-        contexts: around.contexts,
-        context: None,
-        endpoints,
+    open(&settings.endpoints, settings.context.as_deref(), &around, Format::Json).map_err(|failure| {
+        match failure {
+            Failure::Context(ContextError::Nowhere) => Failure::NoContext(
+                "run `dunlin login`, or set endpoints, authority and token in the provider block",
+            ),
+            other => other,
+        }
     })
 }
