@@ -8,6 +8,7 @@ use dunlin_model::project::default_project;
 
 use crate::schema::Role::{Assigned, Optional, Output, Required};
 use crate::schema::{Block, Field, Type, derive};
+use crate::timeouts;
 
 /// Names of fields that need special treatment.
 #[derive(Debug)]
@@ -156,6 +157,7 @@ fn resource(kind: Kind) -> Resource {
             Field::new("wait_for_start", Type::Bool, Optional, "Wait until the VM runs. Default: true."),
             Field::new("allow_reboot", Type::Bool, Optional, "Reboot the VM if a change needs that."),
             Field::new("wait_for_address", Type::Bool, Optional, "Wait until the running VM has an address."),
+            timeouts::field(),
         ]);
     }
     resource

@@ -22,6 +22,7 @@ mod provider;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 pub mod value;
 mod vm;
 

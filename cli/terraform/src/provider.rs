@@ -21,8 +21,10 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::connect::Cluster;
+use self::settle::Waiter;
 use crate::catalog::Resource;
 use crate::journal::Journal;
+use crate::timeouts::Timeouts;
 
 /// What the provider takes from environment variables.
 #[derive(Debug)]
@@ -129,6 +131,16 @@ impl Provider {
         self.cluster.get().ok_or_else(|| {
             Failure::Local("the provider's settings are not known before the apply".to_owned())
         })
+    }
+
+    fn waiter(&self, prior: &Value, planned: &Value) -> Result<Waiter<'_>, Failure> {
+        let cluster = self.cluster()?;
+        Ok(Waiter { fleet: &cluster.session.fleet, timeouts: Timeouts::of(prior, planned, cluster.timeout)? })
+    }
+
+    async fn or_interrupt<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let result = self.interrupted.run_until_cancelled(Box::pin(work)).await;
+        result.unwrap_or_else(|| Err(Failure::Wait("interrupted".to_owned())))
     }
 
     fn journal_id(&self, resource: &Resource, planned: &Value) -> Uuid {

@@ -27,7 +27,7 @@ impl Provider {
         if planned.is_null() {
             return Box::pin(self.delete(instance)).await;
         }
-        let resource = instance.resource;
+        let (resource, waiter) = (instance.resource, self.waiter(&instance.state, planned)?);
         let changes_power = instance.state.is_null() || instance.state["power"] != planned["power"];
         let mut object = if instance.state.is_null() {
             Box::pin(self.create(instance, planned)).await?
@@ -37,7 +37,7 @@ impl Provider {
         (instance.private.applied, instance.private.cluster) = (digest(config), self.cluster()?.uid);
         self.seen().pending.remove(&(resource.kind, text(&planned["name"]).to_owned()));
         // The write is made, so the state records it however the wait ends. An error for an interrupt would taint a sound VM.
-        let settling = Box::pin(self.settle(&mut object, instance, planned, changes_power));
+        let settling = Box::pin(waiter.settle(&mut object, instance, planned, changes_power));
         let settled = self.interrupted.run_until_cancelled(settling).await;
         instance.state = plan::resolve(&resource.block, planned, &resource.observe(&object));
         settled.unwrap_or(Ok(()))
@@ -49,9 +49,10 @@ impl Provider {
         let is_free = self.seen().free.remove(&(resource.kind, path.clone()));
         let holder = if is_free { None } else { self.cluster()?.find(resource.kind, &path).await? };
         let holder = match holder {
-            Some(holder) if is_deleting(&holder) => {
-                self.or_interrupt(self.wait(holder, wait::gone)).await.map(|_| None)?
-            }
+            Some(holder) if is_deleting(&holder) => self
+                .or_interrupt(self.waiter(&Value::Null, planned)?.wait(holder, wait::gone))
+                .await
+                .map(|_| None)?,
             holder => holder,
         };
         let orphan = holder.filter(|holder| !self.seen().uids.contains(&holder.uid()));
@@ -117,9 +118,9 @@ impl Provider {
     }
 
     async fn update(&self, instance: &mut Instance, planned: &Value) -> Result<Object, Failure> {
-        let resource = instance.resource;
+        let (resource, waiter) = (instance.resource, self.waiter(&instance.state, planned)?);
         let was_shut_down =
-            resource.kind == Kind::Vm && self.or_interrupt(self.prepare(instance, planned)).await?;
+            resource.kind == Kind::Vm && self.or_interrupt(waiter.prepare(instance, planned)).await?;
         let [before, after] = *self.cluster()?.update(instance, planned, false).await?;
         // Only this write enters the baseline. What others have changed since the plan is drift in the next one.
         let (old, new) = (resource.observe(&before), resource.observe(&after));
@@ -134,9 +135,17 @@ impl Provider {
     async fn delete(&self, instance: &mut Instance) -> Result<(), Failure> {
         let (kind, cluster) = (instance.resource.kind, self.cluster()?);
         self.confirm(instance);
-        let uid = text(&instance.state["uid"]);
+        let (uid, waiter) =
+            (&text(&instance.state["uid"]).to_owned(), self.waiter(&instance.state, &Value::Null)?);
+        if kind == Kind::Vm
+            && let Some(vm) = cluster.find(kind, uid).await?.filter(|vm| !is_deleting(vm))
+        {
+            // A VM that cannot be deleted keeps running.
+            cluster.rehearse_deletion(kind, uid).await?;
+            self.or_interrupt(waiter.shut_down(vm, instance)).await?;
+        }
         match cluster.session.fleet.delete(kind, uid, false, &idempotency_key()).await {
-            Ok(object @ Object::Vm(_)) => drop(self.or_interrupt(self.wait(object, wait::gone)).await?),
+            Ok(object @ Object::Vm(_)) => drop(self.or_interrupt(waiter.wait(object, wait::gone)).await?),
             Ok(_) => {}
             Err(fault) if fault.code == ErrorCode::InUse => {
                 return Err(Fault::new(fault.code, format!("{fault}\n\n{IN_USE_ADVICE}")).into());
@@ -149,10 +158,5 @@ impl Provider {
         }
         instance.state = Value::Null;
         Ok(())
-    }
-
-    async fn or_interrupt<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let result = self.interrupted.run_until_cancelled(Box::pin(work)).await;
-        result.unwrap_or_else(|| Err(Failure::Wait("interrupted".to_owned())))
     }
 }

@@ -16,14 +16,15 @@ use crate::catalog::{Resource, type_name};
 use crate::journal::Entry;
 use crate::plan::{self, Cause};
 use crate::value::{contains, entries, has_unknown};
-use crate::vm;
+use crate::{timeouts, vm};
 
 /// No other field depends on these, so the rest can be checked while they are unknown.
-const INDEPENDENT: [&str; 4] = ["labels", "title", "description", "cloud_init"];
+const INDEPENDENT: [&str; 5] = ["labels", "title", "description", "cloud_init", "timeouts"];
 
 impl Instance {
     /// Checks the state, which is a configuration, as far as that needs no cluster.
     pub(crate) fn validate(&self) -> Result<(), Invalid> {
+        timeouts::validate(&self.state)?;
         if has_unknown(&self.state) {
             return Ok(());
         }

@@ -13,12 +13,11 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::Provider;
+use crate::timeouts::TIMEOUT_S_MAX;
 use crate::value::has_unknown;
 
 /// Default limit of a wait, s: enough for a host to fetch a large image.
 const TIMEOUT_S: u64 = 600;
-/// Highest limit, s: a day, as for tasks.
-const TIMEOUT_S_MAX: u64 = 86_400;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
