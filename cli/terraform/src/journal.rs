@@ -2,6 +2,8 @@
 //!
 //! A Terraform that is killed forgets what it has created. The journal lets the next run tell those objects from somebody else's of
 //! the same name. Without an entry that run refuses the name, so a journal that cannot be written is no reason to fail.
+//!
+//! Terraform also plans each resource again during the apply, in another process. The journal tells that what the first plan has said.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,6 +17,10 @@ pub(crate) enum Entry {
     /// The request may have been sent, with this idempotency key.
     Requested(String),
     Created(Uuid),
+    /// The plan gives the name of this object to its replacement.
+    Replaced,
+    /// The plan updates this VM in place, although its disks were unknown.
+    UpdatedInPlace,
 }
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  plugin      the process, its socket, and the calls of the protocol
-//!  provider    reads, dry runs and writes in a cluster; journal: creations that no state has yet
+//!  provider    reads, dry runs and writes in a cluster; journal, pending: what its processes tell each other
 //!  plan, merge, objects, vm    pure: the planned state, drift, and the object that a configuration stands for
 //!  catalog, schema, value      the types of resources, derived from the model, and their values
 //! ```
@@ -16,6 +16,7 @@ mod install;
 mod journal;
 mod merge;
 mod objects;
+mod pending;
 mod plan;
 mod plugin;
 mod provider;

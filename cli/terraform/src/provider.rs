@@ -8,7 +8,7 @@ mod replacement;
 mod requests;
 mod settle;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -24,6 +24,7 @@ use self::connect::Cluster;
 use self::settle::Waiter;
 use crate::catalog::Resource;
 use crate::journal::Journal;
+use crate::pending::Pending;
 use crate::timeouts::Timeouts;
 
 /// What the provider takes from environment variables.
@@ -56,6 +57,8 @@ pub(crate) struct Provider {
 struct Seen {
     /// The objects in the state.
     uids: BTreeSet<Uuid>,
+    /// The same by their names.
+    named: BTreeMap<(Kind, String), BTreeSet<Uuid>>,
     /// Those of them that the plan deletes, or whose names it gives to new objects.
     ending: BTreeSet<String>,
     /// The journal's entries for the objects that this process has created.
@@ -64,8 +67,7 @@ struct Seen {
     paths: BTreeSet<(Kind, String)>,
     /// Those that a dry run has found free. Terraform plans each resource again just before it applies it.
     free: BTreeSet<(Kind, String)>,
-    /// The names of the objects that are yet to be created or changed.
-    pending: BTreeSet<(Kind, String)>,
+    pending: Pending,
     /// The labels and specs of the VMs whose placement was checked.
     placed: BTreeSet<String>,
 }
@@ -101,18 +103,21 @@ pub(crate) struct Instance {
 impl Provider {
     pub(crate) fn new(environment: Environment) -> Self {
         let journal = Journal::new(&environment.data_dir, environment.workspace.clone());
+        let seen = Seen { pending: Pending::open(&environment.data_dir), ..Seen::default() };
         Self {
             environment,
             cluster: OnceLock::new(),
             journal,
-            seen: Mutex::default(),
+            seen: Mutex::new(seen),
             interrupted: CancellationToken::new(),
         }
     }
 
     /// Notes that the state has this object.
-    pub(crate) fn note_stored(&self, state: &Value) {
-        self.seen().uids.extend(text(&state["uid"]).parse::<Uuid>());
+    pub(crate) fn note_stored(&self, Instance { resource, state, .. }: &Instance) {
+        let (mut seen, uid) = (self.seen(), uid_of(state));
+        seen.uids.extend(uid);
+        seen.named.entry((resource.kind, text(&state["name"]).to_owned())).or_default().extend(uid);
     }
 
     /// Terraform has ended the provider in good order, so it has got every response.
@@ -148,6 +153,13 @@ impl Provider {
         self.journal.id(&format!("{target} {} {planned}", resource.kind))
     }
 
+    /// Drops what an earlier plan has noted about a stored object.
+    fn forget_plan(&self, state: &Value) {
+        if let Some(uid) = uid_of(state) {
+            self.journal.remove(uid);
+        }
+    }
+
     /// Drops the journal's entry for a resource that has reached the state.
     fn confirm(&self, instance: &mut Instance) {
         if let Some(id) = instance.private.journal_entry.take() {
@@ -158,6 +170,10 @@ impl Provider {
 
 fn digest(config: &Value) -> String {
     dunlin_pki::Sha256::hex(config.to_string().as_bytes())
+}
+
+fn uid_of(state: &Value) -> Option<Uuid> {
+    text(&state["uid"]).parse().ok()
 }
 
 fn text(value: &Value) -> &str {

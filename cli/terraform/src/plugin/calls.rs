@@ -70,7 +70,7 @@ impl provider_server::Provider for Calls {
         let mut instance = instance(&RESOURCES, &type_name, None, &[])?;
         let stored = serde_json::from_slice(&state.unwrap_or_default().json);
         instance.state = stored.map_err(|e| Status::invalid_argument(e.to_string()))?;
-        self.0.note_stored(&instance.state);
+        self.0.note_stored(&instance);
         Ok(Response::new(StateResponse { private: Vec::new(), ..respond(instance, Vec::new()) }))
     }
 

@@ -8,8 +8,8 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::check::taken;
-use super::replacement::IN_USE_ADVICE;
+use super::check::{load_base, taken};
+use super::replacement::{IN_USE_ADVICE, SAME_NAME};
 use super::requests::is_deleting;
 use super::{Instance, Provider, digest, text};
 use crate::journal::Entry;
@@ -35,7 +35,7 @@ impl Provider {
             Box::pin(self.update(instance, planned)).await?
         };
         (instance.private.applied, instance.private.cluster) = (digest(config), self.cluster()?.uid);
-        self.seen().pending.remove(&(resource.kind, text(&planned["name"]).to_owned()));
+        self.seen().pending.remove(resource.kind, text(&planned["name"]));
         // The write is made, so the state records it however the wait ends. An error for an interrupt would taint a sound VM.
         let settling = Box::pin(waiter.settle(&mut object, instance, planned, changes_power));
         let settled = self.interrupted.run_until_cancelled(settling).await;
@@ -45,6 +45,10 @@ impl Provider {
 
     async fn create(&self, instance: &mut Instance, planned: &Value) -> Result<Object, Failure> {
         let (resource, id) = (instance.resource, self.journal_id(instance.resource, planned));
+        if planned["template"].is_string() && instance.private.base.is_null() {
+            // The plan could not read the template, and has expected its project or rights to come first.
+            load_base(self.cluster()?, instance, planned).await?;
+        }
         let path = resource.path(planned);
         let is_free = self.seen().free.remove(&(resource.kind, path.clone()));
         let holder = if is_free { None } else { self.cluster()?.find(resource.kind, &path).await? };
@@ -96,8 +100,12 @@ impl Provider {
             result => return Ok(result?),
         };
         self.journal.remove(id);
-        let is_taken = matches!(cluster.find(resource.kind, &resource.path(planned)).await, Ok(Some(_)));
-        Err(if is_taken { taken(resource, planned) } else { fault }.into())
+        Err(match cluster.find(resource.kind, &resource.path(planned)).await {
+            Ok(Some(holder)) if self.is_replaced(&holder) => Fault::new(ErrorCode::AlreadyExists, SAME_NAME),
+            Ok(Some(_)) => taken(resource, planned),
+            _ => fault,
+        }
+        .into())
     }
 
     /// Sends the data of an image, and completes its spec.
@@ -156,6 +164,7 @@ impl Provider {
             }
             Err(_) => {}
         }
+        self.forget_plan(&instance.state);
         instance.state = Value::Null;
         Ok(())
     }

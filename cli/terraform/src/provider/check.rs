@@ -58,32 +58,61 @@ impl Provider {
         if planned == instance.state {
             return Ok(Vec::new());
         }
-        self.seen().pending.insert((resource.kind, text(&config["name"]).to_owned()));
+        self.seen().pending.insert(resource.kind, text(&config["name"]));
         let causes = if is_new {
+            self.note_replaced(resource.kind, config);
             Vec::new()
         } else {
             Box::pin(replacement::causes(self.cluster()?, instance, config, &planned)).await?
         };
-        if let (Some(cluster), Some(known), []) =
-            (self.cluster.get(), known_part(instance, config, &planned), &causes[..])
-        {
-            load_base(cluster, instance, config).await?;
-            let checked = if is_new {
-                Box::pin(self.check_creation(cluster, instance, &known, &replaced)).await
-            } else {
-                Box::pin(self.check_update(cluster, instance, &known)).await
-            };
-            match checked {
-                Err(fault) if self.may_pass_later(&fault, resource.kind, config) => {}
-                // As after a disk was grown by hand. An error would also block `destroy`, which begins with an ordinary plan.
-                Err(fault) if instance.private.applied == digest(config) => {
-                    instance.warnings.push(("The apply cannot undo this drift", fault.message));
-                }
-                checked => checked?,
+        self.refuse_late_replacement(&instance.state, config, &causes)?;
+        if causes.is_empty() {
+            instance.warnings.extend(first_boot_warning(&instance.state, &planned));
+            if let Some(known) = known_part(instance, config, &planned) {
+                let checked = Box::pin(self.check(instance, config, &known, &replaced)).await;
+                self.excuse(checked, instance, config).await?;
             }
         }
         instance.state = planned;
         Ok(causes)
+    }
+
+    async fn check(
+        &self,
+        instance: &mut Instance,
+        config: &Value,
+        planned: &Value,
+        replaced: &Value,
+    ) -> Result<(), Failure> {
+        let Some(cluster) = self.cluster.get() else { return Ok(()) };
+        load_base(cluster, instance, config).await?;
+        if instance.state.is_null() {
+            Ok(Box::pin(self.check_creation(cluster, instance, planned, replaced)).await?)
+        } else {
+            Ok(Box::pin(self.check_update(cluster, instance, planned)).await?)
+        }
+    }
+
+    /// Passes over those refusals of a dry run that must not fail the plan.
+    pub(super) async fn excuse(
+        &self,
+        checked: Result<(), Failure>,
+        instance: &mut Instance,
+        config: &Value,
+    ) -> Result<(), Failure> {
+        let Err(Failure::Fleet(fault)) = checked else { return checked };
+        if fault.code == ErrorCode::Forbidden && self.cluster()?.is_read_only().await? {
+            let detail = "This identity may only read, and a dry run needs the rights of the apply.";
+            instance.warnings.push(("The cluster has not checked this change", detail.to_owned()));
+        } else if self.may_pass_later(&fault, instance.resource.kind, config) {
+            return Ok(());
+        } else if instance.private.applied == digest(config) {
+            // As after a disk was grown by hand. An error would also block `destroy`, which begins with an ordinary plan.
+            instance.warnings.push(("The apply cannot undo this drift", fault.message));
+        } else {
+            return Err(fault.into());
+        }
+        Ok(())
     }
 
     /// Refuses a second resource for the same object.
@@ -103,7 +132,11 @@ impl Provider {
         if self.seen().ending.insert(uid.to_owned()) {
             return Ok(());
         }
-        Err(Invalid::new("name", "already exists under another address", "a `moved` block, or two applies"))
+        Err(Invalid::new(
+            "name",
+            "already exists under another address",
+            "a `moved` block, or two applies; for a deposed object, `state rm` and `import`",
+        ))
     }
 
     async fn check_creation(
@@ -139,7 +172,8 @@ impl Provider {
         };
         match cluster.find(resource.kind, &resource.path(planned)).await.ok().flatten() {
             Some(holder) if !self.is_own(&holder, self.journal_id(resource, planned)) => {
-                Err(taken(resource, planned))
+                // With create_before_destroy, Terraform has deposed the old object by now. It takes it back only if the creation fails.
+                if self.is_replaced(&holder) { Ok(()) } else { Err(taken(resource, planned)) }
             }
             None if replaced.is_null() => Err(refusal),
             holder => {
@@ -207,7 +241,7 @@ impl Provider {
     /// The cluster accepts such a VM, and lets it wait for its network.
     fn refuse_missing_networks(&self, object: &Object) -> Result<(), Fault> {
         let Object::Vm(vm) = object else { return Ok(()) };
-        let is_planned = |name: &Name| self.seen().pending.contains(&(Kind::Network, name.to_string()));
+        let is_planned = |name: &Name| self.seen().pending.contains(Kind::Network, name.as_str());
         match vm.status.missing_networks.iter().find(|name| !is_planned(name)) {
             Some(name) => {
                 Err(Fault::new(ErrorCode::NotFound, format!("the VM's project has no network {name}")))
@@ -223,7 +257,7 @@ impl Provider {
         let refers_to = |name: &str| {
             entries(config).any(|(key, value)| key != "name" && contains(value, &|inner| inner == name))
         };
-        self.seen().pending.iter().any(|(kind, name)| match (kind, fault.code) {
+        self.seen().pending.all().any(|(ref kind, ref name)| match (kind, fault.code) {
             (_, ErrorCode::AlreadyExists) => false,
             (Kind::Project, ErrorCode::QuotaExceeded | ErrorCode::NotFound) => details.names(*kind, name),
             (Kind::Project, _) | (_, ErrorCode::QuotaExceeded) => false,
@@ -304,6 +338,17 @@ fn disk_warnings(vm: &str, before: &Vm, after: &Vm) -> impl Iterator<Item = (&'s
     })
 }
 
+fn first_boot_warning(prior: &Value, planned: &Value) -> Option<(&'static str, String)> {
+    let name = ["cloud_init", "ignition"]
+        .into_iter()
+        .find(|name| !planned[name].is_null() && prior[name] != planned[name])?;
+    let detail = format!(
+        "A guest that has booted ignores most changes of {name}, such as packages, users, keys and commands, even after a reboot. \
+         To apply them, use -replace or lifecycle.replace_triggered_by."
+    );
+    (!prior.is_null()).then_some(("This change takes effect only at a VM's first boot", detail))
+}
+
 /// The refusal of a name that is somebody else's.
 pub(super) fn taken(resource: &Resource, planned: &Value) -> Fault {
     let (noun, path) = (type_name(resource.kind), resource.path(planned));
@@ -324,7 +369,11 @@ fn known_part(instance: &Instance, config: &Value, planned: &Value) -> Option<Va
 }
 
 /// A VM's template is read once, so that later versions do not change the VM.
-async fn load_base(cluster: &Cluster, instance: &mut Instance, config: &Value) -> Result<(), Failure> {
+pub(super) async fn load_base(
+    cluster: &Cluster,
+    instance: &mut Instance,
+    config: &Value,
+) -> Result<(), Failure> {
     let Instance { resource, state, private: Private { base, .. }, warnings } = instance;
     match config["template"].as_str() {
         Some(name) if state.is_null() => {

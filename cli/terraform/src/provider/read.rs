@@ -12,6 +12,7 @@ use crate::value::{entries, or};
 impl Provider {
     pub(crate) async fn refresh(&self, instance: &mut Instance) -> Result<(), Failure> {
         self.confirm(instance);
+        self.forget_plan(&instance.state);
         let cluster = self.cluster()?;
         let found = match cluster.find(instance.resource.kind, text(&instance.state["uid"])).await? {
             None if instance.resource.kind == Kind::Volume => successor(cluster, instance).await?,

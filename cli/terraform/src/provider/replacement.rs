@@ -5,15 +5,53 @@ use std::path::Path;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output::progress::Progress;
 use dunlin_commands::verbs::{image, template};
-use dunlin_model::{ErrorCode, Invalid};
+use dunlin_model::{ErrorCode, Invalid, Kind, Object};
 use serde_json::Value;
 
-use super::{Cluster, Instance, text};
+use super::{Cluster, Instance, Provider, text, uid_of};
+use crate::journal::Entry;
 use crate::plan::{self, Cause};
-use crate::value::items;
+use crate::value::{has_unknown, items};
 
 pub(super) const IN_USE_ADVICE: &str = "Terraform deletes before it updates. If the same plan ends that use, first apply \
     `lifecycle { create_before_destroy = true }` to this resource, and give a replacement a new name.";
+
+pub(super) const SAME_NAME: &str = "the object to replace already exists under this name, and create_before_destroy keeps it until \
+    its replacement exists; give the replacement a new name, or remove create_before_destroy here and in what depends on it";
+
+impl Provider {
+    /// Notes that a new object takes the name of one in the state.
+    pub(super) fn note_replaced(&self, kind: Kind, config: &Value) {
+        for uid in self.seen().named.get(&(kind, text(&config["name"]).to_owned())).into_iter().flatten() {
+            self.journal.write(*uid, &Entry::Replaced);
+        }
+    }
+
+    pub(super) fn is_replaced(&self, object: &Object) -> bool {
+        matches!(self.journal.read(object.uid()), Some(Entry::Replaced))
+    }
+
+    /// Terraform cannot turn an update into a replacement during the apply. To plan one for all unknown disks would delete data in vain.
+    pub(super) fn refuse_late_replacement(
+        &self,
+        prior: &Value,
+        config: &Value,
+        causes: &[Cause],
+    ) -> Result<(), Invalid> {
+        let Some(uid) = uid_of(prior) else { return Ok(()) };
+        if causes.is_empty() && has_unknown(&config["disk"]) {
+            self.journal.write(uid, &Entry::UpdatedInPlace);
+        } else if matches!(self.journal.read(uid), Some(Entry::UpdatedInPlace)) {
+            self.journal.remove(uid);
+            if !causes.is_empty() {
+                let problem =
+                    "was unknown in the plan, and now needs a replacement of the VM, which is unchanged";
+                return Err(Invalid::new("disk", problem, "another plan and apply"));
+            }
+        }
+        Ok(())
+    }
+}
 
 pub(super) fn refuse_protected(instance: &Instance) -> Result<(), Invalid> {
     if instance.private.baseline["protected"] == true {

@@ -35,6 +35,16 @@ impl Cluster {
         Ok(self.session.fleet.select(request).await?.objects)
     }
 
+    pub(super) async fn is_read_only(&self) -> Result<bool, Fault> {
+        let account = self
+            .session
+            .fleet
+            .access(async |mut client| client.show_account(v1::ShowAccountRequest {}).await)
+            .await?;
+        let mut verbs = account.rights.iter().flat_map(v1::Right::verbs);
+        Ok(!verbs.any(|verb| matches!(verb, v1::Verb::Create | v1::Verb::Update | v1::Verb::Any)))
+    }
+
     pub(super) async fn rehearse_creation(&self, object: Object) -> Result<Object, Fault> {
         let request = v1::CreateRequest {
             idempotency_key: idempotency_key(),
