@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use dunlin_model::Kind;
 use dunlin_model::project::default_project;
 
+use crate::part::Part;
 use crate::schema::Role::{Assigned, Optional, Output, Required};
 use crate::schema::{Block, Field, Type, derive};
 use crate::timeouts;
@@ -50,26 +51,53 @@ const fn traits(kind: Kind) -> Traits {
             Traits { hidden: &["xml"], assigned: &["project", "subnet"], kept: &["dhcp6"], ..PLAIN }
         }
         Kind::Template => Traits { hidden: &["versions"], ..PLAIN },
+        Kind::User => Traits { kept: &["vouched_by"], ..PLAIN },
+        Kind::Binding => Traits { assigned: &[], fixed: &["name", "project", "role"], ..PLAIN },
+        Kind::ApiToken => Traits {
+            hidden: &["session", "parent"],
+            assigned: &[],
+            fixed: &["name", "user", "roles", "project", "ttl_s"],
+            kept: &[],
+        },
         _ => PLAIN,
     }
 }
 
-const MANAGED: [Kind; 6] =
-    [Kind::Vm, Kind::Image, Kind::Volume, Kind::Network, Kind::SecurityGroup, Kind::Project];
+const MANAGED: [Kind; 9] = [
+    Kind::Vm,
+    Kind::Image,
+    Kind::Volume,
+    Kind::Network,
+    Kind::SecurityGroup,
+    Kind::Project,
+    Kind::User,
+    Kind::Role,
+    Kind::Binding,
+];
 const ONLY_READ: [Kind; 3] = [Kind::Template, Kind::Pool, Kind::Host];
 
 /// A type of resource or data source.
 #[derive(Debug)]
 pub(crate) struct Resource {
+    /// For a part, that of its parent.
     pub(crate) kind: Kind,
+    pub(crate) part: Option<Part>,
     pub(crate) block: Block,
     pub(crate) traits: Traits,
 }
 
 pub(crate) type Catalog = BTreeMap<String, Resource>;
 
-pub(crate) static RESOURCES: LazyLock<Catalog> =
-    LazyLock::new(|| MANAGED.map(|kind| (type_name(kind), resource(kind))).into());
+pub(crate) static RESOURCES: LazyLock<Catalog> = LazyLock::new(|| {
+    let others = [
+        ("dunlin_api_token", api_token()),
+        ("dunlin_security_group_rule", rule()),
+        ("dunlin_volume_attachment", attachment()),
+        ("dunlin_backup_schedule", schedule()),
+    ];
+    let others = others.map(|(name, resource)| (name.to_owned(), resource));
+    MANAGED.into_iter().map(|kind| (type_name(kind), resource(kind))).chain(others).collect()
+});
 
 pub(crate) static DATA_SOURCES: LazyLock<Catalog> = LazyLock::new(|| {
     let both = |kind| [(type_name(kind), data_source(kind)), (type_name(kind) + "s", listing(kind))];
@@ -119,7 +147,9 @@ fn texts() -> Type {
 fn object(kind: Kind) -> Resource {
     let traits = traits(kind);
     let mut block = derive::block(kind, "spec", traits.hidden);
-    if let Some(project) = find(&mut block, "project").filter(|_| kind.is_namespaced()) {
+    if let Some(project) =
+        find(&mut block, "project").filter(|_| kind.is_namespaced() && kind != Kind::ApiToken)
+    {
         project.default = default_project().as_str().into();
     }
     block.0.extend([
@@ -138,7 +168,7 @@ fn object(kind: Kind) -> Resource {
         }
         _ => {}
     }
-    Resource { kind, block, traits }
+    Resource { kind, part: None, block, traits }
 }
 
 fn resource(kind: Kind) -> Resource {
@@ -160,7 +190,68 @@ fn resource(kind: Kind) -> Resource {
             timeouts::field(),
         ]);
     }
+    if kind == Kind::User {
+        resource.block.0.push(Field::new(
+            "password",
+            Type::Secret,
+            Optional,
+            "Set whenever it changes here.",
+        ));
+    }
     resource
+}
+
+fn api_token() -> Resource {
+    let mut token = object(Kind::ApiToken);
+    token.block.0.retain(|field| field.name != "labels");
+    for (name, role) in [("user", Required), ("expires", Output)] {
+        find(&mut token.block, name).into_iter().for_each(|field| field.role = role);
+    }
+    token.block.0.extend([
+        Field::new(
+            "ttl_s",
+            Type::Number,
+            Optional,
+            "Seconds until it expires, up to 366 days. Default: 30 days.",
+        ),
+        Field::new("token", Type::Secret, Output, "The token itself."),
+    ]);
+    token
+}
+
+/// A resource with the fields of one item of a list or map in its parent's spec.
+fn part(part: Part, collection: &str, fixed: &'static [&'static str]) -> Resource {
+    let (kind, parent) = part.parent();
+    let mut block = derive::item(kind, collection);
+    block.0.extend([
+        Field::new("id", Type::Text, Output, "What tells it from the other parts of its object."),
+        Field::new(parent, Type::Text, Required, "The object that it belongs to."),
+    ]);
+    Resource { kind, part: Some(part), block, traits: Traits { fixed, ..PLAIN } }
+}
+
+fn rule() -> Resource {
+    let fixed =
+        &["security_group_uid", "direction", "protocol", "protocol_number", "ports", "group", "subnet"];
+    part(Part::Rule, "rules", fixed)
+}
+
+fn attachment() -> Resource {
+    let fixed = &["vm_uid", "volume_uid", "name", "bus", "read_only", "serial"];
+    let mut attachment = part(Part::Attachment, "disks", fixed);
+    attachment.block.0.retain(|field| ["id", "limits"].iter().chain(fixed).any(|name| *name == field.name));
+    attachment.block.0.extend([
+        Field::new("volume_uid", Type::Text, Required, "The volume."),
+        Field::new("hot_unplug", Type::Bool, Optional, "Detach it without shutting the guest down."),
+        timeouts::field(),
+    ]);
+    attachment
+}
+
+fn schedule() -> Resource {
+    let mut schedule = part(Part::Schedule, "schedules", &["pool", "name"]);
+    schedule.block.0.push(Field::new("name", Type::Text, Required, "Its name in the pool."));
+    schedule
 }
 
 fn data_source(kind: Kind) -> Resource {
@@ -184,7 +275,7 @@ fn listing(kind: Kind) -> Resource {
         Field::new("field_selector", Type::Text, Optional, "For example status.phase=Running."),
         Field::new("names", texts(), Output, "Names of the objects that match."),
     ]);
-    Resource { kind, block, traits: PLAIN }
+    Resource { kind, part: None, block, traits: PLAIN }
 }
 
 fn find<'a>(block: &'a mut Block, path: &str) -> Option<&'a mut Field> {

@@ -3,7 +3,7 @@
 //! ```text
 //!  plugin      the process, its socket, and the calls of the protocol
 //!  provider    reads, dry runs and writes in a cluster; journal, pending: what its processes tell each other
-//!  plan, merge, objects, vm    pure: the planned state, drift, and the object that a configuration stands for
+//!  plan, merge, objects, part, vm    pure: the planned state, drift, and the object that a configuration stands for
 //!  catalog, schema, value      the types of resources, derived from the model, and their values
 //! ```
 //! A resource's state has what its configuration sets, spelled as it is there. Its private state has the *baseline*: the whole object as
@@ -16,6 +16,7 @@ mod install;
 mod journal;
 mod merge;
 mod objects;
+mod part;
 mod pending;
 mod plan;
 mod plugin;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::catalog::Resource;
 use crate::merge::{Reach, carry, overlay};
 use crate::value::{items, or};
-use crate::{plan, vm};
+use crate::{part, plan, vm};
 
 /// The prefix of the labels that Dunlin sets itself. They are no drift, and updates keep them.
 const OWN_LABELS: &str = "dunlin.dev/";
@@ -35,8 +35,12 @@ fn keep_short_names(fresh: &mut Value, state: &Value, project: &Name) {
 }
 
 impl Resource {
-    /// All values of an object.
+    /// The values of an object, except for those of other resources.
     pub(crate) fn observe(&self, object: &Object) -> Value {
+        self.observe_with_parts(&part::without_parts(object))
+    }
+
+    pub(crate) fn observe_with_parts(&self, object: &Object) -> Value {
         let mut value = self.block.read(&intent(object)["spec"]);
         (value["uid"], value["name"]) = (json!(object.uid()), json!(object.short_name()));
         let mut labels = object.labels().clone();
@@ -101,6 +105,7 @@ impl Resource {
     pub(crate) fn path(&self, value: &Value) -> String {
         let parts: &[&str] = match self.kind {
             Kind::Volume => &["project", "pool", "name"],
+            Kind::ApiToken => &["user", "name"],
             kind if kind.is_namespaced() => &["project", "name"],
             _ => &["name"],
         };
@@ -127,7 +132,8 @@ impl Resource {
         base: &Value,
         states: [&Value; 2],
     ) -> Result<Object, Invalid> {
-        let live = self.observe(object);
+        // The merge leaves attachments in their places. It cannot tell rules apart, so those of other resources are added after it.
+        let live = self.observe_with_parts(object);
         let mut wanted =
             carry(&self.block, &live, states.map(|state| self.effective(base, state)).each_ref(), Reach::All);
         // The cluster has given a restored disk a size, which an empty disk cannot have besides its own.
@@ -143,6 +149,11 @@ impl Resource {
         let mut changed = self.parse(whole)?;
         match (object, &mut changed) {
             (Object::Vm(had), Object::Vm(new)) => vm::keep_restored(&had.spec, &mut new.spec),
+            (Object::SecurityGroup(had), Object::SecurityGroup(new))
+                if states[0]["rule"] != states[1]["rule"] =>
+            {
+                new.spec.rules.extend(part::split_rules(&had.spec.rules, object.labels()).1);
+            }
             // The same data in another place.
             (Object::Image(had), Object::Image(new)) => new.spec.source.clone_from(&had.spec.source),
             (Object::Network(had), Object::Network(network)) => {

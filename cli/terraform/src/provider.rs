@@ -3,6 +3,8 @@
 mod apply;
 mod check;
 mod connect;
+mod credentials;
+mod parts;
 mod read;
 mod replacement;
 mod requests;
@@ -10,13 +12,14 @@ mod settle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::Surroundings;
 use dunlin_model::{Kind, Name, VolumeId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -70,6 +73,8 @@ struct Seen {
     pending: Pending,
     /// The labels and specs of the VMs whose placement was checked.
     placed: BTreeSet<String>,
+    /// A queue for the parts of each parent.
+    turns: BTreeMap<String, Arc<Semaphore>>,
 }
 
 /// What Terraform stores for a resource without showing it.

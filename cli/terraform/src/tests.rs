@@ -6,6 +6,7 @@ use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use crate::catalog::{DATA_SOURCES, RESOURCES, Resource};
+use crate::part::{self, Part};
 use crate::plan::{self, Cause};
 use crate::schema::{Block, Type};
 use crate::value::{decode, encode, items, unknown};
@@ -107,6 +108,36 @@ fn names_are_unique_and_not_reserved() {
             &resource.block,
             &["count", "for_each", "provider", "lifecycle", "depends_on", "connection", "provisioner"],
         );
+    }
+}
+
+#[test]
+fn every_setting_of_a_rule_replaces_it() {
+    let rules = &RESOURCES["dunlin_security_group_rule"];
+    let settings: BTreeSet<_> =
+        rules.block.0.iter().map(|field| &*field.name).filter(|name| *name != "id").collect();
+    assert_eq!(settings, rules.traits.fixed.iter().copied().collect());
+}
+
+#[test]
+fn a_parent_neither_sees_nor_removes_its_parts() {
+    let group = |port: &str| json!({"name": "web", "rule": [{"protocol": "tcp", "ports": port}]});
+    let machine = |disk: &str| vm(json!({"disk": [{"name": disk, "empty_mib": 1}]}));
+    let (rule, disk) = (json!({"protocol": "udp"}), json!({"name": "data", "source": {"volume": "data"}}));
+    for (resource, part, document, [old, new]) in [
+        (&RESOURCES["dunlin_security_group"], Part::Rule, rule, ["22", "80"].map(group)),
+        (vms(), Part::Attachment, disk, ["a", "b"].map(machine)),
+    ] {
+        let (id, alone) = (part.id("data", &document).unwrap(), |config| {
+            resource.new_object(&Value::Null, config).unwrap()
+        });
+        let parent = part::with(&alone(&old), &id, Some(&document)).unwrap();
+        assert_eq!(resource.observe(&parent), resource.observe(&alone(&old)));
+        for config in [&old, &new] {
+            let changed = resource.changed_object(&parent, &Value::Null, [&old, config]).unwrap();
+            assert!(part::find(&changed, &id).is_some());
+            assert_eq!(part::with(&changed, &id, None).unwrap(), alone(config));
+        }
     }
 }
 

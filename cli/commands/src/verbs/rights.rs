@@ -332,7 +332,7 @@ pub async fn project(session: &Session, verb: ProjectVerb) -> Result<(), Failure
     }
 }
 
-fn new_token() -> Result<String, Failure> {
+pub fn new_token() -> Result<String, Failure> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|e| Failure::Local(format!("generating a random number: {e}")))?;
     Ok(format!("dlt_{}", dunlin_model::hex::encode(&bytes)))

@@ -37,7 +37,8 @@ fn block(fields: &Block, description: &str) -> wire::Block {
 }
 
 fn attribute(field: &Field) -> wire::Attribute {
-    let sensitive = field.of.is_secret() && field.role != Role::Output;
+    // A data source never has the secrets of a spec.
+    let sensitive = field.of.is_secret() && (field.role != Role::Output || field.key().is_none());
     wire::Attribute {
         name: field.name.clone(),
         type_json: type_json(&field.of).to_string(),

@@ -24,9 +24,20 @@ impl Provider {
         planned: &Value,
         config: &Value,
     ) -> Result<(), Failure> {
-        if planned.is_null() {
-            return Box::pin(self.delete(instance)).await;
+        match (instance.resource.part, instance.resource.kind) {
+            (Some(part), _) => Box::pin(self.apply_part(part, instance, planned, config)).await,
+            _ if planned.is_null() => Box::pin(self.delete(instance)).await,
+            (_, Kind::ApiToken) => Box::pin(self.apply_token(instance, planned)).await,
+            (_, Kind::User) if instance.state["password"] != planned["password"] => {
+                let old = instance.state["password"].clone();
+                Box::pin(self.write(instance, planned, config)).await?;
+                Ok(self.cluster()?.set_password(&mut instance.state, old).await?)
+            }
+            _ => Box::pin(self.write(instance, planned, config)).await,
         }
+    }
+
+    async fn write(&self, instance: &mut Instance, planned: &Value, config: &Value) -> Result<(), Failure> {
         let (resource, waiter) = (instance.resource, self.waiter(&instance.state, planned)?);
         let changes_power = instance.state.is_null() || instance.state["power"] != planned["power"];
         let mut object = if instance.state.is_null() {
@@ -74,10 +85,15 @@ impl Provider {
             );
             instance.warnings.push(("Recovered from an interrupted apply", detail));
         }
+        self.note_created(instance, id, &object);
+        Ok(object)
+    }
+
+    pub(super) fn note_created(&self, instance: &mut Instance, id: Uuid, object: &Object) {
         self.journal.write(id, &Entry::Created(object.uid()));
         self.seen().created.push(id);
-        (instance.private.baseline, instance.private.journal_entry) = (resource.observe(&object), Some(id));
-        Ok(object)
+        (instance.private.baseline, instance.private.journal_entry) =
+            (instance.resource.observe(object), Some(id));
     }
 
     async fn send_creation(

@@ -19,7 +19,7 @@ use crate::value::{contains, entries, has_unknown};
 use crate::{timeouts, vm};
 
 /// No other field depends on these, so the rest can be checked while they are unknown.
-const INDEPENDENT: [&str; 5] = ["labels", "title", "description", "cloud_init", "timeouts"];
+const INDEPENDENT: [&str; 6] = ["password", "labels", "title", "description", "cloud_init", "timeouts"];
 
 impl Instance {
     /// Checks the state, which is a configuration, as far as that needs no cluster.
@@ -29,7 +29,9 @@ impl Instance {
             return Ok(());
         }
         self.resource.block.refuse_conflicts(&self.state)?;
-        if self.state["template"].is_null() {
+        if let Some(part) = self.resource.part {
+            part.id("", &self.resource.block.write(&self.state))?;
+        } else if self.state["template"].is_null() && self.resource.kind != Kind::ApiToken {
             self.resource.new_object(&Value::Null, &self.state)?;
         }
         Ok(())
@@ -39,6 +41,9 @@ impl Instance {
 impl Provider {
     /// Replaces the prior state by the planned one.
     pub(crate) async fn plan(&self, instance: &mut Instance, config: &Value) -> Result<Vec<Cause>, Failure> {
+        if let Some(part) = instance.resource.part {
+            return Box::pin(self.plan_part(part, instance, config)).await;
+        }
         let (resource, is_new) = (instance.resource, instance.state.is_null());
         self.confirm(instance);
         if is_new || config.is_null() {
@@ -84,7 +89,20 @@ impl Provider {
         planned: &Value,
         replaced: &Value,
     ) -> Result<(), Failure> {
-        let Some(cluster) = self.cluster.get() else { return Ok(()) };
+        let kind = instance.resource.kind;
+        // Tokens have no dry run.
+        let Some(cluster) = self.cluster.get().filter(|_| kind != Kind::ApiToken) else { return Ok(()) };
+        if let Some(project) =
+            cluster.session.fleet.project().filter(|_| kind == Kind::Binding && planned["project"].is_null())
+        {
+            let problem = "is not set, so the role would apply in the whole cluster";
+            return Err(Invalid::new(
+                "project",
+                problem,
+                format!("{project}, or a provider block without a project"),
+            )
+            .into());
+        }
         load_base(cluster, instance, config).await?;
         if instance.state.is_null() {
             Ok(Box::pin(self.check_creation(cluster, instance, planned, replaced)).await?)
@@ -118,7 +136,7 @@ impl Provider {
     /// Refuses a second resource for the same object.
     fn claim(&self, resource: &Resource, config: &Value) -> Result<(), Invalid> {
         let path = resource.path(config);
-        let is_known = !["name", "project", "pool"].iter().any(|part| has_unknown(&config[part]));
+        let is_known = !["name", "project", "pool", "user"].iter().any(|part| has_unknown(&config[part]));
         if is_known && !self.seen().paths.insert((resource.kind, path.clone())) {
             let problem =
                 format!("another {} in this configuration is called {path}", type_name(resource.kind));

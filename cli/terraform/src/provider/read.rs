@@ -11,6 +11,9 @@ use crate::value::{entries, or};
 
 impl Provider {
     pub(crate) async fn refresh(&self, instance: &mut Instance) -> Result<(), Failure> {
+        if let Some(part) = instance.resource.part {
+            return Box::pin(self.refresh_part(part, instance)).await;
+        }
         self.confirm(instance);
         self.forget_plan(&instance.state);
         let cluster = self.cluster()?;
@@ -18,6 +21,9 @@ impl Provider {
             None if instance.resource.kind == Kind::Volume => successor(cluster, instance).await?,
             found => found,
         };
+        if found.is_none() {
+            cluster.refuse_foreign(instance)?;
+        }
         let Instance { resource, state, private, warnings } = instance;
         match found {
             Some(object) if !is_deleting(&object) => {
@@ -32,13 +38,6 @@ impl Provider {
                 (private.cluster, private.first_uid) = (cluster.uid, first_uid(&object));
                 (*state, private.baseline) = resource.refresh(state, or(&private.baseline, state), &object);
             }
-            None if private.cluster.zip(cluster.uid).is_some_and(|(then, now)| then != now) => {
-                let advice = "select its context, or forget the object with `state rm`";
-                return Err(Failure::Local(format!(
-                    "{} was created in another cluster; {advice}",
-                    text(&state["name"])
-                )));
-            }
             Some(object) => {
                 warnings.push((
                     "A VM is still being deleted",
@@ -52,6 +51,9 @@ impl Provider {
     }
 
     pub(crate) async fn import(&self, instance: &mut Instance, name: &str) -> Result<(), Failure> {
+        if let Some(part) = instance.resource.part {
+            return Box::pin(self.import_part(part, instance, name.trim())).await;
+        }
         let Instance { resource, state, private, .. } = instance;
         let object = self.cluster()?.session.fleet.get(resource.kind, name.trim()).await?;
         (*state, private.baseline, private.is_imported) =
@@ -64,7 +66,7 @@ impl Provider {
         let (Instance { resource, state, .. }, cluster) = (instance, self.cluster()?);
         let mut found = if let Some(status) = resource.block.field("status") {
             let object = cluster.session.fleet.get(resource.kind, &resource.path(state)).await?;
-            let mut found = resource.observe(&object);
+            let mut found = resource.observe_with_parts(&object);
             found["labels"] = json!(object.labels());
             found["status"] = status.of.map_blocks(&json!(object)["status"], &mut Block::read);
             resource.block.explicit(&found)
@@ -76,6 +78,20 @@ impl Provider {
             found[name] = configured.clone();
         }
         *state = found;
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// An object that is missing because this is another cluster must stay in the state.
+    pub(super) fn refuse_foreign(&self, Instance { state, private, .. }: &Instance) -> Result<(), Failure> {
+        if private.cluster.zip(self.uid).is_some_and(|(then, now)| then != now) {
+            let advice = "select its context, or forget the object with `state rm`";
+            return Err(Failure::Local(format!(
+                "{} was created in another cluster; {advice}",
+                text(&state["id"])
+            )));
+        }
         Ok(())
     }
 }

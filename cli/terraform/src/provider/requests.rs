@@ -73,15 +73,9 @@ impl Cluster {
         dry_run: bool,
     ) -> Result<Box<[Object; 2]>, Fault> {
         let Instance { resource, state, private, .. } = instance;
-        let mut tries = 1;
-        let (before, mut after) = loop {
-            let before = self.session.fleet.get(resource.kind, text(&state["uid"])).await?;
-            let wanted = resource.changed_object(&before, &private.base, [state, planned])?;
-            match Box::pin(self.replace_intent(&before, wanted, dry_run)).await {
-                Err(fault) if fault.code == ErrorCode::StaleRevision && tries < STALE_TRIES_MAX => tries += 1,
-                after => break (before, after?),
-            }
-        };
+        let change =
+            |stored: &Object| Ok(resource.changed_object(stored, &private.base, [state, planned])?);
+        let [before, mut after] = *self.modify(resource.kind, text(&state["uid"]), change, dry_run).await?;
         if planned["name"] != state["name"] {
             let renamed = self
                 .patch(&before, json!({"metadata": {"name": planned["name"]}}), Revision(0), dry_run)
@@ -91,6 +85,24 @@ impl Cluster {
             }
         }
         Ok(Box::new([before, after]))
+    }
+
+    /// Reads, changes and writes an object. Returns it before and after.
+    pub(super) async fn modify(
+        &self,
+        kind: Kind,
+        name: &str,
+        change: impl Fn(&Object) -> Result<Object, Fault>,
+        dry_run: bool,
+    ) -> Result<Box<[Object; 2]>, Fault> {
+        let mut tries = 1;
+        loop {
+            let before = self.session.fleet.get(kind, name).await?;
+            match Box::pin(self.replace_intent(&before, change(&before)?, dry_run)).await {
+                Err(fault) if fault.code == ErrorCode::StaleRevision && tries < STALE_TRIES_MAX => tries += 1,
+                after => return Ok(Box::new([before, after?])),
+            }
+        }
     }
 
     async fn replace_intent(

@@ -7,7 +7,7 @@ use dunlin_client::{Change, Error, Fleet, idempotency_key};
 use dunlin_commands::failure::Failure;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{ErrorCode, Kind, Object};
+use dunlin_model::{ErrorCode, Fault, Kind, Object};
 use serde_json::Value;
 
 use super::{Instance, text};
@@ -51,6 +51,27 @@ impl Waiter<'_> {
             }
         }
         Ok(has_guest)
+    }
+
+    /// Makes a write while a VM is shut down. It gets its power back, also if the write fails.
+    pub(super) async fn while_stopped<T>(
+        &self,
+        object: &Object,
+        instance: &mut Instance,
+        write: impl Future<Output = Result<T, Fault>>,
+    ) -> Result<T, Failure> {
+        // A transient VM would be deleted by its shutdown.
+        let power = match object {
+            Object::Vm(vm) if !vm.spec.transient && self.shut_down(object.clone(), instance).await? => {
+                vm.spec.power
+            }
+            _ => return Ok(write.await?),
+        };
+        let written = match self.set_power(object, Power::Stopped).await {
+            Ok(_) => write.await.map_err(Failure::from),
+            Err(failure) => Err(failure),
+        };
+        self.set_power(object, power).await.and(written)
     }
 
     async fn request_shutdown(&self, object: Object) -> Result<(), Failure> {

@@ -12,6 +12,14 @@ pub(crate) fn block(kind: Kind, part: &str, hidden: &[&str]) -> Block {
     root.block(root.resolve(&root.0["properties"][part]).0)
 }
 
+/// One item of a list or map in the `spec` of a kind.
+pub(crate) fn item(kind: Kind, key: &str) -> Block {
+    let root = Root(dunlin_model::schema::of(kind), &[]);
+    let collection = &root.resolve(&root.0["properties"]["spec"]).0["properties"][key];
+    let entry = entries(&collection["patternProperties"]).map(|(_, entry)| entry).next();
+    root.block(root.resolve(entry.unwrap_or(&collection["items"])).0)
+}
+
 /// The schema that references point into, and the names of the hidden properties.
 #[derive(Clone, Copy)]
 struct Root<'a>(&'static Value, &'a [&'a str]);
