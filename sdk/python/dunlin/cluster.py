@@ -1,16 +1,18 @@
 """A connection to a cluster, with what the generated functions lack: logins, paging, watches and waiting."""
 
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar, get_args
+from urllib.parse import quote
 
 import httpx
 
-from .context import Context
-from .description import list_path
+from .context import CONNECT_TIMEOUT_S, Context
+from .description import list_path, spec_schema
 from .errors import ApiError, DunlinError, Failed, ok
 from .generated import AuthenticatedClient
 from .generated.api.cluster import login, upload_blob
@@ -26,16 +28,17 @@ from .generated.models import (
     Problem,
     RequestMetadata,
     Snapshot,
+    Stored,
     Task,
     Vm,
     VmPhase,
 )
 from .generated.types import UNSET, File
+from .merge import overlay
+from .schema import Document
 from .transport import Failover
 from .watch import Change, changes
 
-# A controller that is down is left for the next after this time.
-CONNECT_TIMEOUT_S = 3.0
 # The longest that a controller takes for a request: it gives transfers ten minutes.
 READ_TIMEOUT_S = 610.0
 # The largest page that the API returns.
@@ -67,28 +70,31 @@ class Cluster:
 
     def __init__(self, context: Context | None = None, project: str | None = None) -> None:
         """Uses that context, or else the current one of the command line. With a project, all calls are within it."""
-        self.context = context or Context.load()
+        context = context or Context.load()
+        self.context = replace(context, project=project or context.project)
         self._http = httpx.Client(
             base_url="https://cluster.invalid",
             transport=Failover(self.context),
             headers={"Authorization": f"Bearer {self.context.token}"} if self.context.token else {},
             timeout=httpx.Timeout(READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S),
         )
-        if project:
-            self._http.headers["Dunlin-Project"] = project
+        if self.context.project:
+            self._http.headers["Dunlin-Project"] = self.context.project
         self.client = AuthenticatedClient(base_url="", token="").set_httpx_client(self._http)
 
     @classmethod
-    def login(cls, context: Context, user: str, password: str, code: str | None = None) -> Self:
-        """Begins a session. Of the context it uses only the controllers and the authorities.
+    def login(
+        cls, context: Context, user: str, password: str, code: str | None = None, project: str | None = None
+    ) -> Self:
+        """Begins a session. The identity of the context is not used.
 
         With two-factor login, `code` is that of the authenticator app, or a recovery code.
         """
         anonymous = replace(context, certificate=None, token=None)
-        with cls(anonymous) as cluster:
+        with cls(replace(anonymous, project=None)) as cluster:
             body = LoginBody(user=user, password=password, code=code or UNSET)
             session = ok(login.sync(client=cluster.client, body=body))
-        return cls(replace(anonymous, token=session.token or None))
+        return cls(replace(anonymous, token=session.token or None), project)
 
     def __enter__(self) -> Self:
         return self
@@ -102,19 +108,29 @@ class Cluster:
 
     def list(self, kind: type[T], **filters: str) -> Iterator[T]:
         """Yields the objects of a kind, all at one revision. Filters are parameters of the API, such as `search`."""
+        return map(kind.from_dict, self.documents(kind.__name__, **filters))
+
+    def documents(self, kind: str, **filters: str) -> Iterator[Document]:
+        """The same as plain dicts."""
         query = {**filters, "limit": str(PAGE_OBJECTS)}
         while True:
             page = self._page(kind, query)
-            yield from map(kind.from_dict, page["items"])
+            yield from page["items"]
             if not page.get("next_page_token"):
                 return
             query["page_token"] = page["next_page_token"]
 
-    def _page(self, kind: type[Object], query: dict[str, str]) -> Any:
-        response = self._http.get(list_path(kind.__name__), params=query)
-        if response.is_error:
-            raise ApiError(Problem.from_dict(response.json()))
-        return response.json()
+    def _page(self, kind: str, query: dict[str, str]) -> Any:
+        return _body(self._http.get(list_path(kind), params=query))
+
+    def request(self, method: str, path: str, body: Document | None = None, *, dry_run: bool = False) -> Any:
+        """Sends JSON, and returns that of the response. A PATCH is a merge patch. Warnings go to `warnings.warn`."""
+        headers = {"Content-Type": "application/merge-patch+json"} if method == "PATCH" else {}
+        url = httpx.URL(path).copy_add_param("dry_run", "true") if dry_run else path
+        response = self._http.request(method, url, json=body, headers=headers)
+        for warning in response.headers.get_list("Dunlin-Warning"):
+            warnings.warn(warning, stacklevel=2)
+        return _body(response)
 
     def watch(
         self, *kinds: type[Object], after: int = 0, timeout_s: float = float("inf"), **filters: str
@@ -126,7 +142,7 @@ class Cluster:
     def _states(self, awaited: T, timeout_s: float) -> Iterator[T]:
         """The present state of an object and each later one, until it is deleted."""
         kind, selector = type(awaited), f"metadata.name={awaited.metadata.name}"
-        page = self._page(kind, {"field_selector": selector})
+        page = self._page(kind.__name__, {"field_selector": selector})
         now = [kind.from_dict(item) for item in page["items"] if item["metadata"]["uid"] == str(awaited.metadata.uid)]
         if not now:
             return
@@ -139,9 +155,14 @@ class Cluster:
 
     def wait(self, awaited: T, until: Callable[[T], bool], timeout_s: float = WAIT_S) -> T:
         """Returns the object as soon as the condition holds. Raises Failed if it is deleted, or TimeoutError."""
-        for state in self._states(awaited, timeout_s):
-            if until(state):
-                return state
+        state = awaited
+        try:
+            for state in self._states(awaited, timeout_s):
+                if until(state):
+                    return state
+        except TimeoutError:
+            reason = getattr(getattr(state, "status", None), "message", None) or "it is not as wanted yet"
+            raise TimeoutError(f"gave up on {_title(awaited)} after {timeout_s:g} s: {reason}") from None
         raise Failed(f"{_title(awaited)} was deleted")
 
     def wait_deleted(self, awaited: Object, timeout_s: float = WAIT_S) -> None:
@@ -151,6 +172,10 @@ class Cluster:
 
     def wait_phase(self, vm: Vm, phase: VmPhase, timeout_s: float = WAIT_S) -> Vm:
         """Returns the VM in that phase. Raises Failed if the VM fails instead."""
+        phases = {known.lower(): known for known in get_args(VmPhase)}
+        if phase.lower() not in phases:
+            raise ValueError(f"{phase!r} is not one of the phases {', '.join(phases.values())}")
+        phase = phases[phase.lower()]
         # While its host is down, the phase is only the last known one.
         vm = self.wait(
             vm, lambda vm: vm.status.phase in (phase, "Failed") and vm.status.reason != "HostDown", timeout_s
@@ -167,17 +192,43 @@ class Cluster:
             raise Failed(f"{_title(work)} has ended as {outcome}: {work.status.message}")
         return work
 
-    def import_image(self, name: str, file: Path, format: ImageFormat, project: str | None = None) -> Image:
-        """Uploads a file, and creates an image of it. Without a project it is public."""
+    def spec_from_template(self, template: str, changes: Document) -> Document:
+        """The spec of a VM from `NAME` or `NAME:VERSION` of a template, with some fields changed."""
+        name, _, number = template.partition(":")
+        found = self.request("GET", f"{list_path('Template')}/{quote(name, safe='')}")["spec"]
+        versions = [one for one in found["versions"] if number in ("", str(one["number"]))]
+        if not versions:
+            raise DunlinError(f"template {name} has no version {number}")
+        spec = max(versions, key=lambda one: one["number"])["vm"]
+        project = self.context.project or found.get("project") or spec.get("project")
+        return dict(overlay(spec_schema("Vm"), spec, {"project": project, **changes}))
+
+    def create_from_template(self, name: str, template: str, labels: Document | None = None, **changes: Any) -> Vm:
+        """Creates a VM. Changes are fields of its spec, such as `power="running"`."""
+        body = {"metadata": {"name": name, "labels": labels or {}}, "spec": self.spec_from_template(template, changes)}
+        return Vm.from_dict(self.request("POST", list_path("Vm"), body))
+
+    def upload(self, file: Path | str) -> Stored:
+        """Uploads the data for an image."""
         try:
-            with file.open("rb") as data:
-                blob = ok(upload_blob.sync(client=self.client, body=File(payload=data)))
+            with open(file, "rb") as data:
+                return ok(upload_blob.sync(client=self.client, body=File(payload=data)))
         except OSError as error:
             raise DunlinError(f"cannot read {file}: {error.strerror}") from error
-        spec = ImageSpec(format_=format, sha256=blob.sha256, size_bytes=blob.size_bytes, source=file.name)
+
+    def import_image(self, name: str, file: Path | str, format: ImageFormat, project: str | None = None) -> Image:
+        """Uploads a file, and creates an image of it. Without a project it is public."""
+        blob = self.upload(file)
+        spec = ImageSpec(format_=format, sha256=blob.sha256, size_bytes=blob.size_bytes, source=Path(file).name)
         spec.project = project or UNSET
         image: Image = ok(create_image.sync(client=self.client, body=ImageRequest(RequestMetadata(name=name), spec)))
         return image
+
+
+def _body(response: httpx.Response) -> Any:
+    if response.is_error:
+        raise ApiError(Problem.from_dict(response.json()))
+    return response.json() if response.content else None
 
 
 def _title(found: Object) -> str:

@@ -6,10 +6,17 @@ from functools import cache
 from importlib.resources import files
 from typing import Any
 
+from .schema import Schema
+
+
+@cache
+def _description() -> Any:
+    return json.loads(files("dunlin.generated").joinpath("openapi.json").read_bytes())
+
 
 @cache
 def _operations() -> list[tuple[str, str, dict[str, Any]]]:
-    paths = json.loads(files("dunlin.generated").joinpath("openapi.json").read_bytes())["paths"]
+    paths = _description()["paths"]
     return [(method.upper(), path, operation) for path in paths for method, operation in paths[path].items()]
 
 
@@ -26,6 +33,17 @@ def _idempotent() -> re.Pattern[str]:
 def takes_key(method: str, path: str) -> bool:
     """Whether the operation takes an idempotency key."""
     return _idempotent().fullmatch(f"{method} {path}") is not None
+
+
+def kind_named(text: str) -> str | None:
+    """The kind that a text such as `SecurityGroup` or `security-group` stands for."""
+    kinds: list[str] = _description()["components"]["schemas"]["Kind"]["enum"]
+    return {kind.lower(): kind for kind in kinds}.get(re.sub("[-_ ]", "", text).lower())
+
+
+def spec_schema(kind: str) -> Schema:
+    """The schema of a kind's spec."""
+    return Schema.of_spec(_description(), kind)
 
 
 def list_path(kind: str) -> str:

@@ -1,11 +1,14 @@
 """Sends each request to any controller that responds, and repeats it where that is safe."""
 
+import ssl
 import time
 import uuid
+from collections.abc import Callable
+from functools import cache
 
 import httpx
 
-from .context import Context
+from .context import SOCKET, Context
 from .description import takes_key
 from .errors import ContextError, Unreachable
 
@@ -13,7 +16,6 @@ from .errors import ContextError, Unreachable
 RETRY_LIMIT_S = 20.0
 # Pause after each controller was tried: a fraction of an election.
 RETRY_PAUSE_S = 0.25
-SOCKET = "unix:"
 
 
 class Failover(httpx.BaseTransport):
@@ -22,7 +24,8 @@ class Failover(httpx.BaseTransport):
     def __init__(self, context: Context) -> None:
         if not context.endpoints:
             raise ContextError("no controller to connect to")
-        self._controllers = [_controller(endpoint, context) for endpoint in context.endpoints]
+        tls = cache(context.tls)
+        self._controllers = [_controller(endpoint, tls) for endpoint in context.endpoints]
         self._current = 0
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
@@ -61,10 +64,10 @@ class Failover(httpx.BaseTransport):
             transport.close()
 
 
-def _controller(endpoint: str, context: Context) -> tuple[httpx.URL, httpx.HTTPTransport]:
+def _controller(endpoint: str, tls: Callable[[], ssl.SSLContext]) -> tuple[httpx.URL, httpx.HTTPTransport]:
     if endpoint.startswith(SOCKET):
         return httpx.URL("http://localhost"), httpx.HTTPTransport(uds=endpoint.removeprefix(SOCKET))
     url = httpx.URL(endpoint if "://" in endpoint else f"https://{endpoint}")
     if url.scheme != "https":
         raise ContextError(f"{endpoint!r} is not encrypted, and controllers accept only TLS")
-    return url, httpx.HTTPTransport(verify=context.tls())
+    return url, httpx.HTTPTransport(verify=tls())
