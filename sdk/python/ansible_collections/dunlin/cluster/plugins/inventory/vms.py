@@ -1,15 +1,15 @@
 """The Ansible inventory of a cluster's VMs."""
 
 from collections.abc import Iterator
-from ipaddress import ip_address
-from pathlib import Path
 from typing import Any
 
 from ansible.errors import AnsibleParserError
 from ansible.inventory.group import to_safe_group_name
 from ansible.plugins.inventory import BaseInventoryPlugin, Constructable
-from dunlin import Cluster, Context, DunlinError
+from dunlin import Cluster, DunlinError
 from dunlin.generated.models import Vm
+
+from ..module_utils.connection import addresses, context_of
 
 try:
     from ansible.utils.unsafe_proxy import wrap_var
@@ -28,20 +28,12 @@ description:
   - Its variable C(dunlin) is the VM as the API returns it. C(ansible_host) comes from its guest agent or network.
 extends_documentation_fragment:
   - ansible.builtin.constructed
+  - dunlin.cluster.common
 options:
   plugin:
     description: The name of this plugin.
     required: true
     choices: [dunlin.cluster.vms]
-  context:
-    description: A context of the command line. The default is the current one.
-    type: str
-  config:
-    description: The context file. The default is that of the command line.
-    type: path
-  project:
-    description: Only the VMs of this project.
-    type: str
   label_selector:
     description: Only the VMs with these labels, such as C(tier=web,env!=test).
     type: str
@@ -57,20 +49,26 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
     def parse(self, inventory: Any, loader: Any, path: str, cache: bool = True) -> None:
         super().parse(inventory, loader, path, cache)
         self._read_config_data(path)
-        config = self.get_option("config")
-        filters = {name: value for name in ("project", "label_selector") if (value := self.get_option(name))}
         try:
-            with Cluster(Context.load(self.get_option("context"), Path(config) if config else None)) as cluster:
-                for vm in cluster.list(Vm, **filters):
+            with Cluster(context_of(self._option)) as cluster:
+                # Controllers before 0.5 ignore a selected project, but have the filter.
+                filters = {"project": cluster.context.project, "label_selector": self.get_option("label_selector")}
+                for vm in cluster.list(Vm, **{name: value for name, value in filters.items() if value}):
                     self._add(inventory, vm.to_dict())
         except DunlinError as error:
             raise AnsibleParserError(str(error)) from error
+
+    def _option(self, name: str) -> Any:
+        """An option may be a template, so that a token need not be in the file."""
+        value = self.templar.template(self.get_option(name))
+        # In 0.5 an empty project meant all of them.
+        return None if (name, value) == ("project", "") else value
 
     def _add(self, inventory: Any, vm: dict[str, Any]) -> None:
         name, strict = inventory.add_host(vm["metadata"]["name"]), self.get_option("strict")
         # Users and guests write parts of a VM, so Ansible must not evaluate them.
         variables = {"dunlin": wrap_var(vm)}
-        if address := next(_addresses(vm), None):
+        if address := next(addresses(vm), None):
             variables["ansible_host"] = address
         for variable, value in variables.items():
             inventory.set_variable(name, variable, value)
@@ -88,12 +86,3 @@ def _groups(vm: dict[str, Any]) -> Iterator[str]:
         yield f"host_{host}"
     for key, value in vm["metadata"].get("labels", {}).items():
         yield f"label_{key}_{value}" if value else f"label_{key}"
-
-
-def _addresses(vm: dict[str, Any]) -> Iterator[str]:
-    """Those of the VM's own network cards, IPv4 first. A bridge in the guest, such as Docker's, cannot be reached."""
-    macs = {nic.get("mac") for nic in vm["spec"].get("nics", [])}
-    interfaces = (vm["status"].get("guest") or {}).get("interfaces", [])
-    found = [ip_address(text) for one in interfaces if one.get("mac") in macs for text in one.get("addresses", [])]
-    found += [ip_address(port["ip"]) for port in vm["status"].get("ports", []) if port.get("ip")]
-    return (str(address) for address in sorted(found, key=lambda one: one.version) if not address.is_link_local)
