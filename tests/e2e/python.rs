@@ -8,57 +8,90 @@ use dunlin_tests::fleet::{binary, guest_dir};
 use dunlin_tests::{Fleet, FleetOptions, pool};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const PASSWORD: &str = "planted-password-42";
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/venv/bin");
+pub(crate) const PASSWORD: &str = "planted-password-42";
 
-/// Installs the SDK as its users do, and runs a program with it. The user `ada` is an admin of the cluster.
-fn run(fleet: &Fleet, program: &str) -> anyhow::Result<()> {
-    fleet.run_with_input(&["user", "create", "ada"], &format!("{PASSWORD}\n"))?.ok()?;
-    fleet.ok(&["binding", "create", "ada", "--role", "admin", "--user", "ada"])?;
-    let (tools, sdk) = (Path::new(ROOT).join("target/tools/venv/bin"), fleet.scratch().join("sdk"));
-    let mut pip = Command::new(tools.join("pip"));
-    pip.args([
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-        "--no-build-isolation",
-        "--no-deps",
-        "--no-compile",
-        "--target",
-    ]);
-    ensure!(
-        pip.arg(&sdk).arg(Path::new(ROOT).join("sdk/python")).status()?.success(),
-        "the SDK cannot be installed"
-    );
+/// A folder with the SDK, installed as its users do.
+pub(crate) struct Python(tempfile::TempDir);
 
-    let (endpoints, leader) = (fleet.endpoints()?, usize::try_from(fleet.leader()?)?);
-    let status = Command::new(tools.join("python"))
-        .args(["-B", &format!("{ROOT}/tests/python/{program}")])
-        .current_dir(fleet.scratch())
-        .env("PYTHONPATH", sdk)
-        .env("DUNLIN", binary()?)
-        .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
-        .env("FOLLOWER", &endpoints[leader % endpoints.len()])
-        .env("GUEST", guest_dir()?)
-        .env("PASSWORD", PASSWORD)
-        .status()?;
-    ensure!(status.success(), "{program}: {status}");
-    Ok(())
+impl Python {
+    pub(crate) fn install() -> anyhow::Result<Self> {
+        let (sdk, mut pip) = (tempfile::tempdir()?, Command::new(format!("{TOOLS}/pip")));
+        pip.args("install --quiet --disable-pip-version-check --no-build-isolation --no-deps --no-compile --target".split(' '));
+        ensure!(
+            pip.arg(sdk.path()).arg(format!("{ROOT}/sdk/python")).status()?.success(),
+            "the SDK cannot be installed"
+        );
+        Ok(Self(sdk))
+    }
+
+    /// Runs a program with further variables. The user `ada` is an admin of the cluster.
+    pub(crate) fn run(
+        &self,
+        fleet: &Fleet,
+        program: &str,
+        variables: &[(&str, &Path)],
+    ) -> anyhow::Result<()> {
+        fleet.run_with_input(&["user", "create", "ada"], &format!("{PASSWORD}\n"))?.ok()?;
+        fleet.ok(&["binding", "create", "ada", "--role", "admin", "--user", "ada"])?;
+        let (endpoints, leader) = (fleet.endpoints()?, usize::try_from(fleet.leader()?)?);
+        let status = Command::new(format!("{TOOLS}/python"))
+            .args(["-B", &format!("{ROOT}/tests/python/{program}")])
+            .current_dir(fleet.scratch())
+            .env("PYTHONPATH", self.0.path())
+            .env("DUNLIN", binary()?)
+            .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))
+            .env_remove("DUNLIN_ENDPOINT")
+            .env("FOLLOWER", &endpoints[leader % endpoints.len()])
+            .env("GUEST", guest_dir()?)
+            .env("ANSIBLE_HOME", fleet.scratch().join("ansible"))
+            .envs([("PASSWORD", PASSWORD), ("LC_ALL", "C.UTF-8")])
+            .envs(variables.iter().copied())
+            .status()?;
+        ensure!(status.success(), "{program}: {status}");
+        Ok(())
+    }
+}
+
+fn with_pool(drivers: &'static str) -> anyhow::Result<Fleet> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers })?;
+    pool::share(&fleet, "nas", 2)?;
+    Ok(fleet)
+}
+
+/// They share a test, because the installation takes longer than most of them.
+#[test]
+fn clients_connect_alike_and_the_sdk_and_ansible_manage_objects() -> anyhow::Result<()> {
+    let python = Python::install()?;
+    ["connecting.py", "conveniences.py", "ansible_modules.py"]
+        .into_iter()
+        .try_for_each(|program| python.run(&with_pool("test")?, program, &[]))
 }
 
 #[test]
 fn real_qemu_a_program_on_the_sdk_sees_a_vm_through_its_life() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 3, hosts: 2, drivers: "qemu" })?;
     pool::share(&fleet, "nas", 2)?;
-    run(&fleet, "life_of_a_vm.py")
+    Python::install()?.run(&fleet, "life_of_a_vm.py", &[])
 }
 
 mod long {
     use super::*;
 
     #[test]
+    fn ansible_of_pypi_sets_up_two_tenants() -> anyhow::Result<()> {
+        Python::install()?.run(&with_pool("qemu")?, "ansible_tenants.py", &[])
+    }
+
+    #[test]
+    fn ansible_of_debian_sets_up_two_tenants() -> anyhow::Result<()> {
+        let program = ("ANSIBLE_PLAYBOOK", Path::new("/usr/bin/ansible-playbook"));
+        Python::install()?.run(&with_pool("qemu")?, "ansible_tenants.py", &[program])
+    }
+
+    #[test]
     fn every_response_fits_the_description() -> anyhow::Result<()> {
-        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
-        pool::share(&fleet, "nas", 2)?;
+        let fleet = with_pool("test")?;
         std::fs::write(fleet.scratch().join("disk"), [1; 512])?;
         fleet.ok(&["image", "import", "disk", &fleet.scratch().join("disk").display().to_string()])?;
         for command in [
@@ -70,6 +103,6 @@ mod long {
         ] {
             fleet.ok(&command.split(' ').collect::<Vec<_>>())?;
         }
-        run(&fleet, "conformance.py")
+        Python::install()?.run(&fleet, "conformance.py", &[])
     }
 }

@@ -98,3 +98,33 @@ async fn a_vm_lives_by_the_plugin_protocol() -> anyhow::Result<()> {
     assert_eq!(fleet.json(&["vm", "list"])?["items"], json!([]));
     Ok(())
 }
+
+mod external {
+    use dunlin_tests::tofu::Tofu;
+
+    use super::*;
+    use crate::ha::site::locking_pool;
+    use crate::upgrade::external::unpack_old;
+
+    #[test]
+    fn a_state_of_release_0_5_plans_no_change() -> anyhow::Result<()> {
+        let manual = include_str!("../../docs/terraform.md");
+        let example =
+            manual.split("```").find_map(|part| part.strip_prefix("hcl\n")).context("no example")?;
+        let config = example.replace("ha {}", r#"ha {}; driver = "test""#)
+            + r#"resource "dunlin_project" "it" { name = "it" }
+            resource "dunlin_volume" "it" {; name = "it"; pool = "nas"; size_mib = 8; }"#;
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
+        let (_folder, tofu) = (locking_pool(&fleet, "nas", 2)?, Tofu::init(&fleet)?);
+        std::fs::copy(fleet::guest_dir()?.join("disk.qcow2"), tofu.file("debian.qcow2"))?;
+        let has_timeouts =
+            || anyhow::Ok(std::fs::read_to_string(tofu.file("terraform.tfstate"))?.contains("timeouts"));
+        install(&tofu.file(""), &unpack_old(fleet.scratch().join("dunlin-0.5"))?)?;
+        tofu.apply(&config, [7, 0, 0])?;
+        assert!(!has_timeouts()?);
+        install(&tofu.file(""), &fleet::binary()?)?;
+        tofu.apply(&config, [0, 0, 0])?;
+        assert!(has_timeouts()?);
+        Ok(())
+    }
+}

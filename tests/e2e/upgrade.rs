@@ -130,18 +130,15 @@ fn the_old_are_kept_out(all: &mut Controllers, member: u64) -> anyhow::Result<()
     ])
 }
 
-mod external {
+pub(crate) mod external {
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::{Path, PathBuf};
 
     use super::*;
 
     /// The program of release 0.5, the last with openraft 0.9.
-    fn unpack_old(all: &Controllers) -> anyhow::Result<PathBuf> {
-        let (packed, program) = (
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/releases/80b6d92/dunlin.zst"),
-            all.site.path("dunlin-0.5"),
-        );
+    pub(crate) fn unpack_old(program: PathBuf) -> anyhow::Result<PathBuf> {
+        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/releases/80b6d92/dunlin.zst");
         let status =
             std::process::Command::new("zstd").arg("-dq").arg(&packed).arg("-o").arg(&program).status()?;
         ensure!(status.success(), "cannot unpack {}", packed.display());
@@ -163,7 +160,8 @@ mod external {
     #[test]
     fn controllers_of_0_5_and_of_this_release_work_together() -> anyhow::Result<()> {
         let mut all = Controllers::found_with(1, &["--level", "5"])?;
-        let (old, backup) = (unpack_old(&all)?, all.site.path("backup").display().to_string());
+        let (old, backup) =
+            (unpack_old(all.site.path("dunlin-0.5"))?, all.site.path("backup").display().to_string());
         all.ok(&["vm", "create", "first", "--driver", "test"])?;
         all.ok(&["backup", &backup])?;
         let mut is_old = [false, true, false, true];

@@ -71,7 +71,7 @@ def clone(cluster):
 def check_inventory():
     Path("dunlin.yml").write_text("plugin: dunlin.cluster.vms\n")
     command = [TOOLS / "ansible-inventory", "--inventory", "dunlin.yml", "--list"]
-    env = {**os.environ, "ANSIBLE_HOME": "ansible", "ANSIBLE_INVENTORY_UNPARSED_FAILED": "1", "LC_ALL": "C.UTF-8"}
+    env = {**os.environ, "ANSIBLE_INVENTORY_UNPARSED_FAILED": "1"}
     done = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, capture_output=True)
     assert done.returncode == 0, done.stderr
     groups = json.loads(done.stdout)

@@ -83,8 +83,17 @@ impl Tofu {
 
     /// Fails unless the plan of a configuration fails with all of these messages.
     pub fn refuses(&self, config: &str, messages: &[&str]) -> anyhow::Result<()> {
+        self.expect_error("plan", config, messages)
+    }
+
+    /// Fails unless the apply of a configuration fails with this message.
+    pub fn fails(&self, config: &str, message: &str) -> anyhow::Result<()> {
+        self.expect_error("apply -auto-approve", config, &[message])
+    }
+
+    fn expect_error(&self, line: &str, config: &str, messages: &[&str]) -> anyhow::Result<()> {
         self.write(config)?;
-        let Output { status, stdout, stderr } = self.run("plan")?;
+        let Output { status, stdout, stderr } = self.run(line)?;
         let unwrapped = stderr.replace('\n', " ");
         ensure!(
             status == 1 && messages.iter().all(|message| unwrapped.contains(message)),

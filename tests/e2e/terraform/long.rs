@@ -1,8 +1,10 @@
 //! The real OpenTofu against simulated hosts.
 
 mod data;
+mod failures;
 mod guests;
 mod interruptions;
+mod tenants;
 
 use anyhow::Context as _;
 use dunlin_model::vm::VmPhase;
@@ -90,7 +92,10 @@ fn user_data_is_secret_and_changes_without_drift() -> anyhow::Result<()> {
     };
     let output =
         tofu.apply(&config("hunter2", ""), [1, 0, 0])? + &tofu.apply(&config("hunter3", ""), [0, 1, 0])?;
-    assert!(!output.contains("hunter") && output.contains("next start"), "{output}");
+    assert!(
+        !output.contains("hunter") && output.contains("next start") && output.contains("first boot"),
+        "{output}"
+    );
     tofu.apply(&config("hunter3", r#"title = "shop""#), [0, 1, 0])?;
     let waiting = fleet.vm("web")?;
     assert!(waiting.spec.next.is_some() && waiting.spec.title == "shop");

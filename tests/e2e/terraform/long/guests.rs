@@ -98,7 +98,11 @@ fn a_clone_grows_in_one_apply_and_uefi_and_snapshots_are_destroyed() -> anyhow::
     let disks = fleet.vm("clone")?.spec.disks.clone();
 
     fleet.line("template create gold --vm gold")?;
-    let uefi = resource("vm", "uefi", &format!("mem_mib = 256; uefi {{}}; {}", super::disk("vda", 8)));
+    let uefi = resource(
+        "vm",
+        "uefi",
+        &format!(r#"mem_mib = 256; uefi {{}}; timeouts {{ shutdown = "0s" }}; {}"#, super::disk("vda", 8)),
+    );
     tofu.apply(&(clone("") + &uefi), [1, 1, 0])?;
     assert_eq!(fleet.vm("clone")?.spec.disks, disks);
     fleet.line("snapshot create uefi before --wait")?;
