@@ -49,6 +49,8 @@ pub struct Surroundings {
     pub now: Timestamp,
     /// Whether the labels are a last column.
     pub shows_labels: bool,
+    /// Whether the project follows them.
+    pub shows_project: bool,
 }
 
 impl Surroundings {

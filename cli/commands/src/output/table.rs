@@ -32,6 +32,7 @@ pub fn render(
     let (narrow, more) = of(first).heads();
     let mut head: Vec<&str> = narrow.iter().chain(if wide { more } else { &[] }).copied().collect();
     head.extend(around.shows_labels.then_some("LABELS"));
+    head.extend(around.shows_project.then_some("PROJECT"));
     columns(&head, rows).trim_end().to_owned()
 }
 
@@ -45,6 +46,9 @@ pub fn row(object: &Object, columns: &dyn Columns, wide: bool, around: &Surround
         let labels: Vec<String> =
             object.labels().iter().map(|(key, value)| format!("{key}={value}")).collect();
         cells.push(if labels.is_empty() { "-".to_owned() } else { labels.join(",") });
+    }
+    if around.shows_project {
+        cells.push(object.project().map_or_else(|| "-".to_owned(), ToString::to_string));
     }
     cells.iter().map(|cell| one_line(cell)).collect()
 }

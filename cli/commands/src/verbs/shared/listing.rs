@@ -1,8 +1,9 @@
 //! `list` for every kind, and `list --watch`.
 
 use dunlin_client::{Change, Listed, watch_request};
+use dunlin_model::project::is_default;
 use dunlin_model::selector::{FieldSelector, LabelSelector};
-use dunlin_model::{ErrorCode, Kind, Object, Revision, Timestamp};
+use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, Timestamp};
 use dunlin_proto::v1;
 
 use crate::args::{Format, ListArgs};
@@ -35,6 +36,7 @@ pub(crate) async fn run_in_order(
             newest(all, args.limit, time_of)
         }
     };
+    let around = Surroundings { shows_project: needs_project(session, &items).await, ..around };
     // With `--watch`, JSON has one object per line from the start, so that a reader needs only one parser.
     if args.watch && session.format == Format::Json {
         items.iter().try_for_each(|item| output::line(&output::value_of(item).to_string()))?;
@@ -70,6 +72,28 @@ pub(crate) async fn run_in_order(
         after = session.fleet.select(v1::ListRequest { limit: 1, ..ask.clone() }).await?.revision;
         output::remark("some changes may have been missed; watching continues from now");
     }
+}
+
+/// Whether a table needs a column for the project: projects are in use, and the caller sees more than one.
+async fn needs_project(session: &Session, items: &[Object]) -> bool {
+    let Some(owned) = items.iter().find(|item| item.project().is_some_and(|project| !is_default(project)))
+    else {
+        return false;
+    };
+    let (kind, (narrow, wide)) = (owned.kind(), columns(owned).heads());
+    let has_project = match session.format {
+        Format::Table => narrow.contains(&"PROJECT"),
+        Format::Wide => narrow.contains(&"PROJECT") || wide.contains(&"PROJECT"),
+        Format::Json | Format::Yaml => true,
+    };
+    if has_project || matches!(kind, Kind::Project | Kind::Binding) || session.fleet.project().is_some() {
+        return false;
+    }
+    let own = owned.project().map(Name::as_str);
+    let account =
+        session.fleet.access(async |mut client| client.show_account(v1::ShowAccountRequest {}).await);
+    let is_wider = |right: &v1::Right| right.kind() == kind.into() && right.project.as_deref() != own;
+    account.await.is_ok_and(|account| account.rights.iter().any(is_wider))
 }
 
 /// The newest `limit` objects, or all for 0, the oldest first.
