@@ -46,7 +46,7 @@ impl User<'_> {
         let mut command = self.fleet.command(&line.split_whitespace().collect::<Vec<_>>())?;
         command
             .current_dir(self.fleet.scratch())
-            .env("DUNLIN_API_TOKEN", self.token.trim())
+            .envs((!self.token.is_empty()).then_some(("DUNLIN_API_TOKEN", &self.token)))
             .env("DUNLIN_ENDPOINT", &self.endpoint);
         Ok(command)
     }

@@ -70,7 +70,8 @@ fn disks_keep_their_volumes(admin: &User<'_>, shop: &User<'_>, bank: &User<'_>) 
     admin.refused("vm set mover --project bank", "another volume called logs")?;
     shop.ok("snapshot create mover before --wait")?;
     shop.ok("volume detach logs --vm mover")?;
-    admin.ok("vm set mover --project bank")?;
+    let moved = admin.run("vm set mover --project bank")?;
+    assert!(moved.status == 0 && moved.stderr.contains("moves mover from project shop to bank"), "{moved:?}");
     bank.refused("snapshot revert mover/before", "belongs to another project")?;
     bank.refused("snapshot download mover/before stolen.qcow2", "belongs to another project")?;
 
@@ -101,6 +102,10 @@ fn members_do_not_redirect_an_admin(
     bank: &User<'_>,
 ) -> anyhow::Result<()> {
     assert_eq!(admin.names("vm list")?, ["bank.web", "web"]);
+    let list = admin.ok("vm list")?;
+    assert!(list.lines().filter_map(|row| row.rsplit(' ').next()).eq(["PROJECT", "bank", "shop"]), "{list}");
+    assert!(!(bank.ok("vm list")? + &admin.ok("vm list -n bank")?).contains("PROJECT"));
+    bank.refused("api-token create spy --project shop", "not_found")?;
 
     for (noun, name) in [("vm", "web"), ("volume", "data"), ("volume", "share/data")] {
         assert_eq!(admin.project_of(noun, name)?, "shop");
@@ -115,7 +120,8 @@ fn members_do_not_redirect_an_admin(
     shop.ok("vm create db --driver test")?;
     bank.ok("vm create db --driver test")?;
     assert_eq!(admin.project_of("vm", "bank/db")?, "bank");
-    bank.ok("vm create app --driver test")?;
+    let cloned = admin.run("vm clone db app --project bank")?;
+    assert!(cloned.stderr.contains("copies db from project shop to bank"), "{cloned:?}");
     bank.ok("vm rename app cache")?;
     assert_eq!(bank.json("template create gold --vm db")?["spec"]["project"], "bank");
     admin.refused("template create gold --vm shop/db", "belongs to project bank")?;

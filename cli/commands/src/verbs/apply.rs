@@ -217,12 +217,13 @@ pub async fn delete(session: &Session, args: &DeleteArgs) -> Result<(), Failure>
 /// Deletes an object. If VMs or volumes that were just deleted still use it, that is repeated.
 async fn gone(session: &Session, document: &Document, wait: Duration) -> Result<Object, Failure> {
     let began = Instant::now();
-    // Another project may have an object of this name.
-    let name = match document.project() {
-        Some(project) => {
-            session.fleet.in_project(&project).get(document.kind, &document.path()).await?.uid().to_string()
-        }
-        None => document.path(),
+    // Another project or pool may have an object of this name.
+    let (path, project) = (document.path(), document.project());
+    let fleet =
+        project.as_ref().map_or_else(|| session.fleet.clone(), |project| session.fleet.in_project(project));
+    let name = match project.is_some() || document.kind == Kind::Volume {
+        true => objects::in_pool(fleet.get(document.kind, &path).await, &path)?.uid().to_string(),
+        false => path,
     };
     loop {
         match objects::delete(session, document.kind, &name, false).await {

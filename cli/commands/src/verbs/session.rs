@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::output;
 
 /// What every command gets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Session {
     pub fleet: Fleet,
     pub format: Format,

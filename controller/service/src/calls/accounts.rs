@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::call::Call;
 use super::node::Node;
 use super::question::Question;
-use super::{access, certificates, commit, credentials, leader, reads, two_factor};
+use super::{access, certificates, commit, credentials, leader, names, reads, two_factor};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::login::{CodeFlow, CodeGrant, Proof, Provider, refuse_trivial};
@@ -319,7 +319,7 @@ async fn begin_session(node: &Node, entry: Entry, user: &User, key: String) -> R
 pub(super) async fn set_password(node: &Node, caller: &Caller, asked: &SetPassword) -> Result<(), Fault> {
     let view = node.replica.read();
     let grants = access::grants(node, caller, &view)?;
-    let user = reads::find(&view, Kind::User, &asked.user).map_err(|fault| access::hide(fault, &grants))?;
+    let user = names::find(&view, Kind::User, &asked.user).map_err(|fault| access::hide(fault, &grants))?;
     let (name, user) = (user.name().clone(), UserId(user.uid()));
     let write = |hash| Write::Rights(RightsWrite::SetPassword { user, hash });
     // Checked before the password is hashed, which takes much CPU time: only callers who may set it can cause that.
@@ -359,6 +359,10 @@ pub(super) async fn create_token(
         parent: None,
     };
     let write = |state: &State| {
+        // A token for a project that the caller cannot see would reveal it, and block its deletion.
+        access::grants_at(caller, state, state.time())?
+            .selecting(state, spec.project.as_ref())
+            .map_err(crate::fault::rejected)?;
         let shown = state.limited_token(caller.subject.clone()?);
         let parent = shown.filter(|token| token.spec.user == spec.user);
         let expires = parent.map_or(spec.expires, |parent| parent.spec.expires.min(spec.expires));

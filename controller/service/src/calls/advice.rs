@@ -23,9 +23,9 @@ use dunlin_state::State;
 use dunlin_state::rights::{Grants, Scope};
 
 use super::call::Call;
+use super::names::find;
 use super::node::Node;
 use super::question::Question;
-use super::reads::find;
 use super::{access, commit, leader, reads};
 use crate::caller::Caller;
 use crate::{fault, mint};

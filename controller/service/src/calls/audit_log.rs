@@ -104,7 +104,7 @@ pub async fn list(node: &Node, call: &Call, query: &AuditQuery) -> Result<AuditL
 /// The name that lines have for the VM that a caller means. That of a deleted VM stays as it is.
 fn unique_vm(node: &Node, caller: &Caller, name: &str) -> Result<String, Fault> {
     let view = node.replica.read();
-    let found = super::own_names::meant(&view, &access::grants(node, caller, &view)?, (Kind::Vm, name));
+    let found = super::names::meant(&view, &access::grants(node, caller, &view)?, (Kind::Vm, name));
     Ok(found.map_or(name, |vm| vm.name().as_str()).to_owned())
 }
 

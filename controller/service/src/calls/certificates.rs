@@ -16,7 +16,7 @@ use super::leader::{self, Consistency};
 use super::node::Node;
 use super::question::Question;
 use super::signing::{self, Certified, certify};
-use super::{access, commit, members, reads};
+use super::{access, commit, members, names};
 use crate::audit::Entry;
 use crate::caller::{Caller, LOCAL_ADMIN, Peer};
 use crate::{fault, mint};
@@ -271,7 +271,7 @@ pub(super) async fn revoke(node: &Node, caller: &Caller, asked: &Revocation) -> 
         Role::Host => {
             let right = (Verb::Delete, Kind::Host, Scope::Fleet);
             access::authorise(node, caller, &view, right, name)?;
-            Identity::Host(HostId(reads::find(&view, Kind::Host, name)?.uid()))
+            Identity::Host(HostId(names::find(&view, Kind::Host, name)?.uid()))
         }
         Role::Controller | Role::Admin => {
             access::authorise_all(node, caller, &view, "revoke", "revoking certificates")?;

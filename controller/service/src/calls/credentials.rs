@@ -8,7 +8,7 @@ use dunlin_state::rights::Scope;
 use dunlin_state::{State, Write};
 
 use super::node::Node;
-use super::{access, commit, reads};
+use super::{access, commit, names};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::mint;
@@ -61,7 +61,7 @@ pub(super) fn other_user(
     own_command: &str,
 ) -> Result<UserId, Fault> {
     let grants = access::authorise(node, caller, state, (Verb::Update, Kind::User, Scope::Fleet), name)?;
-    let user = reads::find(state, Kind::User, name)?;
+    let user = names::find(state, Kind::User, name)?;
     if grants.user() == Some(user.name()) {
         let fault =
             Fault::new(ErrorCode::Forbidden, format!("not allowed for your own user; use `{own_command}`"));

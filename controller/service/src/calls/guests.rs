@@ -94,7 +94,7 @@ pub(super) fn permitted_vm<'a>(
     verb: Verb,
 ) -> Result<&'a Vm, Fault> {
     let grants = reads::reader(node, caller, state, Kind::Vm, name)?;
-    let found = super::own_names::meant(state, &grants, (Kind::Vm, name))
+    let found = super::names::meant(state, &grants, (Kind::Vm, name))
         .map_err(|fault| access::hide(fault, &grants))?;
     let Object::Vm(vm) = &**found else {
         return Err(Fault::new(ErrorCode::Internal, "the object of this name is not a VM"));

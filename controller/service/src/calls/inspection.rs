@@ -7,7 +7,7 @@ use dunlin_model::{ErrorCode, Fault, HostId, Kind, Level};
 use dunlin_state::rights::Scope;
 
 use super::node::Node;
-use super::{access, reads};
+use super::{access, names};
 use crate::caller::Caller;
 
 pub(super) async fn inspect_here(
@@ -22,7 +22,7 @@ pub(super) async fn inspect_here(
     access::authorise(node, caller, &view, (verb, Kind::Host, Scope::Fleet), &request.host)?;
     let lines = if request.lines == 0 { LOG_LINES } else { request.lines };
     in_range("lines", lines.into(), 1..=LOG_LINES_MAX.into())?;
-    let host = reads::find(&view, Kind::Host, &request.host)?;
+    let host = names::find(&view, Kind::Host, &request.host)?;
     let (uid, name) = (HostId(host.uid()), host.name().as_str());
     if node.sessions.level(uid).is_some_and(|level| level < Level::HOST_INSPECTION) {
         return Err(Fault::new(

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::leader::{self, Consistency};
 use super::short_names::ShortNames;
-use super::{Call, Node, access, own_names, reads};
+use super::{Call, Node, access, names, reads};
 use crate::caller::Caller;
 
 /// The objects at one revision. They have no secrets. Of what is computed when an object is read, only pools are sure to have all.
@@ -57,7 +57,7 @@ impl Inventory {
 
     /// Name and uid of the cluster.
     pub fn cluster(&self) -> Result<(&Name, ClusterId), Fault> {
-        let cluster = reads::find(&self.view, Kind::Cluster, "")?;
+        let cluster = names::find(&self.view, Kind::Cluster, "")?;
         Ok((cluster.name(), ClusterId(cluster.uid())))
     }
 
@@ -111,10 +111,9 @@ impl Inventory {
     }
 
     pub fn volume_of_pool(&self, pool: &Name, name: &Name) -> Option<Cow<'_, Volume>> {
-        self.view.pool_named(pool)?;
-        self.shown(
-            own_names::meant(&self.view, &self.grants, (Kind::Volume, &format!("{pool}/{name}"))).ok()?,
-        )
+        // A project may have the name of the pool.
+        let pool = self.view.pool_named(pool)?.metadata.uid;
+        self.shown(names::meant(&self.view, &self.grants, (Kind::Volume, &format!("{pool}/{name}"))).ok()?)
     }
 
     /// Counts the NICs on a network whose VMs pass the test, in all projects.

@@ -86,7 +86,7 @@ pub(super) fn list_here(node: &Node, caller: &Caller, query: &LoadQuery) -> Resu
     let named: BTreeSet<Uuid> = query
         .names
         .iter()
-        .filter_map(|name| Some(super::own_names::meant(&view, &grants, (query.kind, name)).ok()?.uid()))
+        .filter_map(|name| Some(super::names::meant(&view, &grants, (query.kind, name)).ok()?.uid()))
         .collect();
     let mut found = measured(node, caller, &view, query.kind, (!query.names.is_empty()).then_some(&named))?;
     found.retain(|(object, _)| labels.matches(object.labels()));

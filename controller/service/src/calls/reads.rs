@@ -5,18 +5,17 @@ use std::sync::Arc;
 use dunlin_model::passthrough::DeviceClassSpec;
 use dunlin_model::pool::PoolStatus;
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Object};
+use dunlin_model::{Fault, Invalid, Kind, Name, Object};
 use dunlin_state::claims::Claim;
 use dunlin_state::rights::{Grants, Scope, widest};
 use dunlin_state::{Rejected, State};
 use serde_json::Value;
-use uuid::Uuid;
 
 use super::call::Call;
 use super::leader::{self, Consistency};
 use super::node::Node;
 use super::short_names::ShortNames;
-use super::{access, own_names};
+use super::{access, names};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::fault;
@@ -100,27 +99,8 @@ fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
 pub fn seen(node: &Node, call: &Call, (kind, text): (Kind, &str)) -> Result<Option<Arc<Object>>, Fault> {
     let view = node.replica.read();
     let grants = access::grants(node, &call.caller, &view)?;
-    let found = own_names::meant(&view, &grants, (kind, text)).ok();
+    let found = names::meant(&view, &grants, (kind, text)).ok();
     Ok(found.filter(|object| grants.sees(&view, object)).cloned())
-}
-
-/// The object of that kind and name, or uid. A uid is looked for first, since another object may have it as its name.
-pub(super) fn find<'a>(state: &'a State, kind: Kind, text: &str) -> Result<&'a Arc<Object>, Fault> {
-    if let (Kind::Cluster, "") = (kind, text) {
-        let cluster = state.objects_of(kind).next();
-        return cluster
-            .ok_or_else(|| Fault::new(ErrorCode::Unavailable, "the cluster is still being created"));
-    }
-    if let Some(found) = own_names::of_owner(state, kind, text) {
-        return found;
-    }
-    let name: Name = text.parse()?;
-    let by_uid = Uuid::parse_str(text).ok().and_then(|uid| state.object(kind, uid));
-    let found = match by_uid {
-        None => own_names::only(state, kind, &name)?,
-        found => found,
-    };
-    found.ok_or_else(|| fault::rejected(state.unknown(kind, text)))
 }
 
 /// Reads the object of that kind and name, or uid.
@@ -144,8 +124,7 @@ pub(super) fn visible<'a>(
     verb: &str,
 ) -> Result<&'a Arc<Object>, Fault> {
     let grants = reader(node, caller, state, kind, text)?;
-    let found =
-        own_names::meant(state, &grants, (kind, text)).map_err(|fault| access::hide(fault, &grants))?;
+    let found = names::meant(state, &grants, (kind, text)).map_err(|fault| access::hide(fault, &grants))?;
     if !grants.sees(state, found) {
         let fault = fault::rejected(Rejected::not_found(kind, text));
         let entry = Entry::of(caller, verb).about(&kind.to_string(), text, None);

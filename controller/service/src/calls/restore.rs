@@ -15,7 +15,7 @@ use dunlin_state::rights::Grants;
 use dunlin_state::{Lookup, State, Write};
 use uuid::Uuid;
 
-use super::reads::find;
+use super::names::{OF_OWNER, find};
 use crate::{fault, mint};
 
 /// Stands for the newest backup of a VM, unless one of its backups has this name.
@@ -67,7 +67,9 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
         .as_ref()
         .and_then(|project| state.in_project::<Vm>(project, backup.short_vm_name()));
     let successor = successor.filter(|vm| sees(state, grants, Kind::Vm, vm.metadata.uid.0));
-    let now = original.or(successor).or_else(|| seen_vm(state, grants, backup.spec.vm_name.as_str()));
+    let namesake =
+        seen_vm(state, grants, backup.spec.vm_name.as_str()).filter(|_| !asked.vm.contains(OF_OWNER));
+    let now = original.or(successor).or(namesake);
     let now = now.filter(|_| asked.name.is_none());
     // The VM may run by now, if the request is repeated and was carried out before.
     if let Some(vm) = now.filter(|_| state.answer(key).is_none()) {
@@ -109,6 +111,7 @@ fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a 
         // Where the VM exists, or the caller has one project, other projects' backups of that name do not count.
         let short = now
             .map(|now| now.short_name().clone())
+            .or_else(|| vm.split_once(OF_OWNER)?.1.parse().ok())
             .or_else(|| grants.namespace(Kind::Backup).and(vm.parse().ok()));
         let lookups =
             short.into_iter().flat_map(|short| [Lookup::VmName(short.clone()), Lookup::Alias(short)]);
@@ -142,7 +145,10 @@ fn is_of(backup: &Backup, vm: &str, now: Option<&Vm>) -> bool {
             (Some(&now.spec.project), now.short_name())
                 == (backup.status.project.as_ref(), backup.short_vm_name())
         }
-        None => backup.short_vm_name().as_str() == vm,
+        None => {
+            let project = backup.status.project.as_ref().map(|project| format!("{project}{OF_OWNER}"));
+            backup.short_vm_name().as_str() == vm.strip_prefix(&project.unwrap_or_default()).unwrap_or(vm)
+        }
     };
     backup.spec.vm_name.as_str() == vm || has_its_name || backup.status.vm.is_some_and(is_it)
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::node::Node;
 use super::writes::Ask;
-use super::{access, advice, reads};
+use super::{access, advice, names};
 use crate::caller::Caller;
 
 /// Most active VMs of a cluster whose writes get warnings. Each one takes a forecast for all VMs; larger clusters rely on the events, and
@@ -101,7 +101,7 @@ fn exposing_kind(ask: &Ask) -> Option<Kind> {
 
 fn going_off(state: &State, ask: &Ask) -> Option<HostId> {
     let Ask::StartTask { name, act: Act::Power { action, .. }, .. } = ask else { return None };
-    let host = reads::find(state, Kind::Host, name).ok()?;
+    let host = names::find(state, Kind::Host, name).ok()?;
     action.switches_off().then(|| HostId(host.uid()))
 }
 

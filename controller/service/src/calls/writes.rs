@@ -5,6 +5,7 @@
 
 mod architecture;
 mod cloning;
+mod crossing;
 mod doomed;
 mod hidden;
 mod membership;
@@ -46,11 +47,12 @@ use uuid::Uuid;
 
 use super::adoption::{self, Adopt};
 use super::call::{CALL_DEADLINE, Call, TRANSFER_DEADLINE};
+use super::names::find;
 use super::node::Node;
 use super::question::Question;
-use super::reads::{find, show};
+use super::reads::show;
 use super::restore::{self, Restore};
-use super::{access, commit, leader, own_key, own_names};
+use super::{access, commit, leader, names, own_key};
 use crate::caller::Caller;
 use crate::mint;
 
@@ -290,12 +292,19 @@ pub(super) async fn carry_out(
         cloning::admit(node, caller, vm)?;
     }
     let observed = node.reports.snapshot();
+    let origin = crossing::Origin::of(ask, &node.replica.read());
     let mut tries = 1;
     loop {
         let write = |state: &State| ask.write(caller, options, state, &observed);
         match commit::commit(node, caller, options.key.clone(), options.dry_run, write).await {
             Err(fault) if ask.is_retried_after(fault.code) && tries < MERGE_TRIES_MAX => tries += 1,
-            settled => return Ok(written(node, caller, settled?)),
+            settled => {
+                let written = written(node, caller, settled?);
+                if let Some(warning) = origin.and_then(|origin| origin.warning(written.0.as_ref()?)) {
+                    caller.warning.set(&warning);
+                }
+                return Ok(written);
+            }
         }
     }
 }

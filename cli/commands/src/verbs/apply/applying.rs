@@ -20,6 +20,7 @@ use crate::cloud_init;
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 use crate::verbs::shared::document::within;
+use crate::verbs::shared::objects::in_pool;
 use crate::verbs::{Session, image};
 
 /// Most documents in one call. A controller needs some milliseconds to merge them, and blocks a thread meanwhile.
@@ -112,8 +113,8 @@ async fn stored(fleet: &Fleet, document: &Document, known: &Known) -> Result<Opt
     for project in document.project().map(Some).into_iter().chain([None]) {
         let found = match (&known.stored, project) {
             (Some(all), project) => Ok(all.get(&(path.clone(), project)).cloned()),
-            (None, Some(project)) => fleet.get_in(&project, kind, &path).await.map(Some),
-            (None, None) => fleet.get(kind, &path).await.map(Some),
+            (None, Some(project)) => in_pool(fleet.get_in(&project, kind, &path).await, &path).map(Some),
+            (None, None) => in_pool(fleet.get(kind, &path).await, &path).map(Some),
         };
         if !matches!(found, Ok(None) | Err(Fault { code: ErrorCode::NotFound, .. })) {
             return found;

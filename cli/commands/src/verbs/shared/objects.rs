@@ -2,7 +2,7 @@
 
 use dunlin_client::idempotency_key;
 use dunlin_model::volume::{Volume, VolumeSpec, VolumeStatus};
-use dunlin_model::{Kind, Labels, Metadata, Name, Object, Resource, VolumeId};
+use dunlin_model::{ErrorCode, Fault, Kind, Labels, Metadata, Name, Object, Resource, VolumeId};
 use uuid::Uuid;
 
 use crate::failure::Failure;
@@ -28,6 +28,16 @@ pub(crate) fn new_volume(name: Name, labels: Labels, spec: VolumeSpec) -> Volume
     let mut volume: Volume = new_object(name, VolumeId, spec, VolumeStatus::default());
     volume.metadata.labels = labels;
     volume
+}
+
+/// Limits the result for `POOL/NAME` to that pool. The cluster also reads the text as `PROJECT/NAME`.
+pub(crate) fn in_pool(found: Result<Object, Fault>, path: &str) -> Result<Object, Fault> {
+    match (found?, path.split_once('/')) {
+        (Object::Volume(volume), Some((pool, name))) if volume.spec.pool.as_str() != pool => {
+            Err(Fault::new(ErrorCode::NotFound, format!("pool {pool} has no volume called {name}")))
+        }
+        (object, _) => Ok(object),
+    }
 }
 
 /// Prints one object of any kind.

@@ -110,7 +110,15 @@ async fn snapshot_removed(session: &Session, backup: &Name, wait: WaitArgs) -> R
 
 /// Lists backups by the time that their disks are of. With `--limit` those are the newest.
 pub(super) async fn list(session: &Session, args: BackupsArgs) -> Result<(), Failure> {
-    let args = vms::list_of(session, args.list, args.vm).await?;
+    // The VM may be deleted, but its backups know its project and its name there.
+    let (project, vm) = match args.vm.as_ref().and_then(|vm| vm.split_once('/')) {
+        Some((project, name)) if session.fleet.project().is_none() => {
+            (Some(project.parse()?), Some(name.to_owned()))
+        }
+        _ => (None, args.vm),
+    };
+    let session = &session.clone().select(project.as_ref()).await?;
+    let args = vms::list_of(session, args.list, vm).await?;
     listing::run_in_order(session, Kind::Backup, &args, Some(time_of)).await
 }
 

@@ -44,7 +44,9 @@ pub(super) async fn volumes(session: &Session, text: &[u8]) -> Vec<(Name, Name)>
     let mut found = Vec::new();
     for (pool, name) in domain_xml::volumes(text).into_iter().take(DISKS_MAX) {
         let volume = session.fleet.get(Kind::Volume, &format!("{pool}/{name}")).await;
-        if let (Ok(Object::Volume(volume)), Ok(name)) = (volume, name.parse::<Name>()) {
+        if let (Ok(Object::Volume(volume)), Ok(name)) = (volume, name.parse::<Name>())
+            && volume.spec.pool.as_str() == pool
+        {
             found.push((volume.spec.pool, name));
         }
     }

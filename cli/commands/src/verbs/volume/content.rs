@@ -99,15 +99,16 @@ pub async fn upload(session: &Session, args: &VolumeUploadArgs) -> Result<(), Fa
     output::done(session.format, "uploaded", &session.fleet.get(Kind::Volume, &uid).await?)
 }
 
-/// The volume with its storage pool, because another pool may have a volume of the same name.
-fn called(args: &VolumeUploadArgs) -> String {
-    format!("{}/{}", args.pool, args.name)
+/// The volume in the given storage pool. Another pool may have a volume of the same name.
+async fn stored(session: &Session, args: &VolumeUploadArgs) -> Result<Object, Fault> {
+    let path = format!("{}/{}", args.pool, args.name);
+    objects::in_pool(session.fleet.get_in(&args.project, Kind::Volume, &path).await, &path)
 }
 
 /// Finds problems that do not depend on the file, such as a missing pool, before a large file is fetched and read.
 async fn rehearse(session: &Session, args: &VolumeUploadArgs) -> Result<(), Failure> {
     session.fleet.refuse_newer(Level::VOLUMES).await?;
-    match session.fleet.get_in(&args.project, Kind::Volume, &called(args)).await {
+    match stored(session, args).await {
         Err(fault) if fault.code == ErrorCode::NotFound => {}
         Ok(Object::Volume(known)) if known.spec.upload.is_none() => return Err(taken(&args.name)),
         // The volume may be waiting for this file.
@@ -178,7 +179,7 @@ async fn begin(
     (labels, spec): (Labels, VolumeSpec),
     args: &VolumeUploadArgs,
 ) -> Result<(Volume, bool), Failure> {
-    let (known, is_new) = match session.fleet.get_in(&args.project, Kind::Volume, &called(args)).await {
+    let (known, is_new) = match stored(session, args).await {
         Err(fault) if fault.code == ErrorCode::NotFound => {
             (create(session, new_volume(args.name.clone(), labels, spec.clone())).await?, true)
         }

@@ -250,6 +250,33 @@ fn with_everything_gone(level: Level) -> Site {
     site
 }
 
+#[test]
+fn a_deleted_vm_is_restored_by_its_project_and_name() {
+    for backup in ["monday", LATEST] {
+        let mut site = Site::new().with_backup(&json!({}));
+        site.delete(Kind::Vm, "till");
+        site.create(Kind::Vm, "till", &json!({"mem_mib": 64}));
+        let admin = site.0.grants(Subject::Everything, Timestamp(0)).unwrap();
+        let of = |vm: &str| {
+            write(&Restore { vm: vm.to_owned(), backup: backup.to_owned(), ..asked() }, "", &site.0, &admin)
+        };
+        assert!(of("bank/till").is_err());
+        site.write(of("shop/till").unwrap());
+        assert_eq!(site.vm("shop.till").spec.disks.len(), 1);
+    }
+}
+
+#[test]
+fn a_new_project_does_not_get_the_vms_of_its_namesake() {
+    let mut site = Site::new().with_backup(&json!({}));
+    site.delete(Kind::Vm, "till");
+    site.delete(Kind::Project, "shop");
+    site.rights("shop", RightsSpec::Project(Default::default()));
+    let vm = site.restore(&asked()).unwrap();
+    assert_eq!(vm.spec.project.as_str(), "default");
+    assert!(vm.status.restore_notes.iter().any(|note| note.contains("project shop is gone")));
+}
+
 /// Nothing that is gone stops a restore, and each has its note. Below the feature level, where nothing can be noted, it is refused.
 #[test]
 fn a_vm_comes_back_whatever_is_gone() {

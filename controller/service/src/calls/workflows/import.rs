@@ -12,7 +12,7 @@ use dunlin_state::rights::Scope;
 use uuid::Uuid;
 
 use super::steps::{Rehearsal, Steps, Stop, new_object};
-use crate::calls::reads::find;
+use crate::calls::names::find;
 use crate::calls::writes::Ask;
 use crate::calls::{access, image_data, pool_images, snapshot_disks};
 

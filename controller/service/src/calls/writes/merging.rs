@@ -14,7 +14,7 @@ use dunlin_state::{State, Write};
 use serde_json::{Value, json};
 
 use super::whole::{anew, replaced};
-use super::{find, own_names};
+use super::{find, names};
 use crate::mint;
 
 /// The field manager if the client names none.
@@ -64,7 +64,7 @@ pub struct Applied {
 impl Applied {
     /// The project in front of the name, if any, and the name.
     fn split_name(&self) -> Result<(Option<Name>, Name), Invalid> {
-        match self.name.split_once(own_names::OF_OWNER).filter(|_| self.kind.is_namespaced()) {
+        match self.name.split_once(names::OF_OWNER).filter(|_| self.kind.is_namespaced()) {
             Some((project, name)) => Ok((Some(project.parse()?), name.parse()?)),
             None => Ok((None, self.name.parse()?)),
         }
@@ -162,7 +162,7 @@ fn applied_to<'a>(
     let text = |field| said.pointer(field).and_then(Value::as_str);
     if let Some(project) = project {
         let own = || state.in_namespace(kind, project, name);
-        let mut found = own().filter(|object| own_names::is_in_pool(object, text(POOL)));
+        let mut found = own().filter(|object| names::is_in_pool(object, text(POOL)));
         return match (found.next(), found.next()) {
             (Some(_), Some(_)) => Err(several_pools(name)),
             (only, _) => Ok(only.or_else(|| moved_away(state, own(), manager))),
@@ -178,7 +178,10 @@ fn applied_to<'a>(
             let snapshot = state.snapshot_of_vm(VmId(vm.uid()), name);
             Ok(snapshot.and_then(|snapshot| state.object(kind, snapshot.metadata.uid.0)))
         }
-        _ if kind == Kind::Volume => own_names::only(state, kind, name).map_err(|_| several_pools(name)),
+        _ if kind == Kind::Volume => match state.objects_called(kind, name).collect::<Vec<_>>()[..] {
+            [_, _, ..] => Err(several_pools(name)),
+            ref only => Ok(only.first().copied()),
+        },
         _ => Ok(state.object_named(kind, name)),
     }
 }

@@ -8,12 +8,14 @@ use dunlin_state::State;
 use dunlin_state::rights::Grants;
 use serde_json::Value;
 
-use super::{Applied, Ask, Caller, Deletion, Move, Patched, Restore, merging};
-use crate::calls::own_names::{OF_OWNER, is_in_pool, meant, settled};
+use super::{Applied, Ask, Caller, Deletion, Move, Patched, Restore, access, merging};
+use crate::calls::names::{OF_OWNER, find, has_owner, is_in_pool, meant};
 
 pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut Ask) -> Result<(), Fault> {
-    let text = |kind, name: &mut String| {
-        *name = settled(state, grants, (kind, name))?.into_owned();
+    let text = |kind, text: &mut String| {
+        if let Some(object) = known(state, grants, kind, text)? {
+            *text = object.uid().to_string();
+        }
         Ok(())
     };
     match ask {
@@ -38,7 +40,7 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
             Ok(())
         }
         Ask::Apply(request) => match request.document.pointer_mut("/spec/vm_name") {
-            Some(Value::String(vm)) => text(Kind::Vm, vm),
+            Some(Value::String(vm)) => name_vm(state, grants, vm),
             _ => Ok(()),
         },
         Ask::StartTask { act: Act::Recover { .. }, .. } if grants.selected().is_some() => Err(Invalid::new(
@@ -67,13 +69,31 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
         Ask::Delete(Deletion { kind, name, .. }) | Ask::Patch(Patched { kind, name, .. }) => {
             text(*kind, name)
         }
-        Ask::Migrate(Move { vm, .. })
-        | Ask::CloneVm { vm, .. }
-        | Ask::SetPower { vm, .. }
-        | Ask::Release { vm }
-        | Ask::Restore(Restore { vm, .. }) => text(Kind::Vm, vm),
+        Ask::Migrate(Move { vm, .. }) | Ask::SetPower { vm, .. } | Ask::Release { vm } => text(Kind::Vm, vm),
+        Ask::CloneVm { vm, .. } | Ask::Restore(Restore { vm, .. }) => name_vm(state, grants, vm),
         Ask::Adopt(_) | Ask::Cancel { .. } | Ask::PauseTask { .. } | Ask::Decide { .. } => Ok(()),
     }
+}
+
+/// The object that the caller means. None: the text can stay, because a later step refuses it in the same way, unless the request is a
+/// repeated one or about a deleted object.
+fn known<'a>(state: &'a State, grants: &Grants, kind: Kind, text: &str) -> Result<Option<&'a Object>, Fault> {
+    if !has_owner(kind) {
+        return Ok(None);
+    }
+    match meant(state, grants, (kind, text)) {
+        Ok(object) => Ok(Some(&**object).filter(|object| grants.knows(state, object))),
+        Err(fault) if find(state, kind, text).is_err_and(|later| later.message == fault.message) => Ok(None),
+        Err(fault) => Err(access::hide(fault, grants)),
+    }
+}
+
+/// Replaces an alias by the VM's unique name, where a request is stored or compared with its names.
+fn name_vm(state: &State, grants: &Grants, text: &mut String) -> Result<(), Fault> {
+    if let Some(vm) = known(state, grants, Kind::Vm, text)?.filter(|vm| vm.short_name().as_str() == text) {
+        *text = vm.name().to_string();
+    }
+    Ok(())
 }
 
 /// Resolves the VM of a snapshot or backup.
@@ -83,7 +103,9 @@ fn vm_of(state: &State, grants: &Grants, object: &mut Object) -> Result<(), Faul
         Object::Backup(backup) => &mut backup.spec.vm_name,
         _ => return Ok(()),
     };
-    *vm = settled(state, grants, (Kind::Vm, vm.as_str()))?.parse()?;
+    let mut text = vm.to_string();
+    name_vm(state, grants, &mut text)?;
+    *vm = text.parse()?;
     Ok(())
 }
 

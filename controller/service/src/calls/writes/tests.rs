@@ -11,6 +11,7 @@ mod cases;
 mod dice;
 mod edits;
 mod hosts;
+mod names;
 mod oracles;
 mod probe;
 mod site;

@@ -88,7 +88,7 @@ fn labels(plan: &Plan) -> Labels {
 async fn existing(session: &Session, plan: &Plan, disk: &PlannedDisk) -> Result<Option<Volume>, Fault> {
     let Some(pool) = &disk.pool else { return Ok(None) };
     match session.fleet.get_in(&plan.spec.project, Kind::Volume, &format!("{pool}/{}", disk.volume)).await {
-        Ok(Object::Volume(existing)) => Ok(Some(existing)),
+        Ok(Object::Volume(existing)) if existing.spec.pool == *pool => Ok(Some(existing)),
         Err(fault) if fault.code != ErrorCode::NotFound => Err(fault),
         _ => Ok(None),
     }

@@ -111,7 +111,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn create(&mut self, kind: Kind, called: &str, spec: &Value) {
+    pub(super) fn create(&mut self, kind: Kind, called: &str, spec: &Value) {
         self.request(&admin(None), Ask::Create(object(kind, called, spec).unwrap())).unwrap();
     }
 

@@ -54,6 +54,9 @@ def converge(target: Target, params: Document) -> None:
             raise DunlinError(f"{option} is only for the kind {kind}")
     owner = spec.get(OWNERS.get(target.kind))
     target.find(f"{owner}/{name}" if owner else name)
+    if target.kind == "Volume" and target.now and owner not in (None, target.now["spec"]["pool"]):
+        # The cluster also reads POOL/NAME as PROJECT/NAME.
+        target.before = target.now = {}
     if params["state"] == "absent":
         return power.delete(target) if target.kind == "Vm" else target.delete()
     if target.kind == "ApiToken":
