@@ -21,6 +21,10 @@ const KEEPALIVE_INTERVAL_MS: u64 = 3000;
 /// A ping not answered for so long ends the connection.
 const KEEPALIVE_TIMEOUT_MS: u64 = 2000;
 
+/// The same for a session, which notices a silent leader sooner by itself. The HTTP/2 library checks its deadline before it reads the
+/// socket, so with the short one an agent that has stalled would end a sound session.
+const SESSION_KEEPALIVE_TIMEOUT_MS: u64 = 30_000;
+
 /// Most endpoints kept: a cluster has at most 5 controllers, and while members change there may be old ones.
 const ENDPOINTS_MAX: usize = 16;
 
@@ -76,6 +80,12 @@ impl Controllers {
         self.known().leader = leader.map(with_scheme);
     }
 
+    /// Puts a controller that hangs behind the others, because an attempt there takes its whole timeout.
+    pub(crate) fn try_last(&self, endpoint: &str) {
+        let endpoint = with_scheme(endpoint);
+        self.known().endpoints.sort_by_key(|other| *other == endpoint);
+    }
+
     /// Notes the connection over which a session with the leader is open. None: no session is open.
     pub(crate) fn set_session(&self, connection: Option<Channel>) {
         self.known().session = connection;
@@ -95,15 +105,19 @@ impl Controllers {
 
     /// Connects to `endpoint`.
     pub(crate) async fn dial(&self, endpoint: &str) -> Result<Channel, Fault> {
-        self.dial_busy(endpoint, Duration::ZERO).await
+        self.connect(endpoint, Duration::ZERO, KEEPALIVE_TIMEOUT_MS).await
     }
 
-    /// The same if the handshake may have to wait so long for those of other agents.
-    pub(crate) async fn dial_busy(&self, endpoint: &str, queueing: Duration) -> Result<Channel, Fault> {
+    /// The same for a session, whose handshake may have to wait so long for those of other agents.
+    pub(crate) async fn dial_session(&self, endpoint: &str, queueing: Duration) -> Result<Channel, Fault> {
+        self.connect(endpoint, queueing, SESSION_KEEPALIVE_TIMEOUT_MS).await
+    }
+
+    async fn connect(&self, endpoint: &str, queueing: Duration, keepalive_ms: u64) -> Result<Channel, Fault> {
         let endpoint = secure(endpoint)?
             .connect_timeout(Duration::from_millis(CONNECT_TIMEOUT_MS) + queueing)
             .http2_keep_alive_interval(Duration::from_millis(KEEPALIVE_INTERVAL_MS))
-            .keep_alive_timeout(Duration::from_millis(KEEPALIVE_TIMEOUT_MS))
+            .keep_alive_timeout(Duration::from_millis(keepalive_ms))
             .keep_alive_while_idle(true);
         endpoint.connect_with_connector(self.dialer.clone()).await.or_fault()
     }

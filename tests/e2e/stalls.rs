@@ -160,6 +160,21 @@ mod long {
         survives(&fleet, "agent", &[fleet.agent("host-1")?], Duration::from_millis(7_500))
     }
 
+    /// The leader is silent until the agent has sent an HTTP/2 ping. The response then waits in the socket of the stalled agent.
+    #[test]
+    fn an_agent_that_stalls_after_its_leader_reads_its_socket() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: HOSTS, drivers: "test" })?;
+        let (leader, agent) = (fleet.controller(1)?, fleet.agent("host-1")?);
+        keeps_leader_and_sessions(&fleet, "both", || {
+            leader.signal(Signal::STOP)?;
+            std::thread::sleep(Duration::from_millis(3_100));
+            agent.signal(Signal::STOP)?;
+            leader.signal(Signal::CONT)?;
+            std::thread::sleep(Duration::from_secs(5));
+            agent.signal(Signal::CONT)
+        })
+    }
+
     /// Delays the next sync of a controller's log by 0.7 s, and writes until that has happened.
     fn delay_sync(fleet: &Fleet, controller: u64) -> anyhow::Result<()> {
         let threads = std::fs::read_dir(format!("/proc/{}/task", fleet.controller(controller)?.pid))?;

@@ -35,6 +35,8 @@ pub(crate) const REPORT_VMS_MAX: usize = 256;
 const SILENT_CHECKS_MAX: u32 = 2;
 /// Time between two of them. It is longer than that between pings, so there is none while the leader works.
 const SILENCE_CHECK: Duration = Duration::from_millis(3_500);
+/// A check that comes later than this does not count: the agent itself has stalled.
+const CHECK_LATE_MAX: Duration = Duration::from_millis(500);
 
 /// Interval at which it is checked whether the certificate has to be renewed: it is valid for another week by then.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
@@ -71,8 +73,9 @@ impl Agent {
                     continue;
                 }
             };
+            let is_on_time = check_at.elapsed() < CHECK_LATE_MAX;
             check_at = Instant::now() + SILENCE_CHECK;
-            silent_checks = if message.is_ok() { 0 } else { silent_checks + 1 };
+            silent_checks = if message.is_ok() { 0 } else { silent_checks + u32::from(is_on_time) };
             let message = match message {
                 Err(_) if silent_checks < SILENT_CHECKS_MAX => continue,
                 Err(_) => return broken(ErrorCode::Deadline, "the leader stopped answering"),

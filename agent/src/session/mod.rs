@@ -235,6 +235,9 @@ impl Agent {
             End::Goodbye(fault) => return Some(End::Goodbye(fault)),
             End::Broken(fault) => {
                 tracing::warn!(%fault, "session lost");
+                if fault.code == ErrorCode::Deadline {
+                    self.host.controllers.try_last(&leader);
+                }
                 self.host.controllers.set_leader(None);
             }
         }
@@ -243,7 +246,8 @@ impl Agent {
 
     /// Connects, says Hello, and waits for Welcome.
     async fn open(&self, endpoint: String) -> Result<Opened, End> {
-        let channel = self.host.controllers.dial_busy(&endpoint, self.queueing).await.map_err(End::Broken)?;
+        let channel =
+            self.host.controllers.dial_session(&endpoint, self.queueing).await.map_err(End::Broken)?;
         let mut gate = v1::agent_gate_client::AgentGateClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let (outgoing, waiting) = mpsc::channel(OUTGOING_MAX);
