@@ -45,7 +45,7 @@ def change():
 
 def refuse():
     changed = play(
-        in_bank("object", "'belongs to project shop' in it.msg", kind="Binding", name="shop", state="absent"),
+        in_bank("object", "'the whole cluster' in it.msg", kind="Binding", name="ada", state="absent"),
         in_bank("object", "'is selected' in it.msg", kind="Vm", name="web", spec={"project": "shop"}),
         in_bank("image", "'has other data' in it.msg", name="bank", source=__file__),
         task("vm", "it.code == 'invalid_argument'", name="shop/web", state="restarted", cpus=0),

@@ -107,7 +107,7 @@ class Target:
             self.now, self.is_changed = written, was_changed or has_new_spec or _intent(written) != old
 
     def _refuse_other_project(self) -> None:
-        """Bindings, and public images and networks, are found from within every project."""
+        """Bindings, images and networks of the whole cluster are found from within every project."""
         selected, field = self.cluster.context.project, spec_schema(self.kind).fields().get("project")
         if selected and field and (own := self.now["spec"].get("project", field.own.get("default"))) != selected:
             owner = f"project {own}" if own else "the whole cluster"
