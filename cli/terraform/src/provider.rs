@@ -3,12 +3,12 @@
 mod apply;
 mod check;
 mod connect;
-mod credentials;
 mod parts;
 mod read;
 mod replacement;
 mod requests;
 mod settle;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

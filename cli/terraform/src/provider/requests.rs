@@ -8,8 +8,11 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Cluster, Instance, text};
+use crate::value::items;
 use crate::vm;
 
+/// Default lifetime of a token, s: 30 days, as on the command line.
+const TOKEN_TTL_S: u64 = 2_592_000;
 /// How often an update is merged again because the object has changed meanwhile. A starting VM changes about four times.
 const STALE_TRIES_MAX: usize = 8;
 
@@ -43,6 +46,31 @@ impl Cluster {
             .await?;
         let mut verbs = account.rights.iter().flat_map(v1::Right::verbs);
         Ok(!verbs.any(|verb| matches!(verb, v1::Verb::Create | v1::Verb::Update | v1::Verb::Any)))
+    }
+
+    pub(super) async fn create_token(&self, planned: &Value, secret: &str) -> Result<(), Fault> {
+        let request = v1::CreateApiTokenRequest {
+            name: text(&planned["name"]).to_owned(),
+            user: text(&planned["user"]).to_owned(),
+            roles: items(&planned["roles"]).iter().map(|role| text(role).to_owned()).collect(),
+            project: planned["project"].as_str().map(str::to_owned),
+            ttl_s: planned.get("ttl_s").map_or(TOKEN_TTL_S, |ttl_s| ttl_s.as_u64().unwrap_or_default()),
+            token: secret.to_owned(),
+        };
+        self.session.fleet.access(async |mut client| client.create_api_token(request.clone()).await).await?;
+        Ok(())
+    }
+
+    /// Gives the user of this state its password, or takes it away. If that fails, the state gets back the old one.
+    pub(super) async fn set_password(&self, state: &mut Value, old: Value) -> Result<(), Fault> {
+        let request = v1::SetPasswordRequest {
+            user: text(&state["name"]).to_owned(),
+            password: text(&state["password"]).to_owned(),
+            old_password: text(&old).to_owned(),
+        };
+        let set =
+            self.session.fleet.access(async |mut client| client.set_password(request.clone()).await).await;
+        set.map(drop).inspect_err(|_| state["password"] = old)
     }
 
     pub(super) async fn rehearse_creation(&self, object: Object) -> Result<Object, Fault> {
