@@ -7,7 +7,7 @@ use dunlin_model::observed::ObservedVm;
 use dunlin_model::vm::{Built, Disk};
 use dunlin_model::{Name, Shared};
 use dunlin_state::State;
-use dunlin_state::volume_names::{for_host, for_people, host_name};
+use dunlin_state::names::volume_names::{for_host, for_people, host_name};
 
 fn has_volumes(disks: &[Disk]) -> bool {
     disks.iter().any(|disk| disk.volume().is_some())

@@ -20,11 +20,12 @@ use dunlin_model::{
 };
 use uuid::Uuid;
 
+use crate::names::own_names;
 use crate::reserve::{claim, held, hosts_of, migration_holds};
 use crate::state::Listed;
 use crate::{
-    Rejected, State, Typed, addresses, claims, devices, lookup, own_names, owners, ports, protection, reason,
-    usage, vm_ids,
+    Rejected, State, Typed, addresses, claims, devices, lookup, owners, ports, protection, reason, usage,
+    vm_ids,
 };
 
 /// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.

@@ -12,7 +12,7 @@ use crate::addresses::ByMac;
 use crate::claims::{self, Claim, Claims};
 use crate::draft::is_active;
 use crate::lookup::{self, Lookups};
-use crate::own_names::{self, OwnNames};
+use crate::names::own_names::{self, OwnNames};
 use crate::reserve::{hosts_of, recount};
 use crate::rules::LabelIndex;
 use crate::state::Listed;

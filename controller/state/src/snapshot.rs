@@ -17,11 +17,12 @@ use crate::answers::Answer;
 use crate::changes::History;
 use crate::command::{PendingLink, SecondFactor};
 use crate::draft::is_active;
+use crate::names::own_names;
 use crate::owners::Owners;
 use crate::reserve::hosts_of;
 use crate::state::{Fence, Listed, OrderFor, Token};
 use crate::trust::{Counters, Holder};
-use crate::{State, addresses, own_names};
+use crate::{State, addresses};
 
 /// Version of the encoding. A reader takes this and every older one. 2 added the owners of fields. 3 is the same for a cluster whose
 /// feature level was raised: a release without levels refuses it, instead of dropping fields that it does not know.

@@ -17,8 +17,9 @@ use uuid::Uuid;
 
 use crate::command::ObjectWrite;
 use crate::draft::Draft;
+use crate::names::own_names;
 use crate::plain::{self, Plain};
-use crate::{Rejected, State, disks, holders, own_names, pool, quota, vm};
+use crate::{Rejected, State, disks, holders, pool, quota, vm};
 pub(crate) use upload::end as end_upload;
 
 impl Plain for Volume {

@@ -9,8 +9,9 @@ use dunlin_model::vm::{Adoption, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Fault, HostId, Incarnation, Invalid, Kind, Name, VmId, VolumeId};
 use dunlin_reconcile::{Observed, is_newer_than_backup, unknown_guests, unknown_user, unmanaged};
 use dunlin_state::command::ObjectWrite;
+use dunlin_state::names::volume_names;
 use dunlin_state::rights::Scope;
-use dunlin_state::{State, Write, volume_names};
+use dunlin_state::{State, Write};
 
 use super::access;
 use super::node::Node;

@@ -4,7 +4,7 @@ use dunlin_model::Invalid;
 use dunlin_model::cluster::ClusterSpec;
 use dunlin_scheduler::filter::{OPTIONAL, Reason};
 use dunlin_scheduler::policy::{TERMS, Term};
-use dunlin_state::near::distance;
+use dunlin_state::names::near::distance;
 
 /// Refuses a score or filter that does not exist, and suggests the one that was probably meant. Filters that are stored already are
 /// accepted: an unknown one has no effect.

@@ -18,8 +18,9 @@ use dunlin_model::rights::Verb;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase};
 use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Kind, Level, Name, Object};
+use dunlin_state::State;
+use dunlin_state::names::volume_names;
 use dunlin_state::rights::Scope;
-use dunlin_state::{State, volume_names};
 use futures_util::StreamExt as _;
 
 use super::call::Call;

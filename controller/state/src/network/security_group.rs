@@ -6,7 +6,7 @@ use dunlin_model::{ErrorCode, Invalid, Kind, Name};
 use uuid::Uuid;
 
 use crate::draft::Draft;
-use crate::namespace::Names;
+use crate::names::namespace::Names;
 use crate::plain::Plain;
 use crate::{Rejected, State};
 

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::command::{PendingLink, RightsSpec};
 use crate::draft::{Draft, refuse_more, refuse_stale};
-use crate::namespace::Names;
+use crate::names::namespace::Names;
 use crate::{Rejected, State};
 
 /// Maximum number of users.

@@ -16,7 +16,7 @@ use crate::Rejected;
 use crate::admission::{self, Path, Subject};
 use crate::disks::volume;
 use crate::draft::Draft;
-use crate::namespace::{self, Names};
+use crate::names::namespace::{self, Names};
 
 /// Reason of a VM that is being released.
 const RELEASING: &str = "Releasing";

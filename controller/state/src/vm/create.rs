@@ -13,7 +13,7 @@ use crate::admission::{self, Note, Path, Subject};
 use crate::command::NewVm;
 use crate::disks::{backup_disk, sizes};
 use crate::draft::Draft;
-use crate::namespace::Names;
+use crate::names::namespace::Names;
 use crate::{Rejected, disks, image, quota, vm_ids};
 
 /// `inherited`: the images that a clone may have from its original. Returns what the admission has left out, or warns of.

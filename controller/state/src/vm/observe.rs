@@ -14,8 +14,9 @@ use super::{
 use crate::command::{FirmwareCopied, Seen};
 use crate::disks::{firmware, made, untie, volume};
 use crate::draft::Draft;
+use crate::names::volume_names;
 use crate::reserve::{check_room, held};
-use crate::{Rejected, rules, volume_names};
+use crate::{Rejected, rules};
 
 pub(crate) fn bind(
     draft: &mut Draft,

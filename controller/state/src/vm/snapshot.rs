@@ -24,8 +24,9 @@ use dunlin_model::{ErrorCode, HostId, Kind, Labels, Level, Name, Revision, Snaps
 use super::storage;
 use crate::disks::made;
 use crate::draft::{Draft, refuse_stale};
+use crate::names::own_names;
 use crate::state::OrderFor;
-use crate::{Rejected, State, disks, own_names, task};
+use crate::{Rejected, State, disks, task};
 
 fn wrong(vm: &Vm, why: impl std::fmt::Display) -> Rejected {
     Rejected::new(ErrorCode::WrongState, format!("VM {} {why}", vm.metadata.name))

@@ -12,7 +12,8 @@ use super::{lost, protected, storage};
 use crate::admission::{self, Note, Path, Subject};
 use crate::disks::{backup_disk, kept, replaced, unknown_guests, volume};
 use crate::draft::{Draft, refuse_stale};
-use crate::{Rejected, State, disks, holders, namespace, task, vm_ids};
+use crate::names::namespace;
+use crate::{Rejected, State, disks, holders, task, vm_ids};
 
 /// How a change of a spec came about. That says how much of it the user has meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,9 @@ use dunlin_model::{ErrorCode, Kind, Level, Name, VolumeId};
 use super::refuse_moving;
 use crate::disks::volume::moved_by;
 use crate::draft::Draft;
-use crate::namespace::Names;
-use crate::{Lookup, Rejected, State, own_names};
+use crate::names::namespace::Names;
+use crate::names::own_names;
+use crate::{Lookup, Rejected, State};
 
 /// The other volumes that go by this name in a storage pool, or may once a task has moved them.
 fn holders<'a>(

@@ -12,7 +12,7 @@ use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 
 use crate::draft::{Draft, refuse_stale};
-use crate::namespace::Names;
+use crate::names::namespace::Names;
 use crate::vm::refuse_deleting;
 use crate::{Lookup, Rejected, State, admission, holders};
 

@@ -6,7 +6,8 @@ use dunlin_model::vm::{Vm, VmSpec};
 use dunlin_model::{ErrorCode, Kind, Level, Name, Object};
 use uuid::Uuid;
 
-use crate::{Lookup, Rejected, State, Typed, own_names};
+use crate::names::own_names;
+use crate::{Lookup, Rejected, State, Typed};
 
 /// The names of a new or renamed object.
 pub(crate) struct Names {
