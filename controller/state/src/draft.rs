@@ -2,6 +2,7 @@
 //!
 //! Updates whatever depends on objects, however they change: revisions, indexes, reservations, history, events.
 
+pub(crate) mod events;
 mod owner_changes;
 pub(crate) mod pending;
 mod volumes;
@@ -27,11 +28,6 @@ use crate::{
     Rejected, State, Typed, addresses, claims, devices, lookup, owners, ports, protection, reason, usage,
     vm_ids,
 };
-
-/// Maximum number of events: about the last hour of a busy cluster. Older ones are removed without a trace in the history.
-pub(crate) const EVENTS_MAX: usize = 4_096;
-/// So many warnings stay however many normal events follow. A night of backups would otherwise erase its own failures.
-const WARNINGS_KEPT: usize = 1_024;
 
 type Key = (Kind, Uuid);
 
@@ -182,22 +178,6 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Adds an event. It is stored only if the command changes something.
-    pub(crate) fn event<Id: Copy, Spec, Status>(
-        &mut self,
-        level: EventLevel,
-        reason: &str,
-        object: &Resource<Id, Spec, Status>,
-        message: impl Into<String>,
-    ) where
-        Resource<Id, Spec, Status>: Typed<Id = Id>,
-    {
-        let Metadata { name, uid, .. } = &object.metadata;
-        let (kind, uid) = (Resource::<Id, Spec, Status>::KIND, Resource::<Id, Spec, Status>::raw(*uid));
-        let about = About { kind, name: name.clone(), uid };
-        self.events.push(EventSpec { level, reason: reason.to_owned(), message: message.into(), about });
-    }
-
     pub(crate) fn warn(&mut self, warning: String) {
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
@@ -244,40 +224,12 @@ impl<'a> Draft<'a> {
                 }
             }
         }
-        self.result.and_then(|key| {
-            let gone =
-                self.touched.iter().find(|(at, _)| *at == key).and_then(|(_, removed)| removed.clone());
-            self.state.objects.get(&key).cloned().or(gone)
-        })
+        self.last_state(self.result?).cloned()
     }
 
-    fn store_events(&mut self) {
-        for (ordinal, spec) in (0..).zip(std::mem::take(&mut self.events)) {
-            let uid = Uuid::from_u64_pair(self.state.index, ordinal);
-            let name = format!("event-{}-{ordinal}", self.state.index);
-            let metadata = Metadata {
-                name: name.parse().expect("digits and dashes make a name"),
-                uid: EventId(uid),
-                labels: Labels::new(),
-                generation: Generation(1),
-                revision: self.revision,
-                created: self.state.time,
-            };
-            self.put(Event { metadata, spec, status: EventStatus {} });
-        }
-        // The history does not contain the removal of old events, since nobody waits for it.
-        for _ in EVENTS_MAX..self.state.count(Kind::Event) {
-            let state = &*self.state;
-            let oldest =
-                match state.level() >= Level::KEPT_WARNINGS && *state.lookups.warnings <= WARNINGS_KEPT {
-                    true => state.lookup_objects(Kind::Event, lookup::Lookup::Routine).next(),
-                    false => state.objects_of(Kind::Event).next(),
-                };
-            let Some(oldest) = oldest.cloned() else { return };
-            self.state.objects.remove(&(Kind::Event, oldest.uid()));
-
-            self.reindex(Some(&oldest), None);
-        }
+    /// An object as it is, or as it was when the command removed it.
+    fn last_state(&self, key: Key) -> Option<&Arc<Object>> {
+        self.state.objects.get(&key).or_else(|| self.touched.iter().find(|(at, _)| *at == key)?.1.as_ref())
     }
 
     fn touch(&mut self, key: (Kind, Uuid), removed: Option<Arc<Object>>) {

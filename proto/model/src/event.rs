@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{EventId, Kind, Name, Resource};
+use crate::{EventId, Kind, Name, ProjectId, Resource};
 
 /// One event. Events are ordered by their `metadata.revision`.
 pub type Event = Resource<EventId, EventSpec, EventStatus>;
@@ -31,6 +31,20 @@ pub struct About {
     pub name: Name,
     /// Its uid.
     pub uid: Uuid,
+    /// Its project at that time, whose members see the event. Events from before feature level 6 follow their object instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_uid: Option<ProjectId>,
+    /// Its name in that project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
+}
+
+impl About {
+    /// An object whose project is not known.
+    #[must_use]
+    pub const fn new(kind: Kind, name: Name, uid: Uuid) -> Self {
+        Self { kind, name, uid, project_uid: None, name_in_project: None }
+    }
 }
 
 /// How important an event is.

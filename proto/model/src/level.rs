@@ -319,6 +319,8 @@ impl Level {
     pub const REPEATED_CHANGES: Self = Self(6);
     /// Tasks are accepted for a storage pool that their host has not checked yet, and wait for it.
     pub const AWAITED_POOLS: Self = Self(6);
+    /// Events, backups and the records in storage pools have the uid of their project.
+    pub const PROJECT_UIDS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

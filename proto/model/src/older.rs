@@ -457,7 +457,7 @@ mod tests {
             assert_eq!(object.clone().at(OLD).is_some(), is_shown, "{object:?}");
         };
         let event = |kind| {
-            let about = About { kind, name: name("x"), uid: Uuid::nil() };
+            let about = About::new(kind, name("x"), Uuid::nil());
             let (reason, message) = ("Changed".to_owned(), String::new());
             let spec = EventSpec { level: EventLevel::Normal, reason, message, about };
             Object::Event(stored(EventId(Uuid::nil()), spec))

@@ -82,7 +82,7 @@ mod event {
 
     records!(EventSpec { level, reason, message, about });
 
-    records!(About { kind, name, uid });
+    records!(About { kind, name, uid, project_uid, name_in_project });
 
     records!([default] EventStatus {});
 }

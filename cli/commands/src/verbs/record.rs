@@ -5,10 +5,10 @@ use dunlin_client::{Change, idempotency_key};
 use dunlin_model::event::Event;
 use dunlin_model::migration::Migration;
 use dunlin_model::task::Task;
-use dunlin_model::{HostId, Kind, Name};
+use dunlin_model::{ErrorCode, HostId, Kind, Name};
 use dunlin_proto::v1;
 
-use super::shared::{listing, objects, vms};
+use super::shared::{listing, objects};
 use super::{Session, audit};
 use crate::args::{ListArgs, WaitArgs};
 use crate::failure::Failure;
@@ -63,16 +63,28 @@ pub async fn events(
 ) -> Result<(), Failure> {
     if let Some(vm) = vm {
         let more = if list.field_selector.is_empty() { "" } else { "," };
-        // By its uid if it exists, since it may have had another name.
-        let about = match session.fleet.get(Kind::Vm, vm.as_str()).await {
-            Ok(found) => format!("uid={}", found.uid()),
-            Err(_) => format!("name={}", vms::reference(session, &vm).await?),
-        };
-        list.field_selector = format!("spec.about.kind=Vm,spec.about.{about}{more}{}", list.field_selector);
+        list.field_selector =
+            format!("spec.about.kind=Vm,{}{more}{}", about_vm(session, &vm).await?, list.field_selector);
     }
     let Some(since) = since else { return listing::run(session, Kind::Event, &list).await };
     list.since = dunlin_model::Timestamp(audit::since(&since)?);
     listing::run_in_order(session, Kind::Event, &list, Some(dunlin_model::Object::created)).await
+}
+
+/// Selects the events of a VM: by its uid if it exists, since it may have had another name.
+async fn about_vm(session: &Session, text: &str) -> Result<String, Failure> {
+    Ok(match (session.fleet.get(Kind::Vm, text).await, text.split_once('/')) {
+        (Ok(vm), _) => format!("spec.about.uid={}", vm.uid()),
+        (Err(fault), _) if fault.code == ErrorCode::InvalidArgument => return Err(fault.into()),
+        (Err(_), Some((project, name))) => {
+            let project = session.fleet.get(Kind::Project, project).await?.uid();
+            format!("spec.about.project_uid={project},spec.about.name_in_project={}", name.parse::<Name>()?)
+        }
+        (Err(_), None) => match uuid::Uuid::try_parse(text) {
+            Ok(uid) => format!("spec.about.uid={uid}"),
+            Err(_) => format!("spec.about.name={}", text.parse::<Name>()?),
+        },
+    })
 }
 
 pub async fn tasks(session: &Session, verb: TaskVerb) -> Result<(), Failure> {

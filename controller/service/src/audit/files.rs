@@ -247,7 +247,7 @@ pub struct Wanted {
     pub user: String,
     pub verb: String,
     pub outcome: String,
-    /// Name of a VM.
+    /// Name of a VM, or `PROJECT/NAME` of a deleted one.
     pub vm: String,
     /// The VM that has this name now. Its lines match whatever it was called then.
     pub vm_uid: Option<VmId>,
@@ -276,9 +276,16 @@ impl Wanted {
             return wanted == about;
         }
         // The VM is gone, or the line is no write, or is from an older release.
-        let is_in_detail = entry.detail.strip_prefix("vm ") == Some(&self.vm)
-            || entry.act == "create" && entry.detail.split(", ").any(|name| name == self.vm);
-        is_in_detail || entry.kind == "Vm" && entry.name == self.vm
+        let is_named = |name: &str| match self.vm.split_once('/') {
+            Some((project, short)) => {
+                entry.project.as_deref() == Some(project)
+                    && (name == short || name == format!("{project}.{short}"))
+            }
+            None => name == self.vm,
+        };
+        let is_in_detail = entry.detail.strip_prefix("vm ").is_some_and(is_named)
+            || entry.act == "create" && entry.detail.split(", ").any(is_named);
+        is_in_detail || entry.kind == "Vm" && is_named(&entry.name)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_model::causes::chain;
 use dunlin_model::rights::Verb;
-use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Level, Timestamp};
+use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Level, Name, Timestamp};
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
@@ -72,7 +72,13 @@ impl AuditQuery {
             verb: self.verb.clone(),
             outcome: self.outcome.clone(),
             vm: self.vm.clone(),
-            vm_uid: self.vm.parse().ok().and_then(|name| state.vm_named(&name)).map(|vm| vm.metadata.uid),
+            vm_uid: self
+                .vm
+                .parse()
+                .ok()
+                .and_then(|name| state.vm_named(&name))
+                .map(|vm| vm.metadata.uid)
+                .or_else(|| self.vm.parse().ok()),
             since_ms: self.since_ms,
             limit: limit.unwrap_or(LINES_MAX),
             after: (self.controller != 0 && self.after != u64::MAX).then_some(self.after),
@@ -101,11 +107,18 @@ pub async fn list(node: &Node, call: &Call, query: &AuditQuery) -> Result<AuditL
     Ok(AuditLines { lines: lines.into_iter().map(|(_, line)| line).collect(), missing: Vec::new(), more })
 }
 
-/// The name that lines have for the VM that a caller means. That of a deleted VM stays as it is.
+/// The name that lines have for the VM that a caller means. That of a deleted VM gets the selected project.
 fn unique_vm(node: &Node, caller: &Caller, name: &str) -> Result<String, Fault> {
     let view = node.replica.read();
-    let found = super::names::meant(&view, &access::grants(node, caller, &view)?, (Kind::Vm, name));
-    Ok(found.map_or(name, |vm| vm.name().as_str()).to_owned())
+    let grants = access::grants(node, caller, &view)?;
+    let found = super::names::meant(&view, &grants, (Kind::Vm, name)).ok();
+    Ok(match (found, grants.selected()) {
+        (Some(vm), selected) if selected.is_none_or(|project| vm.project() == Some(project)) => {
+            vm.name().to_string()
+        }
+        (_, Some(project)) if name.parse::<Name>().is_ok() => format!("{project}/{name}"),
+        _ => name.to_owned(),
+    })
 }
 
 /// Checks the log of that controller; 0: of this one.

@@ -65,7 +65,13 @@ impl ShortNames<'_> {
                 self.shorten(Kind::Vm, &mut recommendation.spec.vm_name);
             }
             Object::Task(task) => self.shorten(task.spec.kind, &mut task.spec.name),
-            Object::Event(event) => self.shorten(event.spec.about.kind, &mut event.spec.about.name),
+            Object::Event(event) => {
+                let about = &mut event.spec.about;
+                match self.grants.namespace(about.kind).and(about.name_in_project.as_ref()) {
+                    Some(short) if about.kind != Kind::Volume => about.name = short.clone(),
+                    _ => self.shorten(about.kind, &mut about.name),
+                }
+            }
             _ => {}
         }
     }

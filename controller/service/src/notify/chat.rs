@@ -93,7 +93,7 @@ mod tests {
     }
 
     fn warning(message: &str) -> Event {
-        let about = About { kind: Kind::Vm, name: name("db"), uid: Uuid::nil() };
+        let about = About::new(Kind::Vm, name("db"), Uuid::nil());
         let (reason, message) = ("VmFailed".to_owned(), message.to_owned());
         Event {
             metadata: Metadata::new(name("e"), EventId(Uuid::nil()), Labels::new()),

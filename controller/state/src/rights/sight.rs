@@ -1,12 +1,10 @@
 //! Where an object belongs, and who may see it.
 
-use std::sync::Arc;
-
 use dunlin_model::event::About;
 use dunlin_model::kinds::Belongs;
 use dunlin_model::rights::Verb;
 use dunlin_model::task::TaskSpec;
-use dunlin_model::{Kind, Object, ProjectId, VmId, VolumeId};
+use dunlin_model::{Kind, Name, Object, ProjectId, VmId, VolumeId};
 
 use super::{Grants, Scope};
 use crate::State;
@@ -76,12 +74,24 @@ impl State {
         }
     }
 
-    /// Where the object is that an event is about. Events about public objects are for the whole cluster only.
+    /// The project that an event has noted, or else the one that its object is in.
     fn scope_about(&self, about: &About) -> Scope<'_> {
-        let is_owned = |object: &&Arc<Object>| !matches!(object.kind(), Kind::Event | Kind::Binding);
-        match self.object(about.kind, about.uid).filter(is_owned).map(|object| self.scope_of(object)) {
-            Some(scope @ Scope::Project(_)) => scope,
-            _ => Scope::Fleet,
+        match about.project_uid {
+            Some(project) => self.scope_of_owner(Owner::Project(project)),
+            None => Scope::of(
+                self.object(about.kind, about.uid).and_then(|object| self.project_of_events(object)),
+            ),
+        }
+    }
+
+    /// The project that sees the events about an object. Those about public objects are for the whole cluster only.
+    pub(crate) fn project_of_events<'a>(&'a self, object: &'a Object) -> Option<&'a Name> {
+        match Some(object)
+            .filter(|object| !matches!(object.kind(), Kind::Event | Kind::Binding))
+            .map(|object| self.scope_of(object))?
+        {
+            Scope::Project(project) => Some(project),
+            Scope::Fleet | Scope::Anywhere => None,
         }
     }
 }

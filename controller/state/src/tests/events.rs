@@ -4,7 +4,8 @@ use dunlin_model::event::{Event, EventLevel};
 use dunlin_model::{Kind, Level};
 
 use super::{Fleet, host_id};
-use crate::draft::{Draft, EVENTS_MAX};
+use crate::draft::Draft;
+use crate::draft::events::EVENTS_MAX;
 
 /// The warnings that are left of so many, after a flood of normal events.
 fn left_of(level: Level, warnings: usize) -> usize {
