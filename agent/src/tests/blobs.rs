@@ -107,6 +107,7 @@ impl Fleet for Fake {
         list_unmanaged(v1::ListUnmanagedRequest) -> v1::ListUnmanagedResponse;
         adopt(v1::AdoptRequest) -> v1::Object;
         release(v1::ReleaseRequest) -> v1::Object;
+        transfer(v1::TransferRequest) -> v1::Object;
         restore(v1::RestoreRequest) -> v1::Object;
         console(Streaming<v1::ConsoleChunk>) -> Self::ConsoleStream;
         upload_blob(Streaming<v1::BlobChunk>) -> v1::BlobInfo;

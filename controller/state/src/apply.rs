@@ -77,6 +77,7 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     readable(draft.state, command)?;
     let networks = host_defined::affected(draft.state, command);
     carry_out(draft, command)?;
+    crate::transfer::follow(draft)?;
     vm::ended::follow(draft, command)?;
     host_defined::list(draft, networks);
     ha::follow(draft, command)?;
@@ -255,6 +256,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::RenameVm { uid, revision, name } => {
             crate::names::vm_rename::rename(draft, *uid, *revision, name)
         }
+        Write::Transfer { kind, uid, project } => crate::transfer::write(draft, *kind, *uid, project),
         Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
         Write::WithImages { write, images } => {
             dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))

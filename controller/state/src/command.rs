@@ -372,6 +372,12 @@ pub enum Write {
         revision: Revision,
         name: Name,
     },
+    /// Moves a volume, or a VM with its volumes, to another project.
+    Transfer {
+        kind: Kind,
+        uid: Uuid,
+        project: Name,
+    },
     /// Deletes a template, or one of its versions, and then those of these images that nothing uses.
     WithImages {
         write: Box<Write>,
@@ -403,6 +409,7 @@ impl Write {
             Self::ReleaseVm { .. } => Level::ADOPTION,
             Self::DeleteVmWithVolumes { .. } => Level::MOBILE_VOLUMES,
             Self::RenameVm { .. } => Level::RENAMES,
+            Self::Transfer { .. } => Level::TRANSFERS,
             Self::CreateSnapshot { spec, .. } | Self::UpdateSnapshot { spec, .. }
                 if spec.copy_before_write =>
             {

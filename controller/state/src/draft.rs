@@ -10,14 +10,13 @@ mod volumes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_model::event::{About, Event, EventLevel, EventSpec, EventStatus};
+use dunlin_model::event::EventSpec;
 use dunlin_model::host::Reserved;
 use dunlin_model::meta::Metadata;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{
-    ErrorCode, EventId, Generation, HostId, Kind, Labels, Level, Name, Object, Resource, Revision, Timestamp,
-    VmId,
+    ErrorCode, Generation, HostId, Kind, Labels, Level, Name, Object, Revision, Timestamp, VmId,
 };
 use uuid::Uuid;
 
@@ -192,6 +191,15 @@ impl<'a> Draft<'a> {
     /// The objects that the command has created or changed so far.
     pub(crate) fn changed(&self) -> impl Iterator<Item = &Object> {
         self.touched.iter().filter_map(|(key, _)| self.state.objects.get(key)).map(Arc::as_ref)
+    }
+
+    /// The objects that it has moved so far, as they were, each with its old and new project.
+    pub(crate) fn transferred(&self) -> Vec<(Arc<Object>, [Name; 2])> {
+        let moved = self.moved.iter().filter_map(|(key, before)| {
+            let (from, to) = (before.project()?, self.state.objects.get(key)?.project()?);
+            (from != to).then(|| (Arc::clone(before), [from.clone(), to.clone()]))
+        });
+        moved.collect()
     }
 
     /// The text of an event. Events are replicated, so below its feature level the text must be that of older releases.

@@ -5,7 +5,7 @@ mod deletion;
 
 use std::sync::Arc;
 
-pub(crate) use deletion::{blockers, in_use, refuse_deletion, warn_of_deletion};
+pub(crate) use deletion::{blockers, blockers_except, in_use, refuse_deletion, warn_of_deletion};
 use dunlin_model::holders::SpecPlace;
 use dunlin_model::project::default_project;
 use dunlin_model::vm::references::{Reference, Site};
@@ -151,7 +151,13 @@ pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
     let (state, from) = (&*draft.state, &vm.spec.project);
     let is_left = |reference: &Reference<'_>| {
         let uid_in = |project| state.referent(project, reference).map(|object| object.uid());
-        reference.kind != Kind::Image && uid_in(from) != uid_in(to)
+        match reference.kind {
+            Kind::Image => false,
+            Kind::Volume => {
+                state.volume_named(reference.name).is_some_and(|volume| volume.spec.project != *to)
+            }
+            _ => uid_in(from) != uid_in(to),
+        }
     };
     let warnings = state.snapshots_of(vm.metadata.uid).take_while(|_| from != to).filter_map(|snapshot| {
         let left = snapshot.status.vm_spec.as_ref()?.machine_references().into_iter().find(is_left)?;

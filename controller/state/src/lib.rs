@@ -64,6 +64,7 @@ pub mod task;
 mod template;
 mod token;
 mod tracked;
+mod transfer;
 pub mod trust;
 mod usage;
 pub mod visits;

@@ -11,7 +11,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::vm::sector::SECTOR_BYTES;
 use dunlin_model::vm::{Disk, DiskFormat, Vm, VmPhase, VmSpec};
-use dunlin_model::volume::Volume;
+use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Invalid, Kind, Name, VmId, VolumeId};
 use uuid::Uuid;
 
@@ -70,9 +70,7 @@ impl Plain for Volume {
                     refuse_used(state, stored, self.spec.shareable)?;
                 }
                 if stored.spec.project != self.spec.project {
-                    refuse_held(state, stored)
-                        .map_err(|refusal| refusal.after("cannot move it to another project"))?;
-                    names::refuse_move(state, stored, &self.spec)?;
+                    refuse_transfer(state, stored, &self.spec, None)?;
                 }
             }
             None => {
@@ -110,7 +108,7 @@ impl Plain for Volume {
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
         refuse_moving(state, self, "deleted")?;
-        refuse_held(state, self)
+        refuse_held(state, self, None)
     }
 
     fn rename(&self, draft: &mut Draft<'_>, to: &Name) -> Result<(), Rejected> {
@@ -140,6 +138,36 @@ impl Plain for Volume {
             None => pool::discard(draft, self.metadata.uid.0, &[self.spec.pool.clone()].into()),
         }
     }
+}
+
+/// Moves a volume to another project. Only the VM that moves `with` it may have it.
+pub(crate) fn transfer(
+    draft: &mut Draft,
+    uid: VolumeId,
+    to: &Name,
+    with: Option<VmId>,
+) -> Result<(), Rejected> {
+    let mut volume = draft.take::<Volume>(uid)?;
+    if volume.spec.project == *to {
+        return Ok(());
+    }
+    let spec = VolumeSpec { project: to.clone(), ..volume.spec.clone() };
+    refuse_moving(draft.state, &volume, "transferred")?;
+    refuse_transfer(draft.state, &volume, &spec, with)?;
+    quota::admit_volume(draft.state, Some(&volume), &spec)?;
+    (volume.spec, volume.metadata.generation) = (spec, volume.metadata.generation.next());
+    draft.put(volume);
+    Ok(())
+}
+
+fn refuse_transfer(
+    state: &State,
+    volume: &Volume,
+    to: &VolumeSpec,
+    with: Option<VmId>,
+) -> Result<(), Rejected> {
+    refuse_held(state, volume, with).map_err(|refusal| refusal.after("cannot move it to another project"))?;
+    names::refuse_move(state, volume, to)
 }
 
 /// Deletes a VM, and its volumes once it is gone.
@@ -275,9 +303,9 @@ fn refuse_used(state: &State, volume: &Volume, becomes_shareable: bool) -> Resul
 }
 
 /// Refuses while a VM has the volume, or names its file by its path.
-fn refuse_held(state: &State, volume: &Volume) -> Result<(), Rejected> {
+fn refuse_held(state: &State, volume: &Volume, except: Option<VmId>) -> Result<(), Rejected> {
     let (object, uid) = (volume.clone().into(), volume.metadata.uid.to_string());
     let by_path = state.vms_with_paths().filter(|vm| vm.spec.paths().any(|path| path.contains(&uid)));
     let by_path = by_path.map(|vm| format!("VM {}, which names its file by its path", vm.metadata.name));
-    holders::in_use(&object, holders::blockers(state, &object).chain(by_path))
+    holders::in_use(&object, holders::blockers_except(state, &object, except).chain(by_path))
 }

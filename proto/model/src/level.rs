@@ -321,6 +321,8 @@ impl Level {
     pub const AWAITED_POOLS: Self = Self(6);
     /// Events, backups and the records in storage pools have the uid of their project.
     pub const PROJECT_UIDS: Self = Self(6);
+    /// A VM moves to another project with its volumes, and a prefixed name follows its project.
+    pub const TRANSFERS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

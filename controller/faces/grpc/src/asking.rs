@@ -141,6 +141,9 @@ writes! {
         Ask::Adopt(Adopt { name, host, rename, project })
     }
     ReleaseRequest(asked) { Ask::Release { vm: asked.vm } }
+    TransferRequest(asked) {
+        Ask::Transfer { kind: read(asked.kind, "kind")?, name: asked.name, project: read(asked.project, "project")? }
+    }
     RestoreRequest(asked) {
         let (name, pool) = (read(asked.name, "name")?, read(asked.pool, "pool")?);
         Ask::Restore(Restore { vm: asked.vm, backup: asked.backup, name, pool, labels: asked.labels })
@@ -230,6 +233,9 @@ pub(super) async fn send(
         }
         Ask::StartTask { kind, name, act } => {
             sent!(start_task, StartTaskRequest { kind: kind.to_wire(), name, act: act.to_wire() })
+        }
+        Ask::Transfer { kind, name, project } => {
+            sent!(transfer, TransferRequest { kind: kind.to_wire(), name, project: project.to_string() })
         }
         Ask::Cancel { kind, name } => sent!(cancel, CancelRequest { kind: kind.to_wire(), name }),
         Ask::PauseTask { name, paused } => sent!(pause_task, PauseTaskRequest { name, paused }),

@@ -315,6 +315,11 @@ impl Api {
         Box::pin(async move { self.write(request).await })
     }
 
+    #[tracing::instrument(skip_all, fields(name = request.get_ref().name))]
+    fn transfer(&self, request: Request<v1::TransferRequest>) -> Answered<'_, v1::Object> {
+        Box::pin(async move { self.write(request).await })
+    }
+
     #[tracing::instrument(skip_all, fields(vm = request.get_ref().vm))]
     fn restore(&self, request: Request<v1::RestoreRequest>) -> Answered<'_, v1::Object> {
         Box::pin(async move { self.write(request).await })
@@ -481,6 +486,7 @@ impl Fleet for Api {
         list_unmanaged(v1::ListUnmanagedRequest) -> v1::ListUnmanagedResponse;
         adopt(v1::AdoptRequest) -> v1::Object;
         release(v1::ReleaseRequest) -> v1::Object;
+        transfer(v1::TransferRequest) -> v1::Object;
         restore(v1::RestoreRequest) -> v1::Object;
         start_task(v1::StartTaskRequest) -> v1::Object;
         cancel(v1::CancelRequest) -> v1::Object;

@@ -94,6 +94,23 @@ pub(super) fn release(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     })
 }
 
+/// Where a VM or volume is to go.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TransferBody {
+    /// The project that gets it.
+    project: Name,
+}
+
+pub(super) fn transfer(kind: Kind, rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let dry_run = incoming.flag(&DRY_RUN)?;
+        let TransferBody { project } = incoming.body().await?;
+        let ask = Ask::Transfer { kind, name: incoming.name(), project };
+        shown(writing(rest, &mut incoming, dry_run, ask)?.await?)
+    })
+}
+
 /// Which backup to restore, and as which VM.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -123,6 +123,7 @@ pub(super) fn routes() -> Vec<Route> {
     all.push(fleet::check_network());
     all.extend(inspection::of_hosts());
     all.extend(vms::of_adoption());
+    all.extend(vms::of_transfers());
     all.push(vms::plan_import());
     all.push(vms::domain_xml());
     all.extend(vms::of_guests());

@@ -45,6 +45,7 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::UpdateVm { uid, spec, .. } => vm_update(state, *uid, spec),
         Write::RenameVm { name, .. } => with("rename", format!("to {name}")),
         Write::SetPower { uid, power } => act(power_act(state, *uid, *power)),
+        Write::Transfer { project, .. } => with("transfer", format!("to project {project}")),
         Write::AdoptVm { .. } => act("adopt"),
         Write::ReleaseVm { .. } => act("release"),
         Write::CloneVm { from, .. } => with("clone", vm_named(state, *from)),
@@ -100,6 +101,7 @@ pub(super) fn vm_of(state: &State, write: &Write) -> Option<VmId> {
         | Write::DeleteVmWithVolumes { uid }
         | Write::AdoptVm { uid, .. }
         | Write::ReleaseVm { uid } => Some(*uid),
+        Write::Transfer { kind: Kind::Vm, uid, .. } => Some(VmId(*uid)),
         Write::CloneVm { new, .. } => Some(new.uid),
         Write::CreateMigration { spec, .. } => Some(spec.vm),
         Write::CancelMigration { uid } => Some(state.migration(*uid)?.spec.vm),

@@ -98,6 +98,12 @@ pub enum Ask {
         vm: String,
     },
     Restore(Restore),
+    /// Move a volume, or a VM with its volumes, to another project.
+    Transfer {
+        kind: Kind,
+        name: String,
+        project: Name,
+    },
     StartTask {
         kind: Kind,
         name: String,
@@ -214,6 +220,10 @@ impl Ask {
                 restore::write(asked, &options.key, state, &access::grants_at(caller, state, state.time())?)
             }
             Self::StartTask { kind, name, act } => start_task(*kind, name, act, (caller, state)),
+            Self::Transfer { kind, name, project } => {
+                let uid = target(state, *kind, name, &options.key)?;
+                Ok(Write::Transfer { kind: *kind, uid, project: project.clone() })
+            }
             Self::Cancel { kind, name } => cancel(*kind, name, state),
             Self::PauseTask { name, paused } => {
                 Ok(Write::PauseTask { uid: TaskId(find(state, Kind::Task, name)?.uid()), paused: *paused })
@@ -336,16 +346,15 @@ fn migrate(asked: &Move, state: &State) -> Result<Write, Fault> {
     Ok(Write::CreateMigration { uid: MigrationId(mint::uuid()), name, spec })
 }
 
+/// The object of a write that takes its name away. If that write is repeated, the name is gone, but it is still the same write.
+fn target(state: &State, kind: Kind, name: &str, key: &str) -> Result<Uuid, Fault> {
+    let answered = || state.answer(key).filter(|answer| answer.kind == kind).map(|answer| answer.uid);
+    find(state, kind, name).map(|found| found.uid()).or_else(|fault| answered().ok_or(fault))
+}
+
 fn delete(asked: &Deletion, key: &str, state: &State) -> Result<Write, Fault> {
     let Deletion { kind, ref name, force, revision, .. } = *asked;
-    let uid = match find(state, kind, name) {
-        Ok(found) => found.uid(),
-        // If the deletion is repeated, the object is gone, but it is still the same deletion.
-        Err(fault) => match state.answer(key) {
-            Some(answer) if answer.kind == kind => answer.uid,
-            _ => return Err(fault),
-        },
-    };
+    let uid = target(state, kind, name, key)?;
     let write = match kind {
         Kind::Vm if asked.volumes => Write::DeleteVmWithVolumes { uid: VmId(uid) },
         _ if asked.volumes => {

@@ -29,6 +29,12 @@ impl Draft<'_> {
         self.events.push(EventSpec { level, reason: reason.to_owned(), message: message.into(), about });
     }
 
+    /// Adds an event for the project that this version of the object is in.
+    pub(crate) fn event_in_project(&mut self, reason: &str, object: &Object, message: String) {
+        let about = self.with_project(About::new(object.kind(), object.name().clone(), object.uid()), object);
+        self.events.push(EventSpec { level: EventLevel::Normal, reason: reason.to_owned(), message, about });
+    }
+
     /// Notes the project of the object, so that its members keep the event when the object is deleted or moved.
     fn with_project(&self, about: About, object: &Object) -> About {
         let project =

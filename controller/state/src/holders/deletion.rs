@@ -81,9 +81,20 @@ fn describe(state: &State, object: &Object, holding: &Object, place: SpecPlace) 
 }
 
 /// The holders that have this effect, each object once.
-fn holders_that<'a>(state: &'a State, object: &'a Object, effect: Hold) -> impl Iterator<Item = String> {
+fn holders_that<'a>(
+    state: &'a State,
+    object: &'a Object,
+    effect: Hold,
+    except: Option<VmId>,
+) -> impl Iterator<Item = String> {
     let mut last = None;
-    let holders = state.holders_of(object).filter(move |holder| hold(state, object, holder) == effect);
+    let counts = move |holder: &Holder<'_>| match &**holder.object {
+        Object::Snapshot(snapshot) => Some(snapshot.spec.vm) != except,
+        other => Some(VmId(other.uid())) != except,
+    };
+    let holders = state
+        .holders_of(object)
+        .filter(move |holder| counts(holder) && hold(state, object, holder) == effect);
     let distinct =
         holders.filter(move |holder| last.replace(holder.object.uid()) != Some(holder.object.uid()));
     distinct.map(move |holder| describe(state, object, holder.object, holder.place))
@@ -91,6 +102,15 @@ fn holders_that<'a>(state: &'a State, object: &'a Object, effect: Hold) -> impl 
 
 /// What keeps an object from being deleted, as parts of a sentence.
 pub(crate) fn blockers<'a>(state: &'a State, object: &'a Object) -> impl Iterator<Item = String> {
+    blockers_except(state, object, None)
+}
+
+/// The same without the references of one VM and its snapshots.
+pub(crate) fn blockers_except<'a>(
+    state: &'a State,
+    object: &'a Object,
+    except: Option<VmId>,
+) -> impl Iterator<Item = String> {
     let mut with_ports: Vec<VmId> = match object {
         Object::Network(_) => state.vms_on_network(object.name()).collect(),
         Object::SecurityGroup(_) => state.holders(&Claim::Group(object.name().clone())).collect(),
@@ -98,7 +118,7 @@ pub(crate) fn blockers<'a>(state: &'a State, object: &'a Object) -> impl Iterato
     };
     with_ports.sort_unstable();
     with_ports.dedup();
-    let others = with_ports.is_empty().then(|| holders_that(state, object, Hold::Blocks));
+    let others = with_ports.is_empty().then(|| holders_that(state, object, Hold::Blocks, except));
     let vms = with_ports.into_iter().filter_map(|vm| state.object(Kind::Vm, vm.0));
     vms.map(move |vm| describe(state, object, vm, SpecPlace::Spec)).chain(others.into_iter().flatten())
 }
@@ -127,7 +147,7 @@ pub(crate) fn refuse_deletion(state: &State, object: impl Into<Object>) -> Resul
 /// Names the holders that will miss an object which is about to be removed.
 pub(crate) fn warn_of_deletion(draft: &mut Draft, object: impl Into<Object>) {
     let object = object.into();
-    if let Some(holders) = listed(holders_that(draft.state, &object, Hold::Warns)) {
+    if let Some(holders) = listed(holders_that(draft.state, &object, Hold::Warns, None)) {
         draft.warn(format!("{} {} is still named by {holders}", object.kind().noun(), object.name()));
     }
 }

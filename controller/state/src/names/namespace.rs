@@ -82,9 +82,14 @@ pub(crate) fn refuse_move(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), R
         return Err(Rejected::new(ErrorCode::AlreadyExists, message));
     }
     // Disks name their volumes within the project, so these would silently get somebody else's data.
+    let has_moved = |name: &Name| {
+        let held = state.volume_named(name).filter(|volume| volume.status.vms.contains(&vm.metadata.name));
+        state.level() >= Level::TRANSFERS && held.is_some_and(|volume| volume.spec.project == *to)
+    };
     let is_kept = |name: &Name| {
         vm.spec
             .named_volumes()
+            .filter(|had| !has_moved(had))
             .any(|had| had == name || state.volume_named(had).is_some_and(|had| had.short_name() == name))
     };
     let has_namesake = |name: &Name| state.in_namespace(Kind::Volume, to, name).next().is_some();

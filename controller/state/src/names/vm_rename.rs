@@ -30,16 +30,32 @@ pub(crate) fn rename(draft: &mut Draft, uid: VmId, read: Revision, to: &Name) ->
     let followers =
         holders::renamed(draft.state, &before.clone().into(), names.alias.as_ref().unwrap_or(&names.unique));
     holders::store(draft, followers);
-    let mut vm = draft.take::<Vm>(uid)?;
-    (vm.metadata.name, vm.status.name_in_project) = (names.unique.clone(), names.alias.clone());
+    let vm = give(draft, uid, &names)?;
     draft.event(EventLevel::Normal, "VmRenamed", &vm, format!("it was called {}", before.short_name()));
-    draft.put(vm);
-    let all = REFERRING.into_iter().flat_map(|kind| candidates(draft.state, kind, &before));
-    let changed: Vec<Object> = all.filter_map(|object| with_new_name(object, &before, &names)).collect();
-    changed.into_iter().for_each(|object| draft.put(object));
     // Another VM may have been waiting for one of this name.
     let after = before.spec.ha.as_ref().map(|ha| &ha.after);
     after.map_or(Ok(()), |after| admission::refuse_circle(draft.state, &before.spec.project, after, to))
+}
+
+/// Replaces the prefix of a VM that has moved to another project, if its name has one.
+pub(crate) fn follow_project(draft: &mut Draft, uid: VmId) -> Result<(), Rejected> {
+    let vm = draft.take::<Vm>(uid)?;
+    let Some(alias) = &vm.status.name_in_project else { return Ok(()) };
+    refuse_busy(draft.state, &vm)?;
+    let names = Names::prefixed(draft.state, (Kind::Vm, uid.0), &vm.spec.project, alias);
+    give(draft, uid, &names).map(drop)
+}
+
+/// Stores the names in the VM, and in the objects that are about it.
+fn give(draft: &mut Draft, uid: VmId, names: &Names) -> Result<Vm, Rejected> {
+    let before = draft.take::<Vm>(uid)?;
+    let mut vm = before.clone();
+    (vm.metadata.name, vm.status.name_in_project) = (names.unique.clone(), names.alias.clone());
+    draft.put(vm.clone());
+    let all = REFERRING.into_iter().flat_map(|kind| candidates(draft.state, kind, &before));
+    let changed: Vec<Object> = all.filter_map(|object| with_new_name(object, &before, names)).collect();
+    changed.into_iter().for_each(|object| draft.put(object));
+    Ok(vm)
 }
 
 /// At least those objects of a kind that refer to the VM.

@@ -268,6 +268,7 @@ impl State {
             Write::CreateVms { vms } => self.asked_of_several(vms),
             Write::UpdateVm { uid, spec, .. } => self.asked_of_vm_update(*uid, spec),
             Write::RenameVm { uid, .. } => Asked::about(Verb::Update, self, Kind::Vm, uid.0),
+            Write::Transfer { kind, uid, project } => self.asked_of_transfer(*kind, *uid, project),
             Write::SetPower { uid, .. } => Asked::about(Verb::Operate, self, Kind::Vm, uid.0),
             Write::AdoptVm { name, spec, .. } => {
                 let asked = Asked::new(Verb::Create, Kind::Vm, Scope::Project(&spec.project), name);
@@ -350,6 +351,15 @@ impl State {
         }
         let backups = self.backups_for(spec, stored).collect();
         Asked { more, backups, reaches: reaches(self, spec, stored, false), ..asked }
+    }
+
+    /// The rights on VMs also apply to the volumes that move with them.
+    fn asked_of_transfer<'a>(&'a self, kind: Kind, uid: Uuid, to: &'a Name) -> Asked<'a> {
+        let more = vec![Need { verb: Verb::Create, kind, scope: Scope::Project(to) }];
+        let reaches = self.vm(VmId(uid)).and_then(|vm| {
+            reaches(self, &VmSpec { project: to.clone(), ..VmSpec::clone(&vm.spec) }, Some(&vm.spec), false)
+        });
+        Asked { more, reaches, ..Asked::about(Verb::Update, self, kind, uid) }
     }
 
     fn asked_of_task(&self, spec: &TaskSpec) -> Asked<'_> {

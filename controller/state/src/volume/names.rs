@@ -102,6 +102,16 @@ pub(crate) fn moved(draft: &mut Draft<'_>, uid: VolumeId) {
     }
 }
 
+/// Replaces the prefix of a volume that has moved to another project, if its name has one.
+pub(crate) fn follow_project(draft: &mut Draft<'_>, uid: VolumeId) -> Result<(), Rejected> {
+    let volume = draft.take::<Volume>(uid)?;
+    if let Some(alias) = &volume.status.name_in_project {
+        let names = Names::prefixed(draft.state, (Kind::Volume, uid.0), &volume.spec.project, alias);
+        give(draft, &volume, &names.unique);
+    }
+    Ok(())
+}
+
 /// Renames a volume in its pool, and accordingly in the cluster and in every spec that names it.
 fn give(draft: &mut Draft<'_>, volume: &Volume, own: &Name) -> Volume {
     let key = (Kind::Volume, volume.metadata.uid.0);

@@ -7,7 +7,7 @@ use dunlin_model::statistics::GuestStatistics;
 use dunlin_model::vm::VmClone;
 
 use super::{Answers, CHANGE, Route, Takes, WRITE, act, created, empty, schema};
-use crate::acts::{AdoptBody, PowerBody, RestoreBody, UnmanagedVms};
+use crate::acts::{AdoptBody, PowerBody, RestoreBody, TransferBody, UnmanagedVms};
 use crate::guests::{
     AgentCommandRequest, AgentCommandResponse, Frozen, RanShown, ReadMemoryResponse, SendKeysRequest, Thawed,
 };
@@ -74,6 +74,28 @@ pub(super) fn of_adoption() -> Vec<Route> {
             WRITE,
             (Takes::Nothing, Answers::Object(Kind::Vm)),
             acts::release,
+        ),
+    ]
+}
+
+pub(super) fn of_transfers() -> [Route; 2] {
+    let body = |kind| (Takes::Json(schema::<TransferBody>), Answers::Object(kind));
+    [
+        act(
+            (Method::POST, "/v1/vms/{name}/transfer"),
+            Some(Kind::Vm),
+            ("transfer_vm", "Move a stopped VM to another project, with its volumes and snapshots"),
+            WRITE,
+            body(Kind::Vm),
+            |rest, incoming| acts::transfer(Kind::Vm, rest, incoming),
+        ),
+        act(
+            (Method::POST, "/v1/volumes/{name}/transfer"),
+            Some(Kind::Volume),
+            ("transfer_volume", "Move an unattached volume to another project"),
+            WRITE,
+            body(Kind::Volume),
+            |rest, incoming| acts::transfer(Kind::Volume, rest, incoming),
         ),
     ]
 }

@@ -52,7 +52,7 @@ fn verb(ask: &Ask) -> &'static str {
     match ask {
         Ask::Create(_) | Ask::Adopt(_) | Ask::Restore(_) => "create",
         Ask::CloneVm { .. } => "clone",
-        Ask::Update(_) | Ask::Patch(_) | Ask::Apply(_) => "update",
+        Ask::Update(_) | Ask::Patch(_) | Ask::Apply(_) | Ask::Transfer { .. } => "update",
         Ask::Delete(_) | Ask::Release { .. } => "delete",
         Ask::Migrate(_)
         | Ask::SetPower { .. }
@@ -108,6 +108,7 @@ fn named<'a>(ask: &Ask, state: &'a State, grants: &Grants) -> Vec<Named<'a>> {
         Ask::Patch(Patched { kind, name, .. })
         | Ask::Delete(Deletion { kind, name, .. })
         | Ask::StartTask { kind, name, .. }
+        | Ask::Transfer { kind, name, .. }
         | Ask::Cancel { kind, name } => vec![by(*kind, name)],
         Ask::PauseTask { name, .. } => vec![by(Kind::Task, name)],
         Ask::Decide { recommendation, .. } => vec![by(Kind::Recommendation, recommendation)],

@@ -13,6 +13,7 @@ impl Ask {
         match self {
             Self::Create(object) | Self::Update(object) => object.level(),
             Self::CloneVm { .. } => Level::CLONES,
+            Self::Transfer { .. } => Level::TRANSFERS,
             Self::Restore(_) => Level::BACKUPS,
             Self::StartTask { kind, act, .. } => act.level().max(since(*kind)),
             Self::Delete(asked) if asked.is_of_template() => Level::WORKFLOWS,

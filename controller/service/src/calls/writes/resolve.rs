@@ -66,9 +66,9 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
             }
             text(*kind, name)
         }
-        Ask::Delete(Deletion { kind, name, .. }) | Ask::Patch(Patched { kind, name, .. }) => {
-            text(*kind, name)
-        }
+        Ask::Delete(Deletion { kind, name, .. })
+        | Ask::Patch(Patched { kind, name, .. })
+        | Ask::Transfer { kind, name, .. } => text(*kind, name),
         Ask::Migrate(Move { vm, .. }) | Ask::SetPower { vm, .. } | Ask::Release { vm } => text(Kind::Vm, vm),
         Ask::CloneVm { vm, .. } | Ask::Restore(Restore { vm, .. }) => name_vm(state, grants, vm),
         Ask::Adopt(_) | Ask::Cancel { .. } | Ask::PauseTask { .. } | Ask::Decide { .. } => Ok(()),

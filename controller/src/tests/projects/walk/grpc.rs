@@ -171,6 +171,18 @@ fn of_acts(call: &str) -> Option<Requests> {
             vec![request!(of_vm, |target| SetPowerRequest { vm: target, power: Power::Stopped.to_wire() })]
         }
         "Fleet/Release" => vec![request!(of_vm, |target| ReleaseRequest { vm: target })],
+        "Fleet/Transfer" => vec![
+            request!(of_vm, |target| TransferRequest {
+                kind: Kind::Vm.to_wire(),
+                name: target,
+                project: "shop".to_owned()
+            }),
+            request!(MissingName(Kind::Project), |target| TransferRequest {
+                kind: Kind::Vm.to_wire(),
+                name: LAST.to_owned(),
+                project: target
+            }),
+        ],
         "Fleet/CloneVm" => {
             let from = move |image: &str| {
                 let written = json!({"name": "new", "disks": {"vda": {"image": image}}});

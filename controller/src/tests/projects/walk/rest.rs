@@ -217,6 +217,8 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         }
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
         "send_agent_command" => vec![(vm, json!({"name": "guest-ping"}))],
+        "transfer_vm" => vec![(vm, json!({"project": "shop"}))],
+        "transfer_volume" => vec![(Missing(Kind::Volume), json!({"project": "shop"}))],
         "send_keys" => vec![(vm, json!({"keys": "a"}))],
         "read_memory" => vec![(vm, json!({"address": 0, "bytes": 1}))],
         "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],

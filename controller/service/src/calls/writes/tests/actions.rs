@@ -38,6 +38,7 @@ drawn! {
     UpdateVm: 30 change_vm, 20 change_next, 2 discard_next, 2 move_to_project;
     Checked: 1 start_if_unchanged;
     RenameVm: 3 rename_vm;
+    Transfer: 4 transfer;
     SetPower: 12 set_power;
     DeleteVm: 3 delete_vm;
     DeleteVmWithVolumes: 1 delete_vm_with_volumes;
@@ -127,6 +128,21 @@ fn move_to_project(turn: &mut Turn<'_>) -> Done {
     let vm = turn.vm_that(|vm| vm.status.host.is_none())?;
     turn.leave_project();
     update(turn, vm, |turn, spec| spec.project = any(&mut turn.dice, &PROJECTS))
+}
+
+fn transfer(turn: &mut Turn<'_>) -> Done {
+    let (kind, project) =
+        (turn.dice.pick(&[Kind::Vm, Kind::Vm, Kind::Volume]), any(&mut turn.dice, &PROJECTS));
+    let found = turn.existing(kind, |_| true)?;
+    let volumes = turn
+        .site
+        .state
+        .volumes()
+        .filter(|volume| kind == Kind::Vm && volume.status.vms.contains(found.name()));
+    turn.step.named.extend(volumes.map(|volume| volume.metadata.uid.0));
+    turn.step.meant = Meant::Settings(["project".to_owned()].into());
+    turn.leave_project();
+    turn.request(Ask::Transfer { kind, name: found.uid().to_string(), project }).map(drop)
 }
 
 fn rename_vm(turn: &mut Turn<'_>) -> Done {

@@ -255,6 +255,11 @@ impl<'a> Judged<'a> {
                 (!changed.is_empty()).then(|| said(change, &format!("has other settings: {changed:?}")))
             }
             // They follow the names of VMs.
+            (Object::Backup(backup), Some(_))
+                if backup.status.vm.is_some_and(|vm| self.step.named.contains(&vm.0)) =>
+            {
+                None
+            }
             (Object::Backup(_) | Object::Template(_), Some(_))
                 if self.step.accepted.contains(&"RenameVm") =>
             {
