@@ -72,7 +72,7 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
             let words = translation.words.into_iter().map(Into::into);
             let arguments: Vec<_> = arguments.iter().take(1).cloned().chain(words).collect();
             Cli::try_parse_from(&arguments).or_else(|error| match selecting_project(&arguments, &error) {
-                Some(arguments) => parse(&arguments),
+                Some(selecting) => parse(&selecting).inspect(|_| remark_on_move(&arguments)),
                 None => Err(message(&arguments).unwrap_or(error)),
             })
         }
@@ -89,6 +89,15 @@ fn selecting_project(arguments: &[OsString], error: &clap::Error) -> Option<Vec<
         arguments.iter_mut().find(|one| one.to_string_lossy().split('=').next() == Some("--project"))?;
     *option = option.to_str()?.replacen("--", "--in-", 1).into();
     Some(arguments)
+}
+
+/// `vm move --project` migrates within that project, as it did in release 0.5.
+fn remark_on_move(translated: &[OsString]) {
+    if translated.windows(2).any(|words| words == ["vm", "migrate"]) {
+        dunlin_commands::output::remark(
+            "note: this moves a VM to another host; for another project, run `dunlin vm transfer VM --to PROJECT`",
+        );
+    }
 }
 
 fn message(arguments: &[OsString]) -> Option<clap::Error> {

@@ -40,6 +40,7 @@ pub(crate) fn found(
     spec.login.strict_passwords = level >= Level::LOGINS;
     spec.import_pinning = level >= Level::PINNING;
     spec.strict_libvirt = level >= Level::STRICT_LIBVIRT;
+    spec.strict_projects = level >= Level::TRANSFERS;
     if level >= Level::MEMORY_HEADROOM {
         spec.headroom = Headroom::RECOMMENDED;
     }

@@ -27,11 +27,12 @@ use dunlin_model::task::{DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Built, Halt, Power, SavedState, VmSpec};
 use dunlin_model::workflow::Actor;
 use dunlin_model::{
-    ApiTokenId, BackupId, ClusterId, ErrorCode, EventId, Generation, HostId, ImageId, Incarnation, Labels,
-    Level, MigrationId, Name, NotifierId, PoolId, RecommendationId, Revision, Role, Shared, SnapshotId,
-    TaskId, Timestamp, VmId, VolumeId,
+    ApiTokenId, BackupId, ClusterId, ErrorCode, EventId, Generation, HostId, ImageId, Incarnation, Kind,
+    Labels, Level, MigrationId, Name, NotifierId, PoolId, RecommendationId, Revision, Role, Shared,
+    SnapshotId, TaskId, Timestamp, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 pub use claim::{Claim, Expected};
 pub use ha::HaChange;
@@ -422,6 +423,7 @@ impl Write {
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(bmc), .. } => bmc.level(),
             Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if spec.strict_projects => Level::TRANSFERS,
             Self::UpdateCluster { spec, .. } if !spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::UpdateCluster { spec, .. } if !spec.migration.is_default() => Level::LONG_MIGRATIONS,
             Self::UpdateCluster { spec, .. } if !spec.headroom.is_default() => Level::MEMORY_HEADROOM,

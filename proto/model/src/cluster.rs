@@ -94,6 +94,10 @@ pub struct ClusterSpec {
     /// whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict_libvirt: bool,
+    /// Moves and copies between projects that look like mistakes are refused, such as a document that would take another project's object.
+    /// An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict_projects: bool,
 }
 
 /// What a cluster takes from the VM definitions of other products.
@@ -233,6 +237,7 @@ impl Default for ClusterSpec {
             migration: MigrationSettings::default(),
             import_pinning: false,
             strict_libvirt: false,
+            strict_projects: false,
         }
     }
 }

@@ -167,6 +167,7 @@ impl Object {
             Self::Network(network) => network.spec.level(),
             Self::SecurityGroup(group) => group.spec.level(),
             Self::User(user) if user.spec.require_two_factor => Level::LOGINS,
+            Self::Cluster(cluster) if cluster.spec.strict_projects => Level::TRANSFERS,
             Self::Cluster(cluster) if !cluster.spec.login.is_default() => Level::LOGINS,
             Self::Cluster(cluster) if !cluster.spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::Cluster(cluster) if !cluster.spec.migration.is_default() => Level::LONG_MIGRATIONS,

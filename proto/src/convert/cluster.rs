@@ -33,6 +33,7 @@ records!([default] ClusterSpec {
     login,
     import_pinning or false,
     strict_libvirt or false,
+    strict_projects or false,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });

@@ -121,6 +121,9 @@ pub struct ClusterSetArgs {
     /// Give libvirt's clients the rules of libvirtd where release 0.4 had others. On in new clusters
     #[arg(long, ignore_case = true)]
     strict_libvirt: Option<Switch>,
+    /// Refuse moves and copies between projects that look like mistakes, instead of warning. On in new clusters
+    #[arg(long, ignore_case = true)]
+    strict_projects: Option<Switch>,
     #[command(flatten)]
     migration: MigrationFlags,
     #[command(flatten)]
@@ -217,6 +220,7 @@ impl ClusterSetArgs {
             restrict(&mut spec.isolation);
             set(&mut spec.import_pinning, self.import_pinning.map(|switch| switch == Switch::On));
             set(&mut spec.strict_libvirt, self.strict_libvirt.map(|switch| switch == Switch::On));
+            set(&mut spec.strict_projects, self.strict_projects.map(|switch| switch == Switch::On));
             spec.networking = self.ranges.onto(spec.networking);
             set(&mut spec.placement, placement);
             for (name, weight) in &weights {
@@ -292,6 +296,7 @@ impl ClusterSetArgs {
             || self.without.is_some()
             || self.import_pinning.is_some()
             || self.strict_libvirt.is_some()
+            || self.strict_projects.is_some()
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
             || self.login != LoginFlags::default()

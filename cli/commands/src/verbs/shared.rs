@@ -1,6 +1,7 @@
 //! What the commands of several nouns use. Nothing here uses a noun.
 
 pub(super) mod confirmation;
+pub(super) mod crossing;
 pub(super) mod document;
 pub(super) mod feature_level;
 pub(super) mod flags;

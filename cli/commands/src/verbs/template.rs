@@ -14,6 +14,7 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Labels, Level, Name, Object,
 use dunlin_proto::v1;
 use uuid::Uuid;
 
+use super::shared::crossing;
 use super::shared::{listing, objects, vms, workflow};
 use super::snapshot::temporary::{self, NewImage, Temporary};
 use super::{Session, image};
@@ -124,6 +125,7 @@ fn version(template: &Template, number: Option<u32>) -> Result<&TemplateVersion,
 /// The arguments with the project of the template, if that exists already: its new images must be in the same one.
 async fn with_project(session: &Session, args: TemplateCreateArgs) -> Result<TemplateCreateArgs, Failure> {
     image::refuse_project(session, args.project.as_ref()).await?;
+    crossing::check_source(session, Kind::Vm, &args.vm, args.project.as_ref()).await?;
     let Ok(Object::Template(stored)) = session.fleet.get(Kind::Template, args.name.as_str()).await else {
         return Ok(args);
     };

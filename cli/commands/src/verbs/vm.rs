@@ -52,6 +52,7 @@ use self::set::VmSetArgs;
 use self::ssh::{IpArgs, SshArgs};
 use super::Session;
 use super::load::{self, StatsArgs};
+use super::shared::crossing::{self, TransferArgs};
 use super::shared::objects::{self, each, fail};
 use super::shared::tasks;
 use super::shared::vms::fetch;
@@ -133,6 +134,13 @@ pub enum VmVerb {
     Set(Box<VmSetArgs>),
     /// Rename a VM, even while it is running; it keeps its UUID, disks, addresses, snapshots and backups
     Rename(RenameArgs),
+    /// Move stopped VMs to another project, with their volumes and snapshots
+    Transfer {
+        #[command(flatten)]
+        vms: VmChoice,
+        #[command(flatten)]
+        args: TransferArgs,
+    },
     /// Eject the media from all of a VM's CD-ROM drives; for one drive see `vm set --eject`
     Eject {
         name: String,
@@ -279,6 +287,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
         VmVerb::Set(args) => set::run(session, &args).await,
         VmVerb::Rename(args) => rename::run(session, args).await,
+        VmVerb::Transfer { vms, args } => transfer(session, vms, &args).await,
         VmVerb::Eject { name, wait } => set::eject(session, &name, wait).await,
         VmVerb::Disks { name } => disks::run(session, &name).await,
         VmVerb::DiscardDisk { name, disk, wait } => {
@@ -297,6 +306,11 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Hardware(verb) => guest_hardware::run(session, verb).await,
         VmVerb::Xml { name } => print_xml(session, name).await,
     }
+}
+
+async fn transfer(session: &Session, vms: VmChoice, args: &TransferArgs) -> Result<(), Failure> {
+    let vms = vms.find_moving(session, Some(&args.to)).await?;
+    each(session, &vms.names, async |name| crossing::transfer(session, Kind::Vm, name, args).await).await
 }
 
 async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {

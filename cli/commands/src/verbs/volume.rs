@@ -14,6 +14,7 @@ use serde_json::json;
 
 use self::content::{VolumeDownloadArgs, VolumeUploadArgs};
 use super::Session;
+use super::shared::crossing::{self, TransferArgs};
 use super::shared::flags::word;
 use super::shared::objects::{self, create, delete_and_print, new_volume};
 use super::shared::{listing, size, tasks, vms, workflow};
@@ -87,6 +88,13 @@ pub enum VolumeVerb {
         speed: SpeedArgs,
         #[command(flatten)]
         wait: WaitArgs,
+    },
+    /// Move an unattached volume to another project; `vm transfer` takes attached ones along
+    Transfer {
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
+        name: String,
+        #[command(flatten)]
+        args: TransferArgs,
     },
     /// Attach a volume to a VM, live where possible
     Attach(VolumeAttachArgs),
@@ -242,6 +250,7 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
             let act = Act::MoveDisk { disk, pool: Some(pool), host, bandwidth_mib_s };
             tasks::start_task(session, Kind::Volume, name, act, wait).await
         }
+        VolumeVerb::Transfer { name, args } => crossing::transfer(session, Kind::Volume, &name, &args).await,
         VolumeVerb::Attach(args) => attach(session, &args).await,
         VolumeVerb::Detach { name, vm, wait } => detach(session, &name, vm, wait).await,
         VolumeVerb::Delete { name } => delete_and_print(session, Kind::Volume, &name).await,
@@ -250,6 +259,7 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
 
 async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Failure> {
     session.fleet.refuse_newer(Level::WORKFLOWS).await?;
+    crossing::check_source(session, Kind::Volume, name, copy.project.as_ref()).await?;
     let Object::Volume(original) = session.fleet.get(Kind::Volume, name).await? else {
         return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
     };

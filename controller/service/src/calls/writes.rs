@@ -285,7 +285,7 @@ pub(super) fn admit(
 /// The request with names that mean the same for every caller.
 pub(super) fn resolved(node: &Node, caller: &Caller, ask: &Ask) -> Result<Box<Ask>, Fault> {
     let (view, mut ask) = (node.replica.read(), Box::new(ask.clone()));
-    resolve::names(&view, caller, &access::grants(node, caller, &view)?, &mut ask)?;
+    resolve::names(&view, &access::grants(node, caller, &view)?, &mut ask)?;
     Ok(ask)
 }
 

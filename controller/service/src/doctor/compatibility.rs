@@ -13,6 +13,12 @@ pub(super) fn defaults(state: &State, found: &mut Vec<Finding>) {
         say(found, Grade::Warning, "pinning", "cluster", what.to_owned(), advice);
     }
 
+    if state.level() >= Level::TRANSFERS && !cluster.spec.strict_projects {
+        let what = "a file or a selector can move another project's objects with only a warning";
+        let advice = "run `dunlin cluster set --strict-projects on` (docs/projects.md)";
+        say(found, Grade::Warning, "isolation", "cluster", what.to_owned(), advice);
+    }
+
     if state.level() >= Level::STRICT_LIBVIRT && !cluster.spec.strict_libvirt {
         let what = "libvirt's clients get the rules of release 0.4 instead of libvirtd's";
         let advice = "run `dunlin cluster set --strict-libvirt on` (docs/libvirt.md)";

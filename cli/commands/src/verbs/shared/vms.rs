@@ -15,9 +15,10 @@ pub(crate) async fn fetch(session: &Session, name: &str) -> Result<Vm, Failure> 
     }
 }
 
-/// The name by which other objects refer to a VM that is given as `NAME` or `PROJECT/NAME`.
+/// The name by which other objects refer to a VM that is given as `NAME`, `PROJECT/NAME` or its uid.
 pub(crate) async fn reference(session: &Session, text: &str) -> Result<Name, Failure> {
-    if text.contains('/') { Ok(fetch(session, text).await?.metadata.name) } else { Ok(text.parse()?) }
+    let is_indirect = text.contains('/') || uuid::Uuid::try_parse(text).is_ok();
+    if is_indirect { Ok(fetch(session, text).await?.metadata.name) } else { Ok(text.parse()?) }
 }
 
 /// Restricts a list to the objects of a VM, if one is given.

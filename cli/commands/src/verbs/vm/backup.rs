@@ -80,7 +80,7 @@ pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Fa
             bandwidth_mib_s,
             ..BackupSpec::new(vms::reference(session, vm).await?, pool.clone())
         };
-        let name = derived_name(vm, uuid::Uuid::new_v4())?;
+        let name = derived_name(if act.at_once { spec.vm_name.as_str() } else { vm }, uuid::Uuid::new_v4())?;
         let backup: Backup = new_object(name, BackupId, spec, BackupStatus::default());
         let backup = create(session, backup).await?;
         if !act.wait.wait {

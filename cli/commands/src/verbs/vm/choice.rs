@@ -3,15 +3,15 @@
 //! A command that stops or deletes VMs found by a selector lists them first and asks for confirmation.
 
 use clap::Args;
-use dunlin_model::vm::Vm;
-use dunlin_model::{Invalid, Kind, Object};
+use dunlin_model::vm::{Vm, VmPhase};
+use dunlin_model::{Invalid, Kind, Name, Object};
 
 use crate::args::{ListArgs, VmActArgs, WaitArgs};
 use crate::failure::Failure;
 use crate::output;
 use crate::verbs::Session;
 use crate::verbs::shared::confirmation::confirm;
-use crate::verbs::shared::listing;
+use crate::verbs::shared::{crossing, listing};
 
 #[derive(Clone, Debug, Args)]
 pub struct VmChoice {
@@ -42,47 +42,71 @@ pub struct VmEndChoice {
 }
 
 impl VmChoice {
-    /// The names of the VMs. A selector skips VMs that need nothing, such as stopped ones for a shutdown. If the user names such a VM, the
-    /// command reports it.
+    /// The names that were typed, or the uids of the selected VMs. A selector skips VMs that need nothing, such as stopped ones for a
+    /// shutdown. If the user names such a VM, the command reports it.
     pub(super) async fn find(self, session: &Session, is_for: fn(&Vm) -> bool) -> Result<VmActArgs, Failure> {
-        let Self { names, selector, field_selector, wait } = self;
-        if !names.is_empty() {
-            return Ok(VmActArgs { names, wait, at_once: false });
+        let selected = self.select(session, is_for).await?;
+        Ok(self.with(&selected))
+    }
+
+    /// The same for a change that may move them to a project.
+    pub(super) async fn find_moving(
+        self,
+        session: &Session,
+        to: Option<&Name>,
+    ) -> Result<VmActArgs, Failure> {
+        let selected = self.select(session, |vm| vm.status.phase != VmPhase::Deleting).await?;
+        if let Some(to) = to {
+            crossing::check_selection(session, &selected, to).await?;
         }
-        let selector = given("--selector", selector)?;
-        let field_selector = given("--field-selector", field_selector)?;
+        Ok(self.with(&selected))
+    }
+
+    /// Empty if the VMs are given by their names.
+    async fn select(&self, session: &Session, is_for: fn(&Vm) -> bool) -> Result<Vec<Vm>, Failure> {
+        if !self.names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let selector = given("--selector", self.selector.clone())?;
+        let field_selector = given("--field-selector", self.field_selector.clone())?;
         let all = ListArgs { selector, field_selector, ..ListArgs::default() };
         let found = session.fleet.select(listing::ask(Kind::Vm, &all)?).await?.objects;
-        let meant = found.iter().filter_map(|object| match object {
-            Object::Vm(vm) if is_for(vm) => Some(vm),
+        let count = found.len();
+        let meant = found.into_iter().filter_map(|object| match object {
+            Object::Vm(vm) if is_for(&vm) => Some(vm),
             _ => None,
         });
-        let mut meant: Vec<&Vm> = meant.collect();
+        let mut meant: Vec<Vm> = meant.collect();
         // A VM waits only for those lower in the start order that have been asked to start.
         meant.sort_by_key(|vm| vm.spec.start_order.map(|start| start.order));
-        let names: Vec<String> = meant.iter().map(|vm| vm.metadata.name.to_string()).collect();
-        match (found.len(), names.len()) {
+        match (count, meant.len()) {
             (0, _) => output::remark("no VM is selected"),
             (_, 0) => output::remark("there is nothing to do for the selected VMs"),
             _ => {}
         }
-        Ok(VmActArgs { names, wait, at_once: true })
+        Ok(meant)
+    }
+
+    fn with(self, selected: &[Vm]) -> VmActArgs {
+        let (at_once, uids) = (self.names.is_empty(), selected.iter().map(|vm| vm.metadata.uid.to_string()));
+        VmActArgs { names: self.names.into_iter().chain(uids).collect(), wait: self.wait, at_once }
     }
 }
 
 impl VmEndChoice {
-    /// The names of the VMs, after the user has confirmed them. `to` is the action, as in "delete".
+    /// The VMs, after the user has confirmed them. `to` is the action, as in "delete".
     pub(super) async fn find(
         self,
         session: &Session,
         to: &str,
         is_for: fn(&Vm) -> bool,
     ) -> Result<VmActArgs, Failure> {
-        let found = self.vms.find(session, is_for).await?;
-        if found.at_once && !found.names.is_empty() {
-            confirm(&plan(to, &found.names), self.yes, "VMs")?;
+        let selected = self.vms.select(session, is_for).await?;
+        if !selected.is_empty() {
+            let names: Vec<_> = selected.iter().map(|vm| vm.metadata.name.to_string()).collect();
+            confirm(&plan(to, &names), self.yes, "VMs")?;
         }
-        Ok(found)
+        Ok(self.vms.with(&selected))
     }
 }
 

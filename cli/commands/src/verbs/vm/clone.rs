@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::{clone_base, create};
 use crate::args::{WaitArgs, key_value, once};
 use crate::failure::Failure;
+use crate::verbs::shared::crossing;
 use crate::verbs::shared::vms::{derived_name, fetch};
 use crate::verbs::shared::{feature_level, workflow};
 use crate::verbs::snapshot::temporary::{NewImage, Temporary, make_image, rehearse_snapshot, take_snapshot};
@@ -66,6 +67,7 @@ pub struct VmCloneArgs {
 }
 
 pub async fn run(session: &Session, args: &VmCloneArgs) -> Result<(), Failure> {
+    crossing::check_source(session, Kind::Vm, &args.vm, args.project.as_ref()).await?;
     let original = fetch(session, &args.vm).await?;
     let asked = VmClone {
         project: args.project.clone(),

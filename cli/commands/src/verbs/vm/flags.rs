@@ -74,7 +74,7 @@ pub struct VmFlags {
     driver: Option<String>,
     /// Project that the VM belongs to
     #[arg(long)]
-    project: Option<dunlin_model::Name>,
+    pub(super) project: Option<dunlin_model::Name>,
     /// CPU accelerator: any, kvm or tcg
     #[arg(long)]
     accel: Option<String>,

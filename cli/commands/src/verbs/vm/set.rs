@@ -116,7 +116,7 @@ impl Added {
 pub async fn run(session: &Session, args: &VmSetArgs) -> Result<(), Failure> {
     let mut added = Added::read(args)?;
     added.detects = !args.add_disks.is_empty() && detects_formats(session).await;
-    let vms = args.vms.clone().find(session, |vm| vm.status.phase != VmPhase::Deleting).await?;
+    let vms = args.vms.clone().find_moving(session, args.flags.project.as_ref()).await?;
     objects::each(session, &vms.names, async |name| {
         follow(session, change(session, name, args, added.clone()).await?, vms.wait, "changed").await
     })

@@ -111,6 +111,9 @@ pub(super) fn apply(asked: &Applied, state: &State) -> Result<Write, Fault> {
             refuse_other_uid(said, stored)?;
             let mut whole = stored.intent();
             overlay(&mut whole, &intent, &unsaid(state, stored, manager, &fields));
+            if said.pointer("/metadata/uid").is_none() {
+                super::crossing::refuse_takeover(state, stored, &whole)?;
+            }
             let revision = if at == Revision(0) { stored.revision() } else { at };
             over(state, stored, whole, revision)?
         }

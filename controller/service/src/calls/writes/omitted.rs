@@ -19,6 +19,7 @@ pub enum Kept {
     Login,
     ImportPinning,
     StrictLibvirt,
+    StrictProjects,
     RequireTwoFactor,
     Grants,
     Networking,
@@ -40,6 +41,7 @@ impl Kept {
             (Self::Login, Kind::Cluster, "", "login"),
             (Self::ImportPinning, Kind::Cluster, "", "import_pinning"),
             (Self::StrictLibvirt, Kind::Cluster, "", "strict_libvirt"),
+            (Self::StrictProjects, Kind::Cluster, "", "strict_projects"),
             (Self::RequireTwoFactor, Kind::User, "", "require_two_factor"),
             (Self::Networking, Kind::Cluster, "", "networking"),
             (Self::Grants, Kind::Project, "", "grants"),
@@ -82,6 +84,9 @@ impl Kept {
             }
             (Self::StrictLibvirt, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.strict_libvirt = stored.spec.strict_libvirt;
+            }
+            (Self::StrictProjects, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.strict_projects = stored.spec.strict_projects;
             }
             (Self::RequireTwoFactor, Object::User(new), Object::User(stored)) => {
                 new.spec.require_two_factor = stored.spec.require_two_factor;

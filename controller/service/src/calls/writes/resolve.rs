@@ -8,10 +8,10 @@ use dunlin_state::State;
 use dunlin_state::rights::Grants;
 use serde_json::Value;
 
-use super::{Applied, Ask, Caller, Deletion, Move, Patched, Restore, access, merging};
+use super::{Applied, Ask, Deletion, Move, Patched, Restore, access, merging};
 use crate::calls::names::{OF_OWNER, find, has_owner, is_in_pool, meant};
 
-pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut Ask) -> Result<(), Fault> {
+pub(super) fn names(state: &State, grants: &Grants, ask: &mut Ask) -> Result<(), Fault> {
     let text = |kind, text: &mut String| {
         if let Some(object) = known(state, grants, kind, text)? {
             *text = object.uid().to_string();
@@ -36,7 +36,7 @@ pub(super) fn names(state: &State, caller: &Caller, grants: &Grants, ask: &mut A
                 )
                 .into());
             }
-            qualify(state, caller, grants, request);
+            qualify(state, grants, request);
             Ok(())
         }
         Ask::Apply(request) => match request.document.pointer_mut("/spec/vm_name") {
@@ -123,9 +123,9 @@ fn replaced(state: &State, grants: &Grants, object: &mut Object) {
     }
 }
 
-/// Puts the project of a document in front of its name. Without that it is about the object that has the name in the cluster, and moves
-/// it to its project: that is what release 0.4 did, and remains for callers who may change that object.
-fn qualify(state: &State, caller: &Caller, grants: &Grants, request: &mut Applied) {
+/// Puts the project of a document in front of its name. Without that it is about the object that has the name in the cluster, as in
+/// release 0.4: that remains for callers who may change that object. See [`super::crossing::refuse_takeover`].
+fn qualify(state: &State, grants: &Grants, request: &mut Applied) {
     let (kind, field) = (request.kind, |path| request.document.pointer(path).and_then(Value::as_str));
     let Ok(name) = request.name.parse::<Name>() else { return };
     let project = field("/spec/project").and_then(|text| text.parse::<Name>().ok());
@@ -137,15 +137,9 @@ fn qualify(state: &State, caller: &Caller, grants: &Grants, request: &mut Applie
         state.level() < Level::NAMESPACES
             || grants.knows(state, holder) && grants.may(Verb::Update, kind, state.scope_of(holder))
     });
-    if let Some(from) = holder.filter(|_| !is_there).and_then(|holder| holder.project()) {
-        if let Some(to) = project
-            .filter(|to| to != from && field("/spec/project").is_some() && state.level() >= Level::NAMESPACES)
-        {
-            caller.warning.set(&format!("this moves {name} from project {from} to {to}; `--in-project {to}` creates a second one instead"));
-        }
+    if !is_there && holder.is_some_and(|holder| holder.project().is_some()) {
         return;
     }
-
     if let Some(project) = project.or_else(|| merging::stored(request, state).map(|_| default_project())) {
         request.name = format!("{project}{OF_OWNER}{name}");
     }

@@ -144,7 +144,7 @@ impl Site {
     /// The write for a request, as the leader makes it.
     pub(super) fn write_for(&self, caller: &Caller, mut ask: Ask) -> Result<Write, Fault> {
         let grants = access::grants_at(caller, &self.state, self.state.time())?;
-        resolve::names(&self.state, caller, &grants, &mut ask)?;
+        resolve::names(&self.state, &grants, &mut ask)?;
         ask.write(caller, &WriteOptions { key: mint::secret(), dry_run: false }, &self.state, &self.observed)
     }
 
