@@ -128,20 +128,17 @@ impl Fleet {
     /// Reads an object, changes it and writes it back, and repeats that if somebody else has changed it meanwhile. Only the differences are
     /// sent, so fields that this release does not know are kept. Each attempt has its own idempotency key.
     pub async fn update(&self, kind: Kind, name: &str, edit: impl Fn(&mut Object)) -> Result<Object, Fault> {
-        let mut tries = 0;
+        let (mut name, mut tries) = (name.to_owned(), 0);
         loop {
-            let before = self.get(kind, name).await?;
+            let before = self.get(kind, &name).await?;
             let mut after = before.clone();
             edit(&mut after);
-            let name = match kind {
-                // Names of volumes and snapshots are unique only within their pool or VM.
-                Kind::Volume | Kind::Snapshot => before.uid().to_string(),
-                _ => before.name().to_string(),
-            };
+            // The name may pass to another object meanwhile.
+            name = before.uid().to_string();
             let request = v1::PatchRequest {
                 idempotency_key: idempotency_key(),
                 kind: v1::Kind::from(kind).into(),
-                name,
+                name: name.clone(),
                 patch: merge::difference(&before.intent(), &after.intent()).to_string(),
                 dry_run: false,
                 revision: before.revision().0,

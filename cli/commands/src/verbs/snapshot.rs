@@ -143,9 +143,10 @@ async fn fetch_snapshot(session: &Session, name: &str) -> Result<Snapshot, Failu
 /// The cluster refuses or warns as it would for a real revert.
 async fn try_revert(session: &Session, name: &str) -> Result<(), Failure> {
     let snapshot = fetch_snapshot(session, name).await?;
-    let vm = fetch(session, snapshot.spec.vm_name.as_str()).await?;
+    let uid = snapshot.spec.vm.to_string();
+    let vm = fetch(session, &uid).await?;
     let act = Act::Revert { snapshot: snapshot.metadata.name.clone() };
-    session.fleet.try_task(Kind::Vm, snapshot.spec.vm_name.as_str(), act).await?;
+    session.fleet.try_task(Kind::Vm, &uid, act).await?;
     let then = snapshot.status.vm_spec.as_deref().unwrap_or(&vm.spec);
     let changed = vm.spec.changed_fields(then).filter(|field| !field.class.is_single());
     let changed: Vec<&str> = changed.map(|field| field.name).filter(|name| *name != "addresses").collect();
@@ -163,7 +164,7 @@ async fn try_revert(session: &Session, name: &str) -> Result<(), Failure> {
 
 async fn revert(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
     let snapshot = fetch_snapshot(session, name).await?;
-    let vm = snapshot.spec.vm_name.to_string();
+    let vm = snapshot.spec.vm.to_string();
     let act = Act::Revert { snapshot: snapshot.metadata.name };
     tasks::start_task(session, Kind::Vm, vm.clone(), act, wait).await?;
     if wait.wait {

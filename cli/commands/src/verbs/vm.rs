@@ -367,13 +367,15 @@ async fn power(
     what: &str,
 ) -> Result<(), Failure> {
     let begin = async |name: &str| -> Result<Object, Failure> {
+        let mut name = name.to_owned();
         if args.wait.wait && power != Power::Stopped {
-            let vm = fetch(session, name).await?;
+            let vm = fetch(session, &name).await?;
+            name = vm.metadata.uid.to_string();
             if wait::is_ending(&vm) {
                 wait::until(&session.fleet, args.wait, vm.into(), wait::vm_phase(AT_REST)).await?;
             }
         }
-        Ok(session.fleet.set_power(name, power, &idempotency_key()).await?)
+        Ok(session.fleet.set_power(&name, power, &idempotency_key()).await?)
     };
     each_followed(session, args, begin, async |vm: Object, wait: WaitArgs| {
         if let Some(why) = wait::needs_reset(&vm) {
@@ -418,15 +420,15 @@ async fn act(
     act: &Act,
     wanted: &'static [VmPhase],
 ) -> Result<(), Failure> {
-    let begin = async |name: &str| -> Result<(String, Object), Failure> {
-        let task = session.fleet.start_task(Kind::Vm, name, act.clone(), &idempotency_key()).await?;
-        Ok((name.to_owned(), task))
+    let begin = async |name: &str| -> Result<Object, Failure> {
+        Ok(session.fleet.start_task(Kind::Vm, name, act.clone(), &idempotency_key()).await?)
     };
-    each_followed(session, args, begin, async |(name, task): (String, Object), wait: WaitArgs| {
+    each_followed(session, args, begin, async |task: Object, wait: WaitArgs| {
+        let uid = if let Object::Task(task) = &task { Some(task.spec.uid) } else { None };
         tasks::follow_task(session, task, act.as_str(), wait).await?;
-        if wait.wait {
+        if let Some(uid) = uid.filter(|_| wait.wait) {
             // The task ends when the host reports it. The phase of the VM changes a little later.
-            let vm = match session.fleet.get(Kind::Vm, &name).await {
+            let vm = match session.fleet.get(Kind::Vm, &uid.to_string()).await {
                 // A transient VM is deleted when it has shut down.
                 Err(fault) if fault.code == dunlin_model::ErrorCode::NotFound && wanted == STOPPED => {
                     return Ok(());

@@ -5,7 +5,7 @@ pub mod content;
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
-use dunlin_model::vm::Disk;
+use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::workflow::VolumeCopy;
 use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
@@ -260,9 +260,7 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
 async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Failure> {
     session.fleet.refuse_newer(Level::WORKFLOWS).await?;
     crossing::check_source(session, Kind::Volume, name, copy.project.as_ref()).await?;
-    let Object::Volume(original) = session.fleet.get(Kind::Volume, name).await? else {
-        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
-    };
+    let original = as_volume(session.fleet.get(Kind::Volume, name).await?)?;
     let called = format!("{}/{}", copy.pool.as_ref().unwrap_or(&original.spec.pool), copy.name);
     let uid = original.metadata.uid.to_string();
     let project = copy.project.clone().unwrap_or(original.spec.project);
@@ -295,13 +293,15 @@ async fn rename(session: &Session, name: &str, to: &Name) -> Result<(), Failure>
 
 async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failure> {
     let VolumeAttachArgs { name, vm, read_only, bus, wait } = args;
-    // A disk names a volume of its VM's project.
-    let volume = match name.split('/').collect::<Vec<_>>()[..] {
-        [_project, pool, _] => format!("{pool}/{}", session.fleet.get(Kind::Volume, name).await?.name()),
-        _ => name.clone(),
+    let vm = vms::fetch(session, vm).await?;
+    // A bare name in a disk means a volume of the VM's project.
+    let volume = match name.contains('/') || uuid::Uuid::try_parse(name).is_ok() {
+        true => for_vm(session, &vm, name)
+            .await
+            .map(|volume| format!("{}/{}", volume.spec.pool, volume.metadata.name))?,
+        false => name.clone(),
     };
     let text = format!("volume={volume},bus={bus}{}", if *read_only { ",ro" } else { "" });
-    // Finds typing errors without the cluster.
     disks::disk(&text, 0)?;
     let edit = |object: &mut Object| {
         if let Object::Vm(vm) = object {
@@ -309,24 +309,22 @@ async fn attach(session: &Session, args: &VolumeAttachArgs) -> Result<(), Failur
             vm.spec.disks.extend(disk);
         }
     };
-    let changed = session.fleet.update(Kind::Vm, vm, edit).await?;
+    let changed = session.fleet.update(Kind::Vm, &vm.metadata.uid.to_string(), edit).await?;
     set::follow(session, changed, *wait, &format!("changed: volume {name} attached")).await
 }
 
 async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArgs) -> Result<(), Failure> {
-    let found = match &vm {
-        Some(vm) => {
-            session.fleet.get_in(&vms::fetch(session, vm).await?.spec.project, Kind::Volume, name).await?
-        }
-        None => session.fleet.get(Kind::Volume, name).await?,
+    let (vm, volume) = if let Some(vm) = vm {
+        let vm = vms::fetch(session, &vm).await?;
+        let volume = for_vm(session, &vm, name).await?;
+        (vm, volume)
+    } else {
+        let volume = as_volume(session.fleet.get(Kind::Volume, name).await?)?;
+        (vms::fetch(session, holder(&volume)?).await?, volume)
     };
-    let Object::Volume(volume) = found else {
-        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
-    };
-    let vm = holder(&volume, vm)?;
     let is_it = |disk: &Disk| disk.volume() == Some(&volume.metadata.name);
-    if !vms::fetch(session, &vm).await?.spec.disks.iter().any(is_it) {
-        let problem = format!("volume {name} is not attached to VM {vm}");
+    if !vm.spec.disks.iter().any(is_it) {
+        let problem = format!("volume {name} is not attached to VM {}", vm.metadata.name);
         let allowed = "a VM with this volume attached; a volume still held by its guest or a snapshot is released when that use ends";
         return Err(Invalid::new("--vm", problem, allowed).into());
     }
@@ -335,23 +333,37 @@ async fn detach(session: &Session, name: &str, vm: Option<String>, wait: WaitArg
             vm.spec.disks.retain(|disk| !is_it(disk));
         }
     };
-    let changed = session.fleet.update(Kind::Vm, &vm, edit).await?;
+    let changed = session.fleet.update(Kind::Vm, &vm.metadata.uid.to_string(), edit).await?;
     set::follow(session, changed, wait, &format!("changed: volume {name} detached")).await
 }
 
-/// The given VM, or the only one that has the volume.
-fn holder(volume: &Volume, typed: Option<String>) -> Result<String, Invalid> {
+/// The volume that a text names in the project of a VM.
+async fn for_vm(session: &Session, vm: &Vm, text: &str) -> Result<Volume, Failure> {
+    let (fleet, project) = (&session.fleet, &vm.spec.project);
+    let found = fleet.in_project(project).get(Kind::Volume, text).await?;
+    // Outside of its project it may have another name.
+    as_volume(fleet.get(Kind::Volume, &found.uid().to_string()).await?)
+}
+
+fn as_volume(object: Object) -> Result<Volume, Failure> {
+    match object {
+        Object::Volume(volume) => Ok(volume),
+        other => Err(Failure::Local(format!("the cluster returned a {}", other.kind()))),
+    }
+}
+
+/// The only VM that has the volume.
+fn holder(volume: &Volume) -> Result<&str, Invalid> {
     let name = &volume.metadata.name;
     let vms: Vec<&str> = volume.status.vms.iter().map(Name::as_str).collect();
-    match (typed, vms.as_slice()) {
-        (Some(vm), _) => Ok(vm),
-        (None, [only]) => Ok((*only).to_owned()),
-        (None, []) => Err(Invalid::new(
+    match vms.as_slice() {
+        [only] => Ok(only),
+        [] => Err(Invalid::new(
             "volume detach",
             format!("volume {name} is not attached to any VM"),
             "an attached volume",
         )),
-        (None, several) => {
+        several => {
             let problem = format!("is required, because volume {name} is attached to several VMs");
             Err(Invalid::new("--vm", problem, several.join(", ")))
         }
@@ -418,17 +430,16 @@ mod tests {
             sector_bytes: None,
             shareable: false,
         };
-        let check = |vms: &[&str], typed: Option<&str>, expected: Result<&str, &str>| {
+        let check = |vms: &[&str], expected: Result<&str, &str>| {
             let vms = vms.iter().map(|vm| vm.parse().unwrap()).collect();
             let status = VolumeStatus { vms, read_only: true, ..VolumeStatus::default() };
             let volume: Volume = new_object("data".parse().unwrap(), VolumeId, spec.clone(), status);
-            let found = holder(&volume, typed.map(str::to_owned)).map_err(|e| e.allowed);
-            assert_eq!(found.as_deref().map_err(String::as_str), expected);
+            let found = holder(&volume).map_err(|e| e.allowed);
+            assert_eq!(found.as_ref().copied().map_err(String::as_str), expected);
         };
-        check(&["web"], None, Ok("web"));
-        check(&["db", "web"], Some("db"), Ok("db"));
-        check(&["db", "web"], None, Err("db, web"));
-        check(&[], None, Err("an attached volume"));
+        check(&["web"], Ok("web"));
+        check(&["db", "web"], Err("db, web"));
+        check(&[], Err("an attached volume"));
     }
 
     /// A label that is set stands beside those that the volume has, unless it is the same.

@@ -21,19 +21,21 @@ const FIRST_MAX_S: u64 = 7 * 24 * 3_600;
 const COPY_MAX_S: u64 = 24 * 3_600;
 
 pub(super) async fn run(session: &Session, args: &VmMigrateArgs) -> Result<(), Failure> {
+    // The steps may take hours, in which the name can pass to another VM.
+    let vm = vms::fetch(session, &args.name).await?;
+    let args = &VmMigrateArgs { name: vm.metadata.uid.to_string(), ..args.clone() };
     match &args.to {
-        Some(to) => Box::pin(with_host(session, args, to)).await,
+        Some(to) => Box::pin(with_host(session, args, &vm, to)).await,
         None => move_disks(session, args).await,
     }
 }
 
 /// Moves the disks and migrates the VM, one after the other. If the VM's present host has the new storage, the disks are moved first, so
 /// that the migration copies none of them. A migration that copies disks gets the longest timeout, because its duration is unknown.
-async fn with_host(session: &Session, args: &VmMigrateArgs, to: &Name) -> Result<(), Failure> {
-    let vm = vms::fetch(session, &args.name).await?;
+async fn with_host(session: &Session, args: &VmMigrateArgs, vm: &Vm, to: &Name) -> Result<(), Failure> {
     if !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
         let allowed = "a running VM; without --to, any VM's disks can be moved";
-        return Err(Invalid::new("--to", format!("VM {} is not running", args.name), allowed).into());
+        return Err(Invalid::new("--to", format!("VM {} is not running", vm.metadata.name), allowed).into());
     }
     let pool = args.pool.as_deref().unwrap_or_default();
     let disks_first = if pool == LOCAL_POOL {
@@ -67,13 +69,14 @@ async fn with_host(session: &Session, args: &VmMigrateArgs, to: &Name) -> Result
 /// Starts a task for each disk. The cluster carries them out one after the other.
 async fn move_disks(session: &Session, args: &VmMigrateArgs) -> Result<(), Failure> {
     let pool = args.pool.as_deref().filter(|pool| *pool != LOCAL_POOL).map(str::parse::<Name>).transpose()?;
-    let disks = chosen(session, args, pool.as_ref()).await?;
+    let vm = vms::fetch(session, &args.name).await?;
+    let disks = chosen(session, args, &vm, pool.as_ref()).await?;
     if disks.is_empty() && args.to.is_some() {
         // The disks were already there, or were copied with the VM.
         return Ok(());
     }
     if disks.is_empty() {
-        let problem = format!("VM {} has no disk that can be moved there", args.name);
+        let problem = format!("VM {} has no disk that can be moved there", vm.metadata.name);
         let allowed = "other storage; files given by path, network disks and LUNs cannot be moved";
         return Err(Invalid::new("--pool", problem, allowed).into());
     }
@@ -105,14 +108,18 @@ async fn move_disks(session: &Session, args: &VmMigrateArgs) -> Result<(), Failu
 }
 
 /// The disk that was named, or all that can be moved.
-async fn chosen(session: &Session, args: &VmMigrateArgs, pool: Option<&Name>) -> Result<Vec<Name>, Failure> {
-    let vm = vms::fetch(session, &args.name).await?;
+async fn chosen(
+    session: &Session,
+    args: &VmMigrateArgs,
+    vm: &Vm,
+    pool: Option<&Name>,
+) -> Result<Vec<Name>, Failure> {
     Ok(match &args.disk {
         // The command is repeated after it was interrupted, and the disk has already been moved.
-        Some(name) if args.to.is_some() && has_disk_there(&vm, name, pool) => Vec::new(),
+        Some(name) if args.to.is_some() && has_disk_there(vm, name, pool) => Vec::new(),
         Some(name) => vec![name.clone()],
         None => {
-            let names = movable(session, &vm, pool).await;
+            let names = movable(session, vm, pool).await;
             refuse_same_names(vm.spec.disks.iter().filter(|disk| names.contains(&disk.name)))?;
             names
         }
@@ -135,7 +142,7 @@ async fn movable(session: &Session, vm: &Vm, pool: Option<&Name>) -> Vec<Name> {
     for disk in &vm.spec.disks {
         let has_file = disk.path().is_none() && disk.network().is_none();
         let can_move = has_file && !is_there(disk, pool) && (moves_volumes || disk.volume().is_none());
-        if can_move && !is_lun(session, disk).await {
+        if can_move && !is_lun(session, vm, disk).await {
             names.push(disk.name.clone());
         }
     }
@@ -152,11 +159,9 @@ fn has_disk_there(vm: &Vm, name: &Name, pool: Option<&Name>) -> bool {
 }
 
 /// Is it a LUN, which cannot be moved? If the volume cannot be read, the cluster will report the reason.
-async fn is_lun(session: &Session, disk: &Disk) -> bool {
-    let (Some(volume), Some(pool)) = (disk.volume(), &disk.pool) else { return false };
-    // Names of volumes are unique only within their pool.
-    let found = session.fleet.get(Kind::Volume, &format!("{pool}/{volume}")).await;
-    matches!(found, Ok(Object::Volume(volume)) if volume.spec.lun.is_some())
+async fn is_lun(session: &Session, vm: &Vm, disk: &Disk) -> bool {
+    disk.volume().is_some()
+        && matches!(vms::volume_of(session, vm, disk).await, Ok(Object::Volume(volume)) if volume.spec.lun.is_some())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use dunlin_drivers::import::to_streamed_vmdk;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, Vm, VmPhase};
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
+use dunlin_model::{ErrorCode, Fault, Invalid, Object};
 use dunlin_proto::v1;
 
 use self::archive::Staging;
@@ -24,6 +24,7 @@ use crate::output::progress::Progress;
 use crate::verbs::Session;
 use crate::verbs::shared::snapshot_disk::{self, Ask};
 use crate::verbs::shared::vms::fetch;
+use crate::verbs::shared::vms::volume_of;
 use crate::verbs::shared::workflow;
 
 #[derive(Debug, Args)]
@@ -144,8 +145,8 @@ enum Origin {
 
 async fn origin(session: &Session, vm: &Vm, disk: &Disk) -> Result<Origin, Failure> {
     match &disk.source {
-        DiskSource::Volume(name) if vm.status.phase == VmPhase::Stopped => {
-            match session.fleet.get(Kind::Volume, name.as_str()).await? {
+        DiskSource::Volume(_) if vm.status.phase == VmPhase::Stopped => {
+            match volume_of(session, vm, disk).await? {
                 Object::Volume(volume) if volume.status.made => {
                     Ok(Origin::Volume(volume.metadata.uid.to_string()))
                 }

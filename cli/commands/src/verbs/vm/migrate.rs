@@ -117,7 +117,8 @@ fn limits(args: &VmMigrateArgs) -> Result<MigrationLimits, Invalid> {
 /// The migration to create.
 fn migration(args: &VmMigrateArgs, vm: Vm, limits: MigrationLimits) -> Result<Migration, Invalid> {
     let uid = uuid::Uuid::new_v4();
-    let metadata = Metadata::new(derived_name(&args.name, uid)?, MigrationId(uid), Labels::new());
+    let metadata =
+        Metadata::new(derived_name(vm.metadata.name.as_str(), uid)?, MigrationId(uid), Labels::new());
     let spec = MigrationSpec {
         vm: vm.metadata.uid,
         vm_name: vm.metadata.name,

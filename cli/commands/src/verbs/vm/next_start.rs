@@ -37,7 +37,7 @@ pub(super) async fn reset_firmware(session: &Session, args: &ResetFirmwareArgs) 
         spec.uefi_reset = if args.uefi { time } else { spec.uefi_reset };
         spec.tpm_reset = if args.tpm { time } else { spec.tpm_reset };
     };
-    let vm = request(session, &args.name, reset).await?;
+    let vm = request(session, &vm.metadata.uid.to_string(), reset).await?;
     output::done(
         session.format,
         "gets new firmware state at its next start; `vm set --no-next` cancels that",

@@ -1,9 +1,7 @@
 //! `vm set`: changes the settings and devices of VMs, running or not.
 
 use clap::Args;
-use dunlin_model::vm::{
-    Cdrom, Disk, DiskBus, DiskLimits, Nic, NicLimits, Vm, VmPhase, VmSpec, VmStatus, Vnc,
-};
+use dunlin_model::vm::{Cdrom, Disk, DiskBus, DiskLimits, Nic, NicLimits, Vm, VmSpec, VmStatus, Vnc};
 use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 
 use super::choice::VmChoice;
@@ -130,6 +128,7 @@ async fn change(
     mut added: Added,
 ) -> Result<Object, Failure> {
     let mut before = vms::fetch(session, name).await?;
+    let uid = &before.metadata.uid.to_string();
     if args.next {
         swap_in_next(&mut before);
     }
@@ -142,8 +141,10 @@ async fn change(
     for (name, growth) in &args.disk_sizes {
         let size_mib = grown_mib(session, &before, name, *growth).await?;
         let disk = before.spec.disks.iter().find(|disk| disk.name == *name);
-        match disk.and_then(Disk::volume).filter(|_| !args.next) {
-            Some(volume) => grow_volume(session, volume, size_mib).await?,
+        match disk.filter(|disk| disk.volume().is_some() && !args.next) {
+            Some(disk) => {
+                grow_volume(session, &vms::volume_of(session, &before, disk).await?, size_mib).await?;
+            }
             None => added.disk_sizes_mib.push((name.clone(), size_mib)),
         }
     }
@@ -162,25 +163,25 @@ async fn change(
             }
         }
     };
-    let changed = session.fleet.update(Kind::Vm, name, edit).await?;
+    let changed = session.fleet.update(Kind::Vm, uid, edit).await?;
     if let (Object::Vm(after), false) = (&changed, args.next) {
         unnoticed(&before, after).iter().for_each(|remark| output::remark(remark));
     }
     if boots_later {
         // A write of its own, because the cluster first has to merge the other changes into the pending ones.
-        return next_start::request(session, name, |next| drop(args.hardware.apply_boot_once(next))).await;
+        return next_start::request(session, uid, |next| drop(args.hardware.apply_boot_once(next))).await;
     }
     Ok(changed)
 }
 
 /// The disks that are this volume follow its size.
-async fn grow_volume(session: &Session, name: &Name, size_mib: u64) -> Result<(), Failure> {
+async fn grow_volume(session: &Session, volume: &Object, size_mib: u64) -> Result<(), Failure> {
     let edit = |object: &mut Object| {
         if let Object::Volume(volume) = object {
             volume.spec.size_mib = size_mib;
         }
     };
-    Ok(session.fleet.update(Kind::Volume, name.as_str(), edit).await.map(drop)?)
+    Ok(session.fleet.update(Kind::Volume, &volume.uid().to_string(), edit).await.map(drop)?)
 }
 
 async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> Result<u64, Failure> {
@@ -201,7 +202,8 @@ async fn grown_mib(session: &Session, vm: &Vm, name: &Name, growth: Growth) -> R
 }
 
 pub(super) async fn eject(session: &Session, name: &str, wait: WaitArgs) -> Result<(), Failure> {
-    if vms::fetch(session, name).await?.spec.cdroms.is_empty() {
+    let vm = vms::fetch(session, name).await?;
+    if vm.spec.cdroms.is_empty() {
         return Err(Invalid::new(name, "has no CD-ROM drive", "a VM that has one").into());
     }
     let edit = |object: &mut Object| {
@@ -209,7 +211,13 @@ pub(super) async fn eject(session: &Session, name: &str, wait: WaitArgs) -> Resu
             vm.spec.cdroms.iter_mut().for_each(|drive| drive.medium = None);
         }
     };
-    follow(session, session.fleet.update(Kind::Vm, name, edit).await?, wait, "changed").await
+    follow(
+        session,
+        session.fleet.update(Kind::Vm, &vm.metadata.uid.to_string(), edit).await?,
+        wait,
+        "changed",
+    )
+    .await
 }
 
 /// Gives the VM the spec of its next start, and returns the one that it had.
