@@ -209,7 +209,8 @@ pub(crate) fn take_in(host: &Arc<Host>, id: HostId, set: Result<DesiredSet, Inva
     let program =
         set.acts.extract_if(.., |order| order.act == Act::MaintenanceProgram).last().map(|order| order.task);
     if set.host == id && generation >= host.vms.generation() {
-        host.pools.records.send_replace(Records::of(generation, &set.assignments, &volumes).into());
+        let projects = std::mem::take(&mut set.projects);
+        host.pools.records.send_replace(Records::of(generation, &set.assignments, &volumes, projects).into());
         // Before the set is taken in: a worker that is busy already may then find a new volume that it names.
         host.pools.tell_volumes(volumes);
         host.pools.tell_backups(backups);

@@ -226,7 +226,7 @@ mod tests {
         let vm: Assignment = serde_json::from_value(vm).unwrap();
         let data = json!({"uid": Uuid::from_u128(2), "size_mib": 8});
         let data: VolumeOrder = serde_json::from_value(data).unwrap();
-        Records::of(Revision(revision), &[vm], &[("data".parse().unwrap(), data)].into())
+        Records::of(Revision(revision), &[vm], &[("data".parse().unwrap(), data)].into(), BTreeMap::new())
     }
 
     /// The file of a VM is written once its disks are there, follows each change, and is removed when none of the disks is there any more.

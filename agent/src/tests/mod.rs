@@ -189,6 +189,7 @@ fn desired_set(host: HostId, generation: u64, assignments: Vec<Assignment>) -> D
         volumes: BTreeMap::new(),
         backups: BTreeMap::new(),
         catalogs: BTreeMap::new(),
+        projects: BTreeMap::new(),
         functions: BTreeMap::new(),
         level: dunlin_model::Level::NEWEST,
     }

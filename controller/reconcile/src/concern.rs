@@ -15,7 +15,7 @@ use dunlin_model::vm::Vm;
 use dunlin_model::{HostId, Object, PoolId, VmId};
 use dunlin_state::State;
 
-use super::Observed;
+use super::{Observed, pool_records};
 
 /// Some hosts, or all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,9 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             }
             // Hosts that have the volume are told its size.
             Object::Volume(volume) => {
+                let versions = [before, now]
+                    .map(|state| pool_records::host_of(state, state.volume(volume.metadata.uid)?));
+                hosts.extend(versions.into_iter().flatten());
                 for vm in volume.status.vms.iter().filter_map(|name| now.vm_named(name)) {
                     hosts.extend(of_vm(vm).chain(now.stand_ins(vm)));
                     hosts.extend(observed.reporters(vm.metadata.uid));

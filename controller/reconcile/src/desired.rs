@@ -26,7 +26,7 @@ use super::migration::{ARRIVE_MAX_MS, receiving, since};
 use super::observed::{HostView, Observed, Sight};
 use super::unknown_guests::is_newer_than_backup;
 use super::vm::{has_process, is_current};
-use super::{backup, catalog, disk_move, reboot, snapshot, volume_names};
+use super::{backup, catalog, disk_move, pool_records, reboot, snapshot, volume_names};
 
 /// The whole desired set of a host. None while the host cannot be seen: it is told nothing before it has reported everything.
 #[must_use]
@@ -40,7 +40,7 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
     let (generation, backups) = (state.revision(), backup::places(state, &assignments));
     let catalogs = catalog::marks(state, host);
     let (lease, level) = (lease(state, host), state.level());
-    Some(DesiredSet {
+    let set = DesiredSet {
         host,
         generation,
         assignments,
@@ -51,9 +51,11 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
         backups,
         catalogs,
         functions: functions(state, host),
+        projects: BTreeMap::new(),
         lease,
         level,
-    })
+    };
+    Some(DesiredSet { projects: pool_records::projects(state, &set), ..set })
 }
 
 fn functions(state: &State, host: HostId) -> BTreeMap<String, u32> {
@@ -493,8 +495,11 @@ fn volumes(
         spec: Some(volume.spec.clone().into()),
         made: volume.status.made,
     };
-    let named = all.filter_map(Disk::volume);
-    named.filter_map(|name| Some((name.clone(), order(state.volume_named(name)?)))).collect()
+    let named = all.filter_map(|disk| state.volume_named(disk.volume()?));
+    named
+        .chain(pool_records::volumes(state, host))
+        .map(|volume| (volume.metadata.name.clone(), order(volume)))
+        .collect()
 }
 
 /// All storage pools: a host that does not have one reports that.

@@ -47,6 +47,7 @@ pub mod network_feed;
 pub mod observed;
 mod placement;
 mod pool_drain;
+mod pool_records;
 pub mod power_saving;
 mod progress;
 mod reboot;

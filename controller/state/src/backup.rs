@@ -211,6 +211,7 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
     let mut status = BackupStatus {
         vm: Some(vm.metadata.uid),
         project: Some(vm.spec.project.clone()),
+        project_identity: state.project_identity(&vm.spec.project),
         vm_name_in_project: vm.status.name_in_project.clone(),
         vm_spec: Some(then),
         vm_labels: vm.metadata.labels.clone(),

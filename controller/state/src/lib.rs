@@ -45,6 +45,7 @@ mod pinning;
 pub mod plain;
 mod pool;
 mod ports;
+mod project_identity;
 pub mod protection;
 mod quorum;
 mod quota;

@@ -10,7 +10,8 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::host::Host;
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::vm::{Arch, Vm, VncPort};
-use dunlin_model::{HostId, Kind, Name, Object, Timestamp, VmId, listing};
+use dunlin_model::volume::Volume;
+use dunlin_model::{HostId, Kind, Name, Object, Revision, Timestamp, VmId, listing};
 use uuid::Uuid;
 
 use crate::claims::{self, Claim};
@@ -55,6 +56,8 @@ pub enum Lookup {
     DoomedOn(HostId),
     /// Migrations that have copied disks.
     CopiedDisks,
+    /// Volumes that [may have a stale record](Volume::may_have_stale_record), by their pool, host and last change.
+    Changed(Name, Option<HostId>, Revision),
     /// Volumes that are LUNs.
     Lun,
     /// Hosts that have reported this architecture.
@@ -183,9 +186,13 @@ fn of_kind(object: &Object) -> Vec<Lookup> {
         Object::Recommendation(recommendation) => vec![Lookup::About(recommendation.spec.vm.0)],
         Object::Event(event) if event.spec.level == EventLevel::Normal => vec![Lookup::Routine],
         Object::Task(task) => vec![Lookup::About(task.spec.uid)],
-        Object::Volume(volume) => {
-            present([Some(Lookup::InPool(volume.spec.pool.clone())), volume.spec.lun.map(|_| Lookup::Lun)])
-        }
+        Object::Volume(volume) => present([
+            Some(Lookup::InPool(volume.spec.pool.clone())),
+            volume.spec.lun.map(|_| Lookup::Lun),
+            volume.may_have_stale_record().then(|| {
+                Lookup::Changed(volume.spec.pool.clone(), volume.status.host, volume.metadata.revision)
+            }),
+        ]),
         _ => Vec::new(),
     }
 }
@@ -240,6 +247,12 @@ impl State {
     ) -> impl DoubleEndedIterator<Item = &T> {
         let range = (T::KIND, first, Uuid::nil())..=(T::KIND, last, Uuid::max());
         self.lookups.entries.range(range).filter_map(|(.., uid)| self.get(T::id(*uid)))
+    }
+
+    /// The volumes that [`Lookup::Changed`] finds in a pool, the latest change first.
+    pub fn changed_volumes(&self, pool: &Name, host: Option<HostId>) -> impl Iterator<Item = &Volume> {
+        let at = |revision| Lookup::Changed(pool.clone(), host, Revision(revision));
+        self.lookup_range(at(0), at(u64::MAX)).rev()
     }
 
     /// The VMs that name a file by its path.

@@ -27,7 +27,7 @@ use crate::disks::kept;
 use crate::draft::Draft;
 use crate::plain;
 use crate::volume::names;
-use crate::{Rejected, State, act, claims, pool, vm};
+use crate::{Rejected, State, act, claims, pool, project_identity, vm};
 
 /// What a task is to recover, and how.
 #[derive(Clone, Copy)]
@@ -64,7 +64,14 @@ pub(crate) fn searched(draft: &mut Draft<'_>, uid: TaskId, finds: &PoolFinds) ->
         ordered.sort_by_key(|find| weakest_floating_claim(find));
     }
     for find in ordered {
-        look_at(draft, &mut stage, asked, find).into_iter().for_each(|found| recovery.add(found));
+        let mut find = find.clone();
+        let lost = project_identity::disown_find(draft.state, &mut find);
+        for mut found in look_at(draft, &mut stage, asked, &find) {
+            found
+                .lacks
+                .extend(lost.iter().map(|name| format!("its former project {name}, so it is in default")));
+            recovery.add(found);
+        }
     }
     if finds.is_last {
         let rest = listed::not_found(draft.state, (vms, asked.rename), &recovery);

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::invalid::in_range;
+use crate::project::ProjectIdentity;
 use crate::recovery::{PoolFinds, RecoverOrder};
 use crate::vm::{Disk, Power, VmSpec};
 use crate::{BackupId, Invalid, Labels, Level, Name, Resource, Shared, Timestamp, VmId, bandwidth};
@@ -103,6 +104,9 @@ pub struct BackupStatus {
     /// Project of the VM at that time. Its rights decide who may see and restore the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<Name>,
+    /// Which project of that name it belonged to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_identity: Option<ProjectIdentity>,
     /// The VM's name in its project, if another project had that name first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm_name_in_project: Option<Name>,

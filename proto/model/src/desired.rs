@@ -19,6 +19,7 @@ use crate::nfs::NfsShare;
 use crate::numa::PinnedNode;
 use crate::passthrough::AssignedDevice;
 use crate::pool_kind::{PoolKind, kind_of};
+use crate::project::ProjectIdentity;
 use crate::s3::S3Bucket;
 use crate::san::SanLun;
 use crate::snapshot::Snapshot;
@@ -48,7 +49,7 @@ pub struct DesiredSet {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<Name, PoolOrder>,
     /// Every volume that the assignments and tasks name, so that the host can find or make its file. The keys, and the disks that name a
-    /// volume, use its UID as the name, because users can rename a volume.
+    /// volume, use its UID as the name, because users can rename a volume. Also the volumes whose records the host updates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<Name, VolumeOrder>,
     /// Every backup that the assignments name, so that the host can make disks from it.
@@ -58,6 +59,9 @@ pub struct DesiredSet {
     /// when the mark changes, because all of them together may be large.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub catalogs: BTreeMap<Name, CatalogMark>,
+    /// The projects of the objects that this host describes in storage pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub projects: BTreeMap<Name, ProjectIdentity>,
     /// How many SR-IOV functions the host creates on these cards, if they have none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub functions: BTreeMap<String, u32>,

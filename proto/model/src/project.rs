@@ -1,10 +1,13 @@
 //! Projects: groups of VMs and volumes with common rights and a quota.
 
+mod identity;
+
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::identity::ProjectIdentity;
 use crate::ha::{DEFAULT_PRIORITY, PRIORITY};
 use crate::invalid::in_range;
 use crate::meta::validate_labels;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::image::ImageSpec;
+use crate::project::ProjectIdentity;
 use crate::template::TemplateSpec;
 use crate::vm::{KeptPoolDisk, VmSpec};
 use crate::volume::VolumeSpec;
@@ -28,6 +29,9 @@ pub struct VmRecord {
     pub labels: Labels,
     /// Spec of the VM, with its power set to stopped.
     pub spec: Shared<VmSpec>,
+    /// Identity of the project that the spec names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_identity: Option<ProjectIdentity>,
     /// UIDs of the volumes that the spec names. Each is also the name of the volume's folder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<Name, VolumeId>,
@@ -48,6 +52,9 @@ pub struct VolumeRecord {
     pub labels: Labels,
     /// Spec of the volume. When a host reports it, the pool and the size are those that it has found.
     pub spec: Shared<VolumeSpec>,
+    /// Identity of the project that the spec names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_identity: Option<ProjectIdentity>,
 }
 
 /// The record of an image, which is stored beside its data.
@@ -62,6 +69,9 @@ pub struct ImageRecord {
     pub labels: Labels,
     /// Spec of the image. When a host reports it, the pool is the one in which it was found.
     pub spec: ImageSpec,
+    /// Identity of the project that the spec names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_identity: Option<ProjectIdentity>,
 }
 
 /// The record of a template, which is stored beside the images that it names.
@@ -76,6 +86,9 @@ pub struct TemplateRecord {
     pub labels: Labels,
     /// Spec of the template, with its versions.
     pub spec: TemplateSpec,
+    /// Identity of the project that the spec names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_identity: Option<ProjectIdentity>,
     /// The highest number that any version has had.
     pub last_number: u32,
 }

@@ -104,6 +104,13 @@ pub struct VolumeStatus {
 }
 
 impl Volume {
+    /// Can the record beside its file be outdated although all hosts of VMs are up to date? It has no VM, or its spec has changed, perhaps
+    /// while that VM had no host.
+    #[must_use]
+    pub fn may_have_stale_record(&self) -> bool {
+        self.status.made && (self.status.vms.is_empty() || self.metadata.generation.0 > 1)
+    }
+
     /// Is it to replace another volume, but lacks some of its data? It stays so if a controller dies in the upload.
     #[must_use]
     pub fn is_unfinished_replacement(&self) -> bool {

@@ -11,6 +11,7 @@ records!(BackupSpec { vm_name, pool, description, expires, bandwidth_mib_s, sche
 
 records!([default] BackupStatus {
     phase,
+    project_identity,
     attempt,
     taken as taken_ms,
     vm,

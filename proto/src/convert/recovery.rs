@@ -12,13 +12,13 @@ records!(FoundObject { kind, name, uid, size_mib, lacks, problem });
 
 records!(RecoverOrder { pool, after });
 
-records!(VmRecord { uid, name, labels, spec, volumes, kept_in_pools });
+records!(VmRecord { uid, name, labels, spec, project_identity, volumes, kept_in_pools });
 
-records!(VolumeRecord { uid, name, labels, spec });
+records!(VolumeRecord { uid, name, labels, spec, project_identity });
 
-records!(ImageRecord { uid, name, labels, spec });
+records!(ImageRecord { uid, name, labels, spec, project_identity });
 
-records!(TemplateRecord { uid, name, labels, spec, last_number });
+records!(TemplateRecord { uid, name, labels, spec, project_identity, last_number });
 
 records!(FoundTemplate { template, images });
 

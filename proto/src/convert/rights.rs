@@ -36,6 +36,8 @@ mod project {
 
     records!([default] ProjectSpec { description, quota, grants });
 
+    records!(ProjectIdentity { uid, created as created_ms, cluster, restored_at });
+
     records!([default] HostGrants { drivers, displays, dedicated_cpus, huge_pages, ha_priority_max, taints });
 
     records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });

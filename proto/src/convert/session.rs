@@ -37,7 +37,7 @@ records!(BackupPlace { uid, pool });
 
 records!(CatalogMark { count, newest });
 
-records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, functions, lease, level }; |set| {
+records!(DesiredSet { host, generation, assignments, acts, images, pools, volumes, backups, catalogs, projects, functions, lease, level }; |set| {
     for (name, image) in &set.images {
         image.validate().map_err(|e| without_spec(e).under(&format!("images[{name}]")))?;
     }

@@ -218,6 +218,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 volumes,
                 backups,
                 catalogs,
+                projects: [].into(),
                 functions: [("0000:03:00.0".to_owned(), 8)].into(),
                 level: dunlin_model::Level::NEWEST,
             }

@@ -18,7 +18,7 @@ use dunlin_model::{ClusterId, Name, PoolId, Revision};
 use dunlin_storage::durable;
 use dunlin_storage::pool_kinds::directory::marker;
 use dunlin_storage::pools::bases;
-use dunlin_storage::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, TEMPLATE_FILE};
+use dunlin_storage::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, Projects, TEMPLATE_FILE};
 use uuid::Uuid;
 
 use super::RETRY_INTERVAL;
@@ -66,16 +66,18 @@ async fn write(host: &Host, name: &Name, order: PoolOrder) -> io::Result<bool> {
     let Ok(directory) = host.pools.directory(name) else { return Ok(false) };
     let Some(catalog) = cluster_images::catalog(&host.controllers).await else { return Ok(false) };
     let (pool, cluster, revision) = (name.clone(), order.cluster, catalog.revision);
+    let projects = host.pools.records.borrow().projects.clone();
     let work = move || {
         let Some(since) = marker::known_since(&directory, &order)? else { return Ok(false) };
         let place = Place { images: bases::folder(&directory), pool, cluster, revision, since };
-        place.take(&owners(&place.pool, catalog)).map(|()| true)
+        place.take(&owners(&place.pool, catalog, &projects)).map(|()| true)
     };
     durable::on_own_thread(work).await
 }
 
 /// The images that the pool has, and the templates that name one of them, by their uids.
-fn owners(pool: &Name, catalog: Catalog) -> BTreeMap<Uuid, Owner> {
+fn owners(pool: &Name, catalog: Catalog, projects: &Projects) -> BTreeMap<Uuid, Owner> {
+    let identity = |project: Option<&Name>| projects.get(project?).copied();
     let is_here = |image: &Image| image.spec.pool.as_ref() == Some(pool);
     let images: Vec<_> = catalog.images.into_iter().filter(is_here).collect();
     let names: BTreeSet<&Name> = images.iter().map(|image| &image.metadata.name).collect();
@@ -84,12 +86,21 @@ fn owners(pool: &Name, catalog: Catalog) -> BTreeMap<Uuid, Owner> {
     let templates = templates.map(|template| {
         let (metadata, last_number) = (template.metadata, template.status.last_number);
         let (uid, name, labels) = (metadata.uid, metadata.name, metadata.labels);
-        Owner::Template(TemplateRecord { uid, name, labels, spec: template.spec, last_number })
+        let project_identity = identity(template.spec.project.as_ref());
+        Owner::Template(TemplateRecord {
+            uid,
+            name,
+            labels,
+            project_identity,
+            spec: template.spec,
+            last_number,
+        })
     });
     let mut owners: Vec<Owner> = templates.collect();
     owners.extend(images.into_iter().map(|image| {
         let (uid, name, labels) = (image.metadata.uid, image.metadata.name, image.metadata.labels);
-        Owner::Image(ImageRecord { uid, name, labels, spec: image.spec })
+        let project_identity = identity(image.spec.project.as_ref());
+        Owner::Image(ImageRecord { uid, name, labels, project_identity, spec: image.spec })
     }));
     owners.into_iter().map(|owner| (owner.uid(), owner)).collect()
 }
@@ -197,7 +208,8 @@ mod tests {
         let take = |cluster: u128, revision: u64, since: SystemTime, has_all: bool| {
             let (pool, cluster) = ("share".parse().unwrap(), ClusterId(Uuid::from_u128(cluster)));
             let place = Place { images: images.clone(), pool, cluster, revision: Revision(revision), since };
-            let owners = if has_all { owners(&place.pool, catalog()) } else { BTreeMap::new() };
+            let owners =
+                if has_all { owners(&place.pool, catalog(), &Projects::new()) } else { BTreeMap::new() };
             place.take(&owners).unwrap();
             let there = pool_record::folders_of_images(&images).unwrap();
             there.iter().map(Uuid::as_u128).collect::<Vec<_>>()

@@ -69,6 +69,8 @@ fn upload_order(volume: &Volume) -> v1::VolumeUploadOrder {
         name: volume.short_name().clone(),
         labels: metadata.labels.clone(),
         spec: spec.clone().into(),
+        // The pool's keeper adds it when the upload is complete.
+        project_identity: None,
     };
     v1::VolumeUploadOrder {
         volume: metadata.uid.to_string(),

@@ -9,6 +9,7 @@ use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Times
 
 use super::named;
 use crate::draft::Draft;
+use crate::project_identity::{disown_backup, disown_succeeded};
 use crate::{Rejected, State, Typed as _, act};
 
 /// Storing a backup takes a day at most, ms: if an older one was not found, it is missing.
@@ -37,6 +38,7 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
     if !checked.is_last {
         return Ok(());
     }
+    disown_succeeded(draft);
     let ours = || draft.state.backups().filter(|backup| backup.spec.pool == pool);
     let damaged = ours().filter(|backup| backup.status.phase == BackupPhase::Damaged).count();
     let message = format!("{} backups, {damaged} of them damaged", ours().count());
@@ -60,7 +62,8 @@ fn note(draft: &mut Draft<'_>, pool: &Name, verify: bool, one: &CheckedBackup) -
             if known.spec.pool == *pool && known.status.phase == BackupPhase::Failed =>
         {
             let status = BackupStatus { phase: BackupPhase::Ready, ..found.status.clone() };
-            let whole = Backup { status, ..known };
+            let mut whole = Backup { status, ..known };
+            disown_backup(draft.state, &mut whole);
             draft.put(whole.clone());
             whole
         }
@@ -128,6 +131,7 @@ fn adopted(
     let spec = BackupSpec { pool: pool.clone(), ..found.spec.clone() };
     let mut adopted = Backup { metadata, spec, status: found.status.clone() };
     adopted.status.phase = BackupPhase::Ready;
+    disown_backup(draft.state, &mut adopted);
     draft.state.share_spec(&mut adopted.status);
     let message = format!("VM {}: found in storage pool {pool}", adopted.spec.vm_name);
     draft.event(EventLevel::Normal, "BackupFound", &adopted, message);

@@ -47,7 +47,7 @@ pub(super) fn add(
     found: &FoundTemplate,
     without_missing: bool,
 ) -> Result<Vec<FoundObject>, Rejected> {
-    let TemplateRecord { uid, name, labels, spec, last_number } = &found.template;
+    let TemplateRecord { uid, name, labels, spec, last_number, .. } = &found.template;
     let (mut images, mut names) = (Vec::new(), BTreeMap::new());
     for image in &found.images {
         images.extend(add_image(draft, image)?);

@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use super::metadata::Folder;
 use crate::durable;
-pub use wanted::{Entry, Records};
+pub use wanted::{Entry, Projects, Records};
 
 /// The file of a VM.
 pub const VM_FILE: &str = "vm.json";

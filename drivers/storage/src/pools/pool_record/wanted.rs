@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::desired::{Assignment, Role, VolumeOrder};
+use dunlin_model::project::ProjectIdentity;
 use dunlin_model::recovery::{VmRecord, VolumeRecord};
 use dunlin_model::vm::{DiskSource, Power, VmSpec};
 use dunlin_model::{Name, Revision, Shared, VolumeId};
 use uuid::Uuid;
 
 use super::Owner;
+
+/// Projects by their names.
+pub type Projects = BTreeMap<Name, ProjectIdentity>;
 
 /// The VMs that this host has, and the volumes that it has to do with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +21,8 @@ pub struct Records {
     pub revision: Revision,
     /// The VMs and volumes, by their UIDs.
     pub all: BTreeMap<Uuid, Entry>,
+    /// Their projects, and those of the images and templates in the pools that this host keeps.
+    pub projects: Projects,
 }
 
 /// A VM or volume that has to be described.
@@ -30,18 +36,25 @@ pub struct Entry {
 
 impl Records {
     /// Takes them from a desired set. While a VM migrates, no host writes its description.
-    pub fn of(revision: Revision, assignments: &[Assignment], volumes: &BTreeMap<Name, VolumeOrder>) -> Self {
+    pub fn of(
+        revision: Revision,
+        assignments: &[Assignment],
+        volumes: &BTreeMap<Name, VolumeOrder>,
+        projects: Projects,
+    ) -> Self {
         let is_here =
             |one: &&Assignment| matches!(one.role, Role::Run { .. } | Role::Adopt { .. } | Role::Hold);
-        let vms = assignments.iter().filter(is_here).map(|one| (one.vm.0, Entry::of_vm(one, volumes)));
-        let files =
-            volumes.iter().filter_map(|(name, order)| Some((order.uid.0, Entry::of_volume(name, order)?)));
-        Self { revision, all: vms.chain(files).collect() }
+        let vms =
+            assignments.iter().filter(is_here).map(|one| (one.vm.0, Entry::of_vm(one, volumes, &projects)));
+        let files = volumes
+            .iter()
+            .filter_map(|(name, order)| Some((order.uid.0, Entry::of_volume(name, order, &projects)?)));
+        Self { revision, all: vms.chain(files).collect(), projects }
     }
 }
 
 impl Entry {
-    fn of_vm(one: &Assignment, volumes: &BTreeMap<Name, VolumeOrder>) -> Self {
+    fn of_vm(one: &Assignment, volumes: &BTreeMap<Name, VolumeOrder>, projects: &Projects) -> Self {
         let own = one.spec.own_pools();
         let pools: BTreeMap<Name, bool> =
             one.spec.pools().into_iter().map(|pool| (pool.clone(), own.contains(pool))).collect();
@@ -54,15 +67,20 @@ impl Entry {
         let (spec, volumes) = for_people(spec, volumes);
         let (uid, name, labels) = (one.vm, one.name.clone(), one.labels.clone());
         let kept_in_pools = one.kept_in_pools.clone();
-        Self { owner: Owner::Vm(VmRecord { uid, name, labels, spec, volumes, kept_in_pools }), pools }
+        let project_identity = projects.get(&spec.project).copied();
+        Self {
+            owner: Owner::Vm(VmRecord { uid, name, labels, spec, project_identity, volumes, kept_in_pools }),
+            pools,
+        }
     }
 
     /// None: the volume has no file.
-    fn of_volume(name: &Name, order: &VolumeOrder) -> Option<Self> {
+    fn of_volume(name: &Name, order: &VolumeOrder, projects: &Projects) -> Option<Self> {
         let spec = order.spec.clone().filter(|_| order.lun.is_none())?;
         let pools = [(spec.pool.clone(), true)].into();
         let (uid, name, labels) = (order.uid, called(name, order).clone(), order.labels.clone());
-        Some(Self { owner: Owner::Volume(VolumeRecord { uid, name, labels, spec }), pools })
+        let project_identity = projects.get(&spec.project).copied();
+        Some(Self { owner: Owner::Volume(VolumeRecord { uid, name, labels, spec, project_identity }), pools })
     }
 }
 

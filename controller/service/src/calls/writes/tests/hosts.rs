@@ -218,7 +218,13 @@ fn size_mib(disk: &Disk) -> u64 {
 
 fn volume_record(volume: &Volume) -> VolumeRecord {
     let (uid, labels) = (volume.metadata.uid, volume.metadata.labels.clone());
-    VolumeRecord { uid, name: volume.called().clone(), labels, spec: volume.spec.clone().into() }
+    VolumeRecord {
+        uid,
+        name: volume.called().clone(),
+        labels,
+        spec: volume.spec.clone().into(),
+        project_identity: None,
+    }
 }
 
 fn found_vm(state: &State, vm: &Vm) -> FoundVm {
@@ -235,7 +241,15 @@ fn found_vm(state: &State, vm: &Vm) -> FoundVm {
         disks: own.filter_map(found).collect(),
         volumes: volumes().filter(|volume| volume.spec.host.is_none()).map(volume_record).collect(),
         firmware: true,
-        vm: VmRecord { uid, name, labels, spec: spec.clone(), volumes: uids, kept_in_pools },
+        vm: VmRecord {
+            uid,
+            name,
+            labels,
+            spec: spec.clone(),
+            volumes: uids,
+            kept_in_pools,
+            project_identity: None,
+        },
     }
 }
 
