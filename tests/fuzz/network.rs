@@ -94,11 +94,15 @@ pub(crate) const DNS: Target = Target {
     ],
     words: &["\x04blue", "\x08internal", "\x03ip6", "\x010", "\x03256", "\x3f", "\0", "\x01."],
     run: |query| {
-        let Attachment { vm, name, port, network } = NIC.clone();
+        let Attachment { vm, name, port, network, project } = NIC.clone();
         let networks = [(port.network.clone(), network)].into();
         let table = NetworkTable {
             networks,
-            vms: [(vm, VmPorts { name_in_project: None, name, ports: vec![port], project: None })].into(),
+            vms: [(
+                vm,
+                VmPorts { name_in_project: None, name, ports: vec![port], project, has_project_domain: true },
+            )]
+            .into(),
             ..NetworkTable::default()
         };
         let resolve =

@@ -56,8 +56,8 @@ struct Parts {
     networks: bool,
     /// Needs feature level 5, at which no agent is connected that could not read it.
     closed_servers: bool,
-    /// The same.
-    projects: bool,
+    /// The entries of VMs depend on it.
+    level: Level,
 }
 
 impl Parts {
@@ -65,7 +65,7 @@ impl Parts {
         Self {
             networks: state.networks().any(|network| !network.spec.host_defined),
             closed_servers: state.cluster().is_some_and(|cluster| cluster.spec.isolation.closed_ports),
-            projects: state.level() >= Level::MORE_NETWORKING,
+            level: state.level(),
         }
     }
 }
@@ -202,6 +202,7 @@ fn entry(state: &State, object: &Object) -> Option<NetworkChange> {
                 name_in_project: now.status.name_in_project.clone(),
                 ports: now.status.ports.clone(),
                 project: (state.level() >= Level::MORE_NETWORKING).then(|| now.spec.project.clone()),
+                has_project_domain: state.level() >= Level::PROJECT_DOMAINS,
             });
             NetworkChange::Vm { uid: vm.metadata.uid, value }
         }

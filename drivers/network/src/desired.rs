@@ -19,8 +19,11 @@ const UNSTORED_MAX: usize = 8_192;
 pub struct Attachment {
     /// Its VM.
     pub vm: VmId,
-    /// The name of that VM.
+    /// The name of that VM in its project.
     pub name: Name,
+    /// The project whose domain the guest searches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
     /// Its addresses and settings.
     pub port: Port,
     /// Its network.
@@ -146,5 +149,7 @@ pub(crate) fn find(table: &NetworkTable, vm: VmId, matches: impl Fn(&Port) -> bo
     let entry = table.vms.get(&vm)?;
     let port = entry.ports.iter().find(|port| matches(port))?.clone();
     let network = table.networks.get(&port.network)?.clone();
-    Some(Attachment { vm, name: entry.name.clone(), port, network })
+    let name = entry.name_in_project.as_ref().unwrap_or(&entry.name).clone();
+    let project = entry.project.clone().filter(|_| entry.has_project_domain);
+    Some(Attachment { vm, name, project, port, network })
 }

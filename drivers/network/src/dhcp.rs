@@ -84,7 +84,7 @@ fn option(request: &borrowed::Message<'_>, code: OptionCode) -> Option<Vec<u8>> 
 }
 
 fn settings(
-    Attachment { name, port, network, .. }: &Attachment,
+    Attachment { name, project, port, network, .. }: &Attachment,
     router: Ipv4Addr,
 ) -> impl Iterator<Item = DhcpOption> {
     let spec = &network.spec;
@@ -97,7 +97,7 @@ fn settings(
         (!spec.isolated && port.has_router()).then(|| DhcpOption::Router(vec![router])),
         (!dns.is_empty()).then_some(DhcpOption::DomainNameServer(dns)),
         (spec.is_overlay() || spec.domain.is_some())
-            .then(|| DhcpOption::DomainName(search_domain(&port.network, spec))),
+            .then(|| DhcpOption::DomainName(search_domain(&port.network, spec, project.as_ref()))),
         spec.mtu.map(DhcpOption::InterfaceMtu),
         Some(DhcpOption::Hostname(name.to_string())),
     ];

@@ -113,12 +113,14 @@ fn answer(attachment: &Attachment, request: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// None if the network has DNS servers of its own, or none.
-fn settings(Attachment { port, network, .. }: &Attachment) -> Option<Vec<u8>> {
+fn settings(Attachment { project, port, network, .. }: &Attachment) -> Option<Vec<u8>> {
     let router = network.spec.router6().filter(|_| network.spec.advertises_gateway_dns())?;
-    let domain = hickory_proto::rr::Name::from_ascii(search_domain(&port.network, &network.spec) + ".")
-        .ok()?
-        .to_bytes()
-        .ok()?;
+    let domain = hickory_proto::rr::Name::from_ascii(
+        search_domain(&port.network, &network.spec, project.as_ref()) + ".",
+    )
+    .ok()?
+    .to_bytes()
+    .ok()?;
     Some([option(code::DNS_SERVERS, &router.octets()), option(code::DOMAIN_LIST, &domain)].concat())
 }
 

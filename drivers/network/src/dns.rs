@@ -1,4 +1,5 @@
-//! Answers the DNS queries of guests on an overlay for `VM`, `VM.NETWORK.internal`, its domain and its records. Pure; `server` has the sockets.
+//! Answers the DNS queries of guests on an overlay for `VM`, `VM[.PROJECT].NETWORK.internal`, its domain and its records. Pure; `server` has
+//! the sockets.
 
 pub(crate) mod server;
 
@@ -135,7 +136,24 @@ impl<'a> View<'a> {
         let own = matching(configured(spec), name).or_else(|| matching(self.entries(network, false), host?));
         // VMs of other projects must not hide the names of a domain that other servers have too.
         let local = internal.or(in_domain.filter(|_| spec.authoritative));
-        own.or_else(|| Some(matching(self.entries(network, true), local?).unwrap_or_default()))
+        own.or_else(|| Some(self.in_shared_domain(network, local?).unwrap_or_default()))
+    }
+
+    /// Reads a name as `VM.PROJECT`, or as the unique name of a VM. No other project's VM answers in the domain that the client searches.
+    fn in_shared_domain(&self, network: &Name, name: &str) -> Option<BTreeSet<IpAddr>> {
+        let of_any = || matching(self.entries(network, true), name);
+        let Some((host, project)) = name.rsplit_once('.') else { return of_any() };
+        if self.project.is_some_and(|own| label(own) == project) {
+            return matching(self.entries(network, false), host);
+        }
+        of_any().or_else(|| {
+            let called = |vm: &&VmPorts| {
+                vm.name_in_project.as_ref().unwrap_or(&vm.name).as_str().eq_ignore_ascii_case(host)
+            };
+            let mut projects = self.table.vms.values().filter(called).filter_map(|vm| vm.project.as_ref());
+            let project = Some(projects.find(|other| label(other) == project)?);
+            matching(View { table: self.table, networks: Vec::new(), project }.entries(network, false), host)
+        })
     }
 
     fn pointer(&self, network: &Name, address: IpAddr) -> Option<Vec<RData>> {
@@ -144,7 +162,7 @@ impl<'a> View<'a> {
         let qualified = configured(spec).find(|(name, own)| *own == address && name.contains('.'));
         let name = qualified.map(|(name, _)| format!("{name}.")).or_else(|| {
             let (host, _) = self.entries(network, false).find(|(_, own)| *own == address)?;
-            Some(format!("{host}.{}.", search_domain(network, spec)))
+            Some(format!("{host}.{}.", search_domain(network, spec, None)))
         });
         let name = name.and_then(|name| rr::Name::from_ascii(name).ok());
         Some(name.map(|name| RData::PTR(PTR(name))).into_iter().collect())
@@ -181,7 +199,16 @@ fn matching<'a>(entries: impl Iterator<Item = (&'a str, IpAddr)>, name: &str) ->
     (!found.is_empty()).then_some(found)
 }
 
-/// The domain that guests on a network are told to search.
-pub(crate) fn search_domain(network: &Name, spec: &NetworkSpec) -> String {
-    spec.domain.as_ref().map_or_else(|| format!("{network}.{DOMAIN}"), ToString::to_string)
+/// The domain that a project's guests on a network are told to search. `NETWORK.internal` has the VMs of all projects.
+pub(crate) fn search_domain(network: &Name, spec: &NetworkSpec, project: Option<&Name>) -> String {
+    match (&spec.domain, project.filter(|_| spec.project.is_none())) {
+        (Some(domain), _) => domain.to_string(),
+        (None, Some(project)) => format!("{}.{network}.{DOMAIN}", label(project)),
+        (None, None) => format!("{network}.{DOMAIN}"),
+    }
+}
+
+/// The name of a project in DNS. DHCP clients discard a domain that is not a valid host name.
+fn label(project: &Name) -> String {
+    project.as_str().replace(['.', '_'], "-").trim_matches('-').to_ascii_lowercase()
 }

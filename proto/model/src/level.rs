@@ -323,6 +323,8 @@ impl Level {
     pub const PROJECT_UIDS: Self = Self(6);
     /// A VM moves to another project with its volumes, and a prefixed name follows its project.
     pub const TRANSFERS: Self = Self(6);
+    /// Guests on a shared overlay search a domain of their project.
+    pub const PROJECT_DOMAINS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

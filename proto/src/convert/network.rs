@@ -100,7 +100,7 @@ choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Bmc });
 
 records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
 
-records!(VmPorts { name, name_in_project, ports, project });
+records!(VmPorts { name, name_in_project, ports, project, has_project_domain });
 
 records!(NetworkPeer { address, other_addresses, networks, networking, floating });
 

@@ -66,8 +66,13 @@ impl GatewayProbe {
         }
         let port: Port =
             serde_json::from_value(serde_json::json!({ "network": name, "mac": mac, "ip": ip })).ok()?;
-        let guest =
-            Attachment { vm: VmId(Default::default()), name: name.clone(), port, network: network.clone() };
+        let guest = Attachment {
+            vm: VmId(Default::default()),
+            name: name.clone(),
+            project: None,
+            port,
+            network: network.clone(),
+        };
         Some(Self {
             guest,
             frames,

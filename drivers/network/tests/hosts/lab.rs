@@ -152,6 +152,7 @@ impl Lab {
         self.table.vms.insert(
             vm(number),
             VmPorts {
+                has_project_domain: true,
                 name: format!("vm{number}").parse().unwrap(),
                 name_in_project: None,
                 ports: vec![from_value(port).unwrap()],

@@ -35,6 +35,10 @@ fn names_are_served_beside_a_server_of_the_host() {
         ("vm4.", "SERVFAIL"),
         ("vm5.", "10.90.0.2"),
         ("vm5.blue.internal", "10.90.0.2"),
+        ("vm5.shop.blue.internal", "10.90.0.2"),
+        ("vm4.shop.blue.internal", "NXDOMAIN"),
+        ("vm5.lab.blue.internal", "10.90.0.5"),
+        ("vip.shop.red.internal", "10.91.0.9"),
     ] {
         let output = guest.sh(&format!("busybox nslookup {query} 10.90.0.1 || true"));
         assert!(output.contains(answer), "{query}: {output}");

@@ -57,6 +57,9 @@ pub struct VmPorts {
     /// Its project, from [`crate::Level::MORE_NETWORKING`] on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<Name>,
+    /// Every host answers for the domain of its project, so the guest can be told to search that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_project_domain: bool,
 }
 
 /// A host.
