@@ -95,6 +95,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             | Object::Binding(_)
             | Object::Cluster(_)
             | Object::Event(_)
+            | Object::FloatingAddress(_)
             | Object::Notifier(_)
             | Object::Project(_)
             | Object::Recommendation(_)

@@ -3,6 +3,7 @@
 //! It is derived from the objects and never stored, so a new [`Lookup`] needs no feature level. Results come in the order of their uids, as
 //! those of a scan do.
 
+use core::net::Ipv4Addr;
 use std::sync::Arc;
 
 use dunlin_model::backup::BackupPhase;
@@ -22,7 +23,7 @@ use crate::{State, Typed};
 /// What objects are searched for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lookup {
-    /// VMs in a project.
+    /// VMs and floating addresses in a project.
     Project(Name),
     /// VMs in a phase, by its number. Also backups that are being made.
     Phase(usize),
@@ -58,6 +59,8 @@ pub enum Lookup {
     CopiedDisks,
     /// Volumes that [may have a stale record](Volume::may_have_stale_record), by their pool, host and last change.
     Changed(Name, Option<HostId>, Revision),
+    /// The reservation of a floating address.
+    Reserves(Ipv4Addr),
     /// Volumes that are LUNs.
     Lun,
     /// Hosts that have reported this architecture.
@@ -185,6 +188,10 @@ fn of_kind(object: &Object) -> Vec<Lookup> {
         }
         Object::Recommendation(recommendation) => vec![Lookup::About(recommendation.spec.vm.0)],
         Object::Event(event) if event.spec.level == EventLevel::Normal => vec![Lookup::Routine],
+        Object::FloatingAddress(reserved) => present([
+            reserved.spec.address.map(Lookup::Reserves),
+            Some(Lookup::Project(reserved.spec.project.clone())),
+        ]),
         Object::Task(task) => vec![Lookup::About(task.spec.uid)],
         Object::Volume(volume) => present([
             Some(Lookup::InPool(volume.spec.pool.clone())),

@@ -1,6 +1,7 @@
 //! Users' writes of networks.
 
 mod change;
+mod floating_address;
 pub(crate) mod host_defined;
 pub(crate) mod ranges;
 mod security_group;

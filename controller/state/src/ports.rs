@@ -276,11 +276,20 @@ impl<'a> Allocation<'a> {
             .find_map(|port| port.floating);
         let is_free = |address: &Ipv4Addr| {
             self.state.holders(&Claim::Floating(*address)).next().is_none()
+                && self.state.reservation(*address).is_none()
                 && !self.is_awaited(Claim::Floating(*address))
                 && self.ports.iter().all(|port| port.floating != Some(*address))
                 && self.vm.spec.nics.iter().all(|nic| nic.floating != Some(Floating::Address(*address)))
         };
+        let is_foreign = |address| {
+            self.state.reservation(address).is_some_and(|one| one.spec.project != self.vm.spec.project)
+        };
         match request.address().or(kept).or_else(|| range.addresses().find(is_free)) {
+            Some(address) if is_foreign(address) => Err(Misfit::new(
+                ErrorCode::InUse,
+                "floating",
+                format!("{address} is reserved by another project"),
+            )),
             Some(address) if range.contains(address) => Ok(Some(address)),
             Some(address) => Err(Invalid::new(
                 "floating",

@@ -12,7 +12,9 @@ use dunlin_model::volume::{Volume, VolumeSpec};
 use dunlin_model::{ErrorCode, Level, Name};
 
 use crate::disks::{kept, sizes};
-use crate::usage::{same_size, taken, taken_by, taken_by_image, taken_by_network, taken_by_volume};
+use crate::usage::{
+    same_size, taken, taken_by, taken_by_floating_address, taken_by_image, taken_by_network, taken_by_volume,
+};
 use crate::{Rejected, State};
 use coming::coming;
 
@@ -57,6 +59,11 @@ pub(crate) fn admit_image(state: &State, spec: &ImageSpec) -> Result<(), Rejecte
 /// The same for a new network of a project.
 pub(crate) fn admit_network(state: &State, project: &Name) -> Result<(), Rejected> {
     judge(state, (None, &Used::default()), project, &taken_by_network())
+}
+
+/// The same for a floating address that a project reserves.
+pub(crate) fn admit_floating_address(state: &State, project: &Name) -> Result<(), Rejected> {
+    judge(state, (None, &Used::default()), project, &taken_by_floating_address())
 }
 
 /// The same for a disk or volume that moves to another storage pool.

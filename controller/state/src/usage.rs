@@ -13,7 +13,7 @@ use dunlin_model::volume::VolumeSpec;
 use dunlin_model::{Kind, Name, Object};
 use imbl::OrdMap;
 
-use crate::State;
+use crate::{Lookup, State};
 
 /// What a disk counts by its spec, MiB. Nothing for files that Dunlin did not make, and for volumes, which count by themselves.
 /// A deleted image leaves its size with the VM, and when the size of one becomes known everything is counted anew, so the sum stays right.
@@ -43,7 +43,7 @@ pub(crate) fn taken(state: &State, spec: &VmSpec, status: &VmStatus) -> Used {
         vcpus: spec.cpus.max(cpus).max(next.cpus).into(),
         mem_mib: spec.mem_mib.max(mem_mib).max(next.mem_mib),
         networks: 0,
-        floating_addresses: floating_addresses(spec).max(floating_addresses(next)),
+        floating_addresses: floating_addresses(state, spec),
         storage_mib,
         pools_mib,
     }
@@ -65,8 +65,24 @@ pub(crate) fn taken_by(state: &State, vm: &Vm) -> Used {
     taken(state, &vm.spec, &vm.status)
 }
 
-fn floating_addresses(spec: &VmSpec) -> u64 {
-    spec.nics.iter().filter(|nic| nic.floating.is_some()).count() as u64
+fn floating_addresses(state: &State, spec: &VmSpec) -> u64 {
+    let count =
+        |of: &VmSpec| of.nics.iter().filter(|nic| state.counts_floating(&spec.project, nic)).count() as u64;
+    count(spec).max(counted_next(state, spec).map_or(0, count))
+}
+
+pub(crate) fn taken_by_floating_address() -> Used {
+    Used { floating_addresses: 1, ..Used::default() }
+}
+
+/// Corrects the count of a project after a change of its reservations, which changes what its NICs count.
+pub(crate) fn recount_floating(state: &mut State, project: &Name) {
+    let own = || Lookup::Project(project.clone());
+    let of_vms: u64 = state.lookup::<Vm>(own()).map(|vm| floating_addresses(state, &vm.spec)).sum();
+    let floating_addresses = of_vms + state.lookup_objects(Kind::FloatingAddress, own()).count() as u64;
+    if let Some(used) = state.usage.get(project).cloned() {
+        state.usage.insert(project.clone(), Used { floating_addresses, ..used });
+    }
 }
 
 pub(crate) fn taken_by_network() -> Used {
@@ -92,6 +108,7 @@ pub(crate) fn taken_by_image(spec: &ImageSpec) -> Used {
 fn share<'a>(state: &State, object: Option<&'a Object>) -> Option<(&'a Name, Used)> {
     match object? {
         Object::Network(network) => Some((network.spec.project.as_ref()?, taken_by_network())),
+        Object::FloatingAddress(reserved) => Some((&reserved.spec.project, taken_by_floating_address())),
         Object::Vm(vm) => Some((&vm.spec.project, taken_by(state, vm))),
         Object::Volume(volume) => Some((&volume.spec.project, taken_by_volume(&volume.spec))),
         Object::Image(image) if image.spec.cloned_from.is_none() => {
@@ -140,13 +157,13 @@ pub(crate) fn same_size(a: &VmSpec, b: &VmSpec) -> bool {
         && a.mem_mib == b.mem_mib
         && a.disks == b.disks
         && a.next == b.next
-        && floating_addresses(a) == floating_addresses(b)
+        && a.nics.iter().filter_map(|nic| nic.floating).eq(b.nics.iter().filter_map(|nic| nic.floating))
 }
 
 /// Counts all objects anew.
 pub(crate) fn recount(state: &State) -> OrdMap<Name, Used> {
     let mut usage: OrdMap<Name, Used> = OrdMap::new();
-    let objects = [Kind::Vm, Kind::Volume, Kind::Image, Kind::Network]
+    let objects = [Kind::Vm, Kind::Volume, Kind::Image, Kind::Network, Kind::FloatingAddress]
         .into_iter()
         .flat_map(|kind| state.objects_of(kind));
     for (project, taken) in objects.filter_map(|object| share(state, Some(object))) {

@@ -166,6 +166,16 @@ macro_rules! kinds {
                     since: Level::PASSTHROUGH,
                     ..PLAIN
                 };
+            /// A floating address that a project keeps, whether a VM has it or not.
+            plain FloatingAddress FloatingAddressId $crate::network::FloatingAddress
+                [floating_address floating_address_named floating_addresses]
+                Facts {
+                    path: "floating-addresses",
+                    belongs: Belongs::Project,
+                    with: Some(Kind::Vm),
+                    since: Level::FLOATING_ADDRESSES,
+                    ..PLAIN
+                };
         }
     };
 }

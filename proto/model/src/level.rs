@@ -325,6 +325,8 @@ impl Level {
     pub const TRANSFERS: Self = Self(6);
     /// Guests on a shared overlay search a domain of their project.
     pub const PROJECT_DOMAINS: Self = Self(6);
+    /// Projects reserve floating addresses.
+    pub const FLOATING_ADDRESSES: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

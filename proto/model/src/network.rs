@@ -45,7 +45,7 @@ pub use self::check::{HostCheck, NetworkCheck, ProbeRequest, ProbeResponse};
 pub use self::closed::{ClosedServer, ClosedService};
 pub use self::cluster::{HostNetworking, Networking};
 pub use self::dns::{DnsName, DnsRecord};
-pub use self::floating::Floating;
+pub use self::floating::{Floating, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus};
 pub use self::port::{Flow, OPEN_HOST_PORTS, Port, PublishedPort, Transport};
 pub use self::ranges::Ranges;
 pub use self::reservation::Reservation;

@@ -2,7 +2,8 @@
 
 use dunlin_model::meta::validate_labels;
 use dunlin_model::network::{
-    self as model, Network, NetworkSpec, NetworkStatus, SecurityGroup, SecurityGroupSpec, SecurityGroupStatus,
+    self as model, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus, Network, NetworkSpec,
+    NetworkStatus, SecurityGroup, SecurityGroupSpec, SecurityGroupStatus,
 };
 use dunlin_model::project::default_project;
 use dunlin_model::{Invalid, Metadata, Resource};
@@ -63,6 +64,10 @@ records!(SecurityGroupSpec { project or default_project(), rules });
 
 records!([default] SecurityGroupStatus { vms, name_in_project });
 
+records!(FloatingAddressSpec { project or default_project(), address });
+
+records!([default] FloatingAddressStatus { vm_name, name_in_project });
+
 records!(SecurityRule { direction, protocol, ports, group, subnet, protocol_number });
 
 choices!([default] Direction { Inbound, Outbound });
@@ -72,6 +77,7 @@ choices!([default] Protocol { Any, Tcp, Udp, Icmp, Other });
 objects! {
     Network NetworkSpec NetworkStatus NetworkSpec::validate_request;
     SecurityGroup SecurityGroupSpec SecurityGroupStatus SecurityGroupSpec::validate;
+    FloatingAddress FloatingAddressSpec FloatingAddressStatus |_| Ok(());
 }
 
 records!(NetworkCheck { passed, mtu, hosts });

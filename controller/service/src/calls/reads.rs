@@ -45,6 +45,10 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
     if let Object::SecurityGroup(group) = &mut shown {
         group.status.vms = state.holders(&Claim::Group(group.metadata.name.clone())).count() as u64;
     }
+    if let Object::FloatingAddress(reserved) = &mut shown {
+        let vm = reserved.spec.address.and_then(|address| state.vm_with_floating(address));
+        reserved.status.vm_name = vm.map(|vm| vm.metadata.name.clone());
+    }
     if let Object::DeviceClass(class) = &mut shown {
         class.status = state.device_class_status(&class.metadata.name);
         hide_in_class(grants, &mut class.spec);
@@ -166,7 +170,8 @@ pub(super) fn reader(
 /// An object as field selectors see it: with its project even if that is the default one, which JSON leaves out.
 pub(super) fn selectable(object: &Object) -> Value {
     let mut value = json(object);
-    if let Object::Vm(_) | Object::Volume(_) | Object::SecurityGroup(_) = object {
+    if let Object::Vm(_) | Object::Volume(_) | Object::SecurityGroup(_) | Object::FloatingAddress(_) = object
+    {
         value["spec"]["project"] = serde_json::json!(object.project());
     }
     value

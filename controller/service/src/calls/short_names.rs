@@ -60,6 +60,9 @@ impl ShortNames<'_> {
             Object::Backup(backup) if self.grants.namespace(Kind::Backup).is_some() => {
                 backup.spec.vm_name = backup.short_vm_name().clone();
             }
+            Object::FloatingAddress(reserved) => {
+                reserved.status.vm_name.iter_mut().for_each(|vm| self.shorten(Kind::Vm, vm));
+            }
             Object::Migration(migration) => self.shorten(Kind::Vm, &mut migration.spec.vm_name),
             Object::Recommendation(recommendation) => {
                 self.shorten(Kind::Vm, &mut recommendation.spec.vm_name);

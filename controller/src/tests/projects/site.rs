@@ -126,6 +126,9 @@ impl Site {
         owner
             .create(Kind::Volume, "hush-volume", json!({"project": "hush", "pool": "share", "size_mib": 1}))
             .await;
+        let range = json!({"spec": {"networking": {"floating_range": "192.0.2.50-192.0.2.90"}}});
+        self.root.must(Method::PATCH, "/v1/cluster", Some(range)).await;
+        owner.create(Kind::FloatingAddress, "hush-address", json!({"project": "hush"})).await;
         owner.create(Kind::SecurityGroup, "hush-group", json!({"project": "hush"})).await;
         self.root
             .create(Kind::Network, "hush-network", json!({"project": "hush", "subnet": "10.1.0.0/24"}))

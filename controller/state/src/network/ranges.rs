@@ -36,6 +36,14 @@ pub(crate) fn admit(state: &State, new: Networking) -> Result<(), Rejected> {
         .networks()
         .try_for_each(|network| refuse_overlap(new, network))
         .map_err(|invalid| Invalid { field: FLOATING_FIELD.to_owned(), ..invalid })?;
+    let mut reserved =
+        state.floating_addresses().filter_map(|one| Some((&one.metadata.name, one.spec.address?)));
+    if let Some((name, address)) =
+        reserved.find(|(_, address)| new.floating_range.is_none_or(|range| !range.contains(*address)))
+    {
+        let problem = format!("lacks {address}, which is reserved as {name}");
+        return Err(Invalid::new(FLOATING_FIELD, problem, "a range with all reserved addresses").into());
+    }
     let is_outside = |vm: &VmId| {
         let ports = state.vm(*vm).into_iter().flat_map(|vm| &vm.status.ports);
         ports

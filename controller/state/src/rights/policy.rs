@@ -181,9 +181,16 @@ fn refuse_named(state: &State, object: &Object) -> Result<(), Rejected> {
     let by = binding.map(|binding| format!("the binding {}", binding.metadata.name));
     let by = by.or_else(|| token.map(|token| format!("the token {}", token.metadata.name)));
     let by = by.or_else(|| (used > 0).then(|| format!("{used} VMs")));
-    let mut stored = [Kind::Volume, Kind::Template, Kind::Image, Kind::Network, Kind::SecurityGroup]
-        .into_iter()
-        .flat_map(|kind| state.objects_of(kind));
+    let mut stored = [
+        Kind::Volume,
+        Kind::Template,
+        Kind::Image,
+        Kind::Network,
+        Kind::SecurityGroup,
+        Kind::FloatingAddress,
+    ]
+    .into_iter()
+    .flat_map(|kind| state.objects_of(kind));
     let owned = stored.find(|owned| !role && owned.project() == Some(name));
     let by = by.or_else(|| {
         owned.map(|owned| format!("the {} {}", owned.kind().to_string().to_ascii_lowercase(), owned.name()))

@@ -103,7 +103,9 @@ fn says(rules: &[RoleRule], verb: Verb, kind: Kind) -> bool {
         let verb = rule.verbs.contains(&verb) || rule.verbs.contains(&Verb::Any);
         // A rule for VMs, hosts or images also covers the kinds that go with them.
         let kinds = match kind {
-            Kind::Snapshot | Kind::Volume | Kind::Backup | Kind::SecurityGroup => vec![kind, Kind::Vm],
+            Kind::Snapshot | Kind::Volume | Kind::Backup | Kind::SecurityGroup | Kind::FloatingAddress => {
+                vec![kind, Kind::Vm]
+            }
             Kind::Pool | Kind::Network | Kind::DeviceClass => vec![kind, Kind::Host],
             Kind::Template => vec![kind, Kind::Image],
             _ => vec![kind],

@@ -1,10 +1,40 @@
-//! The floating address that a NIC requests.
+//! Floating addresses, as a project reserves them and as a NIC requests them.
 
 use core::net::Ipv4Addr;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::Invalid;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::project::{default_project, is_default};
+use crate::{FloatingAddressId, Invalid, Name, Resource};
+
+/// A reserved floating address. Only a NIC of its project that names the address gets it.
+pub type FloatingAddress = Resource<FloatingAddressId, FloatingAddressSpec, FloatingAddressStatus>;
+
+/// What is reserved. Neither field can change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FloatingAddressSpec {
+    /// The project that keeps the address.
+    #[serde(default = "default_project", skip_serializing_if = "is_default")]
+    pub project: Name,
+    /// An address in the cluster's floating range. Without it, the cluster chooses a free one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<Ipv4Addr>,
+}
+
+/// The use of a reserved address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FloatingAddressStatus {
+    /// The VM that has the address. Computed when it is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm_name: Option<Name>,
+    /// Its name in its project, if another project had that name first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_in_project: Option<Name>,
+}
 
 /// An address on the hosts' LAN that follows a VM, written as `auto` or as the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -184,13 +184,14 @@ impl<'a> Plan<'a> {
 
     /// The data matter more than a floating address that is beyond the quota.
     fn fit_floating_quota(&mut self, spec: &mut VmSpec) {
-        let (state, own) = (self.state, self.now.map(|vm| vm.metadata.uid));
-        let held = state.vms_with_floating().filter(|vm| Some(*vm) == own).count() as u64;
+        let state = self.state;
+        let counts = |nic: &Nic| state.counts_floating(&spec.project, nic);
+        let held = self.now.iter().flat_map(|vm| &vm.spec.nics).filter(|nic| counts(nic)).count() as u64;
         let quota =
             state.project_named(&spec.project).and_then(|project| project.spec.quota.floating_addresses);
         let allowed = quota.unwrap_or(u64::MAX).saturating_sub(state.used(&spec.project).floating_addresses);
         let mut available = 0..held.saturating_add(allowed);
-        for (index, nic) in spec.nics.iter_mut().enumerate() {
+        for (index, nic) in spec.nics.iter_mut().enumerate().filter(|(_, nic)| counts(nic)) {
             if let Some(lost) = nic.floating.take_if(|_| available.next().is_none()) {
                 self.note(format!(
                     "network card {index} does not get floating={lost}, because the quota of its project is used up"

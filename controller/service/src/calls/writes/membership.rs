@@ -68,9 +68,9 @@ impl Author<'_> {
             object.default_to(home);
         }
         match &*object {
-            Object::SecurityGroup(group) => {
-                self.check_name(Kind::SecurityGroup, &group.spec.project, object.name())
-            }
+            Object::SecurityGroup(_) | Object::FloatingAddress(_) => object
+                .project()
+                .map_or(Ok(()), |project| self.check_name(object.kind(), project, object.name())),
             Object::Volume(volume) => {
                 let holder = self.state.volume_of_pool(&volume.spec.pool, object.name());
                 let holder = holder.and_then(|holder| self.state.object(Kind::Volume, holder.metadata.uid.0));

@@ -99,7 +99,7 @@ pub(super) fn plain_spec(kind: Kind) -> Value {
         Kind::Snapshot => json!({"vm_name": LAST}),
         Kind::Binding => json!({"project": "shop", "role": "viewer"}),
         Kind::Network => json!({"project": "shop", "subnet": "10.3.0.0/24"}),
-        Kind::SecurityGroup => json!({"project": "shop"}),
+        Kind::SecurityGroup | Kind::FloatingAddress => json!({"project": "shop"}),
         Kind::Pool => json!({"path": "/srv/other"}),
         Kind::Notifier => {
             json!({"project": "shop", "webhook": {"url": "http://127.0.0.1:1", "secret": "a secret of some length"}})
@@ -148,6 +148,7 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         Kind::SecurityGroup => {
             vec![in_project, (MissingName(kind), with("rules", json!([{"group": TARGET}])))]
         }
+        Kind::FloatingAddress => vec![in_project],
         Kind::Binding => vec![in_project, (Refused, with("project", Value::Null))],
         Kind::Snapshot | Kind::Migration => vec![(Missing(Kind::Vm), json!({"vm_name": TARGET}))],
         Kind::Backup => vec![(MissingName(Kind::Vm), json!({"vm_name": TARGET, "pool": "share"}))],

@@ -372,7 +372,7 @@ fn create_object(turn: &mut Turn<'_>) -> Done {
     let (pool, network, shareable) = (dice.pick(&POOLS), dice.pick(&NETWORKS), dice.one_in(8));
     let (any_pool, format) = (dice.pick(&["p1", "p2", "p3", "nas"]), if shareable { "raw" } else { "qcow2" });
     let subnet = if network == "lan" { "10.90.0.0/24" } else { "10.91.0.0/24" };
-    let (kind, called, spec) = match dice.below(8) {
+    let (kind, called, spec) = match dice.below(9) {
         0..=2 => (
             Kind::Volume,
             dice.pick(&VOLUMES),
@@ -381,6 +381,7 @@ fn create_object(turn: &mut Turn<'_>) -> Done {
         3 | 4 => (Kind::SecurityGroup, dice.pick(&GROUPS), json!({})),
         5 => (Kind::Network, network, json!({"subnet": subnet})),
         6 => (Kind::Pool, any_pool, json!({"path": format!("/srv/{any_pool}"), "trust_locks": true})),
+        7 => (Kind::FloatingAddress, "web", json!({"address": dice.one_in(2).then_some("192.0.2.51")})),
         _ => (Kind::DeviceClass, "gpu", json!({"matches": [{"id": "10de:2204"}], "all_projects": true})),
     };
     create(turn, kind, called, &spec)
@@ -408,6 +409,7 @@ fn delete_object(turn: &mut Turn<'_>) -> Done {
         (1, Kind::Network),
         (2, Kind::Pool),
         (1, Kind::DeviceClass),
+        (1, Kind::FloatingAddress),
         (1, Kind::Backup),
     ];
     let kind = turn.dice.weighted(&kinds);

@@ -16,7 +16,7 @@ use super::site::Site;
 use super::turn::{Meant, Step};
 
 /// The kinds that users own. The others record what has happened.
-const OWNED: [Kind; 11] = [
+const OWNED: [Kind; 12] = [
     Kind::Vm,
     Kind::Volume,
     Kind::Snapshot,
@@ -27,6 +27,7 @@ const OWNED: [Kind; 11] = [
     Kind::Network,
     Kind::SecurityGroup,
     Kind::DeviceClass,
+    Kind::FloatingAddress,
     Kind::Project,
 ];
 /// Some settings that refer to nothing.
@@ -77,7 +78,10 @@ impl Oracle {
             Self::Refusals => {
                 judged.changes().next().filter(|_| step.is_refused).map(|change| said(change, "has changed"))
             }
-            Self::Projects => judged.foreign_change().or_else(|| judged.foreign_address(site)),
+            Self::Projects => judged
+                .foreign_change()
+                .or_else(|| judged.foreign_address(site))
+                .or_else(|| judged.broken_reservation()),
             Self::References => judged.lost_reference(),
             Self::Unnamed => judged
                 .changes()
@@ -204,6 +208,14 @@ impl<'a> Judged<'a> {
         back().find_map(|vm| {
             let other = back().find(|other| takes(vm, other))?;
             Some(format!("VM {} has the floating address of VM {}", vm.metadata.name, other.metadata.name))
+        })
+    }
+
+    fn broken_reservation(&self) -> Option<String> {
+        self.after.floating_addresses().find_map(|reserved| {
+            let vm = self.after.vm_with_floating(reserved.spec.address?)?;
+            (vm.spec.project != reserved.spec.project)
+                .then(|| format!("VM {} has an address of another project", vm.metadata.name))
         })
     }
 
