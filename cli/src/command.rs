@@ -179,6 +179,9 @@ pub(crate) enum Noun {
     /// Manage security groups: firewall rules for network cards
     #[command(subcommand, visible_alias = "sg")]
     SecurityGroup(dunlin_commands::verbs::security_group::SecurityGroupVerb),
+    /// Reserve floating addresses, so that they stay with a project when its VMs are replaced
+    #[command(subcommand)]
+    FloatingAddress(dunlin_commands::verbs::floating_address::FloatingAddressVerb),
     /// Manage device classes: the GPUs and other PCI and USB devices that VMs can request
     #[command(subcommand)]
     DeviceClass(dunlin_commands::verbs::device_class::DeviceClassVerb),
@@ -260,6 +263,7 @@ impl Noun {
             Self::Snapshot(verb) => boxed::snapshot(session, verb),
             Self::Network(verb) => boxed::network(session, verb),
             Self::SecurityGroup(verb) => boxed::security_group(session, verb),
+            Self::FloatingAddress(verb) => boxed::floating_address(session, verb),
             Self::DeviceClass(verb) => boxed::device_class(session, verb),
             Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),

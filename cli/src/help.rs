@@ -14,7 +14,7 @@ use crate::habits;
 
 const GROUPS: [(&str, &str); 7] = [
     ("Guests", "vm snapshot template image migration"),
-    ("Storage and networks", "pool volume network security-group"),
+    ("Storage and networks", "pool volume network security-group floating-address"),
     ("Hosts and cluster", "host device-class cluster ha balance driver backup restore simulate"),
     ("Monitoring", "portal doctor top event task explain notifier"),
     ("Users and rights", "login logout whoami user role binding project api-token audit"),

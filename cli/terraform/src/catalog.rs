@@ -50,6 +50,9 @@ const fn traits(kind: Kind) -> Traits {
         Kind::Network => {
             Traits { hidden: &["xml"], assigned: &["project", "subnet"], kept: &["dhcp6"], ..PLAIN }
         }
+        Kind::FloatingAddress => {
+            Traits { assigned: &["project", "address"], fixed: &["name", "project", "address"], ..PLAIN }
+        }
         Kind::Template => Traits { hidden: &["versions"], ..PLAIN },
         Kind::User => Traits { kept: &["vouched_by"], ..PLAIN },
         Kind::Binding => Traits { assigned: &[], fixed: &["name", "project", "role"], ..PLAIN },
@@ -63,12 +66,13 @@ const fn traits(kind: Kind) -> Traits {
     }
 }
 
-const MANAGED: [Kind; 9] = [
+const MANAGED: [Kind; 10] = [
     Kind::Vm,
     Kind::Image,
     Kind::Volume,
     Kind::Network,
     Kind::SecurityGroup,
+    Kind::FloatingAddress,
     Kind::Project,
     Kind::User,
     Kind::Role,
@@ -100,7 +104,12 @@ pub(crate) static RESOURCES: LazyLock<Catalog> = LazyLock::new(|| {
 });
 
 pub(crate) static DATA_SOURCES: LazyLock<Catalog> = LazyLock::new(|| {
-    let both = |kind| [(type_name(kind), data_source(kind)), (type_name(kind) + "s", listing(kind))];
+    let both = |kind| {
+        [
+            (type_name(kind), data_source(kind)),
+            (format!("dunlin_{}", kind.facts().path.replace('-', "_")), listing(kind)),
+        ]
+    };
     MANAGED.into_iter().chain(ONLY_READ).flat_map(both).collect()
 });
 
@@ -136,7 +145,7 @@ pub(crate) fn settings() -> Block {
 }
 
 pub(crate) fn type_name(kind: Kind) -> String {
-    format!("dunlin_{}", kind.facts().path.trim_end_matches('s').replace('-', "_"))
+    format!("dunlin_{}", kind.noun().to_lowercase().replace(' ', "_"))
 }
 
 fn texts() -> Type {

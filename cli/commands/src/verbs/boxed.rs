@@ -21,6 +21,7 @@ use super::driver::{self, DriverVerb};
 use super::enrol::token::{self, TokenVerb};
 use super::enrol::{self, AdminVerb};
 use super::explain::{self, ExplainArgs};
+use super::floating_address::{self, FloatingAddressVerb};
 use super::get::{self, GetArgs};
 use super::ha::{self, HaVerb};
 use super::host::{self, HostVerb};
@@ -86,6 +87,7 @@ boxed! { session:
     role(verb: RoleVerb) => rights::role(session, verb);
     device_class(verb: DeviceClassVerb) => device_class::run(session, verb);
     security_group(verb: SecurityGroupVerb) => security_group::run(session, verb);
+    floating_address(verb: FloatingAddressVerb) => floating_address::run(session, verb);
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);
     template(verb: TemplateVerb) => template::run(session, verb);
     token(verb: TokenVerb) => token::run(session, verb);

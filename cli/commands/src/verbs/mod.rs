@@ -15,6 +15,7 @@ pub mod doctor;
 pub mod driver;
 pub mod enrol;
 pub mod explain;
+pub mod floating_address;
 pub mod get;
 pub mod ha;
 pub mod host;
