@@ -11,6 +11,7 @@
 mod partial;
 mod receipts;
 mod store;
+mod uploads;
 mod writing;
 
 #[cfg(test)]
@@ -26,6 +27,7 @@ use dunlin_model::{Invalid, hex};
 pub use partial::Part;
 pub use receipts::Receipts;
 pub use store::BlobStore;
+pub use uploads::{Upload, Uploads};
 pub use writing::Writing;
 
 /// SHA-256 of a blob: 64 lower-case hex digits.

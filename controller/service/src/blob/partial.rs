@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use super::BlobError;
 use crate::mint;
 
-const PREFIX: &str = "part-";
+pub(super) const PREFIX: &str = "part-";
 /// Unfinished uploads that one caller has. With one more, the oldest is deleted.
 const EACH_MAX: usize = 16;
 
@@ -39,8 +39,7 @@ impl Open {
     /// `owner` has only letters and digits.
     pub(super) fn claim(&self, dir: &Path, owner: &str, part: &Part) -> Result<Claim, BlobError> {
         let prefix = format!("{PREFIX}{owner}-");
-        let path = dir
-            .join(format!("{prefix}{}", mint::sha256_hex(&format!("{} {}", part.size_bytes, part.upload))));
+        let path = dir.join(file_name(owner, part));
         if !self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(path.clone()) {
             return Err(BlobError::Busy);
         }
@@ -52,10 +51,10 @@ impl Open {
         Ok(claim)
     }
 
-    /// Deletes the uploads that nobody has continued for so long.
-    pub(super) fn expire(&self, dir: &Path, idle_max: Duration) -> Result<(), BlobError> {
+    /// Deletes the uploads with this prefix that nobody has continued for so long.
+    pub(super) fn expire(&self, dir: &Path, prefix: &str, idle_max: Duration) -> Result<(), BlobError> {
         let is_idle = |written: &SystemTime| written.elapsed().is_ok_and(|idle| idle >= idle_max);
-        list(dir, PREFIX)?
+        list(dir, prefix)?
             .iter()
             .filter(|(written, _)| is_idle(written))
             .for_each(|(_, path)| self.remove(path));
@@ -77,6 +76,10 @@ impl Drop for Claim {
     fn drop(&mut self) {
         self.open.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.path);
     }
+}
+
+pub(super) fn file_name(owner: &str, part: &Part) -> String {
+    format!("{PREFIX}{owner}-{}", mint::sha256_hex(&format!("{} {}", part.size_bytes, part.upload)))
 }
 
 /// The files with this prefix, and when each was last written.

@@ -11,8 +11,8 @@ use dunlin_model::image::IMAGE_BYTES_MAX;
 use tokio::io::AsyncSeekExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::partial::Open;
-use super::{Blob, BlobError, Digest, Part, Writing};
+use super::partial::{self, Open};
+use super::{Blob, BlobError, Digest, Part, Upload, Writing};
 
 /// Blobs written at once. More would not be faster on one disk, and each may be as large as an image may be.
 const WRITES_AT_ONCE: usize = 4;
@@ -58,7 +58,34 @@ impl BlobStore {
 
     /// Deletes the uploads that nobody has continued for so long.
     pub fn expire_parts(&self, idle_max: Duration) -> Result<(), BlobError> {
-        self.parts.expire(&self.dir, idle_max)
+        self.parts.expire(&self.dir, partial::PREFIX, idle_max)
+    }
+
+    /// Is there a file of this upload?
+    pub fn has(&self, upload: &Upload) -> bool {
+        match upload {
+            Upload::Part(owner, part) => self.dir.join(partial::file_name(owner, part)).exists(),
+            Upload::Blob(digest) => self.dir.join(digest.as_str()).exists(),
+            Upload::Stream(_) | Upload::InPool(_) => false,
+        }
+    }
+
+    /// Deletes the file of an upload that no image names, if nobody has used it for so long.
+    pub fn evict(&self, upload: &Upload, idle_min: Duration) -> Result<(), BlobError> {
+        match upload {
+            Upload::Part(owner, part) => {
+                self.parts.expire(&self.dir, &partial::file_name(owner, part), idle_min)
+            }
+            Upload::Blob(digest) => {
+                let (mut unwanted, path) = (self.lock(), self.dir.join(digest.as_str()));
+                if unwanted.get(digest).is_some_and(|since| since.elapsed() >= idle_min) {
+                    fs::remove_file(&path).map_err(BlobError::io("remove", path))?;
+                    unwanted.remove(digest);
+                }
+                Ok(())
+            }
+            Upload::Stream(_) | Upload::InPool(_) => Ok(()),
+        }
     }
 
     async fn turn(&self) -> OwnedSemaphorePermit {

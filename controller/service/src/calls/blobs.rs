@@ -20,9 +20,10 @@ use tokio::io::AsyncReadExt as _;
 
 use super::call::Call;
 use super::node::Node;
+use super::upload_quota::{self, Allowance};
 use super::{access, image_data};
-use crate::blob::{Blob, BlobError, Digest, Part};
-use crate::fault;
+use crate::blob::{Blob, BlobError, Digest, Part, Upload};
+use crate::{fault, mint};
 
 /// Bytes of one chunk: large enough to spare calls, small enough not to hold other streams up.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -55,14 +56,41 @@ pub async fn upload(
     part: Option<&Part>,
     chunks: impl Stream<Item = Result<Vec<u8>, Fault>>,
 ) -> Result<Received, Fault> {
-    let allowance_bytes = {
+    let allowance = {
         let (view, right) = (node.replica.read(), (Verb::Create, Kind::Image, Scope::Anywhere));
-        image_data::allowance_bytes(&view, &access::authorise(node, &call.caller, &view, right, "")?)
+        Allowance::of(&view, &access::authorise(node, &call.caller, &view, right, "")?)
     };
+    let upload = match part {
+        Some(part) => Upload::Part(call.caller.key_owner(), Part { offset: 0, ..part.clone() }),
+        None => Upload::Stream(mint::suffix()),
+    };
+    let admit =
+        |received_bytes| allowance.admit(node, &upload, part.map_or(received_bytes, |part| part.size_bytes));
+    let received = receive(node, call, part, chunks, admit).await;
+    match &received {
+        Ok(Received::Whole(blob)) => {
+            tracing::info!(sha256 = %blob.digest, size_bytes = blob.size_bytes, "stored a blob");
+            node.receipts.note(&call.caller, blob.digest.as_str());
+            allowance.finish(node, &upload, &Upload::Blob(blob.digest.clone()), blob.size_bytes);
+        }
+        _ if node.blobs.has(&upload) => {}
+        _ => node.uploads.forget(|other, _| *other == upload),
+    }
+    received
+}
+
+/// Writes the bytes for as long as `admit` accepts their number.
+async fn receive(
+    node: &Node,
+    call: &Call,
+    part: Option<&Part>,
+    chunks: impl Stream<Item = Result<Vec<u8>, Fault>>,
+    admit: impl Fn(u64) -> Result<(), Fault>,
+) -> Result<Received, Fault> {
     let (mut chunks, mut size_bytes) = (std::pin::pin!(chunks), 0);
+    admit(0)?;
     let (mut writing, stalled) = match part {
         Some(part) => {
-            image_data::refuse_beyond(part.size_bytes, allowance_bytes)?;
             let writing = node.blobs.resume(&call.caller.key_owner(), part).await;
             (writing.map_err(|e| fault::blob(&e))?, "the upload stalled; it can be resumed")
         }
@@ -74,18 +102,15 @@ pub async fn upload(
             break;
         };
         size_bytes += chunk.len() as u64;
-        image_data::refuse_beyond(size_bytes, allowance_bytes)?;
+        admit(size_bytes)?;
         if !writing.push(chunk).await {
             break;
         }
     }
-    let blob = match writing.finish(None).await {
-        Err(BlobError::Incomplete(bytes)) => return Ok(Received::Part(bytes)),
-        stored => stored.map_err(|e| fault::blob(&e))?,
-    };
-    tracing::info!(sha256 = %blob.digest, size_bytes = blob.size_bytes, "stored a blob");
-    node.receipts.note(&call.caller, blob.digest.as_str());
-    Ok(Received::Whole(blob))
+    match writing.finish(None).await {
+        Err(BlobError::Incomplete(bytes)) => Ok(Received::Part(bytes)),
+        stored => stored.map(Received::Whole).map_err(|e| fault::blob(&e)),
+    }
 }
 
 /// Looks for a blob on this controller. Returns its hash, and the blob if it is here and the caller may use it.
@@ -204,6 +229,7 @@ pub async fn keep_blobs(node: Arc<Node>) {
 }
 
 async fn keep_once(node: &Node) {
+    upload_quota::forget_ended(node);
     let view = node.replica.read();
     let images = view.images().map(|image| &image.spec);
     // VMs whose disks are yet to be made from copies need the data of those, although no image names them.

@@ -1,10 +1,10 @@
 //! Carries out one write: checks the rights of the caller, commits it, and writes it to the audit log.
 
-use dunlin_model::{Fault, Level};
+use dunlin_model::{Fault, Kind, Level};
 use dunlin_state::{Command, Outcome, Rejected, State, Write, apply};
 
 use super::node::Node;
-use super::{access, adoption, image_data, image_sizes, writes};
+use super::{access, adoption, image_data, image_sizes, upload_quota, writes};
 use crate::audit::Entry;
 use crate::caller::Caller;
 use crate::fault;
@@ -47,6 +47,9 @@ pub(super) async fn commit(
     node.correlation_ids.note(&write, &caller.correlation);
     let made =
         noted(node, entry, key, write).await.inspect(warn).map_err(|fault| access::hide(fault, &grants))?;
+    if made.object.as_ref().is_some_and(|object| object.kind() == Kind::Image) {
+        upload_quota::forget_ended(node);
+    }
     match disk_bytes {
         Some(disk_bytes) => Ok(image_sizes::note(node, made, disk_bytes).await),
         None => Ok(made),

@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use dunlin_model::image::{IMAGE_BYTES_MAX, Image, ImageSpec};
-use dunlin_model::project::Project;
+use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind};
+use dunlin_model::{Fault, Invalid, Kind};
 use dunlin_state::State;
 use dunlin_state::rights::{Grants, Scope, Subject};
 use futures_util::future::join_all;
@@ -59,29 +58,4 @@ pub(super) async fn refuse_unowned(node: &Node, caller: &Caller, spec: &ImageSpe
         "the hash of previously uploaded data",
     )
     .into())
-}
-
-/// How many bytes the caller may upload for an image: as many as the quota has left in a project where he may create one.
-pub(super) fn allowance_bytes(state: &State, grants: &Grants) -> u64 {
-    if grants.may(Verb::Create, Kind::Image, Scope::Fleet) {
-        return IMAGE_BYTES_MAX;
-    }
-    let left = |project: &Project| {
-        let used_mib = state.used(&project.metadata.name).storage_mib;
-        let left_mib = project.spec.quota.storage_mib.map(|most_mib| most_mib.saturating_sub(used_mib));
-        left_mib.map_or(IMAGE_BYTES_MAX, |mib| mib.saturating_mul(1 << 20))
-    };
-    let may_create =
-        |project: &&Project| grants.may(Verb::Create, Kind::Image, Scope::Project(&project.metadata.name));
-    state.projects().filter(may_create).map(left).max().unwrap_or(0)
-}
-
-/// Refuses more bytes than [`allowance_bytes`] gave.
-pub(super) fn refuse_beyond(size_bytes: u64, allowance_bytes: u64) -> Result<(), Fault> {
-    // Data beyond the largest image are refused where they are stored.
-    if size_bytes <= allowance_bytes || allowance_bytes >= IMAGE_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!("the image is larger than the {} MiB left in the quota", allowance_bytes >> 20);
-    Err(Fault::new(ErrorCode::QuotaExceeded, message))
 }

@@ -65,6 +65,7 @@ pub mod snapshot_disks;
 mod streams;
 pub mod two_factor;
 pub mod upgrade;
+mod upload_quota;
 pub mod volume_content;
 mod warnings;
 pub mod watch;

@@ -17,7 +17,7 @@ use super::pages::Pages;
 use super::streams::Streams;
 use super::warnings::ForecastBudget;
 use crate::audit::Audit;
-use crate::blob::{BlobStore, Receipts};
+use crate::blob::{BlobStore, Receipts, Uploads};
 use crate::clock::ClusterTime;
 use crate::config::Config;
 use crate::correlation::CorrelationIds;
@@ -52,6 +52,8 @@ pub struct Node {
     pub blobs: BlobStore,
     /// Who has brought which data of images through this controller.
     pub receipts: Receipts,
+    /// What projects have uploaded through this controller, and no image has yet.
+    pub uploads: Uploads,
     /// The certificate of this controller, and the authorities that it trusts.
     pub keys: Arc<Keys>,
     pub time: Arc<ClusterTime>,
@@ -114,6 +116,7 @@ impl Node {
             replica,
             blobs,
             receipts: Receipts::default(),
+            uploads: Uploads::default(),
             disk_reserve,
             others,
             keys,

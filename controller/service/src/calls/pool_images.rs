@@ -15,8 +15,10 @@ use futures_util::{StreamExt as _, stream};
 
 use super::blobs::SILENCE_MAX;
 use super::node::Node;
+use super::upload_quota::Allowance;
 use super::volume_content::host_with;
 use super::{access, image_data};
+use crate::blob::Upload;
 use crate::caller::Caller;
 use crate::hosts::{UploadData, UploadPart, UploadParts, UploadState};
 use crate::{fault, mint};
@@ -47,7 +49,7 @@ pub(super) async fn upload(
         || mint::sha256_hex(&format!("{} {} {}", caller.key_owner(), image.size_bytes, image.source));
     let image =
         &ImageSpec { sha256: if unhashed { upload_name() } else { image.sha256.clone() }, ..image.clone() };
-    let (host, may_use) = {
+    let (host, allowance, may_use) = {
         let view = node.replica.read();
         if unhashed {
             dunlin_state::reaches(&view, Level::RESUMABLE_UPLOADS).map_err(fault::rejected)?;
@@ -56,12 +58,17 @@ pub(super) async fn upload(
         let right = (Verb::Create, Kind::Image, Scope::of(image.project.as_ref().or(home.as_ref())));
         let grants = access::authorise(node, caller, &view, right, "")?;
         image.validate_file()?;
-        image_data::refuse_beyond(image.size_bytes, image_data::allowance_bytes(&view, &grants))?;
         let missing = || Invalid::new("spec.pool", "is missing", "the storage pool for the image");
         let host = host_of(&view, image.pool.as_ref().ok_or_else(missing)?)?;
-        (host, unhashed || image_data::may_use(node, caller, &view, &grants, &image.sha256))
+        (
+            host,
+            Allowance::of(&view, &grants),
+            unhashed || image_data::may_use(node, caller, &view, &grants, &image.sha256),
+        )
     };
     let agent = node.sessions.agent(&host)?;
+    let (upload, size_bytes) = (Upload::InPool(image.sha256.clone()), image.size_bytes);
+    allowance.admit(node, &upload, size_bytes)?;
     let stored = match may_use {
         true => None,
         false => {
@@ -75,7 +82,9 @@ pub(super) async fn upload(
     let (node, caller, sha256) = (Arc::clone(node), caller.clone(), image.sha256.clone());
     Ok(Box::pin(parts.inspect(move |part| {
         if let Ok(UploadPart::State(UploadState { done: true, sha256: found, .. })) = part {
-            node.receipts.note(&caller, if unhashed { found } else { &sha256 });
+            let sha256 = if unhashed { found } else { &sha256 };
+            node.receipts.note(&caller, sha256);
+            allowance.finish(&node, &upload, &Upload::InPool(sha256.clone()), size_bytes);
         }
     })))
 }

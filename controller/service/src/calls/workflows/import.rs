@@ -13,8 +13,9 @@ use uuid::Uuid;
 
 use super::steps::{Rehearsal, Steps, Stop, new_object};
 use crate::calls::names::find;
+use crate::calls::upload_quota::Allowance;
 use crate::calls::writes::Ask;
-use crate::calls::{access, image_data, pool_images, snapshot_disks};
+use crate::calls::{access, pool_images, snapshot_disks};
 
 fn creation(
     import: &ImageImport,
@@ -57,7 +58,7 @@ pub(super) async fn run(steps: &Steps, import: &ImageImport) -> Result<(), Stop>
         let view = node.replica.read();
         let grants =
             access::authorise(node, &steps.caller, &view, (Verb::Fetch, Kind::Host, Scope::Fleet), "")?;
-        (host_for(&view, import, task.metadata.uid.0)?, image_data::allowance_bytes(&view, &grants))
+        (host_for(&view, import, task.metadata.uid.0)?, Allowance::of(&view, &grants).room_bytes)
     };
     let parts = node.sessions.agent(&host)?.fetch_image(&host.1, import, size_bytes_max).await?;
     let parts = if import.pool.is_none() { snapshot_disks::keep(Arc::clone(node), parts) } else { parts };
