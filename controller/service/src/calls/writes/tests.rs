@@ -14,7 +14,9 @@ mod hosts;
 mod names;
 mod oracles;
 mod probe;
+mod projects;
 mod site;
+mod spellings;
 mod turn;
 mod workflows;
 
@@ -42,6 +44,8 @@ enum Regression {
     OldRules,
     /// The disks of a VM are moved one by one, without checking all of them first.
     UncheckedMoves,
+    /// A name is looked up without the caller's project.
+    UnresolvedNames,
 }
 
 /// How runs are made.
@@ -162,6 +166,7 @@ mod long {
         for oracle in Oracle::ALL {
             let regression = match oracle {
                 Oracle::Refusals => Regression::UncheckedMoves,
+                Oracle::Names => Regression::UnresolvedNames,
                 _ => Regression::OldRules,
             };
             let found = Setup { oracles: &[oracle], regression: Some(regression) }.search(1..2_000);

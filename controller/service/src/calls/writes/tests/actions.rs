@@ -370,7 +370,8 @@ fn delete_image(turn: &mut Turn<'_>) -> Done {
 fn create_object(turn: &mut Turn<'_>) -> Done {
     let dice = &mut turn.dice;
     let (pool, network, shareable) = (dice.pick(&POOLS), dice.pick(&NETWORKS), dice.one_in(8));
-    let (any_pool, format) = (dice.pick(&["p1", "p2", "p3", "nas"]), if shareable { "raw" } else { "qcow2" });
+    let (any_pool, format) =
+        (dice.pick(&["p1", "p2", "p3", "nas", "red"]), if shareable { "raw" } else { "qcow2" });
     let subnet = if network == "lan" { "10.90.0.0/24" } else { "10.91.0.0/24" };
     let (kind, called, spec) = match dice.below(9) {
         0..=2 => (

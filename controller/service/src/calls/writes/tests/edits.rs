@@ -7,8 +7,9 @@ use serde_json::json;
 use super::dice::Dice;
 use super::site::{name, parse};
 
-pub(super) const VMS: [&str; 3] = ["web", "db", "app"];
-pub(super) const POOLS: [&str; 6] = ["p1", "p1", "p1", "p2", "p2", "p3"];
+/// `red` is a project, a pool and a VM.
+pub(super) const VMS: [&str; 3] = ["web", "db", "red"];
+pub(super) const POOLS: [&str; 7] = ["p1", "p1", "p1", "p2", "red", "red", "p3"];
 pub(super) const VOLUMES: [&str; 2] = ["data", "logs"];
 pub(super) const NETWORKS: [&str; 4] = ["lan", "lan", "lan", "dmz"];
 pub(super) const GROUPS: [&str; 3] = ["web", "web", "ssh"];

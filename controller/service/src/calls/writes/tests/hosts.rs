@@ -208,7 +208,8 @@ impl Site {
         let ports = state.vms().flat_map(|vm| vm.status.ports.iter().map(|port| (vm.metadata.uid, port)));
         self.lost_addresses = ports.filter_map(|(vm, port)| Some((vm, port.floating?))).collect();
         let is_found = |volume: &&Volume| volume.status.made && volume.spec.host.is_none();
-        self.lost_volumes = state.volumes().filter(is_found).map(volume_record).collect();
+        self.lost_volumes =
+            state.volumes().filter(is_found).map(|volume| volume_record(&state, volume)).collect();
     }
 }
 
@@ -216,14 +217,14 @@ fn size_mib(disk: &Disk) -> u64 {
     disk.asked_mib().unwrap_or(8)
 }
 
-fn volume_record(volume: &Volume) -> VolumeRecord {
+fn volume_record(state: &State, volume: &Volume) -> VolumeRecord {
     let (uid, labels) = (volume.metadata.uid, volume.metadata.labels.clone());
     VolumeRecord {
         uid,
         name: volume.called().clone(),
         labels,
         spec: volume.spec.clone().into(),
-        project_identity: None,
+        project_identity: state.project_identity(&volume.spec.project),
     }
 }
 
@@ -239,7 +240,10 @@ fn found_vm(state: &State, vm: &Vm) -> FoundVm {
     let kept_in_pools = vm.status.kept_in_pools.clone();
     FoundVm {
         disks: own.filter_map(found).collect(),
-        volumes: volumes().filter(|volume| volume.spec.host.is_none()).map(volume_record).collect(),
+        volumes: volumes()
+            .filter(|volume| volume.spec.host.is_none())
+            .map(|volume| volume_record(state, volume))
+            .collect(),
         firmware: true,
         vm: VmRecord {
             uid,
@@ -248,7 +252,7 @@ fn found_vm(state: &State, vm: &Vm) -> FoundVm {
             spec: spec.clone(),
             volumes: uids,
             kept_in_pools,
-            project_identity: None,
+            project_identity: state.project_identity(&spec.project),
         },
     }
 }

@@ -39,6 +39,8 @@ const OF_VOLUMES: [&str; 5] = ["source", "pool", "size_mib", "format", "sector_b
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Oracle {
+    /// A text reaches the object that the table of names says. See [`super::spellings`].
+    Names,
     /// A refusal changes nothing.
     Refusals,
     /// Nobody changes another project's objects, or gets their addresses.
@@ -67,13 +69,14 @@ struct Judged<'a> {
 type Change<'a> = (Option<&'a Arc<Object>>, Option<&'a Arc<Object>>);
 
 impl Oracle {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Refusals, Self::Projects, Self::References, Self::Unnamed, Self::Startable];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Names, Self::Refusals, Self::Projects, Self::References, Self::Unnamed, Self::Startable];
 
     pub(super) fn check(self, before: &State, site: &Site, step: &Step) -> Option<Violation> {
         let before = if step.is_cluster_lost { &site.backup } else { before };
         let judged = Judged { before, after: &site.state, step };
         let text = match self {
+            Self::Names => step.misnamed.clone(),
             _ if before.revision() == site.state.revision() => None,
             Self::Refusals => {
                 judged.changes().next().filter(|_| step.is_refused).map(|change| said(change, "has changed"))

@@ -61,7 +61,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Two hosts, three storage pools, two projects with a member each, and some of everything that VMs refer to.
+    /// Two hosts, four storage pools, two projects with a member each, and some of everything that VMs refer to.
     pub(super) fn found(level: Level) -> Self {
         let (state, observed) = (State::new(), Observed::new(Timestamp(0)));
         let (lost_vms, lost_volumes, lost_addresses) = Default::default();
@@ -76,7 +76,7 @@ impl Site {
         }
         let ranges = json!({"spec": {"networking": {"floating_range": "192.0.2.50-192.0.2.90"}}});
         site.request(&admin(None), patch(Kind::Cluster, "c".to_owned(), ranges)).unwrap();
-        for pool in ["p1", "p2", "nas"] {
+        for pool in ["p1", "p2", "nas", "red"] {
             site.create(Kind::Pool, pool, &json!({"path": format!("/srv/{pool}"), "trust_locks": true}));
         }
         site.create(Kind::Network, "lan", &json!({"subnet": "10.90.0.0/24"}));

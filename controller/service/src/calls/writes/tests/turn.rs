@@ -38,6 +38,8 @@ pub(super) struct Step {
     pub(super) member_of: Option<Name>,
     pub(super) named: BTreeSet<Uuid>,
     pub(super) meant: Meant,
+    /// A text has reached something else than the table of names says.
+    pub(super) misnamed: Option<String>,
     pub(super) is_warned: bool,
     pub(super) is_refused: bool,
     /// The state is that of the cluster's backup now.
@@ -158,6 +160,7 @@ impl<'a> Turn<'a> {
 
     /// The same for a request.
     pub(super) fn send(&mut self, ask: Ask) -> Done<Arc<Object>> {
+        let ask = self.respelled(ask.clone()).unwrap_or(ask);
         let write = self.site.write_for(&self.caller, ask)?;
         self.commit(write)
     }

@@ -198,7 +198,7 @@ pub(super) fn recover(turn: &mut Turn<'_>) -> Done {
     (turn.caller, turn.step.member_of) = (admin(None), None);
     let without_missing_disks = !turn.dice.one_in(4);
     let act = Act::Recover { vms: BTreeSet::new(), rename: None, without_missing_disks, dry_run: false };
-    let pool = turn.dice.pick(&["p1", "p1", "p2"]).to_owned();
+    let pool = turn.dice.pick(&["p1", "p1", "p2", "red"]).to_owned();
     let Object::Task(task) = &*turn.request(Ask::StartTask { kind: Kind::Pool, name: pool, act })? else {
         return Ok(());
     };
