@@ -63,7 +63,6 @@ export const OBJECTS = [
   object("Volume", "data", { pool: "nas", size_mib: 1025 }, LABELS),
   object("Vm", "files", { driver: "test", mem_mib: 17, disks: [{ name: "vda", source: { volume: "data" } }] }),
   object("Project", "lab", {}),
-  object("Vm", "drifter", { mem_mib: 17 }),
   // It is never started, so no host needs its driver.
   object("Vm", "db", { mem_mib: 17, disks: [DISK], cdroms: [{ name: "cd0" }], ha: { priority: 0, lease_pool: "nas" } }),
   object(
@@ -161,14 +160,6 @@ export const EDITS = {
     colleague: { spec: { placement: { tolerates: { gpu: "yes" } } } },
     input: { "Exclude from balancing": true },
     result: { spec: { placement: { no_balancing: true } } },
-  },
-  MoveToProject: {
-    object: "vms/drifter",
-    path: "/vms/drifter",
-    opener: ["More actions", "Move to a project"],
-    colleague: { spec: { mem_mib: 19 } },
-    input: { Project: "lab" },
-    result: { spec: { project: "lab" } },
   },
   EditDetails: {
     ...SUMMARY,

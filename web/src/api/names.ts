@@ -3,7 +3,7 @@ interface InProject {
   status: { name_in_project?: string | null };
 }
 
-/** The name by which specs of its project refer to an object. Requests and links need `metadata.name`. */
+/** The name by which specs of its project refer to an object. Links need `metadata.name`, and requests the uid. */
 export const shortName = ({ metadata, status }: InProject): string => status.name_in_project ?? metadata.name;
 
 /** Whether the names in a spec include this object, in either form. */

@@ -1,7 +1,7 @@
 // Reads and writes that are the same for every kind of object. Changes of an object are in edit.ts.
 
 import { keepPreviousData, useQuery, type UseQueryResult } from "@tanstack/react-query";
-import { api, result } from "./client";
+import { api, hasCode, result } from "./client";
 import type { Kind, List, ListQuery, Schema } from "./types";
 
 type Request<K extends Kind> = `${K}Request` extends keyof Schema ? Schema[`${K}Request`] : never;
@@ -12,8 +12,10 @@ const collection = (kind: Kind) =>
 export const member = (kind: Kind) =>
   (kind === "Cluster" ? "/v1/cluster" : `${collection(kind)}/{name}`) as "/v1/vms/{name}";
 
+const SOURCES: Partial<Record<Kind, Kind[]>> = { Network: ["Host"], DeviceClass: ["Host"], FloatingAddress: ["Vm"] };
+
 /** The kinds whose changes show in objects of this kind. */
-const sourcesOf = (kind: Kind): Kind[] => (kind === "Network" || kind === "DeviceClass" ? [kind, "Host"] : [kind]);
+const sourcesOf = (kind: Kind): Kind[] => [kind, ...(SOURCES[kind] ?? [])];
 
 export const named = (name: string) => ({ params: { path: { name } } });
 
@@ -23,7 +25,15 @@ export async function list<K extends Kind>(kind: K, query: ListQuery, signal?: A
 }
 
 export async function get<K extends Kind>(kind: K, name: string): Promise<Schema[K]> {
-  return (await result(api.GET(member(kind), named(name)))) as Schema[K];
+  try {
+    return (await result(api.GET(member(kind), named(name)))) as Schema[K];
+  } catch (error) {
+    if (!hasCode(error, "invalid_argument")) throw error;
+    // Links have `metadata.name`, which may also be the short name of an object in the user's own project.
+    const [found] = (await list(kind, { field_selector: `metadata.name=${name}` })).items;
+    if (!found) throw error;
+    return found;
+  }
 }
 
 export async function create<K extends Kind>(kind: K, object: Request<K>, dry_run = false): Promise<Schema[K]> {

@@ -120,9 +120,9 @@ export function Console({ vm, isWindow }: { vm: Vm; isWindow?: boolean }): React
         <Suspense>
           {isOn &&
             (isDisplay ? (
-              <Display {...{ name, onState, onControls, isFitted }} />
+              <Display name={vm.metadata.uid} {...{ onState, onControls, isFitted }} />
             ) : (
-              <Serial {...{ name, onState, onControls }} />
+              <Serial name={vm.metadata.uid} {...{ onState, onControls }} />
             ))}
         </Suspense>
         {cover && <p className="console-cover">{cover}</p>}

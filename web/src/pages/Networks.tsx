@@ -2,6 +2,7 @@ import type { ReactNode } from "react";
 import { ANYWHERE, useCan } from "../api/account";
 import { Page, Tabs } from "../ui/Page";
 import { useRoute } from "../url";
+import { FloatingAddresses } from "./networks/FloatingAddresses";
 import { NetworkList } from "./networks/NetworkList";
 import { SecurityGroups } from "./networks/SecurityGroups";
 
@@ -18,6 +19,11 @@ export default function Networks(): ReactNode {
             id: "groups",
             label: "Security groups",
             content: <SecurityGroups />,
+          },
+          can("read", "FloatingAddress", ANYWHERE) && {
+            id: "floating",
+            label: "Floating addresses",
+            content: <FloatingAddresses />,
           },
         ]}
       />

@@ -69,6 +69,15 @@ test("task 21: an API token", async ({ page }) => {
   expect(() => run("whoami")).toThrow("unauthenticated");
 });
 
+test("a floating address is reserved and given up", async ({ page }) => {
+  dunlin("cluster set --floating-range 192.0.2.50-192.0.2.59");
+  await visit(page, "/networking/floating");
+  await complete(page, "Reserve address", { Name: "www" });
+  await expect(row(page, "www")).toContainText("192.0.2.50");
+  await complete(page, ["Actions for www", "Delete"]);
+  expect(json("floating-address list").items).toEqual([]);
+});
+
 test("task 30: who did what", async ({ page }) => {
   apply(
     Array.from({ length: 110 }, (_, index) => ({ kind: "SecurityGroup", metadata: { name: `g${index}` }, spec: {} })),

@@ -86,6 +86,7 @@ const INTRODUCTIONS: Record<string, string> = {
   VmProtectionResumed: "is protected by HA again:",
   VmRecovered: "was restarted by HA:",
   VmRenamed: "was renamed:",
+  VmTransferred: "was moved:",
   VmRestored: "was restored",
   VmReverted: "was reverted to",
   VmSaved: "was suspended to disk:",
@@ -121,6 +122,7 @@ const PREFIXES: Record<string, string> = {
   MigrationRestarted: "",
   MoveRecommended: "The balancer recommends migrating ",
   VolumeRenamed: "",
+  VolumeTransferred: "was moved:",
   VolumeUploadFailed: "",
 };
 

@@ -40,6 +40,7 @@ function policiesOf(values: Values): Fields<Cluster> {
       weights: values.amounts("weights"),
       without: values.list("without"),
       import_pinning: values.flag("import_pinning"),
+      strict_projects: values.flag("strict_projects"),
       strict_libvirt: values.flag("strict_libvirt"),
       migration_tls: values.flag("migration_tls") ? "required" : "off",
       power_saving: {
@@ -141,6 +142,11 @@ const CapacityFields = (spec: Cluster["spec"]): ReactNode => (
       name="import_pinning"
       label="Keep pinning and huge pages in imports"
       defaultChecked={spec.import_pinning}
+    />
+    <Checkbox
+      name="strict_projects"
+      label="Refuse accidental moves between projects"
+      defaultChecked={spec.strict_projects}
     />
     <Checkbox name="strict_libvirt" label="Strict rules for libvirt clients" defaultChecked={spec.strict_libvirt} />
   </Row>

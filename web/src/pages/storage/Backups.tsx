@@ -36,9 +36,9 @@ function Restore({
   const [isInPlace, setInPlace] = useState(false);
   const restore = async (values: Values): Promise<string> => {
     const body = { backup: metadata.name, name: values.optional("name"), pool: values.optional("pool") };
-    const { name } = (await result(api.POST("/v1/vms/{name}/restore", { ...named(vm_name), body }))).metadata;
+    const { name, uid } = (await result(api.POST("/v1/vms/{name}/restore", { ...named(vm_name), body }))).metadata;
     navigate(`/vms/${name}`);
-    if (values.flag("start")) perform(START.run(name), `Starting ${name}`);
+    if (values.flag("start")) perform(START.run(uid), `Starting ${name}`);
     return `Restored ${name}. Its disks are written when it starts.`;
   };
   return (

@@ -2,6 +2,7 @@ import {
   ArrowRightLeft,
   Copy,
   Download,
+  FolderInput,
   HardDrive,
   Maximize2,
   Pencil,
@@ -27,6 +28,7 @@ import { menuColumn, NAME, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import type { Values } from "../../ui/values";
 import { PoolSelect } from "../choices";
+import { TransferDialog } from "../TransferDialog";
 import { projectOf } from "../vms/facts";
 import { NewVolume } from "./NewVolume";
 import { EditVolume, GrowVolume, MoveVolume, RenameVolume } from "./volumeForms";
@@ -35,14 +37,14 @@ type Volume = Schema["Volume"];
 
 function CopyVolume({
   volume: {
-    metadata: { name },
+    metadata: { name, uid },
     spec,
   },
 }: {
   volume: Volume;
 }): ReactNode {
   const start = (values: Values): Promise<string> =>
-    startTask("Volume", name, { copy_volume: { name: values.text("name"), pool: values.optional("pool") } }).then(
+    startTask("Volume", uid, { copy_volume: { name: values.text("name"), pool: values.optional("pool") } }).then(
       () => `Copying ${name}`,
     );
   return (
@@ -68,8 +70,16 @@ export function actionsOf(volume: Volume, can: Can): Actions {
     isFile && dialogAction("Grow", Maximize2, <GrowVolume volume={volume} />),
     isFile && dialogAction("Move", ArrowRightLeft, <MoveVolume volume={volume} />),
     dialogAction("Rename", TextCursorInput, <RenameVolume volume={volume} />),
+    {
+      ...dialogAction("Move to a project", FolderInput, <TransferDialog kind="Volume" object={volume} />),
+      obstacle: status.vms?.length ? "is attached" : undefined,
+    },
     can("create", "Volume", project) && dialogAction("Copy", Copy, <CopyVolume volume={volume} />),
-    { label: "Download", icon: Download, run: () => download(`/v1/volumes/${name}/content`, `${name}.qcow2`) },
+    {
+      label: "Download",
+      icon: Download,
+      run: () => download(`/v1/volumes/${volume.metadata.uid}/content`, `${name}.qcow2`),
+    },
   ];
   return [
     ...(can("update", "Volume", project) ? changes : []),

@@ -53,7 +53,7 @@ export function MoveVolume({ volume: { metadata, spec, status } }: { volume: Vol
   const pool = chosen ?? pools[0] ?? "local";
   const move = async (values: Values): Promise<string> => {
     const [host, bandwidth_mib_s] = [values.optional("host"), values.integer("bandwidth_mib_s")];
-    await startTask("Volume", metadata.name, { move_disk: { disk: metadata.name, pool, host, bandwidth_mib_s } });
+    await startTask("Volume", metadata.uid, { move_disk: { disk: metadata.name, pool, host, bandwidth_mib_s } });
     return `Moving ${metadata.name} to ${pool}`;
   };
   return (

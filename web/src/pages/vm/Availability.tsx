@@ -74,7 +74,7 @@ export function Availability({ vm }: { vm: Vm }): ReactNode {
   const [{ name }, { ha }] = [vm.metadata, vm.spec];
   const { data } = useQuery({
     queryKey: ["forecast", name, vm.status.phase, ha],
-    queryFn: () => result(api.GET("/v1/vms/{name}/forecast", named(name))),
+    queryFn: () => result(api.GET("/v1/vms/{name}/forecast", named(vm.metadata.uid))),
     meta: { kinds: ["Vm", "Host", "Pool"], costly: true },
     enabled: !!ha,
   });

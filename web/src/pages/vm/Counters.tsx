@@ -33,7 +33,7 @@ const factsOf = ({ vcpus, disks, nics }: Schema["GuestStatistics"]): Record<stri
 export function Counters({ vm: { metadata, status } }: { vm: Vm }): ReactNode {
   const { data, error, refetch } = useQuery({
     queryKey: ["counters", metadata.uid, status.incarnation],
-    queryFn: () => result(api.GET("/v1/vms/{name}/counters", named(metadata.name))),
+    queryFn: () => result(api.GET("/v1/vms/{name}/counters", named(metadata.uid))),
     enabled: false,
     retry: false,
   });

@@ -93,7 +93,7 @@ export function KeptDisks({ vm, mayEdit }: DevicesProps): ReactNode {
       title: `Discard disk ${name}?`,
       submit: "Discard",
       consequence: `All data on this disk of ${mib(size_mib)} are lost for good.`,
-      run: () => startTask("Vm", vm.metadata.name, { discard_disk: { disk: name } }),
+      run: () => startTask("Vm", vm.metadata.uid, { discard_disk: { disk: name } }),
     });
   if (disks.length === 0) return null;
   return (

@@ -34,7 +34,7 @@ function RunCommand({ vm }: { vm: Vm }): ReactNode {
     const body = { path, arguments: [option, values.text("command")], timeout_s: values.integer("timeout_s") };
     setRan(undefined);
     if (values.flag("exec")) await allowExec(vm, true);
-    setRan(await result(api.POST("/v1/vms/{name}/guest/exec", { ...named(vm.metadata.name), body })));
+    setRan(await result(api.POST("/v1/vms/{name}/guest/exec", { ...named(vm.metadata.uid), body })));
   };
   return (
     <Dialog title={`Run a command in ${vm.metadata.name}`}>
@@ -72,7 +72,7 @@ function SendRequest({ vm: { metadata } }: { vm: Vm }): ReactNode {
       name: values.text("name"),
       arguments: JSON.parse(values.text("arguments")) as Record<string, unknown>,
     };
-    setResponse(await result(api.POST("/v1/vms/{name}/guest/command", { ...named(metadata.name), body })));
+    setResponse(await result(api.POST("/v1/vms/{name}/guest/command", { ...named(metadata.uid), body })));
   };
   return (
     <Dialog title={`Send a request to the agent of ${metadata.name}`}>
@@ -86,7 +86,7 @@ function SendRequest({ vm: { metadata } }: { vm: Vm }): ReactNode {
 }
 
 function actionsOf(vm: Vm, can: Can): Actions {
-  const [request, project] = [named(vm.metadata.name), projectOf(vm)];
+  const [request, project] = [named(vm.metadata.uid), projectOf(vm)];
   const ping = (): void => perform(result(api.GET("/v1/vms/{name}/guest/ping", request)), "The guest agent responds");
   const thaw = (): void => perform(result(api.POST("/v1/vms/{name}/guest/thaw", request)), "Thawed the file systems");
   const freeze = (): void =>
@@ -116,7 +116,7 @@ function actionsOf(vm: Vm, can: Can): Actions {
 function Report({ vm: { metadata, status } }: { vm: Vm }): ReactNode {
   const { data, error } = useQuery({
     queryKey: ["guest", metadata.name, status.guest],
-    queryFn: () => result(api.GET("/v1/vms/{name}/guest", named(metadata.name))),
+    queryFn: () => result(api.GET("/v1/vms/{name}/guest", named(metadata.uid))),
     retry: false,
   });
   if (error) return <Notice tone="warning">{capitalized(messageOf(error))}</Notice>;

@@ -57,7 +57,7 @@ export function Placement({ vm }: { vm: Vm }): ReactNode {
   const [{ name }, { status }] = [vm.metadata, vm];
   const query = useQuery({
     queryKey: ["explanation", name, status.phase, status.host],
-    queryFn: () => result(api.GET("/v1/vms/{name}/explanation", named(name))),
+    queryFn: () => result(api.GET("/v1/vms/{name}/explanation", named(vm.metadata.uid))),
     meta: { kinds: ["Vm", "Host"], costly: true },
   });
   return (

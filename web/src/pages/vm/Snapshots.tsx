@@ -37,7 +37,7 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
           for good.
         </p>
       ),
-      run: () => startTask("Vm", name, actOf(snapshot)),
+      run: () => startTask("Vm", vm.metadata.uid, actOf(snapshot)),
       done: `Reverting ${name}`,
     });
   const actionsOf = (
@@ -50,7 +50,10 @@ export function Snapshots({ vm }: { vm: Vm }): ReactNode {
       icon: ListChecks,
       obstacle,
       run: () =>
-        perform(startTask("Vm", name, actOf(snapshot), true), `${name} can be reverted to ${nameOf(snapshot)}`),
+        perform(
+          startTask("Vm", vm.metadata.uid, actOf(snapshot), true),
+          `${name} can be reverted to ${nameOf(snapshot)}`,
+        ),
     },
     can("update", "Vm", project) && {
       label: "Download as OVA",

@@ -70,7 +70,7 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
         </Panel>
         {spec.vnc && can("console", "Vm", projectOf(vm)) ? <Screen vm={vm} /> : <Availability vm={vm} />}
       </div>
-      <LoadGraphs of="vms" name={metadata.name} />
+      <LoadGraphs of="vms" name={metadata.uid} />
       <div className="columns top">
         {!isWaiting && <Placement vm={vm} />}
         <div className="stack">
@@ -83,8 +83,8 @@ export function Summary({ vm }: { vm: Vm }): ReactNode {
 }
 
 /** As a data URL, which needs no release. */
-async function screenshot(name: string): Promise<string> {
-  const picture = await result(api.GET("/v1/vms/{name}/screenshot", { ...named(name), parseAs: "blob" }));
+async function screenshot(uid: string): Promise<string> {
+  const picture = await result(api.GET("/v1/vms/{name}/screenshot", { ...named(uid), parseAs: "blob" }));
   return new Promise((resolve) => {
     const reader = new FileReader();
     reader.onload = () => resolve(reader.result as string);
@@ -94,7 +94,7 @@ async function screenshot(name: string): Promise<string> {
 
 function Screen({
   vm: {
-    metadata: { name },
+    metadata: { name, uid },
     status,
   },
 }: {
@@ -103,7 +103,7 @@ function Screen({
   const isOn = ["Running", "Paused"].includes(status.phase);
   const { data, isLoading } = useQuery({
     queryKey: ["screenshot", name, status.incarnation],
-    queryFn: () => screenshot(name),
+    queryFn: () => screenshot(uid),
     enabled: isOn,
     refetchInterval: SCREENSHOT_INTERVAL_MS,
     gcTime: 0,

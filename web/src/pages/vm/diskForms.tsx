@@ -155,7 +155,7 @@ export function GrowDisk({ vm, disk }: Props): ReactNode {
 export function MoveDisk({ vm, disk: { name } }: Props): ReactNode {
   const start = async (values: Values): Promise<string> => {
     const move_disk = { disk: name, pool: values.optional("pool"), bandwidth_mib_s: values.integer("bandwidth_mib_s") };
-    await startTask("Vm", vm.metadata.name, { move_disk });
+    await startTask("Vm", vm.metadata.uid, { move_disk });
     return `Moving disk ${name}`;
   };
   return (

@@ -88,7 +88,7 @@ export function CreateImage({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }): R
   const start = async (values: Values): Promise<string> => {
     const [disk, pool, project] = ["disk", "pool", "project"].map((field) => values.optional(field));
     const create_image = { name: values.text("name"), snapshot: nameOf(snapshot), disk, pool, project };
-    await startTask("Vm", vm.metadata.name, { create_image });
+    await startTask("Vm", vm.metadata.uid, { create_image });
     return `Creating image ${create_image.name}`;
   };
   return (

@@ -43,7 +43,7 @@ export function BulkActions({ vms, onDone }: { vms: Vm[]; onDone: () => void }):
   ];
   const actionOf = (operation: Operation): Action => {
     const [{ label, icon, loss, doing }, targets] = [operation, operable.filter((vm) => applies(operation, vm))];
-    const run = (): Promise<void> => each(targets, doing, ({ metadata }) => operation.run(metadata.name)).then(onDone);
+    const run = (): Promise<void> => each(targets, doing, ({ metadata }) => operation.run(metadata.uid)).then(onDone);
     const question = { title: `${label} ${count(targets.length, "VM")}?`, submit: label, consequence: loss, run };
     return {
       label,

@@ -38,7 +38,7 @@ import { applies, MIGRATE, POWER, START, type Operation } from "./operations";
 export function actionOf(operation: Operation, vm: Vm): Action {
   const [{ icon, loss, doing }, { name }] = [operation, vm.metadata];
   const label = operation === START && ["Paused", "Saved"].includes(vm.status.phase) ? "Resume" : operation.label;
-  const [run, done] = [() => operation.run(name), `${doing} ${name}`];
+  const [run, done] = [() => operation.run(vm.metadata.uid), `${doing} ${name}`];
   return {
     label,
     icon,
@@ -101,7 +101,7 @@ function removals(vm: Vm, can: Can): Actions {
       title: `Release ${name}?`,
       submit: "Release",
       consequence: "The guest keeps running on its host, but is no longer a VM of the cluster. You can adopt it again.",
-      run: () => result(api.POST("/v1/vms/{name}/release", named(name))),
+      run: () => result(api.POST("/v1/vms/{name}/release", named(vm.metadata.uid))),
       done: `Releasing ${name}`,
     });
   return [

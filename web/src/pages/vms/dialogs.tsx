@@ -2,7 +2,7 @@
 
 import type { ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
-import { useCan, useProjects } from "../../api/account";
+import { useCan } from "../../api/account";
 import { shortName } from "../../api/names";
 import { create, startTask } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
@@ -12,6 +12,7 @@ import { Checkbox, FormDialog, Input, More, NumberInput, Row, Select, type Optio
 import type { Values } from "../../ui/values";
 import { PoolSelect, ProjectSelect } from "../choices";
 import { useHostSummaries } from "../hosts/summaries";
+import { TransferDialog } from "../TransferDialog";
 import { projectOf } from "./facts";
 
 interface Props {
@@ -140,26 +141,9 @@ function follow({ metadata: { name, uid } }: Vm): void {
   navigate(`/vms/${uid}`, { replace: true });
 }
 
-export function MoveToProject({ vm }: Props): ReactNode {
-  const projects = new Set([projectOf(vm), ...useProjects("create", "Vm")]);
-  return (
-    <EditDialog
-      shape="box"
-      title={`Move ${vm.metadata.name} to another project`}
-      submit="Move"
-      object={vm}
-      read={(values) => ({ spec: { project: values.text("project") } })}
-      onSaved={(values) => (follow(vm), `Moved ${vm.metadata.name} to ${values.text("project")}`)}
-    >
-      <Select
-        name="project"
-        label="Project"
-        hint="Its members get access to the VM, and its quota applies."
-        options={[...projects]}
-      />
-    </EditDialog>
-  );
-}
+export const MoveToProject = ({ vm }: Props): ReactNode => (
+  <TransferDialog kind="Vm" object={vm} onMoved={() => follow(vm)} />
+);
 
 export function RenameDialog({ vm }: Props): ReactNode {
   const { name } = vm.metadata;
@@ -189,7 +173,7 @@ export function CloneDialog({ vm }: Props): ReactNode {
       linked: values.flag("linked"),
       power,
     } as const;
-    await startTask("Vm", name, { clone: { vm: clone, quiesce: values.flag("quiesce") } });
+    await startTask("Vm", vm.metadata.uid, { clone: { vm: clone, quiesce: values.flag("quiesce") } });
     return `Cloning ${name}`;
   };
   return (
@@ -207,7 +191,7 @@ export function CloneDialog({ vm }: Props): ReactNode {
 export function TemplateDialog({ vm }: Props): ReactNode {
   const start = async (values: Values): Promise<string> => {
     const [project, pool, description] = ["project", "pool", "description"].map((field) => values.optional(field));
-    await startTask("Vm", vm.metadata.name, {
+    await startTask("Vm", vm.metadata.uid, {
       create_template: { name: values.text("name"), project, pool, description, quiesce: values.flag("quiesce") },
     });
     return `Making template ${values.text("name")}`;

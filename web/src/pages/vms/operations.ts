@@ -14,14 +14,14 @@ export interface Operation {
   phases: Schema["VmPhase"][];
   /** As in "Starting web". */
   doing: string;
-  run: (name: string) => Promise<unknown>;
+  run: (uid: string) => Promise<unknown>;
   /** What is lost by it. */
   loss?: string;
 }
 
-const setPower = (power: Schema["Power"]) => (name: string) =>
-  result(api.PUT("/v1/vms/{name}/power", { ...named(name), body: { power } }));
-const act = (what: Schema["Act"]) => (name: string) => startTask("Vm", name, what);
+const setPower = (power: Schema["Power"]) => (uid: string) =>
+  result(api.PUT("/v1/vms/{name}/power", { ...named(uid), body: { power } }));
+const act = (what: Schema["Act"]) => (uid: string) => startTask("Vm", uid, what);
 
 const UNSAVED = "The guest gets no warning, and loses whatever it has not written to its disks.";
 
