@@ -14,7 +14,7 @@ use super::pool;
 use super::snapshot::later;
 
 /// Limit for a host to write the description of a VM next to its disks. It tries every 10 s.
-const RECORD_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const RECORD_LIMIT: Duration = Duration::from_secs(60);
 
 /// Waits until the pool has the descriptions of this template with two versions, and of all its images.
 fn described(fleet: &Fleet, share: &Path, template: &Value) -> anyhow::Result<()> {

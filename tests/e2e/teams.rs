@@ -1,7 +1,9 @@
 //! Tests that two teams do not get in each other's way: names, quotas and placement.
 
+mod floating;
 mod limits;
 mod names;
+mod transfers;
 
 use std::process::Command;
 

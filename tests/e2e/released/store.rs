@@ -70,6 +70,7 @@ fn what_release_0_4_stored_opens_whole() -> anyhow::Result<()> {
             );
             ensure!(findings.contains("run `dunlin cluster set --import-pinning on`"), "{findings}");
             ensure!(findings.contains("run `dunlin cluster set --strict-libvirt on`"), "{findings}");
+            ensure!(findings.contains("run `dunlin cluster set --strict-projects on`"), "{findings}");
             pinning_is_imported_on_request(site)
         })
     })

@@ -120,7 +120,8 @@ fn members_do_not_redirect_an_admin(
     shop.ok("vm create db --driver test")?;
     bank.ok("vm create db --driver test")?;
     assert_eq!(admin.project_of("vm", "bank/db")?, "bank");
-    let cloned = admin.run("vm clone db app --project bank")?;
+    admin.refused("vm clone db app --project bank", "shop/db or bank/db")?;
+    let cloned = admin.run("vm clone shop/db app --project bank")?;
     assert!(cloned.stderr.contains("copies db from project shop to bank"), "{cloned:?}");
     bank.ok("vm rename app cache")?;
     assert_eq!(bank.json("template create gold --vm db")?["spec"]["project"], "bank");
@@ -153,7 +154,9 @@ fn an_admins_file_can_have_one_name_in_two_projects() -> anyhow::Result<()> {
     file("bank.json", &["bank"])?;
     file("both.json", &["shop", "bank"])?;
     admin.ok("apply -f bank.json")?;
-    // As in release 0.4.
+    admin.refused("apply -f shop.json", "dunlin vm transfer bank/web --to shop")?;
+    // As in an upgraded cluster.
+    admin.ok("cluster set --strict-projects off")?;
     assert!(admin.run("apply -f shop.json")?.stderr.contains("moves web"));
     assert_eq!(admin.project_of("vm", "web")?, "shop");
     admin.refused("apply -n shop -f bank.json", "spec.project")?;

@@ -36,3 +36,21 @@ async fn an_upload_is_continued_only_by_its_owner() {
     assert_eq!(whole, json!({"sha256": dunlin_pki::Sha256::hex(DATA), "size_bytes": 10, "present": true}));
     owner.create(Kind::Image, "disk", image_spec(DATA, Some("shop"))).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn uploads_count_together_until_an_image_has_them() {
+    let site = Site::start(1).await;
+    let member = site.client(1, "operator").await;
+    site.root
+        .must(Method::PATCH, "/v1/projects/shop", Some(json!({"spec": {"quota": {"storage_mib": 3}}})))
+        .await;
+    let mib = |byte| vec![byte; 1 << 20];
+    assert_eq!(member.upload(&mib(1)).await, 201);
+    member.create(Kind::Image, "first", image_spec(&mib(1), Some("shop"))).await;
+    assert_eq!(member.upload(&mib(2)).await, 201);
+    assert!(put(&member, "0-9/1048576", DATA).await.0 < 300, "the image counts twice");
+    assert!(put(&member, "10-19/1048576", DATA).await.0 < 300, "the unfinished upload counts twice");
+    assert_eq!(member.upload(DATA).await, 403);
+    member.must(Method::DELETE, "/v1/images/first", None).await;
+    assert_eq!(member.upload(DATA).await, 201);
+}

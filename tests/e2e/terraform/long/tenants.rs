@@ -69,6 +69,24 @@ fn two_tenants_with_equal_names_are_set_up_from_nothing() -> anyhow::Result<()> 
 }
 
 #[test]
+fn a_replaced_vm_keeps_its_floating_address() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    fleet.line("network create blue --subnet 10.90.0.0/24")?;
+    fleet.line("cluster set --floating-range 192.0.2.1-192.0.2.9")?;
+    let nic =
+        r#"power = "stopped"; nic {; network = "blue"; floating = dunlin_floating_address.www.address; }"#;
+    let config = |address: &str| resource("floating_address", "www", address) + &vm("web", nic);
+    tofu.apply(&config(""), [2, 0, 0])?;
+    tofu.ok("destroy -auto-approve -target=dunlin_vm.web")?;
+    fleet.line("vm create other --driver test --nic network=blue,floating=auto")?;
+    tofu.apply(&config(""), [1, 0, 0])?;
+    assert_eq!(fleet.vm("web")?.status.ports[0].floating, Some([192, 0, 2, 1].into()));
+    tofu.apply(&config(r#"address = "192.0.2.7""#), [1, 1, 1])?;
+    assert_eq!(fleet.vm("web")?.status.ports[0].floating, Some([192, 0, 2, 7].into()));
+    tofu.plans_nothing()
+}
+
+#[test]
 fn a_paused_guest_writes_its_volume_before_it_is_deleted() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     let (folder, tofu) = (pool::share(&fleet, "nas", 1)?, Tofu::init(&fleet)?);
