@@ -152,18 +152,18 @@ impl<'a> Session<'a> {
         tokio::pin!(lost, replaced);
         let mut networks = self.node.networks.subscribe();
         // A resumed session has not stored those of its Hello yet.
-        self.host.store_capabilities().await;
+        self.host.store_capabilities();
         let mut send_at = Some(Instant::now());
         loop {
             tokio::select! {
                 () = &mut lost => return End::Moved,
                 () = self.node.closing.cancelled() => return End::Moved,
                 () = &mut replaced => return End::taken_over(),
-                message = self.from_agent.message() => match message {
+                message = self.host.await_capabilities().then(|()| self.from_agent.message()) => match message {
                     Ok(Some(message)) => {
                         self.opened.handle.heard.send_replace(Instant::now());
                         self.silent_pings = 0;
-                        if let Err(end) = self.take(message).await {
+                        if let Err(end) = self.take(message) {
                             return end;
                         }
                     }
@@ -175,7 +175,7 @@ impl<'a> Session<'a> {
                     let _ = decided.map(|grant| say(self.to_agent, to_agent::Message::LeaseGranted(grant.into())));
                 }
                 () = wake.notified() => {
-                    self.host.store_capabilities().await;
+                    self.host.store_capabilities();
                     self.due = true;
                 }
                 Ok(()) = networks.changed() => self.unsent = self.unsent.max(Some(Unsent::Networks)),
@@ -187,7 +187,7 @@ impl<'a> Session<'a> {
                     }
                 }
                 _ = pings.tick() => {
-                    if let Err(end) = self.ping().await {
+                    if let Err(end) = self.ping() {
                         return end;
                     }
                 }
@@ -242,7 +242,7 @@ impl<'a> Session<'a> {
     }
 
     /// Asks the agent for a sign of life. If the last one was too long ago, the session ends.
-    async fn ping(&mut self) -> Result<(), End> {
+    fn ping(&mut self) -> Result<(), End> {
         self.arrival = None;
         self.silent_pings += 1;
         if self.silent_pings > SILENT_PINGS_MAX {
@@ -254,11 +254,11 @@ impl<'a> Session<'a> {
         let agents = self.node.sessions.count() as u64;
         say(self.to_agent, to_agent::Message::Ping(v1::Ping { nonce, agents }));
         self.due |= self.host.is_due();
-        self.host.retry_capabilities().await;
+        self.host.retry_capabilities();
         Ok(())
     }
 
-    async fn take(&mut self, message: v1::FromAgent) -> Result<(), End> {
+    fn take(&mut self, message: v1::FromAgent) -> Result<(), End> {
         count(message.message.as_ref());
         let nonsense = |e: dunlin_model::Invalid| End::Dismissed(e.into());
         match message.message {
@@ -275,7 +275,7 @@ impl<'a> Session<'a> {
             }
             Some(from_agent::Message::Capabilities(capabilities)) => {
                 let capabilities = read(Some(capabilities.known()), "capabilities").map_err(nonsense)?;
-                self.host.take_capabilities(capabilities).await;
+                self.host.take_capabilities(capabilities);
             }
             Some(from_agent::Message::Hello(_)) => {
                 let fault = Fault::new(ErrorCode::InvalidArgument, "Hello must be the first message");

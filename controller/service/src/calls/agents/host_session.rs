@@ -17,8 +17,8 @@ use dunlin_reconcile::{desired_set, is_awaited, is_news};
 use dunlin_state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::capabilities::is_worth_storing;
@@ -35,7 +35,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// Least time between two desired sets, and the delay of one that nobody waits for: changes that come together are sent together.
 const DESIRED_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long a session waits for the commit of capabilities. Its pings and leases wait with it, and an agent gives up after 7 s.
+/// How long the agent's later messages wait for the commit of its capabilities. Requests for its lease are among them.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// No distance explains a slower ping. A session that opens during an overload must not take that for normal.
@@ -93,8 +93,8 @@ pub struct HostSession<'a> {
     capabilities: HostCapabilities,
     /// The feature level at which the state is known to contain it. None: not known.
     stored: Option<Level>,
-    /// A proposal to store it that has taken longer than [`STORE_WAIT_MAX`].
-    storing: Option<JoinHandle<()>>,
+    /// The proposal that stores it, and until when later messages wait for that.
+    storing: Option<(CancellationToken, Instant)>,
     /// The desired set that was sent last.
     sent: Option<DesiredSet>,
     /// When the last desired set was sent.
@@ -205,23 +205,23 @@ impl<'a> HostSession<'a> {
     }
 
     /// Takes in what the host reports about itself, and stores it.
-    pub async fn take_capabilities(&mut self, capabilities: HostCapabilities) {
+    pub fn take_capabilities(&mut self, capabilities: HostCapabilities) {
         self.capabilities = capabilities;
         self.stored = None;
-        self.store_capabilities().await;
+        self.store_capabilities();
     }
 
     /// Tries again to store what the host reports about itself, unless it is known to be stored.
-    pub async fn retry_capabilities(&mut self) {
+    pub fn retry_capabilities(&mut self) {
         if self.stored.is_none() {
-            self.store_capabilities().await;
+            self.store_capabilities();
         }
     }
 
     /// Stores what the host reports about itself, unless the state has what matters of it, as far as the feature level allows.
-    pub async fn store_capabilities(&mut self) {
+    pub fn store_capabilities(&mut self) {
         let level = self.views.borrow().level();
-        if self.stored == Some(level) || self.storing.as_ref().is_some_and(|storing| !storing.is_finished()) {
+        if self.stored == Some(level) || self.storing.as_ref().is_some_and(|(done, _)| !done.is_cancelled()) {
             return;
         }
         let Opened { host, session, term, .. } = *self.opened;
@@ -234,14 +234,22 @@ impl<'a> HostSession<'a> {
         }
         // The next call sees whether it was stored: the change wakes this session.
         let command = Command::SetCapabilities { host, session, capabilities };
-        let replica = self.node.replica.clone();
-        let mut storing = tokio::spawn(async move {
+        let (replica, done) = (self.node.replica.clone(), CancellationToken::new());
+        (self.stored, self.storing) = (None, Some((done.clone(), Instant::now() + STORE_WAIT_MAX)));
+        tokio::spawn(async move {
             if let Err(error) = replica.propose_in_term(term, &command).await {
                 tracing::debug!(%host, %error, "capabilities were not stored");
             }
+            done.cancel();
         });
-        self.stored = None;
-        self.storing = tokio::time::timeout(STORE_WAIT_MAX, &mut storing).await.is_err().then_some(storing);
+    }
+
+    /// Waits until the next message of the agent may be read: reports should find the capabilities stored that came before them. Pings and
+    /// grants must go on meanwhile, since all hosts may report at once, as when a pool fails.
+    pub async fn await_capabilities(&self) {
+        if let Some((done, until)) = self.storing.as_ref().filter(|(done, _)| !done.is_cancelled()) {
+            let _ = tokio::time::timeout_at(*until, done.cancelled()).await;
+        }
     }
 
     /// Has the host been sent a desired set in this session?
