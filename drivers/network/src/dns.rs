@@ -1,5 +1,5 @@
-//! Answers the DNS queries of guests on an overlay for `VM`, `VM[.PROJECT].NETWORK.internal`, its domain and its records. Pure; `server` has
-//! the sockets.
+//! Answers the DNS queries of guests on an overlay for `VM`, `VM.NETWORK.internal`, the projects' domains, its own domain and its
+//! records. Pure; `server` has the sockets.
 
 pub(crate) mod server;
 
@@ -15,6 +15,8 @@ use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
 /// The top-level domain that ICANN has reserved for private use.
 const DOMAIN: &str = "internal";
+/// Has the domains of projects. Below `NETWORK.internal`, a VM with a dot in its name could pose as that of another project.
+const PROJECTS_DOMAIN: &str = "dunlin.internal";
 /// Short, because a deleted VM's name and address can be used again at once.
 const TTL_S: u32 = 5;
 
@@ -116,13 +118,14 @@ impl<'a> View<'a> {
             return self.networks.iter().find_map(|network| self.pointer(network, reverse.addr()));
         }
         let text = name.to_ascii().to_ascii_lowercase();
-        self.networks.iter().find_map(|network| {
-            let record = |address| match address {
-                IpAddr::V4(address) => RData::A(address.into()),
-                IpAddr::V6(address) => RData::AAAA(address.into()),
-            };
-            Some(self.addresses(network, text.trim_end_matches('.'))?.into_iter().map(record).collect())
-        })
+        let (name, networks) = (text.trim_end_matches('.'), || self.networks.iter());
+        let of_project = networks().find_map(|network| self.in_project_domain(network, name));
+        let found = of_project.or_else(|| networks().find_map(|network| self.addresses(network, name)))?;
+        let record = |address| match address {
+            IpAddr::V4(address) => RData::A(address.into()),
+            IpAddr::V6(address) => RData::AAAA(address.into()),
+        };
+        Some(found.into_iter().map(record).collect())
     }
 
     /// None if the network is not responsible for the name.
@@ -136,24 +139,20 @@ impl<'a> View<'a> {
         let own = matching(configured(spec), name).or_else(|| matching(self.entries(network, false), host?));
         // VMs of other projects must not hide the names of a domain that other servers have too.
         let local = internal.or(in_domain.filter(|_| spec.authoritative));
-        own.or_else(|| Some(self.in_shared_domain(network, local?).unwrap_or_default()))
+        own.or_else(|| Some(matching(self.entries(network, true), local?).unwrap_or_default()))
     }
 
-    /// Reads a name as `VM.PROJECT`, or as the unique name of a VM. No other project's VM answers in the domain that the client searches.
-    fn in_shared_domain(&self, network: &Name, name: &str) -> Option<BTreeSet<IpAddr>> {
-        let of_any = || matching(self.entries(network, true), name);
-        let Some((host, project)) = name.rsplit_once('.') else { return of_any() };
-        if self.project.is_some_and(|own| label(own) == project) {
-            return matching(self.entries(network, false), host);
-        }
-        of_any().or_else(|| {
-            let called = |vm: &&VmPorts| {
-                vm.name_in_project.as_ref().unwrap_or(&vm.name).as_str().eq_ignore_ascii_case(host)
-            };
-            let mut projects = self.table.vms.values().filter(called).filter_map(|vm| vm.project.as_ref());
-            let project = Some(projects.find(|other| label(other) == project)?);
-            matching(View { table: self.table, networks: Vec::new(), project }.entries(network, false), host)
-        })
+    /// The same for `VM.PROJECT.NETWORK.dunlin.internal`, where only the VMs of that project answer.
+    fn in_project_domain(&self, network: &Name, name: &str) -> Option<BTreeSet<IpAddr>> {
+        let (host, wanted) =
+            name.strip_suffix(&format!(".{}.{PROJECTS_DOMAIN}", label(network)))?.rsplit_once('.')?;
+        let is_called = |vm: &&VmPorts| {
+            vm.name_in_project.as_ref().unwrap_or(&vm.name).as_str().eq_ignore_ascii_case(host)
+        };
+        let others = self.table.vms.values().filter(is_called).filter_map(|vm| vm.project.as_ref());
+        let project = self.project.into_iter().chain(others).find(|project| label(project) == wanted);
+        let view = View { table: self.table, networks: Vec::new(), project };
+        Some(matching(view.entries(network, false), host).unwrap_or_default())
     }
 
     fn pointer(&self, network: &Name, address: IpAddr) -> Option<Vec<RData>> {
@@ -203,12 +202,12 @@ fn matching<'a>(entries: impl Iterator<Item = (&'a str, IpAddr)>, name: &str) ->
 pub(crate) fn search_domain(network: &Name, spec: &NetworkSpec, project: Option<&Name>) -> String {
     match (&spec.domain, project.filter(|_| spec.project.is_none())) {
         (Some(domain), _) => domain.to_string(),
-        (None, Some(project)) => format!("{}.{network}.{DOMAIN}", label(project)),
+        (None, Some(project)) => format!("{}.{}.{PROJECTS_DOMAIN}", label(project), label(network)),
         (None, None) => format!("{network}.{DOMAIN}"),
     }
 }
 
-/// The name of a project in DNS. DHCP clients discard a domain that is not a valid host name.
-fn label(project: &Name) -> String {
-    project.as_str().replace(['.', '_'], "-").trim_matches('-').to_ascii_lowercase()
+/// A name as one label of a domain. DHCP clients discard a domain that is not a valid host name.
+fn label(name: &Name) -> String {
+    name.as_str().replace(['.', '_'], "-").trim_matches('-').to_ascii_lowercase()
 }

@@ -25,6 +25,8 @@ fn names_are_served_beside_a_server_of_the_host() {
         // In `shop` it has the name that a VM of `lab` has in the cluster.
         entry.name_in_project = "vm5".parse().ok().filter(|_| entry.name.as_str() == "vm2");
     }
+    lab.port(6, json!({"network": "blue", "ip": "10.90.0.6"}));
+    lab.table.vms.get_mut(&vm(6)).unwrap().name = "vm5.lab".parse().unwrap();
     lab.send();
     for (query, answer) in [
         ("vm3.", "10.91.0.3"),
@@ -35,10 +37,11 @@ fn names_are_served_beside_a_server_of_the_host() {
         ("vm4.", "SERVFAIL"),
         ("vm5.", "10.90.0.2"),
         ("vm5.blue.internal", "10.90.0.2"),
-        ("vm5.shop.blue.internal", "10.90.0.2"),
-        ("vm4.shop.blue.internal", "NXDOMAIN"),
-        ("vm5.lab.blue.internal", "10.90.0.5"),
-        ("vip.shop.red.internal", "10.91.0.9"),
+        ("vm5.shop.blue.dunlin.internal", "10.90.0.2"),
+        ("vm4.shop.blue.dunlin.internal", "NXDOMAIN"),
+        ("vm5.lab.blue.dunlin.internal", "10.90.0.5"),
+        ("vm5.lab.blue.internal", "10.90.0.6"),
+        ("vip.shop.red.dunlin.internal", "10.91.0.9"),
     ] {
         let output = guest.sh(&format!("busybox nslookup {query} 10.90.0.1 || true"));
         assert!(output.contains(answer), "{query}: {output}");

@@ -32,7 +32,7 @@ pub struct NetworkFlags {
     /// Remove a reservation
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     unreserve: Vec<Ipv4Addr>,
-    /// Search domain of the guests, or none [default on an overlay: PROJECT.NETWORK.internal, or NETWORK.internal on a private one]
+    /// Search domain of the guests, or none [default on an overlay: PROJECT.NETWORK.dunlin.internal, or NETWORK.internal on a private one]
     #[arg(long)]
     domain: Option<OrNone<DnsName>>,
     /// Do not forward queries for unknown names in the domain
