@@ -81,7 +81,10 @@ impl Plain for Backup {
             return Err(Rejected::new(ErrorCode::InUse, message));
         }
         let Some(vm) = disks::backup_disk::awaiting(state, name) else { return Ok(()) };
-        let message = format!("backup {name} is needed by VM {} until that runs", vm.metadata.name);
+        let message = match self.status.project.as_ref().is_none_or(|project| *project == vm.spec.project) {
+            true => format!("backup {name} is needed by VM {} until that runs", vm.metadata.name),
+            false => format!("backup {name} is needed by a VM of another project until that runs"),
+        };
         Err(Rejected::new(ErrorCode::InUse, message))
     }
 

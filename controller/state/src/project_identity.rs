@@ -3,12 +3,12 @@
 //! After the loss of a cluster, or of its latest history, admins create the missing projects again under their old names. So a name
 //! counts, unless the cluster can tell that it has passed to another project.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::Backup;
 use dunlin_model::project::{ProjectIdentity, default_project, is_default};
 use dunlin_model::recovery::{ImageRecord, PoolFind, VolumeRecord};
-use dunlin_model::{Level, Name};
+use dunlin_model::{Level, Name, Timestamp};
 
 use crate::State;
 use crate::draft::Draft;
@@ -65,22 +65,52 @@ pub(crate) fn disown_backup(state: &State, Backup { status, .. }: &mut Backup) {
     status.project.take_if(|name| state.has_lost_name(name, status.project_identity));
 }
 
-/// The same where only other backups show that a later project of a lost cluster had the name.
+/// Notes which lost project had the name last: the one that still had this find.
+pub(crate) fn note_recovery(draft: &mut Draft, find: &PoolFind) {
+    let Some((name, Some(then))) = find.project() else { return };
+    let project = draft.state.project_named(name).filter(|_| draft.state.level() >= Level::PROJECT_UIDS);
+    if let Some(mut project) = project.filter(|project| project.metadata.uid != then.uid).cloned() {
+        project.status.recovered_from =
+            project.status.recovered_from.into_iter().chain([then]).max_by_key(|one| one.created);
+        draft.put(project);
+    }
+}
+
+/// The backups that are in a project only by its name, each with that name.
+fn of_lost_projects(state: &State) -> impl Iterator<Item = (&Name, ProjectIdentity, &Backup)> {
+    state.backups().filter_map(|backup| {
+        let then = backup.status.project_identity.filter(|then| state.project(then.uid).is_none())?;
+        Some((backup.status.project.as_ref()?, then, backup))
+    })
+}
+
+/// Leaves backups to the admins if other backups, or a recovery, show that a later project of the lost cluster had their project's name.
 pub(crate) fn disown_succeeded(draft: &mut Draft) {
     let state = &*draft.state;
-    let unknown = || {
-        state.backups().filter_map(|backup| {
-            let then = backup.status.project_identity.filter(|then| state.project(then.uid).is_none())?;
-            Some(((backup.status.project.as_ref()?, then.cluster, then.restored_at), then.created, backup))
-        })
-    };
+    let recovered =
+        state.projects().filter_map(|project| Some((&project.metadata.name, project.status.recovered_from?)));
     let mut newest = BTreeMap::new();
-    for (name, created, _) in unknown() {
-        newest.entry(name).and_modify(|known| *known = created.max(*known)).or_insert(created);
+    for (name, then) in of_lost_projects(state).map(|(name, then, _)| (name, then)).chain(recovered) {
+        let known = newest.entry((name, then.cluster, then.restored_at)).or_insert(then.created);
+        *known = then.created.max(*known);
     }
-    let succeeded = unknown().filter(|(name, created, _)| *created < newest[name]);
+    let succeeded = of_lost_projects(state)
+        .filter(|(name, then, _)| then.created < newest[&(*name, then.cluster, then.restored_at)]);
     for mut backup in succeeded.map(|(.., backup)| backup.clone()).collect::<Vec<_>>() {
         backup.status.project = None;
         draft.put(backup);
+    }
+}
+
+/// Says which projects have got backups since then only by their names, as the end of a sentence. Empty if none has.
+pub(crate) fn matched_by_name(state: &State, since: Timestamp) -> String {
+    let found = of_lost_projects(state).filter(|(.., backup)| backup.metadata.created >= since);
+    let names: BTreeSet<&str> = found.map(|(name, ..)| name.as_str()).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(
+            "; these projects get the backups of lost ones with their names: {}",
+            Vec::from_iter(names).join(", ")
+        ),
     }
 }

@@ -64,16 +64,12 @@ pub(crate) fn searched(draft: &mut Draft<'_>, uid: TaskId, finds: &PoolFinds) ->
         ordered.sort_by_key(|find| weakest_floating_claim(find));
     }
     for find in ordered {
-        let mut find = find.clone();
-        let lost = project_identity::disown_find(draft.state, &mut find);
-        for mut found in look_at(draft, &mut stage, asked, &find) {
-            found
-                .lacks
-                .extend(lost.iter().map(|name| format!("its former project {name}, so it is in default")));
-            recovery.add(found);
-        }
+        in_its_project(draft, &mut stage, asked, find.clone())
+            .into_iter()
+            .for_each(|found| recovery.add(found));
     }
     if finds.is_last {
+        project_identity::disown_succeeded(draft);
         let rest = listed::not_found(draft.state, (vms, asked.rename), &recovery);
         rest.into_iter().for_each(|found| recovery.add(found));
     }
@@ -106,6 +102,25 @@ fn summary(recovery: &Recovery, dry_run: bool) -> String {
         (_, true) => format!("{back} of {all} objects can come back"),
         (_, false) => format!("{back} of {all} objects came back"),
     }
+}
+
+/// Decides which project gets a find, and [recovers](look_at) it there.
+fn in_its_project(
+    draft: &mut Draft<'_>,
+    stage: &mut State,
+    asked: Asked<'_>,
+    mut find: PoolFind,
+) -> Vec<FoundObject> {
+    let lost = project_identity::disown_find(draft.state, &mut find);
+    if lost.is_none() && !asked.dry_run {
+        project_identity::note_recovery(draft, &find);
+    }
+    let mut rows = look_at(draft, stage, asked, &find);
+    for row in rows.iter_mut().filter(|_| draft.state.level() >= Level::PROJECT_UIDS) {
+        row.project = find.project().map(|(name, _)| name.clone());
+        row.lacks.extend(lost.iter().map(|name| format!("its former project {name}")));
+    }
+    rows
 }
 
 /// Recovers one find and what comes with it, unless this is a dry run. Returns a row for each object, with the reason if it is refused.

@@ -80,6 +80,9 @@ pub struct ProjectStatus {
     /// What its VMs use together. Not stored in the project, but computed when it is read.
     #[serde(default)]
     pub used: Used,
+    /// The project of a lost cluster whose VMs or volumes were recovered into this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_from: Option<ProjectIdentity>,
 }
 
 /// What the VMs of a project use together.

@@ -181,6 +181,20 @@ pub struct UnknownFind {
 }
 
 impl PoolFind {
+    /// The project that its record names.
+    #[must_use]
+    pub fn project(&self) -> Option<(&Name, Option<ProjectIdentity>)> {
+        match self {
+            Self::Vm(FoundVm { vm, .. }) => Some((&vm.spec.project, vm.project_identity)),
+            Self::Volume(volume) => Some((&volume.spec.project, volume.project_identity)),
+            Self::Image(image) => Some((image.spec.project.as_ref()?, image.project_identity)),
+            Self::Template(FoundTemplate { template, .. }) => {
+                Some((template.spec.project.as_ref()?, template.project_identity))
+            }
+            Self::Unknown(_) | Self::UnknownImage(_) => None,
+        }
+    }
+
     /// UID of what was found.
     #[must_use]
     pub fn uid(&self) -> Uuid {
@@ -229,6 +243,9 @@ pub struct FoundObject {
     /// Why it does not come back; empty if it does.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub problem: String,
+    /// The project that it comes back to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
 }
 
 impl FoundObject {
@@ -270,7 +287,7 @@ mod tests {
             let problem = if number % 3 == 0 { "its name is taken".to_owned() } else { String::new() };
             let (name, uid) = ("web".to_owned(), Uuid::from_u128(number.into()));
             let (size_mib, lacks) = (1, Vec::new());
-            recovery.add(FoundObject { kind: Kind::Vm, name, uid, size_mib, lacks, problem });
+            recovery.add(FoundObject { kind: Kind::Vm, name, uid, size_mib, lacks, problem, project: None });
         }
         assert_eq!((recovery.back, recovery.refused, recovery.found.len()), (1_000, 500, LISTED_MAX));
     }
@@ -288,6 +305,7 @@ mod tests {
                 size_mib: 1,
                 lacks: Vec::new(),
                 problem: problem.to_owned(),
+                project: None,
             });
             (recovery.back, recovery.refused)
         };

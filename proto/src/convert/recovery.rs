@@ -8,7 +8,7 @@ use crate::v1;
 
 records!(Recovery { up_to, found, back, refused });
 
-records!(FoundObject { kind, name, uid, size_mib, lacks, problem });
+records!(FoundObject { kind, name, uid, size_mib, lacks, problem, project });
 
 records!(RecoverOrder { pool, after });
 

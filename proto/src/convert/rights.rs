@@ -42,7 +42,7 @@ mod project {
 
     records!([default] Quota { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });
 
-    records!([default] ProjectStatus { used });
+    records!([default] ProjectStatus { used, recovered_from });
 
     records!([default] Used { vms, vcpus, mem_mib, storage_mib, pools_mib, networks, floating_addresses });
 }

@@ -41,6 +41,7 @@ fn recovery() -> impl Strategy<Value = Recovery> {
     let kind = select(vec![Kind::Vm, Kind::Volume, Kind::Image, Kind::Template]);
     let found = (kind, words(), uuid(), any::<u64>(), vec(words(), 0..2), words()).prop_map(
         |(kind, name, uid, size_mib, lacks, problem)| FoundObject {
+            project: None,
             kind,
             name,
             uid,

@@ -9,7 +9,7 @@ use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Times
 
 use super::named;
 use crate::draft::Draft;
-use crate::project_identity::{disown_backup, disown_succeeded};
+use crate::project_identity::{disown_backup, disown_succeeded, matched_by_name};
 use crate::{Rejected, State, Typed as _, act};
 
 /// Storing a backup takes a day at most, ms: if an older one was not found, it is missing.
@@ -41,7 +41,8 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
     disown_succeeded(draft);
     let ours = || draft.state.backups().filter(|backup| backup.spec.pool == pool);
     let damaged = ours().filter(|backup| backup.status.phase == BackupPhase::Damaged).count();
-    let message = format!("{} backups, {damaged} of them damaged", ours().count());
+    let matched = matched_by_name(draft.state, begun);
+    let message = format!("{} backups, {damaged} of them damaged{matched}", ours().count());
     if draft.state.level() < Level::BACKUP_DAMAGE {
         return act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None);
     }

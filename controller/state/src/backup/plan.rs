@@ -7,7 +7,7 @@ use dunlin_model::backup_plan::{BackupPlan, ScheduleStatus};
 use dunlin_model::event::EventLevel;
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
-use dunlin_model::{Kind, Name, PoolId, Timestamp, VmId};
+use dunlin_model::{Kind, Level, Name, PoolId, Timestamp, VmId};
 
 use crate::draft::Draft;
 use crate::plain::Plain;
@@ -35,9 +35,13 @@ fn expired<'a>(
     let schedule = like.schedule.as_ref();
     let plan = schedule.map_or(pool.spec.backups.as_ref(), |name| pool.spec.schedules.get(name));
     let Some(keep) = plan.map(|plan| plan.keep) else { return Vec::new() };
+    // What the VM has left in a former project is not replaced by backups which that project cannot see.
+    let project = state.vm(vm).map(|vm| &vm.spec.project).filter(|_| state.level() >= Level::TRANSFERS);
     let is_one = |backup: &&Backup| {
         let is_of_schedule = backup.spec.expires && backup.spec.schedule.as_ref() == schedule;
-        is_of_schedule && backup.spec.pool == like.pool
+        is_of_schedule
+            && backup.spec.pool == like.pool
+            && project.is_none_or(|own| backup.status.project.as_ref() == Some(own))
     };
     let mut ours: Vec<&Backup> = state.lookup(Lookup::About(vm.0)).filter(is_one).collect();
     let ready = ours.iter().filter(|backup| backup.status.phase == BackupPhase::Ready);

@@ -14,7 +14,7 @@ use crate::State;
 const MIB: u64 = 1 << 20;
 
 fn row(kind: Kind, name: String, uid: Uuid, size_mib: u64) -> FoundObject {
-    FoundObject { kind, name, uid, size_mib, lacks: Vec::new(), problem: String::new() }
+    FoundObject { kind, name, uid, size_mib, lacks: Vec::new(), problem: String::new(), project: None }
 }
 
 /// The row of a find, as it was found.

@@ -1,7 +1,7 @@
 //! The project that a request is in: the one that it selects, or the caller's only one.
 
 use dunlin_model::rights::Verb;
-use dunlin_model::{Kind, Name};
+use dunlin_model::{Kind, Name, Object};
 
 use super::allowed::Allowed;
 use super::{Grants, Scope};
@@ -25,9 +25,13 @@ impl Grants {
         self.selected.as_ref()
     }
 
-    /// Has the request selected another project than this?
-    pub(super) fn excludes(&self, scope: Scope<'_>) -> bool {
-        matches!((scope, &self.selected), (Scope::Project(project), Some(selected)) if project != selected)
+    /// Has the request selected another project than that of the object? Backups and events outlast theirs.
+    pub(super) fn excludes(&self, scope: Scope<'_>, object: &Object) -> bool {
+        self.selected.as_ref().is_some_and(|selected| match (scope, object) {
+            (Scope::Project(project), _) => project != selected,
+            (_, Object::Event(event)) => event.spec.about.project_uid.is_some(),
+            (_, other) => other.kind() == Kind::Backup,
+        })
     }
 
     /// The only project or user whose objects of this kind exist for the request. Their short names are unique for it.

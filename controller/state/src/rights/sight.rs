@@ -111,7 +111,7 @@ impl Grants {
             (Some((_, name, _)), Object::ApiToken(token)) => token.spec.user == *name,
             _ => false,
         };
-        mine || self.may(Verb::Read, object.kind(), scope) && !self.excludes(scope)
+        mine || self.may(Verb::Read, object.kind(), scope) && !self.excludes(scope, object)
     }
 
     /// Does the object exist for the caller? It does for whoever may do anything with it, also without the right to read it.
@@ -126,7 +126,7 @@ impl Grants {
         };
         let has_right = |kind| Verb::NEEDED.into_iter().any(|verb| self.may(verb, kind, scope));
         self.sees_in(scope, object)
-            || (has_right(kind) || operated.is_some_and(has_right)) && !self.excludes(scope)
+            || (has_right(kind) || operated.is_some_and(has_right)) && !self.excludes(scope, object)
     }
 
     /// May all objects of this kind be seen?

@@ -48,6 +48,12 @@ pub(crate) fn restore(
         _ => return Err(Invalid::new("write", "restores no VM", "the creation or a change of one").into()),
     };
     let (mut vm, _) = crate::State::without_boot_requests(&draft.take::<Vm>(uid)?);
+    if let Some(from) = backup.status.project.as_ref().filter(|from| **from != vm.spec.project) {
+        draft.warn(format!(
+            "this copies backup {} from project {from} to {}",
+            backup.metadata.name, vm.spec.project
+        ));
+    }
     vm.status.restore_notes = notes.to_vec();
     vm.note_rollback(draft.now());
     let said: String = notes.iter().flat_map(|note| [". ", note]).collect();

@@ -1,5 +1,7 @@
 //! Recovers VMs, volumes, images and templates from a storage pool, and shows what can be recovered.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::recovery::FoundObject;
@@ -48,12 +50,23 @@ pub(super) async fn run(session: &Session, args: RecoverArgs) -> Result<(), Fail
         Format::Json | Format::Yaml => output::value(session.format, &found),
         Format::Table | Format::Wide => {
             if !found.is_empty() {
-                let head = ["KIND", "NAME", "SIZE", "COMES WITHOUT", "PROBLEM", "UID"];
-                output::line(&columns(&head, found.iter().map(row)))?;
+                output::line(&table(&found))?;
             }
             output::line(&task.status.message)
         }
     }
+}
+
+/// The project is the last column, if the objects have several.
+fn table(found: &[FoundObject]) -> String {
+    let projects: BTreeSet<_> = found.iter().filter_map(|one| one.project.as_ref()).collect();
+    let mut head = vec!["KIND", "NAME", "SIZE", "COMES WITHOUT", "PROBLEM", "UID"];
+    head.extend((projects.len() > 1).then_some("PROJECT"));
+    let project = |one: &FoundObject| one.project.as_ref().map_or("-", Name::as_str).to_owned();
+    columns(
+        &head,
+        found.iter().map(|one| row(one).into_iter().chain([project(one)]).take(head.len()).collect()),
+    )
 }
 
 fn row(found: &FoundObject) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! What a storage pool has of a project whose name has passed to another.
+//! What stays with a project when its VM moves, or its name passes to another.
 
 use dunlin_model::backup::{Backup, CheckedBackups};
 use dunlin_model::task::Act;
@@ -6,8 +6,8 @@ use dunlin_model::{Kind, Level, Name, TaskId, Timestamp};
 use dunlin_state::Command;
 use serde_json::json;
 
-use super::super::{Ask, Deletion};
-use super::site::{Site, admin, name, parse};
+use super::super::{Ask, Deletion, Restore};
+use super::site::{Site, admin, name, parse, patch};
 
 fn delete(site: &mut Site, kind: Kind, called: &str) {
     site.request(&admin(None), Ask::Delete(Deletion::of(kind, called.to_owned()))).unwrap();
@@ -34,10 +34,10 @@ fn add_tenant(site: &mut Site, backup: &str) -> Backup {
     site.state.backup_named(&name(backup)).unwrap().clone()
 }
 
-fn recovered_project(mut site: Site) -> String {
+fn recovered_project(site: &mut Site) -> String {
     site.settle();
     pool_task(
-        &mut site,
+        site,
         Act::Recover { vms: [].into(), rename: None, without_missing_disks: false, dry_run: false },
     );
     site.settle();
@@ -52,31 +52,74 @@ fn a_recovery_tells_a_former_tenant_from_a_project_that_was_created_again() {
     delete(&mut site, Kind::Project, "lab");
     add_tenant(&mut site, "second");
     site.lose_cluster();
-    assert_eq!(recovered_project(site.clone()), "default");
+    assert_eq!(recovered_project(&mut site.clone()), "default");
 
     let mut restored = Site { state: site.state.clone().restored(None, Timestamp(0)), ..site.clone() };
     site.state.hosts().for_each(|host| restored.connect(host.metadata.uid));
-    assert_eq!(recovered_project(restored), "default");
+    assert_eq!(recovered_project(&mut restored), "default");
 
     let mut new = Site { lost_vms: site.lost_vms, ..Site::found(Level::NEWEST) };
     new.create(Kind::Project, "lab", &json!({}));
-    assert_eq!(recovered_project(new), "lab");
+    assert_eq!(recovered_project(&mut new), "lab");
+}
+
+fn verify(site: &mut Site, found: &[&Backup]) {
+    let task = pool_task(site, Act::CheckBackups { verify: false });
+    let backups =
+        found.iter().map(|backup| parse(json!({"uid": backup.metadata.uid, "backup": backup}))).collect();
+    let checked = CheckedBackups { backups, is_last: true, ..CheckedBackups::default() };
+    site.apply(&Command::BackupsChecked { task, checked }).unwrap();
+}
+
+fn project_of<'a>(site: &'a Site, backup: &str) -> Option<&'a str> {
+    site.state.backup_named(&name(backup)).unwrap().status.project.as_ref().map(Name::as_str)
 }
 
 #[test]
-fn a_new_cluster_gives_a_project_only_the_backups_of_its_last_tenant() {
+fn a_project_gets_only_the_backups_of_the_last_tenant_of_its_name() {
     let mut lost = Site::found(Level::NEWEST);
     let first = add_tenant(&mut lost, "first");
     delete(&mut lost, Kind::Vm, "web");
     delete(&mut lost, Kind::Project, "lab");
-    let found = [first, add_tenant(&mut lost, "second")];
+    let second = add_tenant(&mut lost, "second");
+    let restore = |backup: &str| {
+        let (vm, backup) = ("web".to_owned(), backup.to_owned());
+        let request = Restore { vm, backup, name: Some(name("copy")), pool: None, labels: [].into() };
+        lost.write_for(&admin(Some("lab")), Ask::Restore(request)).is_ok()
+    };
+    assert_eq!(["first", "second"].map(restore), [false, true]);
 
+    lost.lose_cluster();
+    let mut new = Site { lost_vms: lost.lost_vms, ..Site::found(Level::NEWEST) };
+    new.create(Kind::Project, "lab", &json!({}));
+    let [mut both, mut recovered_first, mut verified_first] = [new.clone(), new.clone(), new];
+    verify(&mut both, &[&first, &second]);
+    assert_eq!(project_of(&both, "second"), Some("lab"));
+    recovered_project(&mut recovered_first);
+    verify(&mut recovered_first, &[&first]);
+    verify(&mut verified_first, &[&first]);
+    assert!(verified_first.state.tasks().any(|task| task.status.message.ends_with("with their names: lab")));
+    recovered_project(&mut verified_first);
+    assert_eq!([&both, &recovered_first, &verified_first].map(|site| project_of(site, "first")), [None; 3]);
+}
+
+#[test]
+fn a_schedule_leaves_the_backups_of_a_former_project() {
     let mut site = Site::found(Level::NEWEST);
-    let task = pool_task(&mut site, Act::CheckBackups { verify: false });
-    let backups = found.map(|backup| parse(json!({"uid": backup.metadata.uid, "backup": backup}))).into();
-    let checked = CheckedBackups { backups, is_last: true, ..CheckedBackups::default() };
-    site.apply(&Command::BackupsChecked { task, checked: checked.into() }).unwrap();
-    let project =
-        |called| site.state.backup_named(&name(called)).unwrap().status.project.as_ref().map(Name::as_str);
-    assert_eq!(["first", "second"].map(project), [None, Some("lab")]);
+    add_tenant(&mut site, "manual");
+    let plan = json!({"spec": {"backups": {"every_h": 24, "keep": {"latest": 1}}}});
+    site.request(&admin(None), patch(Kind::Pool, "p1".to_owned(), plan)).unwrap();
+    site.request(&admin(None), patch(Kind::Vm, "web".to_owned(), json!({"spec": {"power": "stopped"}})))
+        .unwrap();
+    site.settle();
+    for (backup, project) in [("a", "lab"), ("b", "red"), ("c", "red")] {
+        let transfer = Ask::Transfer { kind: Kind::Vm, name: "web".to_owned(), project: name(project) };
+        site.request(&admin(None), transfer).unwrap();
+        site.create(Kind::Backup, backup, &json!({"vm_name": "web", "pool": "p1", "expires": true}));
+        site.settle();
+    }
+    assert_eq!(
+        ["a", "b", "c"].map(|backup| site.state.backup_named(&name(backup)).is_some()),
+        [true, false, true]
+    );
 }
