@@ -69,7 +69,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Fleet/Patch", &["patch_KIND"]),
     ("Fleet/PauseTask", &["pause_task", "resume_task"]),
     ("Fleet/Release", &["release_vm"]),
-    ("Fleet/Transfer", &["transfer_vm", "transfer_volume"]),
+    ("Fleet/Transfer", &["transfer_vm", "transfer_volume", "transfer_image"]),
     ("Fleet/Restore", &["restore_vm"]),
     ("Fleet/SetPower", &["set_power"]),
     ("Fleet/StartTask", &["start_task"]),

@@ -373,7 +373,7 @@ pub enum Write {
         revision: Revision,
         name: Name,
     },
-    /// Moves a volume, or a VM with its volumes, to another project.
+    /// Moves a volume, an image, or a VM with its volumes, to another project.
     Transfer {
         kind: Kind,
         uid: Uuid,

@@ -146,7 +146,7 @@ pub(crate) fn renamed(state: &State, object: &Object, to: &Name) -> Vec<Object> 
     changed
 }
 
-/// Names what the snapshots of a VM refer to, and cannot have in the project that it moves to.
+/// Names what the snapshots of a VM refer to, and cannot have in the project that it moves to, and the VMs that start after it.
 pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
     let (state, from) = (&*draft.state, &vm.spec.project);
     let is_left = |reference: &Reference<'_>| {
@@ -168,7 +168,15 @@ pub(crate) fn warn_of_move(draft: &mut Draft, vm: &Vm, to: &Name) {
             left.name
         ))
     });
-    let warnings: Vec<String> = warnings.collect();
+    let stored = state.object(Kind::Vm, vm.metadata.uid.0).filter(|_| from != to);
+    let followers = stored
+        .into_iter()
+        .flat_map(|vm| state.holders_of(vm))
+        .filter(|holder| holder.place == SpecPlace::Spec);
+    let followers = followers.map(|holder| {
+        format!("VM {} no longer starts after {}", holder.object.short_name(), vm.short_name())
+    });
+    let warnings: Vec<String> = warnings.chain(followers).collect();
     warnings.into_iter().for_each(|warning| draft.warn(warning));
 }
 

@@ -71,7 +71,8 @@ pub(crate) fn update(
     refuse_stale(image.clone(), read)?;
     meta::validate_labels(labels)?;
     if image.spec.project != spec.project {
-        let problem = "cannot be changed; import the image again under another name";
+        let problem =
+            "cannot be changed by an update; transfer the image, or import it again under another name";
         let allowed = image.spec.project.as_ref().map_or("none", Name::as_str);
         return Err(Invalid::new("spec.project", problem, allowed).into());
     }

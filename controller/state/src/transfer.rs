@@ -1,4 +1,4 @@
-//! Moves VMs and volumes to another project.
+//! Moves VMs, volumes and images to another project.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,23 @@ use dunlin_model::backup::Backup;
 use dunlin_model::project::Project;
 use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, Object, VmId, VolumeId};
+use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Level, Name, Object, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::names::vm_rename;
-use crate::{Lookup, Rejected, State, disks, vm, volume};
+use crate::{Lookup, Rejected, State, disks, image, vm, volume};
 
 pub(crate) fn write(draft: &mut Draft, kind: Kind, uid: Uuid, to: &Name) -> Result<(), Rejected> {
     draft.state.find::<Project>(to)?;
     match kind {
         Kind::Vm => vm_with_volumes(draft, VmId(uid), to),
         Kind::Volume => volume::transfer(draft, VolumeId(uid), to, None),
-        other => Err(Invalid::new("kind", format!("a {other} cannot be transferred"), "Vm or Volume").into()),
+        Kind::Image => image::project::transfer(draft, ImageId(uid), to),
+        other => {
+            Err(Invalid::new("kind", format!("a {other} cannot be transferred"), "Vm, Volume or Image")
+                .into())
+        }
     }
 }
 
@@ -73,8 +77,10 @@ pub(crate) fn follow(draft: &mut Draft) -> Result<(), Rejected> {
                     draft.warn(format!("volume {} moves with its VM", volume.short_name()));
                 }
             }
+            Object::Image(_) => {}
             _ => continue,
         }
+        warn_of_images(draft, &before, &to);
         // The members of one project must not learn the name of the other.
         let reason = format!("{kind}Transferred");
         draft.event_in_project(&reason, &before, format!("it has left project {from}"));
@@ -84,6 +90,27 @@ pub(crate) fn follow(draft: &mut Draft) -> Result<(), Rejected> {
     }
     answer.into_iter().for_each(|(kind, uid)| draft.answer(kind, uid));
     Ok(())
+}
+
+/// Names the images of other projects that a VM, its snapshots or a volume go on using.
+fn warn_of_images(draft: &mut Draft, moved: &Object, to: &Name) {
+    let state = &*draft.state;
+    let names: BTreeSet<&Name> = match moved {
+        Object::Vm(vm) => {
+            let kept =
+                state.snapshots_of(vm.metadata.uid).filter_map(|snapshot| snapshot.status.vm_spec.as_ref());
+            kept.chain([&vm.spec]).flat_map(|spec| spec.images()).collect()
+        }
+        Object::Volume(volume) => volume.spec.image.iter().collect(),
+        _ => return,
+    };
+    let foreign = names
+        .into_iter()
+        .filter(|name| state.image_named(name).is_some_and(|image| !image.spec.is_open_to(Some(to))));
+    let warnings: Vec<_> = foreign.map(|name| {
+        format!("{} goes on using the private image {name}; `dunlin image transfer {name} --to {to}` moves that too", moved.short_name())
+    }).collect();
+    warnings.into_iter().for_each(|warning| draft.warn(warning));
 }
 
 fn warn_of_backups(draft: &mut Draft, before: &Vm) {

@@ -50,6 +50,21 @@ fn a_vm_is_transferred_with_its_volumes_and_snapshots() -> anyhow::Result<()> {
 }
 
 #[test]
+fn an_image_follows_its_vm_so_that_their_project_can_go() -> anyhow::Result<()> {
+    let fleet = cluster(1, "test")?;
+    let [admin, _, bank] = users(&fleet)?;
+    std::fs::write(fleet.scratch().join("disk.raw"), vec![1; 1 << 20])?;
+    admin.ok("project create old")?;
+    admin.ok("image import base disk.raw --format raw --project old")?;
+    admin.ok("vm create web --driver test --disk image=base --project old")?;
+    assert!(admin.run("vm transfer web --to bank")?.stderr.contains("dunlin image transfer base --to bank"));
+    admin.ok("image transfer base --to bank")?;
+    admin.ok("project delete old")?;
+    assert_eq!(bank.names("image list")?, ["base"]);
+    bank.ok("vm start web --wait").map(drop)
+}
+
+#[test]
 fn the_record_of_an_unattached_volume_follows_it() -> anyhow::Result<()> {
     let fleet = cluster(1, "qemu")?;
     let [admin, shop, _] = users(&fleet)?;

@@ -1,4 +1,4 @@
-import { Cpu, Disc3, Globe, History, LayoutTemplate, Plus, Upload } from "lucide-react";
+import { Cpu, Disc3, FolderInput, Globe, History, LayoutTemplate, Plus, Upload } from "lucide-react";
 import { useState, type DragEvent, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { ANYWHERE, useCan, type Can } from "../api/account";
@@ -16,6 +16,7 @@ import { useRoute } from "../url";
 import { ImportImage, SetArchitecture, UploadImage } from "./images/dialogs";
 import { isIso } from "./images/kinds";
 import { TemplateVersions } from "./images/TemplateVersions";
+import { TransferDialog } from "./TransferDialog";
 
 const createFrom = (can: Can, from: string, name: string): Action | false =>
   can("create", "Vm", ANYWHERE) && {
@@ -87,6 +88,12 @@ function ImageList(): ReactNode {
       icon: Cpu,
       run: () => openDialog(<SetArchitecture image={image} />),
     },
+    !!image.spec.project &&
+      can("update", "Image", image.spec.project) && {
+        label: "Move to a project",
+        icon: FolderInput,
+        run: () => openDialog(<TransferDialog kind="Image" object={image} />),
+      },
     can("delete", "Image", image.spec.project) &&
       deletion(
         image,

@@ -27,6 +27,7 @@ use futures_util::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Session;
+use super::shared::crossing::{self, TransferArgs};
 use super::shared::upload::CHUNK_BYTES;
 use super::shared::{listing, objects, snapshot_disk, workflow};
 use crate::args::{Format, ListArgs, key_value, once};
@@ -83,6 +84,12 @@ pub enum ImageVerb {
         #[arg(long)]
         arch: Arch,
     },
+    /// Move an image of a project to another one; the VMs that use it keep it
+    Transfer {
+        name: String,
+        #[command(flatten)]
+        args: TransferArgs,
+    },
     /// List images
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -135,6 +142,7 @@ pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
             };
             output::done(session.format, "changed", &session.fleet.update(Kind::Image, &name, set).await?)
         }
+        ImageVerb::Transfer { name, args } => crossing::transfer(session, Kind::Image, &name, &args).await,
         ImageVerb::List(args) => listing::run(session, Kind::Image, &args).await,
         ImageVerb::Show { name } => objects::show(session, Kind::Image, &name).await,
         ImageVerb::Delete { name } => {

@@ -94,7 +94,7 @@ pub(super) fn release(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     })
 }
 
-/// Where a VM or volume is to go.
+/// Where a VM, volume or image is to go.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TransferBody {

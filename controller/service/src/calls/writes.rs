@@ -98,7 +98,7 @@ pub enum Ask {
         vm: String,
     },
     Restore(Restore),
-    /// Move a volume, or a VM with its volumes, to another project.
+    /// Move a volume, an image, or a VM with its volumes, to another project.
     Transfer {
         kind: Kind,
         name: String,

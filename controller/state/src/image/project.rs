@@ -4,11 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_model::holders::SpecPlace;
 use dunlin_model::image::{Image, ImageSpec};
 use dunlin_model::vm::{Vm, VmSpec};
-use dunlin_model::{Invalid, Kind, Name};
+use dunlin_model::{ImageId, Invalid, Kind, Name, Object};
 
-use crate::{Rejected, State};
+use crate::draft::Draft;
+use crate::{Rejected, State, holders, quota};
 
 impl State {
     /// The image that an object of this project means by the name. None stands for a public object. An image of another project is
@@ -22,6 +24,27 @@ impl State {
         Err(Rejected::not_found(Kind::Image, name.as_str())
             .hint(&format!("the one of that name belongs to project {owner}")))
     }
+}
+
+/// Moves an image to another project, as when the VMs that use it have left its own. VMs, snapshots and volumes keep it.
+pub(crate) fn transfer(draft: &mut Draft, uid: ImageId, to: &Name) -> Result<(), Rejected> {
+    let mut image = draft.take::<Image>(uid)?;
+    let stored = Object::from(image.clone());
+    match image.spec.project.replace(to.clone()) {
+        None => return Err(Invalid::new("name", "is a public image", "an image of a project").into()),
+        Some(from) if from == *to => return Ok(()),
+        Some(_) => {}
+    }
+    let losers = draft.state.holders_of(&stored).filter_map(|holder| match holder.place {
+        SpecPlace::Template => Some(format!("template {}", holder.object.name())),
+        SpecPlace::Next => Some(format!("the next start of VM {}", holder.object.name())),
+        _ => None,
+    });
+    holders::in_use(&stored, losers)?;
+    quota::admit_image(draft.state, &image.spec)?;
+    image.metadata.generation = image.metadata.generation.next();
+    draft.put(image);
+    Ok(())
 }
 
 /// The images that a clone may have from its original: those of its project, and those that it or one of its snapshots has.

@@ -359,7 +359,7 @@ impl State {
         let reaches = self.vm(VmId(uid)).and_then(|vm| {
             reaches(self, &VmSpec { project: to.clone(), ..VmSpec::clone(&vm.spec) }, Some(&vm.spec), false)
         });
-        Asked { more, reaches, ..Asked::about(Verb::Update, self, kind, uid) }
+        Asked { more, reaches, ..Asked::owned(Verb::Update, self, kind, uid) }
     }
 
     fn asked_of_task(&self, spec: &TaskSpec) -> Asked<'_> {

@@ -55,6 +55,7 @@ const INTRODUCTIONS: Record<string, string> = {
   HostRejoined: "is back:",
   HostRemoved: "left the cluster:",
   HostWoken: "was woken from standby:",
+  ImageTransferred: "was moved:",
   ImageImported: "was imported:",
   LeaseDaemonLost: "lost its lease daemon:",
   LeaseRevoked: "lost its lease:",

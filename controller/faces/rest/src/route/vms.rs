@@ -78,7 +78,7 @@ pub(super) fn of_adoption() -> Vec<Route> {
     ]
 }
 
-pub(super) fn of_transfers() -> [Route; 2] {
+pub(super) fn of_transfers() -> [Route; 3] {
     let body = |kind| (Takes::Json(schema::<TransferBody>), Answers::Object(kind));
     [
         act(
@@ -96,6 +96,14 @@ pub(super) fn of_transfers() -> [Route; 2] {
             WRITE,
             body(Kind::Volume),
             |rest, incoming| acts::transfer(Kind::Volume, rest, incoming),
+        ),
+        act(
+            (Method::POST, "/v1/images/{name}/transfer"),
+            Some(Kind::Image),
+            ("transfer_image", "Move an image of a project to another one; the VMs that use it keep it"),
+            WRITE,
+            body(Kind::Image),
+            |rest, incoming| acts::transfer(Kind::Image, rest, incoming),
         ),
     ]
 }

@@ -218,6 +218,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         }
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
         "send_agent_command" => vec![(vm, json!({"name": "guest-ping"}))],
+        "transfer_image" => vec![(Missing(Kind::Image), json!({"project": "shop"}))],
         "transfer_vm" => vec![(vm, json!({"project": "shop"}))],
         "transfer_volume" => vec![(Missing(Kind::Volume), json!({"project": "shop"}))],
         "send_keys" => vec![(vm, json!({"keys": "a"}))],

@@ -132,7 +132,7 @@ fn move_to_project(turn: &mut Turn<'_>) -> Done {
 
 fn transfer(turn: &mut Turn<'_>) -> Done {
     let (kind, project) =
-        (turn.dice.pick(&[Kind::Vm, Kind::Vm, Kind::Volume]), any(&mut turn.dice, &PROJECTS));
+        (turn.dice.pick(&[Kind::Vm, Kind::Vm, Kind::Volume, Kind::Image]), any(&mut turn.dice, &PROJECTS));
     let found = turn.existing(kind, |_| true)?;
     let volumes = turn
         .site
