@@ -47,7 +47,7 @@ def converge(backup: Target, params: Document) -> None:
     if backup.find(name):
         # A deleted VM is known only by its name. One that was created again has no backup yet.
         is_own = bool(vm.now) and backup.now["status"]["vm"] == vm.uid
-        if not is_own and (params["state"] == "present" or backup.now["spec"]["vm_name"] != params["vm"]):
+        if not is_own and (params["state"] == "present" or params["vm"] not in vm_names(backup.now)):
             raise DunlinError(f"backup {name} is not of the present VM {params['vm']}")
     if params["state"] == "absent":
         return backup.delete()
@@ -59,9 +59,17 @@ def converge(backup: Target, params: Document) -> None:
     backup.finish()
 
 
+def vm_names(backup: Document) -> tuple[str, str]:
+    name, status = backup["spec"]["vm_name"], backup["status"]
+    return name, f"{status.get('project')}/{status.get('vm_name_in_project', name)}"
+
+
 def restore(result: Target, vm: Target, params: Document) -> None:
     new_name = params["restore_as"]
-    result.before = result.now = (vm if new_name is None else vm.related("Vm", new_name)).now
+    # Another project's VM of the new name is not the restored one.
+    project = vm.now["spec"].get("project", "default") if vm.now else params["vm"].rpartition("/")[0]
+    path = f"{project}/{new_name}" if project else new_name
+    result.before = result.now = (vm if new_name is None else vm.related("Vm", path)).now
     if not (new_name and result.now):
         labels = merged_labels({}, params["labels"])
         body = {"backup": params["name"], "name": new_name, "pool": params["pool"], "labels": labels}

@@ -53,7 +53,13 @@ def converge(target: Target, params: Document) -> None:
         if params[option] is not None and target.kind != kind:
             raise DunlinError(f"{option} is only for the kind {kind}")
     owner = spec.get(OWNERS.get(target.kind))
-    target.find(f"{owner}/{name}" if owner else name)
+    head, _, short = name.partition("/")
+    if target.kind == "Volume" and owner and short and "/" not in short:
+        # PROJECT/NAME, or else POOL/NAME.
+        if not target.find(f"{head}/{owner}/{short}"):
+            target.find(name)
+    else:
+        target.find(f"{owner}/{name}" if owner and not short else name)
     if target.kind == "Volume" and target.now and owner not in (None, target.now["spec"]["pool"]):
         # The cluster also reads POOL/NAME as PROJECT/NAME.
         target.before = target.now = {}
