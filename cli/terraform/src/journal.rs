@@ -19,6 +19,8 @@ pub(crate) enum Entry {
     Created(Uuid),
     /// The plan gives the name of this object to its replacement.
     Replaced,
+    /// The plan deletes the object, or replaces it under any name.
+    Ending,
     /// The plan updates this VM in place, although its disks were unknown.
     UpdatedInPlace,
 }

@@ -1,6 +1,7 @@
 //! Resources that are a part of another object: a rule of a security group, the disk by which a VM has a volume, a schedule of a pool.
 //!
 //! The write that adds a rule or disk also labels its parent. So the parent's resource, in whatever state file, knows that it is no drift.
+//! The label's value is the number of resources that have the part, since equal rules are one.
 
 use dunlin_model::network::SecurityRule;
 use dunlin_model::vm::Disk;
@@ -53,6 +54,21 @@ pub(crate) fn is_labelled(labels: &Labels, id: &str) -> bool {
     labels.contains_key(&label(id))
 }
 
+/// How many resources have this rule.
+pub(crate) fn owners(parent: &Object, id: &str) -> usize {
+    let count = parent.labels().get(&label(id)).filter(|_| find(parent, id).is_some());
+    count.map_or(0, |count| count.parse().unwrap_or(1))
+}
+
+/// Sets that number. A rule without owners counts as the group's own.
+pub(crate) fn with_owners(mut parent: Object, id: &str, count: usize) -> Object {
+    if let Object::SecurityGroup(group) = &mut parent {
+        group.metadata.labels.remove(&label(id));
+        group.metadata.labels.extend((count > 0).then(|| (label(id), count.to_string())));
+    }
+    parent
+}
+
 /// A restore puts a copy in the place of a volume. Other disks are never attachments, even in a clone that has inherited the label.
 fn is_attachment(disk: &Disk) -> bool {
     disk.volume().is_some() || disk.backup().is_some()
@@ -102,7 +118,7 @@ pub(crate) fn with(parent: &Object, id: &str, part: Option<&Value>) -> Result<Ob
         _ => return Ok(changed),
     };
     labels.remove(&label(id));
-    labels.extend(part.map(|_| (label(id), "terraform".to_owned())));
+    labels.extend(part.map(|_| (label(id), "1".to_owned())));
     Ok(changed)
 }
 

@@ -3,6 +3,8 @@
 mod apply;
 mod check;
 mod connect;
+mod floating;
+mod groups;
 mod parts;
 mod read;
 mod replacement;
@@ -92,6 +94,8 @@ pub(crate) struct Private {
     /// See [`dunlin_model::volume::Volume::first_uid`]. None: it is the uid in the state.
     first_uid: Option<VolumeId>,
     is_imported: bool,
+    /// For an attachment: a restore has put a copy in the place of its volume.
+    is_restored: bool,
     journal_entry: Option<Uuid>,
 }
 

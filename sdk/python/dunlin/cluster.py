@@ -217,7 +217,7 @@ class Cluster:
             raise DunlinError(f"cannot read {file}: {error.strerror}") from error
 
     def import_image(self, name: str, file: Path | str, format: ImageFormat, project: str | None = None) -> Image:
-        """Uploads a file, and creates an image of it. Without a project it is public."""
+        """Uploads a file, and creates an image of it. It is public if no project is given or selected."""
         blob = self.upload(file)
         spec = ImageSpec(format_=format, sha256=blob.sha256, size_bytes=blob.size_bytes, source=Path(file).name)
         spec.project = project or UNSET

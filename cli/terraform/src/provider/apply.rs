@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::check::{load_base, taken};
 use super::replacement::{IN_USE_ADVICE, SAME_NAME};
 use super::requests::is_deleting;
-use super::{Instance, Provider, digest, text};
+use super::{Instance, Provider, digest, floating, text};
 use crate::journal::Entry;
 use crate::merge::{Reach, carry};
 use crate::plan;
@@ -111,7 +111,13 @@ impl Provider {
             fleet = fleet.for_transfers();
         }
         self.journal.write(id, &Entry::Requested(key.clone()));
-        let fault = match fleet.create(object, &key).await {
+        let created = match fleet.create(object.clone(), &key).await {
+            Err(fault) if floating::is_taken(&fault) => {
+                Box::pin(self.create_successor(cluster, object, planned, &key)).await
+            }
+            created => created,
+        };
+        let fault = match created {
             Err(fault) if !fault.code.retryable() => fault,
             result => return Ok(result?),
         };
@@ -167,6 +173,9 @@ impl Provider {
             // A VM that cannot be deleted keeps running.
             cluster.rehearse_deletion(kind, uid).await?;
             self.or_interrupt(waiter.shut_down(vm, instance)).await?;
+        }
+        if kind == Kind::SecurityGroup {
+            Box::pin(self.release_group(uid)).await?;
         }
         match cluster.session.fleet.delete(kind, uid, false, &idempotency_key()).await {
             Ok(object @ Object::Vm(_)) => drop(self.or_interrupt(waiter.wait(object, wait::gone)).await?),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::requests::is_deleting;
-use super::{Cluster, Instance, Private, Provider, digest, replacement, text};
+use super::{Cluster, Instance, Private, Provider, digest, floating, replacement, text};
 use crate::catalog::{Resource, type_name};
 use crate::journal::Entry;
 use crate::plan::{self, Cause};
@@ -51,6 +51,7 @@ impl Provider {
         }
         if config.is_null() {
             self.note_ending(text(&instance.state["uid"]))?;
+            self.record_ending(&instance.state);
             instance.state = Value::Null;
             return Ok(Vec::new());
         }
@@ -59,6 +60,8 @@ impl Provider {
         if replaced.is_null() {
             self.claim(resource, config)?;
         }
+        replacement::refuse_restored_volumes(&replaced, config)?;
+        self.record_ending(&replaced);
         let planned = plan::state(resource, &instance.state, config, instance.private.is_imported);
         if planned == instance.state {
             return Ok(Vec::new());
@@ -122,6 +125,8 @@ impl Provider {
         if fault.code == ErrorCode::Forbidden && self.cluster()?.is_read_only().await? {
             let detail = "This identity may only read, and a dry run needs the rights of the apply.";
             instance.warnings.push(("The cluster has not checked this change", detail.to_owned()));
+        } else if floating::is_taken(&fault) && instance.private.applied != digest(config) {
+            return Ok(Box::pin(self.refuse_taken_address(fault, instance, config)).await?);
         } else if self.may_pass_later(&fault, instance.resource.kind, config) {
             return Ok(());
         } else if instance.private.applied == digest(config) {

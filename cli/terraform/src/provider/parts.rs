@@ -8,6 +8,7 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
+use super::replacement::restored_copy;
 use super::requests::is_deleting;
 use super::settle::Waiter;
 use super::{Cluster, Instance, Provider, digest, text};
@@ -35,6 +36,7 @@ impl Provider {
                     .filter(|_| !prior.is_null()),
             );
         }
+        check_restored(instance, or(config, &prior), prior.is_null() || !causes.is_empty())?;
         if (config.is_null() || !causes.is_empty()) && needs_shutdown(part, &prior) {
             let detail = "If the VM runs, it is shut down and started again, so that the volume has all that the guest has written. \
                 To avoid that, unmount the volume and apply hot_unplug = true first.";
@@ -94,6 +96,9 @@ impl Provider {
         parent: Object,
         waiter: Waiter<'_>,
     ) -> Result<(), Failure> {
+        if part == Part::Rule {
+            return Box::pin(self.remove_rule(instance, &parent)).await;
+        }
         let (cluster, id) = (self.cluster()?, text(&instance.state["id"]).to_owned());
         let uid = parent.uid().to_string();
         let parent = self.or_interrupt(waiter.idle(parent)).await?;
@@ -118,13 +123,13 @@ impl Provider {
             parent.filter(|parent| !is_deleting(parent)).and_then(|parent| part::find(&parent, id))
         else {
             cluster.refuse_foreign(instance)?;
-            instance.state = Value::Null;
+            (instance.state, instance.private) = Default::default();
             return Ok(());
         };
         let Instance { resource, state, private, .. } = instance;
         let live = resource.block.read(&document);
         *state = carry(&resource.block, state, [&private.baseline, &live], Reach::Managed);
-        private.baseline = live;
+        (private.baseline, private.is_restored) = (live, !document["source"]["backup"].is_null());
         Ok(())
     }
 
@@ -176,7 +181,11 @@ impl Cluster {
                     let message = format!("{id} already exists in {}, with other settings", parent.name());
                     Err(Fault::new(ErrorCode::AlreadyExists, message))
                 }
-                changed => Ok(changed?),
+                changed => Ok(part::with_owners(
+                    changed?,
+                    &id,
+                    part::owners(parent, &id) + usize::from(prior.is_null()),
+                )),
             }
         };
         let [_, after] = *self.modify(kind, text(&planned[attribute]), change, dry_run).await?;
@@ -193,6 +202,17 @@ impl Cluster {
         }
         Ok(volume.name().to_string())
     }
+}
+
+/// A replaced attachment would give the guest its volume as that was before the restore.
+fn check_restored(instance: &mut Instance, state: &Value, is_replaced: bool) -> Result<(), Invalid> {
+    let refusal = restored_copy(text(&state["name"]));
+    if instance.private.is_restored && is_replaced {
+        return Err(refusal);
+    }
+    let detail = format!("The {} {}. It is deleted with its VM.", refusal.field, refusal.problem);
+    instance.warnings.extend(instance.private.is_restored.then_some(("The volume is not attached", detail)));
+    Ok(())
 }
 
 /// Terraform removes an attachment before it shuts down a VM that it deletes, so the guest may still have data for the volume.

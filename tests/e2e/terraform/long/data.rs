@@ -8,6 +8,36 @@ use dunlin_tests::{Fleet, FleetOptions, fleet, pool};
 use super::{disk, resource, simulated, vm};
 
 #[test]
+fn the_restored_copy_of_a_volume_is_not_replaced_by_the_volume() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    pool::share(&fleet, "nas", 1)?;
+    let config = ["a", "b"].map(|name| resource("volume", name, r#"pool = "nas"; size_mib = 8"#)).concat()
+        + &vm("a", r#"disk {; name = "data"; volume = dunlin_volume.a.name; }"#)
+        + &vm("b", "")
+        + &resource(
+            "volume_attachment",
+            "data",
+            "vm_uid = dunlin_vm.b.uid; volume_uid = dunlin_volume.b.uid",
+        );
+    tofu.apply(&config, [5, 0, 0])?;
+    for name in ["a", "b"] {
+        for verb in ["destroy", "start", "backup --to nas", "destroy", "restore --backup latest --start"] {
+            fleet.line(&format!("vm {verb} {name} --wait"))?;
+        }
+        let refusal =
+            tofu.ok(&format!("plan -replace=dunlin_vm.{name}")).expect_err("the copy would be lost");
+        assert!(format!("{refusal:#}").contains("restored"), "{refusal:#}");
+    }
+    assert!(tofu.ok("plan")?.contains("The volume is not attached"));
+    for name in ["a", "b"] {
+        fleet.line(&format!("vm set {name} --remove-disk {} --wait", fleet.vm(name)?.spec.disks[0].name))?;
+        tofu.ok(&format!("apply -auto-approve -replace=dunlin_vm.{name}"))?;
+        assert!(fleet.vm(name)?.spec.disks[0].volume().is_some());
+    }
+    Ok(())
+}
+
+#[test]
 fn a_restored_vm_has_no_drift_and_can_grow() -> anyhow::Result<()> {
     let (fleet, tofu) = simulated(1)?;
     pool::share(&fleet, "nas", 1)?;

@@ -87,6 +87,53 @@ fn a_replaced_vm_keeps_its_floating_address() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_floating_address_is_never_left_on_no_vm() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    fleet.line("network create blue --subnet 10.90.0.0/24")?;
+    fleet.line("cluster set --floating-range 192.0.2.1-192.0.2.9")?;
+    let config = |first: &str, holder: u8| {
+        format!(
+            r#"resource "dunlin_vm" "v" {{; count = 2; name = ["{first}", "db"][count.index]; driver = "test"; mem_mib = 64
+            power = "stopped"; lifecycle {{ create_before_destroy = true }}
+            nic {{; network = "blue"; floating = count.index == {holder} ? "192.0.2.1" : null; }}; }};"#
+        )
+    };
+    tofu.apply(&config("blue", 0), [2, 0, 0])?;
+    tofu.refuses(&config("blue", 1), &["release it in one apply"])?;
+    tofu.write(&config("web", 0))?;
+    tofu.ok("apply -auto-approve -replace=dunlin_vm.v[0]")?;
+    assert_eq!(fleet.vm("web")?.status.ports[0].floating, Some([192, 0, 2, 1].into()));
+    tofu.plans_nothing()
+}
+
+#[test]
+fn a_rule_stays_while_a_resource_or_a_vm_needs_it() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    fleet.line("network create blue --subnet 10.90.0.0/24")?;
+    let config = |name: &str, copies: u8| {
+        format!(
+            r#"resource "dunlin_security_group" "g" {{; count = 2; name = ["{name}", "db"][count.index]; }}
+            resource "dunlin_security_group_rule" "r" {{; count = 2 * {copies}
+            security_group_uid = dunlin_security_group.g[count.index % 2].uid; group = dunlin_security_group.g[1 - count.index % 2].name; }};"#
+        ) + &vm(
+            "web",
+            r#"power = "stopped"; nic {; network = "blue"; groups = sort(dunlin_security_group.g[*].name); }"#,
+        )
+    };
+    let peer =
+        || anyhow::Ok(fleet.json(&["security-group", "show", "front"])?["spec"]["rules"][0]["group"].clone());
+    tofu.apply(&config("front", 2), [7, 0, 0])?;
+    tofu.apply(&config("front", 1), [0, 0, 2])?;
+    assert_eq!(peer()?, "db");
+    tofu.fails(&config("other", 1), "is in use")?;
+    assert_eq!(peer()?, "db");
+    tofu.write(&config("front", 1))?;
+    tofu.ok("apply -auto-approve")?;
+    tofu.plans_nothing()?;
+    tofu.apply("", [0, 0, 5]).map(drop)
+}
+
+#[test]
 fn a_paused_guest_writes_its_volume_before_it_is_deleted() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     let (folder, tofu) = (pool::share(&fleet, "nas", 1)?, Tofu::init(&fleet)?);

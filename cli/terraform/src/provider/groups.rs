@@ -1,0 +1,57 @@
+//! Deletes rules and their security groups. Terraform deletes the rules first, although VMs may still be in the group, and may stay there if
+//! the apply fails. So the rules of a group that is to go stay until it does.
+
+use dunlin_commands::failure::Failure;
+use dunlin_model::{Kind, Object};
+use serde_json::json;
+
+use super::{Instance, Provider, text};
+use crate::part;
+
+impl Provider {
+    pub(super) async fn remove_rule(&self, instance: &mut Instance, group: &Object) -> Result<(), Failure> {
+        let id = text(&instance.state["id"]);
+        let is_needed =
+            self.is_ending(group) && matches!(group, Object::SecurityGroup(group) if group.status.vms > 0);
+        let change = |stored: &Object| match part::owners(stored, id).saturating_sub(1) {
+            0 if !is_needed => Ok(part::with(stored, id, None)?),
+            others => Ok(part::with_owners(stored.clone(), id, others)),
+        };
+        let [_, after] =
+            *self.cluster()?.modify(group.kind(), &group.uid().to_string(), change, false).await?;
+        if part::owners(&after, id) > 0 {
+            let detail = "Another resource has an equal rule. If that one is in no state any more, run `dunlin security-group revoke`.";
+            instance.warnings.push(("The rule stays in its group", detail.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Removes the rules that would keep a group from being deleted, from the groups that go too. Without VMs in it, they allow nothing.
+    pub(super) async fn release_group(&self, uid: &str) -> Result<(), Failure> {
+        let (cluster, kind) = (self.cluster()?, Kind::SecurityGroup);
+        let Some(found) = cluster.find(kind, uid).await? else { return Ok(()) };
+        let selector = match &found {
+            Object::SecurityGroup(group) if group.status.vms == 0 => {
+                format!("spec.project={}", group.spec.project)
+            }
+            _ => return Ok(()),
+        };
+        let change = |stored: &Object| {
+            let mut changed = stored.clone();
+            if let Object::SecurityGroup(group) = &mut changed {
+                group.spec.rules.retain(|rule| {
+                    rule.group.as_ref().is_none_or(|peer| peer != found.short_name() && peer != found.name())
+                });
+            }
+            changed
+        };
+        for other in cluster.select(kind, &json!({ "field_selector": selector })).await? {
+            if self.is_ending(&other) && change(&other) != other {
+                // It may be gone by now. If not, the deletion says what is in its way.
+                let _ =
+                    cluster.modify(kind, &other.uid().to_string(), |stored| Ok(change(stored)), false).await;
+            }
+        }
+        Ok(())
+    }
+}
