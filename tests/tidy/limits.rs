@@ -27,10 +27,10 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("labels of an object", "proto/model/src/meta.rs", "LABELS_MAX"),
     ("VMs in one `CreateMany`", "controller/service/src/calls/many.rs", "MANY_MAX"),
     ("VMs in one `ha forecast`", "proto/model/src/ha/forecast.rs", "FORECAST_VMS_MAX"),
-    ("events that are kept", "controller/state/src/draft.rs", "EVENTS_MAX"),
+    ("events that are kept", "controller/state/src/draft/events.rs", "EVENTS_MAX"),
     (
         "warnings among them that normal events do not displace",
-        "controller/state/src/draft.rs",
+        "controller/state/src/draft/events.rs",
         "WARNINGS_KEPT",
     ),
     ("finished tasks that are kept", "controller/state/src/sweep.rs", "ENDED_TASKS_MAX"),

@@ -12,6 +12,7 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::migration::Migration;
 use dunlin_model::vm::Vm;
+use dunlin_model::volume::Volume;
 use dunlin_model::{HostId, Object, PoolId, VmId};
 use dunlin_state::State;
 
@@ -61,16 +62,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             Object::Snapshot(snapshot) => {
                 hosts.extend([before, now].into_iter().filter_map(|state| state.snapshot_host(snapshot)));
             }
-            // Hosts that have the volume are told its size.
-            Object::Volume(volume) => {
-                let versions = [before, now]
-                    .map(|state| pool_records::host_of(state, state.volume(volume.metadata.uid)?));
-                hosts.extend(versions.into_iter().flatten());
-                for vm in volume.status.vms.iter().filter_map(|name| now.vm_named(name)) {
-                    hosts.extend(of_vm(vm).chain(now.stand_ins(vm)));
-                    hosts.extend(observed.reporters(vm.metadata.uid));
-                }
-            }
+            Object::Volume(volume) => hosts.extend(of_volume(before, now, observed, volume)),
             Object::Host(host) => {
                 hosts.insert(host.metadata.uid);
                 let [was, is] = [before, now].map(|state| state.host(host.metadata.uid).map(ability));
@@ -124,6 +116,18 @@ fn of_vm(vm: &Vm) -> impl Iterator<Item = HostId> {
     let status = &vm.status;
     let saved = status.saved.as_ref().map(|saved| saved.host);
     [status.host, status.volumes_on, saved, status.last_host].into_iter().flatten()
+}
+
+/// Hosts that have the volume are told its size, and one more may update its record.
+fn of_volume(before: &State, now: &State, observed: &Observed, volume: &Volume) -> Vec<HostId> {
+    let versions =
+        [before, now].map(|state| pool_records::host_of(state, state.volume(volume.metadata.uid)?));
+    let mut hosts: Vec<_> = versions.into_iter().flatten().collect();
+    for vm in volume.status.vms.iter().filter_map(|name| now.vm_named(name)) {
+        hosts.extend(of_vm(vm).chain(now.stand_ins(vm)));
+        hosts.extend(observed.reporters(vm.metadata.uid));
+    }
+    hosts
 }
 
 fn of_migration(migration: &Migration) -> impl Iterator<Item = HostId> {

@@ -253,9 +253,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::CreateVms { vms } => vm::create_all(draft, vms),
         Write::CloneVm { from, new, disk_copies } => vm::create_clone(draft, *from, new, disk_copies),
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
-        Write::RenameVm { uid, revision, name } => {
-            crate::names::vm_rename::rename(draft, *uid, *revision, name)
-        }
+        Write::RenameVm { uid, revision, name } => vm::rename::rename(draft, *uid, *revision, name),
         Write::Transfer { kind, uid, project } => crate::transfer::write(draft, *kind, *uid, project),
         Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
         Write::WithImages { write, images } => {

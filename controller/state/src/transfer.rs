@@ -10,7 +10,6 @@ use dunlin_model::{ErrorCode, ImageId, Invalid, Kind, Level, Name, Object, VmId,
 use uuid::Uuid;
 
 use crate::draft::Draft;
-use crate::names::vm_rename;
 use crate::{Lookup, Rejected, State, disks, image, vm, volume};
 
 pub(crate) fn write(draft: &mut Draft, kind: Kind, uid: Uuid, to: &Name) -> Result<(), Rejected> {
@@ -68,7 +67,7 @@ pub(crate) fn follow(draft: &mut Draft) -> Result<(), Rejected> {
         let (kind, uid) = (before.kind(), before.uid());
         match &*before {
             Object::Vm(vm) => {
-                vm_rename::follow_project(draft, vm.metadata.uid)?;
+                vm::rename::follow_project(draft, vm.metadata.uid)?;
                 warn_of_backups(draft, vm);
             }
             Object::Volume(volume) => {

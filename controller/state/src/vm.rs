@@ -10,6 +10,7 @@ mod power;
 pub(crate) mod protected;
 pub(crate) mod reboot;
 mod rebuild;
+pub(crate) mod rename;
 mod restore;
 mod retry;
 pub(crate) mod revert;
@@ -23,7 +24,7 @@ pub(crate) use create::{create, create_all, create_clone};
 pub(crate) use observe::{
     bind, explain, firmware_copied, keep_disks_here, observe, refuse_moved, restarted, taker,
 };
-pub(crate) use power::{delete, forget, refuse_deleting, set_power};
+pub(crate) use power::{delete, forget, set_power};
 pub(crate) use restore::{note_earlier_restores, restore};
 pub(crate) use write::{follow_volumes, update};
 

@@ -260,10 +260,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Backups(args) => backup::list(session, args).await,
         VmVerb::BackupFiles(args) => backup_files::list(session, args).await,
         VmVerb::RestoreFile(args) => backup_files::restore(session, args).await,
-        VmVerb::DeleteBackup { names } => {
-            each(session, &names, async |name| objects::delete_and_print(session, Kind::Backup, name).await)
-                .await
-        }
+        VmVerb::DeleteBackup { names } => delete_backups(session, &names).await,
         VmVerb::Destroy(vms) => {
             let vms = vms.find(session, "force off", can_be_cut_off).await?;
             power(session, &vms, Power::Stopped, STOPPED, "powered off").await
@@ -311,6 +308,10 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
 async fn transfer(session: &Session, vms: VmChoice, args: &TransferArgs) -> Result<(), Failure> {
     let vms = vms.find_moving(session, Some(&args.to)).await?;
     each(session, &vms.names, async |name| crossing::transfer(session, Kind::Vm, name, args).await).await
+}
+
+async fn delete_backups(session: &Session, names: &[String]) -> Result<(), Failure> {
+    each(session, names, async |name| objects::delete_and_print(session, Kind::Backup, name).await).await
 }
 
 async fn print_xml(session: &Session, name: String) -> Result<(), Failure> {

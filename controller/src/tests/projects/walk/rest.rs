@@ -207,6 +207,11 @@ pub(super) fn tasks() -> Vec<(Expect, Value)> {
     ]
 }
 
+fn transfer(id: &str) -> Vec<(Expect, Value)> {
+    let kind = Kind::ALL.into_iter().find(|kind| id.ends_with(&kind.noun())).unwrap();
+    vec![(Missing(kind), json!({"project": "shop"}))]
+}
+
 /// All other routes.
 fn of_route(id: &str) -> Vec<(Expect, Value)> {
     let vm = Missing(Kind::Vm);
@@ -218,9 +223,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
         }
         "clone_vm" => vec![(vm, json!({"name": "new", "project": "shop"}))],
         "send_agent_command" => vec![(vm, json!({"name": "guest-ping"}))],
-        "transfer_image" => vec![(Missing(Kind::Image), json!({"project": "shop"}))],
-        "transfer_vm" => vec![(vm, json!({"project": "shop"}))],
-        "transfer_volume" => vec![(Missing(Kind::Volume), json!({"project": "shop"}))],
+        "transfer_vm" | "transfer_volume" | "transfer_image" => transfer(id),
         "send_keys" => vec![(vm, json!({"keys": "a"}))],
         "read_memory" => vec![(vm, json!({"address": 0, "bytes": 1}))],
         "run_in_guest" => vec![(vm, json!({"path": "/bin/true"}))],

@@ -11,9 +11,9 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ErrorCode, Kind, Name, Object, Revision, VmId};
 
+use super::power::refuse_deleting;
 use crate::draft::{Draft, refuse_stale};
 use crate::names::namespace::Names;
-use crate::vm::refuse_deleting;
 use crate::{Lookup, Rejected, State, admission, holders};
 
 /// The kinds of objects that are about a VM, and have its name. Volumes do too, but follow their VMs by themselves.
