@@ -104,8 +104,12 @@ pub(crate) fn disown_succeeded(draft: &mut Draft) {
 
 /// Says which projects have got backups since then only by their names, as the end of a sentence. Empty if none has.
 pub(crate) fn matched_by_name(state: &State, since: Timestamp) -> String {
-    let found = of_lost_projects(state).filter(|(.., backup)| backup.metadata.created >= since);
-    let names: BTreeSet<&str> = found.map(|(name, ..)| name.as_str()).collect();
+    let is_found = |backup: &&Backup| {
+        let is_known = backup.status.project_identity.is_some_and(|then| state.project(then.uid).is_some());
+        backup.metadata.created >= since && !is_known && state.level() >= Level::PROJECT_UIDS
+    };
+    let projects = state.backups().filter(is_found).filter_map(|backup| backup.status.project.as_ref());
+    let names: BTreeSet<&str> = projects.filter(|name| !is_default(name)).map(Name::as_str).collect();
     match names.is_empty() {
         true => String::new(),
         false => format!(
