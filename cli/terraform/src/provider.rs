@@ -9,6 +9,7 @@ mod parts;
 mod read;
 mod replacement;
 mod requests;
+mod restored;
 mod settle;
 mod tokens;
 
@@ -75,6 +76,10 @@ struct Seen {
     pending: Pending,
     /// The labels and specs of the VMs whose placement was checked.
     placed: BTreeSet<String>,
+    /// Project and name of the volumes in whose place VMs have restored copies.
+    outdated: Vec<[Value; 2]>,
+    /// The attachments and schedules that this process has created, each with its parent.
+    new_parts: BTreeSet<(String, String)>,
     /// A queue for the parts of each parent.
     turns: BTreeMap<String, Arc<Semaphore>>,
 }
@@ -96,6 +101,8 @@ pub(crate) struct Private {
     is_imported: bool,
     /// For an attachment: a restore has put a copy in the place of its volume.
     is_restored: bool,
+    /// For a rule: the plan replaces its group. Unlike the journal, this is a part of a saved plan.
+    is_group_replaced: bool,
     journal_entry: Option<Uuid>,
 }
 

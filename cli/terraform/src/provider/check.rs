@@ -60,7 +60,9 @@ impl Provider {
         if replaced.is_null() {
             self.claim(resource, config)?;
         }
-        replacement::refuse_restored_volumes(&replaced, config)?;
+        if is_new {
+            self.refuse_restored_volumes(&replaced, config)?;
+        }
         self.record_ending(&replaced);
         let planned = plan::state(resource, &instance.state, config, instance.private.is_imported);
         if planned == instance.state {
@@ -78,7 +80,13 @@ impl Provider {
             instance.warnings.extend(first_boot_warning(&instance.state, &planned));
             if let Some(known) = known_part(instance, config, &planned) {
                 let checked = Box::pin(self.check(instance, config, &known, &replaced)).await;
-                self.excuse(checked, instance, config).await?;
+                match self.excuse(checked, instance, config).await {
+                    // The apply may have deleted the address's VM just now.
+                    Err(Failure::Fleet(fault)) if floating::is_taken(&fault) => {
+                        Box::pin(self.check(instance, config, &known, &replaced)).await.map_err(|_| fault)?;
+                    }
+                    excused => excused?,
+                }
             }
         }
         instance.state = planned;

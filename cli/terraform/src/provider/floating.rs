@@ -2,11 +2,12 @@
 
 use std::net::Ipv4Addr;
 
-use dunlin_client::v1;
+use dunlin_client::wait;
 use dunlin_model::network::Floating;
 use dunlin_model::{ErrorCode, Fault, Kind, Object};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::requests::is_deleting;
 use super::{Cluster, Instance, Provider, text};
 use crate::value::items;
 
@@ -43,12 +44,19 @@ impl Provider {
     ) -> Result<Object, Fault> {
         let holders = self.ending_holders(planned).await?;
         for (holder, address) in &holders {
-            set_address(cluster, holder, *address, false).await?;
+            // It may be on its way out by now. If it keeps the address, the creation says so.
+            if set_address(cluster, holder, *address, false).await.is_err()
+                && let Some(going) =
+                    cluster.find(Kind::Vm, &holder.uid().to_string()).await?.filter(is_deleting)
+                && let Ok(waiter) = self.waiter(&Value::Null, planned)
+            {
+                let _ = self.or_interrupt(waiter.wait(going, wait::gone)).await;
+            }
         }
         let created = cluster.session.fleet.create(vm, key).await;
         if created.is_err() {
             for (holder, address) in &holders {
-                set_address(cluster, holder, *address, true).await?;
+                let _ = set_address(cluster, holder, *address, true).await;
             }
         }
         created
@@ -60,14 +68,10 @@ impl Provider {
         let mut holders = Vec::new();
         for nic in items(&config["nic"]) {
             let Ok(address) = text(&nic["floating"]).parse::<Ipv4Addr>() else { continue };
-            let request = v1::ListRequest {
-                kind: v1::Kind::Vm.into(),
-                search: address.to_string(),
-                ..Default::default()
-            };
             let has_it = |vm: &Object| matches!(vm, Object::Vm(vm) if vm.status.ports.iter().any(|port| port.floating == Some(address)));
-            let found = cluster.session.fleet.select(request).await?.objects.into_iter().find(has_it);
-            holders.extend(found.filter(|vm| self.is_ending(vm)).map(|vm| (vm, address)));
+            let found =
+                cluster.select(Kind::Vm, &json!({ "search": address })).await?.into_iter().find(has_it);
+            holders.extend(found.filter(|vm| self.is_ending(vm) || is_deleting(vm)).map(|vm| (vm, address)));
         }
         Ok(holders)
     }

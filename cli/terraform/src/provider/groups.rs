@@ -11,15 +11,18 @@ use crate::part;
 impl Provider {
     pub(super) async fn remove_rule(&self, instance: &mut Instance, group: &Object) -> Result<(), Failure> {
         let id = text(&instance.state["id"]);
-        let is_needed =
-            self.is_ending(group) && matches!(group, Object::SecurityGroup(group) if group.status.vms > 0);
+        let is_needed = (instance.private.is_group_replaced || self.is_ending(group))
+            && matches!(group, Object::SecurityGroup(group) if group.status.vms > 0);
         let change = |stored: &Object| match part::owners(stored, id).saturating_sub(1) {
             0 if !is_needed => Ok(part::with(stored, id, None)?),
             others => Ok(part::with_owners(stored.clone(), id, others)),
         };
         let [_, after] =
             *self.cluster()?.modify(group.kind(), &group.uid().to_string(), change, false).await?;
-        if part::owners(&after, id) > 0 {
+        if is_needed {
+            let detail = "VMs are still in the group. If it is not deleted after all, the next apply removes the rule.";
+            instance.warnings.push(("The rule stays until its group is deleted", detail.to_owned()));
+        } else if part::owners(&after, id) > 0 && !self.is_ending(group) {
             let detail = "Another resource has an equal rule. If that one is in no state any more, run `dunlin security-group revoke`.";
             instance.warnings.push(("The rule stays in its group", detail.to_owned()));
         }

@@ -8,10 +8,9 @@ use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Object};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::replacement::restored_copy;
 use super::requests::is_deleting;
 use super::settle::Waiter;
-use super::{Cluster, Instance, Provider, digest, text};
+use super::{Cluster, Instance, Provider, digest, restored, text};
 use crate::catalog::Resource;
 use crate::merge::{Reach, carry};
 use crate::part::{self, Part};
@@ -36,7 +35,8 @@ impl Provider {
                     .filter(|_| !prior.is_null()),
             );
         }
-        check_restored(instance, or(config, &prior), prior.is_null() || !causes.is_empty())?;
+        instance.private.is_group_replaced = has_unknown(&config["security_group_uid"]);
+        restored::check_attachment(instance, or(config, &prior), prior.is_null() || !causes.is_empty())?;
         if (config.is_null() || !causes.is_empty()) && needs_shutdown(part, &prior) {
             let detail = "If the VM runs, it is shut down and started again, so that the volume has all that the guest has written. \
                 To avoid that, unmount the volume and apply hot_unplug = true first.";
@@ -73,7 +73,12 @@ impl Provider {
             Arc::clone(self.seen().turns.entry(parent.clone()).or_insert_with(|| Semaphore::new(1).into()));
         let _turn = queue.acquire().await;
         if planned.is_null() {
-            if let Some(parent) = cluster.find(kind, &parent).await?.filter(|parent| !is_deleting(parent)) {
+            // With create_before_destroy, its replacement has taken the part over.
+            let is_taken =
+                self.seen().new_parts.contains(&(parent.clone(), text(&instance.state["id"]).to_owned()));
+            if let Some(parent) =
+                cluster.find(kind, &parent).await?.filter(|parent| !is_taken && !is_deleting(parent))
+            {
                 Box::pin(self.remove_part(part, instance, parent, waiter)).await?;
             }
             instance.state = Value::Null;
@@ -82,6 +87,9 @@ impl Provider {
         self.or_interrupt(waiter.idle(cluster.session.fleet.get(kind, &parent).await?)).await?;
         let (id, mut parent) =
             Box::pin(cluster.write_part(part, resource, [&instance.state, planned], false)).await?;
+        if instance.state.is_null() && part != Part::Rule {
+            self.seen().new_parts.insert((text(&planned[attribute]).to_owned(), id.clone()));
+        }
         instance.private.baseline = resource.block.read(&part::find(&parent, &id).unwrap_or_default());
         (instance.private.applied, instance.private.cluster) = (digest(config), cluster.uid);
         instance.state = plan::resolve(&resource.block, planned, &json!({ "id": id }));
@@ -202,17 +210,6 @@ impl Cluster {
         }
         Ok(volume.name().to_string())
     }
-}
-
-/// A replaced attachment would give the guest its volume as that was before the restore.
-fn check_restored(instance: &mut Instance, state: &Value, is_replaced: bool) -> Result<(), Invalid> {
-    let refusal = restored_copy(text(&state["name"]));
-    if instance.private.is_restored && is_replaced {
-        return Err(refusal);
-    }
-    let detail = format!("The {} {}. It is deleted with its VM.", refusal.field, refusal.problem);
-    instance.warnings.extend(instance.private.is_restored.then_some(("The volume is not attached", detail)));
-    Ok(())
 }
 
 /// Terraform removes an attachment before it shuts down a VM that it deletes, so the guest may still have data for the volume.

@@ -47,6 +47,7 @@ impl Provider {
             }
             None => *state = Value::Null,
         }
+        self.note_restored_volumes(instance);
         Ok(())
     }
 

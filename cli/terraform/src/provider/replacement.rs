@@ -73,24 +73,6 @@ pub(super) fn refuse_protected(instance: &Instance) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The refusal to go back to a volume without notice, after a restore has put a copy in its place.
-pub(super) fn restored_copy(disk: &str) -> Invalid {
-    Invalid::new(
-        format!("disk {disk}"),
-        "is a restored copy of its volume, which lacks the data that the guest has now",
-        "a replacement once you have copied that data to a volume, or given it up, and run `dunlin vm set --remove-disk`",
-    )
-}
-
-/// Refuses to replace a VM that has such a copy, which would be deleted with it.
-pub(super) fn refuse_restored_volumes(replaced: &Value, config: &Value) -> Result<(), Invalid> {
-    let is_copy = |disk: &&Value| {
-        items(&replaced["disk"]).iter().any(|had| had["name"] == disk["name"] && !had["backup"].is_null())
-    };
-    let copy = items(&config["disk"]).iter().filter(|disk| !disk["volume"].is_null()).find(is_copy);
-    copy.map_or(Ok(()), |disk| Err(restored_copy(text(&disk["name"]))))
-}
-
 /// What forces a replacement, without other names for the same data.
 pub(super) async fn causes(
     cluster: &Cluster,

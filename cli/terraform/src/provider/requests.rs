@@ -33,6 +33,7 @@ impl Cluster {
             kind: v1::Kind::from(kind).into(),
             label_selector: text(&selectors["label_selector"]).to_owned(),
             field_selector: text(&selectors["field_selector"]).to_owned(),
+            search: text(&selectors["search"]).to_owned(),
             ..v1::ListRequest::default()
         };
         Ok(self.session.fleet.select(request).await?.objects)

@@ -29,6 +29,8 @@ fn the_restored_copy_of_a_volume_is_not_replaced_by_the_volume() -> anyhow::Resu
         assert!(format!("{refusal:#}").contains("restored"), "{refusal:#}");
     }
     assert!(tofu.ok("plan")?.contains("The volume is not attached"));
+    tofu.ok("taint dunlin_vm.a")?;
+    tofu.refuses(&config, &["restored copy"])?;
     for name in ["a", "b"] {
         fleet.line(&format!("vm set {name} --remove-disk {} --wait", fleet.vm(name)?.spec.disks[0].name))?;
         tofu.ok(&format!("apply -auto-approve -replace=dunlin_vm.{name}"))?;

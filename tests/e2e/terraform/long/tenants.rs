@@ -125,9 +125,12 @@ fn a_rule_stays_while_a_resource_or_a_vm_needs_it() -> anyhow::Result<()> {
     tofu.apply(&config("front", 2), [7, 0, 0])?;
     tofu.apply(&config("front", 1), [0, 0, 2])?;
     assert_eq!(peer()?, "db");
-    tofu.fails(&config("other", 1), "is in use")?;
-    assert_eq!(peer()?, "db");
+    tofu.write(&config("other", 1))?;
+    tofu.ok("plan -out=saved")?;
     tofu.write(&config("front", 1))?;
+    tofu.plans_nothing()?;
+    assert!(tofu.ok("apply saved").is_err(), "the group is in use");
+    assert_eq!(peer()?, "db");
     tofu.ok("apply -auto-approve")?;
     tofu.plans_nothing()?;
     tofu.apply("", [0, 0, 5]).map(drop)
@@ -174,7 +177,7 @@ fn groups_name_each_other_and_a_volume_changes_its_vm_in_one_apply() -> anyhow::
             resource(
                 "backup_schedule",
                 "often",
-                &format!(r#"pool = "nas"; vms = "none"; every_h = {number}"#),
+                &format!(r#"pool = "nas"; vms = "none"; every_h = {number}; lifecycle {{ create_before_destroy = true }}"#),
             ),
         ]
         .concat()
@@ -182,6 +185,7 @@ fn groups_name_each_other_and_a_volume_changes_its_vm_in_one_apply() -> anyhow::
     tofu.apply(&config("a", 1), [9, 0, 0])?;
     tofu.apply(&config("a", 2), [0, 3, 0])?;
     assert_eq!(fleet.json(&["security-group", "show", "a"])?["spec"]["rules"][1]["group"], "b");
+    tofu.ok("apply -auto-approve -replace=dunlin_backup_schedule.often")?;
     tofu.apply(&config("b", 2), [1, 0, 1])?;
     let (a, b) = (fleet.vm("a")?, fleet.vm("b")?);
     assert_eq!((a.spec.disks.len(), a.status.phase, b.spec.disks.len()), (0, VmPhase::Running, 1));
