@@ -10,16 +10,18 @@ mod read;
 mod replacement;
 mod requests;
 mod restored;
+mod rollback;
 mod settle;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dunlin_commands::failure::Failure;
 use dunlin_commands::verbs::Surroundings;
-use dunlin_model::{Kind, Name, VolumeId};
+use dunlin_model::{Kind, Name, Object, VolumeId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -80,6 +82,14 @@ struct Seen {
     outdated: Vec<[Value; 2]>,
     /// The attachments and schedules that this process has created, each with its parent.
     new_parts: BTreeSet<(String, String)>,
+    /// The objects that were planned with their prior state, as a tainted one is not.
+    planned: BTreeSet<Uuid>,
+    /// The floating addresses that new VMs, given by their paths, have taken from others.
+    taken: BTreeMap<String, Vec<(Object, Ipv4Addr)>>,
+    /// Name and document of the disks that were detached from each VM.
+    detached: BTreeMap<Uuid, Vec<(String, Value)>>,
+    /// The security groups in which deleted rules were left in force.
+    with_left_rules: BTreeSet<Uuid>,
     /// A queue for the parts of each parent.
     turns: BTreeMap<String, Arc<Semaphore>>,
 }
@@ -101,7 +111,7 @@ pub(crate) struct Private {
     is_imported: bool,
     /// For an attachment: a restore has put a copy in the place of its volume.
     is_restored: bool,
-    /// For a rule: the plan replaces its group. Unlike the journal, this is a part of a saved plan.
+    /// For a rule: the plan replaces its group, or the one that it names. Unlike the journal, this is a part of a saved plan.
     is_group_replaced: bool,
     journal_entry: Option<Uuid>,
 }

@@ -27,6 +27,9 @@ impl Provider {
         match (instance.resource.part, instance.resource.kind) {
             (Some(part), _) => Box::pin(self.apply_part(part, instance, planned, config)).await,
             _ if planned.is_null() => Box::pin(self.delete(instance)).await,
+            (_, Kind::Vm) if instance.state.is_null() => {
+                Box::pin(self.create_vm(instance, planned, config)).await
+            }
             (_, Kind::ApiToken) => Box::pin(self.apply_token(instance, planned)).await,
             (_, Kind::User) if instance.state["password"] != planned["password"] => {
                 let old = instance.state["password"].clone();
@@ -37,7 +40,12 @@ impl Provider {
         }
     }
 
-    async fn write(&self, instance: &mut Instance, planned: &Value, config: &Value) -> Result<(), Failure> {
+    pub(super) async fn write(
+        &self,
+        instance: &mut Instance,
+        planned: &Value,
+        config: &Value,
+    ) -> Result<(), Failure> {
         let (resource, waiter) = (instance.resource, self.waiter(&instance.state, planned)?);
         let changes_power = instance.state.is_null() || instance.state["power"] != planned["power"];
         let mut object = if instance.state.is_null() {
@@ -113,7 +121,8 @@ impl Provider {
         self.journal.write(id, &Entry::Requested(key.clone()));
         let created = match fleet.create(object.clone(), &key).await {
             Err(fault) if floating::is_taken(&fault) => {
-                Box::pin(self.create_successor(cluster, object, planned, &key)).await
+                Box::pin(self.take_addresses(resource.path(planned), planned)).await?;
+                fleet.create(object, &key).await
             }
             created => created,
         };

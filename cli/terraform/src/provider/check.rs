@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::requests::is_deleting;
-use super::{Cluster, Instance, Private, Provider, digest, floating, replacement, text};
+use super::{Cluster, Instance, Private, Provider, digest, floating, replacement, text, uid_of};
 use crate::catalog::{Resource, type_name};
 use crate::journal::Entry;
 use crate::plan::{self, Cause};
@@ -64,6 +64,8 @@ impl Provider {
             self.refuse_restored_volumes(&replaced, config)?;
         }
         self.record_ending(&replaced);
+        self.record_successor(resource, &replaced, config);
+        self.seen().planned.extend(uid_of(&instance.state));
         let planned = plan::state(resource, &instance.state, config, instance.private.is_imported);
         if planned == instance.state {
             return Ok(Vec::new());

@@ -1,8 +1,10 @@
 //! Passes a floating address from a VM to its replacement. With `create_before_destroy`, the old VM still has it when the new one is created.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use dunlin_client::wait;
+use dunlin_commands::failure::Failure;
 use dunlin_model::network::Floating;
 use dunlin_model::{ErrorCode, Fault, Kind, Object};
 use serde_json::{Value, json};
@@ -10,6 +12,11 @@ use serde_json::{Value, json};
 use super::requests::is_deleting;
 use super::{Cluster, Instance, Provider, text};
 use crate::value::items;
+
+/// A plan waits three seconds for that of the address's VM, which takes one request. If that is too short, the plan fails and nothing changes.
+const PLAN_POLLS_MAX: usize = 30;
+/// Each poll reads one small file.
+const PLAN_POLL: Duration = Duration::from_millis(100);
 
 pub(super) fn is_taken(fault: &Fault) -> bool {
     fault.code == ErrorCode::InUse
@@ -24,8 +31,12 @@ impl Provider {
         instance: &Instance,
         config: &Value,
     ) -> Result<(), Fault> {
-        if instance.state.is_null() && !self.ending_holders(config).await?.is_empty() {
-            return Ok(());
+        if instance.state.is_null() {
+            for (holder, _) in self.holders(config).await? {
+                if self.turns_out_ending(&holder).await {
+                    return Ok(());
+                }
+            }
         }
         let message = format!(
             "{}. To pass an address to another VM, release it in one apply and take it in the next",
@@ -34,36 +45,40 @@ impl Provider {
         Err(Fault { message, ..fault })
     }
 
-    /// Creates a VM with the addresses of those that the plan deletes. They get them back if that is refused.
-    pub(super) async fn create_successor(
-        &self,
-        cluster: &Cluster,
-        vm: Object,
-        planned: &Value,
-        key: &str,
-    ) -> Result<Object, Fault> {
-        let holders = self.ending_holders(planned).await?;
-        for (holder, address) in &holders {
-            // It may be on its way out by now. If it keeps the address, the creation says so.
-            if set_address(cluster, holder, *address, false).await.is_err()
-                && let Some(going) =
-                    cluster.find(Kind::Vm, &holder.uid().to_string()).await?.filter(is_deleting)
-                && let Ok(waiter) = self.waiter(&Value::Null, planned)
-            {
-                let _ = self.or_interrupt(waiter.wait(going, wait::gone)).await;
+    /// Terraform plans unrelated resources at the same time, and never says that it will delete a tainted one.
+    async fn turns_out_ending(&self, vm: &Object) -> bool {
+        for _ in 0..PLAN_POLLS_MAX {
+            if self.is_ending(vm) || is_deleting(vm) {
+                return true;
             }
+            tokio::time::sleep(PLAN_POLL).await;
         }
-        let created = cluster.session.fleet.create(vm, key).await;
-        if created.is_err() {
-            for (holder, address) in &holders {
-                let _ = set_address(cluster, holder, *address, true).await;
-            }
+        let seen = self.seen();
+        let is_tainted = seen.uids.contains(&vm.uid()) && !seen.planned.contains(&vm.uid());
+        if is_tainted {
+            self.record_ending(&json!({ "uid": vm.uid() }));
         }
-        created
+        is_tainted
     }
 
-    /// The VMs that the plan deletes, and that have an address which this configuration names.
-    async fn ending_holders(&self, config: &Value) -> Result<Vec<(Object, Ipv4Addr)>, Fault> {
+    /// Takes the addresses of a new VM from those that the plan deletes. If one keeps its address, the creation says so.
+    pub(super) async fn take_addresses(&self, path: String, planned: &Value) -> Result<(), Failure> {
+        let (cluster, mut holders) = (self.cluster()?, self.holders(planned).await?);
+        holders.retain(|(vm, _)| self.is_ending(vm) || is_deleting(vm));
+        self.seen().taken.insert(path, holders.clone());
+        for (holder, address) in holders {
+            if set_address(cluster, &holder, address, false).await.is_err()
+                && let Some(going) =
+                    cluster.find(Kind::Vm, &holder.uid().to_string()).await?.filter(is_deleting)
+            {
+                self.or_interrupt(self.waiter(&Value::Null, planned)?.wait(going, wait::gone)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The VMs that have an address which this configuration names.
+    async fn holders(&self, config: &Value) -> Result<Vec<(Object, Ipv4Addr)>, Fault> {
         let Some(cluster) = self.cluster.get() else { return Ok(Vec::new()) };
         let mut holders = Vec::new();
         for nic in items(&config["nic"]) {
@@ -71,14 +86,14 @@ impl Provider {
             let has_it = |vm: &Object| matches!(vm, Object::Vm(vm) if vm.status.ports.iter().any(|port| port.floating == Some(address)));
             let found =
                 cluster.select(Kind::Vm, &json!({ "search": address })).await?.into_iter().find(has_it);
-            holders.extend(found.filter(|vm| self.is_ending(vm) || is_deleting(vm)).map(|vm| (vm, address)));
+            holders.extend(found.map(|vm| (vm, address)));
         }
         Ok(holders)
     }
 }
 
 /// Takes the address from the NIC that has it in `holder`, or gives it back.
-async fn set_address(
+pub(super) async fn set_address(
     cluster: &Cluster,
     holder: &Object,
     address: Ipv4Addr,

@@ -1,18 +1,43 @@
 //! Deletes rules and their security groups. Terraform deletes the rules first, although VMs may still be in the group, and may stay there if
-//! the apply fails. So the rules of a group that is to go stay until it does.
+//! the apply fails. So the rules of a group that is to go, and those that name it, stay until it does.
 
 use dunlin_commands::failure::Failure;
 use dunlin_model::{Kind, Object};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Instance, Provider, text};
 use crate::part;
+use crate::value::has_unknown;
+
+fn has_vms(group: &Object) -> bool {
+    matches!(group, Object::SecurityGroup(group) if group.status.vms > 0)
+}
 
 impl Provider {
+    /// Does the plan replace the group of a rule, or the one that the `old` rule names?
+    pub(super) async fn loses_group(&self, old: &Value, config: &Value) -> Result<bool, Failure> {
+        let uid = &config["security_group_uid"];
+        let Some(uid) = uid.as_str().filter(|_| old["group"].is_string() && old["group"] != config["group"])
+        else {
+            return Ok(has_unknown(uid));
+        };
+        let Some(group) = self.cluster()?.find(Kind::SecurityGroup, uid).await? else { return Ok(false) };
+        self.is_peer_ending(&group, old).await
+    }
+
+    async fn is_peer_ending(&self, group: &Object, rule: &Value) -> Result<bool, Failure> {
+        let Some((project, peer)) = group.project().zip(rule["group"].as_str()) else { return Ok(false) };
+        let peer = self.cluster()?.find(group.kind(), &format!("{project}/{peer}")).await?;
+        Ok(peer.is_some_and(|peer| has_vms(&peer) && self.is_ending(&peer)))
+    }
+
     pub(super) async fn remove_rule(&self, instance: &mut Instance, group: &Object) -> Result<(), Failure> {
         let id = text(&instance.state["id"]);
-        let is_needed = (instance.private.is_group_replaced || self.is_ending(group))
-            && matches!(group, Object::SecurityGroup(group) if group.status.vms > 0);
+        let is_needed = has_vms(group)
+            && (instance.private.is_group_replaced
+                || self.is_ending(group)
+                || self.is_peer_ending(group, &instance.state).await?);
+        self.seen().with_left_rules.extend(is_needed.then(|| group.uid()));
         let change = |stored: &Object| match part::owners(stored, id).saturating_sub(1) {
             0 if !is_needed => Ok(part::with(stored, id, None)?),
             others => Ok(part::with_owners(stored.clone(), id, others)),
@@ -29,7 +54,7 @@ impl Provider {
         Ok(())
     }
 
-    /// Removes the rules that would keep a group from being deleted, from the groups that go too. Without VMs in it, they allow nothing.
+    /// Removes such rules where they would keep a group from being deleted. Without VMs in it, they allow nothing.
     pub(super) async fn release_group(&self, uid: &str) -> Result<(), Failure> {
         let (cluster, kind) = (self.cluster()?, Kind::SecurityGroup);
         let Some(found) = cluster.find(kind, uid).await? else { return Ok(()) };
@@ -49,7 +74,8 @@ impl Provider {
             changed
         };
         for other in cluster.select(kind, &json!({ "field_selector": selector })).await? {
-            if self.is_ending(&other) && change(&other) != other {
+            let has_left_rules = self.seen().with_left_rules.contains(&other.uid());
+            if (has_left_rules || self.is_ending(&other)) && change(&other) != other {
                 // It may be gone by now. If not, the deletion says what is in its way.
                 let _ =
                     cluster.modify(kind, &other.uid().to_string(), |stored| Ok(change(stored)), false).await;

@@ -35,7 +35,7 @@ impl Provider {
                     .filter(|_| !prior.is_null()),
             );
         }
-        instance.private.is_group_replaced = has_unknown(&config["security_group_uid"]);
+        instance.private.is_group_replaced = self.loses_group(&instance.private.baseline, config).await?;
         restored::check_attachment(instance, or(config, &prior), prior.is_null() || !causes.is_empty())?;
         if (config.is_null() || !causes.is_empty()) && needs_shutdown(part, &prior) {
             let detail = "If the VM runs, it is shut down and started again, so that the volume has all that the guest has written. \
@@ -110,6 +110,9 @@ impl Provider {
         let (cluster, id) = (self.cluster()?, text(&instance.state["id"]).to_owned());
         let uid = parent.uid().to_string();
         let parent = self.or_interrupt(waiter.idle(parent)).await?;
+        let disk =
+            part::find(&parent, &id).filter(|_| part == Part::Attachment).map(|disk| (id.clone(), disk));
+        self.seen().detached.entry(parent.uid()).or_default().extend(disk);
         let remove = |dry_run| {
             cluster.modify(parent.kind(), &uid, |stored| Ok(part::with(stored, &id, None)?), dry_run)
         };

@@ -107,6 +107,44 @@ fn a_floating_address_is_never_left_on_no_vm() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_vm_whose_replacement_fails_gets_its_address_and_volume_back() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    pool::share(&fleet, "nas", 1)?;
+    fleet.line("network create blue --subnet 10.90.0.0/24")?;
+    fleet.line("cluster set --floating-range 192.0.2.1-192.0.2.9")?;
+    let config = |name: &str, power: &str| {
+        format!(
+            r#"resource "dunlin_vm" "v" {{; name = "{name}"; driver = "test"; mem_mib = 64; cpus = 200; power = "{power}"
+            lifecycle {{ create_before_destroy = true }}; timeouts {{ create = "2s" }}; nic {{; network = "blue"; floating = "192.0.2.1"; }}; }};"#
+        ) + &resource("volume", "data", r#"pool = "nas"; size_mib = 8"#)
+            + &resource(
+                "volume_attachment",
+                "data",
+                "vm_uid = dunlin_vm.v.uid; volume_uid = dunlin_volume.data.uid",
+            )
+    };
+    let has_both =
+        |name| fleet.vm(name).map(|vm| vm.status.ports[0].floating.is_some() && vm.spec.disks.len() == 1);
+    // The first has the name of the old VM, and the second fits on no host.
+    for (name, power) in [("old", "stopped"), ("huge", "running")] {
+        tofu.write(&config("old", "stopped"))?;
+        tofu.ok("apply -auto-approve")?;
+        tofu.write(&config(name, power))?;
+        let failure =
+            tofu.ok("apply -auto-approve -replace=dunlin_vm.v").expect_err("the replacement cannot run");
+        assert!(has_both("old")? && format!("{failure:#}").contains("back on the old VM"), "{failure:#}");
+    }
+    fleet.line("volume detach data")?;
+    for name in ["new", "newer"] {
+        tofu.write(&config(name, "stopped"))?;
+        tofu.ok("apply -auto-approve")?;
+        assert!(has_both(name)? && count(&fleet, "vm")? == 1);
+        tofu.ok("taint dunlin_vm.v")?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_rule_stays_while_a_resource_or_a_vm_needs_it() -> anyhow::Result<()> {
     let (fleet, tofu) = simulated(1)?;
     fleet.line("network create blue --subnet 10.90.0.0/24")?;
@@ -130,6 +168,7 @@ fn a_rule_stays_while_a_resource_or_a_vm_needs_it() -> anyhow::Result<()> {
     tofu.write(&config("front", 1))?;
     tofu.plans_nothing()?;
     assert!(tofu.ok("apply saved").is_err(), "the group is in use");
+    assert_eq!(fleet.json(&["security-group", "show", "db"])?["spec"]["rules"][0]["group"], "front");
     assert_eq!(peer()?, "db");
     tofu.ok("apply -auto-approve")?;
     tofu.plans_nothing()?;
