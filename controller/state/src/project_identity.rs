@@ -1,14 +1,15 @@
 //! Keeps what a storage pool has of one project from another that has its name.
 //!
 //! After the loss of a cluster, or of its latest history, admins create the missing projects again under their old names. So a name
-//! counts, unless the cluster can tell that it has passed to another project.
+//! counts for what an admin recovers or restores, unless the cluster can tell that it has passed to another project. With strict projects,
+//! a name alone gives a project nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_model::backup::Backup;
+use dunlin_model::backup::{Backup, BackupStatus};
 use dunlin_model::project::{ProjectIdentity, default_project, is_default};
 use dunlin_model::recovery::{ImageRecord, PoolFind, VolumeRecord};
-use dunlin_model::{Level, Name, Timestamp};
+use dunlin_model::{Level, Name, Timestamp, VmId};
 
 use crate::State;
 use crate::draft::Draft;
@@ -35,6 +36,14 @@ impl State {
             && self.project(then.uid).is_none()
             && (then.restored_at == cluster.status.restored_at || has_predecessor)
     }
+
+    /// May the members of the project with this name see a backup that was found in a pool?
+    fn is_entitled(&self, name: &Name, backup: &BackupStatus) -> bool {
+        is_default(name)
+            || !self.cluster().is_some_and(|cluster| cluster.spec.strict_projects)
+            || backup.project_identity.is_some_and(|then| self.project(then.uid).is_some())
+            || backup.vm.and_then(|vm| self.vm(vm)).is_some_and(|vm| vm.spec.project == *name)
+    }
 }
 
 /// Puts a find into the project `default` if its own has lost its name. Returns that name.
@@ -60,9 +69,22 @@ pub(crate) fn disown_find(state: &State, find: &mut PoolFind) -> Option<Name> {
     }
 }
 
-/// Leaves a backup that was found to the admins of the cluster, if its project has lost its name.
-pub(crate) fn disown_backup(state: &State, Backup { status, .. }: &mut Backup) {
-    status.project.take_if(|name| state.has_lost_name(name, status.project_identity));
+/// Decides whether a backup that was found goes to the project with its project's name, or is left to the admins of the cluster.
+pub(crate) fn assign_backup(state: &State, Backup { status, .. }: &mut Backup) {
+    let name = status.restore_project().filter(|name| !state.has_lost_name(name, status.project_identity));
+    (status.project, status.lost_project) = match name.cloned() {
+        Some(name) if state.is_entitled(&name, status) => (Some(name), None),
+        name => (None, name),
+    };
+}
+
+/// Gives the project of a VM that has come back the backups that were found of it.
+pub(crate) fn assign_backups_of(draft: &mut Draft, vm: VmId) {
+    let waiting = draft.state.backups_of(vm).filter(|backup| backup.status.lost_project.is_some());
+    for mut backup in waiting.cloned().collect::<Vec<_>>() {
+        assign_backup(draft.state, &mut backup);
+        draft.put(backup);
+    }
 }
 
 /// Notes which lost project had the name last: the one that still had this find.
@@ -80,7 +102,7 @@ pub(crate) fn note_recovery(draft: &mut Draft, find: &PoolFind) {
 fn of_lost_projects(state: &State) -> impl Iterator<Item = (&Name, ProjectIdentity, &Backup)> {
     state.backups().filter_map(|backup| {
         let then = backup.status.project_identity.filter(|then| state.project(then.uid).is_none())?;
-        Some((backup.status.project.as_ref()?, then, backup))
+        Some((backup.status.restore_project()?, then, backup))
     })
 }
 
@@ -97,24 +119,27 @@ pub(crate) fn disown_succeeded(draft: &mut Draft) {
     let succeeded = of_lost_projects(state)
         .filter(|(name, then, _)| then.created < newest[&(*name, then.cluster, then.restored_at)]);
     for mut backup in succeeded.map(|(.., backup)| backup.clone()).collect::<Vec<_>>() {
-        backup.status.project = None;
+        (backup.status.project, backup.status.lost_project) = (None, None);
         draft.put(backup);
     }
 }
 
-/// Says which projects have got backups since then only by their names, as the end of a sentence. Empty if none has.
+/// Says what has become of the backups of lost projects that were found since then, as the end of a sentence. Empty if there are none.
 pub(crate) fn matched_by_name(state: &State, since: Timestamp) -> String {
     let is_found = |backup: &&Backup| {
         let is_known = backup.status.project_identity.is_some_and(|then| state.project(then.uid).is_some());
         backup.metadata.created >= since && !is_known && state.level() >= Level::PROJECT_UIDS
     };
-    let projects = state.backups().filter(is_found).filter_map(|backup| backup.status.project.as_ref());
-    let names: BTreeSet<&str> = projects.filter(|name| !is_default(name)).map(Name::as_str).collect();
-    match names.is_empty() {
-        true => String::new(),
-        false => format!(
-            "; these projects get the backups of lost ones with their names: {}",
-            Vec::from_iter(names).join(", ")
-        ),
-    }
+    let list = |introduction: &str, project: fn(&BackupStatus) -> Option<&Name>| {
+        let projects = state.backups().filter(is_found).filter_map(|backup| project(&backup.status));
+        let names: BTreeSet<&str> = projects.filter(|name| !is_default(name)).map(Name::as_str).collect();
+        match names.is_empty() {
+            true => String::new(),
+            false => format!("; {introduction}: {}", Vec::from_iter(names).join(", ")),
+        }
+    };
+    list("these projects get the backups of lost ones with their names", |backup| backup.project.as_ref())
+        + &list("until their VMs are back, only admins see the backups of these lost projects", |backup| {
+            backup.lost_project.as_ref()
+        })
 }

@@ -210,6 +210,7 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
         });
     }
     draft.put(vm);
+    project_identity::assign_backups_of(draft, *uid);
     let vm = FoundObject { name: name.to_string(), lacks, ..listed::vm(found) };
     Ok(std::iter::once(vm).chain(volumes).collect())
 }

@@ -107,6 +107,10 @@ pub struct BackupStatus {
     /// Which project of that name it belonged to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project_identity: Option<ProjectIdentity>,
+    /// In place of `project`, for a backup that was found in its pool: the name, which may mean another tenant in this cluster. The
+    /// project with that name gets the backup together with its VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_project: Option<Name>,
     /// The VM's name in its project, if another project had that name first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm_name_in_project: Option<Name>,
@@ -146,6 +150,12 @@ pub struct BackupStatus {
 }
 
 impl BackupStatus {
+    /// The project that a restore puts the VM into.
+    #[must_use]
+    pub fn restore_project(&self) -> Option<&Name> {
+        self.project.as_ref().or(self.lost_project.as_ref())
+    }
+
     /// Was the VM off? Then disks that cannot keep a snapshot are read as they are.
     #[must_use]
     pub fn was_off(&self) -> bool {

@@ -12,6 +12,7 @@ records!(BackupSpec { vm_name, pool, description, expires, bandwidth_mib_s, sche
 records!([default] BackupStatus {
     phase,
     project_identity,
+    lost_project,
     attempt,
     taken as taken_ms,
     vm,

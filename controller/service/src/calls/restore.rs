@@ -63,8 +63,7 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
     let original = seen_vm(state, grants, &asked.vm).filter(|vm| Some(vm.metadata.uid) == backup.status.vm);
     let successor = backup
         .status
-        .project
-        .as_ref()
+        .restore_project()
         .and_then(|project| state.in_project::<Vm>(project, backup.short_vm_name()));
     let successor = successor.filter(|vm| sees(state, grants, Kind::Vm, vm.metadata.uid.0));
     let namesake =
@@ -143,10 +142,10 @@ fn is_of(backup: &Backup, vm: &str, now: Option<&Vm>) -> bool {
     let has_its_name = match now {
         Some(now) => {
             (Some(&now.spec.project), now.short_name())
-                == (backup.status.project.as_ref(), backup.short_vm_name())
+                == (backup.status.restore_project(), backup.short_vm_name())
         }
         None => {
-            let project = backup.status.project.as_ref().map(|project| format!("{project}{OF_OWNER}"));
+            let project = backup.status.restore_project().map(|project| format!("{project}{OF_OWNER}"));
             backup.short_vm_name().as_str() == vm.strip_prefix(&project.unwrap_or_default()).unwrap_or(vm)
         }
     };
@@ -158,7 +157,7 @@ fn is_of(backup: &Backup, vm: &str, now: Option<&Vm>) -> bool {
 fn newest<'a>(vm: &str, now: Option<&Vm>, backups: impl Iterator<Item = &'a Backup>) -> Option<&'a Backup> {
     let is_same = |then: &BackupStatus| {
         now.is_none_or(|now| {
-            then.vm == Some(now.metadata.uid) || then.project.as_ref() == Some(&now.spec.project)
+            then.vm == Some(now.metadata.uid) || then.restore_project() == Some(&now.spec.project)
         })
     };
     let can_be_restored = |backup: &&Backup| {
@@ -181,7 +180,8 @@ fn refuse_running(vm: &Vm) -> Result<(), Fault> {
 /// Refuses to give the data of a backup to a VM of another project that only happens to have the name.
 fn refuse_foreign(state: &State, vm: &Vm, backup: &Backup) -> Result<(), Fault> {
     let project = &vm.spec.project;
-    let is_its = backup.status.vm == Some(vm.metadata.uid) || backup.status.project.as_ref() == Some(project);
+    let is_its =
+        backup.status.vm == Some(vm.metadata.uid) || backup.status.restore_project() == Some(project);
     if is_its || state.level() < Level::SAFE_RESTORES {
         return Ok(());
     }

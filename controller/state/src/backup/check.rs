@@ -9,7 +9,7 @@ use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Times
 
 use super::named;
 use crate::draft::Draft;
-use crate::project_identity::{disown_backup, disown_succeeded, matched_by_name};
+use crate::project_identity::{assign_backup, disown_succeeded, matched_by_name};
 use crate::{Rejected, State, Typed as _, act};
 
 /// Storing a backup takes a day at most, ms: if an older one was not found, it is missing.
@@ -64,11 +64,17 @@ fn note(draft: &mut Draft<'_>, pool: &Name, verify: bool, one: &CheckedBackup) -
         {
             let status = BackupStatus { phase: BackupPhase::Ready, ..found.status.clone() };
             let mut whole = Backup { status, ..known };
-            disown_backup(draft.state, &mut whole);
+            assign_backup(draft.state, &mut whole);
             draft.put(whole.clone());
             whole
         }
-        (Some(known), _) if known.spec.pool == *pool => known,
+        (Some(mut known), _) if known.spec.pool == *pool => {
+            if known.status.lost_project.is_some() {
+                assign_backup(draft.state, &mut known);
+                draft.put(known.clone());
+            }
+            known
+        }
         (None, Some(found)) => match adopted(draft, pool, one, found)? {
             Some(adopted) => adopted,
             None => return Ok(()),
@@ -132,7 +138,7 @@ fn adopted(
     let spec = BackupSpec { pool: pool.clone(), ..found.spec.clone() };
     let mut adopted = Backup { metadata, spec, status: found.status.clone() };
     adopted.status.phase = BackupPhase::Ready;
-    disown_backup(draft.state, &mut adopted);
+    assign_backup(draft.state, &mut adopted);
     draft.state.share_spec(&mut adopted.status);
     let message = format!("VM {}: found in storage pool {pool}", adopted.spec.vm_name);
     draft.event(EventLevel::Normal, "BackupFound", &adopted, message);

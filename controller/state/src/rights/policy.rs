@@ -158,9 +158,9 @@ fn disown_backups(draft: &mut Draft, project: &Name) {
     if draft.state.level() < Level::PROJECT_IMAGES {
         return;
     }
-    let owned = draft.state.backups().filter(|backup| backup.status.project.as_ref() == Some(project));
+    let owned = draft.state.backups().filter(|backup| backup.status.restore_project() == Some(project));
     for mut backup in owned.cloned().collect::<Vec<_>>() {
-        backup.status.project = None;
+        (backup.status.project, backup.status.lost_project) = (None, None);
         draft.put(backup);
     }
 }

@@ -30,7 +30,8 @@ impl Grants {
         self.selected.as_ref().is_some_and(|selected| match (scope, object) {
             (Scope::Project(project), _) => project != selected,
             (_, Object::Event(event)) => event.spec.about.project_uid.is_some(),
-            (_, other) => other.kind() == Kind::Backup,
+            (_, Object::Backup(backup)) => backup.status.lost_project.as_ref() != Some(selected),
+            _ => false,
         })
     }
 

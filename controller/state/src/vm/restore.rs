@@ -9,7 +9,7 @@ use super::write::{self, Intent};
 use crate::admission::Path;
 use crate::disks::sizes;
 use crate::draft::Draft;
-use crate::{NewVm, Rejected, Write, pool};
+use crate::{NewVm, Rejected, Write, pool, project_identity};
 
 pub(crate) fn restore(
     draft: &mut Draft,
@@ -54,12 +54,17 @@ pub(crate) fn restore(
             backup.metadata.name, vm.spec.project
         ));
     }
+    if let Some(lost) = backup.status.lost_project.as_ref().filter(|lost| **lost == vm.spec.project) {
+        let name = &backup.metadata.name;
+        draft.warn(format!("backup {name} is of a lost project, and goes to project {lost} by its name"));
+    }
     vm.status.restore_notes = notes.to_vec();
     vm.note_rollback(draft.now());
     let said: String = notes.iter().flat_map(|note| [". ", note]).collect();
     let level = if notes.is_empty() { EventLevel::Normal } else { EventLevel::Warning };
     draft.event(level, "VmRestored", &vm, format!("from backup {}{said}", backup.metadata.name));
     draft.put(vm);
+    project_identity::assign_backups_of(draft, uid);
     Ok(())
 }
 

@@ -79,7 +79,7 @@ impl<'a> Plan<'a> {
 
     fn fit_project(&mut self, spec: &mut VmSpec) {
         // The backups of a deleted project have none. A new project of that name is another tenant's.
-        let is_disowned = self.now.is_none() && self.backup.status.project.is_none();
+        let is_disowned = self.now.is_none() && self.backup.status.restore_project().is_none();
         if !is_default(&spec.project) && (is_disowned || self.state.project_named(&spec.project).is_none()) {
             let gone = std::mem::replace(&mut spec.project, default_project());
             self.note(format!("it is in project {}, because project {gone} is gone", spec.project));

@@ -75,6 +75,49 @@ fn project_of<'a>(site: &'a Site, backup: &str) -> Option<&'a str> {
     site.state.backup_named(&name(backup)).unwrap().status.project.as_ref().map(Name::as_str)
 }
 
+fn set_strict(site: &mut Site, is_strict: bool) {
+    let cluster = site.state.cluster().unwrap().metadata.name.to_string();
+    let change = json!({"spec": {"strict_projects": is_strict}});
+    site.request(&admin(None), patch(Kind::Cluster, cluster, change)).unwrap();
+}
+
+#[test]
+fn with_strict_projects_a_found_backup_joins_a_project_only_with_its_vm() {
+    let mut lost = Site::found(Level::NEWEST);
+    let first = add_tenant(&mut lost, "first");
+    delete(&mut lost, Kind::Vm, "web");
+    delete(&mut lost, Kind::Project, "lab");
+    let second = add_tenant(&mut lost, "second");
+    lost.lose_cluster();
+    let mut new = Site { lost_vms: lost.lost_vms, ..Site::found(Level::NEWEST) };
+
+    // Nothing in the pool shows that the name has passed to a later tenant.
+    let mut early = new.clone();
+    verify(&mut early, &[&first]);
+    early.create(Kind::Project, "lab", &json!({}));
+    verify(&mut early, &[&first]);
+    assert_eq!(project_of(&early, "first"), None);
+    assert!(early.state.tasks().any(|task| task.status.message.ends_with("these lost projects: lab")));
+
+    new.create(Kind::Project, "lab", &json!({}));
+    let mut recovered_first = new.clone();
+    recovered_project(&mut recovered_first);
+    verify(&mut recovered_first, &[&second]);
+    verify(&mut new, &[&second]);
+    assert_eq!(project_of(&new, "second"), None);
+    let [mut recovered, mut restored, mut lenient] = [new.clone(), new.clone(), new];
+    recovered_project(&mut recovered);
+    let (vm, backup) = ("lab/web".to_owned(), "latest".to_owned());
+    let restore = Ask::Restore(Restore { vm, backup, name: None, pool: None, labels: [].into() });
+    restored.request(&admin(Some("lab")), restore).unwrap();
+    assert_eq!(restored.state.vm_named(&name("web")).unwrap().spec.project, name("lab"));
+    set_strict(&mut lenient, false);
+    verify(&mut lenient, &[&second]);
+    for site in [&recovered_first, &recovered, &restored, &lenient] {
+        assert_eq!(project_of(site, "second"), Some("lab"));
+    }
+}
+
 #[test]
 fn a_project_gets_only_the_backups_of_the_last_tenant_of_its_name() {
     let mut lost = Site::found(Level::NEWEST);
@@ -92,6 +135,7 @@ fn a_project_gets_only_the_backups_of_the_last_tenant_of_its_name() {
     lost.lose_cluster();
     let mut new = Site { lost_vms: lost.lost_vms, ..Site::found(Level::NEWEST) };
     new.create(Kind::Project, "lab", &json!({}));
+    set_strict(&mut new, false);
     let [mut both, mut recovered_first, mut verified_first] = [new.clone(), new.clone(), new];
     verify(&mut both, &[&first, &second]);
     assert_eq!(project_of(&both, "second"), Some("lab"));
