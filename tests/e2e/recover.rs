@@ -67,7 +67,9 @@ fn a_vm_comes_back_without_what_is_lost() -> anyhow::Result<()> {
     let [(web, _), (volume, left), (mail, missing)] = &told[..] else { bail!("{told:?}") };
     ensure!(*web == "web" && *volume == "data" && *left == "VM web does not come back", "{told:?}");
     ensure!(*mail == "mail" && *missing == "it is not in the pool", "{told:?}");
-    let told = recover(&["--vm", "web", "--as", "web-2", "--without-missing-disks", "--wait"])?;
+    let refusal = recover(&["--vm", "bank/web", "--wait"]).expect_err("it was in the project default");
+    ensure!(format!("{refusal:#}").contains("bank/web"), "{refusal:#}");
+    let told = recover(&["--vm", "default/web", "--as", "web-2", "--without-missing-disks", "--wait"])?;
     ensure!(told.contains("2 of 2 objects came back") && told.contains(&data), "{told}");
     let back = fleet.vm("web-2")?;
     let disks: Vec<&str> = back.spec.disks.iter().map(|disk| disk.name.as_str()).collect();

@@ -1,12 +1,13 @@
 //! Recovers VMs, volumes, images and templates from a storage pool, and shows what can be recovered.
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::recovery::FoundObject;
 use dunlin_model::task::Act;
-use dunlin_model::{Kind, Name, Object};
+use dunlin_model::{ErrorCode, Fault, Kind, Name, Object};
 
 use crate::args::{Format, WaitArgs};
 use crate::failure::Failure;
@@ -17,9 +18,9 @@ use crate::{output, wait};
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
     name: String,
-    /// Recover only this VM (name or UID) and its volumes; can be repeated
-    #[arg(long = "vm", value_name = "VM")]
-    vms: Vec<Name>,
+    /// Recover only this VM (NAME, PROJECT/NAME or UID) and its volumes; can be repeated
+    #[arg(long = "vm", value_name = "VM", value_parser = lost_vm)]
+    vms: Vec<LostVm>,
     /// New name for the recovered VM, if the original is taken
     #[arg(long = "as", value_name = "NAME", requires = "vms")]
     rename: Option<Name>,
@@ -33,26 +34,88 @@ pub struct RecoverArgs {
     wait: WaitArgs,
 }
 
+/// A VM that only the pool knows.
+#[derive(Clone, Debug)]
+struct LostVm {
+    project: Option<Name>,
+    name: Name,
+}
+
+fn lost_vm(text: &str) -> Result<LostVm, <Name as FromStr>::Err> {
+    let (project, name) = text.split_once('/').map_or((None, text), |(project, name)| (Some(project), name));
+    Ok(LostVm { project: project.map(str::parse).transpose()?, name: name.parse()? })
+}
+
+/// The names for the task, which knows no projects. A dry run finds the uids of those that have one.
+async fn resolve(
+    session: &Session,
+    pool: &str,
+    vms: Vec<LostVm>,
+    wait: WaitArgs,
+) -> Result<BTreeSet<Name>, Failure> {
+    let in_projects: BTreeSet<_> =
+        vms.iter().filter(|vm| vm.project.is_some()).map(|vm| vm.name.clone()).collect();
+    let mut found = Vec::new();
+    if !in_projects.is_empty() {
+        let act =
+            Act::Recover { vms: in_projects, rename: None, without_missing_disks: false, dry_run: true };
+        let task = session.fleet.start_task(Kind::Pool, pool, act, &idempotency_key()).await?;
+        (found, _) = result(session, task, wait).await?;
+    }
+    let resolve = |LostVm { project, name }| {
+        let Some(project) = project else { return Ok(name) };
+        let is_it = |one: &&FoundObject| {
+            one.kind == Kind::Vm && one.name == name.as_str() && one.project.as_ref() == Some(&project)
+        };
+        let uids: Vec<_> = found.iter().filter(is_it).map(|one| one.uid.to_string()).collect();
+        let (code, problem) = match &uids[..] {
+            [uid] => return Ok(uid.parse()?),
+            [] => (ErrorCode::NotFound, "is not among the VMs that can be recovered".to_owned()),
+            _ => {
+                (ErrorCode::InvalidArgument, format!("names several VMs; choose one of {}", uids.join(", ")))
+            }
+        };
+        Err(Fault::new(code, format!("{project}/{name} {problem}")).into())
+    };
+    vms.into_iter().map(resolve).collect()
+}
+
+/// Waits for a recovery, and returns its rows and its summary.
+async fn result(
+    session: &Session,
+    task: Object,
+    wait: WaitArgs,
+) -> Result<(Vec<FoundObject>, String), Failure> {
+    let Object::Task(task) = wait::until(&session.fleet, wait, task, wait::task_done).await? else {
+        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
+    };
+    Ok((
+        task.status.recovery.map(|recovery| recovery.into_inner().found).unwrap_or_default(),
+        task.status.message,
+    ))
+}
+
 pub(super) async fn run(session: &Session, args: RecoverArgs) -> Result<(), Failure> {
     let RecoverArgs { name, vms, rename, without_missing_disks, dry_run, wait } = args;
-    let act = Act::Recover { vms: vms.into_iter().collect(), rename, without_missing_disks, dry_run };
+    let act = Act::Recover {
+        vms: resolve(session, &name, vms, wait).await?,
+        rename,
+        without_missing_disks,
+        dry_run,
+    };
     let what = act.as_str();
     let task = session.fleet.start_task(Kind::Pool, &name, act, &idempotency_key()).await?;
     if !wait.wait && !dry_run {
         return output::done(session.format, &format!("({what}) started"), &task);
     }
-    let task = wait::until(&session.fleet, wait, task, wait::task_done).await?;
-    let Object::Task(task) = task else {
-        return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
-    };
-    let found = task.status.recovery.map(|recovery| recovery.into_inner().found).unwrap_or_default();
+    let (found, summary) = result(session, task, wait).await?;
     match session.format {
         Format::Json | Format::Yaml => output::value(session.format, &found),
         Format::Table | Format::Wide => {
             if !found.is_empty() {
                 output::line(&table(&found))?;
             }
-            output::line(&task.status.message)
+            output::line(&summary)
         }
     }
 }
