@@ -21,6 +21,8 @@ pub(crate) enum Entry {
     Replaced,
     /// The plan deletes the object, or replaces it under any name.
     Ending,
+    /// These plans, the latest last, delete or replace a security group. Any of them may have been saved.
+    EndingIn(Vec<String>),
     /// The new object replaces the one with this uid.
     Succeeds(Uuid),
     /// The plan updates this VM in place, although its disks were unknown.

@@ -15,6 +15,8 @@ const START_TIME_FIELD: usize = 19;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
+    /// Tells this run from all others on the machine.
+    pub(crate) run: String,
     folder: PathBuf,
     own: BTreeSet<(Kind, String)>,
 }
@@ -28,7 +30,8 @@ impl Pending {
                 let _ = fs::remove_dir_all(runs.join(run));
             }
         }
-        Self { folder: runs.join(run_of(&parent_id().to_string())), own: BTreeSet::new() }
+        let run = run_of(&parent_id().to_string());
+        Self { folder: runs.join(&run), run, own: BTreeSet::new() }
     }
 
     pub(crate) fn insert(&mut self, kind: Kind, name: &str) {

@@ -113,6 +113,8 @@ pub(crate) struct Private {
     is_restored: bool,
     /// For a rule: the plan replaces its group, or the one that it names. Unlike the journal, this is a part of a saved plan.
     is_group_replaced: bool,
+    /// The run of Terraform that has planned the change.
+    planned_by: Option<String>,
     journal_entry: Option<Uuid>,
 }
 

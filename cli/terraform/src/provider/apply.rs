@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::check::{load_base, taken};
 use super::replacement::{IN_USE_ADVICE, SAME_NAME};
 use super::requests::is_deleting;
-use super::{Instance, Provider, digest, floating, text};
+use super::{Instance, Provider, digest, floating, restored, text, uid_of};
 use crate::journal::Entry;
 use crate::merge::{Reach, carry};
 use crate::plan;
@@ -179,12 +179,13 @@ impl Provider {
         if kind == Kind::Vm
             && let Some(vm) = cluster.find(kind, uid).await?.filter(|vm| !is_deleting(vm))
         {
-            // A VM that cannot be deleted keeps running.
+            // A VM that cannot be deleted keeps running. It may have been restored since the plan.
+            restored::refuse_copies(&instance.resource.observe(&vm), &instance.state)?;
             cluster.rehearse_deletion(kind, uid).await?;
             self.or_interrupt(waiter.shut_down(vm, instance)).await?;
         }
         if kind == Kind::SecurityGroup {
-            Box::pin(self.release_group(uid)).await?;
+            Box::pin(self.release_group(uid, instance.private.planned_by.as_deref())).await?;
         }
         match cluster.session.fleet.delete(kind, uid, false, &idempotency_key()).await {
             Ok(object @ Object::Vm(_)) => drop(self.or_interrupt(waiter.wait(object, wait::gone)).await?),
@@ -199,6 +200,7 @@ impl Provider {
             Err(_) => {}
         }
         self.forget_plan(&instance.state);
+        uid_of(&instance.state).into_iter().for_each(|uid| self.forget_group(uid));
         instance.state = Value::Null;
         Ok(())
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::requests::is_deleting;
-use super::{Cluster, Instance, Private, Provider, digest, floating, replacement, text, uid_of};
+use super::{Cluster, Instance, Private, Provider, digest, floating, replacement, restored, text, uid_of};
 use crate::catalog::{Resource, type_name};
 use crate::journal::Entry;
 use crate::plan::{self, Cause};
@@ -41,17 +41,24 @@ impl Instance {
 impl Provider {
     /// Replaces the prior state by the planned one.
     pub(crate) async fn plan(&self, instance: &mut Instance, config: &Value) -> Result<Vec<Cause>, Failure> {
-        if let Some(part) = instance.resource.part {
-            return Box::pin(self.plan_part(part, instance, config)).await;
-        }
+        let causes = match instance.resource.part {
+            Some(part) => Box::pin(self.plan_part(part, instance, config)).await,
+            None => Box::pin(self.plan_object(instance, config)).await,
+        };
+        instance.private.planned_by = Some(self.seen().pending.run.clone());
+        causes
+    }
+
+    async fn plan_object(&self, instance: &mut Instance, config: &Value) -> Result<Vec<Cause>, Failure> {
         let (resource, is_new) = (instance.resource, instance.state.is_null());
         self.confirm(instance);
         if is_new || config.is_null() {
             replacement::refuse_protected(instance)?;
         }
         if config.is_null() {
+            restored::refuse_copies(&instance.private.baseline, &instance.state)?;
             self.note_ending(text(&instance.state["uid"]))?;
-            self.record_ending(&instance.state);
+            self.record_ending(resource.kind, &instance.state);
             instance.state = Value::Null;
             return Ok(Vec::new());
         }
@@ -63,7 +70,7 @@ impl Provider {
         if is_new {
             self.refuse_restored_volumes(&replaced, config)?;
         }
-        self.record_ending(&replaced);
+        self.record_ending(resource.kind, &replaced);
         self.record_successor(resource, &replaced, config);
         self.seen().planned.extend(uid_of(&instance.state));
         let planned = plan::state(resource, &instance.state, config, instance.private.is_imported);

@@ -56,7 +56,7 @@ impl Provider {
         let seen = self.seen();
         let is_tainted = seen.uids.contains(&vm.uid()) && !seen.planned.contains(&vm.uid());
         if is_tainted {
-            self.record_ending(&json!({ "uid": vm.uid() }));
+            self.record_ending(Kind::Vm, &json!({ "uid": vm.uid() }));
         }
         is_tainted
     }

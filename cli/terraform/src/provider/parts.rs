@@ -36,7 +36,8 @@ impl Provider {
             );
         }
         instance.private.is_group_replaced = self.loses_group(&instance.private.baseline, config).await?;
-        restored::check_attachment(instance, or(config, &prior), prior.is_null() || !causes.is_empty())?;
+        let ends = prior.is_null() || config.is_null() || !causes.is_empty();
+        restored::check_attachment(instance, or(config, &prior), ends)?;
         if (config.is_null() || !causes.is_empty()) && needs_shutdown(part, &prior) {
             let detail = "If the VM runs, it is shut down and started again, so that the volume has all that the guest has written. \
                 To avoid that, unmount the volume and apply hot_unplug = true first.";
@@ -112,6 +113,11 @@ impl Provider {
         let parent = self.or_interrupt(waiter.idle(parent)).await?;
         let disk =
             part::find(&parent, &id).filter(|_| part == Part::Attachment).map(|disk| (id.clone(), disk));
+        if let Some((_, disk)) = &disk {
+            // The VM may have been restored since the plan.
+            instance.private.is_restored = restored::is_attached_copy(disk);
+            restored::check_attachment(instance, disk, true)?;
+        }
         self.seen().detached.entry(parent.uid()).or_default().extend(disk);
         let remove = |dry_run| {
             cluster.modify(parent.kind(), &uid, |stored| Ok(part::with(stored, &id, None)?), dry_run)
@@ -140,7 +146,7 @@ impl Provider {
         let Instance { resource, state, private, .. } = instance;
         let live = resource.block.read(&document);
         *state = carry(&resource.block, state, [&private.baseline, &live], Reach::Managed);
-        (private.baseline, private.is_restored) = (live, !document["source"]["backup"].is_null());
+        (private.baseline, private.is_restored) = (live, restored::is_attached_copy(&document));
         Ok(())
     }
 

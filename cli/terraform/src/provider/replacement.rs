@@ -7,6 +7,7 @@ use dunlin_commands::output::progress::Progress;
 use dunlin_commands::verbs::{image, template};
 use dunlin_model::{ErrorCode, Invalid, Kind, Object};
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::{Cluster, Instance, Provider, text, uid_of};
 use crate::journal::Entry;
@@ -22,8 +23,14 @@ pub(super) const SAME_NAME: &str = "the object to replace already exists under t
 impl Provider {
     /// Notes that a new object takes the name of one in the state.
     pub(super) fn note_replaced(&self, kind: Kind, config: &Value) {
-        for uid in self.seen().named.get(&(kind, text(&config["name"]).to_owned())).into_iter().flatten() {
-            self.journal.write(*uid, &Entry::Replaced);
+        let named = self.seen().named.get(&(kind, text(&config["name"]).to_owned())).cloned();
+        named.into_iter().flatten().for_each(|uid| self.record_end(kind, uid, &Entry::Replaced));
+    }
+
+    fn record_end(&self, kind: Kind, uid: Uuid, entry: &Entry) {
+        self.journal.write(uid, entry);
+        if kind == Kind::SecurityGroup {
+            self.record_group_ending(uid);
         }
     }
 
@@ -32,8 +39,8 @@ impl Provider {
     }
 
     /// Tells the apply that the object of this state is to go.
-    pub(super) fn record_ending(&self, state: &Value) {
-        uid_of(state).into_iter().for_each(|uid| self.journal.write(uid, &Entry::Ending));
+    pub(super) fn record_ending(&self, kind: Kind, state: &Value) {
+        uid_of(state).into_iter().for_each(|uid| self.record_end(kind, uid, &Entry::Ending));
     }
 
     pub(super) fn is_ending(&self, object: &Object) -> bool {

@@ -1,4 +1,5 @@
-//! A restore gives a VM a copy in place of each volume. A replacement would delete that copy, and attach the volume with its older data.
+//! A restore gives a VM a copy in place of each volume. Deleting or replacing the VM would delete that copy, and leave only the volume
+//! with its older data.
 
 use dunlin_model::Invalid;
 use serde_json::Value;
@@ -9,15 +10,12 @@ use crate::value::items;
 const PROBLEM: &str = "is a restored copy of its volume, which lacks the data that the guest has now";
 
 fn refusal(disk: &Value) -> Invalid {
-    let allowed = "a replacement once you have saved that data, and removed the copy: see `dunlin vm disks` and `dunlin vm set --remove-disk`";
+    let allowed = "a deletion or replacement once you have saved that data, and removed the copy: see `dunlin vm disks` and `dunlin vm set --remove-disk`";
     Invalid::new(format!("disk {}", text(&disk["name"])), PROBLEM, allowed)
 }
 
 fn warning(disk: &Value) -> (&'static str, String) {
-    (
-        "The volume is not attached",
-        format!("Disk {} {PROBLEM}. It is deleted with its VM.", text(&disk["name"])),
-    )
+    ("The volume is not attached", format!("Disk {} {PROBLEM}.", text(&disk["name"])))
 }
 
 fn volume_disks(config: &Value) -> impl Iterator<Item = &Value> {
@@ -28,12 +26,19 @@ fn is_copy(live: &Value, disk: &Value) -> bool {
     items(&live["disk"]).iter().any(|has| has["name"] == disk["name"] && !has["backup"].is_null())
 }
 
-pub(super) fn check_attachment(
-    instance: &mut Instance,
-    state: &Value,
-    is_replaced: bool,
-) -> Result<(), Invalid> {
-    if instance.private.is_restored && is_replaced {
+/// Refuses the end of a VM that has a copy where its state has a volume.
+pub(super) fn refuse_copies(live: &Value, state: &Value) -> Result<(), Invalid> {
+    volume_disks(state).find(|disk| is_copy(live, disk)).map_or(Ok(()), |disk| Err(refusal(disk)))
+}
+
+/// Is the disk that an attachment has added such a copy now? It takes the disk's document.
+pub(super) fn is_attached_copy(disk: &Value) -> bool {
+    !disk["source"]["backup"].is_null()
+}
+
+/// Refuses the end of an attachment with a copy, or else warns of it.
+pub(super) fn check_attachment(instance: &mut Instance, state: &Value, ends: bool) -> Result<(), Invalid> {
+    if instance.private.is_restored && ends {
         return Err(refusal(state));
     }
     instance.warnings.extend(instance.private.is_restored.then(|| warning(state)));

@@ -21,12 +21,17 @@ fn the_restored_copy_of_a_volume_is_not_replaced_by_the_volume() -> anyhow::Resu
         );
     tofu.apply(&config, [5, 0, 0])?;
     for name in ["a", "b"] {
+        tofu.ok(&format!("plan -destroy -target=dunlin_vm.{name} -out=saved"))?;
         for verb in ["destroy", "start", "backup --to nas", "destroy", "restore --backup latest --start"] {
             fleet.line(&format!("vm {verb} {name} --wait"))?;
         }
-        let refusal =
-            tofu.ok(&format!("plan -replace=dunlin_vm.{name}")).expect_err("the copy would be lost");
-        assert!(format!("{refusal:#}").contains("restored"), "{refusal:#}");
+        for line in
+            ["apply saved", "plan -replace=dunlin_vm.VM", "destroy -auto-approve -target=dunlin_vm.VM"]
+        {
+            let refusal = tofu.ok(&line.replace("VM", name)).expect_err("the copy would be lost");
+            assert!(format!("{refusal:#}").contains("replacement"), "{line}: {refusal:#}");
+        }
+        assert_eq!(fleet.vm(name)?.spec.disks.len(), 1);
     }
     assert!(tofu.ok("plan")?.contains("The volume is not attached"));
     tofu.ok("taint dunlin_vm.a")?;

@@ -176,6 +176,31 @@ fn a_rule_stays_while_a_resource_or_a_vm_needs_it() -> anyhow::Result<()> {
 }
 
 #[test]
+fn other_plans_do_not_change_what_a_saved_plan_does_with_rules() -> anyhow::Result<()> {
+    let (fleet, tofu) = simulated(1)?;
+    let group = resource("security_group", "web", "");
+    let both = group.clone()
+        + r#"resource "dunlin_security_group_rule" "ssh" {; protocol = "tcp"; ports = "22"
+        security_group_uid = dunlin_security_group.web.uid; };"#;
+    let has_rule =
+        || anyhow::Ok(fleet.json(&["security-group", "show", "web"])?["spec"]["rules"][0].is_object());
+    tofu.apply(&both, [2, 0, 0])?;
+    fleet.line("vm create member --driver test --nic network=default,groups=web")?;
+    tofu.write(&group)?;
+    tofu.ok("plan -out=saved")?;
+    tofu.ok("plan -destroy")?;
+    tofu.ok("apply saved")?;
+    assert!(!has_rule()?, "the group stays, so its rule goes");
+
+    tofu.apply(&both, [1, 0, 0])?;
+    tofu.ok("plan -destroy -out=saved")?;
+    tofu.plans_nothing()?;
+    assert!(tofu.ok("apply saved").is_err(), "the group is in use");
+    assert!(has_rule()?, "the VM is still in the group");
+    Ok(())
+}
+
+#[test]
 fn a_paused_guest_writes_its_volume_before_it_is_deleted() -> anyhow::Result<()> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     let (folder, tofu) = (pool::share(&fleet, "nas", 1)?, Tofu::init(&fleet)?);
