@@ -20,7 +20,7 @@ use repair::Repair;
 pub use repair::leave_out;
 use rules::{RULES, Rule};
 
-use crate::disks::volume;
+use crate::disks::{self, volume};
 use crate::{Rejected, State};
 
 /// Most repairs of one spec. Each takes something away, and no valid spec has as much to lose.
@@ -153,15 +153,19 @@ pub(crate) fn repair(
     }
 }
 
-/// Says so if a VM asks for one host, and its disks or its saved memory tie it to another.
+/// Says so if a VM asks for one host, and its disks, snapshots or saved memory tie it to another.
 pub(crate) fn misplaced(state: &State, vm: &Vm) -> Option<String> {
     let (asked, status) = (state.host_named(vm.spec.placement.host.as_ref()?)?, &vm.status);
     let has_files = vm.spec.has_local_disks() || vm.spec.has_local_firmware() && vm.spec.pools().is_empty();
     let is_saving =
         status.task.and_then(|task| state.task(task)).is_some_and(|task| task.spec.act == Act::Save);
-    let has_files = has_files || is_saving && state.memory_disk(&vm.spec).is_none();
+    let has_files = has_files
+        || is_saving && state.memory_disk(&vm.spec).is_none()
+        || disks::has_snapshot_on_host(state, vm);
     let saved = status.saved.as_ref().filter(|_| !state.is_saved_in_pool(vm)).map(|saved| saved.host);
-    let tied = saved.or_else(|| status.host.or(status.volumes_on).filter(|_| has_files))?;
+    let tied = saved
+        .or_else(|| status.host.or(status.volumes_on).filter(|_| has_files))
+        .or_else(|| status.copies_on())?;
     let (tied, asked) = (&state.host(tied)?.metadata.name, &asked.metadata.name);
     (tied != asked && status.phase != VmPhase::Deleting && status.migration.is_none()).then(|| {
         format!("it must run on host {asked}, but has files on host {tied}; `dunlin vm migrate` moves them")
@@ -217,9 +221,8 @@ impl State {
 
     /// The admission of what a VM only gets at its next start. None: it has nothing of that kind.
     pub(crate) fn check_next_start(&self, vm: &Vm) -> Option<(Vec<Note>, Option<Rejected>)> {
-        (crate::claims::awaited_nics(vm).is_some() && vm.status.phase != VmPhase::Deleting).then(|| {
-            repair(self, Path::Pending, Subject::of(vm), &mut crate::disks::completed_next(self, vm))
-        })
+        (crate::claims::awaited_nics(vm).is_some() && vm.status.phase != VmPhase::Deleting)
+            .then(|| repair(self, Path::Pending, Subject::of(vm), &mut disks::completed_next(self, vm)))
     }
 
     /// Why a VM would stay off if its process ended now. It restarts with its present spec if its pending changes are refused.

@@ -53,20 +53,24 @@ pub(crate) fn unstarted(vm: &Vm) -> &'static str {
     }
 }
 
+/// Has a host disks or memory of one of the VM's snapshots? Otherwise storage pools have them all.
+pub(crate) fn has_snapshot_on_host(state: &State, vm: &Vm) -> bool {
+    let is_on_host = |one: &Snapshot| state.level() < Level::DISK_MOVES || one.status.host.is_some();
+    state.snapshots_of(vm.metadata.uid).any(is_on_host)
+}
+
 /// Unties a VM from a host once nothing that is only there is in its spec, in use or in a snapshot; from a removed host,
 /// once its spec has no disk that was there. Returns whether that changed anything.
 pub(crate) fn untie(state: &State, vm: &mut Vm) -> bool {
     let in_use =
         vm.status.built.as_ref().is_some_and(|built| built.disks.iter().any(|disk| !disk.is_shared()));
-    // A snapshot whose disks are all in storage pools is on no host.
-    let is_here = |one: &Snapshot| state.level() < Level::DISK_MOVES || one.status.host.is_some();
     let tied = match lost::has_lost_host(state, vm) {
         true => vm.spec.has_local_disks(),
         false => {
             firmware::is_on_host(vm)
                 || vm.status.adoption.is_some()
                 || in_use
-                || state.snapshots_of(vm.metadata.uid).any(is_here)
+                || has_snapshot_on_host(state, vm)
         }
     };
     !tied && vm.status.volumes_on.take().is_some()

@@ -3,7 +3,7 @@
 use dunlin_model::fault::ErrorReason;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Power, Vm, VmPhase, VmSpec};
-use dunlin_model::{ErrorCode, Fault, Kind, Level, Revision, Timestamp};
+use dunlin_model::{ErrorCode, Fault, Kind, Level, Name, Revision, Timestamp};
 use dunlin_state::Outcome;
 use serde_json::{Value, json};
 
@@ -37,6 +37,11 @@ impl Red {
 
     fn vm(&self, called: &str) -> &Vm {
         self.0.state.in_project(&name("red"), &name(called)).unwrap()
+    }
+
+    fn other_host(&self) -> Option<Name> {
+        let other = self.0.state.hosts().find(|host| Some(host.metadata.uid) != self.vm("web").status.host);
+        other.map(|host| host.metadata.name.clone())
     }
 
     fn change(&mut self, change: impl FnOnce(&mut VmSpec)) -> Result<Outcome, Fault> {
@@ -125,14 +130,31 @@ fn a_renamed_pending_disk_does_not_get_the_data_of_a_removed_one() {
 #[test]
 fn saving_memory_on_another_host_than_the_vm_asks_for_warns() {
     let mut red = Red::with_vm(&json!({"disks": []}));
-    let other = red.0.state.hosts().find(|host| Some(host.metadata.uid) != red.vm("web").status.host);
-    let other = other.map(|host| host.metadata.name.clone());
+    let other = red.other_host();
     assert_eq!(red.change(|spec| spec.placement.host = other).unwrap().warnings, [""; 0]);
-    let warnings = red.task(Act::Save).unwrap().warnings;
-    assert!(
-        warnings.iter().any(|warning| warning.contains("`dunlin vm migrate` moves them")),
-        "{warnings:?}"
-    );
+    assert_misplaced(&red.task(Act::Save).unwrap());
+}
+
+#[test]
+fn a_snapshot_on_another_host_than_the_vm_asks_for_warns_whichever_comes_first() {
+    for is_pinned_first in [true, false] {
+        let mut red = Red::with_vm(&json!({"disks": []}));
+        let other = red.other_host();
+        let pin = |red: &mut Red| red.change(|spec| spec.placement.host = other.clone()).unwrap();
+        let snapshot =
+            |red: &mut Red| red.request(snapshot_request(red.vm("web"), "before", true).unwrap()).unwrap();
+        let (first, second) = match is_pinned_first {
+            true => (pin(&mut red), snapshot(&mut red)),
+            false => (snapshot(&mut red), pin(&mut red)),
+        };
+        assert_eq!(first.warnings, [""; 0]);
+        assert_misplaced(&second);
+    }
+}
+
+#[track_caller]
+fn assert_misplaced(Outcome { warnings, .. }: &Outcome) {
+    assert!(warnings.iter().any(|text| text.contains("`dunlin vm migrate` moves them")), "{warnings:?}");
 }
 
 #[test]
