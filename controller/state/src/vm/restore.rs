@@ -56,7 +56,9 @@ pub(crate) fn restore(
     }
     if let Some(lost) = backup.status.lost_project.as_ref().filter(|lost| **lost == vm.spec.project) {
         let name = &backup.metadata.name;
-        draft.warn(format!("backup {name} is of a lost project, and goes to project {lost} by its name"));
+        draft.warn(format!(
+            "backup {name} is of a lost project, so the VM goes to project {lost} by its name"
+        ));
     }
     vm.status.restore_notes = notes.to_vec();
     vm.note_rollback(draft.now());

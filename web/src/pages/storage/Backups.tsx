@@ -66,6 +66,12 @@ function Restore({
   );
 }
 
+function noteOf({ spec, status }: Backup): string {
+  const lost =
+    status.lost_project && `Of the lost project ${status.lost_project}: only admins see it until its VM is back`;
+  return [status.message || spec.description, lost].filter(Boolean).join(". ");
+}
+
 /** Of one VM, or of all. */
 export function Backups({ vm }: { vm?: Vm }): ReactNode {
   const [can, project] = [useCan(), useStore(currentProject)];
@@ -115,7 +121,7 @@ export function Backups({ vm }: { vm?: Vm }): ReactNode {
         { title: "Taken", sort: "created", cell: ({ status }) => <Time at={status.taken} /> },
         { title: "Data", cell: ({ status }) => bytes(status.data_bytes ?? 0) },
         { title: "Pool", cell: ({ spec }) => spec.pool },
-        { title: "Note", look: "text", cell: ({ spec, status }) => status.message || spec.description || <None /> },
+        { title: "Note", look: "text", cell: (backup) => noteOf(backup) || <None /> },
         menuColumn(actionsOf),
       ]}
     />

@@ -2,7 +2,7 @@
 
 use dunlin_model::backup::{Backup, CheckedBackups};
 use dunlin_model::task::Act;
-use dunlin_model::{Kind, Level, Name, TaskId, Timestamp};
+use dunlin_model::{ErrorCode, Kind, Level, Name, TaskId, Timestamp};
 use dunlin_state::Command;
 use serde_json::json;
 
@@ -99,12 +99,16 @@ fn with_strict_projects_a_found_backup_joins_a_project_only_with_its_vm() {
     assert_eq!(project_of(&early, "first"), None);
     assert!(early.state.tasks().any(|task| task.status.message.ends_with("these lost projects: lab")));
 
-    new.create(Kind::Project, "lab", &json!({}));
+    new.add_project("lab");
     let mut recovered_first = new.clone();
     recovered_project(&mut recovered_first);
     verify(&mut recovered_first, &[&second]);
     verify(&mut new, &[&second]);
-    assert_eq!(project_of(&new, "second"), None);
+    let delete_as_member = |site: &Site| {
+        let deletion = Ask::Delete(Deletion::of(Kind::Backup, second.metadata.uid.to_string()));
+        site.clone().request(&site.member("lab"), deletion).err().map(|fault| fault.code)
+    };
+    assert_eq!((project_of(&new, "second"), delete_as_member(&new)), (None, Some(ErrorCode::NotFound)));
     let [mut recovered, mut restored, mut lenient] = [new.clone(), new.clone(), new];
     recovered_project(&mut recovered);
     let (vm, backup) = ("lab/web".to_owned(), "latest".to_owned());
@@ -115,6 +119,7 @@ fn with_strict_projects_a_found_backup_joins_a_project_only_with_its_vm() {
     verify(&mut lenient, &[&second]);
     for site in [&recovered_first, &recovered, &restored, &lenient] {
         assert_eq!(project_of(site, "second"), Some("lab"));
+        assert_ne!(delete_as_member(site), Some(ErrorCode::NotFound));
     }
 }
 

@@ -94,7 +94,7 @@ impl Site {
         Self { backup: site.state.clone(), ..site }
     }
 
-    fn add_project(&mut self, project: &str) {
+    pub(super) fn add_project(&mut self, project: &str) {
         self.create(Kind::Project, project, &json!({}));
         self.create(Kind::User, project, &json!({}));
         self.create(
