@@ -75,6 +75,8 @@ fn a_vm_comes_back_without_what_is_lost() -> anyhow::Result<()> {
     let disks: Vec<&str> = back.spec.disks.iter().map(|disk| disk.name.as_str()).collect();
     ensure!(back.metadata.uid == vm.metadata.uid && disks == ["vda", "vdc"], "{back:?}");
     ensure!(uid_of_data(&fleet)? == data, "its volume is another one");
+    let again = recover(&["--vm", "default/web-2", "--dry-run"])?;
+    ensure!(again.contains("it exists already"), "{again}");
     fleet.ok(&["vm", "start", "web-2", "--wait"])?;
     let told = recover(&["--wait"])?;
     ensure!(told.contains("the pool has nothing that the cluster does not know"), "{told}");

@@ -62,22 +62,41 @@ async fn resolve(
         let task = session.fleet.start_task(Kind::Pool, pool, act, &idempotency_key()).await?;
         (found, _) = result(session, task, wait).await?;
     }
-    let resolve = |LostVm { project, name }| {
-        let Some(project) = project else { return Ok(name) };
-        let is_it = |one: &&FoundObject| {
-            one.kind == Kind::Vm && one.name == name.as_str() && one.project.as_ref() == Some(&project)
-        };
-        let uids: Vec<_> = found.iter().filter(is_it).map(|one| one.uid.to_string()).collect();
-        let (code, problem) = match &uids[..] {
-            [uid] => return Ok(uid.parse()?),
-            [] => (ErrorCode::NotFound, "is not among the VMs that can be recovered".to_owned()),
-            _ => {
-                (ErrorCode::InvalidArgument, format!("names several VMs; choose one of {}", uids.join(", ")))
+    let mut names = BTreeSet::new();
+    for LostVm { project, name } in vms {
+        names.insert(match project {
+            Some(project) => uid_of(session, &found, &project, &name).await?.parse()?,
+            None => name,
+        });
+    }
+    Ok(names)
+}
+
+/// The VM that the pool has in that project, or else the one that is back already.
+async fn uid_of(
+    session: &Session,
+    found: &[FoundObject],
+    project: &Name,
+    name: &Name,
+) -> Result<String, Fault> {
+    let named = found.iter().filter(|one| one.kind == Kind::Vm && one.name == name.as_str());
+    let uids = named.filter(|one| one.project.as_ref() == Some(project)).map(|one| one.uid.to_string());
+    let text = format!("{project}/{name}");
+    match &uids.collect::<Vec<_>>()[..] {
+        [uid] => Ok(uid.clone()),
+        [] => match session.fleet.get(Kind::Vm, &text).await {
+            Ok(vm) => Ok(vm.uid().to_string()),
+            Err(fault) if fault.code == ErrorCode::NotFound => {
+                let message = format!("the pool lists no VM {text}; `--dry-run` shows names and UIDs");
+                Err(Fault::new(ErrorCode::NotFound, message))
             }
-        };
-        Err(Fault::new(code, format!("{project}/{name} {problem}")).into())
-    };
-    vms.into_iter().map(resolve).collect()
+            Err(fault) => Err(fault),
+        },
+        uids => {
+            let message = format!("{text} names several VMs; choose one of {}", uids.join(", "));
+            Err(Fault::new(ErrorCode::InvalidArgument, message))
+        }
+    }
 }
 
 /// Waits for a recovery, and returns its rows and its summary.
