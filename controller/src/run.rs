@@ -141,7 +141,7 @@ pub struct Controller {
     loops: JoinSet<()>,
     server: tokio::task::JoinHandle<()>,
     served: CancellationToken,
-    _hosts: Threads,
+    _threads: [Threads; 2],
 }
 
 impl Controller {
@@ -152,7 +152,8 @@ impl Controller {
         // First of all, so that a port in use leaves no trace on disk.
         let listener =
             TcpListener::bind(address).await.map_err(|source| RunError::Listen { address, source })?;
-        let hosts = Threads::for_hosts().map_err(RunError::Threads)?;
+        let sessions = Threads::for_sessions().map_err(RunError::Threads)?;
+        let leader = Threads::for_leader().map_err(RunError::Threads)?;
         let (blobs, audit) = open_files(&config).await?;
         let provider = config.provider.clone().map(login::Provider::new).transpose();
         let provider = provider.map_err(RunError::Provider)?;
@@ -176,16 +177,16 @@ impl Controller {
         let node =
             Node::new(config, replica, blobs, (Arc::clone(&keys), others), (Audit::start(audit), provider));
         let node = Arc::new(node);
-        let mut loops = start_loops(&node, &hosts);
+        let mut loops = start_loops(&node, &leader);
         let served = CancellationToken::new();
         let libvirt = libvirt::Face::new(&node, &listeners);
         let router = dunlin_faces::router(&node, &libvirt);
         loops.spawn(libvirt.serve(listeners));
         loops.spawn(local.serve(router.clone(), served.clone()));
         let server =
-            tokio::spawn(front::serve(router, listener, keys, hosts.handle().clone(), served.clone()));
+            tokio::spawn(front::serve(router, listener, keys, sessions.handle().clone(), served.clone()));
         tracing::info!(controller = %id, endpoint, "controller started");
-        Ok(Self { node, loops, server, served, _hosts: hosts })
+        Ok(Self { node, loops, server, served, _threads: [sessions, leader] })
     }
 
     /// Returns when the controller cannot go on, with the reason.
@@ -228,9 +229,9 @@ async fn open_files(config: &Config) -> Result<(BlobStore, Files), RunError> {
 }
 
 /// Starts all tasks that a controller runs by itself.
-fn start_loops(node: &Arc<Node>, hosts: &Threads) -> JoinSet<()> {
+fn start_loops(node: &Arc<Node>, leader: &Threads) -> JoinSet<()> {
     let mut loops = JoinSet::new();
-    loops.spawn_on(drive(Arc::clone(node)), hosts.handle());
+    loops.spawn_on(drive(Arc::clone(node)), leader.handle());
     loops.spawn(keep_blobs(Arc::clone(node)));
     loops.spawn(keep_uploads(Arc::clone(node)));
     loops.spawn(keep_image_sizes(Arc::clone(node)));

@@ -11,7 +11,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// Two, so that one thread can send a heartbeat while the other encrypts a large message.
 pub(super) const WORKERS: usize = 2;
 
-/// How much nicer than the core the threads are that serve calls: on a full CPU they get a third of its share.
+/// How much nicer than the core the threads are that serve the sessions of agents: on a full CPU they get two thirds of its share.
+const SESSIONS_NICENESS: i32 = 2;
+/// The same for calls and the leader's own work: a third.
 const CALLS_NICENESS: i32 = 5;
 /// The same for writing a snapshot: a tenth.
 const BACKGROUND_NICENESS: i32 = 10;
@@ -58,12 +60,21 @@ impl Threads {
         Ok(Self { runtime: Some(runtime) })
     }
 
-    /// Threads for the sessions of agents and the leader's own work, so that these never queue behind callers. As many as the current
-    /// runtime has.
-    pub fn for_hosts() -> io::Result<Self> {
+    /// Threads for the sessions of agents, so that no ping or lease waits for a caller, or for work on the whole cluster. As many as the
+    /// current runtime has.
+    pub fn for_sessions() -> io::Result<Self> {
+        Self::below_core("sessions", Handle::current().metrics().num_workers(), SESSIONS_NICENESS)
+    }
+
+    /// A thread for the leader's own work, so that this never queues behind callers. Its loops are one task.
+    pub fn for_leader() -> io::Result<Self> {
+        Self::below_core("leader", 1, CALLS_NICENESS)
+    }
+
+    fn below_core(name: &str, workers: usize, niceness: i32) -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(Handle::current().metrics().num_workers()).thread_name("hosts");
-        Ok(Self { runtime: Some(builder.on_thread_start(yield_to_core).enable_all().build()?) })
+        builder.worker_threads(workers).thread_name(name).on_thread_start(move || lower_priority(niceness));
+        Ok(Self { runtime: Some(builder.enable_all().build()?) })
     }
 
     /// Spawns tasks on these threads.
