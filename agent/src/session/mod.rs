@@ -27,7 +27,7 @@ use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::v1::to_agent::Message as Down;
 use dunlin_proto::{GrpcFault as _, v1};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
@@ -57,6 +57,9 @@ const REDIRECTS_MAX: u32 = 4;
 
 /// Time for a controller to answer Hello. The leader commits something for it; a second is ten fsyncs on a slow disk.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The leader pings an agent that waits for its turn. It may then be silent for as long as during a session.
+const TURN_SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// Messages waiting to leave. Few, so that what waits is coalesced in the table of VMs instead of queueing here.
 const OUTGOING_MAX: usize = 4;
@@ -261,20 +264,22 @@ impl Agent {
         };
         let closed = || End::Broken(Fault::new(ErrorCode::Unavailable, "the controller closed the stream"));
         outgoing.try_send(hello).map_err(|_| closed())?;
-        let answered = async {
-            let mut incoming = gate.session(ReceiverStream::new(waiting)).await.map_err(broken)?.into_inner();
-            let first = incoming.message().await.map_err(broken)?.and_then(|first| first.message);
-            match first.ok_or_else(closed)? {
-                Down::Welcome(welcome) => Ok((incoming, welcome)),
-                Down::Redirect(redirect) => Err(End::Redirect(redirect.leader)),
-                Down::Goodbye(goodbye) => Err(End::Goodbye(fault_of(goodbye))),
-                _ => Err(End::Broken(Fault::new(ErrorCode::Internal, "the first message was not Welcome"))),
-            }
-        };
         let late =
             |_| End::Broken(Fault::new(ErrorCode::Deadline, format!("{endpoint} did not answer Hello")));
-        let (incoming, welcome) =
-            timeout(WELCOME_TIMEOUT + 2 * self.queueing, answered).await.map_err(late)??;
+        let mut deadline = Instant::now() + WELCOME_TIMEOUT + 2 * self.queueing;
+        let response =
+            timeout_at(deadline, gate.session(ReceiverStream::new(waiting))).await.map_err(late)?;
+        let mut incoming = response.map_err(broken)?.into_inner();
+        let welcome = loop {
+            let next = timeout_at(deadline, incoming.message()).await.map_err(late)?.map_err(broken)?;
+            match next.and_then(|next| next.message).ok_or_else(closed)? {
+                Down::Ping(_) => deadline = deadline.max(Instant::now() + TURN_SILENCE_MAX),
+                Down::Welcome(welcome) => break welcome,
+                Down::Redirect(redirect) => return Err(End::Redirect(redirect.leader)),
+                Down::Goodbye(goodbye) => return Err(End::Goodbye(fault_of(goodbye))),
+                _ => return Err(End::Broken(Fault::new(ErrorCode::Internal, "Welcome is missing"))),
+            }
+        };
         Ok(Opened { outgoing, incoming, welcome, endpoint, channel, capabilities })
     }
 
@@ -294,6 +299,7 @@ impl Agent {
             level: self.host.config.level.0,
             network_digest: self.host.networks.managed.digest(),
             takes_deltas: true,
+            waits_for_turn: true,
             last_session: self.last_session.unwrap_or(0),
             assignments_digest: self.assigned.digest(),
         }

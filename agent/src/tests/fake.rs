@@ -127,6 +127,8 @@ pub(super) struct State {
     pub(super) hellos: Vec<v1::Hello>,
     /// The leader to redirect agents to. None: they are welcome.
     pub(super) redirect: Option<String>,
+    /// For how many seconds an agent waits for its turn, with a ping after each.
+    pub(super) queue_s: u32,
     /// Rejects every agent as unauthenticated.
     pub(super) dismisses: bool,
     /// The same, with the reason that the host's certificate has expired.
@@ -448,6 +450,11 @@ impl AgentGate for Fake {
                 state.sessions += 1;
                 Down::Welcome(v1::Welcome { session: state.sessions, ..v1::Welcome::default() })
             });
+            for _ in 0..fake.with(|state| state.queue_s) {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let ping = v1::ToAgent { message: Some(Down::Ping(v1::Ping::default())) };
+                let Ok(()) = to_agent.send(Ok(ping)).await else { return };
+            }
             let welcome = matches!(answer, Down::Welcome(_));
             to_agent.send(Ok(v1::ToAgent { message: Some(answer) })).await.unwrap();
             if !welcome {

@@ -136,3 +136,15 @@ async fn a_wrong_clock_puts_no_host_out() {
     fake.until("a second session", |state| state.to_agents.get(&id).cloned()).await;
     assert_eq!(fake.with(|state| state.joins.len()), 1);
 }
+
+#[tokio::test]
+async fn an_agent_waits_for_its_turn_as_long_as_it_is_pinged() {
+    let fake = Fake::start().await;
+    fake.with(|state| state.queue_s = 5);
+    let mut host = TestHost::new("n1", &[&fake]);
+    host.start().await;
+    let id = host.id(&fake).await;
+    fake.until("a report", |state| state.hosts.get(&id).map(drop)).await;
+    let hellos = fake.with(|state| state.hellos.clone());
+    assert!(matches!(&hellos[..], [hello] if hello.waits_for_turn), "{hellos:?}");
+}

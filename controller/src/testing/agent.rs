@@ -37,6 +37,8 @@ pub(crate) struct FakeAgent {
     /// Its certificate, and whom it trusts.
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) instance: String,
+    /// Whether it reads pings before Welcome, which those of release 0.5 do not.
+    pub(crate) waits_for_turn: bool,
     pub(crate) controllers: Vec<String>,
     /// What controllers have told it, for the test to look at.
     pub(crate) seen: Arc<Mutex<Seen>>,
@@ -126,6 +128,7 @@ impl FakeAgent {
             controllers: answer.controllers.clone(),
             keyring: given(&key, answer),
             instance: mint::secret(),
+            waits_for_turn: false,
             level: Level::NEWEST,
             capabilities: capabilities(),
             seen: Arc::default(),
@@ -142,6 +145,7 @@ impl FakeAgent {
             agent_version: "fake".into(),
             capabilities: Some(self.capabilities.clone().to_wire()),
             level: self.level.0,
+            waits_for_turn: self.waits_for_turn,
             ..v1::Hello::default()
         };
         to.send(v1::FromAgent { message: Some(from_agent::Message::Hello(hello)) }).await.unwrap();

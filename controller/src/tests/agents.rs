@@ -300,3 +300,26 @@ async fn consoles_are_in_nobodys_way() {
     assert!(message.contains("VM db is Stopped") && message.contains("vm start db"), "{message}");
     life.abort();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_the_agents_in_the_queue_only_those_are_pinged_that_expect_it() {
+    let cluster = Cluster::start(1).await;
+    let endpoint = cluster.endpoint(1);
+    let old = FakeAgent::join(&endpoint, &cluster.token(1).await, "h1").await;
+    let new = FakeAgent::join(&endpoint, &cluster.token(1).await, "h2").await;
+    let new = FakeAgent { waits_for_turn: true, ..new };
+    let node = std::sync::Arc::clone(&cluster.controller(1).node);
+    let mut turns = Vec::new();
+    while !node.sessions.admission.is_full() {
+        turns.push(node.sessions.admission.turn().await);
+    }
+    let (mut old, mut new) = (old.hello(&endpoint).await.unwrap(), new.hello(&endpoint).await.unwrap());
+    for _ in 0..2 {
+        let message = soon("a ping", new.from.message()).await.unwrap().unwrap().message;
+        assert!(matches!(message, Some(Message::Ping(_))), "{message:?}");
+    }
+    drop(turns);
+    let first = soon("the old agent's turn", old.from.message()).await.unwrap().unwrap().message;
+    assert!(matches!(first, Some(Message::Welcome(_))), "{first:?}");
+    assert!(matches!(soon("the new agent's turn", new.next()).await, Some(Message::Welcome(_))));
+}

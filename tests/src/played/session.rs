@@ -60,6 +60,7 @@ impl Player {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             level: Level::NEWEST.0,
             takes_deltas: true,
+            waits_for_turn: true,
             ..v1::Hello::default()
         };
         let began = Instant::now();
@@ -100,14 +101,16 @@ impl Player {
         let mut incoming = timeout_at(silent_at.into(), gate.session(UnboundedReceiverStream::new(waiting)))
             .await??
             .into_inner();
-        let mut step_at = None;
+        let (mut step_at, mut is_open) = (None, false);
         loop {
             let messages = tokio::select! {
                 message = timeout_at(silent_at.into(), incoming.message()) => {
                     silent_at = Instant::now() + SILENCE_MAX;
                     match message??.and_then(|it| it.message).context("the stream has ended")? {
                         Down::Redirect(redirect) => return Ok(redirect.leader),
+                        Down::Ping(_) if !is_open => Vec::new(),
                         message => {
+                            is_open = true;
                             if matches!(message, Down::Desired(_) | Down::DesiredDelta(_)) {
                                 step_at.get_or_insert_with(Instant::now);
                             }

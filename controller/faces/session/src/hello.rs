@@ -70,6 +70,7 @@ fn said(hello: v1::Hello) -> Hello {
         version: hello.agent_version,
         network_digest: hello.network_digest,
         takes_deltas: hello.takes_deltas,
+        waits_for_turn: hello.waits_for_turn,
         last_session: hello.last_session,
         // A release from before there were feature levels sends 0.
         level: Level(hello.level.max(Level::OLDEST.0)),

@@ -1,7 +1,9 @@
 //! Authenticates an agent that connects, and opens its session: from its first message to a session in the log.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::HostStatus;
@@ -15,6 +17,8 @@ use crate::{fault, metrics};
 
 /// How many session numbers are tried, one after the other: another controller may have opened a session meanwhile.
 const OPEN_TRIES: u32 = 3;
+/// Pause between two pings of an agent that waits for its session. It gives up after three seconds without the first one.
+const WAITING_PING_EVERY: Duration = Duration::from_secs(1);
 
 /// The first message of an agent. What cannot be read in it is reported later, after an agent of another cluster was refused.
 #[derive(Clone, Debug)]
@@ -32,6 +36,8 @@ pub struct Hello {
     pub network_digest: u64,
     /// Whether a desired set may leave out unchanged assignments.
     pub takes_deltas: bool,
+    /// Whether the agent waits for its turn as long as it is pinged.
+    pub waits_for_turn: bool,
     /// The last session of this process of the agent. 0: it has had none, or its release does not say.
     pub last_session: u64,
 }
@@ -75,16 +81,46 @@ pub async fn open(
     // A host that has just joined may be missing in this controller's copy.
     let view = node.replica.linearizable().await.map_err(|_| elsewhere())?;
     let host = identify(&view, &hello, &peer)?;
-    let capabilities = hello.capabilities?;
-    let level = hello.level;
-    if level < view.level() {
-        return Err(too_old(&hello.version, level, view.level()));
+    let capabilities = hello.capabilities.clone()?;
+    if hello.level < view.level() {
+        return Err(too_old(&hello.version, hello.level, view.level()));
     }
+    let is_pinged = hello.waits_for_turn;
+    let identified = Identified { host, hello, capabilities, address, peer };
+    tokio::select! {
+        opened = open_in_turn(node, term, identified, Arc::clone(&agent)) => opened,
+        never = ping_while_leading(node, term, &*agent), if is_pinged => match never {},
+    }
+}
+
+/// An agent that may open a session.
+struct Identified {
+    host: HostId,
+    hello: Hello,
+    capabilities: HostCapabilities,
+    address: Option<SocketAddr>,
+    peer: Peer,
+}
+
+/// Keeps an agent in the queue. Otherwise the first in a long queue would always be about to give up, and their sessions be opened in vain.
+async fn ping_while_leading(node: &Node, term: u64, agent: &dyn Agent) -> Infallible {
+    while tokio::time::timeout(WAITING_PING_EVERY, node.leads_no_longer(term)).await.is_err() {
+        agent.ping(0);
+    }
+    std::future::pending().await
+}
+
+async fn open_in_turn(
+    node: &Node,
+    term: u64,
+    Identified { host, hello, capabilities, address, peer }: Identified,
+    agent: Arc<dyn Agent>,
+) -> Result<(Opened, Turn), Fault> {
     let turn = tokio::select! {
         turn = node.sessions.admission.turn() => turn,
         () = agent.closed() => return Err(Fault::new(ErrorCode::Unavailable, "the agent has stopped waiting")),
     };
-    let handle = node.sessions.handle(hello.instance, address, level, agent);
+    let handle = node.sessions.handle(hello.instance, address, hello.level, agent);
     if let Err(rival) = node.sessions.claim(host, &handle).await {
         let address =
             rival.address.map_or_else(|| "an unknown address".into(), |address| address.to_string());
