@@ -78,9 +78,10 @@ impl Oracle {
         let text = match self {
             Self::Names => step.misnamed.clone(),
             _ if before.revision() == site.state.revision() => None,
-            Self::Refusals => {
-                judged.changes().next().filter(|_| step.is_refused).map(|change| said(change, "has changed"))
-            }
+            Self::Refusals => judged
+                .changes()
+                .find(|change| step.is_refused && !only_follows_volumes(*change))
+                .map(|change| said(change, "has changed")),
             Self::Projects => judged
                 .foreign_change()
                 .or_else(|| judged.foreign_address(site))
@@ -95,6 +96,18 @@ impl Oracle {
         };
         text.map(|text| Violation { oracle: self, text })
     }
+}
+
+/// Any write of a VM gives its pending disks the sizes of their volumes, also the snapshot of a workflow that fails later.
+fn only_follows_volumes((before, after): Change<'_>) -> bool {
+    let without_sizes = |object: Option<&Arc<Object>>| {
+        let Object::Vm(vm) = &**object? else { return None };
+        let mut next = vm.spec.at_next_start();
+        next.disks.iter_mut().filter(|disk| disk.volume().is_some()).for_each(|disk| disk.size_mib = None);
+        let present = VmSpec { next: None, ..VmSpec::clone(&vm.spec) };
+        Some((vm.metadata.name.clone(), vm.metadata.labels.clone(), present, next))
+    };
+    without_sizes(before).is_some_and(|before| Some(before) == without_sizes(after))
 }
 
 fn said((before, after): Change<'_>, what: &str) -> String {
