@@ -10,7 +10,7 @@ use dunlin_model::{Incarnation, VmId};
 
 use super::{LxcConfig, process_tree};
 use crate::conformance::{self, Fixture};
-use crate::hypervisor::{Hypervisor, Launch, LaunchDisk, LaunchMode};
+use crate::hypervisor::{Guest, Hypervisor, Launch, LaunchDisk, LaunchMode};
 use crate::process_tree::live::{Hosts, userland};
 
 /// The launch of a container with its disk in the folder `at`.
@@ -98,8 +98,22 @@ async fn containers_start_at_the_same_moment() {
     }
 }
 
-/// A container has no more memory and CPUs than its spec says, can reboot itself within its process, and leaves no
-/// group, loop device or mount on the host.
+/// Has a container reboot itself, and waits until it runs with at least this count of reboots.
+async fn reboot(hosts: &Hosts<super::Lxc>, driver: &dyn Hypervisor, vm: VmId, reboots: u32) -> Guest {
+    hosts.say(driver, vm, "reboot").await;
+    let deadline = tokio::time::Instant::now() + crate::process_tree::live::PATIENCE;
+    loop {
+        let guests = driver.list().await.expect("list");
+        let guest = guests.into_iter().find(|guest| guest.vm == vm).expect("listed");
+        if guest.reboots >= reboots && guest.pid.is_some() {
+            return guest;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "it did not restart: {guest:?}");
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+}
+
+/// A container has no more memory and CPUs than its spec says, can reboot itself, and leaves no group, loop device or mount on the host.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_is_bounded_and_leaves_nothing() {
     let hosts = hosts();
@@ -120,18 +134,7 @@ async fn a_container_is_bounded_and_leaves_nothing() {
     };
     let limits: Vec<String> = limit.iter().filter_map(|file| payload(file)).collect();
     assert!(limits.iter().any(|limit| limit.trim() == (64 << 20).to_string()), "{limits:?}");
-    let before = driver.list().await.expect("list")[0].clone();
-    hosts.say(&*driver, vm, "reboot").await;
-    let deadline = tokio::time::Instant::now() + crate::process_tree::live::PATIENCE;
-    let after = loop {
-        let now = driver.list().await.expect("list")[0].clone();
-        if now.reboots == 1 {
-            break now;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "it did not restart: {now:?}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    };
-    assert_eq!((after.pid, after.incarnation), (before.pid, before.incarnation));
+    assert_eq!(reboot(&hosts, &*driver, vm, 1).await.incarnation, Incarnation(1));
     driver.destroy(vm).await.expect("destroy");
     driver.forget(vm).await.expect("forget");
     let loops = Command::new("losetup").arg("-a").output().expect("losetup").stdout;
@@ -140,5 +143,27 @@ async fn a_container_is_bounded_and_leaves_nothing() {
     assert!(!mounts.contains(&vm.to_string()), "a mount is left");
     for root in std::fs::read_dir("/sys/fs/cgroup").expect("groups").flatten() {
         assert!(!root.path().join(&folders).exists(), "a group is left in {:?}", root.path());
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// At each reboot containers compete for a loop device again, and the process of one that loses ends.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn containers_reboot_at_the_same_moment() {
+        let hosts = hosts();
+        let driver: Arc<dyn Hypervisor> = hosts.open(0).await.expect("open");
+        let vms = [1, 2, 3, 4, 5, 6].map(|number| VmId(uuid::Uuid::from_u128(0xd00 + number)));
+        for vm in vms {
+            driver.start(hosts.launch(0, vm, Incarnation(1))).await.expect("start");
+            // From its next start on, it does nothing but reboot.
+            hosts.say(&*driver, vm, "/bin/busybox sed -i '1a /bin/busybox reboot -f' /sbin/init").await;
+        }
+        futures_util::future::join_all(vms.map(|vm| reboot(&hosts, &*driver, vm, 30))).await;
+        for vm in vms {
+            driver.destroy(vm).await.expect("destroy");
+            driver.forget(vm).await.expect("forget");
+        }
     }
 }

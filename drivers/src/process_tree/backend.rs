@@ -165,7 +165,7 @@ pub(crate) trait Backend: Send + Sync + std::fmt::Debug + 'static {
     /// How the process has ended. `end` is what the kernel reports. Called before [`Self::clear`].
     fn process_end(&self, place: &Place, end: &str) -> ProcessEnd;
 
-    /// Has the last process failed to start for a reason that may be gone at once?
+    /// Has the last process failed to start or reboot its guest for a reason that may be gone at once?
     fn may_start_again(&self, _place: &Place) -> bool {
         false
     }

@@ -116,7 +116,10 @@ impl<B: Backend> Owner<B> {
                     Some(ask) => self.take(ask).await,
                     None => return,
                 },
-                end = gone(self.live.clone()) => self.finish(&end).await,
+                end = gone(self.live.clone()) => {
+                    self.note_failed_reboot();
+                    self.finish(&end).await
+                }
                 event = next(&mut self.events) => self.hear(event).await,
             };
             self.publish();
@@ -201,9 +204,11 @@ impl<B: Backend> Owner<B> {
         }
     }
 
-    /// Whether the power button was pressed recently. If the guest has ignored it for longer, a restart now has another reason.
-    fn was_pressed(&self) -> bool {
-        self.record.pressed && now_ms().saturating_sub(self.record.pressed_ms) < PRESS_COUNTS_MS
+    /// Whether a restart of the guest is to end it, because many guests restart when their power button is pressed. If the guest has
+    /// ignored the button for long, a restart has another reason.
+    fn is_shutting_down(&self) -> bool {
+        let is_recent = now_ms().saturating_sub(self.record.pressed_ms) < PRESS_COUNTS_MS;
+        self.record.pressed && is_recent && !self.record.reboot_on_shutdown
     }
 
     fn running(&self) -> Result<Live, Fault> {
@@ -365,10 +370,7 @@ impl<B: Backend> Owner<B> {
     async fn hear(&mut self, event: GuestEvent) -> bool {
         let ending = match event {
             GuestEvent::Panicked(words) => Some((EndCause::Died, words)),
-            // Many guests restart when their power button is pressed. A shutdown was asked for, so the guest is ended instead.
-            GuestEvent::Up if self.was_pressed() && !self.record.reboot_on_shutdown => {
-                Some((EndCause::GuestShutdown, "the guest shut itself down".to_owned()))
-            }
+            GuestEvent::Up if self.is_shutting_down() => Some(shut_down()),
             GuestEvent::Up => {
                 (self.record.pressed, self.record.reboot_on_shutdown) = (false, false);
                 // Stored, because the caller that waits for a restart may be another process by then.
@@ -384,6 +386,18 @@ impl<B: Backend> Owner<B> {
             self.site.backend.kill(live);
         }
         true
+    }
+
+    /// A guest that reboots within its process is set up anew, which can fail as its first start can. It then gets a new process.
+    fn note_failed_reboot(&mut self) {
+        if !self.site.backend.may_start_again(&self.place) {
+            return;
+        }
+        if self.is_shutting_down() {
+            self.record.ending.get_or_insert_with(shut_down);
+        } else {
+            self.record.resetting = true;
+        }
     }
 
     /// Handles the end of the process: starts it again if that was asked for, otherwise records how it has ended.
@@ -420,6 +434,10 @@ impl<B: Backend> Owner<B> {
         self.note(stored);
         false
     }
+}
+
+fn shut_down() -> (EndCause, String) {
+    (EndCause::GuestShutdown, "the guest shut itself down".to_owned())
 }
 
 /// Waits for the end of a process. Never returns if there is none.
