@@ -175,6 +175,10 @@ fn files(c: &Candidate<'_>) -> Vec<Problem> {
         if c.state.level() >= Level::MACHINE {
             c.spec.can_follow(&vm.spec)?;
         }
+        // A write of the present spec checks this before its admission, more strictly if it is a document.
+        if matches!(c.path, Path::Next | Path::Pending) {
+            replaced::refuse_swap(c.state, vm, c.spec, false)?;
+        }
         kept::refuse(c.state, vm, c.spec)?;
         replaced::refuse_other_file(c.state, vm, c.spec)?;
         replaced::refuse_only_copy(c.state, vm, c.spec)

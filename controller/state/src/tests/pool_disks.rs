@@ -202,6 +202,25 @@ fn a_restore_is_not_undone_by_accident() {
     patch(&mut fleet, 1, &json!([root()])).unwrap();
 }
 
+/// Pending changes take over in one write, however many it took to make them.
+#[test]
+fn pending_changes_do_not_undo_a_restore() {
+    let mut fleet = fleet();
+    restore(&mut fleet);
+    fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Running });
+    fleet.bind(1, 0).unwrap();
+    fleet.observe(1, Seen::Running { pid: Some(7), vnc: None }).unwrap();
+    let mut set_next = |disks: Value| {
+        let Vm { metadata, spec: present, .. } = vm(&fleet, 1).clone();
+        let mut changed = VmSpec::clone(&present);
+        changed.set_next(spec(&disks));
+        let (uid, revision) = (metadata.uid, metadata.revision);
+        try_write(&mut fleet, Write::UpdateVm { uid, revision, labels: Labels::new(), spec: changed })
+    };
+    set_next(json!([])).unwrap();
+    refused(set_next(json!([root()])), "was restored from backup weekly");
+}
+
 /// The disk from before a restore counts until any host with its pool has removed it. Otherwise it goes with its VM.
 #[test]
 fn an_earlier_disk_is_listed_and_goes() {
