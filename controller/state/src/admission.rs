@@ -156,10 +156,14 @@ pub(crate) fn repair(
 /// Says so if a VM asks for one host, and its disks, snapshots or saved memory tie it to another.
 pub(crate) fn misplaced(state: &State, vm: &Vm) -> Option<String> {
     let (asked, status) = (state.host_named(vm.spec.placement.host.as_ref()?)?, &vm.status);
-    let has_files = vm.spec.has_local_disks() || vm.spec.has_local_firmware() && vm.spec.pools().is_empty();
+    let stays =
+        |spec: &VmSpec| spec.has_local_disks() || spec.has_local_firmware() && spec.pools().is_empty();
+    // Pending changes take over before the host has copied the firmware data to a pool, and so inherit the tie to that host.
+    let next_stays = disks::firmware::is_on_host(vm) && vm.spec.next.as_deref().is_some_and(stays);
     let is_saving =
         status.task.and_then(|task| state.task(task)).is_some_and(|task| task.spec.act == Act::Save);
-    let has_files = has_files
+    let has_files = stays(&vm.spec)
+        || next_stays
         || is_saving && state.memory_disk(&vm.spec).is_none()
         || disks::has_snapshot_on_host(state, vm);
     let saved = status.saved.as_ref().filter(|_| !state.is_saved_in_pool(vm)).map(|saved| saved.host);

@@ -152,6 +152,14 @@ fn a_snapshot_on_another_host_than_the_vm_asks_for_warns_whichever_comes_first()
     }
 }
 
+#[test]
+fn a_pending_local_disk_warns_if_firmware_data_tie_the_vm_to_another_host_than_it_asks_for() {
+    let mut red = Red::with_vm(&json!({"tpm": true}));
+    let other = red.other_host();
+    assert_eq!(red.change(|spec| spec.placement.host = other).unwrap().warnings, [""; 0]);
+    assert_misplaced(&red.change_next(|next| next.disks.push(disk(&json!({"empty_mib": 4})))).unwrap());
+}
+
 #[track_caller]
 fn assert_misplaced(Outcome { warnings, .. }: &Outcome) {
     assert!(warnings.iter().any(|text| text.contains("`dunlin vm migrate` moves them")), "{warnings:?}");
