@@ -249,8 +249,14 @@ async fn refusals_are_problems() {
 
     // When too many calls are under way, another one is refused at once, over both protocols. Health is still reported.
     let node = &cluster.controller(1).node;
-    let all = node.calls.clone().acquire_many_owned(u32::try_from(dunlin_service::calls::CALLS_MAX).unwrap());
-    let all = soon("every place is free", all).await.unwrap();
+    let mut all = Vec::new();
+    let fill = async {
+        while all.len() < dunlin_service::calls::CALLS_MAX {
+            all.extend(node.calls.take());
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("every place is free", fill).await;
     let shed = http.get("/v1/vms").await;
     shed.is(503, ErrorCode::Overloaded);
     assert_eq!(shed.header("retry-after"), "1");

@@ -75,8 +75,7 @@ mod tests {
     use std::sync::Arc;
 
     use dunlin_service::caller::Caller;
-    use dunlin_service::calls::{Arrived, CALL_DEADLINE};
-    use tokio::sync::Semaphore;
+    use dunlin_service::calls::{Arrived, CALL_DEADLINE, CallPlaces};
 
     use super::*;
 
@@ -92,7 +91,7 @@ mod tests {
                 forwarded,
                 traceparent: None,
             };
-            let call = Call::admit(&Arc::new(Semaphore::new(1)), came, CALL_DEADLINE).unwrap();
+            let call = Call::admit(&CallPlaces::default(), came, CALL_DEADLINE).unwrap();
             let mut request = Request::new(());
             request.metadata_mut().insert("user-agent", agent.parse().unwrap());
             if let Some(said) = said {

@@ -127,12 +127,10 @@ pub(super) fn mark(call: &Call, metadata: &mut MetadataMap) {
 mod tests {
     use std::sync::Arc;
 
-    use tokio::sync::Semaphore;
-
     use super::*;
     use dunlin_front::arrived;
     use dunlin_service::caller::Caller;
-    use dunlin_service::calls::{Arrived, CALL_DEADLINE};
+    use dunlin_service::calls::{Arrived, CALL_DEADLINE, CallPlaces};
 
     /// A request that is passed on is marked as such, and belongs to the same trace.
     #[test]
@@ -140,7 +138,7 @@ mod tests {
         let caller = Arc::new(Caller::nobody("a test"));
         let traceparent = Some("00-1-2-01".to_owned());
         let came = Arrived { caller, client: None, timeout: None, forwarded: false, traceparent };
-        let call = Call::admit(&Arc::new(Semaphore::new(1)), came, CALL_DEADLINE).unwrap();
+        let call = Call::admit(&CallPlaces::default(), came, CALL_DEADLINE).unwrap();
         let request = pass_on(&call, ());
         let arrives = arrived(request.metadata().as_ref(), request.extensions());
         assert!(arrives.forwarded && arrives.timeout.is_some_and(|timeout| timeout <= CALL_DEADLINE));

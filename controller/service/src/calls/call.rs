@@ -7,19 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::places::{CallPlace, CallPlaces};
 use crate::caller::{Caller, Peer};
-use crate::metrics;
 
 /// How long a call may take when its client does not say: longer than an election and a slow disk together.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(10);
 /// The deadline of calls that move an image between controllers: 2 GiB at 10 MiB/s, with room.
 pub const TRANSFER_DEADLINE: Duration = Duration::from_secs(600);
-/// Calls under way at once. The measured cluster commits some thousands of writes a second, so the last of these waits a second or two,
-/// well within [`CALL_DEADLINE`]. Further calls are refused at once, because their answers would come too late.
-pub const CALLS_MAX: usize = 4_096;
 /// The answer is due this much before the client's own deadline, so that it still arrives.
 const MARGIN: Duration = Duration::from_millis(20);
 
@@ -47,17 +43,13 @@ pub struct Call {
     pub traceparent: Option<String>,
     began: Instant,
     timeout: Option<Duration>,
-    _place: Option<OwnedSemaphorePermit>,
+    _place: Option<CallPlace>,
 }
 
 impl Call {
     /// Admits a call, or refuses it when too many are under way. It may take as long as `most`, or as the client waits if that is less.
-    pub fn admit(places: &Arc<Semaphore>, arrived: Arrived, most: Duration) -> Result<Self, Fault> {
-        let place = Arc::clone(places).try_acquire_owned().map_err(|_| {
-            metrics::API_SHED.inc(&["calls"]);
-            overloaded()
-        })?;
-        Ok(Self { _place: Some(place), ..Self::of(arrived, most) })
+    pub fn admit(places: &CallPlaces, arrived: Arrived, most: Duration) -> Result<Self, Fault> {
+        Ok(Self { _place: Some(places.take()?), ..Self::of(arrived, most) })
     }
 
     fn of(arrived: Arrived, most: Duration) -> Self {
@@ -101,13 +93,6 @@ impl Call {
     }
 }
 
-fn overloaded() -> Fault {
-    let message = format!(
-        "this controller is already handling {CALLS_MAX} calls; nothing was done, try again in a moment"
-    );
-    Fault::new(ErrorCode::Overloaded, message)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,17 +111,5 @@ mod tests {
         assert!(left(Some(CALL_DEADLINE * 2)) <= CALL_DEADLINE);
         let moves_bytes = Call::of(arrived(None), CALL_DEADLINE).at_most(TRANSFER_DEADLINE);
         assert!(moves_bytes.left() > CALL_DEADLINE);
-    }
-
-    /// Calls beyond the limit are refused at once, with a code that tells clients to try again. One that ends makes room.
-    #[test]
-    fn overload_is_shed() {
-        let places = Arc::new(Semaphore::new(2));
-        let admit = || Call::admit(&places, arrived(None), CALL_DEADLINE);
-        let (first, _second) = (admit().unwrap(), admit().unwrap());
-        let refused = admit().unwrap_err();
-        assert!(refused.code == ErrorCode::Overloaded && refused.code.retryable());
-        drop(first);
-        admit().unwrap();
     }
 }

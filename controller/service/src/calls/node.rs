@@ -11,9 +11,10 @@ use dunlin_state::State;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::call::{CALLS_MAX, Call};
+use super::call::Call;
 use super::others::Others;
 use super::pages::Pages;
+use super::places::CallPlaces;
 use super::streams::Streams;
 use super::warnings::ForecastBudget;
 use crate::audit::Audit;
@@ -78,8 +79,8 @@ pub struct Node {
     pub provider: Option<Provider>,
     /// One permit for each question to the leader about an unknown token.
     news: Semaphore,
-    /// One permit for each call under way.
-    pub calls: Arc<Semaphore>,
+    /// One place for each call under way.
+    pub calls: CallPlaces,
     /// Watches, consoles and downloads of disks that are open here.
     pub streams: Streams,
     /// States that are kept because somebody reads a list from them page by page.
@@ -133,7 +134,7 @@ impl Node {
             code_attempts: CodeAttempts::default(),
             provider,
             news: Semaphore::new(NEWS_MAX),
-            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            calls: CallPlaces::default(),
             streams: Streams::default(),
             pages: Pages::default(),
             forecasts: ForecastBudget::default(),
