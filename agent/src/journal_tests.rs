@@ -72,6 +72,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),
+        settings: None,
     };
     let migration = MigrationId(Uuid::from_u128(9));
     let act = ActRecord {

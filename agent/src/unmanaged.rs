@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dunlin_drivers::Hypervisor;
 use dunlin_drivers::hypervisor::Foreign;
-use dunlin_model::VmId;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::observed::UnmanagedVm;
 use dunlin_model::vm::{Power, VmSpec};
+use dunlin_model::{Labels, VmId};
 use tokio::time::{sleep, timeout};
 
 use crate::host::Host;
@@ -67,7 +67,8 @@ fn ours((vm, driver, record, power): (VmId, DriverName, Arc<Record>, Power)) -> 
         record.assignment.as_ref().map(|assignment| VmSpec { power, ..VmSpec::clone(&assignment.spec) });
     let spec = spec.ok_or_else(|| "its host has no record of its configuration".to_owned());
     let (name, running) = (record.name.to_string(), power != Power::Stopped);
-    reportable(driver, Foreign { vm, name, running, spec, left_out: Vec::new() })
+    let labels = record.assignment.as_ref().map(|assignment| assignment.labels.clone()).unwrap_or_default();
+    UnmanagedVm { labels, ..reportable(driver, Foreign { vm, name, running, spec, left_out: Vec::new() }) }
 }
 
 /// The guest as it is reported. Without its spec, if the leader would refuse that, but with the reason.
@@ -82,5 +83,5 @@ fn reportable(driver: DriverName, foreign: Foreign) -> UnmanagedVm {
         Ok(spec) => (Some(spec), String::new()),
         Err(problem) => (None, problem),
     };
-    UnmanagedVm { vm, name, driver, running, spec, problem, left_out }
+    UnmanagedVm { vm, name, driver, running, spec, problem, left_out, labels: Labels::new() }
 }

@@ -41,6 +41,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),
+        settings: None,
     }
 }
 

@@ -173,6 +173,7 @@ fn assign(vm: VmId, incarnation: u64, role: Role) -> Assignment {
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),
+        settings: None,
     }
 }
 

@@ -64,6 +64,7 @@ pub(crate) fn observe(
         receive: receive_of(record, guest).filter(|_| away.is_none()),
         send: guest.filter(|_| away.is_none()).and_then(|guest| send_of(record, guest)),
         unmade_disks: desired.map(|desired| unmade_disks(record, desired)).unwrap_or_default(),
+        settings: record.assignment.as_ref().and_then(|assignment| assignment.settings),
     })
 }
 
@@ -114,6 +115,7 @@ pub(super) fn unread(
         receive: None,
         send: None,
         unmade_disks: Default::default(),
+        settings: None,
     }
 }
 

@@ -71,6 +71,7 @@ mod tests {
             spec: Some(spec),
             problem: String::new(),
             left_out: Vec::new(),
+            labels: Labels::new(),
         };
         fleet.observed.take_unmanaged(host(2), 2, vec![guest]);
         fleet.note_unknown_guests();

@@ -58,6 +58,7 @@ pub(super) fn runs(number: u64, incarnation: u64) -> ObservedVm {
         receive: None,
         send: None,
         unmade_disks: Default::default(),
+        settings: None,
     }
 }
 

@@ -170,6 +170,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: BTreeMap::new(),
+        settings: None,
     }
 }
 
@@ -205,7 +206,9 @@ fn known(
         (highest, if keeps_files(vm, seen, host) { Role::Hold } else { Role::Discard { elsewhere } })
     };
     let copies = (makes_disks || matches!(role, Role::Run { .. })).then(|| vm.status.disk_copies.clone());
-    let is_pooled = vm.spec.disks.iter().any(|disk| disk.pool.is_some());
+    let has_vm = vm.status.place() == Some(host) && !matches!(role, Role::Discard { .. } | Role::Release);
+    let settings = has_vm.then(|| state.settings_version(vm)).flatten();
+    let has_labels = settings.is_some() || vm.spec.disks.iter().any(|disk| disk.pool.is_some());
     let is_behind = matches!(role, Role::Run { .. } | Role::Hold) && vm.status.last_host != Some(host);
     Some(Assignment {
         vm: vm.metadata.uid,
@@ -232,7 +235,8 @@ fn known(
             .cloned()
             .collect(),
         unsure_disks: vm.status.unsure_disks.clone(),
-        labels: if is_pooled { vm.metadata.labels.clone() } else { Labels::new() },
+        settings,
+        labels: if has_labels { vm.metadata.labels.clone() } else { Labels::new() },
         firmware: vm.status.firmware_incarnation.filter(|_| is_behind),
         devices: if own { vm.status.devices.clone() } else { Vec::new() },
         generation_id: vm.generation_id(),

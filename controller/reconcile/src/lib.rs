@@ -55,6 +55,8 @@ mod reboot;
 mod reboot_tests;
 pub(crate) mod record;
 mod recovery;
+#[cfg(test)]
+mod restore_tests;
 mod snapshot;
 #[cfg(test)]
 mod snapshot_tests;

@@ -211,7 +211,7 @@ fn what_outlived_a_backup_is_left_alone() {
         let (uid, name) = (vm(number), format!("v{number}").parse().unwrap());
         let spec = VmSpec { power: Power::Running, ..VmSpec::new(256) };
         let continues = Some(Incarnation(incarnation));
-        fleet.write(Write::AdoptVm { uid, name, spec, host: host(1), continues });
+        fleet.write(Write::AdoptVm { uid, name, spec, host: host(1), continues, recorded: None });
         let status = &fleet.state.vm(uid).unwrap().status;
         assert!(status.host == Some(host(1)) && status.incarnation > fleet.state.restored_at());
     }

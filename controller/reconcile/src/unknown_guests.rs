@@ -1,4 +1,4 @@
-//! After a restore: guests that were started after the backup was taken, so that the state does not know them.
+//! After a restore: guests that were started or changed after the backup was taken, so that the state does not know them as they are.
 //!
 //! Only its host can say what happened to such a VM, and may have the only copy of its disks. So nothing is done to it, and
 //! it is started nowhere else, until somebody adopts it (`vm adopt`).
@@ -7,25 +7,25 @@ use std::collections::BTreeSet;
 
 use dunlin_model::host::Host;
 use dunlin_model::observed::{ObservedVm, Process, UnmanagedVm};
-use dunlin_model::vm::{Disk, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Disk, OUTLIVED, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
 use dunlin_model::{HostId, Name, VolumeId};
-use dunlin_state::State;
+use dunlin_state::{State, outlived_message};
 
 use super::observed::Observed;
 use super::vm::has_process;
 
-/// Was this guest started after the backup from which the cluster was restored? Not if the host only remembers its incarnation.
+/// Was this guest started or changed after the backup from which the cluster was restored? Not if the host only remembers its incarnation.
 pub fn is_newer_than_backup(state: &State, seen: &ObservedVm) -> bool {
-    let behind = |vm: &Vm| {
-        let older = vm.status.incarnation < seen.incarnation && state.is_unconfirmed(vm);
-        older && vm.status.phase != VmPhase::Deleting
-    };
-    let has_something = || has_process(seen) || seen.has_volumes || seen.saved.is_some();
-    seen.incarnation < state.restored_at()
-        && state.vm(seen.vm).is_none_or(behind)
-        && has_something()
-        && !only_received(seen)
+    if seen.incarnation >= state.restored_at() || only_received(seen) {
+        return false;
+    }
+    let has_something = has_process(seen) || seen.has_volumes || seen.saved.is_some();
+    let Some(vm) = state.vm(seen.vm) else { return has_something };
+    let was_started = seen.incarnation > vm.status.incarnation && has_something;
+    let was_changed = seen.incarnation >= vm.status.incarnation
+        && seen.settings.is_some_and(|recorded| state.differs_from_backup(seen.vm, recorded));
+    (was_started || was_changed) && state.is_unconfirmed(vm) && vm.status.phase != VmPhase::Deleting
 }
 
 /// Is this only the incoming copy of a migration that never ran? Then its source has everything.
@@ -52,7 +52,7 @@ pub fn unmanaged<'a>(
     })
 }
 
-/// The VMs of a host that were started after the backup.
+/// The VMs of a host that were started or changed after the backup.
 pub(super) fn newer_than_backup<'a>(
     state: &'a State,
     observed: &'a Observed,
@@ -114,21 +114,18 @@ fn may_run(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, Strin
     if !state.is_unconfirmed(vm) {
         return None;
     }
-    let name = &vm.metadata.name;
     let is_there = |host: &HostId| {
         observed.sight(state, *host).vm(vm.metadata.uid).is_some_and(|seen| is_newer_than_backup(state, seen))
     };
     if let Some(host) = observed.reporters(vm.metadata.uid).find(is_there).and_then(|host| state.host(host)) {
-        let host = &host.metadata.name;
-        let message = format!(
-            "host {host} has a newer state of this VM than the restored backup. To continue from there: dunlin vm adopt {name}"
-        );
-        return Some(("Outlived".to_owned(), message));
+        return Some((OUTLIVED.to_owned(), outlived_message(vm, host)));
     }
-    let unheard = |host: &&Host| observed.sight(state, host.metadata.uid).view().is_none();
+    let unheard = |host: &&Host| {
+        observed.sight(state, host.metadata.uid).view().is_none() && host.status.lease.powered_off.is_none()
+    };
     let host = &state.hosts().find(unheard)?.metadata.name;
     let message = format!(
-        "it may run on host {host}, which has not connected since a backup was restored. If that host is gone for good: dunlin host remove {host} --force"
+        "it may run on host {host}, which has not connected since a backup was restored. If that host is off: dunlin host confirm-off {host}. If it is gone for good: dunlin host remove {host} --force"
     );
     Some(("Unheard".to_owned(), message))
 }

@@ -11,6 +11,7 @@ use dunlin_state::command::FirmwareCopied;
 use dunlin_state::{Command, Seen, State};
 
 use super::observed::{HostView, Observed, Sight};
+use super::unknown_guests::is_newer_than_backup;
 use super::volume_names;
 
 /// Checks these VMs.
@@ -79,6 +80,10 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
     // It is unknown what a host runs that cannot be seen: its VMs stay as they are, and start nowhere else.
     let Sight::Seen(view) = observed.sight(state, host) else { return };
     let reported = view.vm(vm.metadata.uid);
+    if reported.is_some_and(|seen| is_current(vm, seen) && is_newer_than_backup(state, seen)) {
+        // The report is about settings that the state does not have.
+        return;
+    }
     let mut say = |seen: Seen| {
         let (uid, incarnation) = (vm.metadata.uid, vm.status.incarnation);
         commands.push(Command::Observe { vm: uid, host, incarnation, seen });
@@ -160,7 +165,9 @@ fn is_rebuilt(state: &State, view: &HostView, vm: &Vm, seen: &ObservedVm) -> boo
 /// Is it known which disks all running VMs of a host have? After a restore they may be others than the backup says.
 pub(super) fn are_known(state: &State, view: &HostView, host: HostId) -> bool {
     let is_known = |vm: &Vm| {
-        let seen = view.vm(vm.metadata.uid).filter(|seen| is_current(vm, seen));
+        let seen = view
+            .vm(vm.metadata.uid)
+            .filter(|seen| is_current(vm, seen) && !is_newer_than_backup(state, seen));
         let runs = seen.filter(|seen| matches!(seen.process, Process::Running | Process::Paused));
         runs.is_none_or(|seen| view.taken >= vm.metadata.revision && !is_rebuilt(state, view, vm, seen))
     };

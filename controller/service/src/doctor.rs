@@ -17,6 +17,7 @@ mod networks;
 mod notifiers;
 mod pinning;
 mod pools;
+mod restore;
 mod sizing;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Every check, and what is said when it finds nothing.
-const CHECKS: [(&str, &str); 20] = [
+const CHECKS: [(&str, &str); 21] = [
     ("quorum", "every controller responds, and there is one leader"),
     ("clock", "clocks agree"),
     ("disk", "the log disks are fast enough"),
@@ -47,6 +48,7 @@ const CHECKS: [(&str, &str); 20] = [
     ("network", "all hosts have the managed networks, and no NIC names a missing one"),
     ("pool", "storage pools are available where VMs need them"),
     ("backup", "no backup is overdue or known to be damaged"),
+    ("restore", "nothing is left to do after a restore of the cluster"),
     ("login", "trivial passwords are refused, and two-factor login is set up where it is required"),
     ("notifier", "all notifiers are delivering their events"),
     ("isolation", "members need grants, API tokens are limited, and storage and BMCs are closed to guests"),
@@ -157,6 +159,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
+    restore::restore(state, &mut found);
     sizing::backups(state, &mut found);
     logins::logins(state, &mut found);
     notifiers::notifiers(state, &mut found);

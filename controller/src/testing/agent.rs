@@ -295,6 +295,7 @@ fn outcome(desired: &DesiredSet, before: &BTreeMap<VmId, ObservedVm>) -> BTreeMa
             receive: None,
             send: None,
             unmade_disks: Default::default(),
+            settings: None,
         };
         now.insert(assignment.vm, vm);
     }

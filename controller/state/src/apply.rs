@@ -234,6 +234,7 @@ fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
     ha::refuse(state, write)?;
     crate::quota::copies::refuse(state, write)?;
     vm::protected::refuse(state, write)?;
+    crate::outlived::refuse(state, write)?;
     match write {
         Write::CreateVm { uid, .. } | Write::AdoptVm { uid, .. } => pool::refuse_discarded(state, *uid),
         Write::CreateVms { vms } => vms.iter().try_for_each(|vm| pool::refuse_discarded(state, vm.uid)),
@@ -262,8 +263,8 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::SetPower { uid, power } => set_power(draft, *uid, *power),
         Write::DeleteVm { uid } => vm::delete(draft, *uid),
         Write::DeleteVmWithVolumes { uid } => volume::delete_vm(draft, *uid),
-        Write::AdoptVm { uid, name, spec, host, continues } => {
-            vm::adopt(draft, (*uid, name), spec, *host, *continues)
+        Write::AdoptVm { uid, name, spec, host, continues, recorded } => {
+            vm::adopt(draft, (*uid, name), spec, *host, (*continues, recorded.as_deref()))
         }
         Write::ReleaseVm { uid } => vm::release(draft, *uid),
         Write::UpdateHost { uid, revision, labels, cordoned, rack, zone, taints, resources, bmc } => {

@@ -224,6 +224,9 @@ pub enum Write {
         /// The incarnation under which the guest runs, if this cluster started it after the backup that it was restored from.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         continues: Option<Incarnation>,
+        /// What else the host has of such a guest.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        recorded: Option<Box<Recorded>>,
     },
     /// Releases an adopted VM: its guest runs on, unmanaged.
     ReleaseVm {
@@ -406,6 +409,7 @@ impl Write {
             Self::CreateMigration { spec, .. } => spec.limits.level(),
             Self::CreateImage { spec, .. } => spec.level(),
             Self::UpdateImage { spec, .. } if spec.project.is_some() || spec.arch.is_some() => spec.level(),
+            Self::AdoptVm { recorded: Some(_), .. } => Level::RECORDED_SETTINGS,
             Self::AdoptVm { spec, .. } => spec.level().max(Level::ADOPTION),
             Self::ReleaseVm { .. } => Level::ADOPTION,
             Self::DeleteVmWithVolumes { .. } => Level::MOBILE_VOLUMES,
@@ -459,6 +463,15 @@ pub struct NewVm {
     pub labels: Labels,
     /// Its configuration.
     pub spec: VmSpec,
+}
+
+/// What a host has of a VM besides its spec, from the history that a restore has lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recorded {
+    /// Its labels.
+    pub labels: Labels,
+    /// Its saved memory.
+    pub saved: Option<SavedState>,
 }
 
 /// A host has copied UEFI variables and TPM data of a VM to storage pools. Refused if the VM has changed, runs, or belongs to a task.

@@ -148,6 +148,9 @@ pub(crate) fn note_unknown_guests(
     host.status.strangers = found.iter().filter(is_unknown).cloned().collect();
     host.status.unheard = false;
     draft.put(host);
+    if draft.state.level() >= Level::RECORDED_SETTINGS {
+        update_waiting_vms(draft, id);
+    }
     Ok(())
 }
 

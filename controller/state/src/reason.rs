@@ -16,6 +16,7 @@ pub(crate) fn show_host_down(state: &State, vm: &mut Vm) {
             vm.status.reason.clear();
             vm.status.message.clear();
         }
+        crate::outlived::show(state, vm);
         show_host_trouble(state, vm);
         lost::tell(state, vm);
         return;

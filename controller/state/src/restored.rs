@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dunlin_model::desired::SettingsVersion;
+use dunlin_model::fnv::Fnv;
 use dunlin_model::ha::lease::HostLease;
 use dunlin_model::image::Image;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase};
@@ -15,7 +17,7 @@ use dunlin_model::task::TaskPhase;
 use dunlin_model::template::Template;
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase, VmStatus};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ClusterId, ErrorCode, Identity, Incarnation, Level, Name, Object, Timestamp};
+use dunlin_model::{ClusterId, ErrorCode, Identity, Incarnation, Level, Name, Object, Timestamp, VmId};
 
 use crate::command::{Command, MigrationEvent, Stamp};
 use crate::state::Fence;
@@ -74,6 +76,23 @@ impl State {
         let restored = self.restored_at();
         // New VMs start at exactly this number.
         vm.status.incarnation < restored && self.fence(vm.metadata.uid).highest > restored
+    }
+
+    /// The version of a VM's settings, as its host records it. None below the feature level for that.
+    #[must_use]
+    pub fn settings_version(&self, vm: &Vm) -> Option<SettingsVersion> {
+        (self.level() >= Level::RECORDED_SETTINGS).then(|| {
+            let mut digest = Fnv::default();
+            serde_json::to_writer(&mut digest, &(vm.told(), &vm.metadata.labels)).expect("a spec is JSON");
+            SettingsVersion { restored_at: self.restored_at(), digest: digest.0 }
+        })
+    }
+
+    /// Has a host recorded other settings of the VM than the backup has? Changes since the restore do not count.
+    #[must_use]
+    pub fn differs_from_backup(&self, vm: VmId, recorded: SettingsVersion) -> bool {
+        recorded.restored_at < self.restored_at()
+            && self.fence(vm).backup_digest.is_some_and(|digest| digest != recorded.digest)
     }
 
     /// Refuses work on the disks of an unconfirmed VM: since the backup it may have been started on any host, and write to them there.
@@ -136,7 +155,8 @@ impl State {
             let (uid, fence) = (vm.metadata.uid, self.fence(vm.metadata.uid));
             // Asked now, because the incarnation may change below.
             let had_host = crate::disks::had_host(&vm);
-            self.fences.insert(uid, Fence { highest: floor.next(), ..fence });
+            let backup_digest = self.settings_version(&vm).map(|version| version.digest);
+            self.fences.insert(uid, Fence { highest: floor.next(), backup_digest, ..fence });
             if !same_cluster {
                 continue;
             }

@@ -104,6 +104,9 @@ pub struct Fence {
     pub highest: Incarnation,
     /// The incarnation that runs, or ran, on the source of the VM's last migration.
     pub source: Incarnation,
+    /// The digest of the VM's settings in the backup from which the cluster was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_digest: Option<u64>,
 }
 
 /// Role and expiry of an unused join token. The token itself is not stored, only its hash.

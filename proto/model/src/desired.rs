@@ -231,7 +231,7 @@ pub struct Assignment {
     /// elsewhere.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsure_disks: BTreeSet<Name>,
-    /// Labels of the VM, for the record beside its disks. Empty if it has no disks in storage pools.
+    /// Labels of the VM, for the record beside its disks and for its adoption after a restore of the cluster.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: Labels,
     /// The incarnation whose UEFI variables and TPM data are in the VM's storage pools, if the files on this host are older. None: this
@@ -265,6 +265,18 @@ pub struct Assignment {
     /// The VM's removed disks that are still in storage pools. The host lists them in the VM's record.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_in_pools: BTreeMap<Name, crate::vm::KeptPoolDisk>,
+    /// Identifies spec and labels. Only for the host that has the VM, which reports it back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<SettingsVersion>,
+}
+
+/// A version of the settings of a VM. By it a restored cluster tells whether a host has other settings than the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsVersion {
+    /// The `status.restored_at` of the cluster that has assigned the settings; 0 if it was never restored.
+    pub restored_at: Incarnation,
+    /// A hash of spec and labels.
+    pub digest: u64,
 }
 
 /// What a host does for the high availability of a VM.

@@ -327,6 +327,9 @@ impl Level {
     pub const PROJECT_DOMAINS: Self = Self(6);
     /// Projects reserve floating addresses.
     pub const FLOATING_ADDRESSES: Self = Self(6);
+    /// Hosts record the labels and a digest of the settings of every VM, so that a restored cluster notices what has changed since its
+    /// backup. One token readmits all hosts that it has not heard of.
+    pub const RECORDED_SETTINGS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupReport;
 use crate::capabilities::DriverName;
+use crate::desired::SettingsVersion;
 use crate::guest::GuestFacts;
 use crate::migration::{Endpoint, MigrationFigures};
 use crate::snapshot::SnapshotSize;
 use crate::stalls::Stalls;
 use crate::task::TaskPhase;
 use crate::vm::{Built, Halt, VmSpec};
-use crate::{HostId, Incarnation, MigrationId, Name, Revision, Shared, TaskId, VmId};
+use crate::{HostId, Incarnation, Labels, MigrationId, Name, Revision, Shared, TaskId, VmId};
 
 /// A report of an agent to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +79,9 @@ pub struct ObservedVm {
     /// Those `made_disks` of the assignment that the VM has never had, according to this host's journal.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmade_disks: BTreeSet<Name>,
+    /// The version of the settings in the host's journal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<SettingsVersion>,
 }
 
 /// A guest on one of the cluster's hosts that the cluster does not manage.
@@ -99,6 +103,9 @@ pub struct UnmanagedVm {
     /// Parts of its configuration that `spec` cannot describe. They stay as they are.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
+    /// The labels that it had, if this cluster started it.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
 }
 
 /// An unmanaged guest and its host.

@@ -177,6 +177,7 @@ fn secrets_do_not_show() {
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),
+        settings: None,
     };
     assert!(!format!("{assignment:?}").contains("geheim"));
     assert!(serde_json::to_string(&assignment).unwrap().contains("geheim"), "the host needs it");

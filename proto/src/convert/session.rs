@@ -44,6 +44,8 @@ records!(DesiredSet { host, generation, assignments, acts, images, pools, volume
     Ok(())
 });
 
+records!(SettingsVersion { restored_at, digest });
+
 records!(Assignment {
     vm,
     name,
@@ -68,6 +70,7 @@ records!(Assignment {
     repeated_changes,
     earlier_boot_disk,
     kept_in_pools,
+    settings,
 }; |assignment| {
     assignment.spec.validate()?;
     for (name, copy) in &assignment.disk_copies {
@@ -152,11 +155,12 @@ mod observed {
         halt,
         firmware,
         unmade_disks,
+        settings,
     });
 
     records!(CopiedFirmware { incarnation, pools, ran });
 
-    records!(UnmanagedVm { vm, name, driver, running, spec, problem, left_out });
+    records!(UnmanagedVm { vm, name, driver, running, spec, problem, left_out, labels });
 
     records!(Unmanaged { host, host_name, guest });
 

@@ -188,6 +188,8 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
                 kept_in_pools: Default::default(),
+                settings: firmware
+                    .map(|restored_at| dunlin_model::desired::SettingsVersion { restored_at, digest: 7 }),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -115,6 +115,7 @@ pub(crate) fn observed() -> BoxedStrategy<ObservedVm> {
                 receive,
                 send,
                 unmade_disks: Default::default(),
+                settings: None,
             }
         })
         .boxed()

@@ -85,6 +85,7 @@ fn runs(vm: VmId, name: Name, incarnation: Incarnation) -> ObservedVm {
         receive: None,
         send: None,
         unmade_disks: Default::default(),
+        settings: None,
     }
 }
 

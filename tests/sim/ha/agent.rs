@@ -277,5 +277,6 @@ fn observed(vm: VmId, name: &Name, incarnation: Incarnation, process: Process) -
         receive: None,
         send: None,
         unmade_disks: Default::default(),
+        settings: None,
     }
 }

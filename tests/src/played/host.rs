@@ -254,6 +254,7 @@ fn observed(assignment: &Assignment, process: Process) -> ObservedVm {
         receive: None,
         send: None,
         unmade_disks: Default::default(),
+        settings: None,
         process,
     }
 }

@@ -54,6 +54,7 @@ impl Host {
             receive,
             send,
             unmade_disks: Default::default(),
+            settings: None,
         }
     }
 

@@ -2,13 +2,13 @@
 //!
 //! Only the leader knows what runs on the hosts, from their reports, so it answers all of this.
 
-use dunlin_model::observed::Unmanaged;
+use dunlin_model::observed::{ObservedVm, Unmanaged};
 use dunlin_model::rights::Verb;
 use dunlin_model::task::Act;
-use dunlin_model::vm::{Adoption, VmPhase, VmSpec};
-use dunlin_model::{ErrorCode, Fault, HostId, Incarnation, Invalid, Kind, Name, VmId, VolumeId};
+use dunlin_model::vm::{Adoption, SavedState, VmPhase, VmSpec};
+use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Kind, Level, Name, VolumeId};
 use dunlin_reconcile::{Observed, is_newer_than_backup, unknown_guests, unknown_user, unmanaged};
-use dunlin_state::command::ObjectWrite;
+use dunlin_state::command::{ObjectWrite, Recorded};
 use dunlin_state::names::volume_names;
 use dunlin_state::rights::Scope;
 use dunlin_state::{State, Write};
@@ -88,18 +88,29 @@ pub(super) fn refuse_unknown_user(state: &State, observed: &Observed, volume: Vo
     Err(Fault::new(ErrorCode::InUse, message))
 }
 
-/// The incarnation of a guest that this cluster has started since the backup from which it was restored. None: it is no such guest.
-fn lost(state: &State, observed: &Observed, host: HostId, vm: VmId) -> Option<Incarnation> {
-    let seen = observed.sight(state, host).vm(vm).filter(|seen| is_newer_than_backup(state, seen))?;
-    Some(seen.incarnation)
+/// What a host has recorded of a guest that this cluster has started or changed since the backup from which it was restored.
+fn recorded(state: &State, found: &Unmanaged, seen: &ObservedVm) -> Option<Box<Recorded>> {
+    if state.level() < Level::RECORDED_SETTINGS {
+        return None;
+    }
+    // The host has the labels only if it was told the version of the settings.
+    let in_backup = state.vm(seen.vm).filter(|_| seen.settings.is_none());
+    let labels = in_backup.map_or(&found.guest.labels, |vm| &vm.metadata.labels).clone();
+    let saved = seen.saved.as_ref().filter(|saved| saved.incarnation == seen.incarnation);
+    let saved = saved.map(|file| SavedState {
+        host: found.host,
+        path: file.path.clone(),
+        size_bytes: file.size_bytes,
+    });
+    Some(Box::new(Recorded { labels, saved }))
 }
 
 /// The write that adopts a guest. One that was adopted already is adopted again as it is, which changes nothing.
 pub(super) fn write(state: &State, observed: &Observed, asked: &Adopt) -> Result<Write, Fault> {
     let write = match chosen(state, observed, asked)? {
         Some(found) => {
-            let continues = lost(state, observed, found.host, found.guest.vm);
-            adopted(found, asked, continues)?
+            let seen = observed.sight(state, found.host).vm(found.guest.vm);
+            adopted(state, found, asked, seen.filter(|seen| is_newer_than_backup(state, seen)))?
         }
         None => again(state, asked)?,
     };
@@ -124,7 +135,15 @@ fn chosen(state: &State, observed: &Observed, asked: &Adopt) -> Result<Option<Un
     Ok(found.pop())
 }
 
-fn adopted(found: Unmanaged, asked: &Adopt, continues: Option<Incarnation>) -> Result<Write, Fault> {
+/// `newer`: the report on a guest that is newer than the backup from which the cluster was restored.
+fn adopted(
+    state: &State,
+    found: Unmanaged,
+    asked: &Adopt,
+    newer: Option<&ObservedVm>,
+) -> Result<Write, Fault> {
+    let continues = newer.map(|seen| seen.incarnation);
+    let recorded = newer.and_then(|seen| recorded(state, &found, seen));
     let Unmanaged { host, host_name, guest } = found;
     let wrong = |why: String| {
         Fault::new(ErrorCode::WrongState, format!("guest {:?} on host {host_name} {why}", guest.name))
@@ -139,7 +158,7 @@ fn adopted(found: Unmanaged, asked: &Adopt, continues: Option<Incarnation>) -> R
         spec.project = name("project", &asked.project)?;
     }
     let called = if asked.rename.is_empty() { &guest.name } else { &asked.rename };
-    Ok(Write::AdoptVm { uid: guest.vm, name: name("rename", called)?, spec, host, continues })
+    Ok(Write::AdoptVm { uid: guest.vm, name: name("rename", called)?, spec, host, continues, recorded })
 }
 
 fn name(field: &str, text: &str) -> Result<Name, Invalid> {
@@ -170,5 +189,6 @@ fn again(state: &State, asked: &Adopt) -> Result<Write, Fault> {
         spec: vm.spec.clone().into_inner(),
         host,
         continues: None,
+        recorded: None,
     })
 }

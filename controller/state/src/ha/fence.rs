@@ -95,6 +95,8 @@ pub(super) fn powered_off(draft: &mut Draft, mut host: Host, cause: OutageCause)
             draft.event(EventLevel::Warning, "HostFenced", &host, format!("it {}", cause.text()));
         }
     }
+    // Whatever ran there since the backup of a restored cluster has ended.
+    host.status.unheard &= draft.state.level() < Level::RECORDED_SETTINGS;
     take_down(draft, host.clone(), "its power is off")?;
     let vms: Vec<VmId> = draft.state.host_vms(id).map(|vm| vm.metadata.uid).collect();
     take_vms(draft, &host, &vms, cause)?;

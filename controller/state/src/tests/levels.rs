@@ -167,7 +167,7 @@ fn an_adopted_guest_is_read_by_everybody() {
         let disk =
             Disk { format: DiskFormat::Raw, sector_bytes, ..Disk::new("vda".parse().unwrap(), source) };
         let spec = VmSpec { power: Power::Running, disks: vec![disk], ..VmSpec::new(64) };
-        Write::AdoptVm { uid, name, spec, host: host_id(0), continues: None }
+        Write::AdoptVm { uid, name, spec, host: host_id(0), continues: None, recorded: None }
     };
     let refused = fleet.write_refused(adoption(1, Some(4_096)));
     assert!(refused.message.contains("needs feature level 3, and the cluster is at 2"), "{refused}");

@@ -35,7 +35,14 @@ fn a_disk_on_the_network_has_one_writer() {
         assert!(refused.message.contains("spec.disks[0].source.url: is a disk of VM vm1"), "{refused}");
     }
     let (uid, name, host) = (vm_id(2), "vm2".parse().unwrap(), host_id(0));
-    let adopted = Write::AdoptVm { uid, name, spec: with("nbd://nas/data", false), host, continues: None };
+    let adopted = Write::AdoptVm {
+        uid,
+        name,
+        spec: with("nbd://nas/data", false),
+        host,
+        continues: None,
+        recorded: None,
+    };
     assert!(fleet.write_refused(adopted).message.contains("is a disk of VM vm1"));
     change(&mut fleet, 1, with("nbd://nas/data", true)).unwrap();
     fleet.create(2, with("nbd://nas/data", true));

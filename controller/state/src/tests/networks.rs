@@ -275,6 +275,6 @@ fn a_vm_that_has_moved_since_a_backup_is_adopted_with_its_address() {
     let vm = fleet.state.vm(vm_id(1)).unwrap().clone();
     let (name, spec, continues) =
         (vm.metadata.name, vm.spec.into_inner(), Some(dunlin_model::Incarnation(9)));
-    fleet.write_ok(Write::AdoptVm { uid: vm_id(1), name, spec, host: host_id(1), continues });
+    fleet.write_ok(Write::AdoptVm { uid: vm_id(1), name, spec, host: host_id(1), continues, recorded: None });
     assert_eq!(ports(&fleet, 1), before);
 }

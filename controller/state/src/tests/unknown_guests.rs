@@ -61,7 +61,14 @@ fn a_running_vm_does_not_get_it() {
     fleet.ok(&told(&fleet, 1, false));
     refused(try_set(&mut fleet, 1, with(false)), "guest later on host h0 has it");
     let (uid, host, continues) = (vm_id(9), host_id(0), Some(Incarnation(1)));
-    fleet.write_ok(Write::AdoptVm { uid, name: name("later"), spec: with(false), host, continues });
+    fleet.write_ok(Write::AdoptVm {
+        uid,
+        name: name("later"),
+        spec: with(false),
+        host,
+        continues,
+        recorded: None,
+    });
     assert!(fleet.state.host(host).unwrap().status.strangers.is_empty());
     refused(try_set(&mut fleet, 1, with(false)), "VM later has it");
 }

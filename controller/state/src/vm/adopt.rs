@@ -7,13 +7,14 @@
 
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::vm::{Adoption, Disk, DiskSource, Power, Vm, VmPhase, VmSpec, VmStatus};
-use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Metadata, Name, VmId};
+use dunlin_model::vm::{Adoption, Disk, DiskSource, Power, SavedState, Vm, VmPhase, VmSpec, VmStatus};
+use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Metadata, Name, VmId, meta};
 
 use super::write::warn;
 use super::{VmEvent, enter, fresh_incarnation, skip_incarnations};
 use crate::Rejected;
 use crate::admission::{self, Path, Subject};
+use crate::command::Recorded;
 use crate::disks::volume;
 use crate::draft::Draft;
 use crate::names::namespace::{self, Names};
@@ -26,9 +27,9 @@ pub(crate) fn adopt(
     (uid, name): (VmId, &Name),
     spec: &VmSpec,
     host: HostId,
-    continues: Option<Incarnation>,
+    (continues, recorded): (Option<Incarnation>, Option<&Recorded>),
 ) -> Result<(), Rejected> {
-    let behind = draft.state.vm(uid).filter(|vm| is_behind(vm, continues)).cloned();
+    let behind = draft.state.vm(uid).filter(|vm| is_behind(vm, continues, recorded.is_some())).cloned();
     if behind.is_none()
         && let Some(vm) = draft.state.vm(uid)
     {
@@ -52,26 +53,43 @@ pub(crate) fn adopt(
     };
     let notes = admission::admit(draft.state, Path::Adopt, subject, &mut spec)?;
     draft.answer(Kind::Vm, uid.0);
-    // The guest goes on with the addresses that the backup has for it.
-    let known = behind.as_ref().filter(|_| draft.state.level() >= Level::MORE_NETWORKING);
-    let ports = known.map(|vm| vm.status.ports.clone()).unwrap_or_default();
-    let metadata = match behind {
+    let kept = behind.as_ref().map(|vm| kept_status(draft.state.level(), vm, &spec)).unwrap_or_default();
+    let mut metadata = match behind {
         Some(Vm { metadata, .. }) => Metadata { generation: metadata.generation.next(), ..metadata },
         None => draft.new_metadata::<Vm, _>(uid, uid.0, name, &Labels::new())?,
     };
+    if let Some(recorded) = recorded {
+        meta::validate_labels(&recorded.labels)?;
+        metadata.labels.clone_from(&recorded.labels);
+    }
     skip_incarnations(draft, uid);
     make_known(draft, host.clone(), uid);
     // A guest that this cluster started is not adopted, but continues under a new incarnation.
     let adoption = continues.is_none().then_some(Adoption::Asked);
-    let status =
-        VmStatus { since: draft.now(), adoption, continues, ports, name_in_project, ..VmStatus::default() };
+    let status = VmStatus { since: draft.now(), adoption, continues, name_in_project, ..kept };
     let vm = Vm { metadata, spec: spec.into(), status };
     warn(draft, &vm, &notes);
     if continues.is_some() && vm.spec.power == Power::Stopped {
-        adopt_disks(draft, vm, &host);
+        adopt_disks(draft, vm, &host, recorded.and_then(|recorded| recorded.saved.clone()));
         return Ok(());
     }
     adopt_guest(draft, vm, &host)
+}
+
+/// What remains of the status in the backup: the guest goes on with its addresses, and disks that were removed from it still exist.
+fn kept_status(level: Level, behind: &Vm, spec: &VmSpec) -> VmStatus {
+    let mut kept = VmStatus::default();
+    if level >= Level::MORE_NETWORKING {
+        kept.ports.clone_from(&behind.status.ports);
+    }
+    if level >= Level::RECORDED_SETTINGS {
+        let is_unused = |name: &Name| spec.disks.iter().all(|disk| disk.name != *name);
+        kept.kept_disks.clone_from(&behind.status.kept_disks);
+        kept.kept_disks.retain(|name, _| is_unused(name));
+        kept.kept_in_pools.clone_from(&behind.status.kept_in_pools);
+        kept.kept_in_pools.retain(|name, _| is_unused(name));
+    }
+    kept
 }
 
 /// Refuses a uid that another VM has. If that was adopted, this is the same request once more.
@@ -85,10 +103,14 @@ fn refuse_other(vm: &Vm) -> Result<(), Rejected> {
     Err(Rejected::new(ErrorCode::AlreadyExists, message))
 }
 
-/// Stores a VM that does not run, and whose disks are on this host only.
-fn adopt_disks(draft: &mut Draft, mut vm: Vm, host: &Host) {
+/// Stores a VM that does not run, and that this host has had last.
+fn adopt_disks(draft: &mut Draft, mut vm: Vm, host: &Host, saved: Option<SavedState>) {
     let here = Some(host.metadata.uid);
-    (vm.status.volumes_on, vm.status.last_host, vm.status.continues) = (here, here, None);
+    let is_tied = vm.spec.has_local_disks() || draft.state.level() < Level::RECORDED_SETTINGS;
+    (vm.status.volumes_on, vm.status.last_host, vm.status.continues) = (here.filter(|_| is_tied), here, None);
+    if saved.is_some() {
+        (vm.status.phase, vm.status.saved) = (VmPhase::Saved, saved);
+    }
     vm.status.incarnation = fresh_incarnation(draft, vm.metadata.uid);
     let message = format!("its disks are on host {}", host.metadata.name);
     draft.event(EventLevel::Normal, "VmAdopted", &vm, message);
@@ -117,8 +139,9 @@ fn make_known(draft: &mut Draft, mut host: Host, uid: VmId) {
 }
 
 /// Has a restored backup an older state of this VM than the guest that continues it? Not while a task or a migration works on the VM.
-fn is_behind(vm: &Vm, continues: Option<Incarnation>) -> bool {
-    continues.is_some_and(|runs| runs > vm.status.incarnation)
+/// With the host's record, the settings may be newer although the incarnation is the same.
+fn is_behind(vm: &Vm, continues: Option<Incarnation>, is_recorded: bool) -> bool {
+    continues.is_some_and(|runs| runs > vm.status.incarnation || is_recorded && runs == vm.status.incarnation)
         && vm.status.phase != VmPhase::Deleting
         && vm.status.migration.is_none()
         && vm.status.task.is_none()

@@ -123,6 +123,8 @@ pub type Vm = Resource<VmId, Shared<VmSpec>, VmStatus>;
 pub const HOST_DOWN: &str = "HostDown";
 /// The reason that a VM with a process shows while a problem keeps its host from working, unless the VM has another reason.
 pub const HOST_TROUBLE: &str = "HostTrouble";
+/// The reason that a VM shows if a host has a newer state of it than the backup from which the cluster was restored.
+pub const OUTLIVED: &str = "Outlived";
 /// The reason that a VM shows after its saved memory was deleted, until it is started.
 pub const MEMORY_DROPPED: &str = "MemoryDropped";
 /// The reason that a VM shows if it cannot start because a removed host had its disks. The event that lists what a VM has lost with a host

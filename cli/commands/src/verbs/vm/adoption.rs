@@ -1,22 +1,29 @@
 //! Commands for guests that others have started: list, adopt and release.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use dunlin_client::idempotency_key;
-use dunlin_model::Invalid;
 use dunlin_model::observed::Unmanaged;
 use dunlin_model::vm::VmPhase;
+use dunlin_model::{Invalid, Kind, Object};
 use dunlin_proto::v1;
 
 use crate::args::{Format, WaitArgs};
 use crate::failure::Failure;
 use crate::output::table::columns;
 use crate::verbs::Session;
+use crate::verbs::shared::objects::each;
 use crate::{output, wait};
 
 #[derive(Debug, Args)]
 pub struct VmAdoptArgs {
     /// Name of the guest as `vm list --unmanaged` shows it, or its UID
-    pub name: String,
+    #[arg(required_unless_present = "all")]
+    pub name: Option<String>,
+    /// Adopt every guest that is newer than the backup from which the cluster was restored
+    #[arg(long, conflicts_with_all = ["name", "host", "rename", "project"])]
+    pub all: bool,
     /// Host of the guest; needed if several hosts have a guest with that name
     #[arg(long, default_value = "", hide_default_value = true)]
     pub host: String,
@@ -30,13 +37,16 @@ pub struct VmAdoptArgs {
     pub wait: WaitArgs,
 }
 
-const TAKEN_OVER: &[VmPhase] = &[VmPhase::Running, VmPhase::Paused];
+const TAKEN_OVER: &[VmPhase] = &[VmPhase::Running, VmPhase::Paused, VmPhase::Stopped, VmPhase::Saved];
 
-pub(super) async fn list(session: &Session) -> Result<(), Failure> {
+async fn unmanaged(session: &Session) -> Result<Vec<Unmanaged>, Failure> {
     let asked = v1::ListUnmanagedRequest {};
     let told = session.fleet.call(async |mut client| client.list_unmanaged(asked).await).await?.vms;
-    let all: Result<Vec<Unmanaged>, Invalid> = told.into_iter().map(TryInto::try_into).collect();
-    let all = all?;
+    Ok(told.into_iter().map(TryInto::try_into).collect::<Result<_, Invalid>>()?)
+}
+
+pub(super) async fn list(session: &Session) -> Result<(), Failure> {
+    let all = unmanaged(session).await?;
     match session.format {
         Format::Json | Format::Yaml => output::value(session.format, &all),
         Format::Table | Format::Wide if all.is_empty() => output::line("none"),
@@ -68,9 +78,38 @@ fn row(Unmanaged { host_name, guest, .. }: &Unmanaged) -> Vec<String> {
 }
 
 pub(super) async fn adopt(session: &Session, args: VmAdoptArgs) -> Result<(), Failure> {
-    let VmAdoptArgs { name, host, rename, project, wait } = args;
-    let idempotency_key = idempotency_key();
-    let asked = v1::AdoptRequest { idempotency_key, name, host, rename, project, dry_run: false };
+    let VmAdoptArgs { name, all: _, host, rename, project, wait } = args;
+    let Some(name) = name else { return adopt_all(session, wait).await };
+    adopt_one(session, v1::AdoptRequest { name, host, rename, project, ..Default::default() }, wait).await
+}
+
+/// A guest that cannot be adopted does not hold up the others.
+async fn adopt_all(session: &Session, wait: WaitArgs) -> Result<(), Failure> {
+    let hosts = session.fleet.list(Kind::Host, false).await?.objects;
+    let hosts = hosts.iter().filter_map(|object| match object {
+        Object::Host(host) => Some(host),
+        _ => None,
+    });
+    let newer: BTreeSet<_> = hosts.flat_map(|host| &host.status.strangers).map(|guest| guest.vm).collect();
+    let mut found = unmanaged(session).await?;
+    // A host that a VM has left may still have files of it.
+    found.sort_by_key(|one| one.guest.running);
+    let hosts: BTreeMap<_, _> = found.into_iter().map(|one| (one.guest.vm, one.host_name)).collect();
+    if newer.is_empty() {
+        return output::line("no guest is newer than the backup");
+    }
+    let uids: Vec<_> = newer.iter().map(ToString::to_string).collect();
+    each(session, &uids, async |uid| {
+        let host = uid.parse().ok().and_then(|uid| hosts.get(&uid)).map(ToString::to_string);
+        let request =
+            v1::AdoptRequest { name: uid.to_owned(), host: host.unwrap_or_default(), ..Default::default() };
+        adopt_one(session, request, wait).await
+    })
+    .await
+}
+
+async fn adopt_one(session: &Session, request: v1::AdoptRequest, wait: WaitArgs) -> Result<(), Failure> {
+    let asked = v1::AdoptRequest { idempotency_key: idempotency_key(), ..request };
     let vm = session.fleet.object(async |mut client| client.adopt(asked.clone()).await).await?;
     if !wait.wait {
         return output::done(session.format, "will be adopted", &vm);

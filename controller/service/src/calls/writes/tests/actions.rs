@@ -191,8 +191,16 @@ fn adopt(turn: &mut Turn<'_>) -> Done {
     let (vm, called) = (VmId(mint::uuid()), turn.vm_name()?.to_owned());
     turn.leave_project();
     let (driver, problem, left_out) = (spec.driver, String::new(), Vec::new());
-    let guest =
-        UnmanagedVm { vm, name: called.clone(), driver, running: true, spec: Some(spec), problem, left_out };
+    let guest = UnmanagedVm {
+        vm,
+        name: called.clone(),
+        driver,
+        running: true,
+        spec: Some(spec),
+        problem,
+        left_out,
+        labels: Default::default(),
+    };
     let host = turn.site.state.hosts().next().ok_or_else(nothing_to_do)?.metadata.uid;
     let (observed, session) = (turn.site.observed.clone(), turn.site.observed.host(host).unwrap().session);
     turn.site.observed.take_unmanaged(host, session, vec![guest]);

@@ -1,0 +1,82 @@
+//! Tests that a restored cluster leaves a guest alone whose settings have changed since the backup.
+
+use dunlin_model::desired::{Assignment, Role};
+use dunlin_model::observed::ObservedVm;
+use dunlin_model::vm::{OUTLIVED, Power, SavedState, VmPhase, VmSpec};
+use dunlin_model::{ErrorCode, Incarnation, Labels, Timestamp};
+use dunlin_state::command::Recorded;
+use dunlin_state::{Command, Stamp, Write, apply};
+
+use crate::balance_tests::{Fleet, host, runs, vm};
+use crate::desired_set;
+use dunlin_model::cluster::BalanceMode;
+
+fn assignment(fleet: &Fleet, number: u64) -> Option<Assignment> {
+    let set = desired_set(&fleet.state, &fleet.observed, host(0), Timestamp(fleet.now)).unwrap();
+    set.assignments.into_iter().find(|one| one.vm == vm(number))
+}
+
+fn labels() -> Labels {
+    [("tier".to_owned(), "db".to_owned())].into()
+}
+
+fn relabel(fleet: &mut Fleet, number: u64) {
+    let stored = fleet.state.vm(vm(number)).unwrap();
+    let (revision, spec) = (stored.metadata.revision, VmSpec::clone(&stored.spec));
+    fleet.write(Write::UpdateVm { uid: vm(number), revision, labels: labels(), spec });
+}
+
+/// A cluster that was restored after v1 got a label and v2 was paused. v0 has changed only since the restore.
+fn restored() -> Fleet {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    let backup = fleet.state.clone();
+    relabel(&mut fleet, 1);
+    fleet.write(Write::SetPower { uid: vm(2), power: Power::Paused });
+    let report =
+        |number| ObservedVm { settings: assignment(&fleet, number).unwrap().settings, ..runs(number, 1) };
+    let reports = (0..3).map(report).collect();
+    fleet.state = backup;
+    fleet.restore();
+    relabel(&mut fleet, 0);
+    fleet.reconnect(0, reports);
+    fleet
+}
+
+#[test]
+fn a_changed_guest_gets_no_orders_until_it_is_adopted() {
+    let mut fleet = restored();
+    assert_eq!([0, 1, 2].map(|number| assignment(&fleet, number).is_some()), [true, false, false]);
+    let reason = |fleet: &Fleet, number| fleet.state.vm(vm(number)).unwrap().status.reason.clone();
+    assert_eq!([0, 1, 2].map(|number| reason(&fleet, number)), ["", OUTLIVED, OUTLIVED]);
+    assert!(!fleet.state.host(host(0)).unwrap().status.unheard);
+
+    let stop =
+        Command::Write { key: "stop".into(), write: Write::SetPower { uid: vm(1), power: Power::Stopped } };
+    let stamp = Stamp { index: fleet.state.index() + 1, time: Timestamp(fleet.now) };
+    assert_eq!(apply(&mut fleet.state.clone(), &stamp, &stop).unwrap_err().code, ErrorCode::WrongState);
+
+    adopt(&mut fleet, 1, Power::Running, Recorded { labels: labels(), saved: None });
+    let adopted = assignment(&fleet, 1).unwrap();
+    assert!(matches!(adopted.role, Role::Run { .. }) && adopted.continues == Some(Incarnation(1)));
+    assert_eq!((adopted.labels, reason(&fleet, 1)), (labels(), String::new()));
+}
+
+#[test]
+fn an_adopted_vm_keeps_its_saved_memory() {
+    let mut fleet = restored();
+    let saved = Some(SavedState { host: host(0), path: "/saves/v2".into(), size_bytes: 1 });
+    adopt(&mut fleet, 2, Power::Stopped, Recorded { saved: saved.clone(), ..Recorded::default() });
+    let status = &fleet.state.vm(vm(2)).unwrap().status;
+    assert_eq!((status.phase, &status.saved), (VmPhase::Saved, &saved));
+}
+
+fn adopt(fleet: &mut Fleet, number: u64, power: Power, recorded: Recorded) {
+    fleet.write(Write::AdoptVm {
+        uid: vm(number),
+        name: format!("v{number}").parse().unwrap(),
+        spec: VmSpec { power, ..VmSpec::new(256) },
+        host: host(0),
+        continues: Some(Incarnation(1)),
+        recorded: Some(Box::new(recorded)),
+    });
+}
