@@ -184,7 +184,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(())
     }
 
-    /// Written with the next group. It only saves a restarted follower from waiting for the leader.
+    /// Written with the next group, or once the writer is idle. A restarted controller applies that much without a leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.state().committed = committed;
         Ok(())

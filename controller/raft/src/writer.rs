@@ -31,6 +31,9 @@ const PURGE_SLICE: u64 = 16;
 /// How often to check whether a snapshot has the entries by now that are to be purged.
 const HELD_LOOK: Duration = Duration::from_millis(50);
 
+/// After so long without a write, the commit mark is stored by itself. A controller that starts without a quorum applies only what is marked.
+const MARK_AFTER: Duration = Duration::from_millis(500);
+
 /// One write, and whom to tell once it is durable.
 pub(super) enum Write {
     Append {
@@ -87,7 +90,8 @@ pub(super) fn start(
 ) -> io::Result<(mpsc::Sender<Write>, oneshot::Receiver<()>)> {
     let (sender, receiver) = mpsc::channel();
     let (closing, closed) = oneshot::channel();
-    let writer = Writer { engine, shared, witness, made: durable, marked: None, held: None, purge_to: None };
+    let marked = shared.committed().filter(|committed| committed.index < durable.log_end);
+    let writer = Writer { engine, shared, witness, made: durable, marked, held: None, purge_to: None };
     thread::Builder::new().name("raft-log".into()).spawn(move || {
         writer.run(&receiver);
         drop(closing);
@@ -118,8 +122,7 @@ impl Writer {
                     Err(mpsc::TryRecvError::Disconnected) => return self.close(),
                 }
             } else {
-                let wait = if self.held.is_some() { HELD_LOOK } else { Duration::MAX };
-                match receiver.recv_timeout(wait) {
+                match receiver.recv_timeout(self.idle_wait()) {
                     Ok(write) => Some(write),
                     Err(mpsc::RecvTimeoutError::Timeout) => None,
                     Err(mpsc::RecvTimeoutError::Disconnected) => return self.close(),
@@ -127,7 +130,7 @@ impl Writer {
             };
             let result = match first {
                 Some(first) => self.group(first, receiver),
-                None => self.purge_covered().and_then(|()| self.purge_slice()),
+                None => self.work_while_idle(),
             };
             if let Err(error) = result {
                 // The failed write stops the core, and with it the process. Later callers see that the channel is closed.
@@ -136,6 +139,31 @@ impl Writer {
                 return;
             }
         }
+    }
+
+    /// How long to wait for a write before there may be something else to do.
+    fn idle_wait(&self) -> Duration {
+        let is_marked = self.marked.is_some_and(|marked| marked.index + 1 >= self.made.log_end);
+        match self.held {
+            Some(_) => HELD_LOOK,
+            None if is_marked => Duration::MAX,
+            None => MARK_AFTER,
+        }
+    }
+
+    fn work_while_idle(&mut self) -> Result<(), StoreError> {
+        if self.held.is_some() || self.purge_to.is_some() {
+            return self.purge_covered().and_then(|()| self.purge_slice());
+        }
+        if self.markable() <= self.marked {
+            return Ok(());
+        }
+        self.put_marks().and_then(|()| self.engine.sync())
+    }
+
+    /// The last committed entry, if it is written here. A mark after the end of the log would look like a loss.
+    fn markable(&self) -> Option<LogId> {
+        self.shared.committed().filter(|committed| committed.index < self.made.log_end)
     }
 
     /// Marks everything that is committed, so that the next start can apply it before it has found a quorum. Among it is the certificate
@@ -240,9 +268,7 @@ impl Writer {
     }
 
     fn put_marks(&mut self) -> Result<(), StoreError> {
-        // Committed entries may not be written here yet. A mark after the end of the log would look like a loss.
-        let known = self.shared.committed().filter(|committed| committed.index < self.made.log_end);
-        self.marked = known.or(self.marked);
+        self.marked = self.markable().or(self.marked);
         let committed = self.marked.as_ref().map(log_id_to_wire);
         self.engine.put(
             MetaKey::Marks,
