@@ -26,6 +26,7 @@ use tonic::{Code, Status};
 
 use super::backlog::Backlog;
 use super::identity::{Identity, lost_store, may_vote};
+use super::reversions::Reversions;
 use super::snapshot_transfer::Chunks;
 use super::types::{
     MetricsWatch, Snapshot, SnapshotData, Types, Vote, entry_to_wire, log_id_from_wire, log_id_to_wire,
@@ -72,6 +73,7 @@ struct Shared {
     backlog: Backlog,
     /// The store each controller had when it first answered.
     stores: Mutex<HashMap<u64, u64>>,
+    reversions: Reversions,
     /// The metrics of the core, once it runs.
     seen: OnceLock<MetricsWatch>,
     /// The last controller of a release up to 0.5 that this one has asked to take over, and this one's vote then.
@@ -100,6 +102,7 @@ impl Network {
             identity,
             backlog,
             stores: Mutex::default(),
+            reversions: Reversions::default(),
             seen: OnceLock::new(),
             older_successor: Mutex::default(),
         };
@@ -152,6 +155,12 @@ impl Network {
     /// Forgets the store of controller `id`, which is about to be added anew and may have any store.
     pub(super) fn forget(&self, id: u64) {
         lock(&self.shared.stores).remove(&id);
+        self.shared.reversions.forget(id);
+    }
+
+    /// The store to name for controller `id` if its log has gone back: one that it does not have.
+    pub(super) fn store_of_reverted(&self, id: u64) -> Option<u64> {
+        self.shared.reversions.store(id)
     }
 
     /// Closes the connections that are not in use.
@@ -221,8 +230,7 @@ impl Peer {
     /// counts on, so it must not be filled up again under its old id.
     fn check_store(&self, store: u64) -> Result<(), Unreachable<Types>> {
         let known = *lock(&self.shared.stores).entry(self.id).or_insert(store);
-        let known = self.named.unwrap_or(known);
-        if known == store {
+        if self.named().unwrap_or(known) == store {
             return Ok(());
         }
         let text = lost_store(self.id);
@@ -254,7 +262,12 @@ impl Peer {
     }
 
     fn header(&self) -> Option<wire::RaftHeader> {
-        self.shared.identity.header(self.id, self.named)
+        self.shared.identity.header(self.id, self.named())
+    }
+
+    /// The store that the controller must have.
+    fn named(&self) -> Option<u64> {
+        self.shared.reversions.store(self.id).or(self.named)
     }
 
     /// A leader whose disk hangs says nothing, so that the others replace it; see [`Backlog`].
@@ -347,12 +360,25 @@ impl RaftNetworkV2<Types> for Peer {
             leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
             entries: request.entries.iter().map(entry_to_wire).collect(),
         };
+        // Before the request is sent: what is acknowledged meanwhile says nothing about its response.
+        let acknowledged = self.shared.reversions.acknowledged(self.id, request.vote);
         let client = if request.entries.is_empty() { &mut self.other } else { &mut self.log };
         let response = client.append(message).await.map_err(|status| self.failed(&status))?.into_inner();
         self.check_store(response.store)?;
         self.refused.store(false, Ordering::Relaxed);
         match (response.result, request.prev_log_id) {
-            (Some(Answer::Success(_)), _) => Ok(Ok(request.last_log_id())),
+            (Some(Answer::Success(_)), _) => {
+                if let Some(last) = request.entries.last() {
+                    self.shared.reversions.acknowledge(self.id, request.vote, last.log_id.index);
+                }
+                Ok(Ok(request.last_log_id()))
+            }
+            (Some(Answer::Conflict(_)), Some(log_id)) if acknowledged >= Some(log_id.index) => {
+                self.shared.reversions.note(self.id);
+                let text = lost_store(self.id);
+                self.complain(&text);
+                Err(RPCError::Unreachable(Unreachable::from_string(text)))
+            }
             (Some(Answer::Conflict(_)), Some(log_id)) => {
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }

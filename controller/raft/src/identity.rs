@@ -230,7 +230,7 @@ pub(super) fn may_vote(membership: &Membership, me: u64, store: u64) -> bool {
 /// The error for a controller whose store is not the one that the others expect, with advice.
 pub(super) fn lost_store(controller: u64) -> String {
     format!(
-        "controller {controller} has lost its store, including writes that it had acknowledged: stop it, and replace it with a \
+        "controller {controller} has lost its store or was set back to an older copy, without writes that it had acknowledged: stop it, and replace it with a \
          new one (dunlin controller replace)"
     )
 }

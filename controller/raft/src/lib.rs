@@ -36,6 +36,7 @@ mod reads;
 mod record;
 mod replica;
 mod restore;
+mod reversions;
 pub mod sealed;
 mod server;
 mod sled_engine;

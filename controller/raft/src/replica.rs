@@ -515,6 +515,8 @@ fn core_config(config: &Config) -> Result<openraft::Config, OpenError> {
         enable_elect: false,
         // A leader that has restarted would stand without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
+        // `reversions` shuts out a follower that has lost entries. One that it cannot judge yet must not stop the leader.
+        allow_log_reversion: Some(true),
         // Heartbeats go on while entries wait for the state machine.
         enable_unbounded_state_machine_buffer: Some(true),
         max_payload_entries: SEND_ENTRIES,

@@ -99,6 +99,7 @@ impl<M: Machine> Namer<M> {
 
     /// The stores to name: those of members without a named store that have an entry of this leader's term, and so everything that was
     /// committed before. What this leader commits itself goes to no other store than this one (`Peer::check_store`).
+    /// A member whose log has gone back gets a store that does not exist.
     fn proven(&self, seen: &RaftMetrics) -> BTreeMap<u64, u64> {
         if seen.state != ServerState::Leader {
             return BTreeMap::new();
@@ -113,14 +114,19 @@ impl<M: Machine> Namer<M> {
         };
         let membership = seen.membership_config.membership();
         let unnamed = membership.nodes().filter(|(id, member)| member.store.is_none() && has_all(id));
-        unnamed.filter_map(|(id, _)| Some((*id, store(*id)?))).collect()
+        let reverted = membership.nodes().filter_map(|(id, member)| {
+            let store = self.network.store_of_reverted(*id).filter(|store| member.store != Some(*store))?;
+            Some((*id, store))
+        });
+        unnamed.filter_map(|(id, _)| Some((*id, store(*id)?))).chain(reverted).collect()
     }
 
     async fn name(&self, stores: BTreeMap<u64, u64>) {
         let Some(_alone) = self.changes.none() else { return };
         let Some(now) = effective_membership(&self.raft).await else { return };
         let with_store = |(id, store): (u64, u64)| {
-            let member = now.get_node(&id).filter(|member| member.store.is_none())?;
+            let is_reverted = self.network.store_of_reverted(id) == Some(store);
+            let member = now.get_node(&id).filter(|member| member.store.is_none() || is_reverted)?;
             Some((id, Member { store: Some(store), ..member.clone() }))
         };
         let named: BTreeMap<_, _> = stores.into_iter().filter_map(with_store).collect();

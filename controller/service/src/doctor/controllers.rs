@@ -102,7 +102,7 @@ pub(super) fn addresses(members: &[Member], found: &mut Vec<Finding>) {
 
 pub(super) fn controller(about: &str, report: &ControllerReport, now: Timestamp, found: &mut Vec<Finding>) {
     if report.lost_store {
-        let what = "has lost its store, including acknowledged writes; the others ignore it".to_owned();
+        let what = "has lost its store or was set back to an older copy, and lacks acknowledged writes; the others ignore it".to_owned();
         let advice = "stop it, and replace it with `dunlin controller replace`";
         say(found, Grade::Error, "disk", about, what, advice);
     }
