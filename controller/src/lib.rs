@@ -17,6 +17,7 @@ mod power;
 mod protection;
 mod renewal;
 mod run;
+mod timekeeping;
 
 #[cfg(test)]
 mod testing;

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::drive::drive;
 use crate::enrol::enrol;
 use crate::foreign_data_dir::{self, ForeignDataDir};
-use crate::{Config, renewal};
+use crate::{Config, renewal, timekeeping};
 use dunlin_faces::front::{self, Local, LocalError};
 use dunlin_faces::grpc::Peers;
 use dunlin_faces::libvirt;
@@ -157,7 +157,7 @@ impl Controller {
         let (blobs, audit) = open_files(&config).await?;
         let provider = config.provider.clone().map(login::Provider::new).transpose();
         let provider = provider.map_err(RunError::Provider)?;
-        let time = ClusterTime::new(config.clock.clone());
+        let time = ClusterTime::new(config.clock.clone(), timekeeping::saved(&config.data_dir));
         enrol(&config).await?;
         let keys = Keys::open(&config, Arc::clone(&time))?;
         let replica = calls::open(&config, time.as_clock(), wire(&keys), keys.founding().is_some()).await?;
@@ -238,6 +238,7 @@ fn start_loops(node: &Arc<Node>, leader: &Threads) -> JoinSet<()> {
     loops.spawn(calls::load_history::keep(Arc::clone(node)));
     loops.spawn(calls::bmc_names::keep(Arc::clone(node)));
     loops.spawn(renewal::keep(Arc::clone(node)));
+    loops.spawn(timekeeping::keep(Arc::clone(node)));
     loops.spawn(renew_store(Arc::clone(node)));
     loops
 }

@@ -21,6 +21,8 @@ const FOLLOWED_AT_ONCE: Duration = Duration::from_secs(60);
 /// A clock that is set forward by more is followed after it has stayed so for this long. One that was wrong for a moment (a host that is
 /// resumed, the first answer of a time server) has been set right by then, and nothing has expired too early.
 const FOLLOWED_AFTER: Duration = Duration::from_secs(600);
+/// At a start, a clock is followed at once if it says that the controller was off for no longer than this: a reboot of a large server.
+const FOLLOWED_AT_START: Duration = Duration::from_secs(900);
 /// While the clock is behind the cluster's time, that goes slower by this factor, until the clock has caught up. So waits take up to twice
 /// as long, which does less harm than if they were too short.
 const SLOWED_BY: u32 = 2;
@@ -89,9 +91,12 @@ impl Reading {
 }
 
 impl ClusterTime {
-    /// Begins with the time of the machine's clock.
-    pub fn new(clock: Clock) -> Arc<Self> {
+    /// Begins with the time of the machine's clock. If that is far ahead of the time that the controller has `saved` before it stopped, the
+    /// clock may be wrong, and is treated like one that was set forward.
+    pub fn new(clock: Clock, saved: Option<Timestamp>) -> Arc<Self> {
         let time = Duration::from_millis(clock.now().0);
+        let saved = saved.map(|saved| Duration::from_millis(saved.0));
+        let time = saved.filter(|saved| time > *saved + FOLLOWED_AT_START).unwrap_or(time);
         Arc::new(Self { clock, last: Mutex::new(Reading { time, up: up(), ahead_since: None }) })
     }
 
@@ -111,6 +116,18 @@ impl ClusterTime {
         last.time = last.time.max(Duration::from_millis(logged.0));
     }
 
+    /// Do the machine's clock and the cluster's time differ by more than is followed at once? Then one of them is wrong.
+    pub fn is_in_doubt(&self) -> bool {
+        Duration::from_millis(self.now().0.abs_diff(self.clock.now().0)) > FOLLOWED_AT_ONCE
+    }
+
+    /// On a follower: takes the leader's time, even an earlier one. Nothing is stamped with a follower's time, so it need not keep what its
+    /// own clock has led it to.
+    pub fn set(&self, leaders: Timestamp) {
+        let reading = Reading { time: Duration::from_millis(leaders.0), up: up(), ahead_since: None };
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = reading;
+    }
+
     /// The cluster's time as a [`Clock`].
     pub fn as_clock(self: &Arc<Self>) -> Clock {
         let time = Arc::clone(self);
@@ -127,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_follower_that_has_not_read_its_time_for_long_does_not_get_ahead() {
-        let time = ClusterTime::new(Clock::new(|| Timestamp(1_000)));
+        let time = ClusterTime::new(Clock::new(|| Timestamp(1_000)), None);
         // Its last reading was at the start of the machine.
         time.last.lock().unwrap().up = Duration::ZERO;
         let (before, logged) = (up(), Timestamp(u64::try_from(BEGUN.as_millis()).unwrap()));
@@ -175,10 +192,24 @@ mod tests {
         assert!(found[0] == 7_200 && (5_395..5_405).contains(&found[1]) && found[2] == 0, "{found:?}");
     }
 
+    /// After a reboot the clock counts. After a longer pause it is in doubt, until it has lasted or the leader has confirmed it.
+    #[test]
+    fn a_clock_is_doubted_at_a_start() {
+        let saved = Timestamp(u64::try_from(BEGUN.as_millis()).unwrap());
+        let start = |off_s: u64| {
+            ClusterTime::new(Clock::new(move || Timestamp(saved.0 + off_s * 1_000)), Some(saved))
+        };
+        assert!(!start(FOLLOWED_AT_START.as_secs()).is_in_doubt());
+        let time = start(DAY.as_secs());
+        assert!(time.is_in_doubt() && time.now().millis_since(saved) < 60_000);
+        time.set(Timestamp(saved.0 + DAY.as_secs() * 1_000));
+        assert!(!time.is_in_doubt());
+    }
+
     /// A controller whose clock is behind the log takes its time from there, and goes on from it.
     #[test]
     fn the_log_is_followed() {
-        let time = ClusterTime::new(Clock::new(|| Timestamp(1_000)));
+        let time = ClusterTime::new(Clock::new(|| Timestamp(1_000)), None);
         time.follow(Timestamp(5_000_000));
         let first = time.now();
         assert!(first >= Timestamp(5_000_000));

@@ -143,14 +143,10 @@ async fn arrive(
         }
         Err(_) => return,
     };
-    let arrival = match stream.get_ref().1.peer_certificates() {
-        None => Arrival::Nobody(Refusal::Missing),
-        Some(chain) => {
-            // A caller who was revoked before is unknown, and told so with each request. One who is revoked later is cut off.
-            let proved = keys.judge(chain).and_then(|peer| keys.admit(&peer).map(|()| peer));
-            proved.map_or_else(Arrival::Nobody, Arrival::Proved)
-        }
-    };
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    // A caller who was revoked before is unknown, and told so with each request. One who is revoked later is cut off.
+    let proved = keys.judge(&chain).and_then(|peer| keys.admit(&peer).map(|()| peer));
+    let arrival = proved.map_or_else(Arrival::Nobody, Arrival::Proved);
     let from = info.remote_addr.map_or(IpAddr::from([0, 0, 0, 0]), |from| from.ip());
     let place = matches!(arrival, Arrival::Nobody(_)).then(|| anonymous.admit(from));
     if matches!(place, Some(None)) {
@@ -162,6 +158,7 @@ async fn arrive(
     let revoked = async move {
         match &arrival {
             Arrival::Proved(peer) => keys.revoked(peer).await,
+            Arrival::Nobody(Refusal::Expired) => keys.valid_again(&chain).await,
             Arrival::Nobody(_) | Arrival::Local => std::future::pending().await,
         }
     };
@@ -179,7 +176,7 @@ fn move_socket(socket: &mut TcpStream, to: &Handle) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Serves the requests on one connection, until either side closes it, the controller stops, or its caller is revoked.
+/// Serves the requests on one connection, until either side closes it, the controller stops, or its certificate has to be judged anew.
 async fn serve_connection<S>(
     services: Stamped,
     stream: S,

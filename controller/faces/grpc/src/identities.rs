@@ -57,6 +57,7 @@ impl Holders {
                 serial: peer.serial,
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 level: self.node.config.level.0,
+                cluster_time_ms: self.node.time.now().0,
             }))
         })
     }

@@ -14,7 +14,7 @@ use dunlin_model::login::{LoginLink, RecoveryCodes};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
-use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object};
+use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object, Timestamp};
 use dunlin_pki::NotOurs;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
 use futures_util::StreamExt as _;
@@ -91,6 +91,13 @@ async fn change_login(channel: Channel, call: &Call, change: LoginChange) -> Res
             answer!(reset_two_factor(v1::ResetTwoFactorRequest { user }), done)
         }
     }
+}
+
+async fn who_am_i(channel: Channel) -> Option<v1::WhoAmIResponse> {
+    let mut request = Request::new(v1::WhoAmIRequest {});
+    request.set_timeout(ASK_TIMEOUT);
+    let response = tokio::time::timeout(ASK_TIMEOUT, identities(channel).who_am_i(request)).await;
+    Some(response.ok()?.ok()?.into_inner())
 }
 
 /// Reads an empty response.
@@ -283,13 +290,14 @@ impl Others for Peers {
     }
 
     async fn reads_level(&self, endpoint: &str) -> Option<(String, Level)> {
-        let mut request = Request::new(v1::WhoAmIRequest {});
-        request.set_timeout(ASK_TIMEOUT);
-        let mut client = identities(self.channel(endpoint).ok()?);
-        let answer =
-            tokio::time::timeout(ASK_TIMEOUT, client.who_am_i(request)).await.ok()?.ok()?.into_inner();
+        let answer = who_am_i(self.channel(endpoint).ok()?).await?;
         // A release from before there were feature levels sends 0.
         Some((answer.version, Level(answer.level.max(Level::OLDEST.0))))
+    }
+
+    async fn cluster_time(&self, endpoint: &str) -> Option<Timestamp> {
+        let time_ms = who_am_i(self.channel(endpoint).ok()?).await?.cluster_time_ms;
+        (time_ms > 0).then_some(Timestamp(time_ms))
     }
 
     async fn inspect(&self, endpoint: &str, call: &Call) -> Option<Inspection> {

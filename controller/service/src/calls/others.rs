@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use dunlin_model::backup_files::BackupFilesRequest;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::load::FrameId;
-use dunlin_model::{ClusterId, Fault, Level};
+use dunlin_model::{ClusterId, Fault, Level, Timestamp};
 
 use super::audit_log::{AuditLines, AuditQuery, Verified};
 use super::call::Call;
@@ -85,6 +85,9 @@ pub trait Others: Debug + Send + Sync {
     /// The release of a controller, and the highest feature level that it reads; none when it does not answer. It may not belong to a
     /// cluster yet.
     async fn reads_level(&self, endpoint: &str) -> Option<(String, Level)>;
+
+    /// The cluster's time as a controller has it; none when it does not answer, or its release does not say.
+    async fn cluster_time(&self, endpoint: &str) -> Option<Timestamp>;
 
     /// The status of a controller; none when it does not answer in time.
     async fn inspect(&self, endpoint: &str, call: &Call) -> Option<Inspection>;

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use dunlin_model::identity::{Authority, Issued};
 use dunlin_model::{ControllerId, Fault, Identity, Timestamp};
@@ -33,6 +34,9 @@ const DATA_DIR_MODE: u32 = 0o700;
 /// How long a certificate is valid that a controller signs for itself because its own has expired, ms: a day, enough to find a quorum and
 /// get a proper one.
 const MENDED_LIFE_MS: u64 = 24 * 3600 * 1000;
+
+/// How often an expired certificate is judged again while its connection lasts. Other controllers keep theirs for ever.
+const REJUDGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a controller has no usable identity.
 #[derive(Debug, thiserror::Error)]
@@ -199,6 +203,13 @@ impl Keys {
         let out = believed.wait_for(|believed| !believed.admits(&peer.identity, peer.serial)).await.map(drop);
         if out.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns when a certificate no longer counts as expired, because a clock was set right. Its holder has to connect again then.
+    pub async fn valid_again(&self, chain: &[CertificateDer<'_>]) {
+        while self.judge(chain) == Err(Refusal::Expired) {
+            tokio::time::sleep(REJUDGE_INTERVAL).await;
         }
     }
 
