@@ -1,13 +1,14 @@
-//! Renews the certificate of a controller, keeps its trusted authorities and the operator's certificate up to date, and drops unused
+//! Renews the certificate of a controller, keeps its trusted authorities and the operator's certificate up to date, and replaces and drops
 //! authorities.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::Timestamp;
 use dunlin_state::{Command, Trust, TrustChange};
 use tokio::time::Instant;
 
-use dunlin_service::calls::{Node, renew_own};
+use dunlin_service::calls::{Node, renew_own, rotate_authority};
 
 /// How often it is checked whether something has to be done. Certificates are valid for days, but a new authority waits for this.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -18,6 +19,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const APART_AFTER: Duration = Duration::from_secs(60);
 /// How often the files of the operator's certificate are read: whoever has replaced them wants to see it soon.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The authority is replaced when it has less than this left, ms: a year, in which every holder gets a certificate of the next one.
+const ROTATE_BEFORE_MS: u64 = 365 * 24 * 3600 * 1000;
 
 /// Runs until the controller stops.
 pub(crate) async fn keep(node: Arc<Node>) {
@@ -53,6 +57,7 @@ async fn follow(node: &Node) {
                 Err(error) => tracing::error!(%error, "cannot load the cluster's authorities"),
             }
         }
+        node.keys.note_issued(&believed);
         // Also here, and not only at the start: a controller that was off for long may apply its log after that.
         if let Err(error) = node.keys.mend(&believed) {
             tracing::error!(%error, "the certificate of this controller has expired and could not be replaced");
@@ -64,6 +69,7 @@ async fn follow(node: &Node) {
         }
         if let Some(term) = node.leading() {
             drop_unused(node, &believed, term).await;
+            rotate_in_time(node, &believed).await;
         }
         let news = views.wait_for(|view| Some(view.trust().epoch()) != seen);
         if let Ok(Err(_)) = tokio::time::timeout(LOOK_EVERY, news).await {
@@ -109,9 +115,7 @@ async fn renew(node: &Node) -> Duration {
 /// Drops the old authority, once nobody has a valid certificate of it any more.
 async fn drop_unused(node: &Node, believed: &Trust, term: u64) {
     let [old, _] = believed.authorities() else { return };
-    // The earlier of both: by a clock that is ahead for a moment all certificates have expired, and a dropped authority cannot be restored.
-    let now = node.config.clock.now().min(node.time.now());
-    if believed.users(&old.id, now).next().is_some() {
+    if believed.users(&old.id, certain_time(node)).next().is_some() {
         return;
     }
     let change = TrustChange::Drop { authority: old.id.clone(), force: false };
@@ -120,4 +124,22 @@ async fn drop_unused(node: &Node, believed: &Trust, term: u64) {
         Ok(Err(rejected)) => tracing::debug!(%rejected, "an authority stays"),
         Err(error) => tracing::debug!(%error, "an authority stays for now"),
     }
+}
+
+/// Replaces the authority before it expires.
+async fn rotate_in_time(node: &Node, believed: &Trust) {
+    let [only] = believed.authorities() else { return };
+    if only.expires.millis_since(certain_time(node)) > ROTATE_BEFORE_MS {
+        return;
+    }
+    match rotate_authority(node).await {
+        Ok(()) => tracing::warn!(authority = only.id, "replaced the authority, which expires soon"),
+        Err(fault) => tracing::debug!(%fault, "the authority is not replaced yet"),
+    }
+}
+
+/// The earlier of the clock and the cluster's time: by a clock that is ahead for a moment everything has expired, and a dropped authority
+/// cannot be restored.
+fn certain_time(node: &Node) -> Timestamp {
+    node.config.clock.now().min(node.time.now())
 }

@@ -147,6 +147,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
             sizing::controller(&about, report, &mut found);
         }
     }
+    controllers::authority(state, now, &mut found);
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
     headroom::headroom(state, &mut found);

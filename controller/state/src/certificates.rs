@@ -177,12 +177,11 @@ fn rotate(draft: &mut Draft, authority: &Authority) -> Result<(), Rejected> {
     }
     Arc::make_mut(&mut trust.authorities).push(authority.clone());
     trust.counters.epoch += 1;
-    tell(
-        draft,
-        EventLevel::Normal,
-        "AuthorityRotated",
-        format!("authority {} signs from now on", authority.id),
-    )
+    let mut message = format!("authority {} signs from now on", authority.id);
+    if draft.state.level() >= Level::RECORDED_SETTINGS {
+        message.push_str("; take a new backup of the cluster, since hosts will not trust an older one");
+    }
+    tell(draft, EventLevel::Normal, "AuthorityRotated", message)
 }
 
 fn drop_authority(draft: &mut Draft, id: &str, force: bool) -> Result<(), Rejected> {

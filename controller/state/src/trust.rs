@@ -85,6 +85,15 @@ impl Trust {
         self.holders.get(identity).is_none_or(|holder| serial >= holder.floor)
     }
 
+    /// Is this the certificate that a host has got last? Or the one before, since the response to a renewal may have been lost. After a
+    /// restore it may be newer than any that is known.
+    #[must_use]
+    pub fn is_last_of_host(&self, identity: &Identity, serial: u64) -> bool {
+        let holder = self.holders.get(identity).filter(|_| matches!(identity, Identity::Host(_)));
+        let oldest = holder.and_then(|holder| holder.issued.iter().rev().take(2).next_back());
+        oldest.is_some_and(|oldest| serial >= oldest.serial)
+    }
+
     /// The certificate issued for this key, unless it was revoked.
     #[must_use]
     pub fn issued(&self, identity: &Identity, key_sha256: &str) -> Option<&Issued> {

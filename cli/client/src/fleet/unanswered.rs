@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault};
-use dunlin_pki::NotOurs;
+use dunlin_pki::{NotOurs, Refusal};
 use dunlin_proto::v1::fleet_client::FleetClient;
 use dunlin_proto::{GrpcFault as _, v1};
 use tonic::transport::Channel;
@@ -36,6 +36,11 @@ impl Failed {
         let mut fault = fault_of(status);
         if is_denied {
             fault.message.push_str("; a controller's local socket needs sudo");
+        }
+        if fault.message == Refusal::Expired.to_string() {
+            fault.message.push_str(
+                "; if the clocks are right, get a new one with `sudo dunlin admin enroll` on a controller",
+            );
         }
         Self { fault, is_unreachable: status.source().is_some(), is_permanent: is_foreign || is_denied }
     }

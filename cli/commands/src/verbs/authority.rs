@@ -51,6 +51,9 @@ pub async fn run(session: &Session, verb: CaVerb) -> Result<(), Failure> {
             let request = v1::RotateRequest { drop: drop.unwrap_or_default() };
             let found =
                 session.fleet.identities(async |mut client| client.rotate(request.clone()).await).await?;
+            output::remark(
+                "note: take a new backup with `dunlin backup`: a cluster that is restored from an older one has to readmit its hosts",
+            );
             show(session.format, &found)
         }
         CaVerb::Revoke { identity } if identity.role() == Role::Host => {

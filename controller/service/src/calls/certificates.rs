@@ -318,12 +318,13 @@ fn shown(node: &Node, state: &State) -> Authorities {
             Identity::Host(uid) => state.host(*uid).map(|host| host.metadata.name.to_string()),
             _ => None,
         };
+        let signer = trust.authorities().iter().find(|known| known.id == newest.authority);
         Some(HolderInfo {
             identity: identity.to_string(),
             name: name.unwrap_or_default(),
             serial: newest.serial,
             authority: newest.authority.clone(),
-            expires: newest.expires,
+            expires: signer.map_or(newest.expires, |signer| signer.expires.min(newest.expires)),
             revoked: newest.serial < holder.floor,
         })
     });

@@ -84,4 +84,5 @@ pub use node::Node;
 pub use others::{Others, PeerCluster};
 pub use places::{CALLS_MAX, CallPlace, CallPlaces};
 pub use question::{Answer, LoginChange, Question};
+pub use signing::rotate as rotate_authority;
 pub use volume_content::keep_uploads;

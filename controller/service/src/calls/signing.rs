@@ -80,7 +80,7 @@ fn names(node: &Node, identity: &Identity) -> Vec<String> {
 }
 
 /// Makes a new authority, which signs from now on.
-pub(super) async fn rotate(node: &Node) -> Result<(), Fault> {
+pub async fn rotate(node: &Node) -> Result<(), Fault> {
     let view = node.replica.read();
     let founding = || Fault::new(ErrorCode::Unavailable, "the cluster is still being created");
     let before = view.trust().signer().ok_or_else(founding)?;

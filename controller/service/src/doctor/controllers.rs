@@ -18,6 +18,8 @@ const SYNCS_MIN: u64 = 500;
 const SPACE_LOW_BYTES: u64 = 16 * IMAGE_RESERVE_BYTES;
 /// A certificate that is valid for less than this is not being renewed, ms: that is tried from half of its life on, a week before it ends.
 const CERTIFICATE_LATE_MS: u64 = 3 * 24 * 3600 * 1000;
+/// An authority with less than this left is not being replaced, days: that is done a year before it ends.
+const AUTHORITY_LATE_DAYS: u64 = 360;
 /// How many log entries a controller may be behind: as many as are written in a second.
 const BEHIND: u64 = 1_000;
 
@@ -151,6 +153,18 @@ pub(super) fn certificate(
     } else if left_ms < CERTIFICATE_LATE_MS {
         let what = format!("its certificate expires in {} hours and was not renewed", left_ms / 3_600_000);
         say(found, Grade::Warning, "certificate", about, what, advice);
+    }
+}
+
+/// Finds an authority that should have been replaced by now.
+pub(super) fn authority(state: &State, now: Timestamp, found: &mut Vec<Finding>) {
+    let Some(signer) = state.trust().signer() else { return };
+    let left_days = signer.expires.millis_since(now) / 86_400_000;
+    if left_days < AUTHORITY_LATE_DAYS {
+        let grade = if signer.expires <= now { Grade::Error } else { Grade::Warning };
+        let what = format!("expires at {}, and with it every certificate", signer.expires);
+        let advice = "it is replaced automatically a year before; check the clock, or run `dunlin ca rotate`";
+        say(found, grade, "certificate", &format!("authority {}", signer.id), what, advice);
     }
 }
 

@@ -5,8 +5,7 @@ use dunlin_pki::{CertificateDer, Grant, KeyPair, PkiError, Shown, pem_certificat
 use dunlin_state::State;
 use dunlin_state::command::Ask;
 
-/// How long certificates of controllers and hosts are valid, ms: a fortnight. They are renewed after half of that, so a host may be off for
-/// a week and come back by itself, and a forgotten one is locked out after two.
+/// How long certificates of controllers and hosts are valid, ms: a fortnight. They are renewed after half of that.
 const MACHINE_LIFE_MS: u64 = 14 * DAY_MS;
 /// How long the certificate of an admin is valid, ms: a month. It is renewed when it is used after half of that: people go on holidays.
 const ADMIN_LIFE_MS: u64 = 30 * DAY_MS;

@@ -35,6 +35,8 @@ const DATA_DIR_MODE: u32 = 0o700;
 /// get a proper one.
 const MENDED_LIFE_MS: u64 = 24 * 3600 * 1000;
 
+/// How long after its end the last certificate of a host still lets it in, ms: a year. It is renewed in the first session.
+const HOST_GRACE_MS: u64 = 365 * 24 * 3600 * 1000;
 /// How often an expired certificate is judged again while its connection lasts. Other controllers keep theirs for ever.
 const REJUDGE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -169,15 +171,22 @@ impl Keys {
     /// A certificate that has expired by the machine's clock, but not by the cluster's time, is accepted: the clock was set forward a
     /// moment ago (see `clock`), and the certificate was signed while it was behind. So its holder can get another. Certificates that have
     /// expired stay expired, because the cluster's time never goes back, and revoked ones are refused by their number at any time.
+    ///
+    /// The last certificate of a host is accepted for [`HOST_GRACE_MS`] longer, so that a site that was off comes back by itself.
     pub fn judge(&self, chain: &[CertificateDer<'_>]) -> Result<Verified, Refusal> {
         let judged = self.keyring.judge(chain);
         if judged != Err(Refusal::Expired) {
             return judged;
         }
-        match self.keyring.ring().trust {
-            Trust::Roots(roots) => verify(chain, &roots, Usage::Client, self.time.now()),
-            Trust::Pinned(_) => judged,
-        }
+        let Trust::Roots(roots) = self.keyring.ring().trust else { return judged };
+        let now = self.time.now();
+        verify(chain, &roots, Usage::Client, now).or_else(|refusal| {
+            let lapsed = verify(chain, &roots, Usage::Client, Timestamp(now.0.saturating_sub(HOST_GRACE_MS)));
+            lapsed
+                .ok()
+                .filter(|peer| self.believed.borrow().is_last_of_host(&peer.identity, peer.serial))
+                .ok_or(refusal)
+        })
     }
 
     /// Refuses a caller whose certificate was revoked.
@@ -236,6 +245,16 @@ impl Keys {
             std::fs::remove_file(&path).map_err(|source| KeysError::Folder { path, source })?;
         }
         Ok(())
+    }
+
+    /// Takes in the certificates that were issued since. Open connections need not be checked again for that.
+    pub fn note_issued(&self, believed: &Believed) {
+        self.believed.send_if_modified(|known| {
+            if known.epoch() == believed.epoch() {
+                known.clone_from(believed);
+            }
+            false
+        });
     }
 
     /// Whether this controller should get a new certificate.

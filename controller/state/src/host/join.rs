@@ -2,7 +2,7 @@
 
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostSpec, HostStatus};
-use dunlin_model::{ErrorCode, HostId, Identity, Labels, Name, Role, meta};
+use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Role, meta};
 
 use crate::command::Ask;
 use crate::draft::Draft;
@@ -42,13 +42,18 @@ pub(crate) fn join(
 }
 
 /// Lets a host join again that was revoked or whose certificates have all expired. That needs a new token, and so the consent of an admin.
+///
+/// A host that a restored cluster has not heard of may trust only a later authority. It needs no revocation, and leaves the token to the others.
 fn readmit(draft: &mut Draft, token_sha256: &str, host: Host, ask: &Ask) -> Result<(), Rejected> {
     let identity = Identity::Host(host.metadata.uid);
     let now = draft.now();
     let holder = draft.state.trust.holders.get(&identity);
     let holds =
         |issued: &dunlin_model::identity::Issued, floor| issued.serial >= floor && issued.expires > now;
-    if holder.is_some_and(|holder| holder.issued.iter().any(|issued| holds(issued, holder.floor))) {
+    let is_unheard = host.status.unheard && draft.state.level() >= Level::RECORDED_SETTINGS;
+    if !is_unheard
+        && holder.is_some_and(|holder| holder.issued.iter().any(|issued| holds(issued, holder.floor)))
+    {
         let message = format!(
             "host {} has already joined with another key; revoke it first to let it join again",
             host.metadata.uid
@@ -57,7 +62,9 @@ fn readmit(draft: &mut Draft, token_sha256: &str, host: Host, ask: &Ask) -> Resu
     }
     token::check(draft, token_sha256, Role::Host)?;
     certificates::issue(draft, &identity, ask)?;
-    draft.state.tokens.remove(&token_sha256.to_owned());
+    if !is_unheard {
+        draft.state.tokens.remove(&token_sha256.to_owned());
+    }
     let message = "its agent was let in again with a new token";
     draft.event(EventLevel::Normal, "HostReadmitted", &host, message);
     draft.put_anew(host);
