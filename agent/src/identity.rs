@@ -73,7 +73,7 @@ pub enum IdentityError {
     },
     /// The controllers belong to another cluster than this host.
     #[error(
-        "this host belongs to cluster {ours} ({path}), but these controllers refuse it: {message}; to leave that cluster for good, remove the data folder"
+        "this host belongs to cluster {ours} ({path}), but these controllers refuse it: {message}; with a new token in DUNLIN_TOKEN it joins again and keeps its VMs, and `dunlin leave` takes it out of that cluster for good"
     )]
     OtherCluster {
         /// The cluster this host is enrolled in.
@@ -85,7 +85,7 @@ pub enum IdentityError {
     },
     /// Another agent with the same identity is connected.
     #[error(
-        "{message}; {path} was copied: each host needs its own identity. Remove this data folder and join with a new token, or stop the other agent"
+        "{message}; {path} was copied: each host needs its own identity. Stop the agent on the copy, and delete nothing before you know which machine runs the VMs"
     )]
     Rival {
         /// The file of the identity.

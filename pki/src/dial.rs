@@ -64,6 +64,11 @@ impl Dialer {
 #[error("the server is not a controller of this cluster: its certificate was issued by another authority")]
 pub struct NotOurs;
 
+/// The server's certificate has expired by this machine's clock. [`Dialer::connect`] returns this inside an [`io::Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the controller's certificate has expired by this machine's clock; check that clock")]
+pub struct ClockAhead;
+
 /// Replaces errors of the TLS library that do not tell people what is wrong.
 fn clearer(error: io::Error) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
@@ -72,9 +77,9 @@ fn clearer(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
             io::Error::other(NotOurs)
         }
-        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Expired)) => io::Error::other(
-            "the controller's certificate has expired by this machine's clock; check that clock",
-        ),
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Expired)) => {
+            io::Error::other(ClockAhead)
+        }
         Some(rustls::Error::InvalidCertificate(refused)) => {
             io::Error::other(format!("the server is not a controller of this cluster: {refused}"))
         }

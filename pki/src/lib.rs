@@ -30,7 +30,7 @@ mod tests;
 
 pub use authority::{Grant, make, make_endorsed, sign, subject_of};
 pub use clock::Clock;
-pub use dial::{Dialer, NotOurs, Stream, UnixDialer};
+pub use dial::{ClockAhead, Dialer, NotOurs, Stream, UnixDialer};
 pub use files::{
     FileError, read_roots, read_shown, replace_private, write_private, write_roots, write_shown,
 };
@@ -45,7 +45,7 @@ pub use sha256::Sha256;
 pub use stream::{End, EndTls, sign_end};
 pub use tls::{Judge, Trust, acceptor};
 pub use token::JoinToken;
-pub use verify::{Refusal, Usage, Verified, fingerprint, pem_certificates, to_pem, verify};
+pub use verify::{Refusal, Usage, Verified, claimed_identity, fingerprint, pem_certificates, to_pem, verify};
 
 /// A key or certificate could not be made or used.
 #[derive(Debug, thiserror::Error)]

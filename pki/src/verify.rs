@@ -117,6 +117,12 @@ pub fn verify(
     }
 }
 
+/// The identity that a certificate names, whoever has signed it. Only for messages.
+#[must_use]
+pub fn claimed_identity(certificate: &CertificateDer<'_>) -> Option<Identity> {
+    EndEntityCert::try_from(certificate).ok()?.valid_uri_names().take(URIS_MAX).find_map(identity)
+}
+
 /// The issuer of a certificate as DER, which is only compared.
 pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     EndEntityCert::try_from(certificate).ok().map(|found| found.issuer().to_vec())

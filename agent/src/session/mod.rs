@@ -12,6 +12,7 @@ mod inspections;
 mod leases;
 mod live;
 mod networks;
+mod outage;
 mod routine;
 pub mod simulation;
 mod stop_check;
@@ -33,6 +34,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use self::live::Assigned;
+use self::outage::Outage;
 use crate::console::Tunnels;
 use crate::host::Host;
 use crate::identity::{Identity, IdentityError};
@@ -133,10 +135,12 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
         queueing: Duration::ZERO,
     };
     let (mut wait_ms, mut wait_max_ms) = (BACKOFF_MIN_MS, BACKOFF_MAX_MS);
+    let mut outage = Outage::new();
     loop {
-        match agent.try_all().await {
+        match agent.try_all(&mut outage).await {
             // If the leader has died, the handshakes of all agents must not hold up the election and the first writes.
             Round::Held => {
+                outage = Outage::new();
                 let agents = agent.agents.swap(0, Ordering::Relaxed);
                 tokio::time::sleep(spread(agents)).await;
                 (wait_ms, wait_max_ms) = (BACKOFF_MIN_MS, agents.clamp(BACKOFF_MAX_MS, SPREAD_MAX_MS));
@@ -144,11 +148,12 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
                 agent.queueing = Duration::from_millis(agents.min(SPREAD_MAX_MS));
             }
             Round::Refused(fault) => {
+                outage = Outage::new();
                 if agent.needs_a_person(fault)? {
                     wait_ms = REFUSED_WAIT_MS;
                 }
             }
-            Round::Failed => {}
+            Round::Failed => outage.end_round(),
         }
         tokio::time::sleep(jittered(wait_ms)).await;
         wait_ms = (wait_ms * 2).min(wait_max_ms);
@@ -157,9 +162,9 @@ pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), Id
 
 impl Agent {
     /// Tries one controller after the other, until one has held a session or has dismissed this host.
-    async fn try_all(&mut self) -> Round {
+    async fn try_all(&mut self, outage: &mut Outage) -> Round {
         for endpoint in self.host.controllers.endpoints() {
-            let ended = self.try_at(endpoint).await;
+            let ended = self.try_at(endpoint.clone()).await;
             metrics::SESSION_ENDED.inc(&[word(ended.as_ref())]);
             match ended {
                 None => {
@@ -167,13 +172,14 @@ impl Agent {
                     return Round::Held;
                 }
                 Some(End::Goodbye(fault)) => {
-                    tracing::error!(code = %fault.code, message = fault.message, "the cluster refused this host");
+                    let remedy = outage::remedy(&fault);
+                    tracing::error!(code = %fault.code, message = fault.message, remedy, "the cluster refused this host");
                     self.is_oldest_release =
                         !self.is_oldest_release && fault.code == ErrorCode::InvalidArgument;
                     return Round::Refused(fault);
                 }
-                Some(End::Broken(fault)) => tracing::debug!(%fault, "no session"),
-                Some(End::Redirect(_)) => {}
+                Some(End::Broken(fault)) => outage.note(&endpoint, &fault.message),
+                Some(End::Redirect(_)) => outage.note(&endpoint, "it knows no leader"),
             }
         }
         Round::Failed

@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dunlin_model::Identity;
+use dunlin_model::refusal::RefusalCause;
+use dunlin_model::{Identity, Role};
 use dunlin_pki::{CertificateDer, Judge, Keyring, Refusal, Verified, acceptor};
 use rustix::net::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -154,10 +155,24 @@ impl Refusals {
         let text = format!("{}: {error}", from.ip());
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if *last != text {
-            tracing::warn!(from = %from.ip(), %error, "refused a connection on the controllers' port");
+            let remedy =
+                concerns_authority(error).then_some(RefusalCause::OtherAuthority.remedy(Role::Controller));
+            tracing::warn!(from = %from.ip(), %error, remedy, "refused a connection on the controllers' port");
             *last = text;
         }
     }
+}
+
+/// Does one side not trust the authority of the other, as after a rotation that a controller has missed?
+fn concerns_authority(error: &io::Error) -> bool {
+    use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
+    matches!(
+        error.get_ref().and_then(|cause| cause.downcast_ref()),
+        Some(
+            Error::AlertReceived(AlertDescription::UnknownCA)
+                | Error::InvalidCertificate(CertificateError::UnknownIssuer)
+        )
+    )
 }
 
 impl AsyncRead for PeerStream {

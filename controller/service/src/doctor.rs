@@ -17,12 +17,14 @@ mod networks;
 mod notifiers;
 mod pinning;
 mod pools;
+mod refusals;
 mod restore;
 mod sizing;
 #[cfg(test)]
 mod tests;
 mod vms;
 
+use dunlin_model::refusal::Refused;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ControllerId, HostId, Level, Timestamp};
 use dunlin_state::State;
@@ -81,6 +83,8 @@ pub struct Member {
     /// According to the membership.
     pub raft_endpoint: String,
     pub report: Option<ControllerReport>,
+    /// It runs, but with a certificate of an authority that the asking controller does not trust.
+    pub has_other_authority: bool,
 }
 
 /// The status that a controller reports.
@@ -116,6 +120,7 @@ pub struct ControllerReport {
     pub public_certificate: Option<Timestamp>,
     /// On the leader: the sessions of the agents.
     pub hosts: Vec<HostReport>,
+    pub refused: Vec<Refused>,
 }
 
 /// What the leader reports about an agent.
@@ -150,6 +155,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     controllers::authority(state, now, &mut found);
     controllers::releases(state, members, &mut found);
     hosts::hosts(state, members, now, &mut found);
+    refusals::refusals(state, members, &mut found);
     headroom::headroom(state, &mut found);
     compatibility::defaults(state, &mut found);
     pinning::pinning(state, &mut found);

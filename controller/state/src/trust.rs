@@ -79,6 +79,12 @@ impl Trust {
         self.holders.iter()
     }
 
+    /// Has this identity had a certificate that is still remembered?
+    #[must_use]
+    pub fn knows(&self, identity: &Identity) -> bool {
+        self.holders.contains_key(identity)
+    }
+
     /// Is a certificate with this serial number accepted? It is unless it was revoked.
     #[must_use]
     pub fn admits(&self, identity: &Identity, serial: u64) -> bool {

@@ -76,6 +76,7 @@ pub mod power_saving;
 pub mod project;
 pub mod recommendation;
 pub mod recovery;
+pub mod refusal;
 pub mod rights;
 pub mod s3;
 pub mod san;

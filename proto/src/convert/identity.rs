@@ -1,4 +1,4 @@
-//! Conversion of the roles in identities.
+//! Conversion of the roles in identities, and of the causes for which one is refused.
 
 use dunlin_model::Invalid;
 
@@ -7,6 +7,18 @@ use crate::v1;
 
 mod model {
     pub(super) use dunlin_model::Role as IdentityRole;
+    pub(super) use dunlin_model::refusal::RefusalCause;
 }
 
 choices!([default] IdentityRole { Controller, Host, Admin });
+
+choices!(RefusalCause {
+    Expired,
+    Revoked,
+    OtherAuthority,
+    ClockAhead,
+    OldRelease,
+    Copy,
+    BeforeRestore,
+    Restored
+});

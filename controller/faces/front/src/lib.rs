@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use axum::Router;
 use dunlin_model::Identity;
+use dunlin_model::refusal::RefusalCause;
 use dunlin_pki::Refusal;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -38,6 +39,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::rustls::{AlertDescription, Error as TlsError};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -116,13 +118,27 @@ async fn take_all(
 }
 
 /// Shows the operator's certificate to clients that ask for one of its names, and the cluster's own to all others.
-async fn handshake(stream: TcpStream, keys: &Keys) -> std::io::Result<TlsStream<TcpStream>> {
+async fn handshake(stream: TcpStream, keys: &Keys, from: IpAddr) -> std::io::Result<TlsStream<TcpStream>> {
     let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    // Browsers and curl offer HTTP/1.1 as well.
+    let is_daemon = begun.client_hello().alpn().is_some_and(|offered| offered.eq([&b"h2"[..]]));
     let public = keys.public.as_ref().and_then(|public| public.server_for(&begun.client_hello()));
     let config = public.or_else(|| keys.keyring.server());
-    begun
-        .into_stream(config.ok_or_else(|| std::io::Error::other("this controller has no certificate"))?)
-        .await
+    let config = config.ok_or_else(|| std::io::Error::other("this controller has no certificate"))?;
+    begun.into_stream(config).await.inspect_err(|error| {
+        if let Some(cause) = callers_objection(error).filter(|_| is_daemon) {
+            keys.refusals.note(None, from.to_string(), cause);
+        }
+    })
+}
+
+/// Why the caller has refused this controller's certificate, if that is what ended the handshake.
+fn callers_objection(error: &std::io::Error) -> Option<RefusalCause> {
+    match error.get_ref()?.downcast_ref()? {
+        TlsError::AlertReceived(AlertDescription::UnknownCA) => Some(RefusalCause::OtherAuthority),
+        TlsError::AlertReceived(AlertDescription::CertificateExpired) => Some(RefusalCause::ClockAhead),
+        _ => None,
+    }
 }
 
 /// Serves one connection from the network, from its handshake to its end.
@@ -135,7 +151,8 @@ async fn arrive(
     closing: CancellationToken,
 ) {
     let info = TcpConnectInfo { local_addr: stream.local_addr().ok(), remote_addr: stream.peer_addr().ok() };
-    let mut stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, &keys)).await {
+    let from = info.remote_addr.map_or(IpAddr::from([0, 0, 0, 0]), |from| from.ip());
+    let mut stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, &keys, from)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(from = ?info.remote_addr, %error, "a handshake failed");
@@ -146,8 +163,8 @@ async fn arrive(
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     // A caller who was revoked before is unknown, and told so with each request. One who is revoked later is cut off.
     let proved = keys.judge(&chain).and_then(|peer| keys.admit(&peer).map(|()| peer));
+    let proved = proved.inspect_err(|refusal| keys.note_refusal(&chain, refusal, from));
     let arrival = proved.map_or_else(Arrival::Nobody, Arrival::Proved);
-    let from = info.remote_addr.map_or(IpAddr::from([0, 0, 0, 0]), |from| from.ip());
     let place = matches!(arrival, Arrival::Nobody(_)).then(|| anonymous.admit(from));
     if matches!(place, Some(None)) {
         metrics::API_SHED.inc(&["connections without a certificate"]);

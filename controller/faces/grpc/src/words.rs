@@ -4,8 +4,9 @@ use std::fmt::Display;
 
 use dunlin_model::image::ImageFormat;
 use dunlin_model::observed::Unmanaged;
+use dunlin_model::refusal::Refused;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Invalid, Level, Object, Revision, Timestamp, VmId};
-use dunlin_proto::{read, v1};
+use dunlin_proto::{Wire as _, read, v1};
 
 use super::translate::Of;
 use dunlin_service::calls::accounts::{ApiTokenMade, Session};
@@ -264,8 +265,21 @@ impl Of<Inspection> for v1::Inspection {
             machine_memory_bytes: seen.machine_memory_bytes,
             overloaded_ms: seen.overloaded_ms,
             raft_endpoint: seen.raft_endpoint,
+            refused: seen.refused.into_iter().map(v1::Refused::of).collect(),
         }
     }
+}
+
+impl Of<Refused> for v1::Refused {
+    fn of(Refused { identity, address, cause, age_ms }: Refused) -> Self {
+        let identity = identity.map(|identity| identity.to_string()).unwrap_or_default();
+        Self { identity, address, cause: cause.to_wire(), age_ms }
+    }
+}
+
+/// None if only a later release knows its cause.
+fn refused(v1::Refused { identity, address, cause, age_ms }: v1::Refused) -> Option<Refused> {
+    Some(Refused { identity: identity.parse().ok(), address, cause: read(cause, "cause").ok()?, age_ms })
 }
 
 impl Of<v1::Inspection> for Inspection {
@@ -305,6 +319,7 @@ impl Of<v1::Inspection> for Inspection {
             machine_memory_bytes: seen.machine_memory_bytes,
             overloaded_ms: seen.overloaded_ms,
             raft_endpoint: seen.raft_endpoint,
+            refused: seen.refused.into_iter().filter_map(refused).collect(),
         }
     }
 }

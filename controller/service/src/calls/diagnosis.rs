@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_model::refusal::Refused;
 use dunlin_model::rights::Verb;
 use dunlin_model::{ControllerId, Fault, HostId, Kind, Level, Timestamp};
 use dunlin_state::rights::Scope;
@@ -10,6 +11,7 @@ use futures_util::future::join_all;
 use super::access;
 use super::call::Call;
 use super::node::Node;
+use super::others::PeerCluster;
 use crate::clock;
 use crate::doctor::{self, ControllerReport, Finding, HostReport, Member};
 
@@ -52,6 +54,8 @@ pub struct Inspection {
     pub overloaded_ms: u64,
     /// According to its own options; empty if unknown.
     pub raft_endpoint: String,
+    /// The machines that it has turned away lately.
+    pub refused: Vec<Refused>,
 }
 
 /// An agent as its session shows it.
@@ -112,6 +116,7 @@ fn own(node: &Node) -> Inspection {
         certificate_expires: node.keys.keyring.ring().shown.map(|shown| shown.expires),
         hosts: if leads { hosts.collect() } else { Vec::new() },
         raft_endpoint: node.config.raft_endpoint.clone(),
+        refused: node.keys.refusals.recent(),
         lost_store: raft.lost_store,
         disk_hangs_ms: hangs,
         audit_trouble: node.audit.trouble(),
@@ -135,12 +140,10 @@ pub async fn diagnose(node: &Node, call: &Call, asker_now: Option<Timestamp>) ->
         let (id, votes) = (*id, raft.voters.contains(id));
         let endpoint = endpoints.get(&id).unwrap_or(&member.api);
         async move {
-            Member {
-                id,
-                votes,
-                raft_endpoint: member.raft.clone(),
-                report: report(node, call, id, endpoint).await,
-            }
+            let (report, cluster) =
+                tokio::join!(report(node, call, id, endpoint), node.others.peer_cluster(endpoint));
+            let has_other_authority = cluster == PeerCluster::OtherAuthority;
+            Member { id, votes, raft_endpoint: member.raft.clone(), report, has_other_authority }
         }
     });
     let members = join_all(ask).await;
@@ -175,6 +178,7 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         machine_memory_bytes: seen.machine_memory_bytes,
         overloaded_ms: seen.overloaded_ms,
         raft_endpoint: seen.raft_endpoint,
+        refused: seen.refused,
         lost_store: seen.lost_store,
         free_bytes: seen.free_bytes,
         certificate: seen.certificate_expires,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::{ControllerId, Timestamp};
+use dunlin_model::refusal::RefusalCause;
+use dunlin_model::{ControllerId, Role, Timestamp};
 use dunlin_state::State;
 
 use super::{ControllerReport, Finding, Grade, Member, say};
@@ -45,14 +46,7 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
         let advice = "add a third: run `dunlin token create --for controller`, and `dunlin join TOKEN` on the new machine";
         say(found, Grade::Warning, "quorum", "cluster", what.to_owned(), advice);
     }
-    for silent in members.iter().filter(|one| one.report.is_none()) {
-        let advice = &format!(
-            "check that it is running and can be reached at {}; its log says why it stopped. If its address has changed, run `dunlin set-address` there",
-            silent.raft_endpoint
-        );
-        let about = format!("controller {}", silent.id);
-        say(found, Grade::Warning, "quorum", &about, "does not answer".to_owned(), advice);
-    }
+    members.iter().filter(|one| one.report.is_none()).for_each(|member| silent(member, found));
     let reports = || members.iter().filter_map(|one| Some((one.id, one.report.as_ref()?)));
     let leading = reports().filter(|(_, report)| report.leads).count();
     if alive >= need && leading != 1 {
@@ -71,6 +65,20 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
         let what = format!("controllers report different leaders: {leaders:?}");
         say(found, Grade::Warning, "quorum", "cluster", what, "try again in a moment");
     }
+}
+
+fn silent(member: &Member, found: &mut Vec<Finding>) {
+    let about = format!("controller {}", member.id);
+    if member.has_other_authority {
+        let cause = RefusalCause::OtherAuthority;
+        let what = format!("is running, but {}", cause.problem());
+        return say(found, Grade::Warning, "quorum", &about, what, cause.remedy(Role::Controller));
+    }
+    let advice = &format!(
+        "check that it is running and can be reached at {}; its log says why it stopped. If its address has changed, run `dunlin set-address` there",
+        member.raft_endpoint
+    );
+    say(found, Grade::Warning, "quorum", &about, "does not answer".to_owned(), advice);
 }
 
 /// Finds controllers that answer calls, but that the leader has marked as down. One that has caught up since has just come back.
@@ -172,15 +180,17 @@ pub(super) fn releases(state: &State, members: &[Member], found: &mut Vec<Findin
     let reports: Vec<_> = members.iter().filter_map(|one| one.report.as_ref()).collect();
     let versions: BTreeSet<_> = reports.iter().map(|report| report.version.as_str()).collect();
     if versions.len() > 1 {
-        let all: Vec<_> = versions.iter().copied().collect();
-        let what = format!("controllers run different releases: {}", all.join(" and "));
+        let each = members
+            .iter()
+            .filter_map(|one| Some(format!("{} runs {}", one.id, one.report.as_ref()?.version)));
+        let what = format!("controllers run different releases: {}", each.collect::<Vec<_>>().join(", "));
         say(
             found,
             Grade::Warning,
             "version",
             "cluster",
             what,
-            "upgrade the others too (docs/upgrade-and-backup.md)",
+            "upgrade the older ones too (docs/upgrade-and-backup.md)",
         );
     }
     let hosts = reports.iter().flat_map(|report| &report.hosts).map(|host| host.level);

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::capabilities::Accel;
-use dunlin_model::host::{HostPhase, HostStatus};
-use dunlin_model::{Identity, Timestamp};
+use dunlin_model::host::{Host, HostPhase, HostStatus};
+use dunlin_model::refusal::RefusalCause;
+use dunlin_model::{Identity, Role, Timestamp};
 use dunlin_state::State;
 
 use super::controllers::certificate;
+use super::refusals::Refusals;
 use super::{Finding, Grade, HostReport, Member, say};
 
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Free space below which a host may soon have none left for its guests, MiB: a guest writes that much within minutes.
 const HOST_SPACE_LOW_MIB: u64 = 1024;
 /// Above this use of its memory, percent, a host is about to swap or to kill a VM.
@@ -26,6 +29,7 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
         .holders()
         .filter_map(|(who, holder)| Some((who, holder.issued.iter().map(|issued| issued.expires).max()?)))
         .collect();
+    let refusals = Refusals::of(members);
     for host in state.hosts() {
         let uid = host.metadata.uid;
         let about = format!("host {}", host.metadata.name);
@@ -38,10 +42,7 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
             continue;
         }
         if host.status.phase != HostPhase::Up {
-            let minutes = now.0.saturating_sub(host.status.since.0) / 60_000;
-            let what = format!("has been {:?} for {minutes} min: {}", host.status.phase, host.status.message);
-            let advice = "check that the machine is on, and that its agent runs and can reach a controller; if it is off, `dunlin host confirm-off NAME` starts its VMs on shared storage elsewhere; if it is off for good, run `dunlin host remove NAME --force`";
-            say(found, Grade::Error, "host", &about, what, advice);
+            down(&about, host, refusals.of_host(host), now, found);
             continue;
         }
         if leader.is_some() {
@@ -56,6 +57,20 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
         equipment(&about, &host.status, found);
     }
     failed_maintenance(state, found);
+}
+
+/// Reports a host without a session. `refusal`: why it does not get in, if it tries.
+fn down(about: &str, host: &Host, refusal: Option<RefusalCause>, now: Timestamp, found: &mut Vec<Finding>) {
+    let (status, minutes) = (&host.status, now.millis_since(host.status.since) / 60_000);
+    let (cause, advice) = match refusal {
+        Some(cause) => (format!("it is on, but {}", cause.problem()), cause.remedy(Role::Host)),
+        None => (
+            status.message.clone(),
+            "check that the machine is on, and that its agent runs and can reach a controller; if it is off, `dunlin host confirm-off NAME` starts its VMs on shared storage elsewhere; if it is off for good, run `dunlin host remove NAME --force`",
+        ),
+    };
+    let what = format!("has been {:?} for {minutes} min: {cause}", status.phase);
+    say(found, Grade::Error, "host", about, what, advice);
 }
 
 /// Reports the hosts that the last maintenance has left cordoned.
@@ -108,9 +123,15 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
         say(found, Grade::Error, "host", about, what, advice);
     }
     let mut warn = |check, what, advice| say(found, Grade::Warning, check, about, what, advice);
-    if status.agent_version != env!("CARGO_PKG_VERSION") {
+    if status.agent_version != RELEASE {
         let what = format!("its agent runs release {}", status.agent_version);
-        warn("version", what, "upgrade it; its VMs keep running (docs/upgrade-and-backup.md)");
+        let advice = match numbers(&status.agent_version) > numbers(RELEASE) {
+            true => {
+                "that is newer than this controller: upgrade the controllers (docs/upgrade-and-backup.md)"
+            }
+            false => "upgrade it; its VMs keep running (docs/upgrade-and-backup.md)",
+        };
+        warn("version", what, advice);
     }
     let free_mib = status.capabilities.disk_free_mib;
     if free_mib < HOST_SPACE_LOW_MIB {
@@ -144,4 +165,9 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
             warn("driver", what, "see \"The fast path\" in docs/drivers.md, then restart the agent");
         }
     }
+}
+
+/// The numbers in the name of a release, by which releases are ordered.
+fn numbers(release: &str) -> Vec<u64> {
+    release.split('.').map_while(|number| number.parse().ok()).collect()
 }

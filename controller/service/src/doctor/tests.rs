@@ -23,6 +23,7 @@ fn well(id: u64) -> Member {
         votes: true,
         raft_endpoint: format!("10.0.0.{id}:7401"),
         report: Some(report),
+        has_other_authority: false,
     }
 }
 

@@ -2,20 +2,24 @@
 
 use std::fs::Permissions;
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dunlin_model::identity::{Authority, Issued};
-use dunlin_model::{ControllerId, Fault, Identity, Timestamp};
+use dunlin_model::refusal::RefusalCause;
+use dunlin_model::{ControllerId, Fault, Identity, Role, Timestamp};
 use dunlin_pki::{
     CertificateDer, FileError, Grant, KeyPair, Keyring, PkiError, PublicCertificate, Refusal, Ring, Shown,
-    Trust, Usage, Verified, pem_certificates, read_roots, read_shown, sign, verify, write_roots, write_shown,
+    Trust, Usage, Verified, claimed_identity, pem_certificates, read_roots, read_shown, sign, verify,
+    write_roots, write_shown,
 };
 use dunlin_state::Trust as Believed;
 use tokio::sync::watch;
 
+use super::Refusals;
 use super::bundle::{self, Founding};
 use crate::caller::{Caller, Peer, Via};
 use crate::clock::ClusterTime;
@@ -117,6 +121,7 @@ pub struct Keys {
     /// The operator's own certificate, if there is one.
     pub public: Option<PublicCertificate>,
     pub time: Arc<ClusterTime>,
+    pub refusals: Refusals,
     founding: Mutex<Option<Founding>>,
     /// Whom the cluster trusts, by the newest state that this controller has seen.
     believed: watch::Sender<Believed>,
@@ -148,6 +153,7 @@ impl Keys {
             keyring: Keyring::new(ring, config.clock.clone())?,
             public: config.public_certificate.clone().map(PublicCertificate::open).transpose()?,
             time,
+            refusals: Refusals::default(),
             founding: Mutex::new(founding),
             believed: watch::Sender::new(Believed::default()),
         }))
@@ -187,6 +193,20 @@ impl Keys {
                 .filter(|peer| self.believed.borrow().is_last_of_host(&peer.identity, peer.serial))
                 .ok_or(refusal)
         })
+    }
+
+    /// Records that a machine of this cluster was refused for its certificate.
+    pub fn note_refusal(&self, chain: &[CertificateDer<'_>], refusal: &Refusal, from: IpAddr) {
+        let cause = match refusal {
+            Refusal::Expired => RefusalCause::Expired,
+            Refusal::Revoked(_) => RefusalCause::Revoked,
+            Refusal::Foreign => RefusalCause::OtherAuthority,
+            _ => return,
+        };
+        let identity = chain.first().and_then(claimed_identity).filter(|who| who.role() != Role::Admin);
+        if identity.as_ref().is_some_and(|identity| self.believed.borrow().knows(identity)) {
+            self.refusals.note(identity, from.to_string(), cause);
+        }
     }
 
     /// Refuses a caller whose certificate was revoked.

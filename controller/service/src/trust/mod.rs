@@ -14,8 +14,10 @@
 mod bundle;
 mod issue;
 mod keys;
+mod refusals;
 
 pub use bundle::{Bundle, bundle};
 pub use issue::{certify_restored, life_ms};
 pub use keys::KeysError;
 pub use keys::{AUTHORITIES, FOLDER, IDENTITY, Keys, make_private};
+pub use refusals::Refusals;

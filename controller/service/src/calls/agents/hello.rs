@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::HostStatus;
+use dunlin_model::refusal::RefusalCause;
 use dunlin_model::{ErrorCode, Fault, HostId, Identity, Invalid, Level};
 use dunlin_state::{Command, Stamp, State};
 
@@ -83,6 +84,7 @@ pub async fn open(
     let host = identify(&view, &hello, &peer)?;
     let capabilities = hello.capabilities.clone()?;
     if hello.level < view.level() {
+        node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::OldRelease);
         return Err(too_old(&hello.version, hello.level, view.level()));
     }
     let is_pinged = hello.waits_for_turn;
@@ -122,6 +124,7 @@ async fn open_in_turn(
     };
     let handle = node.sessions.handle(hello.instance, address, hello.level, agent);
     if let Err(rival) = node.sessions.claim(host, &handle).await {
+        node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::Copy);
         let address =
             rival.address.map_or_else(|| "an unknown address".into(), |address| address.to_string());
         let message = format!("another agent with the identity of host {host} is running at {address}");
