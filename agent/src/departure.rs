@@ -15,6 +15,7 @@ pub const ENTRIES: &[&str] = &[
     "ca",
     "identity",
     "joining",
+    "machine",
     "lock",
     "lease",
     "vms",
@@ -43,6 +44,12 @@ pub fn controllers(config: &Config) -> Result<Vec<String>, Error> {
     let stored = identity::stored_controllers(&config.data_dir)?;
     let configured = config.controllers.iter().filter(|endpoint| !stored.contains(endpoint));
     Ok(stored.iter().chain(configured).cloned().collect())
+}
+
+/// Is the data folder a copy of another host's? Then its certificate must not be used.
+#[must_use]
+pub fn is_copy(config: &Config) -> bool {
+    dunlin_pki::Machine::this(&config.data_dir, &config.address).check(&config.data_dir).is_err()
 }
 
 /// The folders that still hold data of VMs, whether or not the cluster knows of it.

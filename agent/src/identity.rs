@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_model::{ClusterId, ErrorCode, Fault, HostId, Invalid, Role, Secret};
-use dunlin_pki::{Clock, JoinToken, KeyPair, Keyring, Ring, Sha256, Trust};
+use dunlin_pki::{Clock, CopiedMachine, JoinToken, KeyPair, Keyring, Machine, Ring, Sha256, Trust};
 use dunlin_proto::{OrFault as _, v1};
 use dunlin_storage::DirLock;
 use dunlin_storage::durable;
@@ -93,6 +93,9 @@ pub enum IdentityError {
         /// What the controllers said.
         message: String,
     },
+    /// The data folder was copied from another machine.
+    #[error(transparent)]
+    Copy(#[from] CopiedMachine),
     /// The host's key or certificate cannot be used.
     #[error(transparent)]
     Keys(#[from] KeysError),
@@ -170,6 +173,14 @@ pub(crate) async fn enrol(config: &Config) -> Result<Identity, IdentityError> {
         }
     };
     let keys = Keys::open(&config.data_dir)?;
+    let machine = Machine::this(&config.data_dir, &config.address);
+    if let Some(keys) = &keys
+        && let Err(copy) = machine.check(&config.data_dir)
+    {
+        report_copy(config, &known, keys).await;
+        return Err(copy.into());
+    }
+    machine.store(&config.data_dir);
     let known = match (&known.cluster, &config.token, &keys) {
         (Some(_), None, Some(_)) => known,
         // The token was used already, and works only once. A certificate that has expired may have done so only by a wrong clock.
@@ -190,6 +201,19 @@ pub(crate) async fn enrol(config: &Config) -> Result<Identity, IdentityError> {
     let keys = keys.ok_or_else(|| IdentityError::NoKeys { path: config.data_dir.clone() })?;
     keys::joined(&config.data_dir);
     Ok(Identity { path, host, keys, cluster, controllers, used_token })
+}
+
+/// Tells the first controller that listens that this machine is a copy, so that `doctor` names it.
+async fn report_copy(config: &Config, known: &OnDisk, keys: &Keys) {
+    let controllers =
+        Controllers::new(known.controllers.iter().chain(&config.controllers).cloned(), keys.keyring.dialer());
+    for endpoint in controllers.endpoints() {
+        let Ok(channel) = controllers.dial(&endpoint).await else { continue };
+        let request = v1::ReportCopyRequest { address: config.address.clone() };
+        if v1::setup_client::SetupClient::new(channel).report_copy(request).await.is_ok() {
+            return;
+        }
+    }
 }
 
 /// Joins again under the same UID. If that fails, the host keeps its identity.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use dunlin_model::Invalid;
 use dunlin_model::causes::chain;
-use futures_util::future::LocalBoxFuture;
+use dunlin_pki::{CopiedMachine, Machine};
+use futures_util::future::{LocalBoxFuture, join_all};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ use dunlin_service::calls::upgrade::{TooOld, outgrown, readable, renew_store};
 use dunlin_service::calls::{self, Node, Opening, Others, keep_blobs, keep_image_sizes, keep_uploads};
 use dunlin_service::clock::ClusterTime;
 use dunlin_service::login;
-use dunlin_service::trust::{Keys, KeysError};
+use dunlin_service::trust::{FOLDER, Keys, KeysError};
 
 /// How long calls under way may take to end when the controller stops. Streams are told to end at once.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,6 +48,9 @@ pub enum RunError {
     /// It has no identity, or that of another controller.
     #[error("this controller has no valid identity")]
     Keys(#[from] KeysError),
+    /// Its data directory was copied from another machine.
+    #[error(transparent)]
+    Copy(#[from] CopiedMachine),
     /// The local socket cannot be opened.
     #[error(transparent)]
     Local(#[from] LocalError),
@@ -160,6 +164,8 @@ impl Controller {
         let time = ClusterTime::new(config.clock.clone(), timekeeping::saved(&config.data_dir));
         enrol(&config).await?;
         let keys = Keys::open(&config, Arc::clone(&time))?;
+        let others: Arc<dyn Others> = Arc::new(Peers::new(keys.keyring.dialer()));
+        refuse_copy(&config, &*others).await?;
         let replica = calls::open(&config, time.as_clock(), wire(&keys), keys.founding().is_some()).await?;
         time.follow(replica.read().time);
         if let Err(old) = readable(replica.read().level(), config.level) {
@@ -173,7 +179,6 @@ impl Controller {
         let local = Local::open(&config.data_dir)?;
         let listeners = libvirt::Listeners::open(&config).await?;
         let (id, endpoint) = (config.id, config.api_endpoint.clone());
-        let others: Arc<dyn Others> = Arc::new(Peers::new(keys.keyring.dialer()));
         let node =
             Node::new(config, replica, blobs, (Arc::clone(&keys), others), (Audit::start(audit), provider));
         let node = Arc::new(node);
@@ -215,6 +220,19 @@ impl Controller {
         self.node.audit.written().await;
         self.node.replica.shutdown().await;
     }
+}
+
+/// Refuses a data directory of another machine, before it can vote, and tells the other controllers and the original.
+async fn refuse_copy(config: &Config, others: &dyn Others) -> Result<(), CopiedMachine> {
+    let folder = config.data_dir.join(FOLDER);
+    let machine = Machine::this(&config.data_dir, &config.api_endpoint);
+    if let Err(copy) = machine.check(&folder) {
+        let endpoints = config.peers.iter().map(|peer| &peer.api_endpoint).chain([&copy.original]);
+        join_all(endpoints.map(|endpoint| others.report_copy(endpoint, &config.api_endpoint))).await;
+        return Err(copy);
+    }
+    machine.store(&folder);
+    Ok(())
 }
 
 /// Opens what the data directory has besides the replicated log: image data, and the audit log.

@@ -16,6 +16,7 @@ mod files;
 mod keyring;
 mod keys;
 mod localhost;
+mod machine;
 mod nonce;
 mod outside;
 mod public;
@@ -37,6 +38,7 @@ pub use files::{
 pub use keyring::{Keyring, Ring};
 pub use keys::{KeyPair, PublicKey, Shown};
 pub use localhost::localhost_acceptor;
+pub use machine::{CopiedMachine, Machine};
 pub use nonce::{HASHED_NONCE, login_nonce};
 pub use outside::OutsideTrust;
 pub use public::{PublicCertificate, PublicFiles};

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dunlin_agent::departure::{controllers, running_guests, vm_data};
+use dunlin_agent::departure::{controllers, is_copy, running_guests, vm_data};
 use dunlin_client::Fleet;
 use dunlin_commands::connect::connect;
 use dunlin_commands::failure::Failure;
@@ -95,6 +95,15 @@ struct Membership {
 impl Machine<'_> {
     async fn check(&self) -> Result<Removals, Failure> {
         let mut removals = Removals::default();
+        if self.is_copy() {
+            // Its certificates would remove the original.
+            let message = "this machine is a copy of another one: pass --force to remove Dunlin here, without telling the cluster";
+            return if self.args.force {
+                Ok(removals)
+            } else {
+                Err(Fault::new(ErrorCode::WrongState, message).into())
+            };
+        }
         match self.membership().await {
             Ok(membership) => removals.controller = membership,
             Err(failure) => {
@@ -117,6 +126,15 @@ impl Machine<'_> {
             )));
         }
         Ok(removals)
+    }
+
+    fn is_copy(&self) -> bool {
+        let data_dir = &self.controller.data_dir;
+        let is_copied_controller = self.controller.member().is_ok_and(|member| {
+            let machine = dunlin_pki::Machine::this(data_dir, &format!("https://{}", member.api));
+            machine.check(&data_dir.join("tls")).is_err()
+        });
+        is_copied_controller || self.host.as_ref().is_some_and(is_copy)
     }
 
     /// None: the machine has no controller that belongs to a cluster.

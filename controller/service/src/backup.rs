@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use dunlin_model::causes::chain;
 use dunlin_model::{ClusterId, ControllerId, Kind, Timestamp};
-use dunlin_pki::{CertificateDer, FileError, PkiError, Shown, write_roots, write_shown};
+use dunlin_pki::{CertificateDer, FileError, Machine, PkiError, Shown, write_roots, write_shown};
 use dunlin_state::{State, snapshot};
 use serde::{Deserialize, Serialize};
 
@@ -154,6 +154,7 @@ enum Restored {
 impl Restored {
     fn write(&self, target: &Target) -> Result<(), BackupError> {
         let folder = target.data_dir.join(trust::FOLDER);
+        Machine::forget(&folder).map_err(|source| FileError::Io { path: folder.clone(), source })?;
         match self {
             Self::Founder(bundle) => bundle.write(&folder)?,
             Self::Certified(shown, authorities) => {

@@ -46,7 +46,7 @@ const OPEN: &[&str] = &[
 const EVERYBODYS: &[&str] =
     &["/dunlin.v1.Identities/Renew", "/dunlin.v1.Identities/WhoAmI", "/v1/certificates/renew"];
 /// What an agent may call as well: its session and tunnels, the data of images, lists of images and templates (`List` looks at the
-/// kind), and its own removal.
+/// kind), its own removal, and the report that it is a copy.
 const AGENTS: &[&str] = &[
     "/dunlin.v1.AgentGate/Session",
     "/dunlin.v1.AgentGate/Tunnel",
@@ -54,6 +54,7 @@ const AGENTS: &[&str] = &[
     "/dunlin.v1.Fleet/DownloadBlob",
     "/dunlin.v1.Fleet/List",
     "/dunlin.v1.Setup/Leave",
+    "/dunlin.v1.Setup/ReportCopy",
 ];
 /// What only an agent may call.
 const AGENT_GATE: &str = "/dunlin.v1.AgentGate/";

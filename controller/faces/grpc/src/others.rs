@@ -16,6 +16,7 @@ use dunlin_model::network::NetworkCheck;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::{ClusterId, ErrorCode, Fault, Kind, Level, Object, Timestamp};
 use dunlin_pki::NotOurs;
+use dunlin_proto::v1::setup_client::SetupClient;
 use dunlin_proto::{GrpcFault as _, OrFault as _, is_unknown_call, v1};
 use futures_util::StreamExt as _;
 use tonic::transport::Channel;
@@ -305,6 +306,12 @@ impl Others for Peers {
         let mut client = operator(self.channel(endpoint).ok()?);
         let seen = tokio::time::timeout(ASK_TIMEOUT, client.inspect(request)).await.ok()?.ok()?;
         Some(Inspection::of(seen.into_inner()))
+    }
+
+    async fn report_copy(&self, endpoint: &str, address: &str) {
+        let Ok(channel) = self.channel(endpoint) else { return };
+        let request = v1::ReportCopyRequest { address: address.to_owned() };
+        drop(tokio::time::timeout(ASK_TIMEOUT, SetupClient::new(channel).report_copy(request)).await);
     }
 
     async fn list_audit(&self, endpoint: &str, call: &Call, query: &AuditQuery) -> Result<AuditLines, Fault> {

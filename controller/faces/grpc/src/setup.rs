@@ -1,4 +1,4 @@
-//! The Setup service, for `dunlin join` and `dunlin leave`.
+//! The Setup service, for the calls of machines on their own behalf.
 
 use std::sync::Arc;
 
@@ -43,12 +43,21 @@ impl Machines {
             Ok(Response::new(v1::LeaveResponse {}))
         })
     }
+
+    fn report_copy(&self, request: Request<v1::ReportCopyRequest>) -> Answered<'_, v1::ReportCopyResponse> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            setup::report_copy(&self.node, &call.caller, &request.get_ref().address)?;
+            Ok(Response::new(v1::ReportCopyResponse {}))
+        })
+    }
 }
 
 impl Setup for Machines {
     dunlin_proto::rpcs! {
         check_join(v1::CheckJoinRequest) -> v1::CheckJoinResponse;
         leave(v1::LeaveRequest) -> v1::LeaveResponse;
+        report_copy(v1::ReportCopyRequest) -> v1::ReportCopyResponse;
     }
 }
 

@@ -92,6 +92,9 @@ pub trait Others: Debug + Send + Sync {
     /// The status of a controller; none when it does not answer in time.
     async fn inspect(&self, endpoint: &str, call: &Call) -> Option<Inspection>;
 
+    /// Tells a controller that this one, at `address`, is a copy. Whether it has heard changes nothing here.
+    async fn report_copy(&self, endpoint: &str, address: &str);
+
     /// Lines of a controller's audit log.
     async fn list_audit(&self, endpoint: &str, call: &Call, query: &AuditQuery) -> Result<AuditLines, Fault>;
 

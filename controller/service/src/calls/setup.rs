@@ -1,9 +1,10 @@
-//! The calls of a machine on its own behalf: whether it could join, and the removal of its host.
+//! The calls of a machine on its own behalf: whether it could join, the removal of its host, and the report that it is a copy.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dunlin_model::refusal::RefusalCause;
 use dunlin_model::rights::Verb;
 use dunlin_model::{ErrorCode, Fault, Identity, Invalid, Level, Name, Role, Secret};
 use dunlin_state::Write;
@@ -88,4 +89,13 @@ pub async fn leave(node: &Node, caller: &Caller, dry_run: bool) -> Result<(), Fa
     }
     let entry = Entry::of(caller, Verb::Delete.as_str()).about("Host", &node.host_name(&view, uid), None);
     commit::noted(node, entry, key, write).await.map(drop)
+}
+
+/// Records that the caller is a copy of the host or controller whose certificate it has.
+pub fn report_copy(node: &Node, caller: &Caller, address: &str) -> Result<(), Fault> {
+    let machine = caller.peer.as_ref().filter(|peer| peer.identity.role() != Role::Admin);
+    let machine = machine
+        .ok_or_else(|| Fault::new(ErrorCode::Forbidden, "only hosts and controllers can be copies"))?;
+    node.keys.refusals.note(Some(machine.identity.clone()), address.to_owned(), RefusalCause::Copy);
+    Ok(())
 }

@@ -357,6 +357,7 @@ fn without_fields(call: &str) -> Requests {
         | "Monitor/GetFrame"
         | "Setup/CheckJoin"
         | "Setup/Leave"
+        | "Setup/ReportCopy"
         | "AgentGate/Session"
         | "AgentGate/Tunnel"
         | "AgentGate/CertifyMigration"
