@@ -16,11 +16,15 @@ use dunlin_commands::output;
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// Backup file written by `backup`
-    file: PathBuf,
+    #[arg(required_unless_present = "in_place")]
+    file: Option<PathBuf>,
+    /// Instead of a backup, use all that the stopped controller in --data-dir has; it becomes the only controller
+    #[arg(long, conflicts_with_all = ["file", "new_identity", "check"])]
+    in_place: bool,
     /// First controller of the restored cluster: ID=API_ADDRESS/RAFT_ADDRESS
     #[arg(long, value_name = "ID=API/RAFT", required_unless_present = "check")]
     member: Option<MemberArg>,
-    /// Data directory of that controller; it must be empty or not exist yet
+    /// Data directory of that controller; without --in-place, it must be empty or not exist yet
     #[arg(long, required_unless_present = "check")]
     data_dir: Option<PathBuf>,
     /// Restore as a new cluster: all VMs stopped, no hosts; agents of the old cluster do not belong to it
@@ -72,8 +76,8 @@ fn described(head: &backup::Head) -> String {
 pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let local = |error: backup::BackupError| Failure::Local(chain(&error));
     let (Some(member), Some(data_dir)) = (&args.member, &args.data_dir) else {
-        let (head, _) = backup::read(&args.file).map_err(local)?;
-        return output::line(&format!("{} is intact: {}", args.file.display(), described(&head)));
+        let file = args.file.clone().unwrap_or_default();
+        return output::line(&format!("{} is intact: {}", file.display(), check(&file)?));
     };
     if member.id.0 == 0 {
         return Err(Invalid::new("--member", "0 is not a valid controller ID", "1 and up").into());
@@ -86,7 +90,16 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         new_identity: args.new_identity,
     };
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    let (head, cluster) = backup::restore(&args.file, &target).map_err(local)?;
+    let start = format!("start it with --member {}={}/{}", member.id, member.api, member.raft);
+    let Some(file) = &args.file else {
+        let (head, old_log) = backup::promote(&target).map_err(local)?;
+        output::line(&format!("controller {} is now the only one of {}", member.id, described(&head)))?;
+        output::line(&format!("its old log is kept in {}", old_log.display()))?;
+        return output::line(&format!(
+            "{start}; every host is cordoned: check `dunlin doctor`, then uncordon it"
+        ));
+    };
+    let (head, cluster) = backup::restore(file, &target).map_err(local)?;
     output::line(&format!("restored {}", described(&head)))?;
     output::line(&format!("into {}, controller {} of cluster {cluster}", data_dir.display(), member.id))?;
     let next = if args.new_identity {
@@ -94,5 +107,5 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     } else {
         "every host is cordoned: check what runs there, then uncordon it; import the images again"
     };
-    output::line(&format!("start it with --member {}={}/{}; {next}", member.id, member.api, member.raft))
+    output::line(&format!("{start}; {next}"))
 }

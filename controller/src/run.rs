@@ -23,6 +23,7 @@ use dunlin_faces::libvirt;
 use dunlin_raft::{MembershipError, OpenError, StopReason, Threads, Wire};
 use dunlin_service::audit::{Audit, AuditError, Files};
 use dunlin_service::blob::{BlobError, BlobStore};
+use dunlin_service::calls::succession::{self, Superseded};
 use dunlin_service::calls::upgrade::{TooOld, outgrown, readable, renew_store};
 use dunlin_service::calls::{self, Node, Opening, Others, keep_blobs, keep_image_sizes, keep_uploads};
 use dunlin_service::clock::ClusterTime;
@@ -51,6 +52,9 @@ pub enum RunError {
     /// Its data directory was copied from another machine.
     #[error(transparent)]
     Copy(#[from] CopiedMachine),
+    /// A restored cluster has replaced it.
+    #[error(transparent)]
+    Superseded(#[from] Superseded),
     /// The local socket cannot be opened.
     #[error(transparent)]
     Local(#[from] LocalError),
@@ -152,6 +156,7 @@ impl Controller {
     /// Opens the data directory and begins to serve. Returns as soon as it listens; a leader may not be known yet.
     pub async fn start(config: Config) -> Result<Self, RunError> {
         config.validate().map_err(RunError::Config)?;
+        succession::refuse_superseded(&config.data_dir)?;
         let address = config.api_listen;
         // First of all, so that a port in use leaves no trace on disk.
         let listener =
@@ -196,7 +201,9 @@ impl Controller {
 
     /// Returns when the controller cannot go on, with the reason.
     pub async fn failed(&self) -> RunError {
+        let mut superseded = self.node.superseded.subscribe();
         tokio::select! {
+            Some(superseded) = async { superseded.wait_for(Option::is_some).await.ok()?.clone() } => superseded.into(),
             reason = self.node.replica.stopped() => RunError::Stopped(reason),
             old = outgrown(&self.node) => RunError::TooOld(old),
             foreign = foreign_data_dir::detect(&self.node) => RunError::ForeignDataDir(foreign),
@@ -257,6 +264,7 @@ fn start_loops(node: &Arc<Node>, leader: &Threads) -> JoinSet<()> {
     loops.spawn(calls::bmc_names::keep(Arc::clone(node)));
     loops.spawn(renewal::keep(Arc::clone(node)));
     loops.spawn(timekeeping::keep(Arc::clone(node)));
+    loops.spawn(succession::announce(Arc::clone(node)));
     loops.spawn(renew_store(Arc::clone(node)));
     loops
 }

@@ -24,6 +24,10 @@ pub const LEVEL_KEY: &str = "dunlin-level";
 /// Metadata key and HTTP header of a response, for a consequence of a write that its caller may not expect.
 pub const WARNING_KEY: &str = "dunlin-warning";
 
+/// Metadata key and HTTP header for the last restore of a cluster. A restored cluster that has most of its hosts sends it, and a client sends
+/// it back from then on, so that controllers from before the restore refuse that client.
+pub const RESTORED_KEY: &str = "dunlin-restored";
+
 /// The `.proto` files as an encoded `FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

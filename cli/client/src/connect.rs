@@ -11,6 +11,7 @@ use crate::contexts::Contexts;
 use crate::endpoint::endpoint;
 use crate::fleet::Fleet;
 use crate::identity::{IdentityFiles, renew};
+use crate::last_restore::LastRestore;
 
 /// Which cluster to connect to, and with which identity.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +67,10 @@ impl ConnectOptions {
         // A session token is sent only to the controllers that issued it.
         let token = self.token.clone().or_else(|| known.token(context, &endpoints));
         let fleet = Fleet::new(&endpoints, own.as_ref().map(|(keyring, _)| keyring))?.with_token(token);
+        // Whoever names the endpoints means those controllers.
+        let last_restore =
+            name.filter(|_| self.endpoints.is_empty()).map(|name| LastRestore::of(&self.contexts, name));
+        let fleet = fleet.with_last_restore(last_restore);
         Ok(Connection { fleet, endpoints, own })
     }
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dunlin_model::cluster::RestoreMark;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Level, Name, Secret};
 use dunlin_pki::{Keyring, UnixDialer};
-use dunlin_proto::{LEVEL_KEY, WARNING_KEY, v1};
+use dunlin_proto::{LEVEL_KEY, RESTORED_KEY, WARNING_KEY, v1};
 use tokio::time::Instant;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -24,6 +25,7 @@ use v1::setup_client::SetupClient;
 use self::unanswered::{Failed, fault_of};
 use crate::Error;
 use crate::endpoint::{SOCKET, endpoint};
+use crate::last_restore::LastRestore;
 
 /// Longest time for a request with all retries: longer than two elections and a slow disk.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -76,6 +78,7 @@ pub struct Credentials {
     token: Option<Secret>,
     correlation: String,
     project: Option<Name>,
+    last_restore: Option<Arc<LastRestore>>,
 }
 
 impl Interceptor for Credentials {
@@ -95,6 +98,11 @@ impl Interceptor for Credentials {
             request
                 .metadata_mut()
                 .insert("dunlin-project", project.as_str().parse().map_err(|_| unfit("project"))?);
+        }
+        if let Some(Ok(mark)) =
+            self.last_restore.as_ref().and_then(|last| last.get()).map(|mark| mark.to_string().parse())
+        {
+            request.metadata_mut().insert(RESTORED_KEY, mark);
         }
         request.metadata_mut().insert(LEVEL_KEY, Level::NEWEST.0.into());
         Ok(request)
@@ -121,7 +129,7 @@ impl Fleet {
         };
         let channels = endpoints.iter().map(dial).collect::<Result<_, Error>>()?;
         let correlation = uuid::Uuid::new_v4().simple().to_string();
-        let credentials = Credentials { token: None, correlation, project: None };
+        let credentials = Credentials { token: None, correlation, project: None, last_restore: None };
         Ok(Self {
             unreachable: endpoints.iter().map(|_| AtomicBool::new(false)).collect(),
             preferred: Arc::default(),
@@ -139,6 +147,12 @@ impl Fleet {
     #[must_use]
     pub fn with_token(mut self, token: Option<Secret>) -> Self {
         self.credentials.token = token;
+        self
+    }
+
+    /// The same client, which remembers a restore of its cluster there.
+    pub(crate) fn with_last_restore(mut self, last_restore: Option<LastRestore>) -> Self {
+        self.credentials.last_restore = last_restore.map(Arc::new);
         self
     }
 
@@ -365,6 +379,13 @@ impl Fleet {
             Ok(Ok(response)) => {
                 if let Some(Ok(warning)) = response.metadata().get(WARNING_KEY).map(|value| value.to_str()) {
                     (self.on_warning)(warning);
+                }
+                let mark = response
+                    .metadata()
+                    .get(RESTORED_KEY)
+                    .and_then(|text| RestoreMark::parse(text.to_str().ok()?));
+                if let Some((last_restore, mark)) = self.credentials.last_restore.as_ref().zip(mark) {
+                    last_restore.note(mark);
                 }
                 Ok(response.into_inner())
             }

@@ -23,6 +23,7 @@ mod endpoint;
 mod error;
 mod fleet;
 mod identity;
+mod last_restore;
 mod objects;
 mod older;
 pub mod strictness;

@@ -67,6 +67,6 @@ pub use error::{Leader, MembershipError, OpenError, ProposeError, ReadError, Sto
 pub use machine::{Machine, Stamp, View};
 pub use monitor::Leadership;
 pub use replica::{Metrics, Replica};
-pub use restore::restore;
+pub use restore::{replay, restore};
 pub use threads::{Threads, yield_to_core};
 pub use wire::Wire;

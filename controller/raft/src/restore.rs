@@ -1,4 +1,4 @@
-//! Makes the store of a cluster's first controller from a state that was saved before.
+//! Makes the store of a cluster's first controller from a state that was saved before, or that a surviving controller has.
 //!
 //! The result is like the store of a controller that has taken a snapshot and purged its log: a snapshot, an identity and
 //! no log. The controller is the only voter. Others are added as to any cluster.
@@ -13,9 +13,12 @@ use dunlin_proto::v1 as wire;
 use super::disk::Disk;
 use super::engine::LogEngine;
 use super::identity::Identity;
+use super::log_check;
 use super::snapshot::SnapshotDir;
+use super::state_machine::{Applier, Pending};
 use super::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, meta_to_wire};
-use super::{Config, Machine, Member, StoreError};
+use super::witness::Seen;
+use super::{Config, Machine, Member, StoreError, View};
 
 /// The term of the restored entry: a new cluster's first election takes the next one.
 const TERM: u64 = 1;
@@ -61,4 +64,25 @@ pub fn restore<M: Machine>(
     let engine: Arc<dyn LogEngine> = Arc::new(Disk::open(dir)?);
     Identity::open(&*engine, &Config { cluster: Some(cluster), ..config.clone() })?;
     Ok(())
+}
+
+/// The state after every entry in the log of a stopped controller, over `machine`, the empty state. Entries that it does not know to be
+/// committed count too: the leader may have confirmed them. Blocks.
+pub fn replay<M: Machine>(config: &Config, machine: M) -> Result<View<M>, StoreError> {
+    let dir = &config.data_dir;
+    // Opening a store that is missing would create it.
+    std::fs::metadata(dir.join("IDENTITY")).map_err(|source| StoreError::Io {
+        act: "find a log in",
+        path: dir.clone(),
+        source,
+    })?;
+    let engine = Disk::open(dir)?;
+    let identity = Identity::open(&engine, config)?;
+    if identity.is_newest() {
+        engine.use_newest_layout()?;
+    }
+    let pending = Arc::new(Pending::new(config.id.0, 0));
+    let applier = Applier::open(machine, SnapshotDir::open(dir.join("snapshot"))?, pending, identity.text())?;
+    let entries = log_check::check(&engine, dir, applier.last_applied(), Seen::default())?.entries;
+    applier.replay(&entries).map_err(|what| StoreError::Damaged { path: dir.clone(), what })
 }

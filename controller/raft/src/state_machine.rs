@@ -245,6 +245,15 @@ impl<M: Machine> Applier<M> {
         result.map_err(io::Error::other)
     }
 
+    /// Applies those of these entries that follow the snapshot, without a core. Blocks.
+    pub(super) fn replay(self, entries: &[Entry]) -> Result<View<M>, String> {
+        let mut position = self.position().clone();
+        let first = entries
+            .partition_point(|entry| position.last.is_some_and(|last| entry.log_id.index <= last.index));
+        apply_all(&mut position, &entries[first..], &self.pending, &mut Vec::new())?;
+        Ok(position.view())
+    }
+
     pub(super) fn views(&self) -> watch::Receiver<View<M>> {
         self.views.subscribe()
     }

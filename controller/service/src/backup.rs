@@ -11,9 +11,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use dunlin_model::causes::chain;
+use dunlin_model::cluster::Controller;
 use dunlin_model::{ClusterId, ControllerId, Kind, Timestamp};
-use dunlin_pki::{CertificateDer, FileError, Machine, PkiError, Shown, write_roots, write_shown};
+use dunlin_pki::{
+    CertificateDer, FileError, Machine, PkiError, Shown, write_private, write_roots, write_shown,
+};
 use dunlin_state::{State, snapshot};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 
 use crate::config::host_of;
@@ -24,6 +28,10 @@ use dunlin_raft::sealed::{self, BUFFER_BYTES, Format};
 use dunlin_raft::{Member, StoreError};
 
 const BACKUP: Format = Format { magic: b"DUNLBKUP", version: 1, noun: "Dunlin backup" };
+
+/// The folder of the log in a data directory, and that of a log which is about to replace it.
+const STORE: &str = "raft";
+const DRAFT: &str = "raft.new";
 
 /// The header of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +54,21 @@ pub struct Head {
     pub hosts: usize,
 }
 
+/// The controllers in a backup, and when it was restored. It is stored beside the log of the restored controller.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Predecessors {
+    pub(crate) restored: Timestamp,
+    pub(crate) controllers: Vec<Controller>,
+}
+
+impl Predecessors {
+    const FILE: &str = "PREDECESSORS";
+
+    pub(crate) fn read(data_dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(data_dir.join(STORE).join(Self::FILE)).ok()?).ok()
+    }
+}
+
 /// Why a backup could not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -63,15 +86,17 @@ pub enum BackupError {
     /// Its certificate and key could not be written.
     #[error("cannot write the identity of the restored controller")]
     File(#[from] FileError),
+    /// The log of the controller that is to become the cluster could not be read.
+    #[error("cannot read the log of this controller")]
+    Survivor(#[source] StoreError),
     /// The data directory could not be filled.
     #[error("cannot fill the data directory")]
     Store(#[source] StoreError),
 }
 
-/// Writes a backup of the state in `view`.
-pub fn write(view: &View, out: impl Write) -> io::Result<()> {
+fn head_of(view: &View) -> io::Result<Head> {
     let cluster = view.cluster().ok_or_else(|| io::Error::other("the cluster is still being created"))?;
-    let head = Head {
+    Ok(Head {
         cluster: cluster.metadata.uid,
         name: cluster.metadata.name.to_string(),
         taken: clock::now(),
@@ -80,8 +105,12 @@ pub fn write(view: &View, out: impl Write) -> io::Result<()> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         vms: view.objects_of(Kind::Vm).count(),
         hosts: view.objects_of(Kind::Host).count(),
-    };
-    let head = serde_json::to_vec(&head)?;
+    })
+}
+
+/// Writes a backup of the state in `view`.
+pub fn write(view: &View, out: impl Write) -> io::Result<()> {
+    let head = serde_json::to_vec(&head_of(view)?)?;
     let state = &view.machine;
     let body = |mut out: &mut dyn Write| snapshot::encode(state, &mut out).map_err(io::Error::other);
     sealed::write(BACKUP, out, &head, body).map(drop)
@@ -120,17 +149,58 @@ pub struct Target {
 pub fn restore(path: &Path, target: &Target) -> Result<(Head, ClusterId), BackupError> {
     let (head, state) = read(path)?;
     let cluster = if target.new_identity { ClusterId(mint::uuid()) } else { head.cluster };
+    write_store(state, cluster, target, STORE)?.write(target)?;
+    Ok((head, cluster))
+}
+
+/// Makes a stopped controller the only one of its cluster, with its whole log. The rest of its data directory stays. Returns a description of
+/// what it has, and where its old log is kept.
+///
+/// That is a restore like any other, since the other controllers may only be cut off, and know more.
+pub fn promote(target: &Target) -> Result<(Head, PathBuf), BackupError> {
+    let [store, draft] = [STORE, DRAFT].map(|name| target.data_dir.join(name));
+    let failed = |source| FileError::Io { path: target.data_dir.clone(), source };
+    let view =
+        dunlin_raft::replay(&store_config(target, STORE), State::new()).map_err(BackupError::Survivor)?;
+    let head = head_of(&view).map_err(failed)?;
+    if draft.exists() {
+        std::fs::remove_dir_all(&draft).map_err(failed)?;
+    }
+    // The old log accepts the new certificate too, so an interruption from here on leaves a controller that starts, as old or as new.
+    write_store(view.machine, head.cluster, target, DRAFT)?.write(target)?;
+    renameat_with(CWD, &draft, CWD, &store, RenameFlags::EXCHANGE).map_err(|errno| failed(errno.into()))?;
+    let kept = target.data_dir.join(format!("{STORE}.before-{}", head.taken.0));
+    std::fs::rename(&draft, &kept).and_then(|()| File::open(&target.data_dir)?.sync_all()).map_err(failed)?;
+    Ok((head, kept))
+}
+
+/// Writes the store of the first controller into this folder of its data directory. Returns its identity.
+fn write_store(
+    state: State,
+    cluster: ClusterId,
+    target: &Target,
+    folder: &str,
+) -> Result<Restored, BackupError> {
+    let controllers = dunlin_raft::fleet::controllers(&state).to_vec();
     let mut state = state.restored(target.new_identity.then_some(cluster), clock::now());
     let identity = identity(&mut state, target)?;
-    // An address to listen on is required, but nothing listens here. The store gets the endpoints of `target`.
-    let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
-    let config = dunlin_raft::Config::new(target.id, target.data_dir.join("raft"), nowhere);
+    let config = store_config(target, folder);
     let (raft, api) = (target.raft_endpoint.clone(), target.api_endpoint.clone());
     let member = Member { raft, api, store: None };
     let (index, time) = (state.index(), state.time());
     dunlin_raft::restore(&config, cluster, member, &state, index, time).map_err(BackupError::Store)?;
-    identity.write(target)?;
-    Ok((head, cluster))
+    if !target.new_identity {
+        let text =
+            serde_json::to_vec(&Predecessors { restored: clock::now(), controllers }).expect("it is JSON");
+        write_private(&config.data_dir.join(Predecessors::FILE), &text)?;
+    }
+    Ok(identity)
+}
+
+fn store_config(target: &Target, folder: &str) -> dunlin_raft::Config {
+    // An address to listen on is required, but nothing listens here. The store gets the endpoints of `target`.
+    let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
+    dunlin_raft::Config::new(target.id, target.data_dir.join(folder), nowhere)
 }
 
 /// Certificates for the first controller: of a new authority, or signed by the authority in the backup, which the agents trust.

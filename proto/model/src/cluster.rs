@@ -306,6 +306,30 @@ pub struct ClusterStatus {
     pub down_controllers: BTreeSet<ControllerId>,
 }
 
+/// One restore of a cluster. Its text is `CLUSTER_UID/RESTORED_AT`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreMark {
+    /// UID of the cluster.
+    pub cluster: ClusterId,
+    /// Its `status.restored_at`, which is higher with every later restore.
+    pub restored_at: Incarnation,
+}
+
+impl RestoreMark {
+    /// Reads its text. None: it is no such text.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (cluster, restored_at) = text.split_once('/')?;
+        Some(Self { cluster: cluster.parse().ok()?, restored_at: Incarnation(restored_at.parse().ok()?) })
+    }
+}
+
+impl std::fmt::Display for RestoreMark {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.cluster, self.restored_at.0)
+    }
+}
+
 /// Why a controller has stood for election. The id is that of the leader before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -7,16 +7,17 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use dunlin_model::cluster::RestoreMark;
 use dunlin_model::{ErrorCode, Invalid, Name, Secret};
-use dunlin_proto::{CODE_KEY, WARNING_KEY};
+use dunlin_proto::{CODE_KEY, RESTORED_KEY, WARNING_KEY};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use super::arrived::{client, resolve_proxy};
 use super::{browser, gate};
 use dunlin_service::caller::{AUTHORIZATION, CORRELATION, Caller, FORWARDED, FROM, PROJECT, Peer};
-use dunlin_service::calls::Node;
 use dunlin_service::calls::callers::{self, Shown};
+use dunlin_service::calls::{Node, succession};
 use dunlin_service::metrics;
 
 /// Longest correlation id, characters.
@@ -80,6 +81,11 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
         callers::note_refusal(node, &shown.by_certificate(), verb, &path, fault.code.as_str());
         return gate::refused(&request, fault);
     }
+    let restored =
+        request.headers().get(RESTORED_KEY).and_then(|text| RestoreMark::parse(text.to_str().ok()?));
+    if let Some(Err(fault)) = restored.map(|mark| succession::refuse_later_client(node, mark)) {
+        return gate::refused(&request, fault);
+    }
     let caller = match selected_project(request.headers()) {
         Ok(project) => Arc::new(Caller { project, ..callers::recognise(node, shown).await }),
         Err(invalid) => return gate::refused(&request, invalid.into()),
@@ -108,6 +114,9 @@ async fn admit(node: &Arc<Node>, mut request: Request, next: Next) -> Response {
     }
     if let Some(Ok(warning)) = caller.warning.get().map(HeaderValue::try_from) {
         answer.headers_mut().insert(HeaderName::from_static(WARNING_KEY), warning);
+    }
+    if let Some(Ok(mark)) = node.takeover.get().map(|mark| HeaderValue::try_from(mark.to_string())) {
+        answer.headers_mut().insert(HeaderName::from_static(RESTORED_KEY), mark);
     }
     if is_too_large(&answer) {
         callers::note_refusal(node, &caller, "call", &path, TOO_LARGE);

@@ -40,6 +40,7 @@ use dunlin_service::calls::many::MadeVms;
 use dunlin_service::calls::members::Controllers;
 use dunlin_service::calls::operations::{Operation, Steps};
 use dunlin_service::calls::snapshot_disks::DiskQuery;
+use dunlin_service::calls::succession::Announcement;
 use dunlin_service::calls::volume_content::{UploadQuery, VolumeQuery};
 use dunlin_service::calls::{
     Answer, Call, LoginChange, Others, PeerCluster, Question, TRANSFER_DEADLINE, blobs,
@@ -312,6 +313,22 @@ impl Others for Peers {
         let Ok(channel) = self.channel(endpoint) else { return };
         let request = v1::ReportCopyRequest { address: address.to_owned() };
         drop(tokio::time::timeout(ASK_TIMEOUT, SetupClient::new(channel).report_copy(request)).await);
+    }
+
+    async fn announce_restore(&self, endpoint: &str, announcement: &Announcement) -> bool {
+        let Ok(channel) = self.channel(endpoint) else { return false };
+        let request = v1::AnnounceRestoreRequest {
+            cluster_uid: announcement.mark.cluster.to_string(),
+            restored_at: announcement.mark.restored_at.0,
+            hosts: announcement.hosts as u64,
+            endpoint: announcement.endpoint.clone(),
+        };
+        match tokio::time::timeout(ASK_TIMEOUT, SetupClient::new(channel).announce_restore(request)).await {
+            Ok(Ok(response)) => response.into_inner().goes_on,
+            // An older release cannot be stopped, but `doctor` can name it.
+            Ok(Err(status)) => is_unknown_call(&status),
+            Err(_) => false,
+        }
     }
 
     async fn list_audit(&self, endpoint: &str, call: &Call, query: &AuditQuery) -> Result<AuditLines, Fault> {

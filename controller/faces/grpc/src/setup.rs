@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use dunlin_model::{Fault, Invalid, Level, Secret};
+use dunlin_model::cluster::RestoreMark;
+use dunlin_model::{Fault, Incarnation, Invalid, Level, Secret};
 use dunlin_proto::v1::setup_server::{Setup, SetupServer};
 use dunlin_proto::{Answered, read, v1};
 use tonic::{Request, Response};
 
 use super::admit;
 use dunlin_service::calls::setup::{self, Candidate};
+use dunlin_service::calls::succession::{self, Announcement};
 use dunlin_service::calls::{CALL_DEADLINE, Node};
 
 /// Largest request, bytes: a token, a name and two addresses. Anybody may send one.
@@ -51,6 +53,23 @@ impl Machines {
             Ok(Response::new(v1::ReportCopyResponse {}))
         })
     }
+
+    fn announce_restore(
+        &self,
+        request: Request<v1::AnnounceRestoreRequest>,
+    ) -> Answered<'_, v1::AnnounceRestoreResponse> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            let v1::AnnounceRestoreRequest { cluster_uid, restored_at, hosts, endpoint } =
+                request.into_inner();
+            let cluster = read(cluster_uid, "cluster_uid").map_err(Fault::from)?;
+            let mark = RestoreMark { cluster, restored_at: Incarnation(restored_at) };
+            let announcement =
+                Announcement { mark, hosts: usize::try_from(hosts).unwrap_or_default(), endpoint };
+            let goes_on = succession::receive(&self.node, &call.caller, announcement).await?;
+            Ok(Response::new(v1::AnnounceRestoreResponse { goes_on }))
+        })
+    }
 }
 
 impl Setup for Machines {
@@ -58,6 +77,7 @@ impl Setup for Machines {
         check_join(v1::CheckJoinRequest) -> v1::CheckJoinResponse;
         leave(v1::LeaveRequest) -> v1::LeaveResponse;
         report_copy(v1::ReportCopyRequest) -> v1::ReportCopyResponse;
+        announce_restore(v1::AnnounceRestoreRequest) -> v1::AnnounceRestoreResponse;
     }
 }
 

@@ -64,6 +64,7 @@ mod short_names;
 mod signing;
 pub mod snapshot_disks;
 mod streams;
+pub mod succession;
 pub mod two_factor;
 pub mod upgrade;
 mod upload_quota;

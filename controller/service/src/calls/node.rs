@@ -1,14 +1,14 @@
 //! What all calls to one controller share: its replica, and what it keeps in memory only.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dunlin_history::History;
-use dunlin_model::cluster::Controller;
+use dunlin_model::cluster::{Controller, RestoreMark};
 use dunlin_model::{ControllerId, ErrorCode, Fault, HostId};
 use dunlin_reconcile::SharedSnapshot;
 use dunlin_state::State;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::call::Call;
@@ -16,6 +16,7 @@ use super::others::Others;
 use super::pages::Pages;
 use super::places::CallPlaces;
 use super::streams::Streams;
+use super::succession::Superseded;
 use super::warnings::ForecastBudget;
 use crate::audit::Audit;
 use crate::blob::{BlobStore, Receipts, Uploads};
@@ -96,6 +97,10 @@ pub struct Node {
     pub advice: Arc<Semaphore>,
     /// One permit for each scan of the state.
     scans: Arc<Semaphore>,
+    /// Set once this cluster, which was restored, has most of its hosts.
+    pub takeover: OnceLock<RestoreMark>,
+    /// Set when a restored cluster has replaced this controller.
+    pub superseded: watch::Sender<Option<Superseded>>,
     /// Cancelled when the controller stops.
     pub closing: CancellationToken,
 }
@@ -143,6 +148,8 @@ impl Node {
             voter_change: Semaphore::new(1),
             advice: Arc::new(Semaphore::new(ADVICE_MAX)),
             scans: Arc::new(Semaphore::new(SCANS_MIN.max(cores / 2))),
+            takeover: OnceLock::new(),
+            superseded: watch::Sender::new(None),
             closing: CancellationToken::new(),
         }
     }

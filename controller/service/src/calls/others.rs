@@ -15,6 +15,7 @@ use super::diagnosis::Inspection;
 use super::operations::{Operation, Steps};
 use super::question::{Answer, Question};
 use super::snapshot_disks::DiskQuery;
+use super::succession::Announcement;
 use super::volume_content::{UploadQuery, VolumeQuery};
 use crate::blob::{BlobStore, Digest};
 use crate::hosts::{BackupFilesParts, ConsoleParts, DiskParts, Typed, UploadData, UploadParts};
@@ -94,6 +95,9 @@ pub trait Others: Debug + Send + Sync {
 
     /// Tells a controller that this one, at `address`, is a copy. Whether it has heard changes nothing here.
     async fn report_copy(&self, endpoint: &str, address: &str);
+
+    /// Tells a former controller of the restore. Returns whether it goes on with the old state; false if it does not answer.
+    async fn announce_restore(&self, endpoint: &str, announcement: &Announcement) -> bool;
 
     /// Lines of a controller's audit log.
     async fn list_audit(&self, endpoint: &str, call: &Call, query: &AuditQuery) -> Result<AuditLines, Fault>;

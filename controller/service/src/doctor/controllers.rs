@@ -33,7 +33,7 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
             "{alive} of {} voters are responding, but {need} are needed: nothing can be changed",
             voters.len()
         );
-        let advice = "start the others; if they are lost for good, run `dunlin backup --stale` and restore that backup (docs/controllers.md)";
+        let advice = "start the others; if they are lost for good, stop a survivor and run `dunlin restore --in-place` there (docs/controllers.md)";
         say(found, Grade::Error, "quorum", "cluster", what, advice);
     } else if alive < voters.len() {
         let what =

@@ -358,6 +358,7 @@ fn without_fields(call: &str) -> Requests {
         | "Setup/CheckJoin"
         | "Setup/Leave"
         | "Setup/ReportCopy"
+        | "Setup/AnnounceRestore"
         | "AgentGate/Session"
         | "AgentGate/Tunnel"
         | "AgentGate/CertifyMigration"
