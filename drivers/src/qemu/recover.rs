@@ -70,6 +70,10 @@ async fn adopt(site: &Arc<Site>, dir: RunDir) -> Result<Option<(VmId, Handle)>, 
         pending.state.send_replace(State::Up(Box::new(view::ended(&record))));
         return Ok(Some((vm, handle)));
     };
+    // An agent of release 0.4 drops the uid from the record of a confined guest.
+    if record.uid.is_none() && record.adopted.is_none() {
+        record.uid = confined_uid(process.id.pid);
+    }
     let process = Arc::new(process);
     let _ = pending.process.set(Arc::clone(&process));
     let (mut up, state) = (pending.state.subscribe(), pending.state.clone());
@@ -141,4 +145,11 @@ async fn take_over(pending: PendingOwner, record: Record, process: Arc<Process>)
     }
     owner.publish();
     owner.run().await;
+}
+
+/// The uid of a process, if it is one of those that confined guests get.
+fn confined_uid(pid: u32) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let real = status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_whitespace().next()?;
+    real.parse().ok().filter(|uid| dunlin_model::isolation::GUEST_UIDS.contains(uid))
 }
