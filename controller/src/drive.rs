@@ -17,7 +17,7 @@ use dunlin_state::{Command, HaChange, Outcome, Rejected, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::{balancer, fencing, host_upkeep, notifiers, power, protection};
+use crate::{balancer, fencing, full_disk, host_upkeep, notifiers, power, protection};
 use dunlin_raft::fleet::{View, controllers};
 use dunlin_raft::{Leadership, ProposeError};
 use dunlin_reconcile::ha::BOOT_MS;
@@ -72,6 +72,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
             () = host_upkeep::maintain(&node, term) => {}
             () = host_upkeep::save_power(&node, term) => {}
             () = follow_moves(&node, term) => {}
+            () = full_disk::hand_over(&node) => {}
             () = notifiers::run(&node, term) => {}
             () = workflows::run(&node, term) => {}
             () = agents::notify(&node) => {}

@@ -11,6 +11,7 @@ mod drive;
 mod enrol;
 mod fencing;
 mod foreign_data_dir;
+mod full_disk;
 mod host_upkeep;
 mod notifiers;
 mod power;
