@@ -337,7 +337,8 @@ async fn ask_all(controllers: &Controllers, request: &v1::JoinRequest) -> Result
             let mut client = v1::identities_client::IdentitiesClient::new(channel);
             Ok::<_, Fault>(client.join(request.clone()).await.or_fault()?.into_inner())
         };
-        let decisions = [ErrorCode::Unauthenticated, ErrorCode::Forbidden, ErrorCode::AlreadyExists];
+        let decisions =
+            [ErrorCode::Unauthenticated, ErrorCode::Forbidden, ErrorCode::AlreadyExists, ErrorCode::InUse];
         match answer.await {
             Err(fault) if !decisions.contains(&fault.code) => {
                 let message = format!("{endpoint}: {}", fault.message);

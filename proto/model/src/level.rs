@@ -330,6 +330,8 @@ impl Level {
     /// Hosts record the labels and a digest of the settings of every VM, so that a restored cluster notices what has changed since its
     /// backup. One token readmits all hosts that it has not heard of.
     pub const RECORDED_SETTINGS: Self = Self(6);
+    /// A machine that joins under the name of a revoked host takes its place and its settings.
+    pub const REINSTALLED_HOSTS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

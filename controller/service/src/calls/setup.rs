@@ -49,10 +49,11 @@ pub async fn check_join(node: &Node, caller: &Caller, candidate: &Candidate) -> 
         );
         return Err(Fault::new(ErrorCode::WrongState, message));
     }
-    if let Some(host) = candidate.host_name.as_ref().and_then(|name| view.host_named(name)) {
+    let namesake = candidate.host_name.as_ref().and_then(|name| view.host_named(name));
+    if let Some(host) = namesake.filter(|host| !view.is_replaceable(host)) {
         let (name, status) = (&host.metadata.name, &host.status);
         let message = format!(
-            "the cluster already has a host {name} ({:?}, address {:?})",
+            "the cluster already has a host {name} ({:?}, address {:?}); if this machine was reinstalled, run `dunlin host revoke {name}` first",
             status.phase, status.capabilities.address
         );
         return Err(Fault::new(ErrorCode::AlreadyExists, message));

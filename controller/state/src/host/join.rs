@@ -7,7 +7,7 @@ use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Role, meta}
 use crate::command::Ask;
 use crate::draft::Draft;
 use crate::reserve::recount;
-use crate::{Rejected, certificates, token};
+use crate::{Rejected, State, certificates, token};
 
 pub(crate) fn join(
     draft: &mut Draft,
@@ -29,16 +29,45 @@ pub(crate) fn join(
     }
     token::check(draft, token_sha256, Role::Host)?;
     meta::validate_labels(labels)?;
-    let metadata = draft.new_metadata::<Host, _>(uid, uid.0, name, labels)?;
+    let (labels, spec) = take_over_settings(draft, name, labels)?;
+    let metadata = draft.new_metadata::<Host, _>(uid, uid.0, name, &labels)?;
     certificates::issue(draft, &identity, ask)?;
     draft.state.tokens.remove(&token_sha256.to_owned());
     // VMs may still hold reservations on a host that was removed by force and comes back.
     let reserved = recount(draft.state, uid);
     let status = HostStatus { since: draft.now(), reserved, ..HostStatus::default() };
-    let host = Host { metadata, spec: HostSpec::default(), status };
+    let host = Host { metadata, spec, status };
     draft.event(EventLevel::Normal, "HostJoined", &host, "its agent has joined");
     draft.put(host);
     Ok(())
+}
+
+impl State {
+    /// May a reinstalled machine take the place of this host? The admin says so by revoking it.
+    #[must_use]
+    pub fn is_replaceable(&self, host: &Host) -> bool {
+        let identity = Identity::Host(host.metadata.uid);
+        self.level() >= Level::REINSTALLED_HOSTS
+            && self.trust.knows(&identity)
+            && self.trust.newest(&identity).is_none()
+    }
+}
+
+/// Labels and spec of a new host: those of a revoked host of its name, which is removed. That is refused while it has VMs or data.
+fn take_over_settings(
+    draft: &mut Draft,
+    name: &Name,
+    labels: &Labels,
+) -> Result<(Labels, HostSpec), Rejected> {
+    let Some(old) = draft.state.host_named(name).filter(|old| draft.state.is_replaceable(old)).cloned()
+    else {
+        return Ok((labels.clone(), HostSpec::default()));
+    };
+    super::remove(draft, old.metadata.uid, false)?;
+    crate::pool::settle(draft);
+    let labels = old.metadata.labels.into_iter().chain(labels.clone()).collect();
+    meta::validate_labels(&labels)?;
+    Ok((labels, old.spec))
 }
 
 /// Lets a host join again that was revoked or whose certificates have all expired. That needs a new token, and so the consent of an admin.
