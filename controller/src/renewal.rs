@@ -48,7 +48,7 @@ async fn follow(node: &Node) {
     loop {
         let (time, believed) = {
             let view = views.borrow_and_update();
-            (view.time, view.trust().clone())
+            (view.time(), view.trust().clone())
         };
         node.time.follow(time);
         if seen != Some(believed.epoch()) {

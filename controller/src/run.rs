@@ -125,19 +125,22 @@ fn whole(config: Config, shutdown: LocalBoxFuture<'_, ()>) -> LocalBoxFuture<'_,
 }
 
 async fn until(config: Config, mut shutdown: LocalBoxFuture<'_, ()>) -> Result<(), RunError> {
-    let controller = tokio::select! {
-        started = Controller::start(config) => started?,
-        // A controller that joins may wait for others here.
-        () = &mut shutdown => return Ok(()),
-    };
-    tokio::select! {
-        () = shutdown => {
-            controller.stop().await;
-            Ok(())
-        }
-        error = controller.failed() => {
-            controller.stop().await;
-            Err(error)
+    loop {
+        let controller = tokio::select! {
+            started = Controller::start(config.clone()) => started?,
+            // A controller that joins may wait for others here.
+            () = &mut shutdown => return Ok(()),
+        };
+        let end = tokio::select! {
+            () = &mut shutdown => Some(Ok(())),
+            error = controller.failed() => Some(Err(error)),
+            () = timekeeping::corrected(&controller.node) => None,
+        };
+        controller.stop().await;
+        match end {
+            Some(end) => return end,
+            // All that it has in memory counts from times that are in the future now.
+            None => tracing::warn!("starting anew, because the cluster's time was set back"),
         }
     }
 }
@@ -171,8 +174,9 @@ impl Controller {
         let keys = Keys::open(&config, Arc::clone(&time))?;
         let others: Arc<dyn Others> = Arc::new(Peers::new(keys.keyring.dialer()));
         refuse_copy(&config, &*others).await?;
-        let replica = calls::open(&config, time.as_clock(), wire(&keys), keys.founding().is_some()).await?;
-        time.follow(replica.read().time);
+        let replica = calls::open(&config, time.for_stamps(), wire(&keys), keys.founding().is_some()).await?;
+        time.begin(replica.read().time_set_back_ms());
+        time.follow(replica.read().time());
         if let Err(old) = readable(replica.read().level(), config.level) {
             replica.shutdown().await;
             return Err(old.into());

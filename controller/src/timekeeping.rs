@@ -53,3 +53,12 @@ async fn follow_leader(node: &Node) {
         tokio::time::sleep(COMPARE_INTERVAL).await;
     }
 }
+
+/// Returns when an admin has set the cluster's time back since this controller started.
+pub(crate) async fn corrected(node: &Node) {
+    let mut views = node.replica.watch();
+    if views.wait_for(|view| view.time_set_back_ms() != node.time.set_back_ms()).await.is_err() {
+        // The replica is closing, which is reported elsewhere.
+        std::future::pending::<()>().await;
+    }
+}

@@ -101,7 +101,7 @@ fn head_of(view: &View) -> io::Result<Head> {
         name: cluster.metadata.name.to_string(),
         taken: clock::now(),
         index: view.index,
-        time: view.time,
+        time: view.time(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         vms: view.objects_of(Kind::Vm).count(),
         hosts: view.objects_of(Kind::Host).count(),

@@ -8,7 +8,7 @@
 //! it, since it says in which order things happened. Nor does it stand still until the clock has caught up, or everything that waits would
 //! wait for that.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dunlin_model::Timestamp;
@@ -60,6 +60,8 @@ pub fn thread_cpu_time() -> Duration {
 pub struct ClusterTime {
     clock: Clock,
     last: Mutex<Reading>,
+    /// How far the stamps of the log are ahead of the cluster's time. A controller starts anew when that changes.
+    set_back_ms: OnceLock<u64>,
 }
 
 /// The cluster's time at one moment.
@@ -97,7 +99,8 @@ impl ClusterTime {
         let time = Duration::from_millis(clock.now().0);
         let saved = saved.map(|saved| Duration::from_millis(saved.0));
         let time = saved.filter(|saved| time > *saved + FOLLOWED_AT_START).unwrap_or(time);
-        Arc::new(Self { clock, last: Mutex::new(Reading { time, up: up(), ahead_since: None }) })
+        let last = Mutex::new(Reading { time, up: up(), ahead_since: None });
+        Arc::new(Self { clock, last, set_back_ms: OnceLock::new() })
     }
 
     /// The cluster's time now.
@@ -121,17 +124,26 @@ impl ClusterTime {
         Duration::from_millis(self.now().0.abs_diff(self.clock.now().0)) > FOLLOWED_AT_ONCE
     }
 
-    /// On a follower: takes the leader's time, even an earlier one. Nothing is stamped with a follower's time, so it need not keep what its
-    /// own clock has led it to.
-    pub fn set(&self, leaders: Timestamp) {
-        let reading = Reading { time: Duration::from_millis(leaders.0), up: up(), ahead_since: None };
+    /// Takes a time that is known to be right. It may be an earlier one only on a follower, with whose time nothing is stamped.
+    pub fn set(&self, time: Timestamp) {
+        let reading = Reading { time: Duration::from_millis(time.0), up: up(), ahead_since: None };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = reading;
     }
 
-    /// The cluster's time as a [`Clock`].
-    pub fn as_clock(self: &Arc<Self>) -> Clock {
+    /// Takes from the state, once it is open, by how much admins have set the time back.
+    pub fn begin(&self, set_back_ms: u64) {
+        self.set_back_ms.get_or_init(|| set_back_ms);
+    }
+
+    /// What [`ClusterTime::begin`] was given.
+    pub fn set_back_ms(&self) -> u64 {
+        self.set_back_ms.get().copied().unwrap_or(0)
+    }
+
+    /// The clock that stamps the log.
+    pub fn for_stamps(self: &Arc<Self>) -> Clock {
         let time = Arc::clone(self);
-        Clock::new(move || time.now())
+        Clock::new(move || Timestamp(time.now().0 + time.set_back_ms()))
     }
 }
 

@@ -24,6 +24,7 @@ mod sizing;
 mod tests;
 mod vms;
 
+use dunlin_model::fnv::Fnv;
 use dunlin_model::refusal::Refused;
 use dunlin_model::vm::Vm;
 use dunlin_model::{ControllerId, HostId, Level, Timestamp};
@@ -73,6 +74,8 @@ pub struct Finding {
     pub about: String,
     pub found: String,
     pub advice: String,
+    /// By this a warning is acknowledged, after which it counts as fine. It stays the same while only numbers change. Empty for other findings.
+    pub id: String,
 }
 
 /// A controller, and the status that it has reported. None: it does not answer.
@@ -157,6 +160,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     hosts::hosts(state, members, now, &mut found);
     refusals::refusals(state, members, &mut found);
     headroom::headroom(state, &mut found);
+    headroom::overfilled(state, &mut found);
     compatibility::defaults(state, &mut found);
     pinning::pinning(state, &mut found);
     vms::vms(state, state.all::<Vm>(), now, &mut found);
@@ -171,22 +175,32 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     logins::logins(state, &mut found);
     notifiers::notifiers(state, &mut found);
     isolation::isolation(state, &mut found);
+    found.iter_mut().filter(|one| one.grade == Grade::Warning).for_each(|warning| identify(state, warning));
     for (check, fine) in CHECKS {
         if !found.iter().any(|finding: &Finding| finding.check == check) {
-            found.push(Finding {
-                grade: Grade::Fine,
-                check,
-                about: "cluster".to_owned(),
-                found: fine.to_owned(),
-                advice: String::new(),
-            });
+            say(&mut found, Grade::Fine, check, "cluster", fine.to_owned(), "");
         }
     }
     found.sort();
     found
 }
 
+/// Gives a warning its id, and turns it into a fine finding if it was acknowledged.
+fn identify(state: &State, warning: &mut Finding) {
+    // Digits in names count: they tell hosts apart.
+    let words = warning.found.split(' ').filter(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
+    let digest = [warning.check, &warning.about]
+        .into_iter()
+        .chain(words)
+        .fold(Fnv::default(), |digest, text| digest.with(text.as_bytes()));
+    warning.id = format!("{:08x}", digest.0 >> 32);
+    if state.cluster().is_some_and(|cluster| cluster.status.acknowledged.contains(&warning.id)) {
+        (warning.grade, warning.found) = (Grade::Fine, format!("acknowledged: {}", warning.found));
+        warning.advice.clear();
+    }
+}
+
 fn say(found: &mut Vec<Finding>, grade: Grade, check: &'static str, about: &str, what: String, advice: &str) {
     let (about, advice) = (about.to_owned(), advice.to_owned());
-    found.push(Finding { grade, check, about, found: what, advice });
+    found.push(Finding { grade, check, about, found: what, advice, id: String::new() });
 }

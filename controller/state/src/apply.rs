@@ -8,7 +8,9 @@ use dunlin_model::host::HostSpec;
 use dunlin_model::recommendation::RecommendationPhase;
 use dunlin_model::task::{Act, DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::Power;
-use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, VmId};
+use dunlin_model::{
+    ErrorCode, HostId, Identity, Labels, Level, Name, Object, Revision, TaskId, Timestamp, VmId,
+};
 
 use crate::admission::Path;
 use crate::command::{Command, NewVm, Stamp, TrustChange, Write};
@@ -18,7 +20,7 @@ use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, consequences, disk_move, ha, holders, host,
     image, keys, maintenance, migration, notifier, plain, pool, recommendation, recovery, rights, standby,
-    sweep, token, vm, volume, workflow,
+    sweep, time_correction, token, vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -37,7 +39,7 @@ pub struct Outcome {
 /// Checks a command and carries it out, completely or not at all. Every controller comes to the same result.
 pub fn apply(state: &mut State, stamp: &Stamp, command: &Command) -> Result<Outcome, Rejected> {
     // Even a refused command sets the cluster's time and index, so that all controllers agree on them.
-    state.time = state.time.max(stamp.time);
+    state.time = state.time.max(Timestamp(stamp.time.0.saturating_sub(state.time_set_back_ms())));
     state.index = state.index.max(stamp.index);
     if let Command::Write { key, write } = command
         && let Some(outcome) = keys::answered(state, key, write)?
@@ -98,6 +100,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::SetControllers { controllers } => cluster::set_controllers(draft, controllers),
         Command::RaiseLevel { to } => cluster::raise_level(draft, *to),
+        Command::Acknowledge { id, is_acknowledged } => cluster::acknowledge(draft, id, *is_acknowledged),
+        Command::SetTimeBack { total_ms } => time_correction::set_back(draft, *total_ms),
         Command::JoinHost { token_sha256, uid, name, labels, ask } => {
             host::join(draft, token_sha256, *uid, name, labels, ask)
         }
@@ -153,10 +157,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::Ha(change) => ha::change(draft, change),
         Command::Maintain { task, step } => maintenance::step(draft, *task, step),
         Command::Standby(change) => standby::change(draft, change),
-        Command::Sweep => {
-            sweep::sweep(draft);
-            Ok(())
-        }
+        Command::Sweep => sweep::sweep(draft),
     }
 }
 

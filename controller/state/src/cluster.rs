@@ -1,15 +1,16 @@
 //! The cluster object: founding, controllers, settings and feature level.
 
-use std::collections::BTreeSet;
-
-use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, ClusterStatus, Controller};
+use dunlin_model::cluster::{Cluster, ClusterSpec, ClusterStatus, Controller};
+use dunlin_model::defaults::NewDefault;
 use dunlin_model::event::EventLevel;
-use dunlin_model::headroom::Headroom;
-use dunlin_model::isolation::Isolation;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
 use crate::draft::{Draft, refuse_stale};
+use crate::reserve::overfilled_by;
 use crate::{Rejected, machine_admins, network, rights};
+
+/// Most acknowledged warnings: one for each host of a large cluster. Each takes a few bytes of the cluster object.
+const ACKNOWLEDGED_MAX: usize = 4_096;
 
 /// Creates the cluster object, once. Repeated with the same uid, it changes nothing.
 pub(crate) fn found(
@@ -28,22 +29,9 @@ pub(crate) fn found(
         return Err(Rejected::new(ErrorCode::AlreadyExists, message));
     }
     let metadata = draft.new_metadata::<Cluster, _>(uid, uid.0, name, &Labels::new())?;
-    let (controllers, down_controllers) = (controllers.to_vec(), BTreeSet::new());
-    let status = ClusterStatus { controllers, leader: None, level, restored_at: None, down_controllers };
+    let status = ClusterStatus { controllers: controllers.to_vec(), level, ..ClusterStatus::default() };
     let mut spec = ClusterSpec::default();
-    if level >= Level::BALANCE_LIMITS {
-        spec.balance.mode = BalanceMode::Recommend;
-    }
-    if level >= Level::ISOLATION {
-        spec.isolation = Isolation::all();
-    }
-    spec.login.strict_passwords = level >= Level::LOGINS;
-    spec.import_pinning = level >= Level::PINNING;
-    spec.strict_libvirt = level >= Level::STRICT_LIBVIRT;
-    spec.strict_projects = level >= Level::TRANSFERS;
-    if level >= Level::MEMORY_HEADROOM {
-        spec.headroom = Headroom::RECOMMENDED;
-    }
+    NewDefault::at(level).for_each(|default| default.adopt(&mut spec));
     draft.put(Cluster { metadata, spec, status });
     rights::seed(draft)?;
     draft.answer(Kind::Cluster, uid.0);
@@ -70,6 +58,9 @@ pub(crate) fn update(
     network::ranges::admit(draft.state, spec.networking)?;
     meta::validate_labels(labels)?;
     cluster.metadata.labels.clone_from(labels);
+    if let Some(warning) = overfilled_by(draft.state, spec) {
+        draft.warn(warning);
+    }
     if cluster.spec != *spec {
         cluster.spec = spec.clone();
         cluster.metadata.generation = cluster.metadata.generation.next();
@@ -111,6 +102,19 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
         rights::seed(draft)?;
         draft.answer(Kind::Cluster, uid.0);
     }
+    Ok(())
+}
+
+pub(crate) fn acknowledge(draft: &mut Draft, id: &str, is_acknowledged: bool) -> Result<(), Rejected> {
+    let mut cluster = take_cluster(draft)?;
+    let acknowledged = &mut cluster.status.acknowledged;
+    if !is_acknowledged {
+        acknowledged.remove(id);
+    } else if acknowledged.insert(id.to_owned()) && acknowledged.len() > ACKNOWLEDGED_MAX {
+        let message = format!("{ACKNOWLEDGED_MAX} warnings are acknowledged already, the most allowed");
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    }
+    draft.put(cluster);
     Ok(())
 }
 

@@ -75,6 +75,10 @@ pub enum Command {
     SetControllers { controllers: Vec<Controller> },
     /// Raises the cluster's feature level. Proposed once every controller and agent reads the new one.
     RaiseLevel { to: Level },
+    /// Acknowledges the warning of the doctor with this id, or takes that back.
+    Acknowledge { id: String, is_acknowledged: bool },
+    /// Sets the cluster's time back, so that it is this far behind the stamps of the log. Repeated, it changes nothing.
+    SetTimeBack { total_ms: u64 },
     /// A host joins with a token and gets a certificate. Repeated with the same uid and key, it changes nothing.
     JoinHost { token_sha256: String, uid: HostId, name: Name, labels: Labels, ask: Ask },
     /// A change of certificates or certificate authorities.
@@ -593,6 +597,8 @@ impl Command {
             Self::UploadEnded { .. } => Level::VOLUMES,
             Self::PoolSearched { .. } => Level::POOL_RECORDS,
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
+            Self::Acknowledge { .. } => Level::ACKNOWLEDGEMENTS,
+            Self::SetTimeBack { .. } => Level::TIME_CORRECTIONS,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,
             Self::Migrate { event: MigrationEvent::FilesArrived { .. }, .. } => Level::OFFLINE_MIGRATION,

@@ -64,6 +64,7 @@ pub mod state;
 pub mod sweep;
 pub mod task;
 mod template;
+mod time_correction;
 mod token;
 mod tracked;
 mod transfer;

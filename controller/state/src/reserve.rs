@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::host::{Host, Reserved};
 use dunlin_model::migration::{Migration, MigrationPhase};
+use dunlin_model::numbers::listed;
 use dunlin_model::vm::{Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, HostId, Level, Object};
 
@@ -96,6 +98,33 @@ pub(crate) fn check_size(state: &State, host: &Host, size: Reserved) -> Result<(
     Err(Rejected::new(ErrorCode::NoCapacity, message))
 }
 
+fn sellable_mib(policy: &ClusterSpec, host: &Host) -> u64 {
+    let usable_mib =
+        policy.headroom.usable_mib(host.status.capabilities.ordinary_mib(), policy.host_reserve_mib);
+    usable_mib.saturating_mul(policy.mem_overcommit_percent.into()) / 100
+}
+
+fn sellable_cpus(policy: &ClusterSpec, host: &Host) -> u64 {
+    u64::from(host.status.capabilities.cpus) * u64::from(policy.cpu_overcommit_percent) / 100
+}
+
+/// Have the VMs of a host more memory or vCPUs than these settings allow? One that stops may not start there again.
+#[must_use]
+pub fn is_overfilled(policy: &ClusterSpec, host: &Host) -> bool {
+    let reserved = host.status.reserved;
+    policy.headroom.taken_mib(reserved) > sellable_mib(policy, host)
+        || reserved.cpu_milli(policy.cpu_overcommit_percent) / 1_000 > sellable_cpus(policy, host)
+}
+
+/// A warning that names the hosts which these settings would overfill. None if there are none.
+#[must_use]
+pub fn overfilled_by(state: &State, policy: &ClusterSpec) -> Option<String> {
+    let now = &state.cluster()?.spec;
+    let hosts = state.hosts().filter(|host| is_overfilled(policy, host) && !is_overfilled(now, host));
+    let names = listed(hosts.map(|host| &host.metadata.name))?;
+    Some(format!("these hosts then have more VMs than fit, so one that stops may not start again: {names}"))
+}
+
 /// Requested amounts of a host's resources, by name.
 type Resources = BTreeMap<String, u64>;
 
@@ -107,20 +136,17 @@ pub(crate) fn check_room(
     resources: &Resources,
 ) -> Result<(), Rejected> {
     let policy = state.cluster().map(|cluster| cluster.spec.clone()).unwrap_or_default();
-    let (caps, reserved) = (&host.status.capabilities, &host.status.reserved);
-    let sellable_mib = policy.headroom.usable_mib(caps.ordinary_mib(), policy.host_reserve_mib);
-    let sellable_mib = sellable_mib.saturating_mul(policy.mem_overcommit_percent.into()) / 100;
-    let free_mib = sellable_mib.saturating_sub(policy.headroom.taken_mib(*reserved));
+    let reserved = &host.status.reserved;
+    let free_mib = sellable_mib(&policy, host).saturating_sub(policy.headroom.taken_mib(*reserved));
     let need_mib = policy.headroom.taken_mib(more);
     let name = &host.metadata.name;
     if free_mib < need_mib {
         let message = format!("host {name}: not enough memory (need {need_mib} MiB, free {free_mib} MiB)");
         return Err(Rejected::new(ErrorCode::NoCapacity, message));
     }
-    let sellable = u64::from(caps.cpus) * u64::from(policy.cpu_overcommit_percent) / 100;
     let [taken_cpus, need_cpus] =
         [*reserved, more].map(|vms| vms.cpu_milli(policy.cpu_overcommit_percent) / 1_000);
-    let free_cpus = sellable.saturating_sub(taken_cpus);
+    let free_cpus = sellable_cpus(&policy, host).saturating_sub(taken_cpus);
     if free_cpus < need_cpus {
         let message = format!("host {name}: not enough vCPUs (need {need_cpus}, free {free_cpus})");
         return Err(Rejected::new(ErrorCode::NoCapacity, message));

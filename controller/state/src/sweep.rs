@@ -5,7 +5,7 @@ use dunlin_model::{Kind, Level, Timestamp};
 use uuid::Uuid;
 
 use crate::draft::Draft;
-use crate::{State, certificates, rights, token};
+use crate::{Rejected, State, certificates, rights, token};
 
 /// Number of ended migrations kept, for people to look at.
 pub const ENDED_MIGRATIONS_MAX: usize = 1_000;
@@ -67,7 +67,7 @@ impl State {
     }
 }
 
-pub(crate) fn sweep(draft: &mut Draft) {
+pub(crate) fn sweep(draft: &mut Draft) -> Result<(), Rejected> {
     let now = draft.now();
     draft.state.answers.drop_stale(now);
     token::drop_expired(draft);
@@ -83,4 +83,5 @@ pub(crate) fn sweep(draft: &mut Draft) {
             draft.remove(kind, uid);
         }
     }
+    Ok(())
 }

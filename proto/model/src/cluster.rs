@@ -304,6 +304,12 @@ pub struct ClusterStatus {
     /// The controllers that the leader has not reached for a while.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub down_controllers: BTreeSet<ControllerId>,
+    /// The ids of the warnings of `dunlin doctor` that an admin has acknowledged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub acknowledged: BTreeSet<String>,
+    /// By how much admins have set the cluster's time back, in all, ms.
+    #[serde(default, skip_serializing_if = "crate::capabilities::is_zero")]
+    pub time_set_back_ms: u64,
 }
 
 /// One restore of a cluster. Its text is `CLUSTER_UID/RESTORED_AT`.

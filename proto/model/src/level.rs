@@ -332,6 +332,10 @@ impl Level {
     pub const RECORDED_SETTINGS: Self = Self(6);
     /// A machine that joins under the name of a revoked host takes its place and its settings.
     pub const REINSTALLED_HOSTS: Self = Self(6);
+    /// Admins can acknowledge warnings of the doctor.
+    pub const ACKNOWLEDGEMENTS: Self = Self(6);
+    /// Admins can set the cluster's time back.
+    pub const TIME_CORRECTIONS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -26,6 +26,7 @@ pub mod code;
 pub mod console;
 pub mod cpu_list;
 pub mod decision;
+pub mod defaults;
 pub mod desired;
 pub mod device_slots;
 pub mod dice;

@@ -15,6 +15,19 @@ pub fn cpus(milli: u64) -> String {
     format!("{}.{:02}", milli / 1_000, milli % 1_000 / 10)
 }
 
+/// Most names that [`listed`] gives: more would not be read.
+const LISTED_MAX: usize = 10;
+
+/// The first few of these names, and how many more there are. None if there are none.
+pub fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
+    let mut names = names.into_iter();
+    let first: Vec<_> = names.by_ref().take(LISTED_MAX).map(|name| name.to_string()).collect();
+    match names.count() {
+        0 => (!first.is_empty()).then(|| first.join(", ")),
+        more => Some(format!("{} and {more} more", first.join(", "))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

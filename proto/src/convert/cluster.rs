@@ -40,7 +40,7 @@ records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, ho
 
 choices!([default] BalanceMode { Off, Recommend, Auto });
 
-records!([default] ClusterStatus { controllers, leader, level, restored_at, down_controllers });
+records!([default] ClusterStatus { controllers, leader, level, restored_at, down_controllers, acknowledged, time_set_back_ms });
 
 records!(Controller { id, endpoint });
 

@@ -9,7 +9,7 @@ use dunlin_model::cluster::{BalanceMode, Cluster, ClusterSpec, MigrationTls, Pla
 use dunlin_model::hours::Hours;
 use dunlin_model::power_saving::IDLE_S;
 use dunlin_model::vm::VmSpec;
-use dunlin_model::{Invalid, Kind, Object};
+use dunlin_model::{Fault, Invalid, Kind, Object};
 use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
@@ -46,6 +46,20 @@ pub enum ClusterVerb {
         #[arg(long)]
         force: bool,
         /// Only check whether the level could be raised
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Show which settings of a new cluster this one lacks, and whom each would affect
+    Defaults {
+        /// Only these settings [default: all]
+        names: Vec<String>,
+        /// Adopt them
+        #[arg(long)]
+        adopt: bool,
+    },
+    /// Set the cluster's time to that of the leader's clock, after it has followed a wrong one
+    CorrectTime {
+        /// Only show both times
         #[arg(long)]
         dry_run: bool,
     },
@@ -144,12 +158,36 @@ pub struct CapacityArgs {
     failures: u32,
 }
 
+/// None: the verb is no operation of the leader.
+async fn begin_operation(
+    session: &Session,
+    verb: &ClusterVerb,
+) -> Option<Result<tonic::Streaming<v1::OperationNews>, Fault>> {
+    use controller::Client;
+    let fleet = &session.fleet;
+    Some(match *verb {
+        ClusterVerb::Upgrade { to, force, dry_run } => {
+            let request = v1::UpgradeRequest { force, dry_run, to: to.unwrap_or(0) };
+            fleet.operate(async |mut client: Client| client.upgrade(request).await).await
+        }
+        ClusterVerb::Defaults { ref names, adopt } => {
+            let request = v1::AdoptDefaultsRequest { names: names.clone(), dry_run: !adopt };
+            fleet.operate(async |mut client: Client| client.adopt_defaults(request.clone()).await).await
+        }
+        ClusterVerb::CorrectTime { dry_run } => {
+            fleet
+                .operate(async |mut client: Client| {
+                    client.correct_time(v1::CorrectTimeRequest { dry_run }).await
+                })
+                .await
+        }
+        _ => return None,
+    })
+}
+
 pub async fn run(session: &Session, verb: ClusterVerb) -> Result<(), Failure> {
-    if let ClusterVerb::Upgrade { to, force, dry_run } = verb {
-        let call = async |mut client: controller::Client| {
-            client.upgrade(v1::UpgradeRequest { force, dry_run, to: to.unwrap_or(0) }).await
-        };
-        return controller::follow(session.fleet.operate(call).await?).await;
+    if let Some(steps) = begin_operation(session, &verb).await {
+        return controller::follow(steps?).await;
     }
     let Listed { revision, objects: clusters, .. } = session.fleet.list(Kind::Cluster, false).await?;
     let Some(cluster) = clusters.first() else {
@@ -160,7 +198,9 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<(), Failure> {
             let around = Surroundings::at_this_moment();
             listing::print(session, revision, &clusters, &around)
         }
-        ClusterVerb::Upgrade { .. } => Ok(()),
+        ClusterVerb::Upgrade { .. } | ClusterVerb::Defaults { .. } | ClusterVerb::CorrectTime { .. } => {
+            Ok(())
+        }
         ClusterVerb::Show => output::object(session.format, cluster),
         ClusterVerb::Baseline => baseline(session).await,
         ClusterVerb::Set(mut args) => {

@@ -7,7 +7,7 @@ use dunlin_proto::v1;
 use dunlin_proto::v1::finding::Grade;
 use serde_json::json;
 
-use super::Session;
+use super::{Session, controller};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{self, terminal::one_line};
@@ -17,6 +17,12 @@ pub struct DoctorArgs {
     /// Fail on warnings too, not only on errors
     #[arg(long)]
     strict: bool,
+    /// Have the warning with this ID count as fine; `-o wide` shows the IDs
+    #[arg(long, value_name = "ID", conflicts_with = "strict")]
+    acknowledge: Option<String>,
+    /// Report that warning again
+    #[arg(long, requires = "acknowledge")]
+    undo: bool,
 }
 
 fn word(grade: Grade) -> &'static str {
@@ -28,20 +34,27 @@ fn word(grade: Grade) -> &'static str {
 }
 
 pub async fn run(session: &Session, args: &DoctorArgs) -> Result<(), Failure> {
+    if let Some(id) = &args.acknowledge {
+        let request = v1::AcknowledgeRequest { id: id.trim().to_ascii_lowercase(), undo: args.undo };
+        let call = async |mut client: controller::Client| client.acknowledge(request.clone()).await;
+        return controller::follow(session.fleet.operate(call).await?).await;
+    }
     let call = async |mut client: v1::operator_client::OperatorClient<dunlin_client::AuthorizedChannel>| {
         client.diagnose(v1::DiagnoseRequest { now_ms: Clock::system().now().0 }).await
     };
     let findings = session.fleet.operate(call).await?.findings;
     match session.format {
         Format::Json | Format::Yaml => {
-            let each = |one: &v1::Finding| json!({"grade": word(one.grade()), "check": one.check, "about": one.about, "found": one.found, "advice": one.advice});
+            let each = |one: &v1::Finding| json!({"grade": word(one.grade()), "check": one.check, "about": one.about, "found": one.found, "advice": one.advice, "id": one.id});
             let all: Vec<_> = findings.iter().map(each).collect();
             output::value(session.format, &json!({ "findings": all }))?;
         }
         Format::Table | Format::Wide => {
             for one in &findings {
+                let has_id = session.format == Format::Wide && !one.id.is_empty();
+                let id = if has_id { format!(" [{}]", one.id) } else { String::new() };
                 output::line(&format!(
-                    "{:8} {:12} {}: {}",
+                    "{:8} {:12} {}: {}{id}",
                     word(one.grade()),
                     one.check,
                     one.about,

@@ -15,6 +15,7 @@ use super::peers::mark;
 use super::translate::Translate;
 use super::words::controller;
 use super::{Streamed, admit, streamed};
+use dunlin_service::calls::defaults::Adoption;
 use dunlin_service::calls::members::{self, Addition, Controllers};
 use dunlin_service::calls::operations::{self, Operation, Steps};
 use dunlin_service::calls::upgrade::Raise;
@@ -80,6 +81,15 @@ pub(super) async fn forward(
         Operation::Remove { id, force } => {
             leader.remove_controller(marked(call, v1::RemoveControllerRequest { id: id.0, force })).await
         }
+        Operation::AdoptDefaults(Adoption { names, dry_run }) => {
+            leader.adopt_defaults(marked(call, v1::AdoptDefaultsRequest { names, dry_run })).await
+        }
+        Operation::CorrectTime { dry_run } => {
+            leader.correct_time(marked(call, v1::CorrectTimeRequest { dry_run })).await
+        }
+        Operation::Acknowledge { id, undo } => {
+            leader.acknowledge(marked(call, v1::AcknowledgeRequest { id, undo })).await
+        }
         Operation::TransferLeadership(to) => {
             leader.transfer_leadership(marked(call, v1::TransferLeadershipRequest { to: number(to) })).await
         }
@@ -116,6 +126,32 @@ impl Operations {
         self.begin(request, |v1::UpgradeRequest { force, dry_run, to }| {
             Ok(Operation::Upgrade(Raise { to: (to > 0).then_some(Level(to)), force, dry_run }))
         })
+    }
+
+    #[tracing::instrument(skip_all)]
+    fn adopt_defaults(
+        &self,
+        request: Request<v1::AdoptDefaultsRequest>,
+    ) -> Answered<'_, Streamed<v1::OperationNews>> {
+        self.begin(request, |v1::AdoptDefaultsRequest { names, dry_run }| {
+            Ok(Operation::AdoptDefaults(Adoption { names, dry_run }))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
+    fn correct_time(
+        &self,
+        request: Request<v1::CorrectTimeRequest>,
+    ) -> Answered<'_, Streamed<v1::OperationNews>> {
+        self.begin(request, |asked| Ok(Operation::CorrectTime { dry_run: asked.dry_run }))
+    }
+
+    #[tracing::instrument(skip_all)]
+    fn acknowledge(
+        &self,
+        request: Request<v1::AcknowledgeRequest>,
+    ) -> Answered<'_, Streamed<v1::OperationNews>> {
+        self.begin(request, |v1::AcknowledgeRequest { id, undo }| Ok(Operation::Acknowledge { id, undo }))
     }
 
     #[tracing::instrument(skip_all)]
@@ -182,11 +218,17 @@ impl Operator for Operations {
     type TransferLeadershipStream = Streamed<v1::OperationNews>;
     type BackupStream = Streamed<v1::BackupChunk>;
     type UpgradeStream = Streamed<v1::OperationNews>;
+    type AdoptDefaultsStream = Streamed<v1::OperationNews>;
+    type CorrectTimeStream = Streamed<v1::OperationNews>;
+    type AcknowledgeStream = Streamed<v1::OperationNews>;
 
     dunlin_proto::rpcs! {
         inspect(v1::InspectRequest) -> v1::Inspection;
         diagnose(v1::DiagnoseRequest) -> v1::Diagnosis;
         upgrade(v1::UpgradeRequest) -> Self::UpgradeStream;
+        adopt_defaults(v1::AdoptDefaultsRequest) -> Self::AdoptDefaultsStream;
+        correct_time(v1::CorrectTimeRequest) -> Self::CorrectTimeStream;
+        acknowledge(v1::AcknowledgeRequest) -> Self::AcknowledgeStream;
         list_controllers(v1::ListControllersRequest) -> v1::ListControllersResponse;
         add_controller(v1::AddControllerRequest) -> Self::AddControllerStream;
         remove_controller(v1::RemoveControllerRequest) -> Self::RemoveControllerStream;

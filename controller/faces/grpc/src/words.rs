@@ -337,6 +337,7 @@ impl Of<Finding> for v1::Finding {
             about: finding.about,
             found: finding.found,
             advice: finding.advice,
+            id: finding.id,
         }
     }
 }

@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use dunlin_model::{ControllerId, Invalid, Level};
+use dunlin_service::calls::defaults::Adoption;
 use dunlin_service::calls::members::{self, Addition, Controllers};
 use dunlin_service::calls::operations::{self, Operation};
 use dunlin_service::calls::upgrade::Raise;
@@ -126,6 +127,48 @@ pub(super) fn upgrade(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let UpgradeBody { to, force } = incoming.body().await?;
         let raise = Raise { to, force, dry_run: incoming.flag(&DRY_RUN)? };
         run(rest, incoming, Operation::Upgrade(raise)).await
+    })
+}
+
+/// Which defaults of new clusters to adopt.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DefaultsBody {
+    /// Their names, as a dry run lists them. The default is all.
+    #[serde(default)]
+    names: Vec<String>,
+}
+
+pub(super) fn adopt_defaults(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let DefaultsBody { names } = incoming.body().await?;
+        let adoption = Adoption { names, dry_run: incoming.flag(&DRY_RUN)? };
+        run(rest, incoming, Operation::AdoptDefaults(adoption)).await
+    })
+}
+
+pub(super) fn correct_time(rest: &Rest, incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let operation = Operation::CorrectTime { dry_run: incoming.flag(&DRY_RUN)? };
+        run(rest, incoming, operation).await
+    })
+}
+
+/// A warning of the doctor.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AcknowledgementBody {
+    /// The `id` of the finding.
+    id: String,
+    /// Report it again.
+    #[serde(default)]
+    undo: bool,
+}
+
+pub(super) fn acknowledge(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let AcknowledgementBody { id, undo } = incoming.body().await?;
+        run(rest, incoming, Operation::Acknowledge { id, undo }).await
     })
 }
 

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 
 use dunlin_model::refusal::Refused;
 use dunlin_model::rights::Verb;
-use dunlin_model::{ControllerId, Fault, HostId, Kind, Level, Timestamp};
+use dunlin_model::{ControllerId, ErrorCode, Fault, HostId, Kind, Level, Timestamp};
+use dunlin_state::Command;
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
 
 use super::access;
-use super::call::Call;
+use super::call::{CALL_DEADLINE, Call};
+use super::members::Progress;
 use super::node::Node;
 use super::others::PeerCluster;
-use crate::clock;
-use crate::doctor::{self, ControllerReport, Finding, HostReport, Member};
+use crate::doctor::{self, ControllerReport, Finding, Grade, HostReport, Member};
+use crate::{clock, fault};
 
 /// The percentile of sync times that is reported, per mille: people notice the slowest of a hundred.
 const SYNC_PER_MILLE: usize = 990;
@@ -149,6 +151,31 @@ pub async fn diagnose(node: &Node, call: &Call, asker_now: Option<Timestamp>) ->
     let members = join_all(ask).await;
     let (view, now) = (node.replica.read(), clock::now());
     node.scan(move || doctor::judge(&view, &members, now, asker_ahead_ms)).await
+}
+
+/// On the leader: acknowledges a present warning, or takes an acknowledgement back.
+pub(super) async fn acknowledge(
+    node: &Node,
+    term: u64,
+    id: String,
+    undo: bool,
+    report: Progress<'_>,
+) -> Result<(), Fault> {
+    let is_known =
+        node.replica.read().cluster().is_some_and(|cluster| cluster.status.acknowledged.contains(&id));
+    if !is_known {
+        let findings = diagnose(node, &Call::own(node.keys.me(), CALL_DEADLINE), None).await?;
+        if !findings.iter().any(|one| one.id == id && one.grade == Grade::Warning) {
+            let message = format!("no warning has the id {id:?}; `dunlin doctor -o wide` shows the ids");
+            return Err(Fault::new(ErrorCode::NotFound, message));
+        }
+    }
+    let done = format!("warning {id} is {}", if undo { "reported again" } else { "acknowledged" });
+    let proposed =
+        node.replica.propose_in_term(term, &Command::Acknowledge { id, is_acknowledged: !undo }).await;
+    proposed.map_err(|error| fault::not_proposed(&error))?.map_err(fault::rejected)?;
+    report(done);
+    Ok(())
 }
 
 async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> Option<ControllerReport> {

@@ -8,13 +8,13 @@ use dunlin_state::rights::Scope;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc;
 
-use super::access;
 use super::call::Call;
+use super::defaults::{self, Adoption};
 use super::leader::{self, Consistency};
 use super::members::{self, Addition, Progress};
 use super::node::Node;
-use super::removed_machine;
 use super::upgrade::{self, Raise};
+use super::{access, diagnosis, removed_machine, time_correction};
 use crate::audit::Entry;
 use crate::backup;
 use crate::caller::Caller;
@@ -22,7 +22,7 @@ use crate::caller::Caller;
 /// Chunks of a backup that may wait for the client. A slow client delays only its own call.
 const WAITING: usize = 16;
 
-/// A change of the controllers that takes several steps. It goes on when its client leaves, and can be requested again after a break.
+/// A change of the cluster itself, which may take several steps. It goes on when its client leaves, and can be requested again after a break.
 #[derive(Clone, Debug)]
 pub enum Operation {
     Upgrade(Raise),
@@ -33,6 +33,15 @@ pub enum Operation {
     },
     /// To this controller, or else to the one that has most of the log.
     TransferLeadership(Option<ControllerId>),
+    AdoptDefaults(Adoption),
+    CorrectTime {
+        dry_run: bool,
+    },
+    /// Acknowledges a warning of the doctor, or takes that back.
+    Acknowledge {
+        id: String,
+        undo: bool,
+    },
 }
 
 /// The steps of an operation, one sentence each, as they are done. Nothing follows an error.
@@ -45,6 +54,9 @@ impl Operation {
             Self::Add(_) => "add a controller",
             Self::Remove { .. } => "remove a controller",
             Self::TransferLeadership(_) => "transfer leadership",
+            Self::AdoptDefaults(_) => "adopt the defaults",
+            Self::CorrectTime { .. } => "correct the time",
+            Self::Acknowledge { .. } => "acknowledge a warning",
         }
     }
 
@@ -62,16 +74,25 @@ impl Operation {
             // Learners are not replaced.
             Self::Add(addition) => addition.replaces.filter(|lost| !is_learner(lost)),
             Self::Remove { id, .. } => Some(*id),
-            Self::Upgrade(_) | Self::TransferLeadership(_) => None,
+            _ => None,
         }
     }
 
-    async fn carry_out(self, node: &Node, term: u64, report: Progress<'_>) -> Result<(), Fault> {
+    async fn carry_out(
+        self,
+        node: &Node,
+        term: u64,
+        caller: &Caller,
+        report: Progress<'_>,
+    ) -> Result<(), Fault> {
         match self {
             Self::Upgrade(raise) => upgrade::raise(node, term, raise, report).await,
             Self::Add(addition) => members::add(node, term, addition, report).await,
             Self::Remove { id, force } => members::remove(node, term, id, force, report).await,
             Self::TransferLeadership(to) => members::transfer(node, to, report).await,
+            Self::AdoptDefaults(adoption) => Box::pin(defaults::adopt(node, caller, adoption, report)).await,
+            Self::CorrectTime { dry_run } => time_correction::correct(node, term, dry_run, report).await,
+            Self::Acknowledge { id, undo } => diagnosis::acknowledge(node, term, id, undo, report).await,
         }
     }
 }
@@ -105,7 +126,7 @@ async fn run(
         let _ = sender.send(Ok(text));
     };
     let removes = operation.removes(&node);
-    if let Err(fault) = operation.carry_out(&node, term, &report).await {
+    if let Err(fault) = operation.carry_out(&node, term, &caller, &report).await {
         let _ = sender.send(Err(fault));
         return;
     }

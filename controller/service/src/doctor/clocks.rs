@@ -59,7 +59,7 @@ pub(super) fn log_time(state: &State, now: Timestamp, found: &mut Vec<Finding>) 
             "new events get timestamps that are {} ahead, because a leader's clock was ahead",
             span(ahead_ms)
         );
-        let advice = "if the queried controller's clock is behind, correct it; otherwise this resolves itself within twice that time, and waits take up to twice as long until then";
+        let advice = "if the queried controller's clock is behind, correct it; otherwise run `dunlin cluster correct-time`, or waits take twice as long until the clocks have caught up";
         say(found, Grade::Warning, "clock", "cluster", what, advice);
     }
 }

@@ -1,13 +1,12 @@
 //! Checks the rules for passwords, and the two-factor login of users.
 
 use dunlin_model::Level;
+use dunlin_model::numbers::listed;
 use dunlin_model::rights::User;
 use dunlin_state::State;
 
 use super::{Finding, Grade, say};
 
-/// Most users that a finding names: a cluster may have thousands.
-const NAMED_MAX: usize = 10;
 /// Replacing a lost phone takes two recovery codes: one to log in, and one to disable the old key.
 const RECOVERY_CODES_MIN: u64 = 2;
 
@@ -38,10 +37,5 @@ fn users(state: &State, is_affected: impl Fn(&User) -> bool) -> Option<String> {
     let affected = state
         .users()
         .filter(|user| !user.spec.disabled && user.status.password_set.is_some() && is_affected(user));
-    let names: Vec<_> = affected.map(|user| user.metadata.name.as_str()).collect();
-    match names.len() {
-        0 => None,
-        1..=NAMED_MAX => Some(names.join(", ")),
-        count => Some(format!("{} and {} more", names[..NAMED_MAX].join(", "), count - NAMED_MAX)),
-    }
+    listed(affected.map(|user| &user.metadata.name))
 }

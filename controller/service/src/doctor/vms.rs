@@ -158,7 +158,14 @@ fn finding(state: &State, vm: &Vm, problem: Problem) -> Option<Finding> {
             ),
         ],
     };
-    Some(Finding { grade: Grade::Warning, check: "vm", about: format!("vm {name}"), found, advice })
+    Some(Finding {
+        grade: Grade::Warning,
+        check: "vm",
+        about: format!("vm {name}"),
+        found,
+        advice,
+        id: String::new(),
+    })
 }
 
 /// The reason and the message of a VM, as the end of a sentence.
@@ -178,6 +185,7 @@ fn summary(vms: &[&Vm], problem: Problem) -> Finding {
         about: "vms".to_owned(),
         found: format!("{} more {what}: {}{more}", vms.len(), names.join(", ")),
         advice: format!("`dunlin get vm --field-selector {selector}` lists them all"),
+        id: String::new(),
     }
 }
 

@@ -6,7 +6,10 @@ use dunlin_service::calls::members::Controllers;
 
 use super::{Answers, Route, Takes, act, schema};
 use crate::certificates::{JoinBody, RenewBody, RevokeBody, RevokedIdentity, RotateBody};
-use crate::operations::{ControllerBody, Diagnosis, LeadershipBody, OperationReport, UpgradeBody};
+use crate::operations::{
+    AcknowledgementBody, ControllerBody, DefaultsBody, Diagnosis, LeadershipBody, OperationReport,
+    UpgradeBody,
+};
 use crate::param::{CONSISTENCY, DRY_RUN, UNSAFE_REMOVAL};
 use crate::{certificates, operations};
 
@@ -67,6 +70,35 @@ pub(super) fn of_controllers() -> Vec<Route> {
             &[&CONSISTENCY],
             (Takes::Nothing, Answers::Bytes),
             operations::backup,
+        ),
+    ]
+}
+
+pub(super) fn of_upkeep() -> Vec<Route> {
+    vec![
+        act(
+            (Method::POST, "/v1/doctor/acknowledge"),
+            None,
+            ("acknowledge_warning", "Have a warning of the doctor count as fine"),
+            &[],
+            (Takes::Json(schema::<AcknowledgementBody>), Answers::Json(schema::<OperationReport>)),
+            operations::acknowledge,
+        ),
+        act(
+            (Method::POST, "/v1/cluster/adopt-defaults"),
+            None,
+            ("adopt_defaults", "Adopt the settings of a new cluster, and say whom each affects"),
+            &[&DRY_RUN],
+            (Takes::Json(schema::<DefaultsBody>), Answers::Json(schema::<OperationReport>)),
+            operations::adopt_defaults,
+        ),
+        act(
+            (Method::POST, "/v1/cluster/correct-time"),
+            None,
+            ("correct_time", "Set the cluster's time to that of the leader's clock"),
+            &[&DRY_RUN],
+            (Takes::Nothing, Answers::Json(schema::<OperationReport>)),
+            operations::correct_time,
         ),
     ]
 }

@@ -319,12 +319,15 @@ fn of_cluster(id: &str) -> Vec<(Expect, Value)> {
             (Clean, Value::Null)
         }
         "begin_oidc_login" | "finish_oidc_login" | "list_audit" | "verify_audit" | "diagnose"
-        | "remove_controller" | "back_up_cluster" => (Refused, Value::Null),
+        | "remove_controller" | "back_up_cluster" | "correct_time" => (Refused, Value::Null),
         "add_controller" => (
             Refused,
             json!({"id": 2, "api_endpoint": "https://127.0.0.1:1", "raft_endpoint": "https://127.0.0.1:2"}),
         ),
-        "transfer_leadership" | "upgrade_cluster" | "rotate_authority" => (Refused, json!({})),
+        "transfer_leadership" | "upgrade_cluster" | "rotate_authority" | "adopt_defaults" => {
+            (Refused, json!({}))
+        }
+        "acknowledge_warning" => (Refused, json!({"id": "0"})),
         "join" => (Refused, json!({"token": "a guess", "role": "admin", "name": "new", "public_key": ""})),
         "renew_certificate" => (Refused, json!({"public_key": ""})),
         "revoke_certificates" => (Refused, json!({"role": "agent", "name": "h1"})),
