@@ -139,7 +139,8 @@ pub(super) fn routes() -> Vec<Route> {
     all.extend(access::of_accounts());
     all.extend(access::of_login_links());
     all.extend(access::of_two_factor());
-    all.extend(cluster::of_controllers(), cluster::of_upkeep());
+    all.extend(cluster::of_controllers());
+    all.extend(cluster::of_upkeep());
     all.extend(cluster::of_certificates());
     all
 }
