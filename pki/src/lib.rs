@@ -10,6 +10,7 @@
 //! Only [`OutsideTrust`] is about servers that do not belong to the cluster.
 
 mod authority;
+mod cipher;
 mod clock;
 mod dial;
 mod files;
@@ -30,6 +31,7 @@ mod verify;
 mod tests;
 
 pub use authority::{Grant, make, make_endorsed, sign, subject_of};
+pub use cipher::{Cipher, CipherError};
 pub use clock::Clock;
 pub use dial::{ClockAhead, Dialer, NotOurs, Stream, UnixDialer};
 pub use files::{
