@@ -19,7 +19,7 @@ const SECRET: [&str; 14] = [
 ];
 
 /// Fields that are large or rarely set. They are boxed, because otherwise they would make every message larger, and every future that holds one.
-const RARE: [&str; 11] = [
+const RARE: [&str; 12] = [
     "VmStatus.saved",
     "VmStatus.halted",
     "VmStatus.built",
@@ -31,6 +31,7 @@ const RARE: [&str; 11] = [
     "OpenTunnel.pool_image",
     "OpenTunnel.image_upload",
     "OpenTunnel.backup_files",
+    "OpenTunnel.cluster_backup",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

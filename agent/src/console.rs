@@ -5,6 +5,7 @@
 //! The agent dials, so a host needs no open port. It does not know who uses the other end.
 
 mod backup_files;
+mod cluster_backup;
 mod display;
 mod image_fetch;
 mod pool_image;
@@ -94,6 +95,7 @@ fn is_transfer(order: &v1::OpenTunnel) -> bool {
         || order.image_fetch.is_some()
         || order.snapshot_disk.is_some()
         || order.backup_files.is_some()
+        || order.cluster_backup.is_some()
 }
 
 /// What a tunnel was opened for.
@@ -110,6 +112,7 @@ enum Target {
     DiskCopy(snapshot_disk::Reading),
     Upload(Box<volume::Receiving>),
     Fetch(Box<image_fetch::Fetching>),
+    ClusterBackup(Box<cluster_backup::Receiving>),
     /// A refusal is sent after the first chunk, so that it keeps its code.
     BackupFiles(Result<dunlin_storage::backup_files::Response, Fault>),
     /// The image is in its storage pool as described, and nothing more is sent. Has the size of its disk, bytes.
@@ -135,6 +138,9 @@ async fn open(host: &Arc<Host>, consoles: &Consoles, asked: &v1::OpenTunnel) -> 
     }
     if let Some(order) = asked.backup_files.clone() {
         return Ok(Target::BackupFiles(backup_files::open(host, *order)));
+    }
+    if let Some(order) = asked.cluster_backup.clone() {
+        return cluster_backup::open(host, *order).map(Target::ClusterBackup);
     }
     let vm: VmId = asked.vm_uid.parse().map_err(|e: dunlin_model::Invalid| e.to_string())?;
     let look = host.vms.look(vm).ok_or("this VM is not on this host")?;
@@ -224,6 +230,7 @@ impl Target {
                 _ = incoming.message() => {}
             },
             Self::Upload(receiving) => receiving.run(chunks, incoming).await,
+            Self::ClusterBackup(receiving) => receiving.run(chunks, incoming).await,
             Self::Fetch(fetch) => tokio::select! {
                 () = image_fetch::serve(&fetch, chunks) => {}
                 _ = incoming.message() => {}

@@ -11,11 +11,11 @@ use dunlin_pki::Clock;
 
 use dunlin_commands::args::MemberArg;
 use dunlin_commands::failure::Failure;
-use dunlin_commands::output;
+use dunlin_commands::{backup_key, output};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup file written by `backup`
+    /// Backup file, written by `backup` or on a schedule
     #[arg(required_unless_present = "in_place")]
     file: Option<PathBuf>,
     /// Instead of a backup, use all that the stopped controller in --data-dir has; it becomes the only controller
@@ -27,6 +27,9 @@ pub(crate) struct RestoreArgs {
     /// Data directory of that controller; without --in-place, it must be empty or not exist yet
     #[arg(long, required_unless_present = "check")]
     data_dir: Option<PathBuf>,
+    /// File with the key of a scheduled backup
+    #[arg(long, value_name = "FILE", conflicts_with = "in_place")]
+    key_file: Option<PathBuf>,
     /// Restore as a new cluster: all VMs stopped, no hosts; agents of the old cluster do not belong to it
     #[arg(long)]
     new_identity: bool,
@@ -63,7 +66,7 @@ pub(crate) fn init(dir: &Path, members: &[MemberArg]) -> Result<(), Failure> {
 
 /// Reads a whole backup to check it, and returns a description.
 pub(crate) fn check(path: &Path) -> Result<String, Failure> {
-    let (head, _) = backup::read(path).map_err(|error| Failure::Local(chain(&error)))?;
+    let (head, _) = backup::read(path, None).map_err(|error| Failure::Local(chain(&error)))?;
     Ok(described(&head))
 }
 
@@ -75,9 +78,11 @@ fn described(head: &backup::Head) -> String {
 /// Creates the first controller of a new cluster from a backup.
 pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let local = |error: backup::BackupError| Failure::Local(chain(&error));
+    let key = args.key_file.as_deref().map(|file| backup_key::read(file, "--key-file")).transpose()?;
     let (Some(member), Some(data_dir)) = (&args.member, &args.data_dir) else {
         let file = args.file.clone().unwrap_or_default();
-        return output::line(&format!("{} is intact: {}", file.display(), check(&file)?));
+        let (head, _) = backup::read(&file, key.as_ref()).map_err(local)?;
+        return output::line(&format!("{} is intact: {}", file.display(), described(&head)));
     };
     if member.id.0 == 0 {
         return Err(Invalid::new("--member", "0 is not a valid controller ID", "1 and up").into());
@@ -99,7 +104,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
             "{start}; every host is cordoned: check `dunlin doctor`, then uncordon it"
         ));
     };
-    let (head, cluster) = backup::restore(file, &target).map_err(local)?;
+    let (head, cluster) = backup::restore(file, key.as_ref(), &target).map_err(local)?;
     output::line(&format!("restored {}", described(&head)))?;
     output::line(&format!("into {}, controller {} of cluster {cluster}", data_dir.display(), member.id))?;
     let next = if args.new_identity {

@@ -73,6 +73,7 @@ pub(crate) async fn drive(node: Arc<Node>) {
             () = host_upkeep::save_power(&node, term) => {}
             () = follow_moves(&node, term) => {}
             () = full_disk::hand_over(&node) => {}
+            () = dunlin_service::calls::scheduled_backup::run(&node, term) => {}
             () = notifiers::run(&node, term) => {}
             () = workflows::run(&node, term) => {}
             () = agents::notify(&node) => {}

@@ -13,7 +13,7 @@ use super::{Chunks, refuse};
 use crate::host::Host;
 
 /// Longest silence in a tunnel: well below the minute after which the leader gives up.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn open(host: &Arc<Host>, order: v1::BackupFilesOrder) -> Result<Response, Fault> {
     let order = BackupFilesOrder::try_from(order)?;

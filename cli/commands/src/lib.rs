@@ -12,6 +12,7 @@
 #![allow(clippy::large_futures)] // A verb is one call, and then the process ends.
 
 pub mod args;
+pub mod backup_key;
 pub mod cloud_init;
 pub mod connect;
 pub mod download;

@@ -7,17 +7,20 @@
 //! secret as a controller's data directory.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read as _, Seek as _, Write};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use dunlin_model::backup_key::BackupKey;
 use dunlin_model::causes::chain;
 use dunlin_model::cluster::Controller;
+use dunlin_model::cluster_backup::FILE_BYTES_MAX;
 use dunlin_model::{ClusterId, ControllerId, Kind, Timestamp};
 use dunlin_pki::{
-    CertificateDer, FileError, Machine, PkiError, Shown, write_private, write_roots, write_shown,
+    CertificateDer, Cipher, FileError, Machine, PkiError, Shown, write_private, write_roots, write_shown,
 };
 use dunlin_state::{State, snapshot};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{CWD, MemfdFlags, RenameFlags, memfd_create, renameat_with};
 use serde::{Deserialize, Serialize};
 
 use crate::config::host_of;
@@ -116,10 +119,32 @@ pub fn write(view: &View, out: impl Write) -> io::Result<()> {
     sealed::write(BACKUP, out, &head, body).map(drop)
 }
 
+/// The same backup, encrypted.
+pub(crate) fn encrypted(view: &View, key: &BackupKey) -> io::Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    write(view, &mut plain)?;
+    Cipher::new(key).seal(BACKUP.magic, &plain)
+}
+
+/// Opens a backup. One that is encrypted is decrypted into memory, so that its keys reach no disk.
+fn open(path: &Path, key: Option<&BackupKey>) -> io::Result<File> {
+    let mut file = File::open(path)?;
+    let mut start = [0; 4];
+    if file.read_exact_at(&mut start, 0).is_err() || !Cipher::is_sealed(&start) {
+        return Ok(file);
+    }
+    let key = key.ok_or_else(|| io::Error::other("it is encrypted; give its key with --key-file"))?;
+    let mut sealed = Vec::new();
+    (&mut file).take(FILE_BYTES_MAX).read_to_end(&mut sealed)?;
+    let mut plain = File::from(memfd_create("backup", MemfdFlags::CLOEXEC)?);
+    plain.write_all(&Cipher::new(key).unseal(BACKUP.magic, sealed).map_err(io::Error::other)?)?;
+    plain.rewind().map(|()| plain)
+}
+
 /// Reads a backup, and checks it from its first byte to its last.
-pub fn read(path: &Path) -> Result<(Head, State), BackupError> {
+pub fn read(path: &Path, key: Option<&BackupKey>) -> Result<(Head, State), BackupError> {
     let unreadable = |what: String| BackupError::Unreadable { path: path.to_owned(), what };
-    let mut file = File::open(path).map_err(|error| unreadable(error.to_string()))?;
+    let mut file = open(path, key).map_err(|error| unreadable(error.to_string()))?;
     let decode = |input: &mut dyn io::Read| {
         snapshot::decode(&mut io::BufReader::new(input)).map_err(|error| io::Error::other(chain(&error)))
     };
@@ -146,8 +171,12 @@ pub struct Target {
 }
 
 /// Restores a backup into the data directory of the first controller. Returns the header, and the uid of the cluster.
-pub fn restore(path: &Path, target: &Target) -> Result<(Head, ClusterId), BackupError> {
-    let (head, state) = read(path)?;
+pub fn restore(
+    path: &Path,
+    key: Option<&BackupKey>,
+    target: &Target,
+) -> Result<(Head, ClusterId), BackupError> {
+    let (head, state) = read(path, key)?;
     let cluster = if target.new_identity { ClusterId(mint::uuid()) } else { head.cluster };
     write_store(state, cluster, target, STORE)?.write(target)?;
     Ok((head, cluster))

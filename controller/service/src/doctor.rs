@@ -170,6 +170,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
+    restore::own_backups(state, &mut found);
     restore::restore(state, &mut found);
     sizing::backups(state, &mut found);
     logins::logins(state, &mut found);

@@ -101,6 +101,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::SetControllers { controllers } => cluster::set_controllers(draft, controllers),
         Command::RaiseLevel { to } => cluster::raise_level(draft, *to),
         Command::Acknowledge { id, is_acknowledged } => cluster::acknowledge(draft, id, *is_acknowledged),
+        Command::ClusterBackedUp { pool, result } => cluster::backed_up(draft, pool, result),
         Command::SetTimeBack { total_ms } => time_correction::set_back(draft, *total_ms),
         Command::JoinHost { token_sha256, uid, name, labels, ask } => {
             host::join(draft, token_sha256, *uid, name, labels, ask)

@@ -1,13 +1,14 @@
 //! The cluster object: founding, controllers, settings and feature level.
 
 use dunlin_model::cluster::{Cluster, ClusterSpec, ClusterStatus, Controller};
+use dunlin_model::cluster_backup::ClusterBackup;
 use dunlin_model::defaults::NewDefault;
 use dunlin_model::event::EventLevel;
 use dunlin_model::{ClusterId, ErrorCode, Kind, Labels, Level, Name, Revision, meta};
 
 use crate::draft::{Draft, refuse_stale};
 use crate::reserve::overfilled_by;
-use crate::{Rejected, machine_admins, network, rights};
+use crate::{Rejected, cluster_backup, machine_admins, network, rights};
 
 /// Most acknowledged warnings: one for each host of a large cluster. Each takes a few bytes of the cluster object.
 const ACKNOWLEDGED_MAX: usize = 4_096;
@@ -57,6 +58,8 @@ pub(crate) fn update(
     spec.validate()?;
     network::ranges::admit(draft.state, spec.networking)?;
     meta::validate_labels(labels)?;
+    let spec =
+        &ClusterSpec { backups: cluster_backup::admit(draft, &mut cluster, &spec.backups)?, ..spec.clone() };
     cluster.metadata.labels.clone_from(labels);
     if let Some(warning) = overfilled_by(draft.state, spec) {
         draft.warn(warning);
@@ -102,6 +105,16 @@ pub(crate) fn raise_level(draft: &mut Draft, to: Level) -> Result<(), Rejected> 
         rights::seed(draft)?;
         draft.answer(Kind::Cluster, uid.0);
     }
+    Ok(())
+}
+
+pub(crate) fn backed_up(
+    draft: &mut Draft,
+    pool: &Name,
+    result: &Result<ClusterBackup, String>,
+) -> Result<(), Rejected> {
+    let cluster = take_cluster(draft)?;
+    cluster_backup::note(draft, cluster, pool, result);
     Ok(())
 }
 

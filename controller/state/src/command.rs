@@ -15,6 +15,7 @@ use dunlin_model::backup_plan::ScheduleStatus;
 use dunlin_model::bmc::Bmc;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::cluster::{ClusterSpec, Controller};
+use dunlin_model::cluster_backup::ClusterBackup;
 use dunlin_model::decision::{Decision, Effect};
 use dunlin_model::guest::GuestFacts;
 use dunlin_model::host::Stranger;
@@ -77,6 +78,8 @@ pub enum Command {
     RaiseLevel { to: Level },
     /// Acknowledges the warning of the doctor with this id, or takes that back.
     Acknowledge { id: String, is_acknowledged: bool },
+    /// The result of a backup of the cluster to this pool.
+    ClusterBackedUp { pool: Name, result: Result<ClusterBackup, String> },
     /// Sets the cluster's time back, so that it is this far behind the stamps of the log. Repeated, it changes nothing.
     SetTimeBack { total_ms: u64 },
     /// A host joins with a token and gets a certificate. Repeated with the same uid and key, it changes nothing.
@@ -431,6 +434,7 @@ impl Write {
             Self::StartWorkflow { .. } | Self::WithImages { .. } => Level::WORKFLOWS,
             Self::UpdateHost { bmc: Some(bmc), .. } => bmc.level(),
             Self::PauseTask { .. } => Level::MAINTENANCE,
+            Self::UpdateCluster { spec, .. } if !spec.backups.is_default() => Level::CLUSTER_BACKUPS,
             Self::UpdateCluster { spec, .. } if spec.strict_projects => Level::TRANSFERS,
             Self::UpdateCluster { spec, .. } if !spec.networking.is_default() => Level::MORE_NETWORKING,
             Self::UpdateCluster { spec, .. } if !spec.migration.is_default() => Level::LONG_MIGRATIONS,
@@ -598,6 +602,7 @@ impl Command {
             Self::PoolSearched { .. } => Level::POOL_RECORDS,
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
             Self::Acknowledge { .. } => Level::ACKNOWLEDGEMENTS,
+            Self::ClusterBackedUp { .. } => Level::CLUSTER_BACKUPS,
             Self::SetTimeBack { .. } => Level::TIME_CORRECTIONS,
             Self::Strangers { .. } => Level::STRANGERS,
             Self::FirmwareCopied(_) => Level::FIRMWARE_COPIES,

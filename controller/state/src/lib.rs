@@ -19,6 +19,7 @@ pub mod changes;
 mod checked;
 pub mod claims;
 mod cluster;
+mod cluster_backup;
 pub mod command;
 mod consequences;
 mod device_class;

@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::{Lookup, Rejected, State, holders};
+use crate::{Lookup, Rejected, State, cluster_backup, holders};
 pub(crate) use local::discard_on;
 pub(crate) use luns::seen_luns;
 use luns::sizes_of_luns;
@@ -66,6 +66,9 @@ impl Plain for Pool {
         luns::refuse_shared_target(state, self)?;
         refuse_shared_path(state, self)?;
         backups::refuse_shared_bucket(state, self)?;
+        if let Some(cluster) = state.cluster() {
+            cluster_backup::refuse_shared_key(&cluster.spec.backups, self, "spec.backup_key")?;
+        }
         san::refuse_shared_lun(state, self)?;
         if let Some(plan) = &self.spec.backups {
             LabelSelector::parse(&plan.vms)

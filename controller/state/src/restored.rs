@@ -131,6 +131,8 @@ impl State {
         if let Some(mut cluster) = self.cluster().cloned() {
             // In another cluster these VMs never ran, so none has to wait for a host to report it.
             cluster.status.restored_at = same_cluster.then_some(floor);
+            // The backups from before stay for good: the admin may need another one, and their cluster may still run.
+            cluster.status.backups.clear();
             cluster.metadata.revision = self.revision;
             self.replace(cluster.into());
         }

@@ -30,8 +30,8 @@ pub(crate) fn set_back(draft: &mut Draft, total_ms: u64) -> Result<(), Rejected>
     }
     let correction = Correction { from: draft.now(), to: Timestamp(draft.now().0.saturating_sub(by_ms)) };
     draft.state.time = correction.to;
-    // Events stay as they were reported.
-    let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Event);
+    // Events stay as they were reported, and the times of the cluster's backups name their files.
+    let kinds = Kind::ALL.into_iter().filter(|kind| !matches!(kind, Kind::Event | Kind::Cluster));
     let objects = kinds.flat_map(|kind| draft.state.objects_of(kind));
     let corrected: Vec<_> = objects.filter_map(|object| correction.of_object(object)).collect();
     corrected.into_iter().for_each(|object| draft.put_with_next(object));

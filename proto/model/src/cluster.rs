@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_backup::{ClusterBackup, ClusterBackups};
 use crate::ha::{HaSettings, LEASE_S};
 use crate::headroom::Headroom;
 use crate::hours::Hours;
@@ -98,6 +99,9 @@ pub struct ClusterSpec {
     /// An update that replaces the whole spec and lacks this field keeps it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict_projects: bool,
+    /// Where and how often the cluster backs itself up. An update that replaces the whole spec and lacks this field keeps it.
+    #[serde(default, skip_serializing_if = "ClusterBackups::is_default")]
+    pub backups: ClusterBackups,
 }
 
 /// What a cluster takes from the VM definitions of other products.
@@ -238,6 +242,7 @@ impl Default for ClusterSpec {
             import_pinning: false,
             strict_libvirt: false,
             strict_projects: false,
+            backups: ClusterBackups::default(),
         }
     }
 }
@@ -270,6 +275,7 @@ impl ClusterSpec {
         self.networking.validate()?;
         self.headroom.validate()?;
         self.migration.validate()?;
+        self.backups.validate()?;
         in_range("spec.balance.level", self.balance.level.into(), LEVEL)
     }
 }
@@ -310,6 +316,12 @@ pub struct ClusterStatus {
     /// By how much admins have set the cluster's time back, in all, ms.
     #[serde(default, skip_serializing_if = "crate::capabilities::is_zero")]
     pub time_set_back_ms: u64,
+    /// The backups in the pool of `spec.backups` that were made with its key, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<ClusterBackup>,
+    /// Why the last backup has failed; empty if it has not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub backup_error: String,
 }
 
 /// One restore of a cluster. Its text is `CLUSTER_UID/RESTORED_AT`.

@@ -336,6 +336,8 @@ impl Level {
     pub const ACKNOWLEDGEMENTS: Self = Self(6);
     /// Admins can set the cluster's time back.
     pub const TIME_CORRECTIONS: Self = Self(6);
+    /// The cluster backs itself up on a schedule.
+    pub const CLUSTER_BACKUPS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

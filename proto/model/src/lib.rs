@@ -22,6 +22,7 @@ pub mod causes;
 pub mod ceph;
 mod closed_servers;
 pub mod cluster;
+pub mod cluster_backup;
 pub mod code;
 pub mod console;
 pub mod cpu_list;

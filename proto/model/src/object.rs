@@ -167,6 +167,7 @@ impl Object {
             Self::Network(network) => network.spec.level(),
             Self::SecurityGroup(group) => group.spec.level(),
             Self::User(user) if user.spec.require_two_factor => Level::LOGINS,
+            Self::Cluster(cluster) if !cluster.spec.backups.is_default() => Level::CLUSTER_BACKUPS,
             Self::Cluster(cluster) if cluster.spec.strict_projects => Level::TRANSFERS,
             Self::Cluster(cluster) if !cluster.spec.login.is_default() => Level::LOGINS,
             Self::Cluster(cluster) if !cluster.spec.networking.is_default() => Level::MORE_NETWORKING,
@@ -231,6 +232,9 @@ impl Object {
                 for (_, password) in pool.spec.secrets_mut() {
                     *password = Secret::new(Secret::REDACTED);
                 }
+            }
+            Self::Cluster(cluster) => {
+                cluster.spec.backups.key.iter_mut().for_each(|key| *key = Secret::new(Secret::REDACTED));
             }
             Self::Notifier(notifier) => notifier.spec.redact(),
             Self::Host(host) => {

@@ -34,13 +34,14 @@ records!([default] ClusterSpec {
     import_pinning or false,
     strict_libvirt or false,
     strict_projects or false,
+    backups,
 });
 
 records!([default] BalanceSpec { mode, level or BalanceSpec::default().level, hours });
 
 choices!([default] BalanceMode { Off, Recommend, Auto });
 
-records!([default] ClusterStatus { controllers, leader, level, restored_at, down_controllers, acknowledged, time_set_back_ms });
+records!([default] ClusterStatus { controllers, leader, level, restored_at, down_controllers, acknowledged, time_set_back_ms, backups, backup_error });
 
 records!(Controller { id, endpoint });
 
@@ -50,6 +51,24 @@ mod isolation {
     use super::{Invalid, Wire, missing, read, v1};
 
     records!([default] Isolation { host_grants, token_limits, closed_ports, placement_limits, full_quotas, open_to_guests });
+}
+
+mod backup {
+    use dunlin_model::cluster_backup as model;
+    use dunlin_model::cluster_backup::ClusterBackups;
+
+    use super::{Invalid, Wire, missing, read, v1};
+
+    records!([default] ClusterBackups {
+        pool,
+        every_s or ClusterBackups::default().every_s,
+        keep or ClusterBackups::default().keep,
+        key,
+    });
+
+    records!(ClusterBackup { taken as taken_ms, index, size_bytes, authority });
+
+    records!(ClusterBackupOrder { pool, cluster, backup, obsolete });
 }
 
 mod headroom {

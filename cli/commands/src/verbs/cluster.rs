@@ -1,5 +1,6 @@
 //! Commands for the cluster.
 
+mod backup_flags;
 mod login_flags;
 
 use clap::{Args, Subcommand};
@@ -13,6 +14,7 @@ use dunlin_model::{Fault, Invalid, Kind, Object};
 use dunlin_proto::v1;
 use dunlin_scheduler::Baseline;
 
+use self::backup_flags::BackupFlags;
 use self::login_flags::LoginFlags;
 use super::network::RangeFlags;
 use super::shared::flags::{set, word};
@@ -23,6 +25,7 @@ use super::vm::create;
 use super::vm::flags::new_vm::NewVmFlags;
 use super::{Session, controller, ha};
 use crate::args::{Format, key_value, once, whole};
+use crate::backup_key;
 use crate::failure::Failure;
 use crate::output::table::{Cells, Columns, Heads};
 use crate::output::{self, Surroundings};
@@ -146,6 +149,8 @@ pub struct ClusterSetArgs {
     ranges: RangeFlags,
     #[command(flatten)]
     login: LoginFlags,
+    #[command(flatten)]
+    backups: BackupFlags,
 }
 
 /// `cluster capacity`.
@@ -190,7 +195,7 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<(), Failure> {
         return controller::follow(steps?).await;
     }
     let Listed { revision, objects: clusters, .. } = session.fleet.list(Kind::Cluster, false).await?;
-    let Some(cluster) = clusters.first() else {
+    let Some(object @ Object::Cluster(cluster)) = clusters.first() else {
         return Err(Failure::Local("the cluster is not founded yet".into()));
     };
     match verb {
@@ -201,32 +206,35 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<(), Failure> {
         ClusterVerb::Upgrade { .. } | ClusterVerb::Defaults { .. } | ClusterVerb::CorrectTime { .. } => {
             Ok(())
         }
-        ClusterVerb::Show => output::object(session.format, cluster),
+        ClusterVerb::Show => output::object(session.format, object),
         ClusterVerb::Baseline => baseline(session).await,
-        ClusterVerb::Set(mut args) => {
-            if let Some(model) = &mut args.cpu_baseline {
-                *model = match model.as_str() {
-                    "none" => String::new(),
-                    "auto" => best(&found(session).await?)?.to_owned(),
-                    _ => std::mem::take(model),
-                };
-            }
-            let change = args.change()?;
-            let edit = |object: &mut Object| {
-                let Object::Cluster(cluster) = object else { return };
-                change(&mut cluster.spec);
-            };
-            let name = cluster.name().to_string();
-            output::done(session.format, "changed", &session.fleet.update(Kind::Cluster, &name, edit).await?)
-        }
-        ClusterVerb::Policy => {
-            let Object::Cluster(cluster) = cluster else {
-                return Err(Failure::Local("the cluster returned an object of the wrong kind".into()));
-            };
-            policy(session.format, &cluster.spec)
-        }
+        ClusterVerb::Set(args) => change(session, cluster, *args).await,
+        ClusterVerb::Policy => policy(session.format, &cluster.spec),
         ClusterVerb::Capacity(args) => capacity(session, *args).await,
     }
+}
+
+async fn change(session: &Session, cluster: &Cluster, mut args: ClusterSetArgs) -> Result<(), Failure> {
+    if let Some(model) = &mut args.cpu_baseline {
+        *model = match model.as_str() {
+            "none" => String::new(),
+            "auto" => best(&found(session).await?)?.to_owned(),
+            _ => std::mem::take(model),
+        };
+    }
+    let generated = args.backups.generated_key(&cluster.spec.backups)?;
+    let (change_backups, change) = (args.backups.change(generated.clone())?, args.change()?);
+    let edit = |object: &mut Object| {
+        let Object::Cluster(cluster) = object else { return };
+        change(&mut cluster.spec);
+        change_backups(&mut cluster.spec.backups);
+    };
+    let mut changed = session.fleet.update(Kind::Cluster, cluster.metadata.name.as_str(), edit).await?;
+    let Some(key) = generated else { return output::done(session.format, "changed", &changed) };
+    if let Object::Cluster(cluster) = &mut changed {
+        cluster.spec.backups.key = Some(key.clone());
+    }
+    backup_key::done(session.format, "changed", &changed, &key)
 }
 
 impl ClusterSetArgs {
@@ -340,6 +348,7 @@ impl ClusterSetArgs {
             || self.migration != MigrationFlags::default()
             || self.restrictions != IsolationFlags::default()
             || self.login != LoginFlags::default()
+            || self.backups != BackupFlags::default()
             || self.ranges != RangeFlags::default()
             || !self.weights.is_empty();
         if given {

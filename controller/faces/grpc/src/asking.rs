@@ -65,6 +65,7 @@ impl Writes for v1::UpdateRequest {
                     (Kept::ImportPinning, spec.import_pinning.is_none()),
                     (Kept::StrictLibvirt, spec.strict_libvirt.is_none()),
                     (Kept::StrictProjects, spec.strict_projects.is_none()),
+                    (Kept::Backups, spec.backups.is_none()),
                     (Kept::Migration, spec.migration.is_none()),
                 ];
                 return settings.into_iter().filter_map(|(kept, lacks)| lacks.then_some(kept)).collect();

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use dunlin_model::backup_files::BackupFilesOrder;
+use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
@@ -155,6 +156,17 @@ impl Agent for AgentConnection {
         data: UploadData,
     ) -> Result<UploadParts, Fault> {
         pool_images::upload(self, host, (image, unhashed, offset), data).await
+    }
+
+    async fn store_cluster_backup(
+        &self,
+        host: &str,
+        order: ClusterBackupOrder,
+        data: UploadData,
+    ) -> Result<UploadParts, Fault> {
+        let order =
+            v1::OpenTunnel { cluster_backup: Some(Box::new(order.into())), ..v1::OpenTunnel::default() };
+        volumes::send(self, host, order, (data, &CancellationToken::new())).await
     }
 
     async fn fetch_image(

@@ -60,6 +60,7 @@ pub mod readiness;
 pub mod reads;
 mod removed_machine;
 pub mod restore;
+pub mod scheduled_backup;
 pub mod setup;
 mod short_names;
 mod signing;

@@ -90,7 +90,7 @@ pub(super) async fn upload(
 }
 
 /// The host's last message about an upload, if its pool has the whole image.
-async fn finished(mut parts: UploadParts) -> Result<Option<UploadState>, Fault> {
+pub(super) async fn finished(mut parts: UploadParts) -> Result<Option<UploadState>, Fault> {
     while let Some(part) = parts.next().await.transpose()? {
         if let UploadPart::State(state @ UploadState { done: true, .. }) = part {
             return Ok(Some(state));

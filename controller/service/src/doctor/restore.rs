@@ -1,12 +1,29 @@
-//! After a restore of the cluster: finds the hosts that have not reported yet, and the guests that wait for their adoption.
+//! Whether the cluster could be restored. After a restore: the hosts that have not reported yet, and the guests that wait for their adoption.
 
 use dunlin_model::host::Host;
+use dunlin_model::{Kind, Level};
 use dunlin_state::State;
 
 use super::{Finding, Grade, say};
 
 /// Most guests that get a finding each: a day without a backup may leave hundreds.
 const FINDINGS_MAX: usize = 20;
+
+pub(super) fn own_backups(state: &State, found: &mut Vec<Finding>) {
+    let Some(cluster) = state.cluster().filter(|_| state.level() >= Level::CLUSTER_BACKUPS) else { return };
+    let (what, advice) = match (&cluster.spec.backups.pool, cluster.status.backup_error.as_str()) {
+        (None, _) if state.objects_of(Kind::Vm).next().is_some() => (
+            "does not back itself up".to_owned(),
+            "run `dunlin cluster set --backup-pool POOL`; if a script runs `dunlin backup`, acknowledge this warning",
+        ),
+        (None, _) | (_, "") => return,
+        (Some(pool), error) => (
+            format!("could not be backed up to pool {pool}: {error}"),
+            "repair the pool, or choose another one with `dunlin cluster set --backup-pool POOL`",
+        ),
+    };
+    say(found, Grade::Warning, "backup", "cluster", what, advice);
+}
 
 pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
     state.hosts().filter(|host| host.status.unheard).for_each(|host| unheard(host, found));

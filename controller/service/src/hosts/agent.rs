@@ -5,6 +5,7 @@ use std::pin::Pin;
 
 use async_trait::async_trait;
 use dunlin_model::backup_files::{BackupFilesOrder, BackupFilesPart};
+use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::console::{ConsoleMode, LogPlace};
 use dunlin_model::desired::SnapshotOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
@@ -107,6 +108,14 @@ pub trait Agent: Debug + Send + Sync {
         image: &ImageSpec,
         unhashed: bool,
         offset: u64,
+        data: UploadData,
+    ) -> Result<UploadParts, Fault>;
+
+    /// Sends an encrypted backup of the cluster to the agent, which stores it in a pool.
+    async fn store_cluster_backup(
+        &self,
+        host: &str,
+        order: ClusterBackupOrder,
         data: UploadData,
     ) -> Result<UploadParts, Fault>;
 

@@ -4,6 +4,7 @@ mod accounts;
 
 use std::collections::BTreeSet;
 
+use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::pool::PoolSpec;
 use dunlin_model::rights::{RoleRule, Verb};
 use dunlin_model::task::{Act, TaskSpec};
@@ -193,6 +194,16 @@ fn everything<'a>() -> (RoleRule, Scope<'a>) {
     (RoleRule { verbs, kinds: BTreeSet::new(), any_kind: true }, Scope::Fleet)
 }
 
+/// Whoever chooses the pool and key of the cluster's backups can read the key of its certificate authority.
+fn asked_of_cluster<'a>(state: &State, spec: &ClusterSpec) -> Asked<'a> {
+    let asked = Asked::new(Verb::Update, Kind::Cluster, Scope::Fleet, &"");
+    let stored = state.cluster().map(|cluster| &cluster.spec.backups);
+    match stored.is_some_and(|stored| spec.backups.completed_by(stored) != *stored) {
+        true => Asked { gives: vec![everything()], ..asked },
+        false => asked,
+    }
+}
+
 /// The verb for a task on an object of this kind. Pools and volumes cannot be operated, so whoever may change one may start tasks on it.
 fn verb_of_task(kind: Kind) -> Verb {
     if matches!(kind, Kind::Pool | Kind::Volume) { Verb::Update } else { Verb::Operate }
@@ -286,7 +297,7 @@ impl State {
             Write::DeleteImage { uid } => Asked::owned(Verb::Delete, self, Kind::Image, uid.0),
             Write::UpdateImage { uid, .. } => Asked::owned(Verb::Update, self, Kind::Image, uid.0),
             Write::Checked { write, .. } | Write::RestoreVm { write, .. } => self.asked(write),
-            Write::UpdateCluster { .. } => Asked::new(Verb::Update, Kind::Cluster, Scope::Fleet, &""),
+            Write::UpdateCluster { spec, .. } => asked_of_cluster(self, spec),
             Write::CreateMigration { spec, .. } => Asked::about(Verb::Operate, self, Kind::Vm, spec.vm.0),
             Write::CancelMigration { uid } => self.asked_of_migration_cancel(*uid),
             Write::CreateSnapshot { name, spec, .. } => {

@@ -35,6 +35,12 @@ pub(super) trait Backend: Manifests + Pieces + Collector + Debug + Send + Sync {
     /// The present time by the clock of the storage.
     fn now(&self) -> Result<SystemTime, BackupError>;
 
+    /// Writes a file at this path below the pool's root, atomically and durably.
+    fn write_file(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError>;
+
+    /// Removes such a file. It may be missing.
+    fn remove_file(&self, path: &str) -> Result<(), BackupError>;
+
     /// When the damage flag was last set. None: it is clear.
     fn damage_flag(&self) -> Option<SystemTime>;
 

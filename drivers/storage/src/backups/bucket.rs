@@ -76,6 +76,14 @@ impl Backend for Bucket {
         Ok(wait(self.client.page(MARKER, None))?.date)
     }
 
+    fn write_file(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        wait(self.client.put(path, bytes))
+    }
+
+    fn remove_file(&self, path: &str) -> Result<(), BackupError> {
+        wait(self.client.delete(path))
+    }
+
     fn damage_flag(&self) -> Option<SystemTime> {
         self.modified(DAMAGE_FLAG).ok()?
     }

@@ -96,6 +96,20 @@ impl Backend for Directory {
         storage_clock::now(&self.folder).map_err(BackupError::at(&self.folder))
     }
 
+    fn write_file(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let mut whole = self.folder.with_file_name("");
+        for part in Path::new(path).parent().into_iter().flatten() {
+            whole.push(part);
+            make_folder(&whole).map_err(BackupError::at(&whole))?;
+        }
+        write_durably(&self.folder.with_file_name(path), &bytes)
+    }
+
+    fn remove_file(&self, path: &str) -> Result<(), BackupError> {
+        let path = self.folder.with_file_name(path);
+        durable::remove(&path).map_err(BackupError::at(&path))
+    }
+
     fn damage_flag(&self) -> Option<SystemTime> {
         modified(&self.folder.join(DAMAGED)).ok()
     }
@@ -133,14 +147,7 @@ impl Manifests for Directory {
     }
 
     fn write_manifest(&self, backup: BackupId, bytes: &[u8]) -> Result<(), BackupError> {
-        let path = self.manifest(backup);
-        let beside = durable::half_made(&path);
-        let write = || {
-            durable::remove(&beside)?;
-            write_new(&beside, bytes)?;
-            durable::settle(&beside, &path)
-        };
-        write().map_err(BackupError::at(&path))
+        write_durably(&self.manifest(backup), bytes)
     }
 
     fn remove(&self, backup: BackupId) -> Result<(), BackupError> {
@@ -148,4 +155,18 @@ impl Manifests for Directory {
         let path = self.manifest(backup);
         durable::remove(&path).map_err(BackupError::at(&path))
     }
+}
+
+fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), BackupError> {
+    let beside = durable::half_made(path);
+    let write = || {
+        durable::remove(&beside)?;
+        write_new(&beside, bytes)?;
+        durable::settle(&beside, path)
+    };
+    write().map_err(|error| {
+        // What is left of it would take the room that was missing.
+        let _ = durable::remove(&beside);
+        BackupError::at(path)(error)
+    })
 }

@@ -41,6 +41,7 @@ use std::time::{Duration, SystemTime};
 
 use dunlin_model::BackupId;
 use dunlin_model::backup_key::BackupKey;
+use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::desired::PoolOrder;
 
 use crate::s3;
@@ -96,6 +97,19 @@ impl Store {
         self.backend.prepare()?;
         self.recall_damage();
         self.backend.now()
+    }
+
+    /// Stores a backup of the cluster as it comes, since its key is not the pool's. Then removes the obsolete ones.
+    pub fn store_cluster_backup(&self, order: &ClusterBackupOrder, file: Vec<u8>) -> Result<(), BackupError> {
+        self.backend.refuse_unmarked()?;
+        self.backend.write_file(&order.backup.path(order.cluster), file)?;
+        for old in &order.obsolete {
+            // A bucket may forbid deleting. The new backup counts nevertheless.
+            if let Err(error) = self.backend.remove_file(&old.path(order.cluster)) {
+                tracing::warn!(%error, "an obsolete backup of the cluster stays");
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a pool without room for more data.

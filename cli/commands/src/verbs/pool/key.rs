@@ -1,16 +1,14 @@
-//! The key that encrypts a pool's backups. A new one is generated here, so that the cluster never has to reveal one.
+//! The options for the key that encrypts a pool's backups.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use dunlin_model::backup_key::BackupKey;
 use dunlin_model::pool::PoolSpec;
 use dunlin_model::{Invalid, Object, Secret};
 
-use super::bucket::read_trimmed;
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output;
+use crate::{backup_key, output};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct KeyArgs {
@@ -26,8 +24,7 @@ impl KeyArgs {
     /// The key that the options request, if any.
     pub(super) fn key(&self) -> Result<Option<Secret>, Failure> {
         let Some(file) = &self.backup_key_file else { return self.encrypt.then(generate).transpose() };
-        let key = read_trimmed(file)?.parse::<BackupKey>();
-        Ok(Some(key.map_err(|e| Invalid { field: "--backup-key-file".to_owned(), ..e })?.to_secret()))
+        Ok(Some(backup_key::read(file, "--backup-key-file")?.to_secret()))
     }
 
     /// The same with the default for a new pool.
@@ -56,19 +53,10 @@ impl KeyArgs {
         if let Object::Pool(pool) = &mut pool {
             pool.spec.backup_key = Some(key.clone());
         }
-        output::done(format, what, &pool)?;
-        if matches!(format, Format::Table | Format::Wide) {
-            output::line(&format!("backup key: {}", key.expose()))?;
-        }
-        output::remark(
-            "Store the key outside the cluster now. It is not shown again, and a new cluster cannot restore these backups without it.",
-        );
-        Ok(())
+        backup_key::done(format, what, &pool, &key)
     }
 }
 
 fn generate() -> Result<Secret, Failure> {
-    let mut key = BackupKey([0; 32]);
-    getrandom::fill(&mut key.0).map_err(|e| Failure::Local(format!("generating a key: {e}")))?;
-    Ok(key.to_secret())
+    Ok(backup_key::generate()?.to_secret())
 }

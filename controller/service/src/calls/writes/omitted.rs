@@ -20,6 +20,7 @@ pub enum Kept {
     ImportPinning,
     StrictLibvirt,
     StrictProjects,
+    Backups,
     RequireTwoFactor,
     Grants,
     Networking,
@@ -42,6 +43,7 @@ impl Kept {
             (Self::ImportPinning, Kind::Cluster, "", "import_pinning"),
             (Self::StrictLibvirt, Kind::Cluster, "", "strict_libvirt"),
             (Self::StrictProjects, Kind::Cluster, "", "strict_projects"),
+            (Self::Backups, Kind::Cluster, "", "backups"),
             (Self::RequireTwoFactor, Kind::User, "", "require_two_factor"),
             (Self::Networking, Kind::Cluster, "", "networking"),
             (Self::Grants, Kind::Project, "", "grants"),
@@ -87,6 +89,9 @@ impl Kept {
             }
             (Self::StrictProjects, Object::Cluster(new), Object::Cluster(stored)) => {
                 new.spec.strict_projects = stored.spec.strict_projects;
+            }
+            (Self::Backups, Object::Cluster(new), Object::Cluster(stored)) => {
+                new.spec.backups.clone_from(&stored.spec.backups);
             }
             (Self::RequireTwoFactor, Object::User(new), Object::User(stored)) => {
                 new.spec.require_two_factor = stored.spec.require_two_factor;
