@@ -2,10 +2,11 @@
 
 mod parse;
 
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use dunlin_metrics::own_log;
 use dunlin_model::inspection::{HostDetails, HostInterface, HostPart, InspectHostRequest};
 use dunlin_storage::durable;
 use thiserror::Error;
@@ -15,10 +16,6 @@ use crate::sample::proc_files;
 
 /// How long a tool may take: less than a client waits, so that it learns which one hangs.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Most bytes of a log in a response, which shares the session with heartbeats.
-const LOG_BYTES_MAX: u64 = 1 << 20;
-/// Where the agent's own log goes.
-const STDERR: &str = "/proc/self/fd/2";
 
 #[derive(Debug, Error)]
 pub(crate) enum InspectionError {
@@ -42,7 +39,7 @@ pub(crate) async fn inspect(request: &InspectHostRequest) -> Result<HostDetails,
         HostPart::Interfaces => found.interfaces = interfaces().await?,
         HostPart::Statistics => found.statistics = proc_files::statistics(),
         HostPart::Log | HostPart::Journal => {
-            found.log = parse::last_lines(&log(request).await?, request.lines, LOG_BYTES_MAX);
+            found.log = own_log::last_lines(&log(request).await?, request.lines);
         }
     }
     Ok(found)
@@ -61,25 +58,11 @@ async fn interfaces() -> Result<Vec<HostInterface>, InspectionError> {
 /// An agent logs to a file, or else to the journal.
 async fn log(request: &InspectHostRequest) -> Result<Vec<u8>, InspectionError> {
     let is_own = request.part == HostPart::Log;
-    if is_own && let Some(end) = durable::in_time(end_of_log_file).await? {
+    if is_own && let Some(end) = durable::in_time(own_log::end_of_file).await? {
         return Ok(end);
     }
-    let lines = format!("--lines={}", request.lines);
-    let mut arguments = vec!["--quiet", "--no-pager", "--output=short-iso", &lines];
-    arguments.extend(is_own.then_some("--identifier=dunlin"));
-    run("journalctl", &arguments).await
-}
-
-fn end_of_log_file() -> io::Result<Option<Vec<u8>>> {
-    let metadata = std::fs::metadata(STDERR)?;
-    if !metadata.is_file() {
-        return Ok(None);
-    }
-    let (mut file, mut end) = (std::fs::File::open(STDERR)?, Vec::new());
-    // More than is sent, so that the line which this cuts is left out.
-    file.seek(SeekFrom::Start(metadata.len().saturating_sub(LOG_BYTES_MAX + 1)))?;
-    file.read_to_end(&mut end)?;
-    Ok(Some(end))
+    let arguments = own_log::journal_arguments(request.lines, is_own);
+    run("journalctl", &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
 async fn run(program: &'static str, arguments: &[&str]) -> Result<Vec<u8>, InspectionError> {

@@ -107,6 +107,10 @@ pub(crate) enum Noun {
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
     /// networks, storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
+    /// Save what a bug report needs, without secrets or user data
+    ///
+    /// One JSON file with the findings of `doctor`, releases, events, objects and logs. It works without a quorum.
+    SupportBundle(dunlin_commands::verbs::support_bundle::SupportBundleArgs),
     /// Use the cluster from virsh, virt-manager and other libvirt clients
     #[command(subcommand)]
     Libvirt(dunlin_commands::verbs::libvirt::LibvirtVerb),
@@ -245,6 +249,7 @@ impl Noun {
             Self::Portal(args) => boxed::portal(session, args),
             Self::Top(args) => boxed::top(session, args),
             Self::Doctor(args) => boxed::doctor(session, args),
+            Self::SupportBundle(args) => boxed::support_bundle(session, args),
             Self::Driver(verb) => boxed::driver(session, verb),
             Self::Login(args) => boxed::login(session, args),
             Self::Logout => boxed::logout(session),

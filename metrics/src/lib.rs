@@ -10,6 +10,7 @@
 
 mod family;
 mod histogram;
+pub mod own_log;
 mod process;
 #[cfg(test)]
 mod tests;

@@ -60,18 +60,6 @@ pub(super) fn interfaces(json: &[u8]) -> serde_json::Result<Vec<HostInterface>> 
     Ok(items(&serde_json::from_slice(json)?).map(interface).collect())
 }
 
-/// As many whole lines from the end as both limits allow.
-pub(super) fn last_lines(log: &[u8], count: u32, bytes_max: u64) -> Vec<String> {
-    let (log, mut bytes) = (String::from_utf8_lossy(log), 0);
-    let fitting = log.lines().rev().take(count as usize).take_while(|line| {
-        bytes += line.len() as u64 + 1;
-        bytes <= bytes_max
-    });
-    let mut lines: Vec<String> = fitting.map(str::to_owned).collect();
-    lines.reverse();
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,11 +87,5 @@ mod tests {
         let found = interfaces(json).unwrap();
         let found: Vec<_> = found.iter().map(|one| (&*one.kind, one.up, one.addresses.join(" "))).collect();
         assert_eq!(found, [("ether", false, String::new()), ("bond", true, "192.0.2.1/24".to_owned())]);
-    }
-
-    #[test]
-    fn a_log_is_cut_between_lines() {
-        assert_eq!(last_lines(b"one\ntwo\nthree\n", 2, 100), ["two", "three"]);
-        assert_eq!(last_lines(b"one\ntwo\nthree\n", 9, 9), ["three"]);
     }
 }

@@ -27,6 +27,7 @@ pub mod login;
 pub mod metrics;
 pub mod mint;
 pub mod notify;
+mod support;
 pub mod trust;
 
 #[cfg(test)]

@@ -91,6 +91,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Operator/AddController", &["add_controller"]),
     ("Operator/AdoptDefaults", &["adopt_defaults"]),
     ("Operator/Backup", &["back_up_cluster"]),
+    ("Operator/CollectSupportBundle", &["collect_support_bundle"]),
     ("Operator/CorrectTime", &["correct_time"]),
     ("Operator/Diagnose", &["diagnose"]),
     ("Operator/ListControllers", &["list_controllers"]),
@@ -106,6 +107,7 @@ const INTERNAL: [&str; 7] = [
     "Setup/",
     "RaftTransport/",
     "Operator/Inspect",
+    "Operator/InspectLog",
     "Monitor/ListFrames",
     "Monitor/GetFrame",
 ];

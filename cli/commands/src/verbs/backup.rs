@@ -69,7 +69,7 @@ async fn refuse_guess(session: &Session, file: &str, has_quorum: bool) -> Result
     ))
 }
 
-async fn copy(
+pub(super) async fn copy(
     chunks: &mut Streaming<v1::BackupChunk>,
     to: &mut impl Write,
     name: &str,

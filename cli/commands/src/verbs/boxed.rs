@@ -36,6 +36,7 @@ use super::record::{self, EventVerb, RecordVerb, TaskVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use super::security_group::{self, SecurityGroupVerb};
 use super::snapshot::{self, SnapshotVerb};
+use super::support_bundle::{self, SupportBundleArgs};
 use super::template::{self, TemplateVerb};
 use super::vm::import::{self, VmImportArgs};
 use super::vm::{self, VmVerb};
@@ -89,6 +90,7 @@ boxed! { session:
     security_group(verb: SecurityGroupVerb) => security_group::run(session, verb);
     floating_address(verb: FloatingAddressVerb) => floating_address::run(session, verb);
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);
+    support_bundle(args: SupportBundleArgs) => support_bundle::run(session, args);
     template(verb: TemplateVerb) => template::run(session, verb);
     token(verb: TokenVerb) => token::run(session, verb);
     top(args: TopArgs) => load::top(session, &args);

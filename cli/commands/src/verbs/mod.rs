@@ -33,6 +33,7 @@ mod session;
 mod shared;
 pub mod simulate;
 pub mod snapshot;
+pub mod support_bundle;
 pub mod template;
 pub mod vm;
 pub mod volume;

@@ -18,6 +18,7 @@ use super::{Streamed, admit, streamed};
 use dunlin_service::calls::defaults::Adoption;
 use dunlin_service::calls::members::{self, Addition, Controllers};
 use dunlin_service::calls::operations::{self, Operation, Steps};
+use dunlin_service::calls::support_bundle;
 use dunlin_service::calls::upgrade::Raise;
 use dunlin_service::calls::{CALL_DEADLINE, Call, Consistency, Node, Question, ask, diagnosis};
 
@@ -204,12 +205,34 @@ impl Operations {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
             let stale = request.get_ref().stale;
             let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
-            let chunks = ReceiverStream::new(operations::backup(&self.node, &call, consistency).await?);
-            let chunks =
-                chunks.map(|data| data.map(|data| v1::BackupChunk { data }).map_err(Fault::into_status));
-            Ok(streamed(chunks))
+            Ok(file(operations::backup(&self.node, &call, consistency).await?))
         })
     }
+
+    #[tracing::instrument(skip_all)]
+    fn collect_support_bundle(
+        &self,
+        request: Request<v1::SupportBundleRequest>,
+    ) -> Answered<'_, Streamed<v1::BackupChunk>> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            Ok(file(support_bundle::collect(&self.node, &call, &request.get_ref().hosts).await?))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
+    fn inspect_log(&self, request: Request<v1::InspectLogRequest>) -> Answered<'_, v1::ControllerLog> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, CALL_DEADLINE)?;
+            Ok(Response::new(v1::ControllerLog { lines: support_bundle::log(&self.node, &call).await? }))
+        })
+    }
+}
+
+fn file(chunks: tokio::sync::mpsc::Receiver<Result<Vec<u8>, Fault>>) -> Response<Streamed<v1::BackupChunk>> {
+    let chunk =
+        |data: Result<_, Fault>| data.map(|data| v1::BackupChunk { data }).map_err(Fault::into_status);
+    streamed(ReceiverStream::new(chunks).map(chunk))
 }
 
 impl Operator for Operations {
@@ -217,6 +240,7 @@ impl Operator for Operations {
     type RemoveControllerStream = Streamed<v1::OperationNews>;
     type TransferLeadershipStream = Streamed<v1::OperationNews>;
     type BackupStream = Streamed<v1::BackupChunk>;
+    type CollectSupportBundleStream = Streamed<v1::BackupChunk>;
     type UpgradeStream = Streamed<v1::OperationNews>;
     type AdoptDefaultsStream = Streamed<v1::OperationNews>;
     type CorrectTimeStream = Streamed<v1::OperationNews>;
@@ -234,5 +258,7 @@ impl Operator for Operations {
         remove_controller(v1::RemoveControllerRequest) -> Self::RemoveControllerStream;
         transfer_leadership(v1::TransferLeadershipRequest) -> Self::TransferLeadershipStream;
         backup(v1::BackupRequest) -> Self::BackupStream;
+        collect_support_bundle(v1::SupportBundleRequest) -> Self::CollectSupportBundleStream;
+        inspect_log(v1::InspectLogRequest) -> v1::ControllerLog;
     }
 }

@@ -309,6 +309,11 @@ impl Others for Peers {
         Some(Inspection::of(seen.into_inner()))
     }
 
+    async fn inspect_log(&self, endpoint: &str, call: &Call) -> Result<Vec<String>, Fault> {
+        let request = pass_on(call, v1::InspectLogRequest {});
+        Ok(operator(self.channel(endpoint)?).inspect_log(request).await.or_fault()?.into_inner().lines)
+    }
+
     async fn report_copy(&self, endpoint: &str, address: &str) {
         let Ok(channel) = self.channel(endpoint) else { return };
         let request = v1::ReportCopyRequest { address: address.to_owned() };

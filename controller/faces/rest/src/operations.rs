@@ -7,6 +7,7 @@ use dunlin_model::{ControllerId, Invalid, Level};
 use dunlin_service::calls::defaults::Adoption;
 use dunlin_service::calls::members::{self, Addition, Controllers};
 use dunlin_service::calls::operations::{self, Operation};
+use dunlin_service::calls::support_bundle;
 use dunlin_service::calls::upgrade::Raise;
 use dunlin_service::calls::{CALL_DEADLINE, Question, diagnosis};
 use dunlin_service::doctor::Finding;
@@ -178,5 +179,18 @@ pub(super) fn backup(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let mut chunks = operations::backup(&rest.node, &call, consistency).await?;
         let body = Body::from_stream(stream::poll_fn(move |context| chunks.poll_recv(context)));
         Ok(([(header::CONTENT_TYPE, BYTES)], body).into_response())
+    })
+}
+
+pub(super) fn support_bundle(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let hosts = incoming.text(&super::param::LOG_HOSTS);
+        let hosts: Vec<_> =
+            hosts.split(',').map(str::trim).filter(|host| !host.is_empty()).map(str::to_owned).collect();
+        let mut chunks =
+            support_bundle::collect(&rest.node, &incoming.call(&rest.node, CALL_DEADLINE)?, &hosts).await?;
+        let body = Body::from_stream(stream::poll_fn(move |context| chunks.poll_recv(context)));
+        let name = (header::CONTENT_DISPOSITION, "attachment; filename=\"dunlin-support.json\"");
+        Ok(([(header::CONTENT_TYPE, BYTES), name], body).into_response())
     })
 }

@@ -159,6 +159,8 @@ pub(super) const BY: Param =
 pub(super) const TOP: Param = query("limit", "integer", "Maximum number of objects, 1 to 4096.");
 pub(super) const LOG_LINES: Param =
     query("lines", "integer", "Number of lines, up to 5000. The default is 200.");
+pub(super) const LOG_HOSTS: Param =
+    query("hosts", "string", "The hosts whose logs are included, separated by commas.");
 pub(super) const FILE_PATH: Param = query(
     "path",
     "string",

@@ -67,6 +67,7 @@ mod signing;
 pub mod snapshot_disks;
 mod streams;
 pub mod succession;
+pub mod support_bundle;
 mod time_correction;
 pub mod two_factor;
 pub mod upgrade;

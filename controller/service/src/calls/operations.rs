@@ -145,7 +145,7 @@ async fn run(
     }
 }
 
-async fn note(node: &Node, caller: &Caller, what: &str) {
+pub(super) async fn note(node: &Node, caller: &Caller, what: &str) {
     let entry = Entry::of(caller, Verb::Operate.as_str()).about("Cluster", what, None);
     node.audit.note(entry.with_outcome("begun")).await;
 }
@@ -160,14 +160,21 @@ pub async fn backup(
     access::authorise_all(node, &call.caller, &node.replica.read(), Verb::Operate.as_str(), "backup")?;
     note(node, &call.caller, "backup").await;
     let view = leader::view(node, call, consistency).await?;
+    Ok(in_chunks(move |out| backup::write(&view, out)))
+}
+
+/// Runs `write` on a thread of its own, and returns what it writes.
+pub(super) fn in_chunks(
+    write: impl FnOnce(&mut dyn std::io::Write) -> std::io::Result<()> + Send + 'static,
+) -> mpsc::Receiver<Result<Vec<u8>, Fault>> {
     let (sender, chunks) = mpsc::channel(WAITING);
     tokio::task::spawn_blocking(move || {
-        let out = backup::Chunked::new(|data| {
+        let mut out = backup::Chunked::new(|data| {
             sender.blocking_send(Ok(data)).map_err(|_| std::io::Error::other("the client disconnected"))
         });
-        if let Err(error) = backup::write(&view, out) {
+        if let Err(error) = write(&mut out) {
             let _ = sender.blocking_send(Err(Fault::new(ErrorCode::Internal, error.to_string())));
         }
     });
-    Ok(chunks)
+    chunks
 }

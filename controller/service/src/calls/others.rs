@@ -93,6 +93,9 @@ pub trait Others: Debug + Send + Sync {
     /// The status of a controller; none when it does not answer in time.
     async fn inspect(&self, endpoint: &str, call: &Call) -> Option<Inspection>;
 
+    /// The end of a controller's log.
+    async fn inspect_log(&self, endpoint: &str, call: &Call) -> Result<Vec<String>, Fault>;
+
     /// Tells a controller that this one, at `address`, is a copy. Whether it has heard changes nothing here.
     async fn report_copy(&self, endpoint: &str, address: &str);
 

@@ -10,7 +10,7 @@ use crate::operations::{
     AcknowledgementBody, ControllerBody, DefaultsBody, Diagnosis, LeadershipBody, OperationReport,
     UpgradeBody,
 };
-use crate::param::{CONSISTENCY, DRY_RUN, UNSAFE_REMOVAL};
+use crate::param::{CONSISTENCY, DRY_RUN, LOG_HOSTS, UNSAFE_REMOVAL};
 use crate::{certificates, operations};
 
 pub(super) fn of_controllers() -> Vec<Route> {
@@ -99,6 +99,14 @@ pub(super) fn of_upkeep() -> Vec<Route> {
             &[&DRY_RUN],
             (Takes::Nothing, Answers::Json(schema::<OperationReport>)),
             operations::correct_time,
+        ),
+        act(
+            (Method::GET, "/v1/cluster/support-bundle"),
+            None,
+            ("collect_support_bundle", "Download a JSON file for a bug report, without secrets or user data"),
+            &[&LOG_HOSTS],
+            (Takes::Nothing, Answers::Bytes),
+            operations::support_bundle,
         ),
     ]
 }

@@ -356,6 +356,8 @@ fn without_fields(call: &str) -> Requests {
         | "Operator/AdoptDefaults"
         | "Operator/CorrectTime"
         | "Operator/Acknowledge"
+        | "Operator/CollectSupportBundle"
+        | "Operator/InspectLog"
         | "Monitor/ListFrames"
         | "Monitor/GetFrame"
         | "Setup/CheckJoin"

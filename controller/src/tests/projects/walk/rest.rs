@@ -318,8 +318,15 @@ fn of_cluster(id: &str) -> Vec<(Expect, Value)> {
         "get_login_methods" | "get_account" | "logout" | "list_controllers" | "list_authorities" => {
             (Clean, Value::Null)
         }
-        "begin_oidc_login" | "finish_oidc_login" | "list_audit" | "verify_audit" | "diagnose"
-        | "remove_controller" | "back_up_cluster" | "correct_time" => (Refused, Value::Null),
+        "begin_oidc_login"
+        | "finish_oidc_login"
+        | "list_audit"
+        | "verify_audit"
+        | "diagnose"
+        | "remove_controller"
+        | "back_up_cluster"
+        | "correct_time"
+        | "collect_support_bundle" => (Refused, Value::Null),
         "add_controller" => (
             Refused,
             json!({"id": 2, "api_endpoint": "https://127.0.0.1:1", "raft_endpoint": "https://127.0.0.1:2"}),
