@@ -77,7 +77,9 @@ pub use memory::Memory;
 pub use mirror::SharedSnapshot;
 pub use observed::{HostView, News, Observed};
 pub use placement::{PLACED_PER_STEP_MAX, suits_clone};
-pub use unknown_guests::{is_newer_than_backup, unknown_guests, unknown_user, unmanaged};
+pub use unknown_guests::{
+    adoption_objection, is_newer_than_backup, newest_host, unknown_guests, unknown_user, unmanaged,
+};
 
 use dunlin_model::Timestamp;
 use dunlin_state::{Command, State};

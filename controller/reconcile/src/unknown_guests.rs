@@ -9,7 +9,7 @@ use dunlin_model::host::Host;
 use dunlin_model::observed::{ObservedVm, Process, UnmanagedVm};
 use dunlin_model::vm::{Disk, OUTLIVED, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Name, VolumeId};
+use dunlin_model::{HostId, Name, VmId, VolumeId};
 use dunlin_state::{State, outlived_message};
 
 use super::observed::Observed;
@@ -120,12 +120,47 @@ fn may_run(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, Strin
     if let Some(host) = observed.reporters(vm.metadata.uid).find(is_there).and_then(|host| state.host(host)) {
         return Some((OUTLIVED.to_owned(), outlived_message(vm, host)));
     }
+    Some(("Unheard".to_owned(), unheard_host(state, observed)?))
+}
+
+/// Names a host that may run any VM of the backup, since it is neither connected nor known to be off.
+fn unheard_host(state: &State, observed: &Observed) -> Option<String> {
     let unheard = |host: &&Host| {
         observed.sight(state, host.metadata.uid).view().is_none() && host.status.lease.powered_off.is_none()
     };
     let host = &state.hosts().find(unheard)?.metadata.name;
-    let message = format!(
+    Some(format!(
         "it may run on host {host}, which has not connected since a backup was restored. If that host is off: dunlin host confirm-off {host}. If it is gone for good: dunlin host remove {host} --force"
-    );
-    Some(("Unheard".to_owned(), message))
+    ))
+}
+
+/// The host with the newest state of a VM that is newer than the backup. A host that the VM has left may still have an older one.
+#[must_use]
+pub fn newest_host(state: &State, observed: &Observed, vm: VmId) -> Option<HostId> {
+    let reports = observed.reporters(vm).filter_map(|host| Some((host, observed.sight(state, host).vm(vm)?)));
+    let newer = reports.filter(|(_, seen)| is_newer_than_backup(state, seen));
+    newer.max_by_key(|(_, seen)| (is_active(seen), seen.incarnation)).map(|(host, _)| host)
+}
+
+/// A guest that is active on one host is on no other.
+const fn is_active(seen: &ObservedVm) -> bool {
+    matches!(seen.process, Process::Running | Process::Paused)
+}
+
+/// Why a guest that is newer than the backup must not be adopted on this host yet.
+#[must_use]
+pub fn adoption_objection(
+    state: &State,
+    observed: &Observed,
+    host: HostId,
+    seen: &ObservedVm,
+) -> Option<String> {
+    match newest_host(state, observed, seen.vm)
+        .filter(|newest| *newest != host)
+        .and_then(|newest| state.host(newest))
+    {
+        Some(newest) => Some(format!("host {} has a newer state of it", newest.metadata.name)),
+        None if is_active(seen) => None,
+        None => unheard_host(state, observed),
+    }
 }

@@ -7,7 +7,9 @@ use dunlin_model::rights::Verb;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Adoption, SavedState, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Kind, Level, Name, VolumeId};
-use dunlin_reconcile::{Observed, is_newer_than_backup, unknown_guests, unknown_user, unmanaged};
+use dunlin_reconcile::{
+    Observed, adoption_objection, is_newer_than_backup, newest_host, unknown_guests, unknown_user, unmanaged,
+};
 use dunlin_state::command::{ObjectWrite, Recorded};
 use dunlin_state::names::volume_names;
 use dunlin_state::rights::Scope;
@@ -106,11 +108,19 @@ fn recorded(state: &State, found: &Unmanaged, seen: &ObservedVm) -> Option<Box<R
 }
 
 /// The write that adopts a guest. One that was adopted already is adopted again as it is, which changes nothing.
-pub(super) fn write(state: &State, observed: &Observed, asked: &Adopt) -> Result<Write, Fault> {
+pub fn write(state: &State, observed: &Observed, asked: &Adopt) -> Result<Write, Fault> {
     let write = match chosen(state, observed, asked)? {
         Some(found) => {
             let seen = observed.sight(state, found.host).vm(found.guest.vm);
-            adopted(state, found, asked, seen.filter(|seen| is_newer_than_backup(state, seen)))?
+            let newer = seen.filter(|seen| is_newer_than_backup(state, seen));
+            if let Some(why) = newer.and_then(|seen| adoption_objection(state, observed, found.host, seen)) {
+                let message = format!(
+                    "guest {:?} on host {} cannot be adopted: {why}",
+                    found.guest.name, found.host_name
+                );
+                return Err(Fault::new(ErrorCode::WrongState, message));
+            }
+            adopted(state, found, asked, newer)?
         }
         None => again(state, asked)?,
     };
@@ -126,6 +136,10 @@ fn chosen(state: &State, observed: &Observed, asked: &Adopt) -> Result<Option<Un
         named && (asked.host.is_empty() || found.host_name.as_str() == asked.host)
     };
     let mut found: Vec<Unmanaged> = all(state, observed).filter(meant).collect();
+    if asked.host.is_empty() && found.len() > 1 {
+        found
+            .retain(|one| newest_host(state, observed, one.guest.vm).is_none_or(|newest| newest == one.host));
+    }
     if found.len() > 1 {
         let hosts: Vec<_> = found.iter().map(|found| found.host_name.to_string()).collect();
         let problem =

@@ -1,6 +1,6 @@
 //! Commands for guests that others have started: list, adopt and release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Args;
 use dunlin_client::idempotency_key;
@@ -91,19 +91,12 @@ async fn adopt_all(session: &Session, wait: WaitArgs) -> Result<(), Failure> {
         _ => None,
     });
     let newer: BTreeSet<_> = hosts.flat_map(|host| &host.status.strangers).map(|guest| guest.vm).collect();
-    let mut found = unmanaged(session).await?;
-    // A host that a VM has left may still have files of it.
-    found.sort_by_key(|one| one.guest.running);
-    let hosts: BTreeMap<_, _> = found.into_iter().map(|one| (one.guest.vm, one.host_name)).collect();
     if newer.is_empty() {
         return output::line("no guest is newer than the backup");
     }
     let uids: Vec<_> = newer.iter().map(ToString::to_string).collect();
     each(session, &uids, async |uid| {
-        let host = uid.parse().ok().and_then(|uid| hosts.get(&uid)).map(ToString::to_string);
-        let request =
-            v1::AdoptRequest { name: uid.to_owned(), host: host.unwrap_or_default(), ..Default::default() };
-        adopt_one(session, request, wait).await
+        adopt_one(session, v1::AdoptRequest { name: uid.to_owned(), ..Default::default() }, wait).await
     })
     .await
 }
