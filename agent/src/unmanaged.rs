@@ -26,7 +26,7 @@ const UNMANAGED_MAX: usize = 512;
 /// Lists them for as long as the agent runs.
 pub(crate) async fn run(host: Arc<Host>) {
     loop {
-        let mut found: Vec<UnmanagedVm> = host.vms.unnamed().into_iter().map(ours).collect();
+        let mut found = forgotten(&host);
         for driver in host.drivers.values().filter(|driver| !host.vms.is_away(driver.name())) {
             found.extend(look(driver).await);
         }
@@ -59,6 +59,11 @@ async fn look(driver: &Arc<dyn Hypervisor>) -> Vec<UnmanagedVm> {
         }
         Err(_) => Vec::new(),
     }
+}
+
+/// The VMs for which the leader sends no orders.
+pub(crate) fn forgotten(host: &Host) -> Vec<UnmanagedVm> {
+    host.vms.unnamed().into_iter().map(ours).collect()
 }
 
 /// A VM that this cluster started, but that its leader does not know: the cluster was restored from an older backup.

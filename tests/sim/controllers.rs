@@ -8,9 +8,11 @@
 //! last snapshot, and reads the rest of the log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use dunlin_model::HostId;
 use dunlin_reconcile::{Observed, step};
+use dunlin_service::clock::ClusterTime;
 use dunlin_state::{Command, Outcome, Rejected, Stamp, State, apply, snapshot};
 
 use crate::World;
@@ -64,6 +66,7 @@ pub(crate) struct Controller {
     pub(crate) in_flight: VecDeque<Proposal>,
     pub(crate) sessions: BTreeMap<HostId, HostSession>,
     pub(crate) clock: Skewed,
+    pub(crate) time: Arc<ClusterTime>,
     /// The snapshot on its disk, with the number of entries in it.
     snapshot: (usize, Vec<u8>),
 }
@@ -83,6 +86,7 @@ impl Controller {
             observed: Observed::default(),
             in_flight: VecDeque::new(),
             sessions: BTreeMap::new(),
+            time: clock.cluster_time(None),
             clock,
             snapshot,
         }
@@ -90,6 +94,7 @@ impl Controller {
 
     fn apply_one(&mut self, entry: &Entry) -> Result<Outcome, Rejected> {
         self.applied += 1;
+        self.time.follow(entry.stamp.time);
         apply(&mut self.state, &entry.stamp, &entry.command)
     }
 
@@ -107,6 +112,24 @@ impl Controller {
         self.up = true;
         self.state = decoded(&self.snapshot.1);
         self.applied = self.snapshot.0;
+        self.time = self.clock.cluster_time(Some(self.time.now()));
+        self.time.follow(self.state.time());
+    }
+
+    /// Begins a new log with this state.
+    pub(crate) fn restore(&mut self, state: &State) {
+        self.forget_leading();
+        self.snapshot = (0, encoded(state));
+        self.restart();
+    }
+
+    /// Its state with all that its log has.
+    pub(crate) fn replayed(&self, log: &[Entry]) -> State {
+        let mut state = decoded(&self.snapshot.1);
+        for entry in log.iter().take(self.applied).skip(self.snapshot.0) {
+            let _ = apply(&mut state, &entry.stamp, &entry.command);
+        }
+        state
     }
 
     pub(crate) fn receive_snapshot(&mut self, of: &Self) {
@@ -121,13 +144,13 @@ impl Controller {
     }
 }
 
-fn encoded(state: &State) -> Vec<u8> {
+pub(crate) fn encoded(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     snapshot::encode(state, &mut bytes).expect("memory takes it");
     bytes
 }
 
-fn decoded(mut bytes: &[u8]) -> State {
+pub(crate) fn decoded(mut bytes: &[u8]) -> State {
     snapshot::decode(&mut bytes).expect("it was written whole")
 }
 
@@ -210,7 +233,7 @@ impl World {
         controller.catch_up(log);
         controller.leads = Some(term);
         (controller.majority_at, controller.patience_ms) = (now, patience_ms);
-        controller.observed = Observed::new(controller.clock.now());
+        controller.observed = Observed::new(controller.time.now());
         for proposal in forgotten {
             self.unanswered(&proposal.origin);
         }
@@ -251,7 +274,7 @@ impl World {
         }
         let controller = &self.controllers[c];
         if !controller.in_flight.iter().any(|proposal| matches!(proposal.origin, Origin::Reconciler)) {
-            let commands = step(&controller.state, &controller.observed, controller.clock.now());
+            let commands = step(&controller.state, &controller.observed, controller.time.now());
             for command in commands {
                 self.propose(c, command, Origin::Reconciler);
             }
@@ -268,7 +291,7 @@ impl World {
 
     /// Adds an entry to the log. `answers`: the proposer still leads and returns the result.
     fn commit(&mut self, by: usize, proposal: &Proposal, answers: bool) {
-        let stamp = Stamp { index: self.log.len() as u64 + 1, time: self.controllers[by].clock.now() };
+        let stamp = Stamp { index: self.whole_log.index() + 1, time: self.controllers[by].time.now() };
         let entry = Entry { stamp, command: proposal.command.clone() };
         let whole = apply(&mut self.whole_log, &stamp, &entry.command);
         self.note(|| format!("{stamp:?} {:?} -> {:?}", entry.command, whole.as_ref().err()));

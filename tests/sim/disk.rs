@@ -34,7 +34,7 @@ enum Renaming {
     Unlink(PathBuf),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Inner {
     rng: Rng,
     nodes: BTreeMap<u64, Node>,
@@ -210,6 +210,18 @@ impl Disk {
             node.dirty = false;
         }
         (inner.dead, inner.dies_in) = (false, None);
+    }
+
+    /// A snapshot of the disk, as the hypervisor below its machine takes it.
+    pub(crate) fn image(&self) -> Self {
+        Self { inner: Mutex::new(self.lock().clone()), time: self.time.clone() }
+    }
+
+    /// Goes back to a snapshot, which has only what a loss of power would have left.
+    pub(crate) fn roll_back(&self, image: &Self) {
+        let inner = image.lock().clone();
+        *self.lock() = inner;
+        self.lose_power();
     }
 
     /// Replaces the disk with a new one.

@@ -9,8 +9,10 @@ use crate::World;
 use crate::controllers::Origin;
 use crate::net::Node;
 
-/// Largest error of a clock, ms.
-const SKEW_MAX_MS: u64 = 20_000;
+/// Largest error of a clock that has drifted, ms.
+pub(crate) const SKEW_MAX_MS: u64 = 20_000;
+/// A clock that is wrong is so by up to ten of these, ms.
+const DAY_MS: i64 = 86_400_000;
 /// Longest time for one record on a slow disk, ms.
 const SLOW_DISK_MS: u64 = 2_000;
 
@@ -52,12 +54,16 @@ impl World {
             50..=53 => self.hosts[host].disk.set_pace_ms(SLOW_DISK_MS),
             54..=57 => self.skew(),
             58..=60 => self.change_members(),
+            61..=63 => self.take_host_image(host),
+            64 | 65 => self.roll_host_back(host).await,
+            66 => self.clone_host(host),
+            67 => self.readdress(host).await,
             _ => {}
         }
         self.mend_some().await;
     }
 
-    async fn mend_some(&mut self) {
+    pub(crate) async fn mend_some(&mut self) {
         for host in 0..self.hosts.len() {
             if self.hosts[host].disk.is_dead() {
                 self.lose_power(host).await;
@@ -97,7 +103,7 @@ impl World {
     }
 
     /// Cuts off one node from some others, in one or both directions.
-    fn partition(&mut self) {
+    pub(crate) fn partition(&mut self) {
         let node = self.any_node();
         let (from, to, share) = match self.rng.below(3) {
             0 => (true, false, 100),
@@ -125,7 +131,8 @@ impl World {
 
     fn skew(&mut self) {
         let by = i64::try_from(self.rng.below(2 * SKEW_MAX_MS)).expect("it is small");
-        let by_ms = by - i64::try_from(SKEW_MAX_MS).expect("it is small");
+        let drift_ms = by - i64::try_from(SKEW_MAX_MS).expect("it is small");
+        let by_ms = if self.rng.chance(40) { drift_ms / 2_000 * DAY_MS } else { drift_ms };
         let node = self.any_node();
         match node {
             Node::Controller(c) => self.controllers[c].clock.set_ms(by_ms),

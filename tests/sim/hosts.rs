@@ -13,6 +13,7 @@ use dunlin_model::capabilities::{
 use tokio::task::JoinHandle;
 
 use crate::World;
+use crate::copies::Image;
 use crate::disk::Disk;
 use crate::hypervisor::Driver;
 use crate::sessions::{Dialling, Line};
@@ -30,12 +31,34 @@ pub(crate) struct Host {
     pub(crate) clock: Skewed,
     /// Number of disks that the host has had.
     pub(crate) disks: u32,
+    pub(crate) address: String,
+    /// A snapshot of its machine.
+    pub(crate) image: Option<Image>,
+    pub(crate) was_rolled_back: bool,
 }
 
 impl Host {
     pub(crate) fn new(id: HostId, disk: Arc<Disk>, data_dir: PathBuf, clock: Skewed) -> Self {
         let (agent, opening, line, dialling) = (None, None, None, None);
-        Self { id, agent, opening, line, dialling, disk, data_dir, clock, disks: 1 }
+        let (address, image, was_rolled_back) = ("original".to_owned(), None, false);
+        Self {
+            id,
+            agent,
+            opening,
+            line,
+            dialling,
+            disk,
+            data_dir,
+            clock,
+            disks: 1,
+            address,
+            image,
+            was_rolled_back,
+        }
+    }
+
+    pub(crate) const fn is_booting(&self) -> bool {
+        self.opening.is_some()
     }
 }
 
@@ -46,6 +69,7 @@ impl World {
         if one.agent.is_some() || one.opening.is_some() {
             return;
         }
+        self.check_identity(host);
         let driver = Driver { host: one.id, plane: Arc::clone(&self.plane), data_dir: one.data_dir.clone() };
         let timer = Arc::new(self.plane.time.clone());
         let environment = Environment { clock: one.clock.clock(), timer, files: Arc::clone(&one.disk) as _ };
@@ -102,6 +126,7 @@ impl World {
         self.plane.forget_all(self.hosts[host].id);
         self.hosts[host].disk.wipe();
         self.hosts[host].disks += 1;
+        self.hosts[host].image = None;
         std::fs::remove_dir_all(&self.hosts[host].data_dir).expect("it was made here");
         std::fs::create_dir_all(&self.hosts[host].data_dir).expect("it was there before");
     }

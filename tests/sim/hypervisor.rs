@@ -49,6 +49,8 @@ pub(crate) enum Sending {
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pub(crate) vm: VmId,
+    /// Random: like a pid, it tells the processes of one VM apart.
+    pub(crate) serial: u64,
     pub(crate) name: Name,
     pub(crate) incarnation: Incarnation,
     pub(crate) stage: Stage,

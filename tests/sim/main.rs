@@ -7,8 +7,9 @@
 //!                     log: simulated guarantees                       disk: simulated POSIX   hypervisor: simulated
 //! ```
 //! Phase 1: requests, migrations, drains and changes of members, with every kind of fault: partitions in one or both directions, crashes,
-//! power losses with partial and lost writes, slow and full disks, delayed and repeated messages, lost answers, outdated leaders, and wrong
-//! clocks. Phase 2: there are no more faults, and everything must settle as in the specs. The [invariants] hold after every step.
+//! power losses with partial and lost writes, slow and full disks, delayed and repeated messages, lost answers, outdated leaders, wrong
+//! clocks, [copies] of machines and [restores].
+//! Phase 2: there are no more faults, and everything must settle as in the specs. The [invariants] hold after every step.
 //!
 //! The step alone, with simple hosts, is tested in `controller/reconcile/src/sim.rs`.
 //!
@@ -17,6 +18,7 @@
 #![allow(clippy::print_stdout)] // What a test or bench says is meant for its reader.
 
 mod controllers;
+mod copies;
 mod disk;
 mod faults;
 #[cfg(test)]
@@ -26,6 +28,7 @@ mod hypervisor;
 mod invariants;
 mod net;
 mod no_quorum;
+mod restores;
 mod rng;
 mod sessions;
 mod snapshots;
@@ -57,6 +60,8 @@ pub(crate) enum Mutant {
     DisksLie,
     /// Each new leader lacks the last committed entry of the one before.
     LogLosesItsEnd,
+    /// A backup is started as it is, without the preparation of a restore.
+    BackupIsTakenAsOrder,
 }
 
 fn number(name: &str, otherwise: u64) -> u64 {
@@ -109,6 +114,11 @@ fn simulate(from: u64, count: u64) {
             "revert Succeeded",
             "terms",
             "lists",
+            "backup restored",
+            "survivor promoted",
+            "adoption",
+            "host set back",
+            "clone refused",
         ] {
             assert!(outcomes.get(what).is_some_and(|times| *times > 0), "never {what}: {outcomes:?}");
         }
@@ -134,7 +144,7 @@ mod long {
     /// Deliberate faults are found by some seed, which proves that the checks work.
     #[test]
     fn what_is_broken_is_found() {
-        for mutant in [Mutant::DisksLie, Mutant::LogLosesItsEnd] {
+        for mutant in [Mutant::DisksLie, Mutant::LogLosesItsEnd, Mutant::BackupIsTakenAsOrder] {
             let found =
                 |seed: &u64| catch_unwind(AssertUnwindSafe(|| drop(run(*seed, Some(mutant))))).is_err();
             let seed = (1..=SEEDS_TO_FIND).find(found);

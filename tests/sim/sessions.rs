@@ -86,7 +86,7 @@ impl World {
     /// The controller closes a session.
     pub(crate) fn close_session(&mut self, c: usize, id: HostId) {
         let Some(end) = self.controllers[c].sessions.remove(&id) else { return };
-        let now = self.controllers[c].clock.now();
+        let now = self.controllers[c].time.now();
         self.controllers[c].observed.close(id, end.session, now);
         let host = self.host_index(id);
         self.drop_pipes(|pipe| (pipe.host, pipe.controller, pipe.session) == (host, c, end.session));
@@ -125,7 +125,7 @@ impl World {
             let Some(session) = self.controllers[c].state.host(id).map(|host| host.status.session + 1) else {
                 continue;
             };
-            let clock = self.controllers[c].clock.now();
+            let clock = self.controllers[c].time.now();
             self.close_session(c, id);
             self.controllers[c].observed.open(id, session, clock);
             let command = Command::OpenSession {
@@ -147,7 +147,7 @@ impl World {
             .is_some_and(|dialling| (dialling.controller, dialling.session) == (c, session));
         let reached = self.net.both_ways(Node::Host(host), Node::Controller(c));
         if !(open && waits && reached && self.hosts[host].agent.is_some()) {
-            let clock = self.controllers[c].clock.now();
+            let clock = self.controllers[c].time.now();
             self.controllers[c].observed.close(id, session, clock);
             if waits {
                 self.hosts[host].dialling = None;
@@ -222,7 +222,7 @@ impl World {
 
     fn tell(&mut self, c: usize, id: HostId, host: usize) {
         let controller = &self.controllers[c];
-        let new = desired_set(&controller.state, &controller.observed, id, controller.clock.now());
+        let new = desired_set(&controller.state, &controller.observed, id, controller.time.now());
         let Some(new) = new else { return };
         let end = &controller.sessions[&id];
         if end.told.as_ref().is_some_and(|told| !is_news(&controller.state, told, &new)) {
@@ -318,7 +318,7 @@ impl World {
                 }
                 if let Up::Report(bytes) = message {
                     let report = v1::Report::decode(bytes.as_slice()).expect("it was encoded");
-                    let clock = self.controllers[c].clock.now();
+                    let clock = self.controllers[c].time.now();
                     self.controllers[c].observed.take_in_at(id, session, read_report(report), clock);
                 }
             }

@@ -134,7 +134,8 @@ impl World {
     /// Checks that every snapshot is complete or was never made, and that no files of unknown snapshots are left.
     pub(crate) fn check_snapshots_at_rest(&self) {
         let whole = &self.whole_log;
-        for snapshot in whole.snapshots() {
+        // Those from before a restore may have been made or deleted in the lost history.
+        for snapshot in whole.snapshots().filter(|one| !self.earlier_snapshots.contains(&one.metadata.uid)) {
             if !self.is_right(snapshot) {
                 let (name, status) = (&snapshot.metadata.name, &snapshot.status);
                 self.fail(&format!("snapshot {name} is {}: {status:?}", status.phase));
@@ -143,7 +144,7 @@ impl World {
         for (n, host) in self.hosts.iter().enumerate() {
             for uid in found(&host.data_dir) {
                 let known = whole.snapshot(uid).is_some_and(|s| s.status.phase == SnapshotPhase::Ready);
-                if !known {
+                if !known && !host.was_rolled_back && !self.earlier_snapshots.contains(&uid) {
                     self.fail(&format!("host {n} still has something of snapshot {uid}"));
                 }
             }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use dunlin_agent::environment::{Later, Timer};
 use dunlin_model::Timestamp;
 use dunlin_pki::Clock;
+use dunlin_service::clock::ClusterTime;
 
 /// Start of a run, ms since 1970.
 const BEGIN_MS: u64 = 1_000_000_000;
@@ -129,5 +130,10 @@ impl Skewed {
     pub(crate) fn clock(&self) -> Clock {
         let own = self.clone();
         Clock::new(move || own.now())
+    }
+
+    /// The cluster's time on a controller that starts with this clock.
+    pub(crate) fn cluster_time(&self, saved: Option<Timestamp>) -> Arc<ClusterTime> {
+        ClusterTime::with_uptime(self.clock(), Some(Self::new(self.time.clone()).clock()), saved)
     }
 }

@@ -40,6 +40,12 @@ impl World {
         self.requests.push(Request { key, write, sent: None, answer: None });
     }
 
+    /// Proposes a write that the leader has made from what it sees now. A repeated request would be decided anew.
+    pub(crate) fn propose_once(&mut self, leader: usize, write: Write) {
+        let key = self.rng.uuid().to_string();
+        self.propose(leader, Command::Write { key, write }, Origin::Reconciler);
+    }
+
     /// Sends all requests that are due.
     pub(crate) fn insist(&mut self) {
         let now = self.now();
@@ -87,6 +93,7 @@ impl World {
     }
 
     pub(crate) fn users(&mut self) {
+        self.adopt_one();
         if self.view().vms().count() < VMS_MAX && self.rng.chance(8) {
             self.create();
         }

@@ -102,6 +102,7 @@ impl Driver {
         }
         let process = Process {
             vm: launch.vm,
+            serial: inner.rng.next(),
             name: launch.name.clone(),
             incarnation: launch.incarnation,
             ever_ran: stage == Stage::Running,

@@ -1,9 +1,9 @@
 //! One run: all parts of the simulated cluster, and the order in which they take turns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dunlin_model::{ClusterId, HostId, Labels, Role, Timestamp};
+use dunlin_model::{ClusterId, HostId, Labels, Role, SnapshotId, Timestamp};
 use dunlin_state::command::Ask;
 use dunlin_state::{Command, Stamp, State, Write, apply, invariant, snapshot};
 use tempfile::TempDir;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::Mutant;
 use crate::controllers::{Controller, Entry};
 use crate::disk::Disk;
-use crate::faults::member;
+use crate::faults::{SKEW_MAX_MS, member};
 use crate::hosts::Host;
 use crate::hypervisor::Plane;
 use crate::invariants::incarnations::Incarnations;
@@ -19,6 +19,7 @@ use crate::invariants::one_place::OnePlace;
 use crate::invariants::tasks::Tasks;
 use crate::invariants::watchers::Watcher;
 use crate::net::Net;
+use crate::restores::Source;
 use crate::rng::Rng;
 use crate::sessions::Pipe;
 use crate::time::{Skewed, Time};
@@ -30,8 +31,10 @@ const CONTROLLERS: usize = 5;
 const MEMBERS: usize = 3;
 const WATCHERS: usize = 2;
 /// Length of a tick in phase 1, ms, and the number of ticks: a minute.
-const TICK_MS: u64 = 100;
-const CHAOS_TICKS: u32 = 600;
+pub(crate) const TICK_MS: u64 = 100;
+const CHAOS_TICKS: u64 = 600;
+/// Share of the runs in which the cluster is restored.
+const RESTORE_PERCENT: u64 = 50;
 /// Length of a tick in phase 2, ms. It is longer, so that limits of minutes pass quickly. And the highest number of ticks: ten minutes.
 const CALM_TICK_MS: u64 = 250;
 const CALM_TICKS: u32 = 2_400;
@@ -48,7 +51,7 @@ pub(crate) struct World {
     pub(crate) log: Vec<Entry>,
     /// The state after all entries, without any crash.
     pub(crate) whole_log: State,
-    checked: usize,
+    pub(crate) checked: usize,
     pub(crate) term: u64,
     pub(crate) leader: Option<usize>,
     pub(crate) leaderless_since: Option<u64>,
@@ -65,6 +68,10 @@ pub(crate) struct World {
     pub(crate) quiet: u32,
     /// Can there still be faults?
     pub(crate) breaks: bool,
+    /// The snapshots that were requested before a restore.
+    pub(crate) earlier_snapshots: BTreeSet<SnapshotId>,
+    /// What has happened that the log does not show.
+    counts: BTreeMap<String, u64>,
     traces: bool,
     dir: TempDir,
 }
@@ -72,11 +79,16 @@ pub(crate) struct World {
 /// Runs one seed to its end.
 pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> World {
     play(seed, mutant, async |world| {
-        for _ in 0..CHAOS_TICKS {
-            world.users();
-            world.faults().await;
-            world.tick(TICK_MS).await;
+        let mut ticks = CHAOS_TICKS;
+        if world.rng.chance(RESTORE_PERCENT) {
+            let [before, after] = [(); 2].map(|()| world.rng.below(ticks / 2));
+            world.chaos(before, None).await;
+            let source = world.choose_source();
+            world.chaos(after, Some(&source)).await;
+            world.restore(source).await;
+            ticks -= before + after;
         }
+        world.chaos(ticks, None).await;
         world.settle().await;
     })
 }
@@ -145,6 +157,8 @@ impl World {
             tasks: Tasks::default(),
             quiet: 0,
             breaks: true,
+            earlier_snapshots: BTreeSet::new(),
+            counts: BTreeMap::new(),
             traces: std::env::var_os("DUNLIN_SIM_TRACE").is_some(),
             dir,
         };
@@ -222,6 +236,20 @@ impl World {
         println!("{:?}", self.plane);
     }
 
+    /// Phase 1.
+    async fn chaos(&mut self, ticks: u64, source: Option<&Source>) {
+        for _ in 0..ticks {
+            self.users();
+            self.faults().await;
+            source.into_iter().for_each(|source| self.isolate(source));
+            self.tick(TICK_MS).await;
+        }
+    }
+
+    pub(crate) fn count(&mut self, what: &str) {
+        *self.counts.entry(what.to_owned()).or_default() += 1;
+    }
+
     pub(crate) async fn tick(&mut self, tick_ms: u64) {
         self.time.pass(tick_ms).await;
         self.quiet += 1;
@@ -240,6 +268,9 @@ impl World {
             if let Err(broken) = invariant::check(&self.whole_log) {
                 self.fail(&broken);
             }
+        }
+        if self.whole_log.time().0 > self.now() + SKEW_MAX_MS {
+            self.fail(&format!("the log has kept the wrong time {}", self.whole_log.time().0));
         }
         self.check_one_place();
         self.check_incarnations();
@@ -260,10 +291,11 @@ impl World {
                 1 if self.view().active_tasks().next().is_none() => self.uncordon_one(),
                 _ => {}
             }
+            self.adopt_one();
             self.tick(CALM_TICK_MS).await;
             let view = self.view();
             let idle = view.active_migrations().next().is_none() && view.active_tasks().next().is_none();
-            let cordoned = view.hosts().any(|host| host.spec.cordoned);
+            let cordoned = view.hosts().any(|host| host.spec.cordoned || !host.status.strangers.is_empty());
             let asked = self.requests.iter().any(|request| request.answer.is_none());
             if idle && !cordoned && !asked && self.quiet > REST_TICKS {
                 return self.check_at_rest();
@@ -274,7 +306,7 @@ impl World {
 
     /// Counts the outcomes of the run.
     pub(crate) fn outcomes(&self) -> BTreeMap<String, u64> {
-        let mut outcomes: BTreeMap<String, u64> = BTreeMap::new();
+        let mut outcomes = self.counts.clone();
         let mut count = |what: String, times: u64| *outcomes.entry(what).or_default() += times;
         for migration in self.whole_log.migrations() {
             let outcome = migration.status.outcome;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
+use dunlin_model::observed::UnmanagedVm;
 use dunlin_model::{HostId, Incarnation, Labels, VmId};
 use dunlin_pki::{Keyring, Ring, Trust};
 use dunlin_proto::v1;
@@ -69,6 +70,12 @@ impl Agent {
         }
         let changes = self.host.vms.changes(&mut self.sent, REPORT_VMS_MAX);
         (!changes.is_empty()).then(|| report(changes, false))
+    }
+
+    /// The guests that it would report as unmanaged.
+    #[must_use]
+    pub fn unmanaged(&self) -> Vec<UnmanagedVm> {
+        crate::unmanaged::forgotten(&self.host)
     }
 
     /// The highest incarnation of each VM that the host was told, as far as that is durable.

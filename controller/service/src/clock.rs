@@ -44,6 +44,10 @@ fn up() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
+fn up_by(uptime: Option<&Clock>) -> Duration {
+    uptime.map_or_else(up, |uptime| Duration::from_millis(uptime.now().0))
+}
+
 /// A clock for waits that must not end early, ms: nobody sets or slews it (`CLOCK_MONOTONIC_RAW`). Only differences mean something.
 pub fn steady_ms() -> u64 {
     let since_boot = Duration::try_from(clock_gettime(ClockId::MonotonicRaw)).unwrap_or_default();
@@ -59,6 +63,8 @@ pub fn thread_cpu_time() -> Duration {
 #[derive(Debug)]
 pub struct ClusterTime {
     clock: Clock,
+    /// Tells how long the machine has been up. None: the kernel does.
+    uptime: Option<Clock>,
     last: Mutex<Reading>,
     /// How far the stamps of the log are ahead of the cluster's time. A controller starts anew when that changes.
     set_back_ms: OnceLock<u64>,
@@ -96,18 +102,23 @@ impl ClusterTime {
     /// Begins with the time of the machine's clock. If that is far ahead of the time that the controller has `saved` before it stopped, the
     /// clock may be wrong, and is treated like one that was set forward.
     pub fn new(clock: Clock, saved: Option<Timestamp>) -> Arc<Self> {
+        Self::with_uptime(clock, None, saved)
+    }
+
+    /// The same, for a simulation with its own uptime.
+    pub fn with_uptime(clock: Clock, uptime: Option<Clock>, saved: Option<Timestamp>) -> Arc<Self> {
         let time = Duration::from_millis(clock.now().0);
         let saved = saved.map(|saved| Duration::from_millis(saved.0));
         let time = saved.filter(|saved| time > *saved + FOLLOWED_AT_START).unwrap_or(time);
-        let last = Mutex::new(Reading { time, up: up(), ahead_since: None });
-        Arc::new(Self { clock, last, set_back_ms: OnceLock::new() })
+        let last = Mutex::new(Reading { time, up: up_by(uptime.as_ref()), ahead_since: None });
+        Arc::new(Self { clock, uptime, last, set_back_ms: OnceLock::new() })
     }
 
     /// The cluster's time now.
     pub fn now(&self) -> Timestamp {
         let clock = Duration::from_millis(self.clock.now().0);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = last.next(clock, up());
+        *last = last.next(clock, up_by(self.uptime.as_ref()));
         Timestamp(u64::try_from(last.time.as_millis()).unwrap_or(u64::MAX))
     }
 
@@ -126,7 +137,11 @@ impl ClusterTime {
 
     /// Takes a time that is known to be right. It may be an earlier one only on a follower, with whose time nothing is stamped.
     pub fn set(&self, time: Timestamp) {
-        let reading = Reading { time: Duration::from_millis(time.0), up: up(), ahead_since: None };
+        let reading = Reading {
+            time: Duration::from_millis(time.0),
+            up: up_by(self.uptime.as_ref()),
+            ahead_since: None,
+        };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = reading;
     }
 

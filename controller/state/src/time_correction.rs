@@ -71,7 +71,7 @@ impl Correction {
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| self.correct(item, has_wrong_deadlines)),
             Value::Object(fields) => {
-                fields.values_mut().for_each(|field| self.correct(field, has_wrong_deadlines))
+                fields.values_mut().for_each(|field| self.correct(field, has_wrong_deadlines));
             }
             Value::String(_) => {
                 let time = serde_json::from_value(value.clone()).ok();

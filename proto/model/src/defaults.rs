@@ -64,7 +64,7 @@ impl NewDefault {
     pub fn adopt(self, spec: &mut ClusterSpec) {
         match self {
             Self::Balance if spec.balance.mode == BalanceMode::Off => {
-                spec.balance.mode = BalanceMode::Recommend
+                spec.balance.mode = BalanceMode::Recommend;
             }
             Self::MemoryReserve if spec.headroom.is_default() => spec.headroom = Headroom::RECOMMENDED,
             Self::Balance | Self::MemoryReserve => {}

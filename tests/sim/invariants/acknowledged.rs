@@ -19,7 +19,7 @@ impl World {
         let Some(Ok(revision)) = request.answer else { return };
         let state = &self.controllers[c].state;
         let mut copy = state.clone();
-        let stamp = Stamp { index: self.log.len() as u64 + 1, time: self.controllers[c].clock.now() };
+        let stamp = Stamp { index: self.whole_log.index() + 1, time: self.controllers[c].time.now() };
         let again = Command::Write { key: request.key.clone(), write: request.write.clone() };
         let again = apply(&mut copy, &stamp, &again);
         if !again.as_ref().is_ok_and(|done| done.repeated && done.revision == revision) {

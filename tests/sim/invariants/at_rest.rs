@@ -13,7 +13,7 @@ impl World {
     pub(crate) fn check_at_rest(&self) {
         let Some(leader) = self.true_leader() else { self.fail("nobody leads") };
         let leading = &self.controllers[leader];
-        let proposed = step(&leading.state, &leading.observed, leading.clock.now());
+        let proposed = step(&leading.state, &leading.observed, leading.time.now());
         if !proposed.is_empty() {
             self.fail(&format!("at rest, and still {proposed:?}"));
         }

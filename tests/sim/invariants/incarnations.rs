@@ -14,6 +14,13 @@ pub(crate) struct Incarnations {
     hosts: BTreeMap<(usize, u32), BTreeMap<VmId, Incarnation>>,
 }
 
+impl Incarnations {
+    /// A restore takes the log back. The hosts keep what they were told.
+    pub(crate) fn forget_log(&mut self) {
+        self.log.clear();
+    }
+}
+
 impl World {
     pub(crate) fn check_incarnations(&mut self) {
         let mut broken = None;

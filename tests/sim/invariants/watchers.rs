@@ -22,6 +22,10 @@ impl Watcher {
     pub(crate) fn new() -> Self {
         Self { at: 0, after: Revision(0), lists: 0 }
     }
+
+    pub(crate) const fn begin_at(&mut self, revision: Revision) {
+        self.after = revision;
+    }
 }
 
 type Told = (Revision, String, bool);
