@@ -23,6 +23,8 @@ pub(crate) fn affected(state: &State, command: &Command) -> BTreeSet<Name> {
         | Command::SetCapabilities { host, capabilities, .. } => {
             &of(*host) ^ &capabilities.networks.keys().collect()
         }
+        // It may replace a host of its name.
+        Command::JoinHost { name, .. } => state.host_named(name).into_iter().flat_map(defined).collect(),
         Command::RaiseLevel { .. } => state.hosts().flat_map(defined).collect(),
         Command::Write { write, .. } => match write.inner() {
             Write::RemoveHost { uid, .. } => of(*uid),
