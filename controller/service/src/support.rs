@@ -52,7 +52,7 @@ impl Censor {
             _ if FREE_FIELDS.contains(&field) => *value = OMITTED.into(),
             // Their keys stay, since selectors depend on them.
             Value::Object(labels) if field.ends_with("labels") => {
-                labels.values_mut().for_each(|label| *label = OMITTED.into())
+                labels.values_mut().for_each(|label| *label = OMITTED.into());
             }
             Value::Object(fields) => fields.iter_mut().for_each(|(field, value)| self.value(field, value)),
             Value::Array(items) => items.iter_mut().for_each(|item| self.value(field, item)),

@@ -101,7 +101,7 @@ const SAME: &[(&str, &[&str])] = &[
 ];
 
 /// The beginnings of calls that agents and controllers make among themselves, and of those that only carry libvirt's protocol.
-const INTERNAL: [&str; 7] = [
+const INTERNAL: [&str; 8] = [
     "Libvirt/",
     "AgentGate/",
     "Setup/",
