@@ -27,7 +27,7 @@ mod vms;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::refusal::Refused;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ControllerId, HostId, Level, Timestamp};
+use dunlin_model::{ControllerId, HostId, Level, Name, Timestamp};
 use dunlin_state::State;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -124,6 +124,8 @@ pub struct ControllerReport {
     /// On the leader: the sessions of the agents.
     pub hosts: Vec<HostReport>,
     pub refused: Vec<Refused>,
+    /// From the asking controller: images whose data no controller has.
+    pub lost_images: Vec<Name>,
 }
 
 /// What the leader reports about an agent.
@@ -170,6 +172,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
+    restore::images(members, &mut found);
     restore::own_backups(state, &mut found);
     restore::restore(state, &mut found);
     sizing::backups(state, &mut found);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dunlin_model::cluster::Controller;
 use dunlin_model::image::{HEADER_BYTES, ImageSpec, disk_bytes_of};
 use dunlin_model::rights::Verb;
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name};
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
@@ -226,6 +226,27 @@ pub async fn keep_blobs(node: Arc<Node>) {
             () = node.closing.cancelled() => return,
         }
     }
+}
+
+/// Up to `most` images whose data no controller has that responds, as after a restore.
+pub(super) async fn lost_images(node: &Node, most: usize) -> Vec<Name> {
+    let view = node.replica.read();
+    let own = view.images().filter(|image| image.spec.pool.is_none());
+    let digests =
+        own.filter_map(|image| Some((&image.metadata.name, image.spec.sha256.parse::<Digest>().ok()?)));
+    let absent: Vec<_> =
+        digests.filter(|(_, digest)| matches!(node.blobs.stat(digest), Ok(None))).take(most).collect();
+    let (controllers, mut lost) = (node.controllers(), Vec::new());
+    let mut sizes = Vec::new();
+    for (_, digest) in &absent {
+        sizes.push(join_all(
+            controllers.iter().map(|controller| size_at(node, controller, digest)).collect::<Vec<_>>(),
+        ));
+    }
+    for ((name, _), sizes) in absent.iter().zip(join_all(sizes).await) {
+        lost.extend(sizes.iter().all(Option::is_none).then(|| (*name).clone()));
+    }
+    lost
 }
 
 async fn keep_once(node: &Node) {

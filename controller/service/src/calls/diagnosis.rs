@@ -9,11 +9,11 @@ use dunlin_state::Command;
 use dunlin_state::rights::Scope;
 use futures_util::future::join_all;
 
-use super::access;
 use super::call::{CALL_DEADLINE, Call};
 use super::members::Progress;
 use super::node::Node;
 use super::others::PeerCluster;
+use super::{access, blobs};
 use crate::doctor::{self, ControllerReport, Finding, Grade, HostReport, Member};
 use crate::{clock, fault};
 
@@ -22,6 +22,9 @@ const SYNC_PER_MILLE: usize = 990;
 
 /// How long a client's request may take to arrive, ms. A smaller difference between its clock and ours is not reported.
 const WAY_MS: i64 = 5_000;
+
+/// Most images without data that are reported. All controllers are asked for each.
+const LOST_IMAGES_MAX: usize = 20;
 
 /// The status of a controller, as it reports it itself.
 #[derive(Clone, Debug)]
@@ -206,6 +209,11 @@ async fn report(node: &Node, call: &Call, id: ControllerId, endpoint: &str) -> O
         overloaded_ms: seen.overloaded_ms,
         raft_endpoint: seen.raft_endpoint,
         refused: seen.refused,
+        lost_images: if id == node.config.id {
+            blobs::lost_images(node, LOST_IMAGES_MAX).await
+        } else {
+            Vec::new()
+        },
         lost_store: seen.lost_store,
         free_bytes: seen.free_bytes,
         certificate: seen.certificate_expires,

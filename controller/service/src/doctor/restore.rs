@@ -4,7 +4,7 @@ use dunlin_model::host::Host;
 use dunlin_model::{Kind, Level};
 use dunlin_state::State;
 
-use super::{Finding, Grade, say};
+use super::{Finding, Grade, Member, say};
 
 /// Most guests that get a finding each: a day without a backup may leave hundreds.
 const FINDINGS_MAX: usize = 20;
@@ -23,6 +23,22 @@ pub(super) fn own_backups(state: &State, found: &mut Vec<Finding>) {
         ),
     };
     say(found, Grade::Warning, "backup", "cluster", what, advice);
+}
+
+/// A backup has no image data. While a controller is away, it may have them.
+pub(super) fn images(members: &[Member], found: &mut Vec<Finding>) {
+    let reports: Option<Vec<_>> = members.iter().map(|member| member.report.as_ref()).collect();
+    for name in reports.iter().flatten().flat_map(|report| &report.lost_images) {
+        let advice = format!("upload its file again with `dunlin image import {name} FILE`");
+        say(
+            found,
+            Grade::Warning,
+            "restore",
+            &format!("image {name}"),
+            "no controller has its data".to_owned(),
+            &advice,
+        );
+    }
 }
 
 pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
