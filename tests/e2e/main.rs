@@ -23,6 +23,7 @@ mod confinement;
 mod debian;
 mod declare;
 mod devices;
+mod disasters;
 mod disk_matrix;
 mod disk_move;
 mod display;

@@ -52,7 +52,7 @@ impl Controllers {
         Ok(Self { site: Site::new()?, running, addresses, more: Vec::new() })
     }
 
-    fn address(&mut self, id: u64) -> anyhow::Result<()> {
+    pub(crate) fn address(&mut self, id: u64) -> anyhow::Result<()> {
         let [api, raft] = free_addresses()?;
         self.addresses.insert(id, (api, raft));
         Ok(())
@@ -131,7 +131,7 @@ impl Controllers {
         self.ok(&[&["controller"][..], verb, &[&number, api, raft]].concat())
     }
 
-    fn wait_answering(&self) -> anyhow::Result<()> {
+    pub(crate) fn wait_answering(&self) -> anyhow::Result<()> {
         eventually("the controllers answer", LIMIT, || {
             // Repeated each time, because a restored cluster may have another authority.
             let data = self.site.path("c1").display().to_string();

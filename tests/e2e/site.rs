@@ -21,6 +21,8 @@ pub(crate) struct Site {
     data: RefCell<Option<PathBuf>>,
     /// The program for daemons that are started from now on, if that is not the one under test.
     pub(crate) program: Option<PathBuf>,
+    /// Environment variables for daemons that are started from now on.
+    pub(crate) vars: Vec<(&'static str, String)>,
 }
 
 /// A daemon with its log file. Killed when dropped.
@@ -33,7 +35,7 @@ impl Site {
     pub(crate) fn new() -> anyhow::Result<Self> {
         let root = tempfile::Builder::new().prefix("dl").tempdir()?;
         let [api, raft] = free_addresses()?;
-        Ok(Self { root, api, raft, data: RefCell::default(), program: None })
+        Ok(Self { root, api, raft, data: RefCell::default(), program: None, vars: Vec::new() })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -84,7 +86,7 @@ impl Site {
         let log = self.path(&format!("{name}.log"));
         let file = std::fs::File::create(&log)?;
         let mut command = Command::new(self.program.clone().map_or_else(fleet::binary, Ok)?);
-        command.args(words).env_remove("RUST_LOG").envs(vars.iter().copied());
+        command.args(words).env_remove("RUST_LOG").envs(vars.iter().copied()).envs(self.vars.clone());
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         Ok(Daemon { child: command.spawn()?, log })
     }

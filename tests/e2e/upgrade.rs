@@ -130,9 +130,39 @@ fn the_old_are_kept_out(all: &mut Controllers, member: u64) -> anyhow::Result<()
     ])
 }
 
+/// An upgraded cluster is shown the settings that it lacks, and takes one. The warning about another is acknowledged.
+#[test]
+fn defaults_are_previewed_adopted_or_acknowledged() -> anyhow::Result<()> {
+    let mut all = Controllers::found_with(1, &["--level", "4"])?;
+    all.more.clear();
+    replace(&mut all, 1)?;
+    all.ok(&["cluster", "upgrade"])?;
+    all.ok(&["project", "create", "bank"])?;
+    let preview = all.ok(&["cluster", "defaults"])?;
+    ensure!(preview.contains("isolation: ") && preview.contains("Affects projects bank"), "{preview}");
+    all.ok(&["cluster", "defaults", "--adopt", "isolation"])?;
+    let preview = all.ok(&["cluster", "defaults"])?;
+    ensure!(!preview.contains("isolation: ") && preview.contains("strict-passwords: "), "{preview}");
+
+    let is_reported = || anyhow::Ok(all.ok(&["doctor"])?.contains("--strict-passwords"));
+    let findings: serde_json::Value = serde_json::from_str(&all.ok(&["doctor", "-o", "json"])?)?;
+    let warning = findings["findings"].as_array().into_iter().flatten().find(|one| one["check"] == "login");
+    let id = warning.and_then(|one| one["id"].as_str()).unwrap_or_default();
+    all.ok(&["doctor", "--acknowledge", id])?;
+    ensure!(!is_reported()?);
+    all.ok(&["doctor", "--acknowledge", id, "--undo"])?;
+    ensure!(is_reported()?);
+    all.ok(&["cluster", "defaults", "--adopt"])?;
+    ensure!(!is_reported()? && all.ok(&["cluster", "defaults"])?.contains("nothing to adopt"));
+    Ok(())
+}
+
 pub(crate) mod external {
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::{Path, PathBuf};
+
+    use dunlin_tests::{Fleet, FleetOptions, Ring};
+    use rustix::process::Signal;
 
     use super::*;
 
@@ -187,6 +217,56 @@ pub(crate) mod external {
         let (mut names, present) = (load.end()?, all.names()?);
         names.push("first".to_owned());
         ensure!(names.iter().all(|name| present.contains(name)), "an acknowledged VM is lost");
+        Ok(())
+    }
+
+    /// Replaces the daemons of one machine after the other, as its packages do. After each, all guests move on to the next host.
+    fn install(fleet: &Fleet, program: &Path, disks: &[PathBuf]) -> anyhow::Result<()> {
+        for number in 1..=3 {
+            let host = format!("host-{number}");
+            for daemon in [fleet.controller(number)?, fleet.lease_daemon(&host)?, fleet.agent(&host)?] {
+                daemon.signal(Signal::TERM)?;
+                eventually("the daemon has ended", LIMIT, || {
+                    if fleet.processes(&[]).iter().any(|one| one.pid == daemon.pid) {
+                        Err("it runs".to_owned())
+                    } else {
+                        Ok(())
+                    }
+                })?;
+                fleet.up_with(program)?;
+            }
+            for (index, disk) in disks.iter().enumerate() {
+                let vm = format!("ha{index}");
+                eventually(&format!("{vm} migrates"), LIMIT, || {
+                    fleet.ok(&["vm", "migrate", &vm, "--wait"]).map_err(|e| format!("{e:#}"))
+                })?;
+                fleet.ticks_beyond(disk, Some(Ring::read(disk)?.last_seq), LIMIT)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Three machines, each with a controller and a host, go from 0.5 to this release, back, and up again. No highly available guest
+    /// restarts or loses a record, and at the end the cluster has today's defaults.
+    #[test]
+    fn real_qemu_guests_outlast_an_upgrade_and_its_reversal() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let (old, new) = (unpack_old(folder.path().join("dunlin"))?, dunlin_tests::fleet::binary()?);
+        let fleet = Fleet::start_with(FleetOptions::default(), &old)?;
+        fleet.import_guest()?;
+        let (pool, mut disks) = (crate::ha::site::locking_pool(&fleet, "nas", 3)?, Vec::new());
+        for vm in ["ha0", "ha1"] {
+            let vm = fleet.create_ticking(vm, "image=disk,format=raw,pool=nas", &["--ha"])?;
+            disks.push(pool.join(format!("volumes/{}/vda.raw", vm.metadata.uid)));
+            fleet.ticks_beyond(&disks[disks.len() - 1], None, dunlin_tests::fleet::BOOT_LIMIT)?;
+        }
+        [&new, &old, &new].into_iter().try_for_each(|program| install(&fleet, program, &disks))?;
+        fleet.ok(&["cluster", "upgrade"])?;
+        ensure!(fleet.ok(&["cluster", "defaults", "--adopt"])?.contains("strict-projects"));
+        for disk in &disks {
+            let ring = fleet.ticks_beyond(disk, Some(Ring::read(disk)?.last_seq), LIMIT)?;
+            assert_eq!(ring.boots, 1, "{ring:?}");
+        }
         Ok(())
     }
 }

@@ -88,12 +88,30 @@ impl Fleet {
         Self::start_as(options, false)
     }
 
+    /// The same as [`Fleet::start`], with another release of the program.
+    pub fn start_with(options: FleetOptions, program: &Path) -> anyhow::Result<Self> {
+        let fleet = Self::reserve(options, true)?;
+        fleet.up_with(program)?;
+        Ok(fleet)
+    }
+
     fn start_as(options: FleetOptions, is_isolated: bool) -> anyhow::Result<Self> {
-        let root = tempfile::Builder::new().prefix("dl").tempdir()?;
-        let (subnet, port, slot) = reserve_slot()?;
-        let fleet = Self { root, options, subnet, port, is_isolated, _slot: slot };
+        let fleet = Self::reserve(options, is_isolated)?;
         fleet.up()?;
         Ok(fleet)
+    }
+
+    fn reserve(options: FleetOptions, is_isolated: bool) -> anyhow::Result<Self> {
+        let root = tempfile::Builder::new().prefix("dl").tempdir()?;
+        let (subnet, port, slot) = reserve_slot()?;
+        Ok(Self { root, options, subnet, port, is_isolated, _slot: slot })
+    }
+
+    /// Starts all processes that do not run, with this program.
+    pub fn up_with(&self, program: &Path) -> anyhow::Result<()> {
+        let (own, mut command) = (self.up_command()?, Command::new(program));
+        command.args(own.get_args()).envs(own.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        Self::output(command, "")?.ok().map(drop)
     }
 
     /// Starts all processes that do not run.

@@ -1,0 +1,77 @@
+//! Machines that are cloned, set back to a snapshot, reinstalled or full.
+
+use anyhow::ensure;
+use dunlin_tests::eventually;
+
+use super::{Runbook, agent, await_output, cluster, copy, json, local, restart};
+use crate::full_disk::SmallDisk;
+use crate::operations::{Controllers, wait_host};
+use crate::site::LIMIT;
+
+#[test]
+fn copies_and_older_states_of_machines_are_turned_away() -> anyhow::Result<()> {
+    let (mut all, h1) = cluster(3)?;
+    let mut runbook = Runbook::of("A machine was cloned or set back")?;
+    // The original is away, as during an upgrade.
+    h1.kill()?;
+    copy(&all.site.path("h1"), &all.site.path("clone"))?;
+    agent(&all, "h1", "clone", "", &["--address", "127.0.0.77"])?.ends_saying(&["this machine is a copy"])?;
+    let _h1 = agent(&all, "h1", "h1", "", &[])?;
+    wait_host(&all, "Up")?;
+
+    all.ok(&["controller", "transfer", "1"])?;
+    all.kill(3)?;
+    copy(&all.site.path("c3"), &all.site.path("snapshot"))?;
+    restart(&mut all, 3)?;
+    all.ok(&["project", "create", "later"])?;
+    eventually("controller 3 has it", LIMIT, || {
+        all.ok_at(3, &["project", "show", "later"]).map_err(|e| e.to_string())
+    })?;
+    all.kill(3)?;
+    std::fs::remove_dir_all(all.site.path("c3/raft"))?;
+    copy(&all.site.path("snapshot"), &all.site.path("c3"))?;
+    restart(&mut all, 3)?;
+    await_output(&all, "doctor", &["controller replace 3"])?;
+    let findings = runbook.step(&all, "doctor")?.stdout;
+    ensure!(findings.contains("127.0.0.77 is turned away: it is a copy"), "{findings}");
+    all.kill(3)?;
+    runbook.ok(&all, "controller remove 3")?;
+    runbook.ok(&all, "token create")?;
+    assert_eq!(all.voters()?.0, [1, 2]);
+    runbook.end()
+}
+
+#[test]
+fn a_reinstalled_host_keeps_its_settings() -> anyhow::Result<()> {
+    let (all, h1) = cluster(1)?;
+    local(&all, "host set h1 --rack r7 --label gpu=yes")?.ok()?;
+    local(&all, "vm delete web --wait")?.ok()?;
+    h1.kill()?;
+    let token = all.ok(&["token", "create"])?;
+    agent(&all, "h1", "too-early", &token, &[])?.ends_saying(&["h1"])?;
+
+    let mut runbook = Runbook::of("A host was reinstalled")?;
+    runbook.ok(&all, "host revoke h1")?;
+    let _h1 = agent(&all, "h1", "new", &runbook.ok(&all, "token create")?, &[])?;
+    await_output(&all, "host show h1 -o json", &["\"phase\": \"Up\""])?;
+    let host = json(&all, "host show h1")?;
+    assert_eq!([&host["spec"]["rack"], &host["metadata"]["labels"]["gpu"]], ["r7", "yes"]);
+    runbook.end()
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over() -> anyhow::Result<()> {
+    let mut all = Controllers::found_with(1, &[])?;
+    let disk = SmallDisk::mount(all.site.path("c2"), 256)?;
+    all.join(2)?;
+    all.add(&["add"], 2)?;
+    all.ok(&["controller", "transfer", "2"])?;
+    disk.fill(24 << 20)?;
+    eventually("a VM can be created again", LIMIT, || {
+        let leader = all.voters().map_err(|e| e.to_string())?.1;
+        if leader == 1 { Ok(()) } else { Err(format!("controller {leader} leads")) }
+    })?;
+    all.ok(&["vm", "create", "web", "--driver", "test"])?;
+
+    all.kill(2)
+}

@@ -1,0 +1,133 @@
+//! The controllers are lost: all of them, or all but one.
+
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use super::{Runbook, agent, await_output, cluster, json, local, restart};
+use crate::operations::{Controllers, wait_host};
+
+/// Has the cluster back itself up, and saves the key and the first backup as an admin would.
+fn schedule_backups(all: &Controllers) -> anyhow::Result<()> {
+    await_output(all, "doctor", &["does not back itself up"])?;
+    std::fs::create_dir(all.site.path("vault"))?;
+    local(all, &format!("pool create vault --path {}", all.site.path("vault").display()))?.ok()?;
+    let changed = json(all, "cluster set --backup-pool vault --backup-keep 1")?;
+    let key = changed["spec"]["backups"]["key"].as_str().context("no key")?;
+    std::fs::write(all.site.path("backup.key"), key)?;
+    ensure!(json(all, "cluster show")?["spec"]["backups"]["key"] == "********");
+    await_output(all, "event list", &["ClusterBackedUp"])?;
+    std::fs::copy(&backups(all)?[0], all.site.path("fleet.backup"))?;
+    let holders = Command::new("grep")
+        .args(["-rlF", key, "h1", "vault", "c1/audit"])
+        .current_dir(all.site.root.path())
+        .output()?;
+    ensure!(holders.status.code() == Some(1), "the key is in {}", String::from_utf8_lossy(&holders.stdout));
+    let without_key = local(all, "restore fleet.backup --check")?;
+    ensure!(without_key.stderr.contains("--key-file"), "{without_key:?}");
+    Ok(())
+}
+
+fn backups(all: &Controllers) -> anyhow::Result<Vec<std::path::PathBuf>> {
+    let uid = json(all, "cluster show")?["metadata"]["uid"].as_str().context("no uid")?.to_owned();
+    let folder = all.site.path("vault/cluster-backups").join(uid);
+    Ok(std::fs::read_dir(folder)?.flatten().map(|file| file.path()).collect())
+}
+
+/// A backup follows at once, and replaces the only one that is kept.
+fn rotate_authority(all: &Controllers) -> anyhow::Result<()> {
+    let first = backups(all)?;
+    all.ok(&["ca", "rotate"])?;
+    dunlin_tests::eventually("the old authority and backup are gone", crate::site::LIMIT, || {
+        let shown = all.ok(&["event", "list"]).map_err(|e| e.to_string())?;
+        let files = backups(all).map_err(|e| e.to_string())?;
+        let is_done = shown.contains("AuthorityDropped") && files.len() == 1 && files != first;
+        if is_done { Ok(()) } else { Err(format!("{files:?} {shown}")) }
+    })
+}
+
+/// The backup is from before a change of a running VM, a new VM, and a new certificate authority.
+#[test]
+fn a_scheduled_backup_is_restored_under_newer_guests() -> anyhow::Result<()> {
+    let (mut all, h1) = cluster(1)?;
+    std::fs::write(all.site.path("disk.raw"), vec![7; 1 << 20])?;
+    local(&all, "image import base disk.raw")?.ok()?;
+    schedule_backups(&all)?;
+    local(&all, "vm set web --add-disk empty=8 --label tier=db --wait")?.ok()?;
+    local(&all, "vm create later --driver test --mem-mib 64 --label tier=app --start --wait")?.ok()?;
+    let before = json(&all, "vm show web")?;
+    rotate_authority(&all)?;
+    all.kill(1)?;
+    std::fs::remove_dir_all(all.site.path("c1"))?;
+
+    let mut runbook = Runbook::of("All controllers are lost")?;
+    runbook.ok(&all, "restore")?;
+    restart(&mut all, 1)?;
+    await_output(&all, "doctor", &["has another certificate authority", "one token serves all hosts"])?;
+    ensure!(runbook.step(&all, "doctor")?.stdout.contains("image base: no controller has its data"));
+    local(&all, "image import base disk.raw")?.ok()?;
+    let token = runbook.ok(&all, "token create")?;
+    h1.kill()?;
+    let _h1 = agent(&all, "h1", "h1", &token, &[])?;
+    await_output(
+        &all,
+        "doctor",
+        &["is newer than the restored backup has it", "is missing from the restored backup"],
+    )?;
+    await_output(&all, "vm list --unmanaged", &["web", "later"])?;
+    ensure!(local(&all, "vm destroy web")?.stderr.contains("takes no orders"));
+    runbook.ok(&all, "vm adopt --all")?;
+    runbook.ok(&all, "host uncordon")?;
+    ensure!(runbook.ok(&all, "doctor")?.contains("nothing is left to do after a restore"));
+
+    let after = json(&all, "vm show web")?;
+    for path in ["/spec/disks", "/metadata/labels", "/status/phase", "/status/pid"] {
+        assert_eq!(after.pointer(path), before.pointer(path), "{path}");
+    }
+    assert_eq!(json(&all, "vm show later")?["metadata"]["labels"]["tier"], "app");
+    runbook.end()
+}
+
+/// The survivor keeps its last write, its images and its audit log. The others were only off, and stop when they return.
+#[test]
+fn a_survivor_becomes_the_cluster() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(3)?;
+    std::fs::write(all.site.path("disk.raw"), vec![7; 1 << 20])?;
+    local(&all, "image import base disk.raw")?.ok()?;
+    local(&all, "project create last")?.ok()?;
+    await_output(&all, "project list", &["last"])?;
+    (1..=3).rev().try_for_each(|id| all.kill(id))?;
+
+    let mut runbook = Runbook::of("One controller is left")?;
+    runbook.ok(&all, "restore --in-place")?;
+    restart(&mut all, 1)?;
+    all.wait_answering()?;
+    wait_host(&all, "Up")?;
+    await_output(&all, "doctor", &["nothing is left to do after a restore"])?;
+    runbook.ok(&all, "doctor")?;
+    runbook.ok(&all, "host uncordon")?;
+    await_output(&all, "project list", &["last"])?;
+    await_output(&all, "audit list", &["base"])?;
+    local(&all, "vm create new --driver test --mem-mib 64 --disk image=base --start --wait")?.ok()?;
+
+    for id in [2, 3] {
+        restart(&mut all, id)?;
+        all.running
+            .remove(&id)
+            .context("it was started")?
+            .ends_saying(&["was restored from a backup", "its data are kept"])?;
+    }
+    runbook.end()
+}
+
+/// A restored controller that has none of the hosts stops nobody, and is reported.
+#[test]
+fn a_rehearsal_stops_nothing() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(1)?;
+    local(&all, "backup fleet.backup")?.ok()?;
+    all.address(7)?;
+    local(&all, &format!("restore fleet.backup --data-dir c7 --member {}", all.member(7)))?.ok()?;
+    restart(&mut all, 7)?;
+    await_output(&all, "doctor", &["it was restored from a backup of this cluster"])?;
+    local(&all, "vm destroy web --wait")?.ok().map(drop)
+}
