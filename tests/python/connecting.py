@@ -150,7 +150,16 @@ def check_strictness():
     assert run("backup", "./list") == run("backup", "nightly") == (True, False)
 
 
+def check_later_restore():
+    """A context that has seen a later restore of this cluster is refused by it."""
+    variables = older_context("restored")
+    Path("restored.restored").write_text(f"{show('cluster show')['metadata']['uid']}/1")
+    with patch("dunlin.transport.RETRY_LIMIT_S", 0):
+        assert "before a restore" in outcome(sdk, variables, {})
+
+
 init_plugin_loader()
 for client in [provider] if "TOFU_DIR" in os.environ else [command_line, sdk, inventory]:
     check_table(client)
 check_strictness()
+check_later_restore()

@@ -36,6 +36,8 @@ class Context:
     """Fingerprint of the cluster's authority, in place of `authorities`."""
     project: str | None = None
     """The project that all requests are within."""
+    restored: str | None = None
+    """The last restore of the cluster that the context has seen. Controllers from before it refuse the client."""
 
     @classmethod
     def load(
@@ -63,7 +65,8 @@ class Context:
         file = _ContextFile(Path(path or _default_path()), name)
         urls = urls or file.endpoints()
         token = _token(token, is_strict=file.beside(".strict") is not None) or file.session(urls)
-        return cls(urls, file.beside("-ca.pem"), file.beside(".pem"), token, project=project)
+        restored = (mark := file.beside(".restored")) and mark.read_text().strip()
+        return cls(urls, file.beside("-ca.pem"), file.beside(".pem"), token, project=project, restored=restored or None)
 
     def tls(self) -> ssl.SSLContext:
         """The settings for connections to the controllers. With a fingerprint, this fetches the authority."""

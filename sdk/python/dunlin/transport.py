@@ -16,6 +16,8 @@ from .errors import ContextError, Unreachable
 RETRY_LIMIT_S = 20.0
 # Pause after each controller was tried: a fraction of an election.
 RETRY_PAUSE_S = 0.25
+# A restored cluster sends this header, and gets it back. Controllers from before the restore refuse a request with it.
+RESTORED = "Dunlin-Restored"
 
 
 class Failover(httpx.BaseTransport):
@@ -27,6 +29,7 @@ class Failover(httpx.BaseTransport):
         tls = cache(context.tls)
         self._controllers = [_controller(endpoint, tls) for endpoint in context.endpoints]
         self._current = 0
+        self._restored = context.restored
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         if takes_key(request.method, request.url.raw_path.decode().partition("?")[0]):
@@ -47,6 +50,8 @@ class Failover(httpx.BaseTransport):
         url, transport = self._controllers[self._current]
         request.url = request.url.copy_with(scheme=url.scheme, netloc=url.netloc)
         request.headers["Host"] = url.netloc.decode()
+        if self._restored:
+            request.headers[RESTORED] = self._restored
         try:
             response = transport.handle_request(request)
         except httpx.TransportError as error:
@@ -54,6 +59,7 @@ class Failover(httpx.BaseTransport):
             if gives_up or (was_sent and not is_safe):
                 raise Unreachable(f"no response from {url}: {error!r}") from error
             return None
+        self._restored = response.headers.get(RESTORED, self._restored)
         if response.status_code != httpx.codes.SERVICE_UNAVAILABLE or gives_up or not is_safe:
             return response
         response.close()
