@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use super::{Runbook, agent, await_output, cluster, json, local, restart};
+use super::{Runbook, agent, await_output, cluster, command, json, local, restart};
 use crate::operations::{Controllers, wait_host};
 
 /// Has the cluster back itself up, and saves the key and the first backup as an admin would.
@@ -25,6 +25,22 @@ fn schedule_backups(all: &Controllers) -> anyhow::Result<()> {
     ensure!(holders.status.code() == Some(1), "the key is in {}", String::from_utf8_lossy(&holders.stdout));
     let without_key = local(all, "restore fleet.backup --check")?;
     ensure!(without_key.stderr.contains("--key-file"), "{without_key:?}");
+    let shared = local(all, "pool set vault --backup-key-file backup.key")?;
+    ensure!(shared.stderr.contains("hosts get those of pools"), "{shared:?}");
+    needs_all_rights(all)
+}
+
+/// Whoever sets the key can read the key of the certificate authority.
+fn needs_all_rights(all: &Controllers) -> anyhow::Result<()> {
+    local(all, "role create tuner --allow read:Cluster --allow update:Cluster")?.ok()?;
+    local(all, "user create tuner --no-password --role tuner")?.ok()?;
+    let token = local(all, "api-token create ci --user tuner")?.ok()?;
+    let is_allowed = |line| {
+        let mut command = command(all, line)?;
+        command.env("DUNLIN_ENDPOINT", &all.addresses[&1].0).env("DUNLIN_API_TOKEN", token.trim());
+        anyhow::Ok(command.output()?.status.success())
+    };
+    ensure!(is_allowed("cluster set --spare-hosts 0")? && !is_allowed("cluster set --backup-pool none")?);
     Ok(())
 }
 
@@ -130,4 +146,30 @@ fn a_rehearsal_stops_nothing() -> anyhow::Result<()> {
     restart(&mut all, 7)?;
     await_output(&all, "doctor", &["it was restored from a backup of this cluster"])?;
     local(&all, "vm destroy web --wait")?.ok().map(drop)
+}
+
+mod long {
+    use dunlin_tests::s3::{BUCKET, Server};
+
+    use super::*;
+
+    #[test]
+    fn a_backup_in_a_bucket_is_read_with_its_key() -> anyhow::Result<()> {
+        let (server, (all, _h1)) = (Server::start()?, cluster(1)?);
+        local(
+            &all,
+            &format!("pool create offsite --s3 http://{}/{BUCKET}/site {}", server.address, server.login()),
+        )?
+        .ok()?;
+        let changed = json(&all, "cluster set --backup-pool offsite")?;
+        std::fs::write(
+            all.site.path("backup.key"),
+            changed["spec"]["backups"]["key"].as_str().context("no key")?,
+        )?;
+        await_output(&all, "event list", &["ClusterBackedUp"])?;
+        let object = server.keys("cluster-backups/")?.pop().context("no object")?;
+        std::fs::write(all.site.path("fleet.backup"), server.get(&object)?)?;
+        ensure!(local(&all, "restore fleet.backup --key-file backup.key --check")?.ok()?.contains("1 VMs"));
+        Ok(())
+    }
 }
