@@ -31,7 +31,7 @@ fn copies_and_older_states_of_machines_are_turned_away() -> anyhow::Result<()> {
     std::fs::remove_dir_all(all.site.path("c3/raft"))?;
     copy(&all.site.path("snapshot"), &all.site.path("c3"))?;
     restart(&mut all, 3)?;
-    await_output(&all, "doctor", &["controller replace 3"])?;
+    await_output(&all, "doctor", &["controller 3: was set back"])?;
     let findings = runbook.step(&all, "doctor")?.stdout;
     ensure!(findings.contains("127.0.0.77 is turned away: it is a copy"), "{findings}");
     all.kill(3)?;

@@ -90,7 +90,9 @@ pub(super) fn cut_off(
     let applied = |one: &Member| one.report.as_ref().map(|report| report.applied);
     let furthest = members.iter().filter_map(applied).max();
     let down = down.filter_map(|id| members.iter().find(|one| one.id == id));
-    for one in down.filter(|one| one.report.is_some() && applied(one) < furthest) {
+    for one in down
+        .filter(|one| one.report.as_ref().is_some_and(|report| !report.lost_store) && applied(one) < furthest)
+    {
         let what =
             "answers calls, but does not follow the leader, so it does not count for the quorum".to_owned();
         let advice = &format!("check that the other controllers can reach it at {}", one.raft_endpoint);
@@ -112,9 +114,13 @@ pub(super) fn addresses(members: &[Member], found: &mut Vec<Finding>) {
 
 pub(super) fn controller(about: &str, report: &ControllerReport, now: Timestamp, found: &mut Vec<Finding>) {
     if report.lost_store {
-        let what = "has lost its store or was set back to an older copy, and lacks acknowledged writes; the others ignore it".to_owned();
-        let advice = "stop it, and replace it with `dunlin controller replace`";
-        say(found, Grade::Error, "disk", about, what, advice);
+        // An older copy costs a voter, like a controller that is off. An empty store also means that a disk has failed.
+        let (grade, cause) = match report.applied {
+            0 => (Grade::Error, "has lost its store"),
+            _ => (Grade::Warning, "was set back to an older copy of its store"),
+        };
+        let what = format!("{cause}, and lacks acknowledged writes; the others ignore it");
+        say(found, grade, "disk", about, what, "stop it, and replace it with `dunlin controller replace`");
     }
     if report.disk_hangs_ms > 0 {
         let what = format!("its log disk has not responded for {} s", report.disk_hangs_ms / 1_000);
