@@ -71,10 +71,14 @@ fn number(name: &str, otherwise: u64) -> u64 {
 /// Counts how the runs ended, because an outcome that never occurs was not tested.
 type Outcomes = BTreeMap<String, u64>;
 
+const FAILED: &str = "failed";
+
 fn run_all(seeds: impl Iterator<Item = u64>) -> Outcomes {
     let mut outcomes = Outcomes::new();
     for seed in seeds {
-        for (what, times) in run(seed, None).outcomes() {
+        // A seed that fails does not hide the later ones.
+        let ended = catch_unwind(|| run(seed, None).outcomes());
+        for (what, times) in ended.unwrap_or_else(|_| [(FAILED.to_owned(), 1)].into()) {
             *outcomes.entry(what).or_default() += times;
         }
     }
@@ -95,13 +99,14 @@ fn simulate(from: u64, count: u64) {
         let shares: Vec<_> = (0..threads).map(|n| scope.spawn(share(n))).collect();
         let mut all = Outcomes::new();
         for one in shares {
-            for (what, times) in one.join().expect("a seed failed: it is printed above") {
+            for (what, times) in one.join().expect("it catches the panics of its seeds") {
                 *all.entry(what).or_default() += times;
             }
         }
         all
     });
     println!("{count} seeds from {from}: {outcomes:?}");
+    assert_eq!(outcomes.get(FAILED), None, "seeds have failed: they are printed above");
     if count >= LONG_SEEDS {
         for what in [
             "Moved",
