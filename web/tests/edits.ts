@@ -318,6 +318,14 @@ export const EDITS = {
     input: { "CPU model": "x86-64-v2" },
     result: { spec: { cpu_baseline: "x86-64-v2" } },
   },
+  EditClusterBackups: {
+    object: "cluster",
+    path: "/settings",
+    opener: ["Schedule backups"],
+    colleague: { spec: { spare_hosts: 1 } },
+    input: { "Backups to keep": "30" },
+    result: { spec: { backups: { keep: 30 } } },
+  },
   EditNotifier: {
     object: "notifiers/hook",
     path: "/settings/notifications",

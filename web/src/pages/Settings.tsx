@@ -3,7 +3,11 @@ import type { ReactNode } from "react";
 import { useCan } from "../api/account";
 import { api, result } from "../api/client";
 import { useObject } from "../api/objects";
+import type { Schema } from "../api/types";
+import { capitalized } from "../format";
+import { DialogButton } from "../ui/DialogButton";
 import { Status } from "../ui/display";
+import { FormDialog } from "../ui/Form";
 import { Page, Panel, Tabs } from "../ui/Page";
 import { Loaded } from "../ui/states";
 import { Table } from "../ui/Table";
@@ -90,13 +94,32 @@ function Controllers(): ReactNode {
   );
 }
 
+/** An acknowledged warning is a fine finding that has kept its id. */
+function Acknowledge({ id, grade }: Schema["Finding"]): ReactNode {
+  const undo = grade === "fine";
+  const send = async (): Promise<string> =>
+    capitalized((await result(api.POST("/v1/doctor/acknowledge", { body: { id, undo } }))).steps.join("; "));
+  const dialog = (
+    <FormDialog
+      shape="box"
+      title={undo ? "Report this warning again?" : "Acknowledge this warning?"}
+      submit="Confirm"
+      onSubmit={send}
+    >
+      <p>An acknowledged warning counts as fine for everybody, until its cause changes.</p>
+    </FormDialog>
+  );
+  return <DialogButton dialog={dialog}>{undo ? "Report again" : "Acknowledge"}</DialogButton>;
+}
+
 function Health(): ReactNode {
+  const mayAcknowledge = useCan()("operate", "Cluster");
   return (
     <Panel title="Checks" isFlush>
       <Loaded query={useDiagnosis()}>
         {({ findings }) => (
           <ul className="rows">
-            <Findings findings={findings} />
+            <Findings findings={findings} extra={(one) => mayAcknowledge && one.id && <Acknowledge {...one} />} />
           </ul>
         )}
       </Loaded>

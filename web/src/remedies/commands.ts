@@ -114,6 +114,9 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   "security-group": page("Security groups", "/networking/groups", "SecurityGroup"),
 
   "cluster upgrade": action("Cluster", "Raise feature level"),
+  "cluster defaults": action("Cluster", "Adopt new defaults", "operate"),
+  "cluster correct-time": action("Cluster", "Correct the time", "operate"),
+  "cluster set --backup-pool": action("Cluster", "Schedule backups"),
   "cluster set --spare-hosts": action("Cluster", "Edit HA settings"),
   "cluster set --isolation": action("Cluster", "Edit isolation"),
   "cluster set --open-to-guests": action("Cluster", "Edit isolation"),

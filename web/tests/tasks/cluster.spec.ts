@@ -3,7 +3,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
-import { button, link, logIn, row, state, test, visit } from "../browser";
+import { button, link, logIn, row, state, submit, test, visit } from "../browser";
 import { CLUSTER, DUNLIN, dunlin, json, PASSWORD } from "../cluster";
 import { apply } from "../demo";
 import { asAdmin, complete, downloaded, review, startVm } from "./admin";
@@ -163,6 +163,29 @@ test("policies, baseline, upgrade and backup of the cluster", async ({ page }) =
   dunlin(`backup ${CLUSTER}/state`);
   expect(backup.subarray(0, 8)).toEqual(readFileSync(`${CLUSTER}/state`).subarray(0, 8));
   expect(backup.includes(json("cluster show").metadata.uid)).toBe(true);
+});
+
+test("acknowledge a warning, schedule backups, adopt defaults and collect a support bundle", async ({ page }) => {
+  startVm("unsaved");
+  dunlin("cluster set --strict-passwords off");
+  await visit(page, "/settings/health");
+  await page
+    .locator(".problem", { hasText: "does not back itself up" })
+    .getByRole("button", { name: "Acknowledge" })
+    .click();
+  await submit(page);
+  await expect(page.locator(".problem", { hasText: "acknowledged: does not back itself up" })).toBeVisible();
+  await visit(page, "/settings");
+  await button(page, "Schedule backups").click();
+  await page.getByLabel("Storage pool").selectOption("nas");
+  await submit(page, { "I have stored the key outside the cluster": true });
+  await expect.poll(() => json("cluster show").status.backups?.length).toBe(1);
+  await complete(page, "Adopt new defaults");
+  expect(json("cluster show").spec.login.strict_passwords).toBe(true);
+  await complete(page, "Correct the time");
+  await expect(page.locator(".toasts")).toContainText("agrees with the leader's clock");
+  const bundle = await downloaded(page, () => complete(page, "Support bundle"));
+  expect(JSON.parse(bundle.toString()).support_bundle).toBe(1);
 });
 
 test("change a network", async ({ page }) => {

@@ -103,6 +103,8 @@ const INTRODUCTIONS: Record<string, string> = {
 const PREFIXES: Record<string, string> = {
   AuthorityDropped: "Certificate ",
   AuthorityRotated: "Certificate ",
+  ClusterBackedUp: "",
+  ClusterBackupFailed: "",
   ControllerDown: "",
   ControllerRestarting: "",
   ControllerUp: "",
@@ -122,6 +124,7 @@ const PREFIXES: Record<string, string> = {
   MigrationReserved: "",
   MigrationRestarted: "",
   MoveRecommended: "The balancer recommends migrating ",
+  TimeCorrected: "",
   VolumeRenamed: "",
   VolumeTransferred: "was moved:",
   VolumeUploadFailed: "",

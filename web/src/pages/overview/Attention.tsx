@@ -55,18 +55,25 @@ function Problem({
   );
 }
 
-export function Findings({ findings }: { findings: Finding[] }): ReactNode {
+export function Findings({
+  findings,
+  extra,
+}: {
+  findings: Finding[];
+  extra?: (finding: Finding) => ReactNode;
+}): ReactNode {
   const rank = ({ grade }: Finding): number => ["error", "warning", "fine"].indexOf(grade);
   return findings
     .toSorted((a, b) => rank(a) - rank(b))
-    .map(({ grade, check, about, found, advice }, index) => (
+    .map((finding, index) => ({ ...finding, index, more: extra?.(finding) }))
+    .map(({ grade, check, about, found, advice, index, more }) => (
       <Problem
         key={index}
         state={capitalized(grade)}
         title={`${capitalized((about || check).replace(/^vm /, "VM "))}:`}
         cause={found}
       >
-        <Prose text={advice} about={subjectOf(about)} />
+        <Prose text={advice} about={subjectOf(about)} /> {more}
       </Problem>
     ));
 }

@@ -17,6 +17,8 @@ import { Panel } from "../../ui/Page";
 import { Loaded, Notice } from "../../ui/states";
 import type { Values } from "../../ui/values";
 import { baselineOf } from "./baseline";
+import { backupFacts, scheduleBackups } from "./ClusterBackups";
+import { ADOPT_DEFAULTS, CORRECT_TIME, SUPPORT_BUNDLE } from "./upkeep";
 
 type Cluster = Schema["Cluster"];
 
@@ -92,7 +94,12 @@ export function General({ cluster }: { cluster: Cluster }): ReactNode {
   return (
     <Panel title="General">
       <Facts
-        facts={{ Name: metadata.name, "Feature level": status.level, "CPU baseline": spec.cpu_baseline || "none" }}
+        facts={{
+          Name: metadata.name,
+          "Feature level": status.level,
+          "CPU baseline": spec.cpu_baseline || "none",
+          ...backupFacts(cluster),
+        }}
       />
       <div className="actions start">
         <ActionButton
@@ -105,6 +112,10 @@ export function General({ cluster }: { cluster: Cluster }): ReactNode {
             dialogAction("Back up cluster", Download, <BackUpCluster name={metadata.name} />)
           }
         />
+        <ActionButton action={can("update", "Cluster") && scheduleBackups(cluster)} />
+        {[ADOPT_DEFAULTS, CORRECT_TIME, SUPPORT_BUNDLE].map((action) => (
+          <ActionButton key={action.label} action={can("operate", "Cluster") && action} />
+        ))}
       </div>
     </Panel>
   );

@@ -44,7 +44,7 @@ export function BucketFields({ s3 }: Pool["spec"]): ReactNode {
 }
 
 /** The browser generates the key, so that the cluster never has to reveal one. */
-function NewKey(): ReactNode {
+export function NewKey(): ReactNode {
   const [key] = useState(() => Array.from({ length: 8 }, () => bytesToHex(randomBytes(4))).join("-"));
   return (
     <>
