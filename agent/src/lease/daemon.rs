@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use dunlin_model::Name;
 use dunlin_model::ha::lease::LeaseReport;
+use dunlin_pki::Machine;
 use rustix::fs::{FlockOperation, flock};
 use rustix::mm::{MlockAllFlags, mlockall};
 use thiserror::Error;
@@ -98,7 +99,12 @@ impl Daemon {
         // It is left over, or missing.
         let _ = std::fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).map_err(failed)?;
-        let guard = Mutex::new(Guard::resume(load(&folder).map_err(failed)?, config.watchdog));
+        let mut stored = load(&folder).map_err(failed)?;
+        // The heartbeats of a copy would make the original look alive after it has died.
+        if Machine::this(&config.data_dir, "").check(&config.data_dir).is_err() {
+            stored.heartbeats.clear();
+        }
+        let guard = Mutex::new(Guard::resume(stored, config.watchdog));
         let (changed, renewed, stored) = Default::default();
         let has_stored_work = AtomicBool::new(true);
         let daemon = Arc::new(Self {

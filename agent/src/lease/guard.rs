@@ -19,7 +19,7 @@ use super::table::{Table, Verdict};
 pub(super) struct Stored {
     table: Table,
     processes: BTreeMap<VmId, ProcessKey>,
-    heartbeats: BTreeMap<Name, Heartbeat>,
+    pub(super) heartbeats: BTreeMap<Name, Heartbeat>,
 }
 
 /// The guarded guests with their processes.
