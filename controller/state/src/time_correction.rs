@@ -64,7 +64,12 @@ impl Correction {
         for path in ["/metadata/created", "/spec/expires", "/status"] {
             after.pointer_mut(path).into_iter().for_each(|value| self.correct(value, has_wrong_deadlines));
         }
-        (after != before).then(|| serde_json::from_value(after).ok()).flatten()
+        let mut corrected = (after != before).then(|| serde_json::from_value(after).ok()).flatten()?;
+        // Retention would take the backups of several days for those of one, and delete them.
+        if let Object::Backup(backup) = &mut corrected {
+            backup.spec.expires &= !has_wrong_deadlines;
+        }
+        Some(corrected)
     }
 
     fn correct(self, value: &mut Value, has_wrong_deadlines: bool) {
